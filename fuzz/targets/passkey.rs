@@ -21,7 +21,7 @@ mod config {
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use data_encoding::BASE64URL_NOPAD;
-use passkey::{Assertion, PublicKey, Rejected, RelyingParty};
+use passkey::{Assertion, PasskeyError, PublicKey, RelyingParty};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
@@ -59,7 +59,7 @@ fn log_in(authenticator: &[u8], client: &[u8]) -> bool {
             Assertion { authenticator_data, client_data, signature: signature.to_vec() };
         RelyingParty::default().verify(&assertion, CHALLENGE, &KEYS[..])
     };
-    if verify(client).expect_err("accepted without a signature") != Rejected::Signature {
+    if verify(client).expect_err("accepted without a signature") != PasskeyError::Signature {
         return false;
     }
     let signed = [authenticator, &Sha256::digest(client)[..]].concat();

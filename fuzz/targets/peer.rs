@@ -17,7 +17,7 @@ mod queues {
 }
 
 use bytes::Bytes;
-use envelope::{Answer, Request};
+use envelope::{Request, Response};
 use fuzz::{prefixed, written};
 use raft::eraftpb::{Message, MessageType};
 use switch_engine as engine;
@@ -61,24 +61,24 @@ fn replication(data: &[u8]) -> bool {
 }
 
 fn request(mut data: &[u8]) -> bool {
-    let Ok(Some(request)) = Request::take(&mut data) else { return false };
+    let Ok(Some(request)) = Request::decode(&mut data) else { return false };
     let encoded = written(|out| request.encode(out));
-    assert_eq!(Request::take(&mut &encoded[..]), Ok(Some(request)));
+    assert_eq!(Request::decode(&mut &encoded[..]), Ok(Some(request)));
     true
 }
 
 fn response(data: &[u8]) -> bool {
     let mut rest = data;
-    let Ok(Some(response)) = Answer::take(&mut rest) else { return false };
+    let Ok(Some(response)) = Response::decode(&mut rest) else { return false };
     assert_eq!(encode_response(response), data[..data.len() - rest.len()]);
     true
 }
 
-fn encode_response(response: Answer<'_>) -> Vec<u8> {
+fn encode_response(response: Response<'_>) -> Vec<u8> {
     written(|out| {
-        let start = Answer::begin(response.ticket, response.kind, out);
+        let start = Response::begin(response.ticket, response.kind, out);
         out.extend_from_slice(response.body);
-        Answer::end(start, out);
+        Response::end(start, out);
     })
 }
 
@@ -96,12 +96,12 @@ fn append() -> Vec<u8> {
 fn seeds() -> Vec<Vec<u8>> {
     let (ticket, kind, body) = (1, 0x10, &b"body"[..]);
     let request =
-        Request { ticket, term: 2, authority: 3, wait_ms: 4, gateway: 5, kind, second: true, body };
+        Request { ticket, term: 2, auth_hash: 3, wait_ms: 4, gateway: 5, kind, second: true, body };
     let mut seeds = vec![
         prefixed(0, &append()),
         prefixed(1, &append()),
         prefixed(2, &written(|out| request.encode(out))),
-        prefixed(3, &encode_response(Answer { ticket, kind, body })),
+        prefixed(3, &encode_response(Response { ticket, kind, body })),
     ];
     seeds.extend(worker::seeds().iter().map(|packet| prefixed(4, packet)));
     seeds

@@ -2,8 +2,7 @@
 //!
 //! A failure prints one line (a list for configurations) that says what is wrong and what to do,
 //! and ends with an exit code that scripts may rely on. The module knows nothing of a running node:
-//! the binary passes `serve` in. The tests run the parser and the commands on temporary
-//! deployments.
+//! the binary passes `serve` in.
 
 mod admin;
 mod backup;
@@ -114,11 +113,11 @@ enum Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// A goal was missed, or a request refused.
-    Missed = 1,
+    /// A check did not pass, or a request was rejected.
+    Failed = 1,
     /// Wrong usage or configuration, or a damaged log.
     Usage = 2,
-    /// The environment: port taken, disk full, site not reachable.
+    /// A problem in the environment, such as a port in use, a full disk or an unreachable site.
     Environment = 3,
     /// The audit found a violation.
     Audit = 4,
@@ -135,7 +134,7 @@ pub struct Failure {
 
 impl Failure {
     /// This failure without its message, because it has already been reported.
-    pub fn told(self) -> Self {
+    pub fn already_reported(self) -> Self {
         Self { message: String::new(), ..self }
     }
 
@@ -170,7 +169,7 @@ pub fn run(version: &'static str, serve: impl FnOnce(&Path) -> Result<(), Failur
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {
-                tell(format_args!("payswitch: {}", failure.message));
+                print_err(format_args!("payswitch: {}", failure.message));
             }
             ExitCode::from(failure.exit as u8)
         }
@@ -238,13 +237,13 @@ fn config_file(named: Option<PathBuf>, variable: Option<OsString>) -> Result<Pat
     Ok(path)
 }
 
-/// Runs an HTTP front until it is told to stop.
+/// Runs an HTTP API server until it is signalled to stop.
 fn run_http(path: &Path) -> Result<(), Failure> {
     let signals = Signals::listen().map_err(|error| Failure::new(Exit::Environment, error))?;
     let config = HttpConfig::load(path)?;
     messages::start(config.messages.format)
         .map_err(|error| Failure::new(Exit::Environment, error))?;
-    messages::end_at_panic(Exit::Environment as i32);
+    messages::exit_on_panic(Exit::Environment as i32);
     let served = http::run(config, signals);
     messages::flush();
     Ok(served?)
@@ -253,13 +252,13 @@ fn run_http(path: &Path) -> Result<(), Failure> {
 /// Writes to the standard output; a closed pipe (`| head`) is the reader's
 /// choice and no failure.
 fn print(out: &mut impl std::io::Write, text: fmt::Arguments<'_>) -> Result<(), Failure> {
-    written(out.write_fmt(text))
+    check_write(out.write_fmt(text))
 }
 
-/// Asks on the standard error. `None`: the reply is neither yes nor no.
-fn ask(input: &mut impl BufRead, question: &str) -> Option<bool> {
+/// Prompts on the standard error. Returns `None` if the reply is neither yes nor no.
+fn prompt_yes_no(input: &mut impl BufRead, prompt: &str) -> Option<bool> {
     const REPLY_MAX: u64 = 256;
-    drop(write!(std::io::stderr(), "{question} "));
+    drop(write!(std::io::stderr(), "{prompt} "));
     let mut reply = String::new();
     input.take(REPLY_MAX).read_line(&mut reply).ok()?;
     match reply.trim().to_lowercase().as_str() {
@@ -269,21 +268,21 @@ fn ask(input: &mut impl BufRead, question: &str) -> Option<bool> {
     }
 }
 
-/// Whether a person can see a question and reply to it.
+/// Whether a person can see a prompt and reply to it.
 fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
 /// Writes a line to the standard error, and ignores errors such as a closed pipe.
-fn tell(text: fmt::Arguments<'_>) {
+fn print_err(text: fmt::Arguments<'_>) {
     drop(writeln!(std::io::stderr(), "{text}"));
 }
 
 fn finish(out: &mut impl std::io::Write) -> Result<(), Failure> {
-    written(out.flush())
+    check_write(out.flush())
 }
 
-fn written(result: std::io::Result<()>) -> Result<(), Failure> {
+fn check_write(result: std::io::Result<()>) -> Result<(), Failure> {
     match result {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Failure::new(Exit::Environment, format_args!("cannot write the output: {error}")))

@@ -3,12 +3,12 @@
 // A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 pub mod bills;
+pub mod callbacks;
 pub mod cli;
 mod cluster;
 pub mod gateway;
 mod inspect;
 pub mod link;
-pub mod notices;
 mod retention;
 pub mod serve;
 mod trial;

@@ -17,8 +17,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     // Install the signal handlers first, and only for `serve`: other commands may simply end.
-    let serves = std::env::args_os().nth(1).is_some_and(|command| command == "serve");
-    let signals = serves.then(Signals::listen);
+    let is_serve = std::env::args_os().nth(1).is_some_and(|command| command == "serve");
+    let signals = is_serve.then(Signals::listen);
     cli::run(build_version::version!(), |path| serve(path, signals.unwrap_or_else(Signals::listen)))
 }
 
@@ -28,13 +28,13 @@ fn serve(path: &Path, signals: io::Result<Signals>) -> Result<(), Failure> {
     let config = Config::load(path);
     let format = config.as_ref().map_or(MessageFormat::Text, |config| config.messages.format);
     messages::start(format).map_err(|error| Failure::new(Exit::Environment, error))?;
-    messages::end_at_panic(Exit::Environment as i32);
-    let served = run(config, signals);
-    if let Err(failure) = &served {
+    messages::exit_on_panic(Exit::Environment as i32);
+    let result = run(config, signals);
+    if let Err(failure) = &result {
         error!(exit = failure.exit as u8, "payswitch: {}", failure.message);
     }
     messages::flush();
-    served.map_err(Failure::told)
+    result.map_err(Failure::already_reported)
 }
 
 fn run(config: Result<Config, ConfigError>, signals: io::Result<Signals>) -> Result<(), Failure> {

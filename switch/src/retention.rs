@@ -1,5 +1,4 @@
-//! Deletes archives and providers' bills by age (docs/operate/personal-data.md). Tested by
-//! `tests/it/retention.rs`.
+//! Deletes log archives and providers' bills by age (docs/operate/personal-data.md).
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -15,11 +14,11 @@ use crate::clock;
 use crate::config::Config;
 use crate::metrics::Metrics;
 
-const PAUSE: Duration = Duration::from_secs(600);
+const INTERVAL: Duration = Duration::from_secs(600);
 const BOOKS_POLL: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 86_400_000;
 
-/// Starts a thread that ends with the metrics, if the configuration limits any age.
+/// Starts the thread if any age limit is configured. It exits when `metrics` is dropped.
 pub(crate) fn start(config: &Config, metrics: &Arc<Metrics>) -> io::Result<()> {
     if config.log.archive_days.or(bill_days(config)).is_none() {
         return Ok(());
@@ -37,14 +36,14 @@ fn bill_days(config: &Config) -> Option<u32> {
 
 fn run(config: &Config, metrics: &Weak<Metrics>) {
     storage::disk::become_background();
-    let mut confirmed = RetentionClock::open(config.data_dir.join("retention-clock.json"));
+    let mut trusted_clock = RetentionClock::open(config.data_dir.join("retention-clock.json"));
     while let Some(as_of_ms) = metrics.upgrade().map(|it| it.books.as_of_ms.value()) {
         // New or rebuilt books may not have marked the archives that they need yet.
         if config.books.is_some() && as_of_ms == 0 {
             thread::sleep(BOOKS_POLL);
             continue;
         }
-        let now_ms = confirmed.read(clock::now());
+        let now_ms = trusted_clock.read(clock::now());
         if let Some(days) = config.log.archive_days {
             let before_ms = now_ms.saturating_sub(u64::from(days) * DAY_MS);
             report("archives", delete_archives(&config.worker_log().dir, before_ms));
@@ -53,7 +52,7 @@ fn run(config: &Config, metrics: &Weak<Metrics>) {
             let folder = bills::folder(&config.data_dir);
             report("bills", bills::retention::delete_old(&folder, days, now_ms));
         }
-        thread::sleep(PAUSE);
+        thread::sleep(INTERVAL);
     }
 }
 

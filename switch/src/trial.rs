@@ -1,7 +1,7 @@
 //! Tests an account at its provider without moving money, in `payswitch try` or in a site.
 //!
 //! The transcript is meant for bug reports, so a provider's text reaches it only through a
-//! [`Redactor`](crate::channel::redact::Redactor). Tested against the simulators.
+//! [`Redactor`](crate::channel::redact::Redactor).
 
 mod bill;
 pub(crate) mod https;
@@ -21,17 +21,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use transcript::Transcript;
 
-/// The time for all checks that move no money.
+/// The total time limit for the checks that move no money.
 pub(crate) const BUDGET: Duration = Duration::from_secs(55);
-/// The wait for one connection or response.
+/// The time limit for one connection or response.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// Wallets require at least a minute, and the Shouqianba bridge five.
+/// The test order's lifetime. Wallets require at least a minute, the Shouqianba bridge five.
 const ORDER_LIFE_MS: u64 = 300_000;
-/// How this command's order IDs begin.
+/// The prefix of test orders' IDs.
 pub(crate) const ORDER_PREFIX: &str = "try-";
-/// Ends the failure of a query that may only lack a sub-merchant.
+/// Appended to the error of a query that may only lack a sub-merchant.
 pub(crate) const PARTNER_HINT: &str = "a partner's account is MCHID/SUB_MCHID";
-/// Ends the digest of a test order, which is in no log. The simulators and the audit recognise it.
+/// The end of a test order's digest. Such an order is in no log. The simulators and the audit
+/// recognise it.
 const DIGEST_SUFFIX: &[u8; 8] = b"try-only";
 
 /// Where the account's keys come from.
@@ -40,16 +41,16 @@ pub(crate) enum Keys {
     Files(Option<User>),
     /// Files that no site reads.
     Sandbox,
-    /// The link of the site that runs the trial, or why it lacks them.
-    Link(Result<Arc<dyn Adapter>, String>),
+    /// The adapter that a running site uses, or why it lacks the account's keys.
+    Running(Result<Arc<dyn Adapter>, String>),
 }
 
-/// What is being tested.
+/// One test run: the account and channel under test, and its deadline.
 pub(crate) struct Trial<'a> {
     pub(crate) config: &'a Config,
-    /// With the sandbox's address and keys, if they were given.
+    /// The channel, with the sandbox's address and keys if they were given.
     pub(crate) channel: ChannelSection,
-    /// Empty at a native channel.
+    /// The account under test. Empty at a native channel.
     pub(crate) account: &'a str,
     /// An Alipay seller's token; otherwise empty.
     pub(crate) grant: String,
@@ -79,8 +80,8 @@ impl<'a> Trial<'a> {
         format!("payswitch {}, channel {name}: {}", env!("CARGO_PKG_VERSION"), subject.trim_end())
     }
 
-    /// The check `key files`. Root can read keys that the site cannot, so it also loads them as the
-    /// site's user.
+    /// Runs the check `key files`. Root can read keys that the site cannot, so it also loads them
+    /// as the site's user.
     pub(crate) fn load_keys<T>(
         &self,
         transcript: &mut Transcript<'_>,
@@ -88,9 +89,9 @@ impl<'a> Trial<'a> {
         load: impl Fn() -> Result<T, String> + Sync,
     ) -> Option<T> {
         let mut result = load();
-        if let (Keys::Files(Some(service)), Ok(_)) = (&self.keys, &result) {
-            let name = &service.name;
-            match service.run(|| load().err()) {
+        if let (Keys::Files(Some(user)), Ok(_)) = (&self.keys, &result) {
+            let name = &user.name;
+            match user.run(|| load().err()) {
                 Ok(None) => {}
                 Ok(Some(why)) => {
                     result =
@@ -111,7 +112,7 @@ impl<'a> Trial<'a> {
         OutTradeNo::parse(id.as_bytes()).expect("20 letters, digits and hyphens")
     }
 
-    /// A request about one minor unit, under an ID that no payment has.
+    /// Builds a request for one minor unit, under an ID that no payment has.
     pub(crate) fn request(&self, kind: u8) -> ChannelRequest {
         let mut digest = self.seed;
         digest[8..].copy_from_slice(DIGEST_SUFFIX);

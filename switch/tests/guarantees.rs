@@ -59,7 +59,7 @@ fn rows<'a>(page: &'a str, heading: &str) -> Vec<Vec<&'a str>> {
     rows.map(|row| row.split('|').skip(1).map(str::trim).collect()).collect()
 }
 
-/// What names each row: the bold part of its first cell, or else the whole cell.
+/// Returns each row's label: the bold part of its first cell, or else the whole cell.
 fn labels<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
     let cells = rows(page, heading).into_iter().map(|row| row[0]);
     cells.map(|cell| cell.split("**").nth(1).unwrap_or(cell).trim_end_matches('.')).collect()

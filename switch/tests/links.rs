@@ -63,11 +63,11 @@ fn links(page: &str) -> impl Iterator<Item = &str> {
 /// The pages that a comment, message or alert rule names, relative to the manual.
 fn mentions(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-#".contains(c))
-        .filter(|word| word.contains(".md"))
-        .map(|word| word.trim_end_matches('.'))
-        .filter_map(|word| {
-            let relative = word.trim_start_matches(['.', '/']);
-            word.strip_prefix(INSTALLED).or(relative.strip_prefix("docs/"))
+        .filter(|token| token.contains(".md"))
+        .map(|token| token.trim_end_matches('.'))
+        .filter_map(|token| {
+            let relative = token.trim_start_matches(['.', '/']);
+            token.strip_prefix(INSTALLED).or(relative.strip_prefix("docs/"))
         })
 }
 

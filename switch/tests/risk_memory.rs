@@ -1,5 +1,5 @@
-//! The memory of the risk rules, with 100,000 merchants at their fullest and ten million devices.
-//! A program of its own with one test: nothing else may allocate beside the measurement.
+//! Bounds the memory of the risk rules, with 100,000 worst-case merchants and ten million devices.
+//! This is a separate program, because nothing else may allocate during the measurement.
 #![allow(unsafe_code, reason = "a counting allocator must implement GlobalAlloc")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -15,27 +15,27 @@ const MERCHANTS: usize = 100_000;
 const DEVICES: u64 = 10_000_000;
 const SHARDS: u16 = 12;
 
-struct Counting;
+struct CountingAllocator;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: every call goes to the system allocator unchanged.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.fetch_add(layout.size(), Relaxed);
+        LIVE_BYTES.fetch_add(layout.size(), Relaxed);
         // SAFETY: the caller's contract is handed on.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Relaxed);
+        LIVE_BYTES.fetch_sub(layout.size(), Relaxed);
         // SAFETY: the caller's contract is handed on.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn rules(text: &str) -> Rules {
     toml::from_str(text).unwrap()
@@ -56,9 +56,9 @@ fn payment(merchant: usize) -> (u16, Payment) {
 }
 
 fn growth(work: impl FnOnce()) -> usize {
-    let before = HELD.load(Relaxed);
+    let before = LIVE_BYTES.load(Relaxed);
     work();
-    HELD.load(Relaxed) - before
+    LIVE_BYTES.load(Relaxed) - before
 }
 
 #[test]
@@ -66,7 +66,8 @@ fn growth(work: impl FnOnce()) -> usize {
 fn memory_is_bounded() {
     let all: Vec<_> = (0..MERCHANTS).map(payment).collect();
     let mut watcher = Watcher::new(Rules::default(), SHARDS, RandomState::new());
-    // More currencies than are kept. The room for all days comes with a currency's first payment.
+    // These are more currencies than are tracked. A currency's first payment allocates all its
+    // days.
     let takings = growth(|| {
         for code in [b"CNY", b"USD", b"EUR", b"JPY", b"GBP"] {
             let currency = Currency::new(*code).unwrap();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Rows by room: `| 3 | `config` | ...`.
+/// Returns each module's row number, from rows such as `| 3 | `config` | ...`.
 fn rows() -> BTreeMap<String, u32> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/architecture.md");
     let page = fs::read_to_string(page).unwrap();
@@ -13,9 +13,9 @@ fn rows() -> BTreeMap<String, u32> {
     for line in page.lines() {
         let mut cells = line.split('|').map(str::trim).skip(1);
         let Some(row) = cells.next().and_then(|cell| cell.parse().ok()) else { continue };
-        let rooms = cells.next().unwrap_or_default();
-        for room in rooms.split('`').skip(1).step_by(2) {
-            assert_eq!(rows.insert(room.to_owned(), row), None, "{room} stands in two rows");
+        let modules = cells.next().unwrap_or_default();
+        for module in modules.split('`').skip(1).step_by(2) {
+            assert_eq!(rows.insert(module.to_owned(), row), None, "{module} stands in two rows");
         }
     }
     rows
@@ -24,7 +24,7 @@ fn rows() -> BTreeMap<String, u32> {
 fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        // Tests may look everywhere, and the simulation plays whole clusters.
+        // Tests and the cluster simulation may use any module.
         let is_test =
             ["tests", "tests.rs", "sim", "testing.rs"].iter().any(|it| path.ends_with(it));
         if is_test {
@@ -38,7 +38,7 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The rooms that a file names, its own included.
+/// Returns the top-level modules that a file refers to, including its own.
 fn used(text: &str) -> impl Iterator<Item = &str> {
     let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let code = product.lines().filter(|line| !line.trim_start().starts_with("//"));
@@ -48,7 +48,7 @@ fn used(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn a_room_uses_only_rooms_above_it() {
+fn a_module_uses_only_modules_above_it() {
     for src in ["src", "base/src", "worker/src"] {
         check(&Path::new(env!("CARGO_MANIFEST_DIR")).join(src));
     }
@@ -62,13 +62,13 @@ fn check(src: &Path) {
     let mut seen = 0;
     for file in files {
         let inner = file.strip_prefix(src).unwrap();
-        let room = inner.components().next().unwrap().as_os_str().to_str().unwrap();
-        let room = room.trim_end_matches(".rs");
-        if matches!(room, "lib" | "main") {
+        let module = inner.components().next().unwrap().as_os_str().to_str().unwrap();
+        let module = module.trim_end_matches(".rs");
+        if matches!(module, "lib" | "main") {
             continue;
         }
-        let Some(row) = rows.get(room) else { panic!("{room} stands in no row") };
-        for other in used(&fs::read_to_string(&file).unwrap()).filter(|other| *other != room) {
+        let Some(row) = rows.get(module) else { panic!("{module} stands in no row") };
+        for other in used(&fs::read_to_string(&file).unwrap()).filter(|other| *other != module) {
             seen += 1;
             if rows.get(other).is_none_or(|of| of >= row) {
                 wrong.push(format!("{} uses {other}", inner.display()));

@@ -7,7 +7,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use switch::admin::api::SessionRole;
-use switch::admin::auth::session::Statement;
+use switch::admin::auth::session::SessionStatement;
 use switch::config::Config;
 use switch::tls::Credentials;
 use tests::{Deployment, done, http};
@@ -18,7 +18,7 @@ pub(crate) fn token(deployment: &Deployment, minutes: u64) -> String {
     let [cert, key] = ["pem", "key"].map(|end| deployment.file(&format!("certs/admin.{end}")));
     let (person, begins_ms) =
         (("admin", SessionRole::Operator), deployment.now_ms() - minutes * 60_000);
-    let statement = Statement::new(person, config.cluster, begins_ms, 8).unwrap();
+    let statement = SessionStatement::new(person, config.cluster, begins_ms, 8).unwrap();
     statement.sign(&Credentials::load(&cert, &key, &config.admin.ca).unwrap()).unwrap()
 }
 

@@ -32,7 +32,7 @@ mod rows {
     }
 }
 
-use crate::queues::reach::{Health, Link, Row};
+use crate::queues::reach::{Health, PeerReach, Row};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 use fuzz::round_trip;
@@ -83,7 +83,8 @@ fn check_snapshot(mut packet: Vec<u8>) -> bool {
 pub fn seeds() -> Vec<Vec<u8>> {
     let target = (1, ShortText::new(b"signer").unwrap());
     let health = Some(Health { failing: [(target, 50)].into(), ..Health::default() });
-    let row = Row { links: vec![Link::default()], unreachable: vec![2], health, ..Row::default() };
+    let row =
+        Row { links: vec![PeerReach::default()], unreachable: vec![2], health, ..Row::default() };
     let ends = vec![LogEnd { term: 1, index: Some(2) }];
     let positions = vec![lag::Position { applied: 1, stamp_us: 2 }];
     let progress = lag::Progress { disk_hung: true, positions, lags_s: vec![Some(3), None] };

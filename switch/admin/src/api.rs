@@ -12,8 +12,8 @@ pub use lists::*;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 
-/// The most lines of a list that a site returns.
-pub const LINES_MAX: usize = 10_000;
+/// The maximum number of entries in a list that a site returns.
+pub const LIST_ITEMS_MAX: usize = 10_000;
 
 /// Percent-encodes a query value for the admin server.
 pub fn percent_encode(text: &str) -> String {

@@ -6,7 +6,7 @@ mod download;
 
 use super::api::{ErrorBody, ErrorDetail};
 use crate::config::{Address, AdminView, Config};
-use crate::tls::{self, Audience, Certificate, Credentials, TlsError, Unfit};
+use crate::tls::{self, Audience, CertProblem, Certificate, Credentials, TlsError};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -27,15 +27,15 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-const PROBE_MAX: Duration = Duration::from_secs(2);
-const CLOSE_MAX: Duration = Duration::from_secs(1);
-const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Earlier than the sites' alarm, so that people renew before anybody gets a ticket, seconds.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// How long before a certificate's expiry the client warns. This precedes the sites' alarm.
 const WARN_BEFORE_S: i64 = 30 * 86_400;
-/// Begins the lines on standard error that are no failure.
+/// The prefix of warnings on standard error.
 pub const WARNING: &str = "payswitch: warning:";
 
-/// Why a request has no usable answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The configuration lacks a setting that the client needs.
@@ -44,9 +44,9 @@ pub enum ClientError {
     /// A certificate or key is unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The operator's certificate is not valid. The site would refuse it without giving a reason.
+    /// The operator's certificate is not valid. The site would reject it without giving a reason.
     #[error("{0}")]
-    Unfit(Box<Certificate>),
+    InvalidCertificate(Box<Certificate>),
     /// The site cannot be reached.
     #[error(
         "cannot reach {address}: {source}; is the site running? If there are other sites, run the \
@@ -58,7 +58,7 @@ pub enum ClientError {
         /// The cause.
         source: std::io::Error,
     },
-    /// The connection broke or spoke no HTTP.
+    /// The connection broke, or the response was not HTTP.
     #[error("the connection to {address} failed: {message}")]
     Broken {
         /// Its admin address.
@@ -66,7 +66,7 @@ pub enum ClientError {
         /// The cause.
         message: String,
     },
-    /// No answer in time.
+    /// No response arrived in time.
     #[error("no response from {address} within {waited:?}")]
     Timeout {
         /// Its admin address.
@@ -74,44 +74,44 @@ pub enum ClientError {
         /// The time-out.
         waited: Duration,
     },
-    /// The server refused.
+    /// The server rejected the request.
     #[error("{message} ({code})")]
-    Refused {
+    Rejected {
         /// HTTP status.
         status: u16,
-        /// Code to branch on.
+        /// The machine-readable error code.
         code: String,
-        /// The reason, for people.
+        /// The human-readable reason.
         message: String,
-        /// The site to ask instead.
+        /// The ID of the site to send the request to instead.
         leader: Option<u16>,
     },
-    /// The answer does not have the format that this version expects.
+    /// The response does not have the format that this version expects.
     #[error("cannot parse the response: {0}")]
-    Answer(#[from] serde_json::Error),
+    BadResponse(#[from] serde_json::Error),
 }
 
 impl ClientError {
-    /// Whether the site gave no answer. It may still have executed the request.
-    pub fn is_silence(&self) -> bool {
+    /// Whether the site did not respond. It may still have executed the request.
+    pub fn is_no_response(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Broken { .. } | Self::Timeout { .. })
     }
 
     fn is_leaderless(&self) -> bool {
-        matches!(self, Self::Refused { code, .. } if code == "no_leader")
+        matches!(self, Self::Rejected { code, .. } if code == "no_leader")
     }
 }
 
 /// The most redirects to a leader that one request follows.
 const REDIRECTS_MAX: u32 = 3;
-/// How long a request waits for a shard to get a leader: sites far apart take 1.6 s to notice.
+/// How long a request waits for an election. Distant sites take 1.6 s to detect a failure.
 pub(super) const ELECTION_MAX: Duration = Duration::from_secs(3);
 pub(super) const ELECTION_POLL: Duration = Duration::from_millis(100);
 
 /// A client of one site. It follows redirects to the sites that lead.
 pub struct Client {
     site: Endpoint,
-    /// The sites by number.
+    /// All sites, with their IDs.
     sites: Vec<(u16, Endpoint)>,
     tls: Arc<rustls::ClientConfig>,
     timeout: Duration,
@@ -138,7 +138,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotConfigured`], [`ClientError::Tls`].
     pub fn new(config: &Config) -> Result<Self, ClientError> {
-        Self::of_view(&config.into())
+        Self::from_view(&config.into())
     }
 
     /// As [`Self::new`], without the rest of the configuration. A profile uses the first site that
@@ -146,7 +146,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Self::new`].
-    pub fn of_view(config: &AdminView) -> Result<Self, ClientError> {
+    pub fn from_view(config: &AdminView) -> Result<Self, ClientError> {
         let mut sites = Vec::new();
         for site in &config.sites {
             if let Some(address) = &site.admin {
@@ -161,7 +161,7 @@ impl Client {
             sites.first().ok_or(ClientError::NotConfigured("sites.admin"))?.1.clone()
         };
         let tls = Arc::new(Self::credentials(config)?.client(tls::ALPN_ADMIN)?);
-        let mut client = Self { site, sites, tls, timeout: PROBE_MAX };
+        let mut client = Self { site, sites, tls, timeout: PROBE_TIMEOUT };
         if config.this_site.is_none() {
             client.site = client.best_site().clone();
         }
@@ -185,16 +185,16 @@ impl Client {
     /// The operator's certificate and key, if they are valid now.
     ///
     /// # Errors
-    /// [`ClientError::NotConfigured`], [`ClientError::Tls`], [`ClientError::Unfit`].
+    /// [`ClientError::NotConfigured`], [`ClientError::Tls`], [`ClientError::InvalidCertificate`].
     pub fn credentials(config: &AdminView) -> Result<Credentials, ClientError> {
         let admin = &config.admin;
         let cert =
             admin.admin_cert.as_ref().ok_or(ClientError::NotConfigured("admin.admin_cert"))?;
         let key = admin.admin_key.as_ref().ok_or(ClientError::NotConfigured("admin.admin_key"))?;
         let credentials = Credentials::load(cert, key, &admin.ca)?;
-        let own = credentials.shown((), Audience::AdminServer).certificate;
-        if matches!(own.unfit, Some(Unfit::Ended(_) | Unfit::NotYet(_))) {
-            return Err(ClientError::Unfit(Box::new(own)));
+        let own = credentials.checked((), Audience::AdminServer).certificate;
+        if matches!(own.problem, Some(CertProblem::Expired(_) | CertProblem::NotYetValid(_))) {
+            return Err(ClientError::InvalidCertificate(Box::new(own)));
         }
         warn_of_expiry(&own);
         Ok(credentials)
@@ -215,12 +215,12 @@ impl Client {
         Ok(Self { site, sites: Vec::new(), tls, timeout: REQUEST_TIMEOUT })
     }
 
-    /// A copy of this client that asks `site` first. `None` if the configuration has no admin
+    /// A copy of this client that contacts `site` first. `None` if the configuration has no admin
     /// address for that site.
     pub fn at(&self, site: u16) -> Option<Self> {
-        let (_, there) = self.sites.iter().find(|(number, _)| *number == site)?;
+        let (_, endpoint) = self.sites.iter().find(|(id, _)| *id == site)?;
         Some(Self {
-            site: there.clone(),
+            site: endpoint.clone(),
             sites: self.sites.clone(),
             tls: Arc::clone(&self.tls),
             timeout: self.timeout,
@@ -266,7 +266,7 @@ impl Client {
                 Err(error) if error.is_leaderless() && Instant::now() < until => {
                     std::thread::sleep(ELECTION_POLL);
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
@@ -281,15 +281,15 @@ impl Client {
         let mut site = &self.site;
         for _ in 0..REDIRECTS_MAX {
             match self.request_at(site, method.clone(), path, body.clone()) {
-                Err(ClientError::Refused { leader: Some(leader), status, code, message }) => {
-                    let next = self.sites.iter().find(|(number, _)| *number == leader);
+                Err(ClientError::Rejected { leader: Some(leader), status, code, message }) => {
+                    let next = self.sites.iter().find(|(id, _)| *id == leader);
                     let Some((_, next)) = next else {
                         let leader = Some(leader);
-                        return Err(ClientError::Refused { leader, status, code, message });
+                        return Err(ClientError::Rejected { leader, status, code, message });
                     };
                     site = next;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
         self.request_at(site, method, path, body)
@@ -302,7 +302,7 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<T, ClientError> {
-        self.response(site, method, path, body).and_then(read)
+        self.response(site, method, path, body).and_then(decode_response)
     }
 
     fn response(
@@ -318,13 +318,13 @@ impl Client {
             .build()
             .map_err(|source| ClientError::Unreachable { address: address(), source })?;
         let exchange = self.exchange(site, method, path, body);
-        let answered = runtime.block_on(async {
+        let result = runtime.block_on(async {
             let timed = tokio::time::timeout(self.timeout, exchange).await;
             timed.unwrap_or(Err(ClientError::Timeout { address: address(), waited: self.timeout }))
         });
         // Do not wait for a name server that is down.
         runtime.shutdown_background();
-        answered
+        result
     }
 
     async fn exchange(
@@ -334,12 +334,12 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), ClientError> {
-        Line::open(site, Arc::clone(&self.tls)).await?.ask(method, path, body).await
+        AdminConnection::open(site, Arc::clone(&self.tls)).await?.request(method, path, body).await
     }
 }
 
 /// Warns once, although a command may create many clients.
-fn warn_of_expiry(Certificate { path, ends, .. }: &Certificate) {
+fn warn_of_expiry(Certificate { path, expiry: ends, .. }: &Certificate) {
     static WARNED: Once = Once::new();
     let soon = UnixTime::now().as_secs().cast_signed() + WARN_BEFORE_S;
     let Some(ends) = ends.filter(|ends| *ends < soon) else { return };
@@ -349,8 +349,8 @@ fn warn_of_expiry(Certificate { path, ends, .. }: &Certificate) {
     WARNED.call_once(|| drop(writeln!(std::io::stderr(), "{WARNING} {text}")));
 }
 
-/// Decodes an answer into its value or its refusal.
-pub(super) fn read<T: DeserializeOwned>(
+/// Decodes a response into its value or its error.
+pub(super) fn decode_response<T: DeserializeOwned>(
     (status, body): (StatusCode, Bytes),
 ) -> Result<T, ClientError> {
     if status.is_success() {
@@ -358,17 +358,17 @@ pub(super) fn read<T: DeserializeOwned>(
     }
     let ErrorDetail { code, message, leader, .. } =
         serde_json::from_slice::<ErrorBody>(&body)?.error;
-    Err(ClientError::Refused { status: status.as_u16(), code, message, leader })
+    Err(ClientError::Rejected { status: status.as_u16(), code, message, leader })
 }
 
 /// A connection to a site's admin server.
-pub(super) struct Line {
+pub(super) struct AdminConnection {
     address: Address,
     sender: http1::SendRequest<Full<Bytes>>,
     connection: Option<JoinHandle<hyper::Result<()>>>,
 }
 
-impl Line {
+impl AdminConnection {
     pub(super) async fn open(
         site: &Endpoint,
         tls: Arc<rustls::ClientConfig>,
@@ -402,7 +402,7 @@ impl Line {
         // precedes the request, only the connection knows why.
         if (error.is_closed() || error.is_canceled())
             && let Some(connection) = self.connection.take()
-            && let Ok(Ok(Err(own))) = tokio::time::timeout(CLOSE_MAX, connection).await
+            && let Ok(Ok(Err(own))) = tokio::time::timeout(CLOSE_TIMEOUT, connection).await
             && !own.is_shutdown()
         {
             error = own;
@@ -414,7 +414,7 @@ impl Line {
         !self.sender.is_closed()
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &mut self,
         method: Method,
         path: &str,
@@ -423,8 +423,8 @@ impl Line {
         self.send(Request::builder().method(method).uri(path), body).await
     }
 
-    /// Passes a browser's request on: of its headers only the token.
-    pub(super) async fn pass(
+    /// Forwards a browser's request. Of its headers, only `Authorization` is kept.
+    pub(super) async fn forward(
         &mut self,
         head: &Parts,
         body: Bytes,
@@ -454,7 +454,7 @@ impl Line {
             .map_err(|error| broken(error.to_string()))?;
         let response = self.begin(request).await.map_err(broken)?;
         let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| broken(error.to_string()))?;
         Ok((status, body.to_bytes()))
     }

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The running node, as operators see it. No method may block, because the server has one thread.
-/// Methods that need a worker return an [`Answer`]. Each feature declares its own part, and the
-/// methods here serve several.
+/// Methods that need a worker return a [`PendingReply`]. Each feature declares its own part, and
+/// the methods here serve several.
 pub trait Control:
     AuthControl
     + MerchantControl
@@ -40,22 +40,22 @@ pub trait Control:
     /// The site's metrics.
     fn metrics(&self) -> &Metrics;
 
-    /// An owner's settings, as this site knows them.
-    fn settings(&self, owner: Owner) -> Answer<Settings>;
+    /// Returns the settings of a merchant or shard, as this site knows them.
+    fn settings(&self, owner: Owner) -> PendingReply<Settings>;
 
     /// Checks that this site leads the owner's shard.
     ///
     /// # Errors
-    /// Another site does, or none.
+    /// Fails if another site leads the shard, or none does.
     fn check_leads(&self, owner: Owner) -> Result<(), ControlError>;
 
-    /// Executes a command through the log. The answer describes the effect and comes when the
+    /// Executes a command through the log. The response describes the effect and comes when the
     /// command's record is durable.
-    fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String>;
+    fn command(&self, operator: ShortText, command: AdminCommand) -> PendingReply<String>;
 }
 
-/// An answer that comes later. A dropped sender means that the node stops.
-pub type Answer<T> = oneshot::Receiver<Result<T, ControlError>>;
+/// A worker's future response. A dropped sender means that the node is stopping.
+pub type PendingReply<T> = oneshot::Receiver<Result<T, ControlError>>;
 
 /// Why the node did not execute a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,10 +63,10 @@ pub enum ControlError {
     /// No such merchant or payment.
     #[error("not found")]
     NotFound,
-    /// Another site leads the shard; ask there.
+    /// Another site leads the shard, and the request must be sent there.
     #[error("site {leader} leads this shard; send the request there")]
     NotLeader {
-        /// The site.
+        /// The leader's site ID.
         leader: u16,
     },
     /// The shard has no leader at present, or its leader has just changed.
@@ -75,9 +75,9 @@ pub enum ControlError {
     /// The worker's inbox is full.
     #[error("the site is overloaded; retry later")]
     Busy,
-    /// The request has failed; the text says why.
+    /// The request has failed, for the given reason.
     #[error("{0}")]
-    Refused(String),
+    Failed(String),
     /// The command is rejected.
     #[error(transparent)]
     Rejected(#[from] Rejection),

@@ -14,7 +14,7 @@ use std::path::Path;
 use switch_http::portable;
 
 pub(crate) const LIMIT: &str = "limit:integer?";
-pub(crate) const PART: &str = "shards? limit:integer?";
+pub(crate) const PART_QUERY: &str = "shards? limit:integer?";
 const JSON: &str = "application/json";
 /// Schemas that the payment API's document defines.
 const SHARED: [&str; 8] =
@@ -22,18 +22,18 @@ const SHARED: [&str; 8] =
 
 type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// What the table of routes does not say about a route.
+/// The documentation of one route.
 pub(crate) struct Operation {
     path: String,
-    /// Its group. Generators make a class of each.
+    /// The operation's group. Client generators make a class of each group.
     tag: &'static str,
     summary: &'static str,
     /// Parameters, separated by spaces: see [`parameter`].
     query: String,
-    /// `None`: it is a GET.
+    /// The request body's content type and schema, or `None` for a GET.
     request: Option<(&'static str, SchemaOf)>,
     response: Content,
-    needs_two: bool,
+    needs_approval: bool,
 }
 
 pub(crate) enum Content {
@@ -48,7 +48,7 @@ pub(crate) enum Content {
 impl Operation {
     pub(crate) fn new(path: &str, summary: &'static str, response: Content) -> Self {
         let (path, query) = (path.to_owned(), String::new());
-        Self { path, tag: "", summary, query, request: None, response, needs_two: false }
+        Self { path, tag: "", summary, query, request: None, response, needs_approval: false }
     }
 
     pub(crate) fn query(self, names: &str) -> Self {
@@ -56,10 +56,10 @@ impl Operation {
     }
 
     pub(crate) fn by_two_operators(self) -> Self {
-        Self { needs_two: true, ..self }
+        Self { needs_approval: true, ..self }
     }
 
-    /// Puts it into another group than its neighbours.
+    /// Overrides the operation's group.
     pub(crate) fn tag(self, tag: &'static str) -> Self {
         Self { tag, ..self }
     }
@@ -100,20 +100,20 @@ impl Operation {
                 other["responses"]["200"]["content"].clone()
             }
         };
-        let words = self.path.split(['/', '-']).filter(|it| *it != "v1" && !it.starts_with('{'));
-        let id = format!("{}{}", self.method(), Vec::from_iter(words).join("_"));
+        let segments = self.path.split(['/', '-']).filter(|it| *it != "v1" && !it.starts_with('{'));
+        let id = format!("{}{}", self.method(), Vec::from_iter(segments).join("_"));
         let mut operation = json!({
             "operationId": id,
             "tags": [self.tag],
             "summary": self.summary,
-            "description": admitted(access, &self.path),
+            "description": describe_access(access, &self.path),
             "parameters": parameters,
             "responses": {
                 "200": { "description": "Success.", "content": content },
                 "default": { "$ref": "#/components/responses/Error" },
             },
         });
-        if self.needs_two {
+        if self.needs_approval {
             let description = "Only proposed. A second operator must send the same request.";
             operation["responses"]["202"] =
                 json!({ "description": description, "content": content });
@@ -174,7 +174,7 @@ fn parameter(text: &str) -> Value {
     json!({ "name": name, "in": "query", "required": required, "schema": { "type": kind } })
 }
 
-fn admitted(access: Access, path: &str) -> String {
+fn describe_access(access: Access, path: &str) -> String {
     let staff = access.staff().iter().map(|role| role.name());
     let roles = Vec::from_iter(staff.chain(access.machine().map(|role| role.label()))).join(", ");
     match access {
@@ -255,7 +255,7 @@ fn payment_api() -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }
 
-/// `UPDATE=1` writes it.
+/// Run this test with `UPDATE=1` to regenerate the file.
 #[test]
 fn the_file_describes_every_route() {
     let document = document(operations(), &payment_api());

@@ -1,12 +1,12 @@
-//! Every route of the admin API, whom it admits, and its handler.
-//! `auth/access.rs` defines and enforces the access levels.
+//! The admin API's routes, each with its access level and handler. `auth/access.rs` defines and
+//! enforces the access levels.
 
 use crate::auth::access::Access::*;
-use crate::auth::access::Table;
+use crate::auth::access::RouteTable;
 use crate::merchants::providers;
 use crate::shared::Context;
 use crate::shared::command::submit;
-use crate::shared::request::Refusal;
+use crate::shared::request::ApiError;
 use crate::{api, console};
 use axum::Router;
 use axum::extract::Extension;
@@ -16,16 +16,16 @@ use axum::middleware::map_response;
 use axum::response::Response;
 use std::sync::Arc;
 
-pub(super) fn table() -> Table {
-    let files = Table::default().reads(Public, console::files());
+pub(super) fn table() -> RouteTable {
+    let files = RouteTable::default().reads(Public, console::files());
     [auth, merchants, payments, finance, cluster].iter().fold(files, |table, add| add(table))
 }
 
-fn auth(table: Table) -> Table {
+fn auth(table: RouteTable) -> RouteTable {
     use crate::auth::login;
     use crate::auth::staff::{self, enforce, recover, unlisted};
     table
-        .post("/v1/session/link", Read, login::link)
+        .post("/v1/session/link", Read, login::create_link)
         .post("/v1/session", Login, login::log_in)
         .post("/v1/session/challenge", Login, login::passkey::challenge)
         .post("/v1/session/passkey", Login, login::passkey::log_in)
@@ -38,7 +38,7 @@ fn auth(table: Table) -> Table {
         .post("/v1/staff/recover", Recovery, recover::recover)
 }
 
-fn merchants(table: Table) -> Table {
+fn merchants(table: RouteTable) -> RouteTable {
     use crate::merchants::accounts::{self, alipay, proposals, receivers};
     use crate::merchants::{
         codes, keys, links, names, onboarding, registry, risk, shops, stores, tokens, webhooks,
@@ -79,7 +79,7 @@ fn merchants(table: Table) -> Table {
         .post("/v1/account/reject", Decide, proposals::reject)
         .get("/v1/account/proposals", Read, proposals::of_merchant)
         .get("/v1/cluster/proposed-accounts", Read, proposals::of_cluster)
-        .get(proposals::PART, Lists, proposals::of_site)
+        .get(proposals::PART_PATH, Lists, proposals::of_site)
         .get("/v1/account/grants", Read, alipay::wrapped_grants)
         .post("/v1/merchant/receiver/add", Decide, receivers::add)
         .post("/v1/merchant/receiver/remove", Merchants, receivers::remove)
@@ -99,19 +99,21 @@ fn merchants(table: Table) -> Table {
         .get("/v1/risk/rules", Read, risk::rules)
 }
 
-fn payments(table: Table) -> Table {
-    use crate::payments::{actions, decide, events, lookup, refund, refunded, returned, story};
+fn payments(table: RouteTable) -> RouteTable {
+    use crate::payments::{
+        actions, decide, events, external_refunds, lookup, refund, refunded, story,
+    };
     table
         .get("/v1/lookup", Read, lookup::lookup)
         .get("/v1/lookup/part", Lists, lookup::part)
         .get("/v1/story", Read, story::story)
         .get("/v1/explain", Lists, story::explain)
         .get("/v1/attempts", Lists, story::attempts)
-        .get("/v1/answers", Read, story::answers)
+        .get("/v1/answers", Read, story::responses)
         .post("/v1/refund", Refund, refund::refund)
         .post("/v1/payments/refunded", Read, refunded::list)
-        .post("/v1/returned", Decide, returned::returned)
-        .post("/v1/merchant/events", Merchants, returned::events)
+        .post("/v1/returned", Decide, external_refunds::record)
+        .post("/v1/merchant/events", Merchants, external_refunds::events)
         .post("/v1/payment/close", Decide, actions::close)
         .post("/v1/payment/capture", Decide, submit::<api::StaffCaptureRequest>)
         .post("/v1/payment/finish", Decide, actions::finish)
@@ -120,21 +122,21 @@ fn payments(table: Table) -> Table {
         .get("/v1/cluster/in-doubt", Read, decide::cluster_in_doubt)
         .post("/v1/decide", Decide, decide::decide)
         .post("/v1/decide/check", Decide, decide::check)
-        .post("/v1/ask", Change, decide::ask)
+        .post("/v1/ask", Change, decide::query_channel)
         .get("/v1/in-doubt", Lists, decide::in_doubt)
         .get("/v1/cluster/events", Read, events::list)
         .get("/v1/events", Lists, events::part)
         .post("/v1/events/resend", Resend, submit::<api::ResendRequest>)
 }
 
-fn finance(table: Table) -> Table {
+fn finance(table: RouteTable) -> RouteTable {
     use crate::finance::bills::{self, acceptances, upload};
     use crate::finance::books;
-    use crate::finance::books::asker::{Merchant, Operator};
+    use crate::finance::books::scope::{Merchant, Operator};
     use crate::finance::statement::{self, copies, platform};
     use switch_base::merchants::store::TALLIES_PATH;
     table
-        .get("/v1/books/lines", Lists, books::lines::<Operator>)
+        .get("/v1/books/lines", Lists, books::records::<Operator>)
         .get("/v1/books/totals", Lists, books::totals::<Operator>)
         .get("/v1/books/export", Read, books::export::<Operator>)
         .get("/v1/books/refunds", Read, books::refunds::<Operator>)
@@ -143,7 +145,7 @@ fn finance(table: Table) -> Table {
         .get("/v1/books/trail", Sites, books::copies::trail)
         .get("/v1/books/tags", Sites, books::copies::tags)
         .get("/v1/books/start", Lists, books::show_start)
-        .get("/v1/books/merchants/{mch_id}/lines", Gateways, books::lines::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/lines", Gateways, books::records::<Merchant>)
         .get("/v1/books/merchants/{mch_id}/totals", Gateways, books::totals::<Merchant>)
         .get("/v1/books/merchants/{mch_id}/export", Gateways, books::export::<Merchant>)
         .get("/v1/books/merchants/{mch_id}/refunds", Gateways, books::refunds::<Merchant>)
@@ -171,7 +173,7 @@ fn finance(table: Table) -> Table {
         .get("/v1/statements/bundle", Lists, copies::bundle)
 }
 
-fn cluster(table: Table) -> Table {
+fn cluster(table: RouteTable) -> RouteTable {
     use crate::cluster::{backup, drain, health, kek, restore, routing, shards};
     table
         .get("/v1/live", Local, health::live)
@@ -208,15 +210,15 @@ fn cluster(table: Table) -> Table {
         .get(backup::ROWS, Sites, backup::rows)
 }
 
-/// The API as one service. Each port adds its `Listener` as an extension.
+/// Builds the API's router. Each port adds its `Listener` as an extension.
 pub(super) fn app(context: Arc<Context>) -> Router {
     table()
         .into_router()
         .method_not_allowed_fallback(async |method: Method, uri: Uri| {
             let message = format!("{} does not support {method}", uri.path());
-            Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message)
+            ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message)
         })
-        .fallback(async || Refusal::new(StatusCode::NOT_FOUND, "no_such_path", "no such path"))
+        .fallback(async || ApiError::new(StatusCode::NOT_FOUND, "no_such_path", "no such path"))
         .layer(map_response(async |mut response: Response| {
             response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
             response

@@ -1,10 +1,10 @@
-//! The admin server's ports, on a thread of their own.
+//! The admin server: opens its ports and serves them on a dedicated thread.
 
 use crate::auth::access::Listener;
 use crate::auth::access::clients::{Clients, identify};
 use crate::auth::login::Logins;
 use crate::auth::staff::expiry;
-use crate::cluster::live::Live;
+use crate::cluster::live::Monitor;
 use crate::config::{AdminConfig, Config};
 use crate::control::Control;
 use crate::finance::books::Books;
@@ -13,7 +13,7 @@ use crate::routes;
 use crate::secret::Kek;
 use crate::shared::Context;
 use crate::shared::neighbours::Neighbours;
-use crate::tls::{AdminTls, Shown, Signers};
+use crate::tls::{AdminTls, CheckedTls, Signers};
 use axum::middleware::from_fn_with_state;
 use axum::{Extension, Router};
 use rustls::ServerConfig;
@@ -26,7 +26,7 @@ use switch_base::open_files::{CONSOLE_MAX, for_console};
 use tokio::sync::watch;
 
 /// Each port has its own limits, so a flood on the plain port cannot lock operators out.
-fn open(listener: Listener, socket: TcpListener, tls: Option<ServerTls>) -> io::Result<Port> {
+fn open_port(listener: Listener, socket: TcpListener, tls: Option<ServerTls>) -> io::Result<Port> {
     let connections_max = match listener {
         Listener::Loopback | Listener::Console => for_console(),
         Listener::Certificates => (for_console() / 4).max(64),
@@ -38,17 +38,17 @@ fn open(listener: Listener, socket: TcpListener, tls: Option<ServerTls>) -> io::
         head_max: 16 << 10,
         age: Duration::from_secs(60),
     };
-    // The share is large because all staff may come through one proxy or NAT.
+    // The per-address limit is high because all staff may come through one proxy or NAT.
     Ok(Port::new(socket, tls, bounds)?.at_most_per_address(connections_max / 4 * 3))
 }
 
-/// The routes as one listener serves them.
-fn app_at(listener: Listener, app: &Router, admin: &AdminConfig) -> Router {
+/// Adds one listener's middleware to the router.
+fn app_for(listener: Listener, app: &Router, admin: &AdminConfig) -> Router {
     let app = app.clone().layer(Extension(listener));
     if listener == Listener::Certificates {
         return app;
     }
-    // Less than the proxy's share, and still enough for an office behind it.
+    // The per-client limit is below the proxy's, but enough for an office behind it.
     let clients = Clients::new(admin, for_console() / 8 * 5);
     app.layer(from_fn_with_state(clients, identify))
 }
@@ -61,7 +61,7 @@ fn warn_of_low_limit(admin: &AdminConfig) {
     }
 }
 
-/// The certificates of the ports and the operators' authorities. A reload replaces them.
+/// The ports' certificates and the operators' CAs. A reload replaces them.
 #[derive(Clone)]
 pub struct AdminKeys {
     operators: ServerTls,
@@ -70,19 +70,19 @@ pub struct AdminKeys {
 }
 
 impl AdminKeys {
-    /// Begins with these settings.
+    /// Creates the keys from the initial TLS settings.
     pub fn new(tls: &AdminTls) -> Self {
         Self {
-            operators: ServerTls::new(fit(tls.operators.as_ref())),
-            console: ServerTls::new(fit(tls.console.as_ref())),
+            operators: ServerTls::new(usable_tls(tls.operators.as_ref())),
+            console: ServerTls::new(usable_tls(tls.console.as_ref())),
             signers: Arc::new(Mutex::new(tls.signers.clone())),
         }
     }
 
-    /// New connections, and all sessions, are judged by these settings from now on.
+    /// Replaces the TLS settings that new connections and all sessions are checked against.
     pub fn replace(&self, tls: &AdminTls) {
-        self.operators.replace(fit(tls.operators.as_ref()));
-        self.console.replace(fit(tls.console.as_ref()));
+        self.operators.replace(usable_tls(tls.operators.as_ref()));
+        self.console.replace(usable_tls(tls.console.as_ref()));
         *self.signers.lock().unwrap_or_else(PoisonError::into_inner) = tls.signers.clone();
     }
 
@@ -91,8 +91,8 @@ impl AdminKeys {
     }
 }
 
-fn fit(port: Option<&Shown<Arc<ServerConfig>>>) -> Option<Arc<ServerConfig>> {
-    port.filter(|port| port.certificate.unfit.is_none()).map(|port| Arc::clone(&port.settings))
+fn usable_tls(port: Option<&CheckedTls<Arc<ServerConfig>>>) -> Option<Arc<ServerConfig>> {
+    port.filter(|port| port.certificate.problem.is_none()).map(|port| Arc::clone(&port.settings))
 }
 
 /// A running admin server; stops when dropped.
@@ -121,17 +121,17 @@ impl AdminServer {
             config.admin.tls_listen.map(|at| listen("admin.tls_listen", at)).transpose()?;
         let console = config.admin.console_listen.map(|at| listen("admin.console_listen", at));
         let console = console.transpose()?;
-        let console_at = console.as_ref().map(TcpListener::local_addr).transpose()?;
-        let plain_at = plain.local_addr()?;
-        let secure_at = secure.as_ref().map(TcpListener::local_addr).transpose()?;
+        let console_addr = console.as_ref().map(TcpListener::local_addr).transpose()?;
+        let plain_addr = plain.local_addr()?;
+        let tls_addr = secure.as_ref().map(TcpListener::local_addr).transpose()?;
         let (stop, mut stopped) = watch::channel(false);
-        let live = Live::new(Arc::clone(&control), plain_at);
+        let live = Monitor::new(Arc::clone(&control), plain_addr);
         let books = Books::start(config, &*control)?;
         let neighbours = Neighbours::new(config, Arc::clone(&control));
         let watching = Arc::clone(&live).watch();
         let proposals = Mutex::default();
         let witnesses = config.witnesses();
-        let logins = Logins::new(config, keys.clone(), (plain_at, console_at));
+        let logins = Logins::new(config, keys.clone(), (plain_addr, console_addr));
         let context = Arc::new(Context {
             draining: Default::default(),
             control,
@@ -143,12 +143,12 @@ impl AdminServer {
             staff: crate::auth::staff::Staff::new(&config.admin),
             witnesses,
             csv_bills: config.bills.clone(),
-            channel_kinds: config.channels.iter().map(|it| (it.number, it.kind.clone())).collect(),
+            channel_kinds: config.channels.iter().map(|it| (it.id, it.kind.clone())).collect(),
             checkout_url: config.checkout_url().cloned(),
             checkout_appid: config.checkout.as_ref().and_then(|it| it.wechat_appid.clone()),
             link_key: config.link_key().cloned(),
             kek,
-            key_rules: crate::merchants::keys::Rules::of(config),
+            key_rules: crate::merchants::keys::KeyConfig::new(config),
             proposals,
             account_approvals: Default::default(),
             receiver_approvals: Default::default(),
@@ -166,19 +166,19 @@ impl AdminServer {
         let ports = sockets.into_iter().filter_map(|(listener, socket, tls)| {
             // The sockets must be registered with this runtime.
             let _entered = runtime.enter();
-            let port = open(listener, socket?, tls);
-            Some(port.map(|port| (port, app_at(listener, &app, &config.admin))))
+            let port = open_port(listener, socket?, tls);
+            Some(port.map(|port| (port, app_for(listener, &app, &config.admin))))
         });
         let ports = ports.collect::<io::Result<Vec<_>>>()?;
-        let certificate_files = expiry::Files::of(config);
+        let certificate_files = expiry::ExpiryFiles::new(config);
         let serve = move || {
             runtime.block_on(async {
                 tokio::spawn(watching);
                 tokio::spawn(crate::merchants::keys::upkeep::run(Arc::clone(&context)));
                 tokio::spawn(crate::auth::staff::record_first(Arc::clone(&context)));
-                tokio::spawn(crate::finance::statement::copies::keep(Arc::clone(&context)));
-                tokio::spawn(crate::finance::books::copies::keep(Arc::clone(&context)));
-                tokio::spawn(crate::finance::bills::upload_trail::keep(Arc::clone(&context)));
+                tokio::spawn(crate::finance::statement::copies::sync_loop(Arc::clone(&context)));
+                tokio::spawn(crate::finance::books::copies::sync_loop(Arc::clone(&context)));
+                tokio::spawn(crate::finance::bills::upload_trail::sync_loop(Arc::clone(&context)));
                 tokio::spawn(expiry::watch(Arc::clone(&context), certificate_files));
                 tokio::spawn(crate::cluster::drift::watch(context));
                 for (port, app) in ports {
@@ -189,7 +189,7 @@ impl AdminServer {
             });
         };
         let thread = Some(std::thread::Builder::new().name("admin".to_owned()).spawn(serve)?);
-        Ok(Self { plain: plain_at, tls: secure_at, console: console_at, stop, thread })
+        Ok(Self { plain: plain_addr, tls: tls_addr, console: console_addr, stop, thread })
     }
 
     /// Where plain HTTP listens.
@@ -217,8 +217,8 @@ impl Drop for AdminServer {
     }
 }
 
-fn listen(what: &str, address: SocketAddr) -> io::Result<TcpListener> {
+fn listen(key: &str, address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(address).map_err(|error| {
-        io::Error::new(error.kind(), format!("cannot listen on {address} for {what}: {error}"))
+        io::Error::new(error.kind(), format!("cannot listen on {address} for {key}: {error}"))
     })
 }

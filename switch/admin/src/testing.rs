@@ -4,9 +4,9 @@
 use crate::api::*;
 use crate::auth::AuthControl;
 use crate::client::Client;
-use crate::cluster::{ClusterControl, Work};
+use crate::cluster::{ClusterControl, ReadyFor};
 use crate::config::Config;
-use crate::control::{Answer, Control, ControlError};
+use crate::control::{Control, ControlError, PendingReply};
 use crate::engine::input::{AdminCommand, Ruling};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
@@ -42,7 +42,7 @@ pub struct StubNode {
     metrics: OnceLock<Metrics>,
 }
 
-fn now<T>(value: Result<T, ControlError>) -> Answer<T> {
+fn resolved<T>(value: Result<T, ControlError>) -> PendingReply<T> {
     let (sender, receiver) = oneshot::channel();
     assert!(sender.send(value).is_ok());
     receiver
@@ -54,25 +54,31 @@ impl Control for StubNode {
     }
 
     fn status(&self) -> Status {
-        let (state, away_since_ms, leads) = (SiteState::Serves, None, 12);
+        let (state, unreachable_since_ms, leads) = (SiteState::Serves, None, 12);
         let reason = self.not_ready.lock().unwrap().clone().unwrap_or_default();
         let shards = (0..12).map(|shard| ShardStatus { shard, leader: 1, ..Default::default() });
         Status {
             site: 1,
             ready: reason.is_empty(),
             reason,
-            sites: vec![SiteStatus { site: 1, state, away_since_ms, leads, ..Default::default() }],
+            sites: vec![SiteStatus {
+                site: 1,
+                state,
+                unreachable_since_ms,
+                leads,
+                ..Default::default()
+            }],
             shards: shards.collect(),
             ..Status::default()
         }
     }
 
-    fn settings(&self, owner: Owner) -> Answer<Settings> {
+    fn settings(&self, owner: Owner) -> PendingReply<Settings> {
         let Some(mch_id) = owner.mch_id() else {
-            return now(Ok(self.settings.lock().unwrap().clone()));
+            return resolved(Ok(self.settings.lock().unwrap().clone()));
         };
         let known = self.merchant.lock().unwrap().clone().filter(|it| it.mch_id == mch_id);
-        now(known.map(|merchant| merchant.settings).ok_or(ControlError::NotFound))
+        resolved(known.map(|merchant| merchant.settings).ok_or(ControlError::NotFound))
     }
 
     fn check_leads(&self, owner: Owner) -> Result<(), ControlError> {
@@ -80,19 +86,19 @@ impl Control for StubNode {
         if is_elsewhere { Err(ControlError::NotLeader { leader: 2 }) } else { Ok(()) }
     }
 
-    fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {
+    fn command(&self, operator: ShortText, command: AdminCommand) -> PendingReply<String> {
         let mut leaderless = self.leaderless.lock().unwrap();
         if *leaderless > 0 {
             *leaderless -= 1;
-            return now(Err(ControlError::NoLeader));
+            return resolved(Err(ControlError::NoLeader));
         }
         if let AdminCommand::Decide { ruling: Ruling::NotMoved, .. } = command {
-            return now(Err(ControlError::Refused("the attempt is not in doubt".to_owned())));
+            return resolved(Err(ControlError::Failed("the attempt is not in doubt".to_owned())));
         }
         if let AdminCommand::PreviewDecision { out_trade_no, .. } = command {
             let known = out_trade_no.as_str() != "404";
-            let refused = || ControlError::Refused("no such payment".to_owned());
-            return now(known.then(|| "it becomes PAID".to_owned()).ok_or_else(refused));
+            let rejected = || ControlError::Failed("no such payment".to_owned());
+            return resolved(known.then(|| "it becomes PAID".to_owned()).ok_or_else(rejected));
         }
         if let AdminCommand::PutMerchant { merchant, .. } = &command {
             *self.merchant.lock().unwrap() = Some(merchant.clone());
@@ -111,7 +117,7 @@ impl Control for StubNode {
             }
         }
         self.commands.lock().unwrap().push((operator, command));
-        now(Ok("done so".to_owned()))
+        resolved(Ok("done so".to_owned()))
     }
 }
 
@@ -122,12 +128,12 @@ impl AuthControl for StubNode {
 }
 
 impl MerchantControl for StubNode {
-    fn merchant(&self, mch_id: MchId) -> Answer<Merchant> {
+    fn merchant(&self, mch_id: MchId) -> PendingReply<Merchant> {
         let known = self.merchant.lock().unwrap().clone();
-        now(known.filter(|merchant| merchant.mch_id == mch_id).ok_or(ControlError::NotFound))
+        resolved(known.filter(|merchant| merchant.mch_id == mch_id).ok_or(ControlError::NotFound))
     }
 
-    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
+    fn merchant_in_use(&self, mch_id: MchId) -> PendingReply<MerchantInUse> {
         let known = self.merchant.lock().unwrap().clone().filter(|it| it.mch_id == mch_id);
         let in_use = |merchant| MerchantInUse {
             merchant: MerchantView::at(&merchant, 0),
@@ -135,109 +141,110 @@ impl MerchantControl for StubNode {
             today: Vec::new(),
             day_ends_ms: 0,
         };
-        now(known.map(in_use).ok_or(ControlError::NotFound))
+        resolved(known.map(in_use).ok_or(ControlError::NotFound))
     }
 
-    fn merchants(&self, _: MerchantSearch) -> Answer<MerchantPage> {
-        now(Ok(MerchantPage::default()))
+    fn merchants(&self, _: MerchantSearch) -> PendingReply<MerchantPage> {
+        resolved(Ok(MerchantPage::default()))
     }
 
-    fn find_stores(&self, _: String, _: usize) -> Answer<Vec<FoundStore>> {
-        now(Ok(Vec::new()))
+    fn find_stores(&self, _: String, _: usize) -> PendingReply<Vec<FoundStore>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn merchant_names(&self, _: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
-        now(Ok(Vec::new()))
+    fn merchant_names(&self, _: Vec<MchId>) -> PendingReply<Vec<(MchId, String)>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn own_account(&self, _: Owner, _: ShortText) -> Answer<String> {
-        now(Ok(String::new()))
+    fn own_account(&self, _: Owner, _: ShortText) -> PendingReply<String> {
+        resolved(Ok(String::new()))
     }
 
-    fn accounts_after(&self, _: Owner, set: ShortText, new: &str) -> Answer<Vec<SetAccount>> {
+    fn accounts_after(&self, _: Owner, set: ShortText, new: &str) -> PendingReply<Vec<SetAccount>> {
         let account = (!new.is_empty()).then(|| new.into());
-        now(Ok(vec![SetAccount { set, account, ..SetAccount::default() }]))
+        resolved(Ok(vec![SetAccount { set, account, ..SetAccount::default() }]))
     }
 
-    fn assigned_accounts(&self) -> Answer<Vec<Arc<str>>> {
-        now(Ok(Vec::new()))
+    fn assigned_accounts(&self) -> PendingReply<Vec<Arc<str>>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn account_holders(&self, _: ShortText, _: &str, _: usize) -> Answer<Vec<MchId>> {
-        now(Ok(Vec::new()))
+    fn account_holders(&self, _: ShortText, _: &str, _: usize) -> PendingReply<Vec<MchId>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn uses_keys(&self, _: &str, _: ShortText) -> Answer<bool> {
-        now(Ok(false))
+    fn uses_keys(&self, _: &str, _: ShortText) -> PendingReply<bool> {
+        resolved(Ok(false))
     }
 
-    fn newest_restore(&self) -> Answer<u64> {
-        now(Ok(0))
+    fn newest_restore(&self) -> PendingReply<u64> {
+        resolved(Ok(0))
     }
 
-    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
-        now(Ok(vec![(Owner::CLUSTER, self.settings.lock().unwrap().clone())]))
+    fn settings_with_proposals(&self) -> PendingReply<Vec<(Owner, Settings)>> {
+        resolved(Ok(vec![(Owner::CLUSTER, self.settings.lock().unwrap().clone())]))
     }
 
-    fn call_account(&self, _: &str, _: crate::channel::AccountCall) -> Answer<String> {
-        now(Err(ControlError::Refused("this node has no channel".into())))
+    fn call_account(&self, _: &str, _: crate::channel::AccountCall) -> PendingReply<String> {
+        resolved(Err(ControlError::Failed("this node has no channel".into())))
     }
 
-    fn agreement(&self, _: AgreementRequest) -> Answer<AgreementResult> {
-        now(Err(ControlError::NoLeader))
+    fn agreement(&self, _: AgreementRequest) -> PendingReply<AgreementResult> {
+        resolved(Err(ControlError::NoLeader))
     }
 
-    fn webhook_state(&self, _: MchId) -> Answer<crate::engine::WebhookState> {
-        now(Ok(Default::default()))
+    fn webhook_state(&self, _: MchId) -> PendingReply<crate::engine::WebhookState> {
+        resolved(Ok(Default::default()))
     }
 }
 
 impl PaymentControl for StubNode {
     fn find(
         &self,
-        _: crate::payments::Sought,
+        _: crate::payments::SearchKey,
         _: Option<BTreeSet<u16>>,
         _: usize,
-    ) -> Answer<Vec<Hit>> {
-        now(Ok(Vec::new()))
+    ) -> PendingReply<Vec<Hit>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn unused_links(&self, _: crate::payments::Sought) -> Answer<Vec<UnusedLink>> {
-        now(Ok(Vec::new()))
+    fn unused_links(&self, _: crate::payments::SearchKey) -> PendingReply<Vec<UnusedLink>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
+    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> PendingReply<Explain> {
         if mch_id.as_str() == "M404" {
-            return now(Err(ControlError::NotFound));
+            return resolved(Err(ControlError::NotFound));
         }
         let (mch_id, out_trade_no) = (mch_id.to_string(), out_trade_no.to_string());
         let (amount, currency) = (5_000, "CNY".to_owned());
-        now(Ok(Explain { mch_id, out_trade_no, amount, currency, ..Explain::default() }))
+        resolved(Ok(Explain { mch_id, out_trade_no, amount, currency, ..Explain::default() }))
     }
 
-    fn attempts(&self, _: MchId, _: OutTradeNo) -> Answer<Vec<StoryAttempt>> {
-        now(Ok(Vec::new()))
+    fn attempts(&self, _: MchId, _: OutTradeNo) -> PendingReply<Vec<StoryAttempt>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn refunded(&self, _: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
-        now(Ok(Vec::new()))
+    fn refunded(&self, _: Vec<TransactionId>) -> PendingReply<Vec<(TransactionId, i64)>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn in_doubt(&self, _: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
+    fn in_doubt(&self, _: Option<BTreeSet<u16>>, limit: usize) -> PendingReply<Vec<InDoubt>> {
         let item = |at: usize| InDoubt {
             mch_id: "M1".to_owned(),
             out_trade_no: at.to_string(),
             ..InDoubt::default()
         };
         let mut list: Vec<_> = (0..limit).map(item).collect();
-        // Payment 0 is over 1199.99 CNY, for which the channel took 1200.00.
+        // Payment 0 is for 1199.99 CNY, but the provider charged 1200.00.
         (list[0].amount, list[0].currency) = (119_999, "CNY".to_owned());
-        list[0].said = Some(Said { moved: Some(120_000), ..Said::default() });
-        now(Ok(list))
+        list[0].evidence =
+            Some(LatestEvidence { moved: Some(120_000), ..LatestEvidence::default() });
+        resolved(Ok(list))
     }
 
-    fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String> {
-        now(Ok(format!("{operator} asks channel {channel}")))
+    fn query_channel(&self, operator: ShortText, channel: u16) -> PendingReply<String> {
+        resolved(Ok(format!("{operator} asks channel {channel}")))
     }
 
     fn given_up_events(
@@ -245,17 +252,17 @@ impl PaymentControl for StubNode {
         mch_id: Option<MchId>,
         _: Option<BTreeSet<u16>>,
         limit: usize,
-    ) -> Answer<Vec<GivenUpEvent>> {
+    ) -> PendingReply<Vec<GivenUpEvent>> {
         let mch_id = mch_id.map_or_else(String::new, |mch_id| mch_id.to_string());
-        now(Ok(vec![GivenUpEvent { mch_id, ..GivenUpEvent::default() }; limit]))
+        resolved(Ok(vec![GivenUpEvent { mch_id, ..GivenUpEvent::default() }; limit]))
     }
 }
 
 impl FinanceControl for StubNode {}
 
 impl ClusterControl for StubNode {
-    fn ready(&self, work: Work) -> Result<(), String> {
-        let reason = self.not_ready.lock().unwrap().clone().filter(|_| work == Work::Payments);
+    fn ready(&self, work: ReadyFor) -> Result<(), String> {
+        let reason = self.not_ready.lock().unwrap().clone().filter(|_| work == ReadyFor::Payments);
         reason.map_or(Ok(()), Err)
     }
 
@@ -263,73 +270,78 @@ impl ClusterControl for StubNode {
         out.push_str("payswitch_up 1\n");
     }
 
-    fn channels(&self) -> Answer<Vec<KnownChannel>> {
-        now(Ok(vec![KnownChannel { channel: 1, name: "wallet".to_owned(), open: 3 }]))
+    fn channels(&self) -> PendingReply<Vec<KnownChannel>> {
+        resolved(Ok(vec![KnownChannel { channel: 1, name: "wallet".to_owned(), open: 3 }]))
     }
 
     fn rules(&self) -> Vec<crate::config::RouteSection> {
         Vec::new()
     }
 
-    fn usable_routes(&self) -> Answer<Vec<(usize, u16)>> {
-        now(Ok(Vec::new()))
+    fn usable_routes(&self) -> PendingReply<Vec<(usize, u16)>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn route(&self, _: crate::cluster::RouteQuestion) -> Answer<Route> {
-        now(Err(ControlError::NotFound))
+    fn route(&self, _: crate::cluster::RouteQuery) -> PendingReply<Route> {
+        resolved(Err(ControlError::NotFound))
     }
 
-    fn transfer(&self, shard: u16, site: u16) -> Answer<String> {
-        now(match shard {
+    fn transfer(&self, shard: u16, site: u16) -> PendingReply<String> {
+        resolved(match shard {
             0 => Ok(format!("shard 0 goes to site {site}")),
             _ => Err(ControlError::NotLeader { leader: 2 }),
         })
     }
 
-    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String> {
+    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> PendingReply<String> {
         self.command(operator, AdminCommand::SetDrained { site, drained, others: 0 })
     }
 
-    fn seek_member(
+    fn step_membership(
         &self,
         operator: ShortText,
         shard: u16,
         site: u16,
         member: bool,
-    ) -> Answer<MemberProgress> {
+    ) -> PendingReply<MemberProgress> {
         let text = format!("{operator}: {site} {member}");
-        now(match shard {
+        resolved(match shard {
             0 => Ok(MemberProgress { shard, done: true, text }),
             _ => Err(ControlError::NotLeader { leader: 2 }),
         })
     }
 
-    fn seek_voters(&self, operator: ShortText, shard: u16, voters: u64) -> Answer<MemberProgress> {
-        now(Ok(MemberProgress { shard, done: true, text: format!("{operator}: {voters:b}") }))
+    fn step_voters(
+        &self,
+        operator: ShortText,
+        shard: u16,
+        voters: u64,
+    ) -> PendingReply<MemberProgress> {
+        resolved(Ok(MemberProgress { shard, done: true, text: format!("{operator}: {voters:b}") }))
     }
 
-    fn raise_level(&self, operator: ShortText) -> Answer<String> {
-        now(Ok(format!("raised for {operator}")))
+    fn raise_level(&self, operator: ShortText) -> PendingReply<String> {
+        resolved(Ok(format!("raised for {operator}")))
     }
 
-    fn unclaimed(&self) -> Answer<crate::api::Unclaimed> {
-        now(Ok(Default::default()))
+    fn unclaimed(&self) -> PendingReply<crate::api::Unclaimed> {
+        resolved(Ok(Default::default()))
     }
 
-    fn kek_usage(&self) -> Answer<Vec<KekUsage>> {
-        now(Ok(Vec::new()))
+    fn kek_usage(&self) -> PendingReply<Vec<KekUsage>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn merchant_entries(&self, _: u16, _: usize, _: usize) -> Answer<Vec<Merchant>> {
-        now(Ok(Vec::new()))
+    fn merchant_entries(&self, _: u16, _: usize, _: usize) -> PendingReply<Vec<Merchant>> {
+        resolved(Ok(Vec::new()))
     }
 
-    fn backup_positions(&self) -> Answer<crate::cluster::backup::Positions> {
-        now(Err(ControlError::NotFound))
+    fn backup_positions(&self) -> PendingReply<crate::cluster::backup::Positions> {
+        resolved(Err(ControlError::NotFound))
     }
 
-    fn restore_plan(&self) -> Answer<RestorePlan> {
-        now(Ok(RestorePlan::default()))
+    fn restore_plan(&self) -> PendingReply<RestorePlan> {
+        resolved(Ok(RestorePlan::default()))
     }
 
     fn check_lost(
@@ -337,12 +349,12 @@ impl ClusterControl for StubNode {
         _: u16,
         rows: Vec<(LostEntry, Option<MchId>)>,
         _: BTreeSet<String>,
-    ) -> Answer<Vec<Result<LostEntry, Rejection>>> {
-        now(Ok(rows.into_iter().map(|(entry, _)| Ok(entry)).collect()))
+    ) -> PendingReply<Vec<Result<LostEntry, Rejection>>> {
+        resolved(Ok(rows.into_iter().map(|(entry, _)| Ok(entry)).collect()))
     }
 
-    fn backup_rows(&self, _: switch_worker::backup::RowQuery) -> Answer<bytes::Bytes> {
-        now(Err(ControlError::NotFound))
+    fn backup_rows(&self, _: switch_worker::backup::RowQuery) -> PendingReply<bytes::Bytes> {
+        resolved(Err(ControlError::NotFound))
     }
 }
 
@@ -386,7 +398,7 @@ pub fn start(
 }
 
 impl Site {
-    /// A configuration file that leads the command line to this server.
+    /// Points the configuration file at this server and returns the file's path.
     pub fn config_file(&self) -> String {
         let path = self.dir.path().join("site-1.toml");
         let text = std::fs::read_to_string(&path).unwrap();
@@ -413,14 +425,14 @@ impl Site {
         Client::with_credentials(address, "site-1.site.payswitch", &credentials).unwrap()
     }
 
-    /// Sends bytes to the plain port and reads the answer to its end.
+    /// Sends bytes to the plain port and reads the whole response.
     pub fn plain(&self, request: &[u8]) -> String {
         let mut stream = TcpStream::connect(self.server.plain_address()).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         stream.write_all(request).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     }
 
     pub fn plain_get(&self, path: &str) -> String {

@@ -16,9 +16,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use switch_base::hex;
 
-fn refusal<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> (u16, String, String) {
-    match answer {
-        Err(ClientError::Refused { status, code, message, .. }) => (status, code, message),
+fn rejection<T: std::fmt::Debug>(response: Result<T, ClientError>) -> (u16, String, String) {
+    match response {
+        Err(ClientError::Rejected { status, code, message, .. }) => (status, code, message),
         other => panic!("{other:?}"),
     }
 }
@@ -40,7 +40,7 @@ fn merchant(id: &str, secret: String) -> MerchantSpec {
 }
 
 #[test]
-fn plain_http_reads_and_nothing_else() {
+fn plain_http_is_read_only() {
     let site = site();
     assert!(site.plain_get("/ready").starts_with("HTTP/1.1 200 OK"));
     assert!(site.plain_get("/metrics").ends_with("payswitch_up 1\n"));
@@ -48,20 +48,20 @@ fn plain_http_reads_and_nothing_else() {
     let body = status.split_once("\r\n\r\n").unwrap().1;
     assert_eq!(serde_json::from_str::<Status>(body).unwrap().shards.len(), 12);
     for path in ["/v1/merchant?mch=M1", "/v1/in-doubt", "/v1/explain?mch=M1&out_trade_no=1"] {
-        let answer = site.plain_get(path);
-        assert!(answer.starts_with("HTTP/1.1 403"), "{path}: {answer}");
-        assert!(answer.contains("client_certificate_required"), "{path}: {answer}");
+        let response = site.plain_get(path);
+        assert!(response.starts_with("HTTP/1.1 403"), "{path}: {response}");
+        assert!(response.contains("client_certificate_required"), "{path}: {response}");
     }
     for path in ["/v1/merchant", "/v1/limit", "/v1/decide"] {
         let request = format!(
             "POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{{}}"
         );
-        let answer = site.plain(request.as_bytes());
-        assert!(answer.starts_with("HTTP/1.1 403"), "{path}: {answer}");
+        let response = site.plain(request.as_bytes());
+        assert!(response.starts_with("HTTP/1.1 403"), "{path}: {response}");
     }
     assert!(site.plain_get("/v1/other").starts_with("HTTP/1.1 404"));
-    let answer = site.plain(b"DELETE /status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-    assert!(answer.starts_with("HTTP/1.1 405"), "{answer}");
+    let response = site.plain(b"DELETE /status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+    assert!(response.starts_with("HTTP/1.1 405"), "{response}");
     assert!(site.control.commands.lock().unwrap().is_empty());
 }
 
@@ -74,17 +74,17 @@ fn a_command_waits_for_an_election_but_not_for_ever() {
             .post::<Done>("/v1/drain", &DrainRequest { site: 1, drained: true, force: false })
     };
     drain(1).unwrap();
-    assert_eq!(refusal(drain(u32::MAX)).1, "no_leader");
+    assert_eq!(rejection(drain(u32::MAX)).1, "no_leader");
     assert_eq!(site.commands(), 1);
 }
 
 #[test]
-fn a_site_that_does_not_serve_says_why() {
+fn an_unready_site_reports_the_reason() {
     let site = site();
     *site.control.not_ready.lock().unwrap() = Some("replaying the log".to_owned());
-    let answer = site.plain_get("/ready");
-    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
-    assert!(answer.ends_with("not ready: replaying the log\n"), "{answer}");
+    let response = site.plain_get("/ready");
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    assert!(response.ends_with("not ready: replaying the log\n"), "{response}");
     assert!(site.plain_get("/ready?for=payments").starts_with("HTTP/1.1 503"));
     assert!(site.plain_get("/ready?for=queries").starts_with("HTTP/1.1 200"));
     assert!(site.plain_get("/ready?for=money").starts_with("HTTP/1.1 400"));
@@ -101,8 +101,8 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
     let page = get("text/html,*/*;q=0.8");
     assert!(page.contains("content-security-policy: default-src 'none'"), "{page}");
     for (path, _, content) in console::FILES {
-        let answer = site.plain_get(path);
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with(content), "{path}");
+        let response = site.plain_get(path);
+        assert!(response.starts_with("HTTP/1.1 200") && response.ends_with(content), "{path}");
     }
     for named in
         page.split(['"', '\'']).filter(|part| part.ends_with(".js") || part.ends_with(".css"))
@@ -112,7 +112,7 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
 }
 
 #[test]
-fn vendored_files_are_those_of_the_registry() {
+fn vendored_files_match_the_registry() {
     let licenses = console::FILES.iter().find(|(path, ..)| *path == "/licenses").unwrap().2;
     let mut found = 0;
     for (path, _, content) in console::FILES {
@@ -124,11 +124,11 @@ fn vendored_files_are_those_of_the_registry() {
 }
 
 #[test]
-fn the_page_and_status_tell_since_when_what_is_wrong() {
+fn the_console_and_status_show_problems_and_their_start() {
     let site = site();
     let live = || {
-        let answer = site.plain_get("/v1/live");
-        let body = answer.split_once("\r\n\r\n").unwrap().1;
+        let response = site.plain_get("/v1/live");
+        let body = response.split_once("\r\n\r\n").unwrap().1;
         serde_json::from_str::<serde_json::Value>(body).unwrap()["own"].clone()
     };
     assert_eq!(live()["events"][0]["text"], "started");
@@ -151,18 +151,18 @@ fn the_page_and_status_tell_since_when_what_is_wrong() {
 }
 
 #[test]
-fn garbage_ends_its_own_connection_only() {
+fn garbage_closes_only_its_own_connection() {
     let site = site();
     assert!(site.plain(b"\x16\x03\x01 this is not http\r\n\r\n").starts_with("HTTP/1.1 400"));
     let mut long = b"GET /status HTTP/1.1\r\nx: ".to_vec();
     long.resize(64 << 10, b'a');
     long.extend_from_slice(b"\r\n\r\n");
     let mut stream = TcpStream::connect(site.server.plain_address()).unwrap();
-    // The server may close before all is written: both are fine.
+    // The server may close before everything is written, which is fine.
     let _ = stream.write_all(&long);
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    assert!(answer.is_empty() || answer.starts_with(b"HTTP/1.1 431"));
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    assert!(response.is_empty() || response.starts_with(b"HTTP/1.1 431"));
     assert!(site.plain_get("/ready").starts_with("HTTP/1.1 200"));
 }
 
@@ -201,12 +201,12 @@ fn operators_change_merchants_and_limits() {
         utc_offset: Some("8".to_owned()),
         ..Default::default()
     };
-    let (status, _, message) = refusal(operator.post::<Done>("/v1/limit", &request));
+    let (status, _, message) = rejection(operator.post::<Done>("/v1/limit", &request));
     assert_eq!(status, 400);
     assert!(["daily_cap", "CNX", "utc_offset"].iter().all(|at| message.contains(at)), "{message}");
 }
 
-/// Each entry of a request gets its own answer, and an invalid entry does not block the others.
+/// Each entry of a request gets its own result, and an invalid entry does not block the others.
 #[test]
 fn operators_put_many_merchants_at_once() {
     let site = site();
@@ -218,12 +218,12 @@ fn operators_put_many_merchants_at_once() {
     merchants[8].limits = None;
     let request = MerchantsRequest { merchants };
     let path = "/v1/merchants?replace=false";
-    let answers: Vec<EntryAnswer> = operator.post(path, &request).unwrap();
-    assert_eq!(answers.len(), 300);
-    assert!(answers.iter().enumerate().all(|(at, answer)| answer.id == format!("M{at}")));
-    let refused: Vec<_> = answers.iter().filter(|answer| answer.error.is_some()).collect();
-    assert_eq!((refused.len(), refused[0].id.as_str()), (1, "M7"));
-    assert!(refused[0].error.as_ref().unwrap().message.contains("keys[0].key_id"));
+    let responses: Vec<EntryResponse> = operator.post(path, &request).unwrap();
+    assert_eq!(responses.len(), 300);
+    assert!(responses.iter().enumerate().all(|(at, response)| response.id == format!("M{at}")));
+    let rejected: Vec<_> = responses.iter().filter(|response| response.error.is_some()).collect();
+    assert_eq!((rejected.len(), rejected[0].id.as_str()), (1, "M7"));
+    assert!(rejected[0].error.as_ref().unwrap().message.contains("keys[0].key_id"));
     let commands = site.control.commands.lock().unwrap();
     let existing = |at: usize| match commands[at].1 {
         AdminCommand::PutMerchant { existing, .. } => existing,
@@ -240,7 +240,7 @@ fn operators_suspend_merchants() {
     let operator = site.operator();
     let mut request = SuspendRequest { mch: "M1".into(), suspended: true, note: String::new() };
     let path = "/v1/merchant/suspend";
-    assert_eq!(refusal(operator.post::<Done>(path, &request)).0, 400, "somebody will ask why");
+    assert_eq!(rejection(operator.post::<Done>(path, &request)).0, 400, "somebody will ask why");
     request.note = "OPS-7".to_owned();
     let _: Done = operator.post(path, &request).unwrap();
     let commands = site.control.commands.lock().unwrap();
@@ -271,14 +271,14 @@ fn operators_move_leadership() {
     let commands = site.control.commands.lock().unwrap();
     assert_eq!(commands[0].1, AdminCommand::SetDrained { site: 2, drained: true, others: 0 });
     let request = TransferRequest { shard: 0, site: 3 };
-    let ask = AskRequest { channel: 2 };
-    let done: Done = operator.post("/v1/ask", &ask).unwrap();
+    let query = QueryChannelRequest { channel: 2 };
+    let done: Done = operator.post("/v1/ask", &query).unwrap();
     assert!(done.done.ends_with("asks channel 2"), "{}", done.done);
     let done: Done = operator.post("/v1/transfer", &request).unwrap();
     assert_eq!(done.done, "shard 0 goes to site 3");
     let request = TransferRequest { shard: 1, site: 3 };
     match operator.post::<Done>("/v1/transfer", &request) {
-        Err(ClientError::Refused { leader: Some(2), code, .. }) => assert_eq!(code, "not_leader"),
+        Err(ClientError::Rejected { leader: Some(2), code, .. }) => assert_eq!(code, "not_leader"),
         other => panic!("{other:?}"),
     }
 }
@@ -294,7 +294,7 @@ fn a_single_voter_needs_confirmation() {
     assert!(step(&[1, 3], false).unwrap().text.ends_with(": 1010"));
     for voters in [&[3][..], &[3, 3], &[0, 3], &[3, 64]] {
         let rejected = step(voters, false);
-        assert!(matches!(rejected, Err(ClientError::Refused { status: 400, .. })), "{voters:?}");
+        assert!(matches!(rejected, Err(ClientError::Rejected { status: 400, .. })), "{voters:?}");
     }
 }
 
@@ -313,18 +313,18 @@ fn operators_change_members() {
     let progress = step(0).unwrap();
     assert!(progress.done && progress.text.ends_with(": 4 true"), "{progress:?}");
     match step(1) {
-        Err(ClientError::Refused { leader: Some(2), code, .. }) => assert_eq!(code, "not_leader"),
+        Err(ClientError::Rejected { leader: Some(2), code, .. }) => assert_eq!(code, "not_leader"),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn operators_list_events_that_were_given_up_and_send_them_again() {
+fn operators_list_and_resend_given_up_events() {
     let site = site();
     let operator = site.operator();
     let list: Vec<GivenUpEvent> = operator.get("/v1/events?mch=M1&limit=2").unwrap();
     assert_eq!((list.len(), list[0].mch_id.as_str()), (2, "M1"));
-    // Above what a JavaScript number holds.
+    // This ID is too large for a JavaScript number.
     let id = (1 << 60) + 1;
     let one = ResendRequest { event_id: Some(format!("{id}")), ..ResendRequest::default() };
     let of = ResendRequest { mch: Some("M1".into()), ..ResendRequest::default() };
@@ -341,12 +341,12 @@ fn operators_list_events_that_were_given_up_and_send_them_again() {
     }
     let both = ResendRequest { shard: Some(3), ..of };
     for unclear in [both, ResendRequest::default()] {
-        assert_eq!(refusal(operator.post::<Done>("/v1/events/resend", &unclear)).0, 400);
+        assert_eq!(rejection(operator.post::<Done>("/v1/events/resend", &unclear)).0, 400);
     }
 }
 
 #[test]
-fn operators_ask_and_decide() {
+fn operators_list_and_decide_payments_in_doubt() {
     let site = site();
     let operator = site.operator();
     let list: Vec<InDoubt> = operator.get("/v1/in-doubt?limit=3").unwrap();
@@ -377,10 +377,10 @@ fn decisions_about_money_need_two_operators() {
     let list: Vec<InDoubt> = lee.get("/v1/in-doubt?limit=2").unwrap();
     assert_eq!(list[0].proposed, None);
     let proposed = list[1].proposed.as_ref().expect("it waits for lee");
-    assert_eq!((proposed.operator.as_str(), proposed.word.as_str()), ("admin", "--moved"));
+    assert_eq!((proposed.operator.as_str(), proposed.decision.as_str()), ("admin", "--moved"));
     assert!(proposed.note == "ticket 5" && proposed.until_ms > 0);
     request.success = false;
-    let (status, code, _) = refusal(lee.post::<Done>("/v1/decide", &request));
+    let (status, code, _) = rejection(lee.post::<Done>("/v1/decide", &request));
     assert_eq!((status, code.as_str()), (409, "contradicted"));
     request.success = true;
     request.note = "I looked".to_owned();
@@ -396,22 +396,22 @@ fn decisions_about_money_need_two_operators() {
     assert_eq!(notes.map(|note| note.to_string()), ["ticket 5", "I looked"]);
     drop(commands);
 
-    // A decision that would be refused is refused at once, without waiting for a second operator.
+    // An invalid decision is rejected at once, without waiting for a second operator.
     request.out_trade_no = "404".to_owned();
     for operator in [&ann, &lee] {
-        assert_eq!(refusal(operator.post::<Done>("/v1/decide", &request)).2, "no such payment");
+        assert_eq!(rejection(operator.post::<Done>("/v1/decide", &request)).2, "no such payment");
     }
     request.out_trade_no = "1".to_owned();
 
-    // The node can still refuse a decision that both operators agree on.
+    // The node can still reject a decision that both operators agree on.
     request.success = false;
     let _: Done = ann.post("/v1/decide", &request).unwrap();
-    let refused = refusal(lee.post::<Done>("/v1/decide", &request));
-    assert_eq!(refused, (409, "refused".to_owned(), "the attempt is not in doubt".to_owned()));
+    let rejected = rejection(lee.post::<Done>("/v1/decide", &request));
+    assert_eq!(rejected, (409, "refused".to_owned(), "the attempt is not in doubt".to_owned()));
 }
 
 #[test]
-fn a_word_about_money_led_elsewhere_is_sent_there_and_not_kept() {
+fn a_decision_at_a_follower_is_redirected_and_not_stored() {
     let site = site();
     let mut request = DecideRequest {
         mch: "M2".to_owned(),
@@ -424,7 +424,7 @@ fn a_word_about_money_led_elsewhere_is_sent_there_and_not_kept() {
     };
     for operator in [site.operator(), site.with_certificate("admin-2")] {
         match operator.post::<Done>("/v1/decide", &request) {
-            Err(ClientError::Refused { status: 421, leader: Some(2), .. }) => {}
+            Err(ClientError::Rejected { status: 421, leader: Some(2), .. }) => {}
             other => panic!("{other:?}"),
         }
     }
@@ -438,7 +438,7 @@ fn a_word_about_money_led_elsewhere_is_sent_there_and_not_kept() {
 fn bad_requests_get_clear_errors() {
     let site = site();
     let operator = site.operator();
-    let get = |path: &str| refusal(operator.get::<serde_json::Value>(path));
+    let get = |path: &str| rejection(operator.get::<serde_json::Value>(path));
     assert_eq!(get("/v1/merchant").0, 400);
     assert_eq!(get("/v1/merchant?mch=a%2Fb").0, 400);
     assert_eq!(get("/v1/merchant?mch=%zz").2, "mch: bad percent encoding");
@@ -450,7 +450,7 @@ fn bad_requests_get_clear_errors() {
     assert_eq!((status, code.as_str()), (421, "not_leader"));
     assert!(message.contains("site 2"), "{message}");
 
-    let post = |body: serde_json::Value| refusal(operator.post::<Done>("/v1/merchant", &body));
+    let post = |body: serde_json::Value| rejection(operator.post::<Done>("/v1/merchant", &body));
     let (status, _, message) = post(serde_json::json!({ "id": "M1", "colour": 1 }));
     assert!(status == 400 && message.contains("colour"), "{message}");
     let misplaced =
@@ -464,11 +464,11 @@ fn bad_requests_get_clear_errors() {
 }
 
 #[test]
-fn oversize_bodies_are_refused() {
+fn oversize_bodies_are_rejected() {
     let site = site();
     let operator = site.operator();
     let body = "x".repeat(crate::shared::request::BODY_MAX + 1);
-    let (status, code, _) = refusal(operator.post::<Done>("/v1/limit", &body));
+    let (status, code, _) = rejection(operator.post::<Done>("/v1/limit", &body));
     assert_eq!((status, code.as_str()), (413, "body_too_large"));
     assert!(operator.get::<Status>("/status").is_ok());
 }
@@ -493,23 +493,23 @@ fn viewers_read_everything_and_change_nothing() {
         ["merchant", "merchants", "limit", "decide", "drain", "transfer", "member", "level/raise"];
     for path in posts.into_iter().chain(["decide/check"]) {
         let posted = viewer.post::<Done>(&format!("/v1/{path}"), &serde_json::json!({}));
-        let (status, code, message) = refusal(posted);
+        let (status, code, message) = rejection(posted);
         assert_eq!((status, code.as_str()), (403, "wrong_role"), "{path}: {message}");
     }
     assert_eq!(site.commands(), 0);
 }
 
 #[test]
-fn other_roles_and_other_authorities_are_refused() {
+fn other_roles_and_other_cas_are_rejected() {
     let site = site();
     for name in ["gw-1", "site-1"] {
         let client = site.with_certificate(name);
-        let (status, code, message) = refusal(client.get::<serde_json::Value>("/v1/merchant"));
+        let (status, code, message) = rejection(client.get::<serde_json::Value>("/v1/merchant"));
         assert_eq!((status, code.as_str()), (403, "wrong_role"), "{message}");
         let request = LimitRequest { mch: "M1".to_owned(), ..Default::default() };
-        assert_eq!(refusal(client.post::<Done>("/v1/limit", &request)).0, 403);
+        assert_eq!(rejection(client.post::<Done>("/v1/limit", &request)).0, 403);
     }
-    // An operator of another deployment: same names, another authority.
+    // This operator belongs to another deployment, with the same names but another CA.
     let other = tempfile::tempdir().unwrap();
     let options = InitOptions::for_test(other.path(), 1);
     init(&options).unwrap();
@@ -518,8 +518,8 @@ fn other_roles_and_other_authorities_are_refused() {
         Credentials::load(&file("admin.pem"), &file("admin.key"), &site.config.admin.ca).unwrap();
     let address = site.server.tls_address().unwrap();
     let foreign = Client::with_credentials(address, "site-1.site.payswitch", &credentials).unwrap();
-    let answer = foreign.get::<Status>("/status");
-    assert!(matches!(answer, Err(ClientError::Broken { .. })), "{answer:?}");
+    let response = foreign.get::<Status>("/status");
+    assert!(matches!(response, Err(ClientError::Broken { .. })), "{response:?}");
     // The rejection can arrive before or after the request is sent.
     for _ in 0..20 {
         let error = foreign.get::<Status>("/status").unwrap_err().to_string();

@@ -1,13 +1,14 @@
-//! The node's clocks: the one place that reads them.
+//! The site's clocks. Only this module reads them.
 //!
 //! | clock | for |
 //! |---|---|
 //! | monotonic | leases, time-outs, waits |
-//! | the host's | timestamps of requests, the time that gateways are told |
-//! | carried | expiry, rates, caps, stamps of records |
+//! | the host's | timestamps of requests, the time reported to gateways |
+//! | slewed | expiry, rates, caps, timestamps of records |
 //!
-//! The carried clock starts at the host's time, slews towards it and never goes back. If the host's
-//! clock is set, request timestamps are checked against it at once, but no open payment expires.
+//! The slewed clock starts at the host's time, follows it gradually and never runs backwards. If
+//! the host's clock jumps, request timestamps are checked against it at once, but no open payment
+//! expires.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,14 +18,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::engine::Now;
 
-/// The carried clock slews towards the host's by at most one second in this many.
-const SLEW: u64 = 10;
+/// The slewed clock is corrected by at most the elapsed time divided by this.
+const SLEW_DIVISOR: u64 = 10;
 
 /// The boot-time clock and the host's clock at the process's first reading, microseconds.
 static START: OnceLock<(u64, u64)> = OnceLock::new();
 
-/// The total slew of the carried clock since `START`, microseconds.
-static STEERED_US: AtomicI64 = AtomicI64::new(0);
+/// The total correction of the slewed clock since `START`, in microseconds.
+static CORRECTION_US: AtomicI64 = AtomicI64::new(0);
 
 /// Monotonic microseconds since the process started. Time in suspend counts, so that a lease also
 /// expires while its holder's machine sleeps.
@@ -32,24 +33,25 @@ pub fn mono_us() -> u64 {
     since_boot_us().saturating_sub(start().0)
 }
 
-/// The monotonic clock, and the carried clock with the worker's latest correction.
+/// Reads the monotonic clock, and the slewed clock with the worker's latest correction.
 pub fn now() -> Now {
     let mono_us = mono_us();
-    let wall_us = (start().1 + mono_us).saturating_add_signed(STEERED_US.load(Ordering::Relaxed));
+    let wall_us =
+        (start().1 + mono_us).saturating_add_signed(CORRECTION_US.load(Ordering::Relaxed));
     Now { mono_us, wall_us }
 }
 
-/// The monotonic and the host's clock.
+/// Reads the monotonic clock and the host's clock.
 pub fn host() -> Now {
     Now { mono_us: mono_us(), wall_us: system_us() }
 }
 
-/// How far the host's clock is ahead of the carried one, microseconds.
+/// How far the host's clock is ahead of the slewed one, in microseconds.
 pub fn host_ahead_us() -> i64 {
     system_us().wrapping_sub(now().wall_us) as i64
 }
 
-/// The handle through which one worker steers the carried clock.
+/// The handle through which one worker corrects the slewed clock.
 pub struct SlewedClock {
     last: Now,
     host_us: u64,
@@ -61,13 +63,13 @@ impl SlewedClock {
         Self { last: now(), host_us: system_us() }
     }
 
-    /// The monotonic and the carried clock.
+    /// Corrects the slewed clock and returns it with the monotonic clock.
     pub fn now(&mut self) -> Now {
         let mono_us = mono_us();
         self.host_us = system_us();
-        self.last = follow(self.last, mono_us, self.host_us);
-        let steered_us = self.last.wall_us.wrapping_sub(start().1 + mono_us) as i64;
-        STEERED_US.store(steered_us, Ordering::Relaxed);
+        self.last = slew(self.last, mono_us, self.host_us);
+        let correction_us = self.last.wall_us.wrapping_sub(start().1 + mono_us) as i64;
+        CORRECTION_US.store(correction_us, Ordering::Relaxed);
         self.last
     }
 
@@ -77,11 +79,11 @@ impl SlewedClock {
     }
 }
 
-/// The carried clock at `mono_us`, when it was `last` and the host's is `host_us`.
-fn follow(last: Now, mono_us: u64, host_us: u64) -> Now {
-    let passed_us = mono_us.saturating_sub(last.mono_us);
-    let (unsteered_us, most_us) = (last.wall_us + passed_us, passed_us / SLEW);
-    let wall_us = host_us.clamp(unsteered_us - most_us, unsteered_us + most_us);
+/// Advances the slewed clock from `last` to `mono_us`, correcting it towards `host_us`.
+fn slew(last: Now, mono_us: u64, host_us: u64) -> Now {
+    let elapsed_us = mono_us.saturating_sub(last.mono_us);
+    let (raw_us, max_us) = (last.wall_us + elapsed_us, elapsed_us / SLEW_DIVISOR);
+    let wall_us = host_us.clamp(raw_us - max_us, raw_us + max_us);
     Now { mono_us, wall_us }
 }
 
@@ -107,39 +109,39 @@ mod tests {
     const HOUR_US: u64 = 3_600 * SECOND_US;
     const START: Now = Now { mono_us: 5, wall_us: 500_000 * HOUR_US };
 
-    /// Advances the carried clock by `seconds` in steps of 20 ms, with the host's off by `off_us`.
-    fn carry(mut clock: Now, seconds: u64, off_us: i64) -> Now {
+    /// Advances the slewed clock by `seconds` in steps of 20 ms, with the host's off by `off_us`.
+    fn advance(mut clock: Now, seconds: u64, off_us: i64) -> Now {
         for _ in 0..seconds * 50 {
             let mono_us = clock.mono_us + 20_000;
-            clock = follow(clock, mono_us, truth(mono_us).saturating_add_signed(off_us));
+            clock = slew(clock, mono_us, true_time(mono_us).saturating_add_signed(off_us));
         }
         clock
     }
 
-    fn truth(mono_us: u64) -> u64 {
+    fn true_time(mono_us: u64) -> u64 {
         START.wall_us + mono_us - START.mono_us
     }
 
     #[test]
-    fn a_clock_that_jumps_a_day_ahead_for_a_minute_moves_it_by_seconds() {
-        let clock = carry(START, 60, 24 * HOUR_US as i64);
-        assert_eq!(clock.wall_us - truth(clock.mono_us), 6 * SECOND_US);
-        let clock = carry(clock, 60, 0);
-        assert_eq!(clock.wall_us, truth(clock.mono_us), "and back");
+    fn a_brief_host_clock_jump_moves_the_slewed_clock_by_seconds() {
+        let clock = advance(START, 60, 24 * HOUR_US as i64);
+        assert_eq!(clock.wall_us - true_time(clock.mono_us), 6 * SECOND_US);
+        let clock = advance(clock, 60, 0);
+        assert_eq!(clock.wall_us, true_time(clock.mono_us), "and back");
     }
 
     proptest! {
         /// Holds for any jump of the host's clock.
         #[test]
-        fn it_never_goes_back_nor_faster_than_allowed(
+        fn the_slewed_clock_is_monotonic_and_its_rate_is_bounded(
             turns in prop::collection::vec((0_u64..10 * SECOND_US, any::<i64>()), 1..50),
         ) {
             let mut last = START;
             for (passed_us, off_us) in turns {
                 let mono_us = last.mono_us + passed_us;
-                let next = follow(last, mono_us, truth(mono_us).saturating_add_signed(off_us));
+                let next = slew(last, mono_us, true_time(mono_us).saturating_add_signed(off_us));
                 let moved_us = next.wall_us - last.wall_us;
-                prop_assert!(moved_us.abs_diff(passed_us) <= passed_us / SLEW);
+                prop_assert!(moved_us.abs_diff(passed_us) <= passed_us / SLEW_DIVISOR);
                 last = next;
             }
         }

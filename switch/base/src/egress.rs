@@ -1,6 +1,6 @@
-//! TCP connections to payment services and webhooks, directly or through a proxy's tunnel.
+//! TCP connections to providers and webhooks, directly or through a proxy's tunnel.
 //!
-//! An error proves that no byte of a request has left. Tested on loopback.
+//! An error proves that no byte of a request was sent.
 
 mod get;
 mod public;
@@ -9,7 +9,7 @@ pub use get::get;
 pub use public::is_public;
 
 use crate::config::{Address, Proxy};
-use crate::lookup::{PATIENCE, Target};
+use crate::lookup::{TCP_DNS_WAIT, Target};
 use http_body_util::Empty;
 use hyper::body::Bytes;
 use hyper::client::conn::http1::handshake;
@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
-/// The way to one host. It remembers which IP address served last.
+/// A connector for one host, which remembers the IP address that worked last.
 pub struct Egress {
     host: Address,
     /// The first hop: the proxy, or else the host.
@@ -35,11 +35,11 @@ pub struct Egress {
 pub struct EgressError {
     /// The step that failed.
     pub kind: EgressErrorKind,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
 }
 
-/// Behind a proxy, lookups and refusals concern the proxy.
+/// The step that failed. Behind a proxy, `Lookup` and `Refused` concern the proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EgressErrorKind {
     /// The name did not resolve.
@@ -72,7 +72,7 @@ impl From<io::Error> for EgressError {
 }
 
 impl Egress {
-    /// Nothing is looked up yet. Behind a proxy, `host` never is: the proxy does that.
+    /// Creates a connector without a DNS lookup. Behind a proxy, the proxy resolves `host`.
     pub fn new(host: &str, port: u16, proxy: Option<&Proxy>) -> Self {
         let host = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(ip) => Address::Ip(SocketAddr::new(ip, port)),
@@ -82,53 +82,55 @@ impl Egress {
         Self { host, target, proxy: proxy.cloned() }
     }
 
-    /// Connects, and lets `greet` make its handshake. Where either fails or hangs, the next IP
-    /// address is tried, until `until`.
+    /// Connects and runs `handshake`. If either fails or hangs, tries the next IP address until the
+    /// deadline.
     ///
     /// # Errors
     /// What went wrong at the last IP address.
     pub async fn connect<T, F>(
         &mut self,
-        until: Instant,
-        greet: impl Fn(TcpStream) -> F,
+        deadline: Instant,
+        handshake: impl Fn(TcpStream) -> F,
     ) -> Result<T, String>
     where
         F: Future<Output = Result<T, String>>,
     {
-        self.try_addresses(until, greet).await.map_err(|error| error.message)
+        self.try_addresses(deadline, handshake).await.map_err(|error| error.message)
     }
 
     /// As [`Self::connect`], without a handshake.
     ///
     /// # Errors
     /// What went wrong at the last IP address.
-    pub async fn dial(&mut self, until: Instant) -> Result<TcpStream, EgressError> {
-        self.try_addresses(until, |tcp| std::future::ready(Ok(tcp))).await
+    pub async fn dial(&mut self, deadline: Instant) -> Result<TcpStream, EgressError> {
+        self.try_addresses(deadline, |tcp| std::future::ready(Ok(tcp))).await
     }
 
     async fn try_addresses<T, F>(
         &mut self,
-        until: Instant,
-        greet: impl Fn(TcpStream) -> F,
+        deadline: Instant,
+        handshake: impl Fn(TcpStream) -> F,
     ) -> Result<T, EgressError>
     where
         F: Future<Output = Result<T, String>>,
     {
         let mut tried = Vec::new();
         loop {
-            let patience = PATIENCE.min(until.saturating_duration_since(Instant::now()) / 4);
-            let found = timeout_at(until, self.target.next_within(patience)).await;
+            let dns_wait = TCP_DNS_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 4);
+            let found = timeout_at(deadline, self.target.next_within(dns_wait)).await;
             let ip = found
                 .unwrap_or_else(|_| Err(format!("DNS lookup of {} timed out", self.target)))
                 .map_err(|why| EgressErrorKind::Lookup.with(why))?;
             tried.push(ip);
             let attempt = async {
-                greet(self.open(ip).await?).await.map_err(|why| EgressErrorKind::Other.with(why))
+                handshake(self.open(ip).await?)
+                    .await
+                    .map_err(|why| EgressErrorKind::Other.with(why))
             };
-            let outcome = self.within_share(until, &tried, pin!(attempt)).await;
+            let outcome = self.run_attempt(deadline, &tried, pin!(attempt)).await;
             let error = match outcome {
                 Ok(Ok(open)) => {
-                    self.target.arrived();
+                    self.target.mark_connected();
                     return Ok(open);
                 }
                 Ok(Err(error)) => error,
@@ -144,23 +146,23 @@ impl Egress {
         }
     }
 
-    /// Runs an attempt. It leaves half of the time to other addresses, if any are known by then.
-    async fn within_share<F: Future>(
+    /// Leaves half of the remaining time to other addresses, if any are known by then.
+    async fn run_attempt<F: Future>(
         &self,
-        until: Instant,
+        deadline: Instant,
         tried: &[SocketAddr],
         mut attempt: Pin<&mut F>,
     ) -> Result<F::Output, Elapsed> {
-        let half = until - until.saturating_duration_since(Instant::now()) / 2;
+        let half = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         match timeout_at(half, &mut attempt).await {
-            Err(_) if !self.target.has_other_than(tried) => timeout_at(until, attempt).await,
+            Err(_) if !self.target.has_other_than(tried) => timeout_at(deadline, attempt).await,
             outcome => outcome,
         }
     }
 
-    /// The next connection begins with another IP address.
-    pub fn pass_over(&mut self) {
-        self.target.pass_over();
+    /// Makes the next connection start with another IP address.
+    pub fn skip_address(&mut self) {
+        self.target.skip_address();
     }
 
     async fn open(&self, ip: SocketAddr) -> Result<TcpStream, EgressError> {
@@ -175,7 +177,7 @@ impl Egress {
     }
 }
 
-/// Asks a proxy for a tunnel with CONNECT.
+/// Opens a tunnel through a proxy with CONNECT.
 async fn tunnel(
     tcp: TcpStream,
     proxy: &Proxy,
@@ -218,37 +220,37 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// Connects through a proxy that gives this answer and then echoes. Returns what the proxy was
-    /// asked, and the echo.
-    async fn through(answer: &'static str) -> (String, Result<u8, String>) {
+    /// Connects through a proxy that sends `response` and then echoes. Returns the request that the
+    /// proxy received, and the echo.
+    async fn via_proxy(response: &'static str) -> (String, Result<u8, String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy =
             Proxy::try_from(format!("http://a:b@{}", listener.local_addr().unwrap())).unwrap();
-        let asked = tokio::spawn(async move {
+        let request = tokio::spawn(async move {
             let (mut tcp, mut head) = (listener.accept().await.unwrap().0, Vec::new());
             while !head.ends_with(b"\r\n\r\n") {
                 head.push(tcp.read_u8().await.unwrap());
             }
-            tcp.write_all(answer.as_bytes()).await.unwrap();
+            tcp.write_all(response.as_bytes()).await.unwrap();
             if let Ok(byte) = tcp.read_u8().await {
                 tcp.write_u8(byte).await.unwrap();
             }
             String::from_utf8(head).unwrap()
         });
-        let greet = |mut tcp: TcpStream| async move {
+        let handshake = |mut tcp: TcpStream| async move {
             tcp.write_u8(7).await.unwrap();
             Ok(tcp.read_u8().await.unwrap())
         };
-        let until = Instant::now() + Duration::from_secs(60);
-        let echo = Egress::new("pay.invalid", 443, Some(&proxy)).connect(until, greet).await;
-        (asked.await.unwrap(), echo)
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let echo = Egress::new("pay.invalid", 443, Some(&proxy)).connect(deadline, handshake).await;
+        (request.await.unwrap(), echo)
     }
 
     #[tokio::test]
     async fn a_tunnel_carries_bytes_and_its_host_is_not_looked_up() {
-        let (asked, echo) = through("HTTP/1.0 200 Connection established\r\n\r\n").await;
-        assert!(asked.starts_with("CONNECT pay.invalid:443 HTTP/1.1\r\n"), "{asked}");
-        assert!(asked.contains("proxy-authorization: Basic YTpi\r\n"), "{asked}");
+        let (request, echo) = via_proxy("HTTP/1.0 200 Connection established\r\n\r\n").await;
+        assert!(request.starts_with("CONNECT pay.invalid:443 HTTP/1.1\r\n"), "{request}");
+        assert!(request.contains("proxy-authorization: Basic YTpi\r\n"), "{request}");
         assert_eq!(echo, Ok(7));
     }
 
@@ -258,8 +260,8 @@ mod tests {
         let [old, new] = listeners.each_ref().map(|it| it.local_addr().unwrap());
         let dns = &FakeDns::new();
         dns.respond(&[old]).await;
-        dns.expire(PATIENCE);
-        let greet = |tcp: TcpStream| async move {
+        dns.expire(TCP_DNS_WAIT);
+        let handshake = |tcp: TcpStream| async move {
             if tcp.peer_addr().unwrap() == old {
                 dns.respond(&[new]).await;
                 std::future::pending::<()>().await;
@@ -267,13 +269,13 @@ mod tests {
             Ok(tcp.peer_addr().unwrap())
         };
         let mut egress = Egress { target: dns.target(), ..Egress::new("pay.test", 7, None) };
-        let until = Instant::now() + Duration::from_secs(4);
-        assert_eq!(egress.connect(until, greet).await, Ok(new));
+        let deadline = Instant::now() + Duration::from_secs(4);
+        assert_eq!(egress.connect(deadline, handshake).await, Ok(new));
     }
 
     #[tokio::test]
-    async fn a_refused_tunnel_is_named() {
-        let (_, echo) = through("HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
+    async fn a_rejected_tunnel_is_named() {
+        let (_, echo) = via_proxy("HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
         assert!(echo.unwrap_err().ends_with("CONNECT returned 403 Forbidden"));
     }
 }

@@ -3,13 +3,13 @@
 use std::fmt::Display;
 use std::path::Path;
 
-/// The kinds differ in the exit code that a supervisor sees.
+/// Why a site cannot serve. The variant decides the exit code that a supervisor sees.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// A file of the configuration cannot be used.
     #[error("{0}")]
     Config(String),
-    /// The environment refuses: a port taken, a directory not writable.
+    /// A problem with the host, such as a port in use or a directory that is not writable.
     #[error("{0}")]
     Environment(String),
     /// The log is damaged or belongs elsewhere.

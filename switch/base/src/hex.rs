@@ -1,4 +1,4 @@
-//! Hexadecimal as it stands in configuration, key and merchant files.
+//! Hex encoding for configuration, key and merchant files.
 
 /// Lower-case hex of `bytes`.
 pub fn encode(bytes: &[u8]) -> String {

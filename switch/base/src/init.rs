@@ -2,8 +2,7 @@
 //! certificates, documented configuration files and demo merchants, or with `--production`
 //! the files of a site on a machine of its own. `payswitch certificate` makes certificates.
 //!
-//! Never touches a running system, and never an existing deployment unless
-//! told to. Tested by loading and verifying everything it writes.
+//! Neither touches a running system, and only `--force` replaces an existing deployment.
 
 mod certificates;
 mod files;
@@ -47,10 +46,10 @@ pub struct InitOptions {
     pub sites: u16,
     /// Number of demo merchants, 1 to 100 000.
     pub merchants: u32,
-    /// First port; site n uses base + 10 (n - 1) to + 3, the HTTP front base + 6, the
-    /// channel base + 90.
+    /// First port; site n uses base + 10 (n - 1) to + 3, the HTTP API server base + 6, the channel
+    /// base + 90.
     pub port_base: u16,
-    /// The last site only votes and keeps the log: two sites and a witness, say.
+    /// Whether the last site is a witness, which only votes and stores the log.
     pub witness: bool,
     /// The cluster's cell.
     pub cell: Cell,
@@ -59,7 +58,7 @@ pub struct InitOptions {
 }
 
 impl InitOptions {
-    /// Where the HTTP front listens on 127.0.0.1.
+    /// Where the HTTP API server listens on 127.0.0.1.
     pub fn http_port(&self) -> u16 {
         Ports { base: self.port_base }.http()
     }
@@ -75,18 +74,18 @@ pub enum InitError {
         option: &'static str,
         /// The given value.
         value: u64,
-        /// Smallest.
+        /// The smallest allowed value.
         min: u64,
-        /// Largest.
+        /// The largest allowed value.
         max: u64,
     },
     /// The hosts of a restore do not match the saved sites.
     #[error("--hosts: name {0} hosts, one for each [[sites]] entry")]
     HostCount(usize),
-    /// A witness beside too few sites.
+    /// There are too few sites for a witness.
     #[error("--witness: needs --sites 3 or more, including the witness")]
     Witness,
-    /// A file is there already.
+    /// A file already exists.
     #[error("{} exists: choose another directory, or pass --force to replace it", path.display())]
     Exists {
         /// The file.
@@ -130,12 +129,12 @@ pub enum InitError {
         /// The file.
         path: String,
     },
-    /// People's keys would stay with the site.
+    /// The staff's private keys would be stored in the site's directory.
     #[error("--staff-dir must be outside --dir, because a site must not keep people's keys")]
     StaffDir,
-    /// The authority's key matches none of its certificates.
+    /// The CA's key matches none of its certificates.
     #[error("no certificate in {} belongs to the ca.key beside it", path.display())]
-    NoAuthority {
+    NoCa {
         /// The certificates.
         path: PathBuf,
     },
@@ -216,13 +215,13 @@ const PORT_MAX: u16 = u16::MAX - 100;
 /// [`InitError`]. All files are generated in memory and checked against existing files before the
 /// first one is written.
 pub fn init(options: &InitOptions) -> Result<Vec<PathBuf>, InitError> {
-    range("sites", options.sites, 1, SITES_MAX)?;
-    range("merchants", options.merchants, 1, MERCHANTS_MAX)?;
-    range("port-base", options.port_base, 1, PORT_MAX)?;
+    check_range("sites", options.sites, 1, SITES_MAX)?;
+    check_range("merchants", options.merchants, 1, MERCHANTS_MAX)?;
+    check_range("port-base", options.port_base, 1, PORT_MAX)?;
     if options.witness && options.sites < 3 {
         return Err(InitError::Witness);
     }
-    let mut new = certificates::make(options.sites)?;
+    let mut new = certificates::for_development(options.sites)?;
     let token = random_hex::<32>()?;
     new.extend(configuration(options, &token)?);
     new.push(NewFile::private("http.token", format!("{token}\n")));
@@ -231,20 +230,20 @@ pub fn init(options: &InitOptions) -> Result<Vec<PathBuf>, InitError> {
     new.push(NewFile::private("gateway-merchants.toml", merchants.gateway));
     new.push(NewFile::private("kek.key", format!("{}\n", random_hex::<32>()?)));
     new.push(receipt_key()?);
-    refuse_data(&options.dir.join("data"))?;
-    refuse_existing(&options.dir, options.force, &new)?;
+    require_no_data(&options.dir.join("data"))?;
+    reject_existing(&options.dir, options.force, &new)?;
     new.iter().map(|file| write(&options.dir, file)).collect()
 }
 
-/// Makes a certificate and its key, `PATH.pem` and `PATH.key`, signed by the authority whose
-/// `ca.pem` and `ca.key` stand in a directory. `hosts` are further names in it. Without any, a
-/// renewed certificate keeps its own, because HTTPS clients verify them.
+/// Creates `PATH.pem` and `PATH.key`, signed with `ca.pem` and `ca.key` from `ca_dir`. `hosts` are
+/// additional names. If it is empty, a renewed certificate keeps its old ones, because HTTPS
+/// clients verify them.
 ///
 /// # Errors
 /// [`InitError`].
 pub fn certificate(
     owner: &Identity,
-    authority: &Path,
+    ca_dir: &Path,
     path: &str,
     hosts: &[String],
     force: bool,
@@ -252,9 +251,9 @@ pub fn certificate(
     let previous = certificates::hosts(path, owner).unwrap_or_default();
     let hosts = if hosts.is_empty() { previous.as_slice() } else { hosts };
     let hosts = Vec::from_iter(hosts.iter().map(String::as_str));
-    let new = certificates::party(&certificates::load(authority)?, path, owner, &hosts)?;
+    let new = certificates::issue(&certificates::load(ca_dir)?, path, owner, &hosts)?;
     let here = Path::new("");
-    refuse_existing(here, force, &new)?;
+    reject_existing(here, force, &new)?;
     new.iter().try_for_each(|file| write(here, file).map(drop))
 }
 
@@ -264,13 +263,13 @@ pub fn certificate(
 /// [`InitError`]; an existing CA is never replaced.
 pub fn new_ca(dir: &Path) -> Result<(), InitError> {
     // The old and the new CA share a file for a while, so their names must differ.
-    let (_, mut new) = certificates::authority(&format!("payswitch CA {}", random_hex::<8>()?))?;
+    let (_, mut new) = certificates::create_ca(&format!("payswitch CA {}", random_hex::<8>()?))?;
     (new[0].path, new[1].path) = ("ca.pem".into(), "ca.key".into());
-    refuse_existing(dir, false, &new).map_err(|_| InitError::HasCa { path: dir.to_owned() })?;
+    reject_existing(dir, false, &new).map_err(|_| InitError::HasCa { path: dir.to_owned() })?;
     new.iter().try_for_each(|file| write(dir, file).map(drop))
 }
 
-fn range(
+fn check_range(
     option: &'static str,
     value: impl Into<u64>,
     min: u64,
@@ -301,7 +300,7 @@ fn configuration(options: &InitOptions, token: &str) -> Result<Vec<NewFile>, Ini
         })
         .collect();
     if options.sites > 1 {
-        new.push(NewFile::private("http.toml", http::alone(serving, ports, token)));
+        new.push(NewFile::private("http.toml", http::standalone(serving, ports, token)));
     }
     new.push(NewFile::public("gateway.toml", files::gateway(serving, ports)));
     new.push(NewFile::public("channel.toml", files::channel(ports)));
@@ -314,14 +313,14 @@ fn new_cluster_id(cell: Cell) -> Result<u64, InitError> {
     Ok(cell.cluster_id(u64::from_le_bytes(random)))
 }
 
-fn refuse_data(data: &Path) -> Result<(), InitError> {
+fn require_no_data(data: &Path) -> Result<(), InitError> {
     match std::fs::read_dir(data).is_ok_and(|mut entries| entries.next().is_some()) {
         true => Err(InitError::HasData { path: data.to_owned() }),
         false => Ok(()),
     }
 }
 
-fn refuse_existing(dir: &Path, force: bool, new: &[NewFile]) -> Result<(), InitError> {
+fn reject_existing(dir: &Path, force: bool, new: &[NewFile]) -> Result<(), InitError> {
     let existing = new.iter().map(|file| dir.join(&file.path)).find(|path| path.exists());
     match existing {
         Some(path) if !force => Err(InitError::Exists { path }),
@@ -334,7 +333,7 @@ fn read(path: &Path) -> Result<String, InitError> {
         .map_err(|source| InitError::Read { path: path.to_owned(), source })
 }
 
-/// Writes a file, replacing any existing one. `refuse_existing` has already allowed that.
+/// Writes a file, replacing any existing one. `reject_existing` has already allowed that.
 fn write(dir: &Path, file: &NewFile) -> Result<PathBuf, InitError> {
     write_bytes(dir.join(&file.path), file.content.as_bytes(), file.private)
 }

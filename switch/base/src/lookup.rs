@@ -6,7 +6,7 @@
 
 mod cache;
 
-pub use cache::Names;
+pub use cache::DnsCache;
 #[cfg(test)]
 pub(crate) use cache::tests::FakeDns;
 
@@ -17,15 +17,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Address;
-use cache::Name;
+use cache::DnsEntry;
 
-/// Most addresses of one name that are tried.
+/// The maximum number of addresses that are tried for one name.
 const ADDRESSES_MAX: usize = 16;
-/// How long a TCP connection waits for a lookup although addresses are known. Those may be very
+/// How long a TCP connection waits for a fresh lookup when addresses are cached. They may be very
 /// old, and a pool would keep its connection to one of them.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
+pub(crate) const TCP_DNS_WAIT: Duration = Duration::from_millis(250);
 /// The same for QUIC. An attempt to reach a site that is known to be alive has only 50 ms.
-const AGAIN_MAX: Duration = Duration::from_millis(20);
+const QUIC_DNS_WAIT: Duration = Duration::from_millis(20);
 
 /// Resolves `address` without the cache.
 ///
@@ -36,14 +36,13 @@ pub async fn look_up(address: &Address) -> io::Result<Vec<SocketAddr>> {
         Address::Ip(address) => Ok(vec![*address]),
         Address::Name { name, port } => {
             let (name, port) = (name.clone(), *port);
-            tokio::task::spawn_blocking(move || addresses(&name, port)).await?
+            tokio::task::spawn_blocking(move || resolve(&name, port)).await?
         }
     }
 }
 
-/// In the resolver's order but with IPv4 first: on a dual-stack machine, servers are sure to listen
-/// on IPv4.
-fn addresses(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+/// Resolves a name, with IPv4 first: on a dual-stack machine, servers always listen on IPv4.
+fn resolve(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut found: Vec<_> = (name, port).to_socket_addrs()?.collect();
     found.sort_by_key(SocketAddr::is_ipv6);
     found.dedup();
@@ -57,25 +56,25 @@ fn addresses(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 /// A remote endpoint that is connected to repeatedly. All targets of a name share its lookups.
 pub struct Target {
     address: Address,
-    /// `None` for an IP address.
-    name: Option<Arc<Name>>,
+    /// The name's cache entry, or `None` for an IP address.
+    name: Option<Arc<DnsEntry>>,
     /// The address of the last attempt, and whether it connected.
     tried: Option<(SocketAddr, bool)>,
 }
 
 impl Target {
-    /// Nothing is looked up yet.
+    /// Creates a target without looking it up.
     pub fn new(address: Address) -> Self {
-        Self::among(Names::configured(), address)
+        Self::with_cache(DnsCache::configured(), address)
     }
 
-    fn among(names: &Names, address: Address) -> Self {
+    fn with_cache(names: &DnsCache, address: Address) -> Self {
         let name = matches!(address, Address::Name { .. }).then(|| names.entry(&address));
         Self { address, name, tried: None }
     }
 
     /// Starts over if the configured address has changed.
-    pub fn move_to(&mut self, address: &Address) {
+    pub fn set_address(&mut self, address: &Address) {
         if self.address != *address {
             *self = Self::new(address.clone());
         }
@@ -87,11 +86,11 @@ impl Target {
     /// # Errors
     /// The name has never resolved. The text includes the resolver's error.
     pub async fn next(&mut self) -> Result<SocketAddr, String> {
-        self.next_within(AGAIN_MAX).await
+        self.next_within(QUIC_DNS_WAIT).await
     }
 
-    /// As [`Self::next`], waiting at most `patience` for a lookup if addresses are known.
-    pub(crate) async fn next_within(&mut self, patience: Duration) -> Result<SocketAddr, String> {
+    /// As [`Self::next`], waiting at most `wait` for a lookup if addresses are known.
+    pub(crate) async fn next_within(&mut self, wait: Duration) -> Result<SocketAddr, String> {
         let name = match (&self.address, &self.name) {
             (Address::Ip(address), _) => return Ok(*address),
             (_, name) => name.as_ref().expect("a host name has its entry"),
@@ -103,10 +102,10 @@ impl Target {
                 }
             });
         }
-        name.refresh(patience).await;
+        name.refresh(wait).await;
         let state = name.state.borrow();
         let Some(next) = choose(&state.found, &state.failing, self.tried) else {
-            return Err(format!("{} cannot be resolved: {}", self.address, state.why_unknown()));
+            return Err(format!("{} cannot be resolved: {}", self.address, state.error_text()));
         };
         self.tried = Some((next, false));
         Ok(next)
@@ -120,17 +119,17 @@ impl Target {
         name.state.borrow().found.iter().any(|address| !tried.contains(address))
     }
 
-    /// Records that the last attempt's address does not serve: the next attempt takes another.
-    pub fn pass_over(&mut self) {
-        if let Some((_, arrived)) = &mut self.tried {
-            *arrived = false;
+    /// Marks the last attempt's address as failed, so that the next attempt uses another.
+    pub fn skip_address(&mut self) {
+        if let Some((_, connected)) = &mut self.tried {
+            *connected = false;
         }
     }
 
     /// Records that the last attempt connected.
-    pub fn arrived(&mut self) {
-        if let (Some((address, arrived)), Some(name)) = (&mut self.tried, &self.name) {
-            *arrived = true;
+    pub fn mark_connected(&mut self) {
+        if let (Some((address, connected)), Some(name)) = (&mut self.tried, &self.name) {
+            *connected = true;
             name.update(|state| state.failing.retain(|failing| failing != address));
         }
     }
@@ -142,9 +141,9 @@ fn choose(
     failing: &[SocketAddr],
     tried: Option<(SocketAddr, bool)>,
 ) -> Option<SocketAddr> {
-    let at = tried.and_then(|(address, arrived)| {
+    let at = tried.and_then(|(address, connected)| {
         let at = found.iter().position(|found| *found == address)?;
-        Some(at + usize::from(!arrived))
+        Some(at + usize::from(!connected))
     });
     let (before, rest) = found.split_at(at.unwrap_or(0));
     rest.iter().chain(before).min_by_key(|address| failing.contains(address)).copied()
@@ -157,8 +156,8 @@ impl fmt::Display for Target {
         if let (Address::Name { .. }, Some((tried, _))) = (&self.address, self.tried) {
             write!(f, " ({})", tried.ip())?;
         }
-        match self.name.as_ref().and_then(|name| name.state.borrow().trouble.clone()) {
-            Some(trouble) => write!(f, ", cached; the latest DNS lookup failed: {trouble}"),
+        match self.name.as_ref().and_then(|name| name.state.borrow().error.clone()) {
+            Some(error) => write!(f, ", cached; the latest DNS lookup failed: {error}"),
             None => Ok(()),
         }
     }
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_reached_is_tried_again_and_what_was_not_passed_over() {
+    fn a_working_address_is_reused_and_a_failed_one_is_skipped() {
         let [one, two, three] = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 7)));
         let choose = |found: &[SocketAddr], tried| choose(found, &[], tried);
         assert_eq!(choose(&[], None), None);
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_machine_s_own_table_are_found() {
+    fn localhost_resolves() {
         let found = run(look_up(&named("localhost"))).unwrap();
         assert!(found[0].ip().is_loopback() && found[0].port() == 7, "{found:?}");
         assert!(found.is_sorted_by_key(SocketAddr::is_ipv6), "{found:?}");
@@ -202,8 +201,8 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_looked_up_is_said() {
-        // No resolver takes this, so none is asked.
+    fn a_failed_lookup_is_reported() {
+        // This name is invalid, so no DNS query is sent.
         let mut target = Target::new(named("a\0b"));
         let error = run(target.next()).unwrap_err();
         assert!(error.starts_with("a\0b:7 cannot be resolved: "), "{error}");

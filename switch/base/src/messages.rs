@@ -4,7 +4,6 @@
 //! Logging never blocks on a reader, because one dedicated thread writes all lines. A line that
 //! finds the queue full, or that cannot be written, is lost and counted. Short-lived commands print
 //! directly (`cli`). A message never holds a secret, a signature, a payer's token or card data.
-//! Tested on pipes that are read, full and closed.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -22,30 +21,30 @@ use tracing_subscriber::prelude::*;
 
 use crate::config::MessageFormat;
 
-/// Lines that may wait to be written: a channel that is away raises many alarms at once.
-const WAITING_MAX: usize = 1 << 15;
+/// The queue's capacity in lines. An unreachable channel raises many alarms at once.
+const QUEUE_MAX: usize = 1 << 15;
 
 /// How long the process waits at exit for unwritten lines.
-const FLUSH_MAX: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The process's message queue, set by `start`.
-static LINES: OnceLock<Lines> = OnceLock::new();
+static QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
 /// Starts writing this program's `tracing` events. Events of libraries are dropped, because they
 /// have not been reviewed for the data that they may reveal.
 ///
 /// # Errors
-/// No descriptor is left.
+/// No file descriptor is left.
 pub fn start(format: MessageFormat) -> io::Result<()> {
-    let own = |stream: BorrowedFd<'_>| stream.try_clone_to_owned().map(File::from);
-    let (output, errors) = (own(io::stdout().as_fd())?, own(io::stderr().as_fd())?);
-    let lines = LINES.get_or_init(|| Lines::start(output, errors)).clone();
+    let dup = |stream: BorrowedFd<'_>| stream.try_clone_to_owned().map(File::from);
+    let (output, errors) = (dup(io::stdout().as_fd())?, dup(io::stderr().as_fd())?);
+    let lines = QUEUE.get_or_init(|| LineQueue::start(output, errors)).clone();
     // Fails only if a global subscriber is already set.
     drop(subscriber(format, lines).try_init());
     Ok(())
 }
 
-fn subscriber(format: MessageFormat, lines: Lines) -> impl Subscriber + Send + Sync {
+fn subscriber(format: MessageFormat, lines: LineQueue) -> impl Subscriber + Send + Sync {
     let ours = Targets::new().with_targets([("switch", Level::INFO), ("payswitch", Level::INFO)]);
     let layer = fmt::layer()
         .with_writer(lines)
@@ -59,39 +58,39 @@ fn subscriber(format: MessageFormat, lines: Lines) -> impl Subscriber + Send + S
     tracing_subscriber::registry().with(ours).with(layer)
 }
 
-/// Payments need no thread whose name begins like this. Its owner deals with its panic.
-pub const DISPENSABLE: &str = "books";
+/// The name prefix of threads that payments do not need. Their owners handle their panics.
+pub const NON_CRITICAL: &str = "books";
 
-/// Ends the process with this code when any thread panics that is not [`DISPENSABLE`]. A site without
-/// one of its threads would only half work, whereas a supervisor can restart a site that has ended.
-pub fn end_at_panic(code: i32) {
+/// Exits with `code` when a thread that is not [`NON_CRITICAL`] panics. A site without one of its
+/// threads would only half work, whereas a supervisor can restart one that has exited.
+pub fn exit_on_panic(code: i32) {
     std::panic::set_hook(Box::new(move |panic| {
         let text = panic.payload_as_str().unwrap_or_default().replace('\n', " ");
         let thread = std::thread::current();
         let (thread, at) = (thread.name().unwrap_or_default(), panic.location().map(display));
         error!(thread, at, "payswitch: a thread panicked: {text}");
-        if !thread.starts_with(DISPENSABLE) {
+        if !thread.starts_with(NON_CRITICAL) {
             flush();
             std::process::exit(code);
         }
     }));
 }
 
-/// Lines that were lost.
+/// The number of lines that were lost.
 pub fn lost() -> u64 {
-    LINES.get().map_or(0, Lines::lost)
+    QUEUE.get().map_or(0, LineQueue::lost)
 }
 
 /// Waits until the queued lines are written, but only briefly if the reader is stalled.
 pub fn flush() {
-    if let Some(lines) = LINES.get() {
-        lines.flush(FLUSH_MAX);
+    if let Some(lines) = QUEUE.get() {
+        lines.flush(FLUSH_TIMEOUT);
     }
 }
 
-/// Where lines wait for the thread that writes them.
+/// The queue in which lines wait for the writer thread.
 #[derive(Clone)]
-struct Lines {
+struct LineQueue {
     queue: NonBlocking,
     counts: Arc<Counts>,
     /// Never dropped while lines may come: its drop prints, and may block on that.
@@ -101,19 +100,19 @@ struct Lines {
 #[derive(Default)]
 struct Counts {
     /// Lines handed to the queue.
-    told: AtomicU64,
+    queued: AtomicU64,
     /// Lines that the thread has processed.
     done: AtomicU64,
-    /// Those of them that could not be written.
+    /// Processed lines that could not be written.
     failed: AtomicU64,
 }
 
-impl Lines {
+impl LineQueue {
     fn start(output: File, errors: File) -> Self {
         let counts = Arc::<Counts>::default();
         let streams = [Stream::new(output), Stream::new(errors)];
         let (queue, thread) = NonBlockingBuilder::default()
-            .buffered_lines_limit(WAITING_MAX)
+            .buffered_lines_limit(QUEUE_MAX)
             .thread_name("messages")
             .finish(Streams { streams, counts: Arc::clone(&counts) });
         Self { queue, counts, _thread: Arc::new(thread) }
@@ -127,27 +126,27 @@ impl Lines {
         self.dropped() + self.counts.failed.load(Ordering::Relaxed)
     }
 
-    fn flush(&self, within: Duration) {
+    fn flush(&self, timeout: Duration) {
         let started = Instant::now();
-        let told = self.counts.told.load(Ordering::Acquire);
-        while self.counts.done.load(Ordering::Acquire) + self.dropped() < told
-            && started.elapsed() < within
+        let queued = self.counts.queued.load(Ordering::Acquire);
+        while self.counts.done.load(Ordering::Acquire) + self.dropped() < queued
+            && started.elapsed() < timeout
         {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 }
 
-impl<'a> MakeWriter<'a> for Lines {
-    type Writer = Line<'a>;
+impl<'a> MakeWriter<'a> for LineQueue {
+    type Writer = QueueWriter<'a>;
 
-    fn make_writer(&'a self) -> Line<'a> {
-        Line { lines: self, to: OUTPUT }
+    fn make_writer(&'a self) -> QueueWriter<'a> {
+        QueueWriter { lines: self, stream: OUTPUT }
     }
 
-    fn make_writer_for(&'a self, of: &Metadata<'_>) -> Line<'a> {
-        let to = if *of.level() <= Level::WARN { ERRORS } else { OUTPUT };
-        Line { lines: self, to }
+    fn make_writer_for(&'a self, meta: &Metadata<'_>) -> QueueWriter<'a> {
+        let stream = if *meta.level() <= Level::WARN { ERRORS } else { OUTPUT };
+        QueueWriter { lines: self, stream }
     }
 }
 
@@ -155,19 +154,19 @@ impl<'a> MakeWriter<'a> for Lines {
 const OUTPUT: u8 = 0;
 const ERRORS: u8 = 1;
 
-/// Takes one line.
-struct Line<'a> {
-    lines: &'a Lines,
-    to: u8,
+/// A writer that queues one line.
+struct QueueWriter<'a> {
+    lines: &'a LineQueue,
+    stream: u8,
 }
 
-impl Write for Line<'_> {
+impl Write for QueueWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut told = Vec::with_capacity(line.len() + 16);
-        told.push(self.to);
-        push_line(line, &mut told);
-        self.lines.counts.told.fetch_add(1, Ordering::AcqRel);
-        self.lines.queue.clone().write_all(&told)?;
+        let mut entry = Vec::with_capacity(line.len() + 16);
+        entry.push(self.stream);
+        push_line(line, &mut entry);
+        self.lines.counts.queued.fetch_add(1, Ordering::AcqRel);
+        self.lines.queue.clone().write_all(&entry)?;
         Ok(line.len())
     }
 
@@ -192,21 +191,21 @@ fn push_line(line: &[u8], to: &mut Vec<u8>) {
 
 /// The writer thread's output streams.
 struct Streams {
-    /// By the first byte of a line.
+    /// Indexed by the first byte of a queued line.
     streams: [Stream; 2],
     counts: Arc<Counts>,
 }
 
 impl Write for Streams {
     /// Always consumes the whole line, even if it cannot be written.
-    fn write(&mut self, told: &[u8]) -> io::Result<usize> {
-        if let Some((to, line)) = told.split_first()
+    fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
+        if let Some((to, line)) = entry.split_first()
             && self.streams[usize::from(*to)].put(line).is_err()
         {
             self.counts.failed.fetch_add(1, Ordering::Relaxed);
         }
         self.counts.done.fetch_add(1, Ordering::AcqRel);
-        Ok(told.len())
+        Ok(entry.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -1,8 +1,7 @@
 //! Counters, gauges and histograms of a site, and their Prometheus text.
 //!
 //! Lock-free and without allocation once created: recording is one relaxed add, so workers and
-//! network threads may share it. It knows nothing of its callers. Tested by parsing its own output
-//! as Prometheus would.
+//! network threads may share it.
 
 pub mod alarms;
 pub mod backups;
@@ -11,11 +10,11 @@ pub mod books;
 pub mod contact;
 mod cpu;
 mod histogram;
+pub mod provider;
 pub mod reach;
 mod reading;
 mod render;
 pub mod risk;
-pub mod service;
 mod stalls;
 #[cfg(test)]
 mod tests;
@@ -29,7 +28,7 @@ use crate::engine::capacity::{Bottleneck, ChannelLoad};
 use crate::engine::input::Evidence;
 use crate::engine::routing::SkipReason;
 use protocol::code::{Code, OrderState, RefundState};
-use service::ServiceState;
+use provider::ProviderState;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -64,7 +63,7 @@ impl Gauge {
         self.0.fetch_add(n, Relaxed);
     }
 
-    /// Takes `n` off; the caller added it before.
+    /// Subtracts `n`, which the caller must have added before.
     pub fn sub(&self, n: u64) {
         self.0.fetch_sub(n, Relaxed);
     }
@@ -100,7 +99,7 @@ pub enum Op {
     /// Share query.
     QueryShare,
     /// Creation of a payment link.
-    Link,
+    PaymentLink,
     /// Ping.
     Ping,
     /// Subscription to events.
@@ -110,7 +109,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// All, in the order of their numbers.
+    /// All operations, in the order of their discriminants.
     pub const ALL: [Self; 14] = [
         Self::Pay,
         Self::Query,
@@ -122,7 +121,7 @@ impl Op {
         Self::Capture,
         Self::Share,
         Self::QueryShare,
-        Self::Link,
+        Self::PaymentLink,
         Self::Ping,
         Self::Subscribe,
         Self::Ack,
@@ -141,7 +140,7 @@ impl Op {
             Self::Capture => "capture",
             Self::Share => "share",
             Self::QueryShare => "query_share",
-            Self::Link => "link",
+            Self::PaymentLink => "link",
             Self::Ping => "ping",
             Self::Subscribe => "subscribe",
             Self::Ack => "ack",
@@ -162,7 +161,7 @@ impl Op {
             kind::CAPTURE => Self::Capture,
             kind::SHARE => Self::Share,
             kind::QUERY_SHARE => Self::QueryShare,
-            kind::LINK => Self::Link,
+            kind::LINK => Self::PaymentLink,
             kind::PING => Self::Ping,
             kind::SUBSCRIBE => Self::Subscribe,
             kind::ACK => Self::Ack,
@@ -171,7 +170,7 @@ impl Op {
     }
 }
 
-/// A counter per value of a small table.
+/// A fixed array of counters, one per label value.
 pub struct Table<const N: usize>([Counter; N]);
 
 impl<const N: usize> Default for Table<N> {
@@ -206,8 +205,8 @@ pub struct CodeCounters(Table<CODES>);
 const CODES: usize = Code::ALL.len();
 const CODE_SLOTS: usize = 701;
 
-/// Position of each code in `Code::ALL`, so that counting a refusal is one
-/// load and one add even in a flood of them.
+/// Position of each code in `Code::ALL`, so that counting a rejection is one load and one add even
+/// in a flood of them.
 const CODE_INDEX: [u8; CODE_SLOTS] = {
     assert!(CODES < 256);
     let mut index = [0; CODE_SLOTS];
@@ -226,7 +225,7 @@ impl CodeCounters {
     }
 }
 
-/// A counter per order state and per refund state, for final answers.
+/// A counter per order state and per refund state, for final responses.
 #[derive(Default)]
 pub struct OutcomeCounters {
     orders: Table<{ OrderState::ALL.len() }>,
@@ -234,12 +233,12 @@ pub struct OutcomeCounters {
 }
 
 impl OutcomeCounters {
-    /// Answers with this order state.
+    /// Responses with this order state.
     pub fn order(&self, state: OrderState) -> &Counter {
         &self.orders.0[state as usize]
     }
 
-    /// Answers with this refund state.
+    /// Responses with this refund state.
     pub fn refund(&self, state: RefundState) -> &Counter {
         &self.refunds.0[state as usize]
     }
@@ -258,21 +257,21 @@ pub struct ShardMetrics {
     pub applied_index: Gauge,
     /// Times this site stood for election, since its start.
     pub campaigns: Gauge,
-    /// Times this site came to lead, since its start.
+    /// Times this site became leader, since its start.
     pub elections: Gauge,
     /// Leadership transfers that this site started, since its start.
     pub transfers: Gauge,
     /// Payments.
     pub orders: Gauge,
     /// Payments in memory.
-    pub held: Gauge,
+    pub in_memory: Gauge,
     /// The limit on payments in memory.
     pub orders_max: Gauge,
     /// Payments without a final state.
     pub open: Gauge,
     /// Payments in doubt.
     pub in_doubt: Gauge,
-    /// Those of them that merely wait for their payer.
+    /// Payments in doubt that merely wait for their payer.
     pub unpaid: Gauge,
     /// Payments and refunds that wait for an operator.
     pub manual: Gauge,
@@ -280,9 +279,9 @@ pub struct ShardMetrics {
     pub stuck_refunds: Gauge,
     /// Bulk work that waits for its turn; only at the leader.
     pub backlog: Gauge,
-    /// The age of the oldest of it, seconds.
+    /// The age of the oldest work in the backlog, in seconds.
     pub backlog_age_s: Gauge,
-    /// The channels at which it has waited too long.
+    /// The number of channels whose backlog has waited too long.
     pub backlog_overdue: Gauge,
     /// Requests waiting for an outcome.
     pub waiters: Gauge,
@@ -309,11 +308,11 @@ pub struct ShardMetrics {
 /// How an attempt at a channel ends: `void` is one that charged nothing, without a decline.
 pub const OUTCOMES: [&str; 3] = ["approved", "declined", "void"];
 
-/// A channel's link.
+/// The metrics of a channel and its link, the connection to its provider.
 pub struct ChannelMetrics {
-    /// Label.
+    /// The channel's name, used as a label.
     pub name: String,
-    /// 1 when it can take requests.
+    /// 1 while the channel can take requests.
     pub up: Gauge,
     /// Identifies a native channel's newest connection; 0 if there was none. Not exported.
     pub tls_binding: Gauge,
@@ -321,9 +320,9 @@ pub struct ChannelMetrics {
     pub failing: Gauge,
     /// 1 while its provider or vault responds to no probe of the cluster.
     pub silent: Gauge,
-    /// 1 while the log records another service under this channel's number.
-    pub misfit: Gauge,
-    /// 1: it is on no route, and has no open payment or refund in shards led here.
+    /// 1 while the log records another provider under this channel's ID.
+    pub id_conflict: Gauge,
+    /// 1 if no route names the channel, and shards led here have nothing open on it.
     pub unused: Gauge,
     /// 1 during a maintenance window.
     pub maintenance: Gauge,
@@ -331,15 +330,15 @@ pub struct ChannelMetrics {
     pub blocking: Gauge,
     /// The former accounts whose failing queries block payments there, each with one merchant.
     pub failing_accounts: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
-    /// Operations without answer.
+    /// Operations that await a response.
     pub in_flight: Gauge,
     /// The limit on those operations, over all shards.
     pub in_flight_max: Gauge,
     /// Requests sent.
     pub sent: Counter,
-    /// Answers received.
-    pub answered: Counter,
-    /// Operations without answer by their deadline.
+    /// Responses received.
+    pub responses: Counter,
+    /// Operations without a response by their deadline.
     pub timeouts: Counter,
     /// Paid offers that a poll reported before any callback.
     pub found_by_poll: Counter,
@@ -347,26 +346,26 @@ pub struct ChannelMetrics {
     pub lost: Counter,
     /// Operations proven not sent.
     pub not_sent: Counter,
-    /// 1: an account that is needed has no keys.
+    /// 1 if a needed account has no keys.
     pub account_missing: Gauge,
-    /// Such accounts, at most one for each shard.
+    /// The accounts without keys, at most one for each shard.
     pub missing_accounts: std::sync::Mutex<Vec<String>>,
-    /// 1: the service's answers are rejected only because of their timestamps.
+    /// 1 if the provider's responses are rejected only because of their timestamps.
     pub clock_off: Gauge,
-    /// Answers that could not be parsed or matched.
+    /// Responses that could not be parsed or matched.
     pub unmatched: Counter,
     /// Attempts that ended in shards led here, by [`OUTCOMES`].
     pub outcomes: Table<{ OUTCOMES.len() }>,
-    /// Payments that passed it over in shards led here, by [`SkipReason::NAMES`].
-    pub passed: Table<{ SkipReason::NAMES.len() }>,
+    /// Payments that skipped this channel in shards led here, by [`SkipReason::NAMES`].
+    pub skipped: Table<{ SkipReason::NAMES.len() }>,
     /// How much of its closest capacity limit is in use.
     pub load_percent: Gauge,
     /// 1 while it rejects new payments for lack of capacity.
     pub full: Gauge,
     /// New payments that it could not carry, by [`Bottleneck::NAMES`].
     pub over_capacity: [Gauge; Bottleneck::NAMES.len()],
-    /// What its link knows of a payment service.
-    pub service: Arc<ServiceState>,
+    /// What the channel's link knows about the provider.
+    pub provider: Arc<ProviderState>,
 }
 
 impl ChannelMetrics {
@@ -375,7 +374,7 @@ impl ChannelMetrics {
         self.failing.value().max(100 * self.silent.value())
     }
 
-    /// `None`: it has no limits.
+    /// Records the channel's load, which is `None` if it has no limits.
     pub fn set_load(&self, load: Option<&ChannelLoad>) {
         self.load_percent.set(load.map_or(0, |it| it.percent.into()));
         self.full.set(load.is_some_and(|it| it.is_full).into());
@@ -389,46 +388,46 @@ impl ChannelMetrics {
             Evidence::NotSent | Evidence::NotSentYet(_) => self.not_sent.add(1),
             Evidence::Lost => self.lost.add(1),
             Evidence::RefundedTotal { .. } | Evidence::Throttled { by_provider: false } => {}
-            _ => self.answered.add(1),
+            _ => self.responses.add(1),
         }
     }
 }
 
 /// The expiry of a certificate that the site presents, Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CertificateEnds {
-    /// Label.
+pub struct CertificateExpiry {
+    /// To whom the certificate is presented, used as a label.
     pub shown_to: String,
     /// The certificate's own expiry.
     pub certificate: Option<i64>,
-    /// The next expiry of an authority that verifies the other side.
-    pub authority: Option<i64>,
+    /// The next expiry of a CA that verifies the other side.
+    pub ca: Option<i64>,
 }
 
-/// The links to and from another site.
+/// The metrics of the connections to and from a peer site.
 #[derive(Default)]
 pub struct PeerMetrics {
-    /// 1 while our connection to it is up.
+    /// 1 while our connection to the peer is up.
     pub up: Gauge,
     /// 1 while its connection to us is up.
     pub inbound: Gauge,
     /// 1 while the liveness connection, which detects the end of its process, is up.
-    pub watched: Gauge,
-    /// When its own liveness connection last carried something, monotonic microseconds.
-    pub beat_us: Gauge,
+    pub liveness_up: Gauge,
+    /// When the peer's liveness connection last carried data, in monotonic microseconds.
+    pub heartbeat_us: Gauge,
     /// 1 if our last direct connection attempt got a response, but failed.
     pub rejected: Gauge,
     /// Share of our connection's recent packets that were lost.
     pub loss_percent: Gauge,
-    /// The number of the direct link's [`reach::LinkFault`]; 0: none.
+    /// The direct connection's [`reach::LinkFault`] as an integer, or 0 if there is none.
     pub fault: Gauge,
     /// Smoothed round trip of our connection, microseconds.
     pub round_trip_us: Gauge,
-    /// 1 while that is too long for the configured time-outs.
-    pub far: Gauge,
-    /// The number of its [`reach::LatencyCause`].
-    pub far_cause: Gauge,
-    /// Round trip of the liveness connection's last probe, microseconds; 0: unknown.
+    /// 1 while the round trip is too long for the configured time-outs.
+    pub too_far: Gauge,
+    /// The [`reach::LatencyCause`] as an integer.
+    pub latency_cause: Gauge,
+    /// Round trip of the liveness connection's last probe, microseconds, or 0 if unknown.
     pub probe_us: Gauge,
     /// The settings in which it differs from this site, a bit each.
     pub differing_settings: Gauge,
@@ -442,21 +441,21 @@ pub struct PeerMetrics {
     pub clock_offset_s: Gauge,
     /// Packets sent.
     pub packets_sent: Counter,
-    /// Bytes of those.
+    /// Bytes sent.
     pub bytes_sent: Counter,
     /// Packets received.
     pub packets_received: Counter,
-    /// Bytes of those.
+    /// Bytes received.
     pub bytes_received: Counter,
-    /// Packets to it that were dropped: the link was down or behind. Only grows.
+    /// Outgoing packets dropped because the connection was down or behind. Only grows.
     pub dropped: Gauge,
-    /// Packets of it that were dropped: the worker was behind.
+    /// Incoming packets dropped because the worker was behind.
     pub dropped_received: Counter,
-    /// Requests of gateways sent on to it.
+    /// Gateways' requests forwarded to the peer.
     pub forwarded: Counter,
-    /// Requests that it sent on to us.
+    /// Requests that the peer forwarded to this site.
     pub forwarded_here: Counter,
-    /// Packets of it that could not be read.
+    /// Packets from the peer that could not be parsed.
     pub malformed: Counter,
     /// Indications that its process has ended.
     pub gone: Counter,
@@ -480,14 +479,14 @@ pub struct Metrics {
     /// Replies sent, by operation.
     pub replies: Table<{ Op::ALL.len() }>,
     /// Replies by code, OK included; the metric shows the others.
-    pub refusals: CodeCounters,
-    /// Payment and refund states sent in answers.
+    pub rejections: CodeCounters,
+    /// Payment and refund states sent in responses.
     pub outcomes: OutcomeCounters,
-    /// Repeated requests answered from the log.
+    /// Retried requests whose response came from the log.
     pub replayed: Counter,
     /// Card payments whose token has the form of a card number.
     pub card_like_tokens: Counter,
-    /// Merchants of whose keys none can be unwrapped.
+    /// Merchants with no key that can be unwrapped.
     pub merchants_locked_out: Gauge,
     /// Events handed to subscribers, repetitions included.
     pub events: Counter,
@@ -511,13 +510,13 @@ pub struct Metrics {
     pub backup_age_s: Gauge,
     /// Seconds by which the continuous backup is behind; 0 without one.
     pub backup_lag_s: Gauge,
-    /// The source of both.
+    /// The source of `backup_age_s` and `backup_lag_s`.
     pub backups: Mutex<backups::Backups>,
     /// 1 if the remote has lost backups of this site.
     pub backup_lost: Gauge,
     /// Lookups of payments that are no longer in memory.
     pub history_reads: Counter,
-    /// Those that failed.
+    /// History lookups that failed.
     pub history_failures: Counter,
     /// Merges of the history's tables that failed.
     pub history_merge_failures: Counter,
@@ -533,13 +532,13 @@ pub struct Metrics {
     pub history_unsealed_epochs: Gauge,
     /// Tables of the history that a start opens.
     pub history_tables: Gauge,
-    /// 1 once damage was found in it.
+    /// 1 once damage was found in the history.
     pub history_damaged: Gauge,
-    /// Shards of which it lacks payments.
+    /// Shards for which the history lacks payments.
     pub history_incomplete: Gauge,
-    /// Seconds since a restore that has an open window; 0: none has.
+    /// Seconds since a restore whose window is still open, or 0 if there is none.
     pub restore_window_age_s: Gauge,
-    /// The charges in a restore's list that no merchant was told about.
+    /// The charges in a restore's list that no merchant was notified of.
     pub unclaimed_charges: Gauge,
     /// The days whose bills need a person.
     pub bills: bills::BillMetrics,
@@ -565,7 +564,7 @@ pub struct Metrics {
     pub sites: Mutex<Vec<reach::SiteHealth>>,
     /// Gateway connections.
     pub connections: Gauge,
-    /// Those that come from other machines.
+    /// Gateway connections from other machines.
     pub remote_connections: Gauge,
     /// 1 while gateways reach other sites, but not this one.
     pub gateways_missing: Gauge,
@@ -575,62 +574,61 @@ pub struct Metrics {
     pub sites_without_vote: Gauge,
     /// The limit on gateway connections.
     pub connections_max: Gauge,
-    /// Gateway connections refused.
-    pub connections_refused: Counter,
-    /// Times that gateways were told to send less.
+    /// Gateway connections rejected.
+    pub connections_rejected: Counter,
+    /// Times that gateways were throttled.
     pub throttles: Counter,
     /// Certificates and keys read again.
     pub tls_reloads: Counter,
-    /// Reloads that were refused because a file was not usable.
-    pub tls_reloads_refused: Counter,
-    /// What HTTP fronts report about their webhooks.
+    /// Reloads that were rejected because a file was not usable.
+    pub tls_reloads_rejected: Counter,
+    /// What HTTP API servers report about their webhooks.
     pub stalls: Stalls,
     /// The books.
     pub books: books::BooksMetrics,
     /// The risk rules.
     pub risk: risk::RiskMetrics,
-    /// The certificates that the site shows.
-    pub certificates: Mutex<Vec<CertificateEnds>>,
-    /// Distance of the host's clock from the one that the site carries, which follows it
-    /// slowly, seconds.
+    /// The certificates that the site presents.
+    pub certificates: Mutex<Vec<CertificateExpiry>>,
+    /// The distance between the host's clock and the site's slewed clock, in seconds.
     pub clock_offset_s: Gauge,
     /// Limits that are used up.
     pub limits_reached: Gauge,
-    /// The limit that was used up last, in words.
+    /// A description of the limit that was reached last.
     pub limit_reached_last: Mutex<String>,
     /// 1 while idle cores are kept awake.
     pub cores_awake: Gauge,
     /// Packets from other sites that could not be understood.
-    pub packets_refused: Counter,
-    /// Messages that were lost. Only grows.
+    pub packets_rejected: Counter,
+    /// Log messages that were lost. Only grows.
     pub messages_dropped: Gauge,
-    /// Handshakes under way.
+    /// Handshakes in progress.
     pub handshakes: Gauge,
     /// Batches in the worker's inbox.
     pub inbox_batches: Gauge,
     /// Resident memory of the process; 0 if the kernel does not report it.
     pub resident_memory_bytes: Gauge,
-    /// Only scrapes lock it.
+    /// CPU times. Only scrapes take this lock.
     cpu: Mutex<cpu::CpuTimes>,
-    /// Unanswered requests of all gateway connections.
+    /// Outstanding requests of all gateway connections.
     pub in_flight: Gauge,
     /// Requests that wait for the worker or its log.
     pub waiting: Gauge,
-    /// The limit on waiting requests, above which new ones are refused.
+    /// The limit on waiting requests, above which new ones are rejected.
     pub waiting_max: Gauge,
     /// From a request's reception until the worker takes it.
     pub queue_delay: Histogram,
     /// From the decision to admit a pay to its durable BEGIN, one payment in 16.
     pub begin_durable: Histogram,
-    /// From a request's send to the channel's answer.
+    /// From sending a request to the provider's response.
     pub channel_round_trip: Histogram,
     /// From the deciding evidence to its durable outcome, one payment in 16.
     pub end_durable: Histogram,
-    /// From reception to the reply, pays that waited for their outcome.
+    /// From reception to the reply, for payments that waited for their outcome.
     pub total: Histogram,
     /// Write and fdatasync of one batch.
     pub fsync: Histogram,
-    /// One turn's share of a checkpoint.
+    /// The time that one turn of the worker spends on a checkpoint.
     pub checkpoint_slice: Histogram,
     /// Records per batch.
     pub batch_records: Histogram,
@@ -639,7 +637,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Zeros, for the shards and channels of a site's configuration.
+    /// Creates zeroed metrics for the shards and channels of a site's configuration.
     pub fn new(config: &Config) -> Self {
         // A witness has no links to channels.
         let linked = config.channels.iter().filter(|_| !config.this_site().witness);
@@ -654,13 +652,13 @@ impl Metrics {
             shard.outbox_max.set(config.engine.outbox_max_per_shard.into());
         }
         for (channel, of) in config.channels.iter().zip(&metrics.channels) {
-            of.service.contact.set_idle_interval(channel.idle_probe_ms * 1_000);
+            of.provider.contact.set_idle_interval(channel.idle_probe_ms * 1_000);
             of.in_flight_max.set(u64::from(channel.in_flight_max) * u64::from(config.shards));
         }
         metrics
     }
 
-    /// Zeros, for `shards` shards and channels 1 to n in the order of `channels`.
+    /// Creates zeroed metrics for `shards` shards, and for `channels` with IDs from 1.
     pub fn sized(site: u16, shards: u16, channels: impl IntoIterator<Item = String>) -> Self {
         let channels = channels.into_iter().map(ChannelMetrics::new).collect();
         Self {
@@ -673,7 +671,7 @@ impl Metrics {
             leaderless: Gauge::default(),
             requests: Table::default(),
             replies: Table::default(),
-            refusals: CodeCounters::default(),
+            rejections: CodeCounters::default(),
             outcomes: OutcomeCounters::default(),
             replayed: Counter::default(),
             card_like_tokens: Counter::default(),
@@ -721,12 +719,12 @@ impl Metrics {
             non_member: Gauge::default(),
             sites_without_vote: Gauge::default(),
             connections_max: Gauge::default(),
-            connections_refused: Counter::default(),
+            connections_rejected: Counter::default(),
             throttles: Counter::default(),
-            packets_refused: Counter::default(),
+            packets_rejected: Counter::default(),
             messages_dropped: Gauge::default(),
             tls_reloads: Counter::default(),
-            tls_reloads_refused: Counter::default(),
+            tls_reloads_rejected: Counter::default(),
             stalls: Stalls::default(),
             books: books::BooksMetrics::default(),
             risk: risk::RiskMetrics::default(),
@@ -754,17 +752,17 @@ impl Metrics {
         }
     }
 
-    /// A shard; `None` when there is no such number.
+    /// The metrics of a shard, if it exists.
     pub fn shard(&self, shard: u16) -> Option<&ShardMetrics> {
         self.shards.get(usize::from(shard))
     }
 
-    /// A channel by its number, from 1; `None` when there is no such number.
-    pub fn channel(&self, number: u16) -> Option<&ChannelMetrics> {
-        self.channels.get(usize::from(number).checked_sub(1)?)
+    /// The metrics of the channel with this ID, if it exists.
+    pub fn channel(&self, id: u16) -> Option<&ChannelMetrics> {
+        self.channels.get(usize::from(id).checked_sub(1)?)
     }
 
-    /// Another site by its number, from 1; `None` when there is no such number.
+    /// The metrics of the peer with this site ID, if it exists.
     pub fn peer(&self, site: u8) -> Option<&PeerMetrics> {
         self.peers.get(site)
     }
@@ -774,21 +772,21 @@ impl Metrics {
         self.peers.grow(sites, PeerMetrics::default);
     }
 
-    /// Requests that other sites sent on to this one.
+    /// Requests that other sites forwarded to this one.
     pub fn forwarded_here(&self) -> u64 {
         self.peers.iter().map(|peer| peer.forwarded_here.value()).sum()
     }
 
-    /// Attempts at a channel ended, by [`OUTCOMES`].
-    pub fn ended(&self, channel: u16, outcomes: [u64; OUTCOMES.len()]) {
+    /// Counts a channel's ended attempts, by [`OUTCOMES`].
+    pub fn count_outcomes(&self, channel: u16, outcomes: [u64; OUTCOMES.len()]) {
         let Some(channel) = self.channel(channel) else { return };
         channel.outcomes.0.iter().zip(outcomes).for_each(|(counter, n)| counter.add(n));
     }
 
-    /// Payments passed a channel over, by [`SkipReason::NAMES`].
-    pub fn passed(&self, channel: u16, reasons: [u64; SkipReason::NAMES.len()]) {
+    /// Counts the payments that skipped a channel, by [`SkipReason::NAMES`].
+    pub fn count_skipped(&self, channel: u16, reasons: [u64; SkipReason::NAMES.len()]) {
         let Some(channel) = self.channel(channel) else { return };
-        channel.passed.0.iter().zip(reasons).for_each(|(counter, n)| counter.add(n));
+        channel.skipped.0.iter().zip(reasons).for_each(|(counter, n)| counter.add(n));
     }
 
     /// The counter of an alarm kind.
@@ -798,7 +796,7 @@ impl Metrics {
 }
 
 impl Metrics {
-    /// The channels, in the order of their numbers.
+    /// The channels, in the order of their IDs.
     pub fn channels(&self) -> &[ChannelMetrics] {
         &self.channels
     }
@@ -812,7 +810,7 @@ impl ChannelMetrics {
             tls_binding: Gauge::default(),
             failing: Gauge::default(),
             silent: Gauge::default(),
-            misfit: Gauge::default(),
+            id_conflict: Gauge::default(),
             unused: Gauge::default(),
             maintenance: Gauge::default(),
             blocking: Gauge::default(),
@@ -820,7 +818,7 @@ impl ChannelMetrics {
             in_flight: Gauge::default(),
             in_flight_max: Gauge::default(),
             sent: Counter::default(),
-            answered: Counter::default(),
+            responses: Counter::default(),
             timeouts: Counter::default(),
             found_by_poll: Counter::default(),
             lost: Counter::default(),
@@ -830,11 +828,11 @@ impl ChannelMetrics {
             clock_off: Gauge::default(),
             unmatched: Counter::default(),
             outcomes: Table::default(),
-            passed: Table::default(),
+            skipped: Table::default(),
             load_percent: Gauge::default(),
             full: Gauge::default(),
             over_capacity: Default::default(),
-            service: Arc::default(),
+            provider: Arc::default(),
         }
     }
 }

@@ -1,15 +1,15 @@
-//! The limit on open files. Connections come and go by the thousand, and must never leave the log
-//! without a file.
+//! Divides the limit on open files, so that connections never leave the log without a file
+//! descriptor.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// For the log, the history, the books, webhooks and the smaller ports.
+/// The files reserved for the log, the history, the books, webhooks and the smaller ports.
 const RESERVED: u64 = 2_048;
-/// A browser opens six connections while it loads the console, and 400 may share one address.
+/// The console's connection limit. A browser opens six, and 400 may share one address.
 pub const CONSOLE_MAX: usize = 4_096;
 
-/// Raises the limit to the hard one, and says if that is too low for the site's own connections.
+/// Raises the limit to the hard one, and warns if that is too low for the site's own connections.
 pub fn raise(site_connections: u64) {
     let maximum = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {

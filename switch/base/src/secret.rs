@@ -1,8 +1,7 @@
 //! Secrets: a type that cannot be printed, and the key-encryption key that
 //! wraps merchants' keys before they reach the log.
 //!
-//! Must never print, log or serialise what it holds. Tested with round trips
-//! and with every bit of a wrapped key flipped.
+//! Nothing here may print, log or serialise a secret.
 
 mod provider_keys;
 mod rotation;
@@ -25,12 +24,12 @@ use std::sync::Arc;
 pub struct Secret(Vec<u8>);
 
 impl Secret {
-    /// Takes the bytes over.
+    /// Takes ownership of the bytes.
     pub fn new(bytes: Vec<u8>) -> Self {
         Self(bytes)
     }
 
-    /// The bytes: the name makes every use visible in review.
+    /// Returns the bytes. The name makes every use visible in review.
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
@@ -91,7 +90,7 @@ pub enum SecretError {
     Random,
 }
 
-/// Reads a text file that [`is_private`], however an editor has saved it.
+/// Reads a text file that passes [`check_private`], in whichever encoding an editor saved it.
 ///
 /// # Errors
 /// [`SecretError::Read`], [`SecretError::Exposed`].
@@ -100,7 +99,7 @@ pub fn read_private(path: &Path) -> Result<Secret, SecretError> {
     Ok(Secret::new(crate::text_file::decode(std::mem::take(&mut bytes.0))))
 }
 
-/// As [`read_private`], for a file that is no text.
+/// As [`read_private`], for a binary file.
 ///
 /// # Errors
 /// [`SecretError::Read`], [`SecretError::Exposed`].
@@ -108,7 +107,7 @@ pub fn read_private_bytes(path: &Path) -> Result<Secret, SecretError> {
     use std::io::Read;
     let read = |source| SecretError::Read { path: path.to_owned(), source };
     let mut file = std::fs::File::open(path).map_err(read)?;
-    is_private(path, &file)?;
+    check_private(path, &file)?;
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(read)?;
     Ok(Secret::new(bytes))
@@ -119,18 +118,18 @@ pub fn read_private_bytes(path: &Path) -> Result<Secret, SecretError> {
 ///
 /// # Errors
 /// [`SecretError::Read`], [`SecretError::Exposed`].
-pub fn is_private(path: &Path, file: &std::fs::File) -> Result<(), SecretError> {
+pub fn check_private(path: &Path, file: &std::fs::File) -> Result<(), SecretError> {
     use std::os::unix::fs::MetadataExt;
     let read = |source| SecretError::Read { path: path.to_owned(), source };
-    let facts = file.metadata().map_err(read)?;
-    let mode = facts.mode() & 0o777;
-    match is_exposed(mode, facts.gid(), &own_groups().map_err(read)?) {
+    let meta = file.metadata().map_err(read)?;
+    let mode = meta.mode() & 0o777;
+    match is_exposed(mode, meta.gid(), &own_groups().map_err(read)?) {
         true => Err(SecretError::Exposed { path: path.to_owned(), mode }),
         false => Ok(()),
     }
 }
 
-/// Whether others than the owner can write a file, or read it without being of `groups`.
+/// Whether anyone but the owner can write a file, or read it without being in `groups`.
 fn is_exposed(mode: u32, group: u32, groups: &[u32]) -> bool {
     match mode & 0o077 {
         0 => false,
@@ -161,9 +160,9 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
 }
 
 /// Writes a file atomically, replacing any existing one. The owner and group are kept, and a new
-/// file gets those of its folder, so a service can read a key that root renews.
+/// file gets those of its folder, so the daemon can read a key that root renews.
 ///
-/// Only its owner may read a `private` one, and its group if that could before.
+/// Only the owner may read a `private` file, and the group if it could read the old one.
 ///
 /// # Errors
 /// The file system's error. An existing file is then unchanged.
@@ -235,7 +234,7 @@ const NONCE_LEN: usize = 12;
 const TAG_LEN: usize = 16;
 /// Longest wrapped material a merchant's key may have, bytes.
 pub const WRAPPED_MAX: usize = 128;
-/// Longest signing key of a merchant, bytes.
+/// The longest signing key of a merchant, in bytes.
 pub const SECRET_MAX: usize = WRAPPED_MAX - 1 - NONCE_LEN - TAG_LEN;
 
 impl Key {
@@ -278,12 +277,12 @@ impl Key {
 }
 
 impl Kek {
-    /// From 32 random bytes.
+    /// Creates a key-encryption key from 32 random bytes.
     pub fn new(key: &[u8; 32]) -> Self {
         Self(ArcSwap::from_pointee(vec![Arc::new(Key::new(key))]))
     }
 
-    /// The keys' check values, with commas. They tell keys apart, and reveal nothing about them.
+    /// The keys' comma-separated check values, which identify the keys without revealing them.
     pub fn check_value(&self) -> String {
         let keys = self.0.load();
         Vec::from_iter(keys.iter().map(|key| key.check_value.as_str())).join(",")
@@ -367,7 +366,7 @@ impl Kek {
     }
 
     /// Whether any key of a merchant can be unwrapped.
-    pub fn opens(&self, merchant: &Merchant) -> bool {
+    pub fn unwraps_any(&self, merchant: &Merchant) -> bool {
         merchant.keys.iter().any(|key| self.unwrap(&merchant.mch_id, key).is_ok())
     }
 
@@ -423,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn unwraps_what_it_wrapped_and_never_the_same_way_twice() {
+    fn wrapping_round_trips_and_is_randomised() {
         let kek = Kek::new(&[1; 32]);
         let (one, two) = (wrapped(&kek), wrapped(&kek));
         assert_ne!(one.material, two.material);
@@ -434,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_and_any_other_binding_is_refused() {
+    fn any_flipped_bit_and_any_other_binding_is_rejected() {
         let kek = Kek::new(&[1; 32]);
         let good = wrapped(&kek);
         for bit in 0..good.material.len() * 8 {
@@ -468,16 +467,17 @@ mod tests {
         assert!(matches!(Kek::load(&path), Err(SecretError::Read { .. })));
         write(&"ab".repeat(32), 0o600);
         assert!(Kek::load(&path).is_ok());
-        // Of this process's own group, as the secret volumes of Kubernetes have them.
+        // The process's own group may read the file, as in Kubernetes's secret volumes.
         for shared in [0o440, 0o640] {
             write(&"ab".repeat(32), shared);
             assert!(Kek::load(&path).is_ok(), "{shared:o}");
         }
         for exposed in [0o604, 0o644, 0o444, 0o660, 0o620] {
             write(&"ab".repeat(32), exposed);
-            let refused = Kek::load(&path).err().unwrap();
-            let is_it = matches!(refused, SecretError::Exposed { mode, .. } if mode == exposed);
-            assert!(is_it, "{exposed:o}: {refused}");
+            let rejected = Kek::load(&path).err().unwrap();
+            let is_expected =
+                matches!(rejected, SecretError::Exposed { mode, .. } if mode == exposed);
+            assert!(is_expected, "{exposed:o}: {rejected}");
         }
         assert!(is_exposed(0o440, 7, &[0, 8]) && !is_exposed(0o440, 7, &[0, 7]));
         for bad in ["", "abc", &"ab".repeat(31), &"zz".repeat(32)] {

@@ -1,9 +1,9 @@
-//! Handles SIGHUP, SIGTERM and Ctrl-C from the first moment of a site or a front. As process 1 of a
-//! container, it gets no default signal actions.
+//! Handles SIGHUP, SIGTERM and Ctrl-C from the very start of a site or HTTP API server. As process
+//! 1 of a container, it gets no default signal actions.
 //!
 //! A dedicated thread listens. Until the site serves, SIGTERM ends it at once, because no request
 //! is waiting. After that, the network thread shuts the site down gracefully. An earlier SIGHUP is
-//! handled once the site serves. Tested by the system tests.
+//! handled once the site serves.
 
 use std::{io, thread};
 
@@ -16,7 +16,7 @@ use crate::messages;
 
 /// The signals received so far.
 #[derive(Clone, Copy, Default)]
-struct Heard {
+struct SignalState {
     stop: bool,
     hangups: u64,
     /// Whether another thread is responsible for a graceful shutdown.
@@ -26,13 +26,13 @@ struct Heard {
 /// The signals of this process.
 #[derive(Clone)]
 pub struct Signals {
-    heard: watch::Sender<Heard>,
+    state: watch::Sender<SignalState>,
     /// The number of SIGHUPs that were handled.
-    answered: u64,
+    handled: u64,
 }
 
 impl Signals {
-    /// Listens from now on.
+    /// Starts listening for signals.
     ///
     /// # Errors
     /// The system has no thread or no descriptor left.
@@ -45,50 +45,50 @@ impl Signals {
                     .map(signal);
             [hangup?, terminate?, interrupt?]
         };
-        let signals = Self { heard: watch::Sender::default(), answered: 0 };
-        let heard = signals.heard.clone();
+        let signals = Self { state: watch::Sender::default(), handled: 0 };
+        let state = signals.state.clone();
         thread::Builder::new()
             .name("signals".into())
-            .spawn(move || runtime.block_on(hear(heard, hangup, [terminate, interrupt])))?;
+            .spawn(move || runtime.block_on(receive(state, hangup, [terminate, interrupt])))?;
         Ok(signals)
     }
 
     /// Makes the caller of [`Self::stop`] responsible for shutting down.
     pub fn serve(&self) {
-        self.heard.send_modify(|heard| heard.serves = true);
+        self.state.send_modify(|state| state.serves = true);
     }
 
-    /// Waits until the site shall end.
+    /// Waits for SIGTERM or Ctrl-C.
     pub async fn stop(&self) {
         // Cannot fail: `self` holds the sender.
-        drop(self.heard.subscribe().wait_for(|heard| heard.stop).await);
+        drop(self.state.subscribe().wait_for(|state| state.stop).await);
     }
 
     /// Waits for an unhandled SIGHUP, and marks all received ones as handled.
     pub async fn hangup(&mut self) {
-        let (mut heard, answered) = (self.heard.subscribe(), self.answered);
-        if let Ok(heard) = heard.wait_for(|heard| heard.hangups > answered).await {
-            self.answered = heard.hangups;
+        let (mut state, handled) = (self.state.subscribe(), self.handled);
+        if let Ok(state) = state.wait_for(|state| state.hangups > handled).await {
+            self.handled = state.hangups;
         }
     }
 }
 
-async fn hear(
-    heard: watch::Sender<Heard>,
+async fn receive(
+    state: watch::Sender<SignalState>,
     mut hangup: Signal,
     [mut terminate, mut interrupt]: [Signal; 2],
 ) {
     loop {
-        let ends = tokio::select! {
+        let is_stop = tokio::select! {
             _ = hangup.recv() => false,
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
         };
-        heard.send_modify(|heard| {
-            heard.stop |= ends;
-            heard.hangups += u64::from(!ends);
+        state.send_modify(|state| {
+            state.stop |= is_stop;
+            state.hangups += u64::from(!is_stop);
         });
-        if ends && !heard.borrow().serves {
+        if is_stop && !state.borrow().serves {
             info!("stopped during startup");
             messages::flush();
             std::process::exit(0);

@@ -1,4 +1,4 @@
-//! Reads text files as editors save them.
+//! Reads text files in whichever encoding an editor has saved them.
 
 pub use crate::channel::text_file::{UnsupportedFormat, decode};
 

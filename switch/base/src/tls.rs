@@ -1,28 +1,26 @@
 //! TLS and QUIC settings: peer authentication, cipher suites and transport parameters.
 //!
-//! TLS 1.3 only, the aws-lc-rs provider named explicitly, client certificates
-//! demanded of all but browsers, no tickets and no early data (a resumed session would
-//! outlive a withdrawn authority; a replayed early request would be a second
-//! pay). Knows no socket. Tested with certificates made by `init`, over
-//! loopback.
+//! The settings use only TLS 1.3 with aws-lc-rs, and require client certificates from all but
+//! browsers. Tickets and early data are off: a resumed session would outlive a withdrawn CA, and a
+//! replayed early request would be a second payment.
 
 mod admin;
 mod certificate;
 mod https;
 mod identity;
 mod peer;
-mod service;
+mod provider;
 mod site;
 #[cfg(test)]
 mod tests;
 mod transport;
 
 pub use admin::{AdminTls, Signature, SignatureError, Signer, Signers};
-pub use certificate::{Audience, Certificate, Shown, Unfit, date, end};
-pub use https::{FrontTls, http_server};
+pub use certificate::{Audience, CertProblem, Certificate, CheckedTls, date, not_after};
+pub use https::{ApiServerTls, http_server};
 pub use identity::{Identity, IdentityError, Role, identity, peer_identity, peer_site};
 pub use peer::{PeerTls, peer_endpoint, require_site_role};
-pub use service::{mutual_client, service_client, system_client};
+pub use provider::{mutual_client, provider_client, system_client};
 pub use site::SiteTls;
 pub use transport::{
     EndpointKeys, channel_client, channel_endpoint, channel_transport, gateway_endpoint,
@@ -31,7 +29,7 @@ pub use transport::{
 
 use crate::secret::{SecretError, read_private};
 use crate::text_file::{self, UnsupportedFormat};
-use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -44,7 +42,7 @@ use std::sync::Arc;
 pub const ALPN_GATEWAY: &[u8] = b"payswitch/1";
 /// ALPN of the native channel protocol.
 pub const ALPN_CHANNEL: &[u8] = b"payswitch-channel/1";
-/// ALPN of the links between sites.
+/// ALPN of the connections between sites.
 pub const ALPN_PEER: &[u8] = b"payswitch-peer/1";
 /// ALPN of the admin server.
 pub const ALPN_ADMIN: &[u8] = b"http/1.1";
@@ -62,12 +60,12 @@ pub enum TlsError {
         /// The cause.
         source: pem::Error,
     },
-    /// A key or certificate in a form that is not read.
+    /// A key or certificate in an unsupported format.
     #[error("{} {form}", path.display())]
     Form {
         /// The file.
         path: PathBuf,
-        /// Its form.
+        /// The detected format.
         form: UnsupportedFormat,
     },
     /// The file holds no certificate.
@@ -79,9 +77,9 @@ pub enum TlsError {
     /// The private key's file cannot be read or is readable by others.
     #[error(transparent)]
     Key(#[from] SecretError),
-    /// A certificate of the authorities' file is not usable.
+    /// A certificate in the CA file is not usable.
     #[error("{} contains an invalid CA certificate: {source}", path.display())]
-    Authority {
+    Ca {
         /// The file.
         path: PathBuf,
         /// The cause.
@@ -89,7 +87,7 @@ pub enum TlsError {
     },
     /// The key is another certificate's.
     #[error("the private key configured for {} belongs to another certificate", path.display())]
-    OtherKey {
+    KeyMismatch {
         /// The certificate's file.
         path: PathBuf,
     },
@@ -101,7 +99,7 @@ pub enum TlsError {
         /// The cause.
         source: rustls::Error,
     },
-    /// A server's certificate that its clients would refuse.
+    /// A server's certificate that its clients would reject.
     #[error("{} is not valid for {expected}, the name that clients expect", path.display())]
     WrongName {
         /// The certificate's file.
@@ -109,16 +107,16 @@ pub enum TlsError {
         /// The name that clients look for.
         expected: String,
     },
-    /// A certificate that other sites would refuse.
+    /// A certificate that other sites would reject.
     #[error("{} is not a site certificate (NAME.site.payswitch), which other sites require", path.display())]
     NotASite {
         /// The certificate's file.
         path: PathBuf,
     },
-    /// The client verifier cannot be built from the authorities.
+    /// The client verifier cannot be built from the CAs.
     #[error("cannot verify clients against {}: {source}", path.display())]
     Verifier {
-        /// The authorities' file.
+        /// The CA file.
         path: PathBuf,
         /// The cause.
         source: rustls::server::VerifierBuilderError,
@@ -126,7 +124,7 @@ pub enum TlsError {
     /// The settings would accept early data.
     #[error("TLS early data (0-RTT) must be disabled, because it lets requests be replayed")]
     EarlyData,
-    /// The provider has no cipher suite for QUIC's first packets.
+    /// The crypto provider has no cipher suite for QUIC's first packets.
     #[error("the crypto provider has no cipher suite for QUIC's first packets")]
     InitialSuite,
     /// The endpoint's persistent keys cannot be read or written.
@@ -148,13 +146,13 @@ pub enum TlsError {
     Random,
 }
 
-/// Certificate chain, private key and trusted authorities of one end.
+/// The certificate chain, private key and trusted CAs of one end of a connection.
 pub struct Credentials {
     path: PathBuf,
     ca_path: PathBuf,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    authorities: Vec<CertificateDer<'static>>,
+    ca_certs: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
 }
 
@@ -167,29 +165,29 @@ impl Credentials {
         let chain = certificates(cert)?;
         let private = private_key(key)?;
         let mut roots = RootCertStore::empty();
-        let authorities = certificates(ca)?;
-        for authority in &authorities {
+        let ca_certs = certificates(ca)?;
+        for ca_cert in &ca_certs {
             roots
-                .add(authority.clone())
-                .map_err(|source| TlsError::Authority { path: ca.to_owned(), source })?;
+                .add(ca_cert.clone())
+                .map_err(|source| TlsError::Ca { path: ca.to_owned(), source })?;
         }
         Ok(Self {
             path: cert.to_owned(),
             ca_path: ca.to_owned(),
             chain,
             key: private,
-            authorities,
+            ca_certs,
             roots: Arc::new(roots),
         })
     }
 
     /// This end's own certificate.
     pub fn certificate(&self) -> &CertificateDer<'static> {
-        // `load` refuses an empty chain.
+        // `load` rejects an empty chain.
         &self.chain[0]
     }
 
-    /// Server settings that demand a client certificate of the authorities.
+    /// Server settings that require a client certificate from one of the CAs.
     ///
     /// # Errors
     /// [`TlsError`]: certificate and key do not match, or early data would be on.
@@ -215,7 +213,7 @@ impl Credentials {
         Ok(config)
     }
 
-    /// Client settings that show this end's certificate.
+    /// Client settings that present this end's certificate.
     ///
     /// # Errors
     /// [`TlsError`]: certificate and key do not match.
@@ -241,7 +239,7 @@ impl Credentials {
     fn certificate_error(&self, source: rustls::Error) -> TlsError {
         let path = self.path.clone();
         match source {
-            rustls::Error::InconsistentKeys(_) => TlsError::OtherKey { path },
+            rustls::Error::InconsistentKeys(_) => TlsError::KeyMismatch { path },
             source => TlsError::Certificate { path, source },
         }
     }
@@ -262,7 +260,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     Ok(chain)
 }
 
-/// The error for a file that is no PEM, which names its form if that is a known one.
+/// The error for a file that is not PEM. It names the format if that is recognised.
 fn unreadable(what: &'static str, path: &Path, bytes: &[u8], source: pem::Error) -> TlsError {
     let path = path.to_owned();
     match UnsupportedFormat::of(bytes) {
@@ -271,12 +269,12 @@ fn unreadable(what: &'static str, path: &Path, bytes: &[u8], source: pem::Error)
     }
 }
 
-/// Refuses a certificate that clients which look for `name` would refuse.
+/// Requires the certificate to be valid for `name`.
 fn require_name(path: &Path, name: &str) -> Result<(), TlsError> {
     let chain = certificates(path)?;
     let wrong = || TlsError::WrongName { path: path.to_owned(), expected: name.to_owned() };
     let server_name = ServerName::try_from(name).map_err(|_| wrong())?;
-    // `certificates` refuses an empty chain.
+    // `certificates` rejects an empty chain.
     let parsed = webpki::EndEntityCert::try_from(&chain[0]).map_err(|_| wrong())?;
     parsed.verify_is_valid_for_subject_name(&server_name).map_err(|_| wrong())
 }
@@ -286,19 +284,19 @@ fn require_name(path: &Path, name: &str) -> Result<(), TlsError> {
 pub fn crypto_provider() -> CryptoProvider {
     CryptoProvider {
         cipher_suites: vec![
-            provider::cipher_suite::TLS13_AES_128_GCM_SHA256,
-            provider::cipher_suite::TLS13_AES_256_GCM_SHA384,
-            provider::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
+            aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256,
+            aws_lc_rs::cipher_suite::TLS13_AES_256_GCM_SHA384,
+            aws_lc_rs::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
-        ..provider::default_provider()
+        ..aws_lc_rs::default_provider()
     }
 }
 
-/// Refuses settings that would accept early data, wherever they come from.
+/// Rejects settings that would accept early data, wherever they come from.
 ///
 /// # Errors
 /// [`TlsError::EarlyData`].
-pub fn refuse_early_data(config: &ServerConfig) -> Result<(), TlsError> {
+pub fn reject_early_data(config: &ServerConfig) -> Result<(), TlsError> {
     let off = config.max_early_data_size == 0 && config.send_tls13_tickets == 0;
     if off { Ok(()) } else { Err(TlsError::EarlyData) }
 }

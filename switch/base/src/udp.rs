@@ -1,4 +1,4 @@
-//! UDP sockets as QUIC wants them.
+//! UDP sockets for QUIC.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use tracing::warn;
 
 use crate::failure::ServeError;
 
-/// All addresses of this machine: of both families, where it has IPv6.
+/// The wildcard address: dual-stack if the machine has IPv6, otherwise IPv4.
 pub fn any_address(port: u16) -> SocketAddr {
     match UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)) {
         Ok(_) => (Ipv6Addr::UNSPECIFIED, port).into(),
@@ -49,23 +49,24 @@ pub fn dialling_endpoint(
         .map_err(|error| ServeError::Environment(format!("outgoing socket: {error}")))
 }
 
-/// Warns if the kernel silently clamped the buffers. All sockets ask for the same, so check one.
+/// Warns if the kernel silently clamped the buffers. All sockets request the same size, so check
+/// one.
 ///
 /// # Errors
 /// The system's error.
-pub fn say_granted(socket: &UdpSocket, buffer_kib: u32) -> std::io::Result<()> {
+pub fn warn_if_clamped(socket: &UdpSocket, buffer_kib: u32) -> std::io::Result<()> {
     let state = quinn::udp::UdpSocketState::new(socket.into())?;
     let granted = [
         ("receive", "rmem_max", state.recv_buffer_size(socket.into())?),
         ("send", "wmem_max", state.send_buffer_size(socket.into())?),
     ];
-    for (way, bound, told) in granted {
+    for (direction, sysctl, size) in granted {
         // Linux reports twice the size, because it includes its own bookkeeping.
-        let granted_kib = told / 2 / 1024;
+        let granted_kib = size / 2 / 1024;
         if granted_kib < buffer_kib as usize {
             warn!(
-                "note: the kernel grants {granted_kib} KiB of UDP {way} buffer instead of \
-                 {buffer_kib}; raise net.core.{bound}"
+                "note: the kernel grants {granted_kib} KiB of UDP {direction} buffer instead of \
+                 {buffer_kib}; raise net.core.{sysctl}"
             );
         }
     }

@@ -128,7 +128,7 @@ impl ApiServer {
         let name = "payswitch_http_certificate_end_timestamp_seconds";
         let _ = write!(text, "# HELP {name} Certificate expiry time.\n# TYPE {name} gauge\n");
         for certificate in &*self.certificates.lock().unwrap_or_else(PoisonError::into_inner) {
-            if let Some(ends) = certificate.ends {
+            if let Some(ends) = certificate.expiry {
                 let _ = writeln!(text, "{name}{{shown_to=\"{}\"}} {ends}", certificate.audience);
             }
         }

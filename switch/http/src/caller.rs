@@ -99,7 +99,7 @@ impl Callers {
             }
             None => by_certificate(&known, peer)?,
         };
-        if !caller.merchants.cover(mch_id) {
+        if !caller.merchants.covers(mch_id) {
             let detail = format!("{} is not authorised for this merchant", caller.name);
             return Err(Problem::of(Code::GatewayNotAllowed).because(detail));
         }

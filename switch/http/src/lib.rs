@@ -50,7 +50,7 @@ pub use self::openapi::portable;
 use crate::config::ConfigError;
 use crate::config::http::{HttpConfig, TokenSection};
 use crate::signals::Signals;
-use crate::tls::{FrontTls, Shown, TlsError};
+use crate::tls::{ApiServerTls, CheckedTls, TlsError};
 use api_server::ApiServer;
 use protocol::client::{ClientConfig, ConnectError};
 use server::{Bounds, Port, ServerTls};
@@ -189,7 +189,7 @@ impl HttpServer {
     /// [`HttpError`]; no port stays open then.
     pub fn start(
         config: HttpConfig,
-        tls: FrontTls,
+        tls: ApiServerTls,
         is_ready: impl Fn() -> bool + Send + 'static,
     ) -> Result<Self, HttpError> {
         let webhooks = Targets::read(&config)?;
@@ -205,9 +205,9 @@ impl HttpServer {
         let certificates = tls.certificates().cloned().collect();
         let client = client_config(&config, tls.sites);
         let books_tls = tls.books;
-        let payers = tls.payers.map(|payers| ServerTls::new(payers.fit()));
+        let payers = tls.payers.map(|payers| ServerTls::new(payers.usable()));
         let public = checkout::Listener::open(&config, payers)?;
-        let tls = tls.callers.map(|callers| ServerTls::new(callers.fit()));
+        let tls = tls.callers.map(|callers| ServerTls::new(callers.usable()));
         let mut threads =
             (0..config.http.threads).map(Thread::start).collect::<Result<Vec<_>, _>>()?;
         let runtimes: Vec<_> = threads.iter().map(|thread| thread.runtime.clone()).collect();
@@ -259,20 +259,20 @@ impl HttpServer {
     /// # Errors
     /// The configuration file, or a file that a webhook names, is invalid.
     pub fn read_settings(&self) -> Result<ReloadedSettings, HttpError> {
-        ReloadedSettings::read(&self.config.load_again()?)
+        ReloadedSettings::read(&self.config.reload()?)
     }
 
     /// Applies a reload: new connections use these certificates and keys, and new requests and
     /// events use these tokens and webhooks. Those in flight are not affected.
-    pub fn replace(&self, tls: FrontTls, settings: ReloadedSettings) {
+    pub fn replace(&self, tls: ApiServerTls, settings: ReloadedSettings) {
         self.server.set_certificates(tls.certificates().cloned().collect());
         if let (Some(port), Some(callers)) = (&self.tls, tls.callers) {
-            port.replace(callers.fit());
+            port.replace(callers.usable());
         }
         if let (Some(checkout), Some(keys)) = (&self.server.checkout, settings.checkout) {
             checkout.replace(keys);
             if let (Some(port), Some(payers)) = (&checkout.tls, tls.payers) {
-                port.replace(payers.fit());
+                port.replace(payers.usable());
             }
         }
         self.server.client.replace(client_config(&self.config, tls.sites));
@@ -322,7 +322,7 @@ fn bounds(config: &HttpConfig) -> Bounds {
 }
 
 /// Builds the client's settings. An unusable certificate is sent anyway, for the site to reject.
-fn client_config(config: &HttpConfig, pem: Shown<[Vec<u8>; 3]>) -> ClientConfig {
+fn client_config(config: &HttpConfig, pem: CheckedTls<[Vec<u8>; 3]>) -> ClientConfig {
     let [ca, cert, key] = pem.settings;
     ClientConfig {
         streams: STREAMS,
@@ -360,8 +360,8 @@ pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
     open_files::raise(config.site_connections);
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let tls = FrontTls::read(&config)?;
-        for rejected in tls.certificates().filter(|certificate| certificate.unfit.is_some()) {
+        let tls = ApiServerTls::read(&config)?;
+        for rejected in tls.certificates().filter(|certificate| certificate.problem.is_some()) {
             error!("unusable certificate: {rejected}; replace it and send SIGHUP");
         }
         let server = HttpServer::start(config, tls, || true)?;
@@ -380,7 +380,7 @@ pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
 
 fn reload(server: &HttpServer) {
     // A bad certificate does not delay a change of sites. A bad file is reported below.
-    if let Ok(file) = server.config.load_again() {
+    if let Ok(file) = server.config.reload() {
         server.set_sites(&file);
     }
     match read_again(server) {
@@ -396,9 +396,9 @@ fn reload(server: &HttpServer) {
 }
 
 /// As at a site, any fault fails the whole reload, including an unusable certificate.
-fn read_again(server: &HttpServer) -> Result<(FrontTls, ReloadedSettings), String> {
-    let tls = FrontTls::read(&server.config).map_err(|error| error.to_string())?;
-    let rejected = tls.certificates().find(|certificate| certificate.unfit.is_some());
+fn read_again(server: &HttpServer) -> Result<(ApiServerTls, ReloadedSettings), String> {
+    let tls = ApiServerTls::read(&server.config).map_err(|error| error.to_string())?;
+    let rejected = tls.certificates().find(|certificate| certificate.problem.is_some());
     rejected.map(ToString::to_string).map_or(Ok(()), Err)?;
     Ok((tls, server.read_settings().map_err(|error| error.to_string())?))
 }

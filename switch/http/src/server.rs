@@ -317,7 +317,7 @@ async fn serve_socket(
     let handshake = tokio::time::timeout(bounds.handshake, acceptor.accept(stream));
     if let Ok(Ok(stream)) = handshake.await {
         let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let (identity, cert_expiry) = (leaf.map(identity), leaf.and_then(crate::tls::end));
+        let (identity, cert_expiry) = (leaf.map(identity), leaf.and_then(crate::tls::not_after));
         serve_http(
             stream,
             Peer { address, identity, cert_expiry, hangup },

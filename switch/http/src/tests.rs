@@ -14,7 +14,7 @@ pub(super) fn config() -> (tempfile::TempDir, HttpConfig) {
     let options = InitOptions::for_test(dir.path(), 1);
     init(&options).unwrap();
     let config = Config::load(&dir.path().join("site-1.toml")).unwrap();
-    (dir, config.http_front().unwrap())
+    (dir, config.api_server().unwrap())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The position of a snapshot in its shard's log, as stored in checkpoints and sent to other sites.
+//! A *base*: a snapshot's position in its shard's log, stored in checkpoints and sent to peers.
 
 use bytes::Bytes;
 use raft::eraftpb::Snapshot;
@@ -6,7 +6,7 @@ use storage::{CHECKPOINT_NOTE_BYTES, Checkpoint, CheckpointNote};
 
 use super::members::{Members, mask};
 
-const RECEIVED_AT: usize = Members::LEN;
+const RECEIVED_OFFSET: usize = Members::LEN;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
@@ -23,7 +23,7 @@ impl Base {
     pub fn note(&self) -> CheckpointNote {
         let mut note = [0; CHECKPOINT_NOTE_BYTES];
         note[..Members::LEN].copy_from_slice(&self.members.encode());
-        note[RECEIVED_AT] = u8::from(self.received);
+        note[RECEIVED_OFFSET] = u8::from(self.received);
         note
     }
 
@@ -31,8 +31,8 @@ impl Base {
         Checkpoint { shard, index: self.index, term: self.term, chain: self.chain }
     }
 
-    /// A file without a note predates any membership change, so `first` are its members. `None`:
-    /// the note is invalid.
+    /// Decodes a checkpoint's base, or returns `None` if its note is invalid. A file without a note
+    /// predates any membership change, so its members are `first`.
     pub fn of(of: Checkpoint, note: Option<CheckpointNote>, first: &[u64]) -> Option<Self> {
         let Checkpoint { index, term, chain, .. } = of;
         let base = Self { index, term, chain, members: Members::new(first), received: false };
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_base_survives_its_file_and_its_message() {
+    fn a_base_round_trips_through_checkpoints_and_snapshots() {
         for base in [base(), Base { received: false, ..base() }] {
             let of = Base::of(base.checkpoint(2), Some(base.note()), &[7]);
             assert_eq!(of, Some(base));
@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_note_is_of_the_first_members() {
+    fn a_checkpoint_without_a_note_has_the_first_members() {
         let found = Base::of(base().checkpoint(2), None, &[1, 2]).unwrap();
         assert_eq!((found.members, found.received), (Members::new(&[1, 2]), false));
     }
 
     #[test]
-    fn a_note_that_nobody_writes_is_none() {
-        for at in [RECEIVED_AT, RECEIVED_AT + 1, RECEIVED_AT + 2] {
+    fn an_invalid_note_is_rejected() {
+        for at in [RECEIVED_OFFSET, RECEIVED_OFFSET + 1, RECEIVED_OFFSET + 2] {
             let mut note = base().note();
             note[at] = 2;
             assert_eq!(Base::of(base().checkpoint(2), Some(note), &[]), None);

@@ -1,4 +1,4 @@
-//! One shard's replica: the consensus library, driven as a pure state machine.
+//! One shard's replica: the `raft` crate ("the library"), driven as a pure state machine.
 //!
 //! Inputs are proposals, other replicas' messages, ticks, and what the log made durable. Outputs
 //! are frames for the log, messages, and committed blocks. A message that promises durability waits
@@ -6,7 +6,7 @@
 //! writes them.
 //!
 //! Election time-outs follow from the order of preference and a seed, so that the preferred site
-//! stands first and runs can be repeated.
+//! campaigns first and runs can be repeated.
 
 use std::collections::VecDeque;
 
@@ -16,35 +16,33 @@ use raft::{Config, ProgressState, RawNode, StateRole};
 use storage::{Frame, FrameKind};
 
 use super::distances::{Distances, ElectionClock};
-use super::lease::{Head, Lease};
+use super::lease::{Lease, MessageHead};
 use super::members::{self, Members};
 use super::placement::{self, Fitness, Health, Placement, Stall};
 use super::ready::Ticket;
-use super::snapshot::Sending;
-use super::store::{Store, Wanted};
+use super::snapshot::SnapshotSend;
+use super::store::{Store, WantedEntries};
 use super::timing::Timing;
 use super::{Base, HardState};
 
 /// Bytes of entries in one message; a larger block travels alone.
 const MESSAGE_BYTES: u64 = 128 << 10;
-/// Unanswered messages with entries to a follower that has caught up.
+/// The limit on unacknowledged append messages to a follower that has caught up.
 const WINDOW: usize = 256;
-/// The same to one that is behind. It asks for all that it missed, for every shard at once.
-/// Unbounded, that takes so much CPU, disk and network from the serving sites that elections time
-/// out.
+/// The same limit for a lagging follower, which needs all that it missed in every shard at once.
+/// Without it, catching up takes so much CPU, disk and network that elections time out.
 const LAGGARD_WINDOW: usize = 4;
 /// Bytes of received blocks that may wait for this site's disk. Beyond that, blocks are dropped and
-/// asked for again later. The leader's window does not bound them, because answers to heartbeats
+/// requested again later. The leader's window does not bound them, because heartbeat responses
 /// widen it.
 const UNDURABLE_MAX: usize = 16 << 20;
 
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
     pub shard: u16,
-    /// 1-based; the id of the replica.
+    /// The site ID, from 1, which is also the Raft node ID.
     pub site: u64,
-    /// Sites that voted when the cluster was made: the members before the log's first entry. The
-    /// same everywhere, for ever.
+    /// The cluster's founding voters. They are the same at all sites and never change.
     pub voters: Vec<u64>,
     /// Sites that vote and never lead.
     pub witnesses: Vec<u64>,
@@ -56,20 +54,20 @@ pub struct ReplicaConfig {
     pub timing: Timing,
 }
 
-/// A frame for the log, in order.
+/// A frame to append to the log. Frames must be written in order.
 #[derive(Clone, Debug)]
 pub enum Append {
-    /// With its chain value. A change of members comes as its block.
+    /// A block and its hash chain value. A membership change is encoded as a block too.
     Block(Entry, [u8; 32]),
     /// The shard's log restarts after a snapshot.
     Base(Base),
     HardState(HardState),
-    /// Ends the frames of a ticket: tell [`Replica::appended`] the position of the last one.
+    /// Ends a ticket, a group of frames. Pass the last frame's position to [`Replica::appended`].
     Ticket(u64),
 }
 
 impl Append {
-    /// Passes its frame to `write`. `None`: it is a ticket, which has none.
+    /// Passes the frame to `write`. Returns `None` for a ticket, which has no frame.
     #[inline]
     pub fn with_frame<T>(&self, shard: u16, write: impl FnOnce(&Frame<'_>) -> T) -> Option<T> {
         let encoded;
@@ -91,10 +89,10 @@ impl Append {
 /// A step for the engine, in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// A committed block. An empty one only counts an index.
+    /// A committed block. An empty one only advances the index.
     Apply {
         index: u64,
-        /// It was proposed in this term.
+        /// The term in which the block was proposed.
         term: u64,
         block: Bytes,
     },
@@ -102,7 +100,7 @@ pub enum Step {
     Restore { index: u64 },
     /// This replica leads and has applied everything of earlier terms.
     Lead { term: u64 },
-    /// It leads no longer.
+    /// This replica no longer leads.
     Follow,
 }
 
@@ -110,15 +108,15 @@ pub enum Step {
 #[derive(Default)]
 pub struct Outputs {
     pub appends: VecDeque<Append>,
-    /// They hold a new term, a vote, or a leader's first entry: the shard has no leader until they
-    /// are durable.
+    /// Whether `appends` hold a new term, a vote, or a leader's first entry: the shard has no
+    /// leader until they are durable.
     pub urgent: bool,
-    /// These may leave at once.
+    /// Messages that may be sent at once.
     pub messages: Vec<Message>,
     /// Snapshots that followers need.
-    pub sendings: Vec<Sending>,
+    pub snapshots: Vec<SnapshotSend>,
     pub steps: Vec<Step>,
-    /// Read barriers that are reached.
+    /// The tokens of read barriers that have been reached.
     pub reads: Vec<u64>,
 }
 
@@ -126,26 +124,26 @@ pub struct Outputs {
 pub struct Counters {
     /// Terms in which this replica stood for election.
     pub campaigns: u64,
-    /// Terms that it came to lead.
+    /// Terms in which it became leader.
     pub elections: u64,
     /// Leadership transfers that it started.
     pub transfers: u64,
-    /// Proposals that the library refused.
+    /// Proposals that the library rejected.
     pub dropped: u64,
 }
 
 pub struct Replica {
     pub(super) node: RawNode<Store>,
     pub(super) config: ReplicaConfig,
-    /// As of the last applied block.
+    /// The members as of the last applied block.
     pub(super) members: Members,
     /// Sites that can read this format level of the log.
     pub(super) readers: u64,
     /// Committed changes of members whose commit is not durable here yet.
-    pub(super) unsettled: u32,
+    pub(super) undurable_changes: u32,
     pub(super) tickets: VecDeque<Ticket>,
     /// Followers that were probed without entries, a bit each.
-    asked: u64,
+    probed: u64,
     /// Followers that lacked nothing at their last heartbeat response, or have acknowledged entries
     /// since, a bit each.
     progressing: u64,
@@ -156,11 +154,11 @@ pub struct Replica {
     pub(super) released: Vec<Message>,
     pub(super) applied: u64,
     pub(super) applied_term: u64,
-    /// The term in which the engine was told to lead.
+    /// The term in which the engine got `Step::Lead`.
     pub(super) leading: Option<u64>,
     pub(super) saved_commit: u64,
     /// The highest commit index that a leader has named. This log may not reach it yet.
-    heard_commit: u64,
+    leader_commit: u64,
     /// Term and vote that the log has, or will have.
     pub(super) promised: (u64, u64),
     pub(super) tick: u64,
@@ -179,13 +177,13 @@ pub struct Replica {
     pub(super) eager_until: u64,
     spare: Vec<Vec<u8>>,
     /// A base that must be appended to the log before any other frame.
-    pub(super) anew: Option<Base>,
-    /// A leader counts on blocks up to here that this log does not hold.
-    forgotten: Option<u64>,
+    pub(super) pending_base: Option<Base>,
+    /// See [`Self::lost_index`].
+    lost_index: Option<u64>,
     pub(super) stall: Stall,
     /// Transfers that need no haste wait until they are [started](Self::start_planned_transfer).
     pub(super) plans_transfers: bool,
-    /// The term and the target of the transfer that waits.
+    /// The term and the target of the planned transfer.
     pub(super) planned: Option<(u64, u64)>,
     pub(super) fitness: Fitness,
     /// See [`Self::set_reach`].
@@ -195,7 +193,7 @@ pub struct Replica {
     /// Until this tick, the shard does not move to a site that would serve more.
     pub(super) keeps_until: u64,
     /// Until this tick, a drained leader transfers only to a willing site. The response that shows
-    /// one may be on its way, and an unwilling site may reject payments.
+    /// one may be in transit, and an unwilling site may reject payments.
     pub(super) awaits_willing_until: u64,
     /// See [`Self::set_hung_disks`].
     pub(super) hung_disks: u64,
@@ -206,19 +204,19 @@ pub struct Replica {
     /// See [`Self::set_clocks`].
     pub(super) wrong_clocks: u64,
     pub(super) is_clock_compared: bool,
-    /// A rule that the simulation breaks on purpose. No effect in a release build.
+    /// Makes the simulation lead before earlier terms are applied. No effect in a release build.
     pub early: bool,
 }
 
 impl Replica {
     /// # Panics
-    /// Never with a store of the recovery: its state is consistent.
+    /// If the store is inconsistent, which a recovered one never is.
     pub(super) fn new(
         config: ReplicaConfig,
         store: Store,
         members: Members,
         applied: u64,
-        anew: Option<Base>,
+        pending_base: Option<Base>,
     ) -> Self {
         let election = config.timing.election_ticks as usize;
         let raft_config = Config {
@@ -267,9 +265,9 @@ impl Replica {
             config,
             members,
             readers: u64::MAX,
-            unsettled: 0,
+            undurable_changes: 0,
             tickets: VecDeque::new(),
-            asked: 0,
+            probed: 0,
             progressing: 0,
             undurable: 0,
             durable: 0,
@@ -278,15 +276,15 @@ impl Replica {
             applied_term,
             leading: None,
             saved_commit,
-            heard_commit: 0,
+            leader_commit: 0,
             promised,
             tick: 0,
             counters: Counters::default(),
             was_candidate: false,
             eager_until: 0,
             spare: Vec::new(),
-            anew,
-            forgotten: None,
+            pending_base,
+            lost_index: None,
             incomplete: false,
             wrong_clocks: 0,
             is_clock_compared: true,
@@ -299,7 +297,7 @@ impl Replica {
         replica
     }
 
-    /// Whether it leads with blocks of earlier leaders still to be applied: on purpose, in tests.
+    /// Whether a test makes this replica lead before it has applied earlier leaders' blocks.
     pub(super) fn leads_early(&self) -> bool {
         cfg!(debug_assertions) && self.early
     }
@@ -316,7 +314,7 @@ impl Replica {
         self.node.raft.term
     }
 
-    /// Whether it leads and the engine knows.
+    /// Whether this replica is the Raft leader and its engine has started leading.
     pub fn leads(&self) -> bool {
         self.leading == Some(self.node.raft.term) && self.is_leader()
     }
@@ -329,11 +327,11 @@ impl Replica {
         matches!(self.node.raft.state, StateRole::Candidate | StateRole::PreCandidate)
     }
 
-    /// The leading site as far as this replica knows; 0: none.
+    /// The leading site as far as this replica knows, or 0.
     pub fn leader(&self) -> u64 {
         if self.is_leader() && !self.leads() || !self.members.contains(self.config.site) {
             // Either this site is elected and has not yet applied the entries of earlier terms, or
-            // it is not a member and would not hear of a new leader.
+            // it is not a member and would not learn of a new leader.
             return 0;
         }
         self.node.raft.leader_id
@@ -343,11 +341,11 @@ impl Replica {
         self.node.raft.raft_log.committed
     }
 
-    /// How far the shard is committed, by the word of its leader. `None`: there is none, or this
-    /// replica has applied nothing of its term, in which the leader first learns that.
+    /// The commit index according to the leader. `None` if there is no leader, or nothing of its
+    /// term is applied here yet: only then does the leader know that index.
     pub fn known_commit(&self) -> Option<u64> {
         let is_led = self.leader() != 0 && self.applied_term == self.term();
-        is_led.then(|| self.committed().max(self.heard_commit))
+        is_led.then(|| self.committed().max(self.leader_commit))
     }
 
     /// The chain value after a block, until [`Self::trim`] drops it.
@@ -367,7 +365,7 @@ impl Replica {
         Some(Base { index, term, chain, members, received: false })
     }
 
-    pub fn first_served(&self) -> u64 {
+    pub fn first_index(&self) -> u64 {
         self.node.raft.raft_log.first_index()
     }
 
@@ -398,9 +396,9 @@ impl Replica {
         if !self.is_leader() {
             return 0;
         }
-        let (first, site) = (self.first_served(), self.config.site);
+        let (first, site) = (self.first_index(), self.config.site);
         let others = self.node.raft.prs().iter().filter(|(id, _)| **id != site);
-        // The progress of a site that has not answered in this term is unknown.
+        // The progress of a site that has not responded in this term is unknown.
         let beyond = others.filter(|(_, progress)| {
             let known = progress.matched > 0 && progress.matched + 1 < first;
             progress.state == ProgressState::Snapshot || known
@@ -416,7 +414,7 @@ impl Replica {
             && members::has(self.members.voters, self.config.site)
     }
 
-    /// Proposes a block, or gives it back while this replica cannot take it.
+    /// Proposes a block, or returns it while this replica cannot take it.
     pub fn propose(&mut self, block: Vec<u8>) -> Result<(), Vec<u8>> {
         if !self.may_propose() {
             return Err(block);
@@ -435,22 +433,25 @@ impl Replica {
         Err(Vec::from(data))
     }
 
-    /// A follower that has no memory for further blocks falls behind, and catches up later.
+    /// Sets whether memory is full. A full follower drops blocks, and catches up later.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
 
-    /// The caller has checked that the message comes from the site that it names.
+    /// Handles a message. The caller has checked that it comes from the site that it names.
     pub fn receive(&mut self, message: Message) {
-        if message.to != self.config.site || !self.may_hear(&message) || self.forgets(&message) {
+        if message.to != self.config.site
+            || !self.accepts(&message)
+            || self.detect_lost_log(&message)
+        {
             return;
         }
-        self.health.heard(message.from, self.tick);
+        self.health.seen(message.from, self.tick);
         if self.is_stale_rejection(&message) {
             return;
         }
         if message.get_msg_type() == MessageType::MsgAppend {
-            self.heard_commit = self.heard_commit.max(message.commit);
+            self.leader_commit = self.leader_commit.max(message.commit);
         }
         if message.get_msg_type() == MessageType::MsgAppend
             && !message.entries.is_empty()
@@ -461,25 +462,26 @@ impl Replica {
         if message.get_msg_type() == MessageType::MsgTimeoutNow
             && members::has(self.reach_better, message.from)
         {
-            // A better site hands over for a switch, whose next step must find the shard here.
+            // A better site hands over during `admin switch`, whose next step must find the shard
+            // here.
             self.keeps_until = self.tick + placement::HOLD_TICKS;
         }
-        let head = Head::of(&message);
+        let head = MessageHead::of(&message);
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
-            // Fields that the library does not read in these messages.
+            // The library ignores these fields in heartbeat responses, so they carry fitness.
             self.health.set_unwilling(message.from, message.reject, message.reject_hint == 1);
             self.receive_heartbeat_response(message);
         } else {
-            let answers = message.get_msg_type() == MessageType::MsgAppendResponse;
+            let is_response = message.get_msg_type() == MessageType::MsgAppendResponse;
             let from = message.from;
-            if answers {
+            if is_response {
                 self.release_empty_appends(from);
                 self.progressing |= u64::from(!message.reject) << from;
             }
-            // The library refuses messages of foreign or removed replicas.
+            // The library rejects messages of foreign or removed replicas.
             drop(self.node.step(message));
-            if answers {
-                self.send_after_question(from);
+            if is_response {
+                self.resend_after_probe(from);
             }
         }
         let raft = &self.node.raft;
@@ -487,9 +489,9 @@ impl Replica {
         self.after_input();
     }
 
-    /// Whether a follower rejects an index that it has since acknowledged. While probing, raft 0.7.0
-    /// would go back before that index, and after a compaction wait for a needless snapshot.
-    /// Unreleased fix: <https://github.com/tikv/raft-rs/pull/557>.
+    /// Whether a follower rejects an index that it has since acknowledged. While probing, raft
+    /// 0.7.0 would rewind to before that index, and after a compaction wait for a needless
+    /// snapshot. Unreleased fix: <https://github.com/tikv/raft-rs/pull/557>.
     fn is_stale_rejection(&self, message: &Message) -> bool {
         message.reject
             && message.get_msg_type() == MessageType::MsgAppendResponse
@@ -497,19 +499,19 @@ impl Replica {
             && self.matched(message.from).is_some_and(|matched| message.index <= matched)
     }
 
-    /// The library answers every heartbeat response with the entries that the follower lacks, even
-    /// when they are on their way: a disk that hangs for a second would get them some sixty times.
-    /// This sends the probe without entries. The follower answers it once its disk is done.
+    /// After every heartbeat response, the library resends the entries that the follower lacks,
+    /// even those in transit: a disk that hangs for a second would get them some sixty times. This
+    /// sends the probe without entries. The follower responds once its disk is done.
     fn receive_heartbeat_response(&mut self, message: Message) {
         let from = message.from;
-        let asked =
+        let is_probing =
             self.is_leader()
                 && self.node.raft.prs().get(from).is_some_and(|progress| {
                     progress.state == ProgressState::Probe && progress.paused
                 });
         let before = self.node.raft.msgs.len();
         drop(self.node.step(message));
-        if !asked {
+        if !is_probing {
             return self.skip_loss_check(from, before);
         }
         let repeats =
@@ -519,7 +521,7 @@ impl Replica {
         for mut message in messages.extract_if(before.min(messages.len()).., repeats) {
             message.clear_entries();
             self.released.push(message);
-            self.asked |= 1 << from;
+            self.probed |= 1 << from;
         }
     }
 
@@ -537,21 +539,22 @@ impl Replica {
         }
     }
 
-    /// An answer may move a follower's next index. The library would add the entries from there to
-    /// an empty message that names the old one, and the follower would refuse the whole packet.
+    /// A response may move a follower's next index. The library would add the entries from there to
+    /// an empty message that names the old one, and the follower would reject the whole packet.
     fn release_empty_appends(&mut self, to: u64) {
         let is_empty = |one: &mut Message| is_empty_append(one, to);
         self.released.extend(self.node.raft.msgs.extract_if(.., is_empty));
     }
 
-    /// Resends entries when a follower answers an empty probe, because the earlier ones were lost.
-    fn send_after_question(&mut self, from: u64) {
+    /// Resends entries when a follower responds to an empty probe, because the earlier ones were
+    /// lost.
+    fn resend_after_probe(&mut self, from: u64) {
         let last = self.last();
-        let answers = self.is_leader() && members::has(self.asked, from);
-        let Some(progress) = self.node.raft.mut_prs().get_mut(from).filter(|_| answers) else {
+        let was_probed = self.is_leader() && members::has(self.probed, from);
+        let Some(progress) = self.node.raft.mut_prs().get_mut(from).filter(|_| was_probed) else {
             return;
         };
-        self.asked &= !(1 << from);
+        self.probed &= !(1 << from);
         if progress.state == ProgressState::Probe && progress.matched < last {
             progress.resume();
             self.node.raft.send_append(from);
@@ -561,35 +564,35 @@ impl Replica {
     /// Whether a leader counts on more than this log holds. A leader never sends a commit index
     /// beyond the one that the follower confirmed as durable in the same term. So the disk was
     /// rolled back, and this log may have lost votes too.
-    fn forgets(&mut self, message: &Message) -> bool {
+    fn detect_lost_log(&mut self, message: &Message) -> bool {
         let raft = &self.node.raft;
         if message.get_msg_type() == MessageType::MsgHeartbeat
             && message.term >= raft.term
             && message.commit > raft.raft_log.last_index()
         {
-            self.forgotten = Some(message.commit);
+            self.lost_index = Some(message.commit);
         }
         // From then on the replica ignores all messages and promises nothing.
-        self.forgotten.is_some()
+        self.lost_index.is_some()
     }
 
-    /// The index up to which a leader counts on this log, which does not hold it. The site must not
-    /// take part any more.
-    pub fn forgotten(&self) -> Option<u64> {
-        self.forgotten
+    /// The index up to which a leader relies on this log, if the log has lost it. The site must
+    /// then stop taking part.
+    pub fn lost_index(&self) -> Option<u64> {
+        self.lost_index
     }
 
-    /// Marks messages that leave now with this process's monotonic clock. The answers bring the
-    /// marks back and so extend the lease.
-    pub fn mark(&mut self, messages: &mut [Message], now_us: u64) {
+    /// Stamps outgoing messages with this process's monotonic clock. Responses echo the stamp,
+    /// which extends the lease.
+    pub fn stamp(&mut self, messages: &mut [Message], now_us: u64) {
         for message in messages {
-            self.lease.mark(message, now_us);
+            self.lease.stamp(message, now_us);
         }
     }
 
-    /// The end of the lease, by the clock of [`Self::mark`]. 0: there is none. A replica that needs
-    /// no other has one for ever.
-    pub fn may_act_until(&self) -> u64 {
+    /// The lease's expiry, by the clock of [`Self::stamp`], or 0 if there is no lease. A sole
+    /// voter's lease never expires.
+    pub fn lease_until(&self) -> u64 {
         match self.leads() {
             true => self.lease.until(self.config.site, self.term(), &self.members),
             false => 0,
@@ -597,15 +600,15 @@ impl Replica {
     }
 
     pub fn tick(&mut self) {
-        if self.forgotten.is_some() {
+        if self.lost_index.is_some() {
             return;
         }
         self.tick += 1;
         self.tick_node();
         self.after_input();
         self.pace_laggards();
-        self.stand_again();
-        self.place();
+        self.retry_campaign();
+        self.place_leader();
         self.leave_joint();
         self.retire();
     }
@@ -626,14 +629,14 @@ impl Replica {
         }
     }
 
-    /// Bounds the unanswered messages to followers that are behind.
+    /// Bounds the unacknowledged messages to followers that are behind.
     fn pace_laggards(&mut self) {
         if !self.is_leader() {
             return;
         }
         let (last, site) = (self.last(), self.config.site);
         for (id, progress) in self.node.raft.mut_prs().iter_mut() {
-            // The progress of a site that has not answered in this term is unknown.
+            // The progress of a site that has not responded in this term is unknown.
             let behind =
                 progress.matched > 0 && progress.matched + self.distances.lag_max(*id) < last;
             // A window that holds more than the new bound would pass nothing until it is empty. If
@@ -644,7 +647,7 @@ impl Replica {
         }
     }
 
-    /// Messages to a site were lost.
+    /// Reports that messages to a site were lost.
     pub fn unreachable(&mut self, site: u64) {
         if self.is_leader() {
             self.node.report_unreachable(site);
@@ -652,9 +655,9 @@ impl Replica {
     }
 
     /// When `token` comes back, this replica has applied all that any leader had applied before
-    /// this call. `false`: it does not lead.
+    /// this call. Returns `false` if it does not lead.
     pub fn read_barrier(&mut self, token: u64) -> bool {
-        // With a single voter the library asks nobody, even if that voter is another site.
+        // With a single voter the library contacts nobody, even if that voter is another site.
         let leads = self.leads() && self.members.is_voter(self.config.site);
         if leads {
             self.node.read_index(token.to_le_bytes().to_vec());
@@ -663,12 +666,12 @@ impl Replica {
     }
 
     /// Entries that a follower needs and only the log files hold.
-    pub fn take_wanted(&mut self) -> Option<Wanted> {
+    pub fn take_wanted(&mut self) -> Option<WantedEntries> {
         self.node.mut_store().take_wanted()
     }
 
-    /// Takes entries read from disk. Empty: the read failed, and the next heartbeat retries it.
-    pub fn fetched(&mut self, wanted: Wanted, entries: Vec<Entry>) {
+    /// Accepts entries read from disk. If the read failed, they are empty and a heartbeat retries.
+    pub fn fetched(&mut self, wanted: WantedEntries, entries: Vec<Entry>) {
         let some = !entries.is_empty();
         self.node.mut_store().put_fetched(wanted.from, entries);
         if some {
@@ -677,7 +680,7 @@ impl Replica {
     }
 
     /// Notes log compaction: the log starts at or after `index`.
-    pub fn released(&mut self, index: u64) {
+    pub fn compacted(&mut self, index: u64) {
         // Unapplied entries are still needed here, and a log that restarted after a snapshot begins
         // with one.
         self.node.mut_store().compact(index.min(self.applied));
@@ -703,7 +706,7 @@ impl Replica {
             raft.raft_log.committed,
             self.applied,
             self.tickets.len(),
-            self.first_served(),
+            self.first_index(),
             raft.prs()
                 .iter()
                 .map(|(site, p)| (

@@ -41,7 +41,7 @@ impl Distances {
         LAG_ENTRIES_MAX + in_transit(self.to(site))
     }
 
-    /// How long site `own` waits for the nearest majority. `None`: no majority responds.
+    /// How long site `own` waits for the nearest majority, or `None` if no majority responds.
     pub fn to_majority(&self, own: u64, members: &Members) -> Option<u32> {
         let of = |set| if set == 0 { Some(0) } else { self.to_majority_of(own, set) };
         Some(of(members.voters)?.max(of(members.outgoing)?))

@@ -1,14 +1,15 @@
 //! Forces new members when a majority is lost for good.
 //!
 //! A survivor's log gets ordinary membership changes, marked as committed without a vote. Every
-//! reader of this log derives the same members. Blocks of unknown status are committed with them.
+//! reader of this log derives the same members. Blocks not known to be committed are committed with
+//! them.
 
 use bytes::Bytes;
 use raft::eraftpb::ConfChangeV2;
 
 use super::HardState;
 use super::core::Append;
-use super::members::{self, By, bit};
+use super::members::{self, ChangeOrigin, bit};
 use super::recover::Recovering;
 use super::store;
 
@@ -33,7 +34,7 @@ impl Recovering {
             return Err(ForceError::Witness);
         }
         let (last, last_term) = self.last();
-        // A start goes by these. The blocks behind them may be those of an interrupted attempt.
+        // A restart uses the committed members. Later blocks may be from an interrupted attempt.
         let committed = self.members;
         self.state.commit = last;
         while self.next_committed().is_some() {}
@@ -41,9 +42,9 @@ impl Recovering {
         if !committed.contains(site) && !self.members.contains(site) {
             return Err(ForceError::NotMember(shard));
         }
-        let by = By { at_us, forced: true, ..By::default() };
+        let by = ChangeOrigin { at_us, forced: true, ..ChangeOrigin::default() };
         let term = self.state.term.max(last_term) + 1;
-        let mut out = Vec::from_iter(self.begins_anew().map(Append::Base));
+        let mut out = Vec::from_iter(self.pending_base().map(Append::Base));
         self.append_offline(blocks, term, &mut out);
         if self.members.is_joint() {
             self.force(&ConfChangeV2::default(), term, &mut out);

@@ -6,34 +6,34 @@ use super::core::Replica;
 use super::members;
 use super::placement::{self, Fitness, Priorities};
 
-/// For so many ticks after a leader's death, elections are repeated soon.
+/// For how many ticks after a leader's exit elections are retried without a time-out.
 const EAGER_TICKS: u64 = 20;
 const EAGER_EVERY: u64 = 3;
 /// The longest wait for a willing successor. A stopping site has three seconds for its transfers.
 const WILLING_WAIT_MAX_US: u64 = 1_000_000;
 
 impl Replica {
-    /// Sites that must not lead, a bit each.
-    pub fn set_away(&mut self, away: u64) {
-        self.placement.set_away(away);
+    /// Sets the sites that must not lead, as a bit set.
+    pub fn set_barred(&mut self, barred: u64) {
+        self.placement.set_barred(barred);
     }
 
-    /// A leader transfers leadership to a site that is fitter. Where there is none, it stays.
+    /// Sets this site's fitness. A leader hands over to a fitter site, if there is one.
     pub fn set_fitness(&mut self, fitness: Fitness) {
         self.fitness = fitness;
         self.placement.set_unfit((fitness != Fitness::Full).then_some(self.config.site));
     }
 
-    /// The sites that would serve more of the shard's payments than this one, and those that would
-    /// serve fewer, a bit each. This outranks the order of preference. Without `has_demand`, the
-    /// shard has no recent payments, and the sites were compared by all channels.
+    /// Sets the sites that would serve more of the shard's payments than this one, and those that
+    /// would serve fewer, a bit each. This outranks the order of preference. Without `has_demand`,
+    /// the shard has no recent payments, and the sites were compared by all channels.
     pub fn set_reach(&mut self, better: u64, worse: u64, has_demand: bool) {
         (self.reach_better, self.reach_worse, self.has_demand) = (better, worse, has_demand);
     }
 
     /// Restarts the wait before leadership returns to a preferred site. Urgent moves do not wait.
     pub fn postpone_return(&mut self) {
-        self.placement.rest();
+        self.placement.restart_wait();
     }
 
     /// Sets the sites' priorities, and the sites that should lead only if no other can.
@@ -79,18 +79,18 @@ impl Replica {
         self.start_transfer(site)
     }
 
-    /// Whether a transfer is planned or under way.
-    pub fn hands_over(&self) -> bool {
+    /// Whether a transfer is planned or in progress.
+    pub fn is_handing_over(&self) -> bool {
         self.planned_target().is_some() || self.is_transferring()
     }
 
     /// Whether no election or transfer depends on the ticks before the next heartbeat.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_stable(&self) -> bool {
         let timing = &self.config.timing;
-        let patience = timing.election_ticks.saturating_sub(timing.heartbeat_ticks) as usize;
+        let slack = timing.election_ticks.saturating_sub(timing.heartbeat_ticks) as usize;
         match self.is_leader() {
-            true => self.leads() && !self.hands_over() && self.may_lead(self.config.site),
-            false => self.leader() != 0 && self.node.raft.election_elapsed < patience,
+            true => self.leads() && !self.is_handing_over() && self.may_lead(self.config.site),
+            false => self.leader() != 0 && self.node.raft.election_elapsed < slack,
         }
     }
 
@@ -126,8 +126,8 @@ impl Replica {
         possible
     }
 
-    /// The process of another site seems to have ended. This only starts a pre-vote sooner: a wrong
-    /// hint costs an election, and the old leader's lease may overlap with the next term.
+    /// Reports that a peer's process seems to have ended. This only starts a pre-vote sooner: a
+    /// wrong hint costs an election, and the old leader's lease may overlap with the next term.
     pub fn peer_gone(&mut self, site: u64) {
         self.health.lost(site);
         if self.is_leader() || self.node.raft.leader_id != site {
@@ -142,13 +142,12 @@ impl Replica {
         }
     }
 
-    /// The followers notice a death at slightly different times, so a vote that was refused is soon
-    /// asked for again.
-    pub(super) fn stand_again(&mut self) {
-        let waits = self.tick < self.eager_until && self.tick.is_multiple_of(EAGER_EVERY);
+    /// Retries an election early, because followers detect a leader's exit at different times.
+    pub(super) fn retry_campaign(&mut self) {
+        let is_due = self.tick < self.eager_until && self.tick.is_multiple_of(EAGER_EVERY);
         // A new campaign would void the votes of one that runs.
-        let votes = self.node.raft.state == StateRole::Candidate;
-        if waits && !votes && !self.is_leader() && self.node.raft.leader_id == INVALID_ID {
+        let is_voting = self.node.raft.state == StateRole::Candidate;
+        if is_due && !is_voting && !self.is_leader() && self.node.raft.leader_id == INVALID_ID {
             self.campaign();
         }
     }
@@ -175,38 +174,38 @@ impl Replica {
     }
 
     /// How long the oldest write has waited, ticks.
-    fn disk_waits(&self) -> u64 {
+    fn disk_wait_ticks(&self) -> u64 {
         self.tickets.front().map_or(0, |ticket| self.tick - ticket.since_tick)
     }
 
     pub fn is_stalled(&self) -> bool {
-        self.disk_waits() > u64::from(self.config.timing.stall_ticks)
+        self.disk_wait_ticks() > u64::from(self.config.timing.stall_ticks)
     }
 
-    /// Whether the log's disk hangs, as seen by any shard. Call it once a tick.
+    /// Sets whether the log's disk hangs, as seen by any shard. Call it once a tick.
     pub fn set_stalled(&mut self, stalled: bool) {
         self.stall.set(stalled, self.tick);
     }
 
     /// Transfers leadership to the preferred site, or away from a disk that hangs.
-    pub(super) fn place(&mut self) {
-        if !self.leads() || !self.placement.leaves(self.config.site) {
+    pub(super) fn place_leader(&mut self) {
+        if !self.leads() || !self.placement.must_hand_over(self.config.site) {
             let timing = &self.config.timing;
             let wait_us = timing.election_us().min(WILLING_WAIT_MAX_US);
             self.awaits_willing_until = self.tick + wait_us / timing.tick_us;
         }
         let stall = u64::from(self.config.timing.stall_ticks);
-        let waits = self.disk_waits();
+        let waits = self.disk_wait_ticks();
         // This holds for an elected leader that does not lead yet, since its disk may hang on its
         // first entry, and for an idle one, since its next write would wait.
-        let stuck = self.is_leader() && (waits > stall || self.stall.is_now());
+        let stuck = self.is_leader() && (waits > stall || self.stall.hangs());
         // A leader that must not lead has nothing to wait for.
-        let idle = self.is_leader() && !self.may_lead(self.config.site);
-        let placed = stuck || self.leads() || idle;
+        let is_barred = self.is_leader() && !self.may_lead(self.config.site);
+        let may_move = stuck || self.leads() || is_barred;
         // The preferred site may be about to lose its vote.
-        let awaits_members = !stuck && !idle && self.node.raft.has_pending_conf();
-        if !placed || awaits_members || self.node.raft.lead_transferee.is_some() {
-            self.placement.rest();
+        let awaits_members = !stuck && !is_barred && self.node.raft.has_pending_conf();
+        if !may_move || awaits_members || self.node.raft.lead_transferee.is_some() {
+            self.placement.restart_wait();
             return;
         }
         if let Some(site) = self.successor(stuck || self.has_wrong_clock()) {
@@ -241,23 +240,23 @@ impl Replica {
         let able = |site: u64| willing(site) || partial(site);
         let better = |site: u64| able(site) && members::has(self.reach_better, site);
         if tick >= self.keeps_until
-            && let Some(best) = placement.stalled(site, tick, better)
+            && let Some(best) = placement.urgent_target(site, tick, better)
         {
             return Some(best);
         }
         // A site that lacks a channel is only the last resort of a leader that has to go.
         let is_worse = |site: u64| members::has(self.reach_worse, site);
-        let has_to_go = stuck || placement.leaves(site) || self.fitness == Fitness::Unfit;
+        let has_to_go = stuck || placement.must_hand_over(site) || self.fitness == Fitness::Unfit;
         let takes_worse =
             has_to_go && members::sites(candidates).all(|it| is_worse(it) || !willing(it));
         let willing = |site: u64| willing(site) && (takes_worse || !is_worse(site));
         if stuck {
-            let best = placement.stalled(site, tick, willing);
-            return best.or_else(|| placement.stalled(site, tick, has_caught_up));
+            let best = placement.urgent_target(site, tick, willing);
+            return best.or_else(|| placement.urgent_target(site, tick, has_caught_up));
         }
         let best = placement.target(site, tick, willing);
         let has_choice = (candidates & !members::bit(site)).count_ones() > 1;
-        match placement.leaves(site) {
+        match placement.must_hand_over(site) {
             true if has_choice && self.leading.is_some() && tick < self.awaits_willing_until => {
                 best
             }

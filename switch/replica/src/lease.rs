@@ -1,16 +1,16 @@
-//! How long a leader may act on the outside world.
+//! The leader's lease: how long it may send requests to providers.
 //!
 //! A leader that was cut off or stopped does not know that another has taken over. Its requests to
 //! channels could arrive after the new leader has concluded that none can. So a leader sends only
 //! while a majority is known to have followed it a moment ago (Gray and Cheriton, "Leases", 1989).
 //!
-//! The lease counts from when the leader *asked*, because an answer may have waited in a stopped
-//! process. Appends and heartbeats carry the leader's clock as a mark, and answers bring it back.
-//! Clocks of different sites are never compared. Nothing else relies on leases: reads have their
-//! barrier, and votes alone decide who leads.
+//! The lease counts from when the leader *sent* a message, because a response may have waited in a
+//! stopped process. Appends and heartbeats carry the leader's clock as a *stamp*, which responses
+//! echo. Clocks of different sites are never compared. Nothing else relies on leases: reads have
+//! their barrier, and votes alone decide who leads.
 //!
 //! Followers promise nothing about their votes: a transfer or a crash hint can elect a successor
-//! while the lease runs. But a majority returned the mark before that election, so the lease ends at
+//! while the lease runs. But a majority echoed the stamp before that election, so the lease ends at
 //! most its length after it. The promise is the successor's: it adds the longest possible lease to
 //! the lifetime of every request. That is a constant, so no restart can forget it.
 
@@ -20,18 +20,18 @@ use super::members::{Members, has, sites};
 
 pub(super) struct Lease {
     length_us: u64,
-    /// The latest mark sent. No returned mark can be newer.
-    given: u64,
+    /// The latest stamp sent. No echoed stamp can be newer.
+    sent: u64,
     term: u64,
-    /// The latest mark that each site gave back.
-    back: [u64; 64],
-    /// While following: term, leader and its latest mark.
-    heard: (u64, u64, u64),
+    /// The latest stamp that each site has echoed.
+    echoed: [u64; 64],
+    /// While following: the term, the leader and its latest stamp.
+    following: (u64, u64, u64),
 }
 
 impl Lease {
     pub(super) fn new(length_us: u64) -> Self {
-        Self { length_us, given: 0, term: 0, back: [0; 64], heard: (0, 0, 0) }
+        Self { length_us, sent: 0, term: 0, echoed: [0; 64], following: (0, 0, 0) }
     }
 
     pub(super) fn set_length(&mut self, length_us: u64) {
@@ -39,46 +39,45 @@ impl Lease {
     }
 
     /// Notes a received message. `leader` and `term` are the replica's values after it.
-    pub(super) fn received(&mut self, head: &Head, site: u64, leader: u64, term: u64) {
+    pub(super) fn received(&mut self, head: &MessageHead, site: u64, leader: u64, term: u64) {
         if head.term != term {
             return;
         }
         if is_request(head.kind) && head.from == leader {
-            if (self.heard.0, self.heard.1) != (term, leader) {
-                self.heard = (term, leader, 0);
+            if (self.following.0, self.following.1) != (term, leader) {
+                self.following = (term, leader, 0);
             }
-            self.heard.2 = self.heard.2.max(head.mark);
-        } else if is_answer(head.kind) && leader == site {
-            self.enter(term);
-            if let Some(back) = self.back.get_mut(head.from as usize) {
-                *back = (*back).max(head.mark.min(self.given));
+            self.following.2 = self.following.2.max(head.stamp);
+        } else if is_response(head.kind) && leader == site {
+            self.enter_term(term);
+            if let Some(echoed) = self.echoed.get_mut(head.from as usize) {
+                *echoed = (*echoed).max(head.stamp.min(self.sent));
             }
         }
     }
 
-    pub(super) fn mark(&mut self, message: &mut Message, now_us: u64) {
+    pub(super) fn stamp(&mut self, message: &mut Message, now_us: u64) {
         if is_request(message.get_msg_type()) {
-            self.given = self.given.max(now_us);
+            self.sent = self.sent.max(now_us);
             message.deprecated_priority = now_us;
-        } else if is_answer(message.get_msg_type()) {
-            let (term, leader, mark) = self.heard;
+        } else if is_response(message.get_msg_type()) {
+            let (term, leader, stamp) = self.following;
             if (message.term, message.to) == (term, leader) {
-                message.deprecated_priority = mark;
+                message.deprecated_priority = stamp;
             }
         }
     }
 
-    /// The end of the lease of the leader of `term`, by its own clock. 0: no majority has answered
-    /// yet.
+    /// When the lease of `term`'s leader expires by its own clock, or 0 if no majority responded.
     pub(super) fn until(&self, site: u64, term: u64, members: &Members) -> u64 {
         let of = |set: u64| if set == 0 { u64::MAX } else { self.majority(site, term, set) };
         match of(members.voters).min(of(members.outgoing)) {
             0 => 0,
-            mark => mark.saturating_add(self.length_us),
+            stamp => stamp.saturating_add(self.length_us),
         }
     }
 
-    /// The latest mark that a majority of `set` has given back.
+    /// The latest stamp that a majority of `set` has echoed.
     fn majority(&self, site: u64, term: u64, set: u64) -> u64 {
         let needed = set.count_ones() as usize / 2 + 1 - usize::from(has(set, site));
         if needed == 0 {
@@ -88,47 +87,47 @@ impl Lease {
             return 0;
         }
         let others = sites(set).filter(|other| *other != site);
-        let mut marks = [0; 64];
+        let mut stamps = [0; 64];
         let mut count = 0;
-        for (slot, other) in marks.iter_mut().zip(others) {
-            *slot = self.back.get(other as usize).copied().unwrap_or(0);
+        for (slot, other) in stamps.iter_mut().zip(others) {
+            *slot = self.echoed.get(other as usize).copied().unwrap_or(0);
             count += 1;
         }
-        let marks = &mut marks[..count];
-        marks.sort_unstable_by(|a, b| b.cmp(a));
-        marks.get(needed - 1).copied().unwrap_or(0)
+        let stamps = &mut stamps[..count];
+        stamps.sort_unstable_by(|a, b| b.cmp(a));
+        stamps.get(needed - 1).copied().unwrap_or(0)
     }
 
-    fn enter(&mut self, term: u64) {
+    fn enter_term(&mut self, term: u64) {
         if term != self.term {
             self.term = term;
-            self.back = [0; 64];
+            self.echoed = [0; 64];
         }
     }
 }
 
 /// The fields of a message that are needed after the library has consumed it.
-pub(super) struct Head {
+pub(super) struct MessageHead {
     kind: MessageType,
     from: u64,
     term: u64,
-    mark: u64,
+    stamp: u64,
 }
 
-impl Head {
+impl MessageHead {
     pub(super) fn of(message: &Message) -> Self {
         Self {
             kind: message.get_msg_type(),
             from: message.from,
             term: message.term,
             // A field that the library reads in votes only.
-            mark: message.deprecated_priority,
+            stamp: message.deprecated_priority,
         }
     }
 }
 
-pub(super) fn is_marked(kind: MessageType) -> bool {
-    is_request(kind) || is_answer(kind)
+pub(super) fn is_stamped(kind: MessageType) -> bool {
+    is_request(kind) || is_response(kind)
 }
 
 fn is_request(kind: MessageType) -> bool {
@@ -136,7 +135,7 @@ fn is_request(kind: MessageType) -> bool {
     matches!(kind, MsgAppend | MsgHeartbeat | MsgSnapshot)
 }
 
-fn is_answer(kind: MessageType) -> bool {
+fn is_response(kind: MessageType) -> bool {
     use MessageType::{MsgAppendResponse, MsgHeartbeatResponse};
     matches!(kind, MsgAppendResponse | MsgHeartbeatResponse)
 }
@@ -152,19 +151,19 @@ mod tests {
         message
     }
 
-    /// Site 1 asks a site at `asked`; the answer comes back to it.
-    fn round(leader: &mut Lease, of: u64, term: u64, asked: u64) {
+    /// Site 1 sends a heartbeat to `peer` at `sent_us`, and receives the response.
+    fn round(leader: &mut Lease, peer: u64, term: u64, sent_us: u64) {
         let mut follower = Lease::new(100);
-        let mut ask = message(MessageType::MsgHeartbeat, 1, of, term);
-        leader.mark(&mut ask, asked);
-        follower.received(&Head::of(&ask), of, 1, term);
-        let mut answer = message(MessageType::MsgHeartbeatResponse, of, 1, term);
-        follower.mark(&mut answer, 77);
-        leader.received(&Head::of(&answer), 1, 1, term);
+        let mut request = message(MessageType::MsgHeartbeat, 1, peer, term);
+        leader.stamp(&mut request, sent_us);
+        follower.received(&MessageHead::of(&request), peer, 1, term);
+        let mut response = message(MessageType::MsgHeartbeatResponse, peer, 1, term);
+        follower.stamp(&mut response, 77);
+        leader.received(&MessageHead::of(&response), 1, 1, term);
     }
 
     #[test]
-    fn a_majority_that_answered_counts_from_when_it_was_asked() {
+    fn the_lease_counts_from_when_the_request_was_sent() {
         let (three, five) = (Members::new(&[1, 2, 3]), Members::new(&[1, 2, 3, 4, 5]));
         let mut lease = Lease::new(100);
         assert_eq!(lease.until(1, 4, &three), 0, "nobody has answered");
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn who_needs_nobody_may_act_for_ever() {
+    fn a_sole_voters_lease_never_expires() {
         let lease = Lease::new(100);
         assert_eq!(lease.until(1, 4, &Members::new(&[1])), u64::MAX);
         assert_eq!(lease.until(1, 4, &Members::new(&[2])), 0, "on its way out it needs the others");
@@ -198,22 +197,22 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_other_terms_and_invented_ones_do_not_count() {
+    fn stamps_of_other_terms_and_forged_ones_do_not_count() {
         let three = Members::new(&[1, 2, 3]);
         let mut lease = Lease::new(100);
         round(&mut lease, 2, 4, 1_000);
         let mut late = message(MessageType::MsgAppendResponse, 2, 1, 4);
         late.deprecated_priority = u64::MAX;
-        lease.received(&Head::of(&late), 1, 1, 4);
+        lease.received(&MessageHead::of(&late), 1, 1, 4);
         assert_eq!(lease.until(1, 4, &three), 1_100, "no younger than what was given out");
-        lease.received(&Head::of(&late), 1, 1, 5);
+        lease.received(&MessageHead::of(&late), 1, 1, 5);
         assert_eq!(lease.until(1, 5, &three), 0);
         let mut follower = Lease::new(100);
-        let mut ask = message(MessageType::MsgAppend, 1, 2, 4);
-        lease.mark(&mut ask, 1_200);
-        follower.received(&Head::of(&ask), 2, 1, 4);
-        let mut answer = message(MessageType::MsgAppendResponse, 2, 3, 5);
-        follower.mark(&mut answer, 9);
-        assert_eq!(answer.deprecated_priority, 0, "an answer to another leader carries nothing");
+        let mut request = message(MessageType::MsgAppend, 1, 2, 4);
+        lease.stamp(&mut request, 1_200);
+        follower.received(&MessageHead::of(&request), 2, 1, 4);
+        let mut response = message(MessageType::MsgAppendResponse, 2, 3, 5);
+        follower.stamp(&mut response, 9);
+        assert_eq!(response.deprecated_priority, 0, "an answer to another leader carries nothing");
     }
 }

@@ -14,7 +14,7 @@
 //! | `lease` | how long a leader may send to channels |
 //! | `timing` | heartbeats, election time-outs, leases |
 //! | `distances` | measured round trips, which extend those times |
-//! | `store` | the entries that consensus may still ask for |
+//! | `store` | the entries that consensus may still need |
 //! | `recover` | a replica while its log is read back |
 //! | `members`, `membership` | the sites that hold the log; how they change |
 //! | `force` | an operator's forced membership change without a majority |
@@ -50,19 +50,19 @@ use switch_engine as engine;
 pub use base::Base;
 pub use core::{Append, Counters, Outputs, Replica, ReplicaConfig, Step};
 pub use distances::Distances;
-pub use members::{By, Members, sites};
+pub use members::{ChangeOrigin, Members, sites};
 pub use membership::{ChangeError, Stage};
 pub use placement::{Fitness, Priorities, preference};
 pub use recover::Recovering;
-pub use snapshot::Sending;
-pub use store::{Wanted, entry};
+pub use snapshot::SnapshotSend;
+pub use store::{WantedEntries, entry};
 pub use timing::Timing;
 
-/// Must be durable before this replica acts in the term.
+/// Raft's persistent state. It must be durable before this replica acts in the term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HardState {
     pub term: u64,
-    /// 1-based; 0: none.
+    /// The site that this replica voted for, or 0 if there is none.
     pub vote: u64,
     pub commit: u64,
 }
@@ -80,12 +80,12 @@ impl HardState {
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::LEN] = bytes.try_into().ok()?;
-        let word = |at: usize| {
-            let mut word = [0; 8];
-            word.copy_from_slice(&bytes[at..at + 8]);
-            u64::from_le_bytes(word)
+        let field = |at: usize| {
+            let mut field = [0; 8];
+            field.copy_from_slice(&bytes[at..at + 8]);
+            u64::from_le_bytes(field)
         };
-        Some(Self { term: word(0), vote: word(8), commit: word(16) })
+        Some(Self { term: field(0), vote: field(8), commit: field(16) })
     }
 }
 

@@ -5,8 +5,7 @@
 //! Every change of voters goes through joint consensus, by the library's own rules
 //! ([`raft::Changer`]).
 //!
-//! The number of a removed site is never used again: its disk may come back with votes and blocks
-//! of its time.
+//! The ID of a removed site is never used again: its disk may come back with old votes and blocks.
 
 use bytes::Bytes;
 use protobuf::{Message as _, ProtobufEnum as _};
@@ -20,19 +19,19 @@ use crate::engine::record::{self, Record, Records, SITES_END};
 
 const SITES_MAX: usize = SITES_END as usize - 1;
 
-/// Sets of sites, a bit per site number.
+/// A shard's membership, as bit sets indexed by site ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     pub voters: u64,
-    /// The voters before the change under way. It needs a majority of both sets.
+    /// The old voters during a joint change, which needs a majority of both sets.
     pub outgoing: u64,
     /// Sites that get the log and have no vote.
     pub learners: u64,
     /// Voters that become learners when the change ends.
     pub learners_next: u64,
-    /// The change under way ends by itself.
+    /// Whether the joint change ends automatically.
     pub auto_leave: bool,
-    /// Former members, whose numbers are used up.
+    /// Former members, whose IDs are never reused.
     pub removed: u64,
 }
 
@@ -69,7 +68,7 @@ impl Members {
         self.voters | self.outgoing | self.learners | self.learners_next
     }
 
-    pub(super) fn ever(&self) -> u64 {
+    pub(super) fn past_and_present(&self) -> u64 {
         self.all() | self.removed
     }
 
@@ -84,7 +83,7 @@ impl Members {
     }
 
     #[must_use]
-    pub(super) fn become_state(&self, state: &ConfState) -> Self {
+    pub(super) fn with_conf_state(&self, state: &ConfState) -> Self {
         let next = Self {
             voters: mask(state.get_voters()),
             outgoing: mask(state.get_voters_outgoing()),
@@ -116,7 +115,7 @@ impl Members {
             changer.simple(change.get_changes())
         };
         match changed {
-            Ok((conf, _)) => self.become_state(&conf.to_conf_state()),
+            Ok((conf, _)) => self.with_conf_state(&conf.to_conf_state()),
             Err(_) => *self,
         }
     }
@@ -147,8 +146,13 @@ impl Members {
         Some(tracker)
     }
 
-    /// The change that leads to these sets; `None`: they are already in force.
-    pub(super) fn change_to(&self, voters: u64, learners: u64, by: By) -> Option<ConfChangeV2> {
+    /// The change that leads to these sets, or `None` if they are already in force.
+    pub(super) fn change_to(
+        &self,
+        voters: u64,
+        learners: u64,
+        by: ChangeOrigin,
+    ) -> Option<ConfChangeV2> {
         let steps = [
             (voters & !self.voters, ConfChangeType::AddNode),
             (learners & !self.learners, ConfChangeType::AddLearnerNode),
@@ -174,20 +178,20 @@ impl Members {
 
     pub fn encode(&self) -> [u8; Self::LEN] {
         let mut out = [0; Self::LEN];
-        let words = [self.voters, self.outgoing, self.learners, self.learners_next, self.removed];
-        for (chunk, word) in out.chunks_exact_mut(8).zip(words) {
-            chunk.copy_from_slice(&word.to_le_bytes());
+        let sets = [self.voters, self.outgoing, self.learners, self.learners_next, self.removed];
+        for (chunk, bits) in out.chunks_exact_mut(8).zip(sets) {
+            chunk.copy_from_slice(&bits.to_le_bytes());
         }
         out[Self::LEN - 1] = u8::from(self.auto_leave);
         out
     }
 
-    /// `None`: the length is wrong, or the library would reject these sets.
+    /// Returns `None` if the length is wrong, or the library would reject these sets.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::LEN] = bytes.try_into().ok()?;
-        let (words, [leave]) = bytes.as_chunks::<8>() else { return None };
-        let mut words = words.iter().map(|word| u64::from_le_bytes(*word));
-        let mut next = || words.next().filter(|set| set & 1 == 0);
+        let (sets, [leave]) = bytes.as_chunks::<8>() else { return None };
+        let mut sets = sets.iter().map(|bits| u64::from_le_bytes(*bits));
+        let mut next = || sets.next().filter(|set| set & 1 == 0);
         let members = Self {
             voters: next()?,
             outgoing: next()?,
@@ -197,20 +201,20 @@ impl Members {
             auto_leave: *leave == 1,
         };
         let built = members.tracker()?.conf().to_conf_state();
-        let whole = members.become_state(&built) == members && *leave <= 1;
-        (whole && members.voters != 0).then_some(members)
+        let is_valid = members.with_conf_state(&built) == members && *leave <= 1;
+        (is_valid && members.voters != 0).then_some(members)
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct By {
-    /// Empty: the replicas themselves.
+pub struct ChangeOrigin {
+    /// The operator who requested the change, or empty if the replicas made it themselves.
     pub operator: ShortText,
     pub at_us: u64,
     pub forced: bool,
 }
 
-impl By {
+impl ChangeOrigin {
     /// A change that the library appends by itself has an empty context.
     fn encode(&self) -> Bytes {
         if *self == Self::default() {
@@ -233,15 +237,15 @@ impl By {
     }
 }
 
-/// `None`: no replica makes such a change.
+/// Parses a peer's change, or returns `None` if no replica would make such a change.
 pub(super) fn parse(bytes: &[u8]) -> Option<ConfChangeV2> {
     let change = read(bytes)?;
     let legal = |step: &ConfChangeSingle| (1..u64::from(SITES_END)).contains(&step.node_id);
-    let whole = data(&change)[..] == *bytes
+    let is_valid = data(&change)[..] == *bytes
         && change.get_changes().iter().all(legal)
-        && By::decode(&change.context).is_some();
+        && ChangeOrigin::decode(&change.context).is_some();
     // Every site must store the same change, so it must survive the log's encoding.
-    (whole && of_block(&block(&change)).as_ref() == Some(&change)).then_some(change)
+    (is_valid && of_block(&block(&change)).as_ref() == Some(&change)).then_some(change)
 }
 
 /// Reads what [`data`] writes: fields in order, no defaults, and every number in one byte. A peer's
@@ -278,7 +282,7 @@ pub(super) fn data(change: &ConfChangeV2) -> Bytes {
 }
 
 pub(super) fn block(change: &ConfChangeV2) -> Bytes {
-    let by = By::decode(&change.context).unwrap_or_default();
+    let by = ChangeOrigin::decode(&change.context).unwrap_or_default();
     let changes: Vec<_> = change
         .get_changes()
         .iter()
@@ -299,7 +303,8 @@ pub(super) fn of_block(block: &[u8]) -> Option<ConfChangeV2> {
     let mut records = Records::new(block).ok().filter(|_| record::is_members(block))?;
     let stamped = records.next()?.ok()?;
     let Record::Members(members) = stamped.record else { return None };
-    let by = By { operator: members.operator, at_us: stamped.at_us, forced: members.forced };
+    let by =
+        ChangeOrigin { operator: members.operator, at_us: stamped.at_us, forced: members.forced };
     let mut change = ConfChangeV2 { context: by.encode(), ..Default::default() };
     change.set_transition(match members.transition {
         0 => ConfChangeTransition::Auto,
@@ -324,7 +329,7 @@ fn single(site: u64, kind: ConfChangeType) -> ConfChangeSingle {
     single
 }
 
-/// 0 for a number that no site has.
+/// A site's bit in a set, or 0 for an invalid site ID.
 pub(super) fn bit(site: u64) -> u64 {
     if (1..u64::from(SITES_END)).contains(&site) { 1 << site } else { 0 }
 }
@@ -353,8 +358,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn by(operator: &str) -> By {
-        By { operator: ShortText::new(operator.as_bytes()).unwrap(), at_us: 17, forced: false }
+    fn by(operator: &str) -> ChangeOrigin {
+        ChangeOrigin {
+            operator: ShortText::new(operator.as_bytes()).unwrap(),
+            at_us: 17,
+            forced: false,
+        }
     }
 
     fn steps(members: Members, to: &[(&[u64], &[u64])]) -> Members {
@@ -366,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_is_replaced_and_its_number_used_up() {
+    fn a_replaced_sites_id_is_used_up() {
         let members = steps(
             Members::new(&[1, 2, 3]),
             &[(&[1, 2, 3], &[4]), (&[1, 2, 4], &[]), (&[1, 2], &[4])],
@@ -388,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_changes_nothing() {
+    fn an_invalid_change_has_no_effect() {
         let members = Members::new(&[1]);
         let change = members.change_to(0, mask(&[1]), by("op")).unwrap();
         assert_eq!(members.after(&change), members, "somebody has to vote");
@@ -396,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_of_payments_are_no_changes() {
+    fn payment_blocks_are_not_membership_changes() {
         let mut block = Vec::new();
         Record::Delivered { event_id: 7, acked: true }.append(5, &mut block);
         assert_eq!(of_block(&block), None);
@@ -405,13 +414,14 @@ mod tests {
     }
 
     fn members() -> impl Strategy<Value = Members> {
-        // Any way that a few changes may take, ended or not.
+        // This generates any sequence of a few changes, finished or not.
         let change = (any::<u8>(), any::<u8>(), any::<bool>());
         prop::collection::vec(change, 0..6).prop_map(|changes| {
             changes.iter().fold(Members::new(&[1, 2, 3]), |members, (voters, learners, leave)| {
                 let voters = u64::from(*voters) << 1;
                 let learners = u64::from(*learners) << 1 & !voters;
-                let Some(change) = members.change_to(voters, learners, By::default()) else {
+                let Some(change) = members.change_to(voters, learners, ChangeOrigin::default())
+                else {
                     return members;
                 };
                 let next = members.after(&change);
@@ -441,7 +451,7 @@ mod tests {
             at_us: u64,
             forced: bool,
         ) {
-            let by = By { operator: ShortText::new(operator.as_bytes()).unwrap(), at_us, forced };
+            let by = ChangeOrigin { operator: ShortText::new(operator.as_bytes()).unwrap(), at_us, forced };
             let to = u64::from(voters) << 1;
             if let Some(change) = members.change_to(to, 0, by) {
                 prop_assert_eq!(of_block(&block(&change)), Some(change.clone()));
@@ -460,7 +470,7 @@ mod tests {
     #[test]
     fn only_the_encoding_that_sites_write_is_parsed() {
         let operator = ShortText::new(&[b'x'; ShortText::MAX]).unwrap();
-        let by = By { operator, at_us: u64::MAX, forced: true };
+        let by = ChangeOrigin { operator, at_us: u64::MAX, forced: true };
         let largest = Members::new(&[1]).change_to(bit(2), !0b111, by).unwrap();
         assert_eq!(largest.get_changes().len(), SITES_MAX);
         assert_eq!(parse(&data(&largest)), Some(largest));

@@ -1,17 +1,17 @@
-//! Changes of members: the leader proposes and ends them, every replica applies them.
+//! Membership changes: the leader proposes and completes them, and every replica applies them.
 //!
 //! There is one change at a time. A new site first gets the log as a learner, and votes once it has
-//! caught up. A change of voters goes through a joint majority. The library ends that by itself, or
+//! caught up. A change of voters goes through joint consensus. The library ends that by itself, or
 //! the next leader does. The others ignore messages of a removed site, so that an old disk starts
-//! no election. They answer its pre-vote with the part of the log that removed it.
+//! no election. They respond to its pre-vote with the part of the log that removed it.
 
 use raft::eraftpb::{ConfChangeV2, Entry, Message, MessageType};
 use raft::{GetEntriesContext, INVALID_ID};
 
 use super::core::Replica;
-use super::members::{self, By, Members, bit, has, mask, sites};
+use super::members::{self, ChangeOrigin, Members, bit, has, mask, sites};
 
-const GOODBYE_BYTES_MAX: u64 = 1 << 20;
+const REMOVAL_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
@@ -20,9 +20,9 @@ pub enum ChangeError {
     #[error("another membership change is in progress; retry later")]
     Busy,
     #[error("site {0} was removed, and site IDs cannot be reused; give the new site a new ID")]
-    UsedUp(u64),
+    IdRetired(u64),
     #[error("site {0} has not caught up: add it as a learner first, and wait until it has")]
-    NotLevel(u64),
+    NotCaughtUp(u64),
     #[error(
         "without that site, fewer than a majority of the voters would be reachable and caught up, \
          with a working disk"
@@ -45,7 +45,7 @@ pub enum Stage {
     CannotRead,
     /// The site lacks this many blocks.
     Behind(u64),
-    /// The disk of this site hangs.
+    /// The disk of the site with this ID hangs.
     DiskHung(u64),
     /// The site leads, and transfers leadership first.
     TransfersLeadership,
@@ -54,29 +54,29 @@ pub enum Stage {
 }
 
 impl Replica {
-    /// As of the last applied block.
+    /// The members as of the last applied block.
     pub fn members(&self) -> Members {
         self.members
     }
 
-    /// Sites that can read the log's format level, a bit each. Only these become members.
+    /// Sets the sites that can read the log's format level. Only these can become members.
     pub fn set_readers(&mut self, readers: u64) {
         self.readers = readers;
     }
 
-    /// Sites whose disks hang, a bit each. They still respond to heartbeats, and may lack no block
-    /// of a quiet shard, but could not help to commit the next one.
+    /// Sets the sites whose disks hang. They still respond to heartbeats, and may lack no block of
+    /// a quiet shard, but could not help to commit the next one.
     pub fn set_hung_disks(&mut self, sites: u64) {
         self.hung_disks = sites;
     }
 
-    /// Proposes new members. The change is done when [`Self::members`] says so and is not joint. If
-    /// the leader changes meanwhile, ask the next one.
+    /// Proposes new members. The change is done when [`Self::members`] shows it and is not joint.
+    /// If the leader changes meanwhile, retry at the next one.
     pub fn change_members(
         &mut self,
         voters: &[u64],
         learners: &[u64],
-        by: By,
+        by: ChangeOrigin,
     ) -> Result<(), ChangeError> {
         if !self.leads() {
             return Err(ChangeError::NotLeader);
@@ -84,20 +84,20 @@ impl Replica {
         if self.is_changing() || !self.may_propose() {
             return Err(ChangeError::Busy);
         }
-        self.judge(voters, learners)?;
+        self.check_change(voters, learners)?;
         let (voters, learners) = (mask(voters), mask(learners) & !mask(voters));
         let Some(change) = self.members.change_to(voters, learners, by) else { return Ok(()) };
         let proposed = self.node.propose_conf_change(Vec::new(), change);
         proposed.map_err(|_| ChangeError::Busy)
     }
 
-    fn judge(&self, voters: &[u64], learners: &[u64]) -> Result<(), ChangeError> {
+    fn check_change(&self, voters: &[u64], learners: &[u64]) -> Result<(), ChangeError> {
         for &site in voters.iter().chain(learners) {
             if bit(site) == 0 {
                 return Err(ChangeError::NoSuchSite(site));
             }
             if has(self.members.removed, site) {
-                return Err(ChangeError::UsedUp(site));
+                return Err(ChangeError::IdRetired(site));
             }
         }
         if voters.iter().all(|site| self.config.witnesses.contains(site)) {
@@ -105,19 +105,24 @@ impl Replica {
         }
         let new = voters.iter().find(|site| !self.members.is_voter(**site));
         if let Some(site) = new.filter(|site| !self.has_caught_up(**site)) {
-            return Err(ChangeError::NotLevel(*site));
+            return Err(ChangeError::NotCaughtUp(*site));
         }
-        let there = voters.iter().filter(|site| self.has_caught_up(**site)).count();
+        let caught_up = voters.iter().filter(|site| self.has_caught_up(**site)).count();
         // A change that only adds a learner needs no majority that has caught up.
-        if mask(voters) != self.members.voters && there * 2 <= voters.len() {
+        if mask(voters) != self.members.voters && caught_up * 2 <= voters.len() {
             return Err(ChangeError::NoMajority);
         }
         Ok(())
     }
 
-    /// Takes the next step to make `site` a voter, or no member. Call it until it returns
+    /// Takes the next step to make `site` a voter, or to remove it. Call it until it returns
     /// [`Stage::Done`].
-    pub fn seek_member(&mut self, site: u64, member: bool, by: By) -> Result<Stage, ChangeError> {
+    pub fn seek_member(
+        &mut self,
+        site: u64,
+        member: bool,
+        by: ChangeOrigin,
+    ) -> Result<Stage, ChangeError> {
         if !self.leads() {
             return Err(ChangeError::NotLeader);
         }
@@ -127,7 +132,7 @@ impl Replica {
         let Members { voters, learners, .. } = self.members;
         let (voters, learners) = match member {
             true if has(voters, site) => return Ok(Stage::Done),
-            true if has(self.members.removed, site) => return Err(ChangeError::UsedUp(site)),
+            true if has(self.members.removed, site) => return Err(ChangeError::IdRetired(site)),
             true if !has(learners, site) && !has(self.readers, site) => {
                 return Ok(Stage::CannotRead);
             }
@@ -155,11 +160,11 @@ impl Replica {
     ///
     /// A leader never gives up its own vote: it could then commit nothing, so its handover would
     /// lose the requests in flight. It hands the shard to one of `wanted`, which completes the change.
-    pub fn seek_voters(&mut self, wanted: u64, by: By) -> Result<Stage, ChangeError> {
+    pub fn seek_voters(&mut self, wanted: u64, by: ChangeOrigin) -> Result<Stage, ChangeError> {
         if !self.leads() {
             return Err(ChangeError::NotLeader);
         }
-        if self.is_changing() || !self.may_propose() || self.hands_over() {
+        if self.is_changing() || !self.may_propose() || self.is_handing_over() {
             return Ok(Stage::Changing);
         }
         let (voters, all) = (self.members.voters, self.members.all());
@@ -184,8 +189,8 @@ impl Replica {
         Ok(Stage::Changing)
     }
 
-    /// The members to which a switch would not hand this leader's shard, a bit each. A missing
-    /// channel costs an idle shard nothing, and a learner is unwilling only until it votes.
+    /// The members to which `admin switch` would not hand this leader's shard, a bit each. A
+    /// missing channel costs an idle shard nothing, and a learner is unwilling only until it votes.
     pub fn unfit_successors(&self) -> u64 {
         let worse = if self.has_demand { self.reach_worse } else { 0 };
         let unwilling = sites(self.members.voters).filter(|site| self.health.is_unwilling(*site));
@@ -202,11 +207,11 @@ impl Replica {
 
     /// Whether a change is proposed, joint, or its commit not durable yet.
     pub fn is_changing(&self) -> bool {
-        self.members.is_joint() || self.node.raft.has_pending_conf() || self.unsettled > 0
+        self.members.is_joint() || self.node.raft.has_pending_conf() || self.undurable_changes > 0
     }
 
-    /// Blocks that a site is not known to have.
-    fn lacks(&self, site: u64) -> u64 {
+    /// The number of blocks that a site is not known to have.
+    fn lag(&self, site: u64) -> u64 {
         let matched = self.node.raft.prs().get(site).map_or(0, |progress| progress.matched);
         self.last().saturating_sub(matched)
     }
@@ -215,7 +220,7 @@ impl Replica {
     fn waiting_for(&self, site: u64) -> Stage {
         match has(self.hung_disks, site) {
             true => Stage::DiskHung(site),
-            false => Stage::Behind(self.lacks(site)),
+            false => Stage::Behind(self.lag(site)),
         }
     }
 
@@ -226,7 +231,7 @@ impl Replica {
         site == self.config.site
             || self.health.is_live(site, self.tick)
                 && self.node.raft.prs().get(site).is_some()
-                && self.lacks(site) <= self.distances.lag_max(site)
+                && self.lag(site) <= self.distances.lag_max(site)
     }
 
     fn transfer_to_best(&mut self) {
@@ -261,12 +266,12 @@ impl Replica {
             return;
         };
         let before = self.members;
-        let held: Vec<_> = sites(before.voters | before.outgoing | before.learners)
+        let progress: Vec<_> = sites(before.voters | before.outgoing | before.learners)
             .filter_map(|site| Some((site, self.node.raft.prs().get(site)?.matched)))
             .collect();
         // An invalid change has no effect, at every site alike.
         if let Ok(state) = self.node.apply_conf_change(&change) {
-            self.members = before.become_state(&state);
+            self.members = before.with_conf_state(&state);
             self.node.mut_store().set_members(state);
         }
         debug_assert_eq!(self.members, before.after(&change), "recovery comes to the same");
@@ -281,25 +286,25 @@ impl Replica {
             self.node.raft.become_follower(term, INVALID_ID);
         }
         if self.is_leader() {
-            for (site, matched) in held {
+            for (site, matched) in progress {
                 if !self.members.contains(site) && site != self.config.site {
-                    self.say_goodbye(site, matched, entry.index);
+                    self.notify_removed(site, matched, entry.index);
                 }
             }
         }
     }
 
-    /// Ends a joint majority that its leader left open.
+    /// Leaves a joint consensus that the previous leader left open.
     pub(super) fn leave_joint(&mut self) {
         let ends = self.leads() && self.members.is_joint() && !self.node.raft.has_pending_conf();
         if ends && self.node.raft.lead_transferee.is_none() {
-            // The library refuses this only when too much is uncommitted. The next tick tries
+            // The library rejects this only when too much is uncommitted. The next tick tries
             // again.
             drop(self.node.propose_conf_change(Vec::new(), ConfChangeV2::default()));
         }
     }
 
-    /// A former member does not hear of the next term, so it steps down after its leadership
+    /// A former member does not learn of the next term, so it steps down after its leadership
     /// transfer.
     pub(super) fn retire(&mut self) {
         let has_transferred = self.node.raft.lead_transferee.is_some();
@@ -309,9 +314,9 @@ impl Replica {
         }
     }
 
-    /// Messages of removed sites do not count, unless the sender is the leader that still transfers
-    /// leadership.
-    pub(super) fn may_hear(&mut self, message: &Message) -> bool {
+    /// Whether to process a message. Removed sites are ignored, except a leader that is still
+    /// handing over.
+    pub(super) fn accepts(&mut self, message: &Message) -> bool {
         let raft = &self.node.raft;
         let leads = message.from == raft.leader_id && message.term == raft.term;
         if !has(self.members.removed, message.from) || leads {
@@ -319,10 +324,10 @@ impl Replica {
         }
         if self.is_leader() && message.get_msg_type() == MessageType::MsgRequestPreVote {
             // The site does not know that it was removed. If its log is a prefix of this one, the
-            // rest tells it.
+            // rest informs it.
             let known = self.node.raft.raft_log.match_term(message.index, message.log_term);
             if known {
-                self.say_goodbye(message.from, message.index, self.committed());
+                self.notify_removed(message.from, message.index, self.committed());
             }
         }
         false
@@ -330,13 +335,13 @@ impl Replica {
 
     /// Sends a former member the committed log from `index` up to the change that removed it, as
     /// far as memory holds it.
-    fn say_goodbye(&mut self, site: u64, index: u64, until: u64) {
+    fn notify_removed(&mut self, site: u64, index: u64, until: u64) {
         let log = &self.node.raft.raft_log;
         let index = index.min(until);
         let entries = match index < until {
             true => {
                 let context = GetEntriesContext::empty(false);
-                log.slice(index + 1, until + 1, GOODBYE_BYTES_MAX, context)
+                log.slice(index + 1, until + 1, REMOVAL_BYTES_MAX, context)
             }
             false => Ok(Vec::new()),
         };

@@ -10,8 +10,8 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use super::lease;
 use super::members;
 
-const HEAD: usize = 84;
-const ENTRY_HEAD: usize = 24;
+const HEADER_LEN: usize = 84;
+const ENTRY_HEADER_LEN: usize = 24;
 /// More than any sender puts into one message.
 const ENTRIES_MAX: usize = 1 << 16;
 const CONTEXT_MAX: usize = 64;
@@ -38,7 +38,7 @@ pub fn encode(shard: u16, message: &Message, out: &mut Vec<u8>) {
     out.push(message.get_msg_type() as u8);
     out.push(u8::from(message.reject));
     out.extend_from_slice(&shard.to_le_bytes());
-    for word in [
+    for field in [
         message.from,
         message.to,
         message.term,
@@ -47,9 +47,9 @@ pub fn encode(shard: u16, message: &Message, out: &mut Vec<u8>) {
         message.commit,
         message.commit_term,
         message.reject_hint,
-        last_word(message),
+        stamp_or_priority(message),
     ] {
-        out.extend_from_slice(&word.to_le_bytes());
+        out.extend_from_slice(&field.to_le_bytes());
     }
     out.extend_from_slice(&(message.context.len() as u32).to_le_bytes());
     out.extend_from_slice(&(message.entries.len() as u32).to_le_bytes());
@@ -65,9 +65,9 @@ pub fn encode(shard: u16, message: &Message, out: &mut Vec<u8>) {
     out[start..start + 4].copy_from_slice(&bytes.to_le_bytes());
 }
 
-/// The leader's mark, or the priority of a vote.
-fn last_word(message: &Message) -> u64 {
-    match lease::is_marked(message.get_msg_type()) {
+/// The header's last field: the leader's lease stamp, or the priority of a vote.
+fn stamp_or_priority(message: &Message) -> u64 {
+    match lease::is_stamped(message.get_msg_type()) {
         true => message.deprecated_priority,
         false => message.priority as u64,
     }
@@ -80,31 +80,31 @@ pub fn decode(packet: &mut Bytes) -> Result<Option<(u16, Message)>, MessageError
         return Ok(None);
     }
     let length = take(packet, 4)?;
-    let mut rest = take(packet, word32(&length, 0) as usize)?;
-    let head = take(&mut rest, HEAD)?;
+    let mut rest = take(packet, read_u32(&length, 0) as usize)?;
+    let head = take(&mut rest, HEADER_LEN)?;
     let mut message = Message::default();
     message.set_msg_type(kind(head[0])?);
     message.reject = flag(head[1])?;
     let shard = u16::from_le_bytes([head[2], head[3]]);
-    let word = |at: usize| word64(&head, 4 + 8 * at);
-    message.from = word(0);
-    message.to = word(1);
-    message.term = word(2);
-    message.log_term = word(3);
-    message.index = word(4);
-    message.commit = word(5);
-    message.commit_term = word(6);
-    message.reject_hint = word(7);
-    if lease::is_marked(message.get_msg_type()) {
-        message.deprecated_priority = word(8);
+    let field = |at: usize| read_u64(&head, 4 + 8 * at);
+    message.from = field(0);
+    message.to = field(1);
+    message.term = field(2);
+    message.log_term = field(3);
+    message.index = field(4);
+    message.commit = field(5);
+    message.commit_term = field(6);
+    message.reject_hint = field(7);
+    if lease::is_stamped(message.get_msg_type()) {
+        message.deprecated_priority = field(8);
     } else {
-        message.priority = word(8) as i64;
+        message.priority = field(8) as i64;
     }
-    let (context, entries) = (word32(&head, 76) as usize, word32(&head, 80) as usize);
+    let (context, entries) = (read_u32(&head, 76) as usize, read_u32(&head, 80) as usize);
     if context > CONTEXT_MAX {
         return Err(MessageError::Field("context"));
     }
-    if entries > ENTRIES_MAX || entries * ENTRY_HEAD > rest.len() {
+    if entries > ENTRIES_MAX || entries * ENTRY_HEADER_LEN > rest.len() {
         return Err(MessageError::Field("number of entries"));
     }
     message.context = take(&mut rest, context)?;
@@ -125,16 +125,16 @@ pub fn decode(packet: &mut Bytes) -> Result<Option<(u16, Message)>, MessageError
 }
 
 fn decode_entry(rest: &mut Bytes) -> Result<Entry, MessageError> {
-    let head = take(rest, ENTRY_HEAD)?;
+    let head = take(rest, ENTRY_HEADER_LEN)?;
     let mut entry = Entry::default();
-    entry.set_index(word64(&head, 0));
-    entry.term = word64(&head, 8);
-    entry.set_entry_type(match word32(&head, 16) {
+    entry.set_index(read_u64(&head, 0));
+    entry.term = read_u64(&head, 8);
+    entry.set_entry_type(match read_u32(&head, 16) {
         0 => EntryType::EntryNormal,
         2 => EntryType::EntryConfChangeV2,
         _ => return Err(MessageError::Field("entry type")),
     });
-    entry.data = take(rest, word32(&head, 20) as usize)?;
+    entry.data = take(rest, read_u32(&head, 20) as usize)?;
     let changes = entry.get_entry_type() != EntryType::EntryNormal;
     if changes && members::parse(&entry.data).is_none() {
         return Err(MessageError::Field("change of members"));
@@ -195,11 +195,11 @@ fn take(bytes: &mut Bytes, count: usize) -> Result<Bytes, MessageError> {
     Ok(bytes.split_to(count))
 }
 
-fn word32(bytes: &[u8], at: usize) -> u32 {
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(std::array::from_fn(|i| bytes[at + i]))
 }
 
-fn word64(bytes: &[u8], at: usize) -> u64 {
+fn read_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(std::array::from_fn(|i| bytes[at + i]))
 }
 
@@ -242,30 +242,30 @@ mod tests {
     }
 
     #[test]
-    fn entries_out_of_order_and_foreign_kinds_are_refused() {
-        let refused = |message: &Message| {
+    fn entries_out_of_order_and_foreign_kinds_are_rejected() {
+        let rejected = |message: &Message| {
             let mut packet = Vec::new();
             encode(0, message, &mut packet);
             decode(&mut Bytes::from(packet)).unwrap_err()
         };
         let gap = append(vec![entry(43, 7, Bytes::new())]);
-        assert_eq!(refused(&gap), MessageError::Field("entry order"));
+        assert_eq!(rejected(&gap), MessageError::Field("entry order"));
         let back = append(vec![entry(42, 6, Bytes::new())]);
-        assert_eq!(refused(&back), MessageError::Field("entry order"));
+        assert_eq!(rejected(&back), MessageError::Field("entry order"));
         let ahead = append(vec![entry(42, 10, Bytes::new())]);
-        assert_eq!(refused(&ahead), MessageError::Field("entry order"));
+        assert_eq!(rejected(&ahead), MessageError::Field("entry order"));
         for kind in [MessageType::MsgPropose, MessageType::MsgReadIndex, MessageType::MsgHup] {
             let mut message = append(Vec::new());
             message.set_msg_type(kind);
-            assert_eq!(refused(&message), MessageError::Kind(kind as u8));
+            assert_eq!(rejected(&message), MessageError::Kind(kind as u8));
         }
         let mut vote = append(vec![entry(42, 7, Bytes::new())]);
         vote.set_msg_type(MessageType::MsgRequestVote);
-        assert_eq!(refused(&vote), MessageError::Field("number of entries"));
+        assert_eq!(rejected(&vote), MessageError::Field("number of entries"));
     }
 
     #[test]
-    fn a_message_without_a_term_is_refused() {
+    fn a_message_without_a_term_is_rejected() {
         let mut heartbeat = Message { from: 1, to: 2, commit: 9, ..Message::default() };
         heartbeat.set_msg_type(MessageType::MsgHeartbeat);
         let mut packet = Vec::new();

@@ -20,7 +20,7 @@ const RETRY_TICKS: u64 = 60;
 /// How long a site does not lead after its disk hung, at first and at most.
 const STALL_PAUSE_MIN_US: u64 = 5_000_000;
 const STALL_PAUSE_MAX_US: u64 = 120_000_000;
-/// A site not heard of for this long gets no leadership.
+/// A site that has been silent for this long is not made leader.
 const SILENT_TICKS: u64 = 12;
 
 /// Each site's leadership priority. Higher ones lead first.
@@ -73,11 +73,11 @@ pub fn preference(shard: u16, voters: &[u64], witnesses: &[u64]) -> Vec<u64> {
 /// How much of a leader's work a site can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fitness {
-    /// All of it.
+    /// The site can do all of it.
     Full,
     /// It cannot send some of the payments.
     Partial,
-    /// It would refuse all new payments.
+    /// It would reject all new payments.
     Unfit,
 }
 
@@ -86,8 +86,8 @@ pub(super) struct Placement {
     priorities: Priorities,
     /// Slow and flapping sites.
     demoted: u64,
-    /// Sites that must not lead: for now, and for ever.
-    away: u64,
+    /// Drained or stopping sites, which must not lead for now. Witnesses never lead.
+    barred: u64,
     witnesses: u64,
     /// This site, while it cannot do all that a leader does.
     unfit: Option<u64>,
@@ -103,7 +103,7 @@ impl Placement {
             order: order(config, members, &Priorities::default()),
             priorities: Priorities::default(),
             demoted: 0,
-            away: 0,
+            barred: 0,
             witnesses: members::mask(&config.witnesses),
             unfit: None,
             seed: mix(config.seed, u64::from(config.shard)),
@@ -113,8 +113,8 @@ impl Placement {
         }
     }
 
-    pub(super) fn set_away(&mut self, away: u64) {
-        self.away = away;
+    pub(super) fn set_barred(&mut self, barred: u64) {
+        self.barred = barred;
     }
 
     /// Returns whether the priorities have changed.
@@ -140,16 +140,16 @@ impl Placement {
         self.better_since = None;
     }
 
-    fn is_away(&self, site: u64) -> bool {
-        members::has(self.away | self.witnesses, site)
+    fn is_barred(&self, site: u64) -> bool {
+        members::has(self.barred | self.witnesses, site)
     }
 
-    /// Place in the order. Sites that should not lead come last.
+    /// A site's position in the order. Sites that should not lead come last.
     fn rank(&self, site: u64) -> u32 {
-        let place = self.order.iter().position(|other| *other == site);
-        let place = place.unwrap_or(self.order.len()) as u32;
-        let is_last = self.is_away(site) || self.is_unfit(site);
-        if is_last { place + self.order.len() as u32 } else { place }
+        let index = self.order.iter().position(|other| *other == site);
+        let index = index.unwrap_or(self.order.len()) as u32;
+        let is_last = self.is_barred(site) || self.is_unfit(site);
+        if is_last { index + self.order.len() as u32 } else { index }
     }
 
     /// The rank for transfers, in which demoted sites follow the others that may lead. Elections
@@ -165,18 +165,18 @@ impl Placement {
         rest.min_by_key(|other| self.rank(**other)) == Some(&site)
     }
 
-    /// Election time-out in ticks. Preferred sites stand earlier, far enough apart that one
+    /// Election time-out in ticks. Preferred sites campaign earlier, far enough apart that one
     /// election usually ends before the next begins.
     pub(super) fn timeout(&self, site: u64, term: u64) -> u32 {
         let base = self.election_ticks;
         let step = (base / 3).max(1);
         let jitter = mix(self.seed, term) % u64::from(step / 2 + 1);
-        let most = base * TIMEOUT_SPREAD - 1;
-        (base + step * self.rank(site).min(6) + jitter as u32).min(most)
+        let max = base * TIMEOUT_SPREAD - 1;
+        (base + step * self.rank(site).min(6) + jitter as u32).min(max)
     }
 
     /// Restarts the wait for a preferred site, because this site does not lead.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn restart_wait(&mut self) {
         self.better_since = None;
     }
 
@@ -201,20 +201,20 @@ impl Placement {
             _ => tick,
         };
         self.better_since = Some((best, since));
-        // Leadership leaves a drained, removed, unfit or demoted site at once, and returns home
-        // only after a while.
+        // Leadership leaves a drained, removed, unfit or demoted site at once, and returns to a
+        // preferred site only after a while.
         let is_urgent =
-            self.leaves(site) || self.is_unfit(site) || members::has(self.demoted, site);
+            self.must_hand_over(site) || self.is_unfit(site) || members::has(self.demoted, site);
         let ready = is_urgent || tick - since >= HOLD_TICKS;
         (ready && self.try_now(tick)).then_some(best)
     }
 
-    pub(super) fn leaves(&self, site: u64) -> bool {
-        self.is_away(site) || !self.order.contains(&site)
+    pub(super) fn must_hand_over(&self, site: u64) -> bool {
+        self.is_barred(site) || !self.order.contains(&site)
     }
 
-    /// Where a leader whose disk hangs should transfer leadership to.
-    pub(super) fn stalled(
+    /// The best site for an immediate transfer, for example because the leader's disk hangs.
+    pub(super) fn urgent_target(
         &mut self,
         site: u64,
         tick: u64,
@@ -243,10 +243,10 @@ fn order(config: &ReplicaConfig, members: &Members, priorities: &Priorities) -> 
 }
 
 /// Whether this site's disk hangs, and for how long after that the site does not want to lead. A
-/// disk that hung is likely to hang again, and each time costs its shards a takeover. The pause
+/// disk that hung is likely to hang again, and each time costs its shards a failover. The pause
 /// doubles each time, and starts over after a long time without a stall.
 pub(super) struct Stall {
-    now: bool,
+    hangs: bool,
     /// In ticks: this pause, the shortest and the longest.
     pause: u64,
     pause_min: u64,
@@ -258,49 +258,49 @@ impl Stall {
     pub(super) fn new(timing: &Timing) -> Self {
         let pause_min = STALL_PAUSE_MIN_US.div_ceil(timing.tick_us);
         let pause_max = STALL_PAUSE_MAX_US.div_ceil(timing.tick_us);
-        Self { now: false, pause: 0, pause_min, pause_max, until: 0 }
+        Self { hangs: false, pause: 0, pause_min, pause_max, until: 0 }
     }
 
-    pub(super) fn set(&mut self, now: bool, tick: u64) {
-        if now && !self.now {
+    pub(super) fn set(&mut self, hangs: bool, tick: u64) {
+        if hangs && !self.hangs {
             let is_old = tick > self.until + self.pause_max;
             let longer = if is_old { 0 } else { self.pause * 2 };
             self.pause = longer.clamp(self.pause_min, self.pause_max);
         }
-        if now {
+        if hangs {
             self.until = tick + self.pause;
         }
-        self.now = now;
+        self.hangs = hangs;
     }
 
-    pub(super) fn is_now(&self) -> bool {
-        self.now
+    pub(super) fn hangs(&self) -> bool {
+        self.hangs
     }
 
     pub(super) fn is_unwilling(&self, tick: u64) -> bool {
-        self.now || tick < self.until
+        self.hangs || tick < self.until
     }
 }
 
-/// When each site was last heard of, and which ones do not want to lead.
+/// When each site's last message arrived, and which sites do not want to lead.
 #[derive(Default)]
 pub(super) struct Health {
-    heard: Vec<(u64, u64)>,
+    last_seen: Vec<(u64, u64)>,
     unwilling: u64,
     /// The unwilling sites that can do part of a leader's work.
     partial: u64,
 }
 
 impl Health {
-    pub(super) fn heard(&mut self, site: u64, tick: u64) {
-        match self.heard.iter_mut().find(|(known, _)| *known == site) {
+    pub(super) fn seen(&mut self, site: u64, tick: u64) {
+        match self.last_seen.iter_mut().find(|(known, _)| *known == site) {
             Some((_, last)) => *last = tick,
-            None => self.heard.push((site, tick)),
+            None => self.last_seen.push((site, tick)),
         }
     }
 
     pub(super) fn lost(&mut self, site: u64) {
-        self.heard.retain(|(known, _)| *known != site);
+        self.last_seen.retain(|(known, _)| *known != site);
     }
 
     pub(super) fn set_unwilling(&mut self, site: u64, unwilling: bool, partial: bool) {
@@ -309,7 +309,7 @@ impl Health {
         self.partial = if partial { self.partial | bit } else { self.partial & !bit };
     }
 
-    /// Only leaders hear which sites are willing, so a new leader assumes that none is.
+    /// Only leaders learn which sites are willing, so a new leader assumes that none is.
     pub(super) fn forget_willing(&mut self) {
         (self.unwilling, self.partial) = (u64::MAX, 0);
     }
@@ -323,8 +323,8 @@ impl Health {
     }
 
     pub(super) fn is_live(&self, site: u64, tick: u64) -> bool {
-        let heard = self.heard.iter().find(|(known, _)| *known == site);
-        heard.is_some_and(|(_, last)| tick - last <= SILENT_TICKS)
+        let entry = self.last_seen.iter().find(|(known, _)| *known == site);
+        entry.is_some_and(|(_, last)| tick - last <= SILENT_TICKS)
     }
 }
 
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn the_better_placed_stands_earlier_in_every_term() {
+    fn preferred_sites_campaign_earlier_in_every_term() {
         let placement = placement(1);
         assert_eq!(placement.order, [2, 3, 1]);
         for term in 0..1000 {
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn home_is_taken_back_after_a_while_and_left_at_once_when_drained() {
+    fn leadership_returns_after_a_delay_and_leaves_a_drained_site_at_once() {
         let mut placement = placement(0);
         assert_eq!(placement.order, [1, 2, 3]);
         assert_eq!(placement.target(2, 10, |_| true), None, "just came back");
@@ -416,23 +416,23 @@ mod tests {
         assert_eq!(placement.target(2, 110 + HOLD_TICKS - 1, |_| true), None);
         assert_eq!(placement.target(2, 110 + HOLD_TICKS, |_| true), Some(1));
         assert_eq!(placement.target(2, 111 + HOLD_TICKS, |_| true), None, "one try at a time");
-        placement.set_away(1 << 1);
+        placement.set_barred(1 << 1);
         assert_eq!(placement.target(2, 10_000, |_| true), None, "home is drained");
         assert_eq!(placement.target(1, 20_000, |site| site != 2), Some(3));
         assert!(placement.is_next(2, 3) && !placement.is_next(1, 3) && placement.is_next(3, 2));
     }
 
     #[test]
-    fn after_each_stall_a_site_stays_away_for_longer_until_all_is_well() {
+    fn the_pause_doubles_with_each_stall_and_resets_later() {
         let mut stall = Stall::new(&Timing::default());
         assert!(!stall.is_unwilling(0));
         let mut tick = 10;
         for pause in [1_000, 2_000, 4_000, 8_000, 16_000, 24_000, 24_000] {
             stall.set(true, tick);
             stall.set(true, tick + 300);
-            assert!(stall.is_now());
+            assert!(stall.hangs());
             stall.set(false, tick + 301);
-            assert!(!stall.is_now() && stall.is_unwilling(tick + 300 + pause - 1));
+            assert!(!stall.hangs() && stall.is_unwilling(tick + 300 + pause - 1));
             tick += 300 + pause;
             assert!(!stall.is_unwilling(tick), "{pause}");
         }
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn how_long_a_site_stays_away_does_not_grow_with_the_distance() {
+    fn the_pause_after_a_stall_does_not_depend_on_distance() {
         for round_trip_ms in 1..=200 {
             let timing = Timing::of_round_trip(round_trip_ms * 1_000);
             let mut stall = Stall::new(&timing);
@@ -463,10 +463,10 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_a_stuck_disk_goes_to_any_level_site() {
+    fn a_leader_with_a_hung_disk_hands_over_to_any_caught_up_site() {
         let mut placement = placement(0);
-        assert_eq!(placement.stalled(1, 5, |site| site == 3), Some(3));
-        assert_eq!(placement.stalled(1, 6, |_| true), None);
-        assert_eq!(placement.stalled(1, 5 + RETRY_TICKS, |_| true), Some(2));
+        assert_eq!(placement.urgent_target(1, 5, |site| site == 3), Some(3));
+        assert_eq!(placement.urgent_target(1, 6, |_| true), None);
+        assert_eq!(placement.urgent_target(1, 5 + RETRY_TICKS, |_| true), Some(2));
     }
 }

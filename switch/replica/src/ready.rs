@@ -1,4 +1,5 @@
-//! A replica's outputs, and what waits for the disk.
+//! Turns Raft's `Ready` into a replica's outputs, and holds messages until their frames are
+//! durable.
 
 use raft::eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, MessageType};
 
@@ -7,7 +8,7 @@ use super::core::{Append, Outputs, Replica, Step};
 use super::placement::Fitness;
 use super::store;
 
-/// Frames on their way to the disk, and the messages that wait for them.
+/// Frames that are being written to disk, and the messages that wait for them.
 pub(super) struct Ticket {
     pub(super) number: u64,
     /// Position of its last frame, once the log has it.
@@ -15,14 +16,14 @@ pub(super) struct Ticket {
     pub(super) messages: Vec<Message>,
     pub(super) bytes: usize,
     pub(super) since_tick: u64,
-    /// It holds a new term or vote. No message may mention those before they are durable.
+    /// Whether it holds a new term or vote. No message may mention those before they are durable.
     pub(super) promises: bool,
-    /// With it the commit of a change of members is durable.
-    pub(super) settles: bool,
+    /// Whether it makes the commit of a membership change durable.
+    pub(super) commits_change: bool,
 }
 
 impl Replica {
-    /// The log has taken the frames of a ticket, the last one at `lsn`.
+    /// Records that the log has accepted a ticket's frames, the last one at `lsn`.
     pub fn appended(&mut self, ticket: u64, lsn: u64) {
         if let Some(found) = self.tickets.iter_mut().find(|t| t.number == ticket && t.lsn.is_none())
         {
@@ -48,7 +49,7 @@ impl Replica {
             }
             if let Some(mut ticket) = self.tickets.pop_front() {
                 reached = Some(ticket.number);
-                self.unsettled -= u32::from(ticket.settles);
+                self.undurable_changes -= u32::from(ticket.commits_change);
                 self.undurable -= ticket.bytes;
                 self.released.append(&mut ticket.messages);
             }
@@ -62,7 +63,7 @@ impl Replica {
     /// committed. Safety does not need it.
     pub fn commit_to_save(&mut self) -> Option<HardState> {
         let state = self.node.raft.hard_state();
-        // Frames on their way may hold a term or vote that must come first.
+        // Pending frames may hold a term or vote that must come first.
         if state.commit <= self.saved_commit || self.node.has_ready() {
             return None;
         }
@@ -70,8 +71,8 @@ impl Replica {
         Some(HardState { term: state.term, vote: state.vote, commit: state.commit })
     }
 
-    /// The hard state, to be written again. `None` while a newer one is on its way.
-    pub fn state_again(&mut self) -> Option<HardState> {
+    /// The hard state, to be written again. `None` while a newer one is pending.
+    pub fn state_to_rewrite(&mut self) -> Option<HardState> {
         if self.node.has_ready() {
             return None;
         }
@@ -81,12 +82,12 @@ impl Replica {
     }
 
     pub fn has_outputs(&self) -> bool {
-        let waits = !self.released.is_empty() || self.anew.is_some();
+        let waits = !self.released.is_empty() || self.pending_base.is_some();
         waits || self.stepped_down() || self.node.has_ready()
     }
 
     /// The chain value and the block that [`Self::advance`] will hash first.
-    pub fn next_link(&self) -> Option<([u8; 32], &[u8])> {
+    pub fn next_to_hash(&self) -> Option<([u8; 32], &[u8])> {
         let log = &self.node.raft.raft_log;
         let entry = log.unstable_entries().first()?;
         if is_change(entry) || log.unstable_snapshot().is_some() {
@@ -95,10 +96,10 @@ impl Replica {
         Some((self.chain_at(entry.index - 1)?, &entry.data))
     }
 
-    /// Takes the hash of [`Self::next_link`]. Call it before any other input.
-    pub fn set_next_link(&mut self, chain: [u8; 32]) {
+    /// Supplies the hash of [`Self::next_to_hash`]. Call it before any other input.
+    pub fn set_next_chain(&mut self, chain: [u8; 32]) {
         let entry = self.node.raft.raft_log.unstable_entries().first();
-        self.node.mut_store().next_link = entry.map(|it| (it.index, it.term, chain));
+        self.node.mut_store().next_chain = entry.map(|it| (it.index, it.term, chain));
     }
 
     /// Collects the outputs. Frames must reach the log in order.
@@ -110,8 +111,9 @@ impl Replica {
         self.take_outputs(out);
         // A site that is about to stop is unwilling too, or the others would give it its shards
         // back.
-        let shuns = self.stall.is_unwilling(self.tick) || self.placement.leaves(self.config.site);
-        let fitness = if shuns { Fitness::Unfit } else { self.fitness };
+        let declines =
+            self.stall.is_unwilling(self.tick) || self.placement.must_hand_over(self.config.site);
+        let fitness = if declines { Fitness::Unfit } else { self.fitness };
         for message in out.messages.iter_mut().filter(|_| fitness != Fitness::Full) {
             if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
                 message.reject = true;
@@ -121,15 +123,15 @@ impl Replica {
     }
 
     fn take_outputs(&mut self, out: &mut Outputs) {
-        out.appends.extend(self.anew.take().map(Append::Base));
+        out.appends.extend(self.pending_base.take().map(Append::Base));
         out.messages.append(&mut self.released);
         while self.node.has_ready() {
             self.take_ready(out);
         }
         // A witness transfers leadership without ever leading for the engine.
         let applied = self.applied_term == self.node.raft.term || self.leads_early();
-        let settled = applied && !self.is_witness() && self.trusts_clock();
-        if self.leading.is_none() && self.is_leader() && settled {
+        let is_ready = applied && !self.is_witness() && self.trusts_clock();
+        if self.leading.is_none() && self.is_leader() && is_ready {
             self.leading = Some(self.node.raft.term);
             self.counters.elections += 1;
             self.health.forget_willing();
@@ -144,24 +146,24 @@ impl Replica {
     fn take_ready(&mut self, out: &mut Outputs) {
         let mut ready = self.node.ready();
         let mut messages = ready.take_messages();
-        self.take_sendings(&mut messages, &mut out.sendings);
+        self.take_snapshots(&mut messages, &mut out.snapshots);
         out.messages.append(&mut messages);
-        let begins = match ready.snapshot().is_empty() {
+        let installed = match ready.snapshot().is_empty() {
             true => None,
-            false => self.begin_at(ready.snapshot(), out),
+            false => self.restart_log(ready.snapshot(), out),
         };
         let entries = ready.take_entries();
-        debug_assert!(begins.is_none() || entries.is_empty(), "a state comes alone");
+        debug_assert!(installed.is_none() || entries.is_empty(), "a state comes alone");
         let mut state = ready.must_sync().then(|| ready.hs().cloned()).flatten();
         if state.is_none() && entries.iter().any(is_change) {
             // The commit of one step of a change must be durable before this site confirms the
-            // next. If it forgot that commit, it would ask only the old members, of whom the new
-            // ones need none.
+            // next. If it forgot that commit, it would seek votes only from the old members, whom
+            // the new majority does not need.
             state = Some(self.node.raft.hard_state());
         }
-        let writes = !entries.is_empty() || state.is_some() || begins.is_some();
+        let writes = !entries.is_empty() || state.is_some() || installed.is_some();
         let elects = |state: &RaftHardState| (state.term, state.vote) != self.promised;
-        let promises = state.as_ref().is_some_and(elects) || begins.is_some();
+        let promises = state.as_ref().is_some_and(elects) || installed.is_some();
         out.urgent |= state.as_ref().is_some_and(elects) || entries.iter().any(is_first);
         // Entries come first: after a crash in between, a commit index before them could refer to
         // the entries that they replace.
@@ -184,8 +186,8 @@ impl Replica {
         }
         let committed = ready.take_committed_entries();
         self.node.advance_append_async(ready);
-        if let Some(base) = begins {
-            // The next start reads the state's file, and that is durable.
+        if let Some(base) = installed {
+            // The next start reads the snapshot's checkpoint file, which is durable.
             self.node.on_persist_ready(number);
             self.node.advance_apply_to(base.index);
         }
@@ -195,8 +197,9 @@ impl Replica {
             }
             out.appends.push_back(Append::Ticket(number));
             let since_tick = self.tick;
-            let (lsn, settles) = (None, false);
-            let ticket = Ticket { number, lsn, messages, bytes, since_tick, promises, settles };
+            let (lsn, commits_change) = (None, false);
+            let ticket =
+                Ticket { number, lsn, messages, bytes, since_tick, promises, commits_change };
             self.tickets.push_back(ticket);
             self.undurable += bytes;
         } else {
@@ -206,13 +209,13 @@ impl Replica {
         let changes = committed.iter().any(is_change);
         self.apply(committed, out);
         if changes {
-            self.settle(number, out);
+            self.persist_change(number, out);
         }
     }
 
-    /// Makes the commit of a change durable. Without that, a site that is left alone would ask the
-    /// former members after a restart.
-    fn settle(&mut self, number: u64, out: &mut Outputs) {
+    /// Makes the commit of a change durable. Without that, a site that is left alone would seek
+    /// votes from the former members after a restart.
+    fn persist_change(&mut self, number: u64, out: &mut Outputs) {
         let state = self.node.raft.hard_state();
         let commit = self.applied;
         let state = HardState { term: state.term, vote: state.vote, commit };
@@ -220,10 +223,10 @@ impl Replica {
         out.appends.push_back(Append::HardState(state));
         out.appends.push_back(Append::Ticket(number));
         let (lsn, messages, bytes, since_tick) = (None, Vec::new(), 0, self.tick);
-        let (promises, settles) = (false, true);
-        let ticket = Ticket { number, lsn, messages, bytes, since_tick, promises, settles };
+        let (promises, commits_change) = (false, true);
+        let ticket = Ticket { number, lsn, messages, bytes, since_tick, promises, commits_change };
         self.tickets.push_back(ticket);
-        self.unsettled += 1;
+        self.undurable_changes += 1;
     }
 
     fn save(&mut self, state: RaftHardState) -> HardState {

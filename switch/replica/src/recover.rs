@@ -14,7 +14,7 @@ use super::members::{self, Members};
 use super::store::{self, Store};
 use super::{Base, HardState, ReplayError};
 
-/// Bytes of uncommitted entries that memory holds: far more than any leader allows.
+/// The limit on uncommitted bytes in memory, far more than any leader allows.
 const UNCOMMITTED_MAX: usize = 1 << 30;
 
 pub struct Recovering {
@@ -28,17 +28,17 @@ pub struct Recovering {
     /// The last block found in the log.
     seen: Option<u64>,
     /// The log holds a block at or below the base.
-    shown: bool,
-    /// The log and the state agree about the block at the base. A stale block may disagree until it
-    /// is replaced.
-    meets: bool,
-    /// The block after the base follows from the state. A stale one need not.
+    has_early_block: bool,
+    /// Whether the log and the checkpoint agree about the block at the base. A stale block may
+    /// disagree until it is replaced.
+    matches_base: bool,
+    /// Whether the block after the base continues its hash chain. A stale one need not.
     follows: bool,
     /// The log does not lead up to the base, and restarts after it.
-    anew: bool,
+    restarts: bool,
     /// Sites that this one has voted for, a bit each.
     voted: u64,
-    /// It has followed a term in which it did not vote for itself.
+    /// Whether this site has followed a term in which it did not vote for itself.
     followed: bool,
 }
 
@@ -59,7 +59,7 @@ impl Recovering {
     pub fn from_base(config: ReplicaConfig, base: Base) -> Self {
         let store = match base.index {
             0 => Store::new(&config.voters),
-            _ => Store::based(&base),
+            _ => Store::from_base(&base),
         };
         Self {
             store,
@@ -69,10 +69,10 @@ impl Recovering {
             config,
             base,
             seen: None,
-            shown: false,
-            meets: true,
+            has_early_block: false,
+            matches_base: true,
             follows: true,
-            anew: false,
+            restarts: false,
             voted: 0,
             followed: false,
         }
@@ -86,15 +86,15 @@ impl Recovering {
     /// member. A bit each; `Some(0)`: the log does not name them. A lone site votes for itself in
     /// every term, so a term without that vote was begun by others.
     pub fn rivals(&self) -> Option<u64> {
-        let known = self.members.ever();
+        let known = self.members.past_and_present();
         let named = self.voted & !known;
         let had_nobody = known == members::bit(self.config.site);
         (self.alone() && (named != 0 || had_nobody && self.followed)).then_some(named)
     }
 
     /// Sites that the log mentions, a bit each, regardless of the configuration.
-    pub fn acquainted(&self) -> u64 {
-        let noted = if self.base.index > 0 { self.base.members.ever() } else { 0 };
+    pub fn mentioned_sites(&self) -> u64 {
+        let noted = if self.base.index > 0 { self.base.members.past_and_present() } else { 0 };
         self.voted | noted
     }
 
@@ -118,14 +118,14 @@ impl Recovering {
 
     /// Whether every durable block is committed. This does not hold after the checkpoint of a site
     /// that once had peers: blocks before the base may be a stale suffix from that time.
-    fn decides(&self) -> bool {
+    fn commits_alone(&self) -> bool {
         let was_alone = self.base.members == Members::new(&self.config.voters);
         // Sites that have just lost their votes may still replace the end of this log.
         self.members.is_only_member(self.config.site) && (self.base.index == 0 || was_alone)
     }
 
-    /// Takes a block found in the log. `true`: apply it at once, because this site decides alone.
-    /// Otherwise it may have committed blocks for [`Self::next_committed`].
+    /// Replays a block. Returns `true` if it must be applied at once, because this site commits
+    /// alone. Otherwise, call [`Self::next_committed`].
     pub fn block(
         &mut self,
         index: u64,
@@ -148,22 +148,25 @@ impl Recovering {
         let before = self.store.term_of(index - 1);
         // While the log has shown no block before the base, this one may be stale and older than
         // the base until it is replaced.
-        let is_unproven = index == base.index + 1 && !self.shown;
+        let is_unproven = index == base.index + 1 && !self.has_early_block;
         if term < before && !is_unproven {
             return Err(ReplayError::TermBackwards { shard, index, last: before, found: term });
         }
         self.seen = Some(index);
         if is_below {
-            self.shown = true;
+            self.has_early_block = true;
             self.store.note_below(index, term, first);
-            self.meets = index < base.index || (term, chain) == (base.term, base.chain);
+            self.matches_base = index < base.index || (term, chain) == (base.term, base.chain);
             self.follows = true;
             return Ok(false);
         }
         if index == base.index + 1 {
             self.follows = follows;
         }
-        if self.decides() && self.store.is_bare() && members::of_block(payload).is_none() {
+        if self.commits_alone()
+            && self.store.is_tail_empty()
+            && members::of_block(payload).is_none()
+        {
             self.store.skip(index, term, chain);
             self.applied = index;
             return Ok(true);
@@ -176,7 +179,7 @@ impl Recovering {
         Ok(false)
     }
 
-    /// It may commit blocks for [`Self::next_committed`].
+    /// Replays a hard state, which may commit blocks for [`Self::next_committed`].
     pub fn hard_state(&mut self, bytes: &[u8]) -> Result<(), ReplayError> {
         let state =
             HardState::decode(bytes).ok_or(ReplayError::HardState { shard: self.config.shard })?;
@@ -191,7 +194,7 @@ impl Recovering {
     }
 
     pub fn next_committed(&mut self) -> Option<Recovered> {
-        if self.applied >= self.state.commit && !self.decides() {
+        if self.applied >= self.state.commit && !self.commits_alone() {
             return None;
         }
         let entry = self.store.entry(self.applied + 1)?;
@@ -205,15 +208,15 @@ impl Recovering {
         Some(found)
     }
 
-    /// The log restarted here, after an installed snapshot. The checkpoint must not be older.
+    /// Replays the log's restart after an installed snapshot. The checkpoint must not be older.
     pub fn rebased(&mut self, index: u64, term: u64, chain: [u8; 32]) -> Result<(), ReplayError> {
         let (shard, base) = (self.config.shard, self.base);
         if index > base.index || self.applied > base.index {
             return Err(ReplayError::Missing { shard, base: base.index, found: index + 1 });
         }
         self.store.note_below(index, term, true);
-        (self.seen, self.shown) = (Some(index), true);
-        self.meets = index < base.index || (term, chain) == (base.term, base.chain);
+        (self.seen, self.has_early_block) = (Some(index), true);
+        self.matches_base = index < base.index || (term, chain) == (base.term, base.chain);
         self.follows = true;
         Ok(())
     }
@@ -224,11 +227,11 @@ impl Recovering {
     pub fn check(&mut self, end: Option<u64>) -> Result<(), ReplayError> {
         let (shard, base) = (self.config.shard, self.base.index);
         let last = self.seen.or(end).unwrap_or(0);
-        let leads_there = last >= base && self.meets;
-        if self.base.received && !leads_there && self.applied == base {
-            // The blocks behind the base were never committed, or are older.
+        let reaches_base = last >= base && self.matches_base;
+        if self.base.received && !reaches_base && self.applied == base {
+            // The blocks after the base were never committed, or are older.
             self.store.rebase(&self.base);
-            self.anew = true;
+            self.restarts = true;
             return Ok(());
         }
         if last < base {
@@ -237,15 +240,15 @@ impl Recovering {
         if self.seen.is_none() && last > base {
             return Err(ReplayError::Missing { shard, base, found: last + 1 });
         }
-        if !(self.meets && self.follows) {
+        if !(self.matches_base && self.follows) {
             return Err(ReplayError::OtherHistory { shard, base });
         }
         Ok(())
     }
 
     /// The base that must be appended to the log before any other frame, if any.
-    pub(super) fn begins_anew(&self) -> Option<Base> {
-        self.anew.then_some(self.base)
+    pub(super) fn pending_base(&self) -> Option<Base> {
+        self.restarts.then_some(self.base)
     }
 
     /// Ends the replay and starts as a follower. A lone replica stands for election at once.
@@ -269,7 +272,7 @@ impl Recovering {
         if self.base.index > 0 {
             self.store.offer(self.base);
         }
-        let anew = self.begins_anew();
-        Replica::new(self.config, self.store, self.members, self.applied, anew)
+        let base = self.pending_base();
+        Replica::new(self.config, self.store, self.members, self.applied, base)
     }
 }

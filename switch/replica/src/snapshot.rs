@@ -3,7 +3,8 @@
 //! The library decides when a follower needs a snapshot. The data travels separately, in chunks
 //! (`worker/snapshot`). A snapshot is installed when its checkpoint file is durable: the next start
 //! continues from that file, regardless of the log ([`super::Recovering::check`]). So the library
-//! learns at once that the snapshot is persisted. The answer to the leader still waits for the log.
+//! learns at once that the snapshot is persisted. The response to the leader still waits for the
+//! log.
 
 use raft::eraftpb::{Message, MessageType, Snapshot};
 use raft::{ProgressState, SnapshotStatus};
@@ -13,7 +14,7 @@ use super::core::{Append, Outputs, Replica, Step};
 
 /// A snapshot that a follower needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sending {
+pub struct SnapshotSend {
     pub site: u64,
     /// The term in which this replica leads.
     pub term: u64,
@@ -21,14 +22,14 @@ pub struct Sending {
 }
 
 impl Replica {
-    /// The newest durable checkpoint, to be sent to followers.
+    /// Registers the newest durable checkpoint as the snapshot for followers.
     pub fn offer(&mut self, base: Base) {
         self.node.mut_store().offer(base);
     }
 
-    /// That checkpoint cannot be read: send another one.
-    pub fn withdraw(&mut self, sending: &Sending) {
-        self.node.mut_store().withdraw(sending.base.index);
+    /// Withdraws a checkpoint that cannot be read, so that another one is sent.
+    pub fn withdraw(&mut self, send: &SnapshotSend) {
+        self.node.mut_store().withdraw(send.base.index);
     }
 
     /// Whether a follower needs a newer checkpoint, for example one that knows it as a member.
@@ -36,55 +37,55 @@ impl Replica {
         self.is_leader() && self.node.store().wants_offer()
     }
 
-    pub fn awaits(&self, sending: &Sending) -> bool {
+    pub fn awaits_snapshot(&self, send: &SnapshotSend) -> bool {
         let waits = |progress: &raft::Progress| {
             progress.state == ProgressState::Snapshot
-                && progress.pending_snapshot == sending.base.index
+                && progress.pending_snapshot == send.base.index
         };
         self.is_leader()
-            && self.term() == sending.term
-            && self.node.raft.prs().get(sending.site).is_some_and(waits)
+            && self.term() == send.term
+            && self.node.raft.prs().get(send.site).is_some_and(waits)
     }
 
     /// Restarts the wait before the shard moves to a preferred site. Urgent moves are unaffected.
     pub fn postpone_rebalancing(&mut self) {
-        self.placement.rest();
+        self.placement.restart_wait();
     }
 
-    pub fn is_at(&self, sending: &Sending) -> bool {
-        self.matched(sending.site).is_some_and(|matched| matched >= sending.base.index)
+    pub fn has_installed(&self, send: &SnapshotSend) -> bool {
+        self.matched(send.site).is_some_and(|matched| matched >= send.base.index)
     }
 
-    /// The snapshot was not delivered. The follower is probed again, and gets the newest one if it
-    /// still needs one.
-    pub fn not_sent(&mut self, sending: &Sending) {
-        if self.awaits(sending) {
-            self.node.report_snapshot(sending.site, SnapshotStatus::Failure);
+    /// Reports that the snapshot was not delivered. The follower is probed again, and gets the
+    /// newest one if it still needs one.
+    pub fn snapshot_failed(&mut self, send: &SnapshotSend) {
+        if self.awaits_snapshot(send) {
+            self.node.report_snapshot(send.site, SnapshotStatus::Failure);
         }
     }
 
     /// Whether an offered snapshot would bring this site forward.
-    pub fn would_take(&self, from: u64, term: u64, base: &Base) -> bool {
+    pub fn would_install(&self, from: u64, term: u64, base: &Base) -> bool {
         let site = self.config.site;
-        base.index > self.committed() && self.hears(from, term) && base.is_for(site)
+        base.index > self.committed() && self.accepts_leader(from, term) && base.is_for(site)
     }
 
     /// Whether `from` may lead in this term, which is not over.
-    fn hears(&self, from: u64, term: u64) -> bool {
+    fn accepts_leader(&self, from: u64, term: u64) -> bool {
         term > 0 && term >= self.term() && !self.is_leader() && from != self.config.site
     }
 
-    /// Answers a leader that offers a snapshot which this site already has, or the leader would
-    /// keep offering it. `false`: this site does not have it.
-    pub fn has_already(&mut self, from: u64, term: u64, base: &Base) -> bool {
-        let has = base.index <= self.committed() && self.hears(from, term);
+    /// Acknowledges an offered snapshot if this site already has it, so that the leader stops
+    /// offering it. Returns whether it does.
+    pub fn ack_if_installed(&mut self, from: u64, term: u64, base: &Base) -> bool {
+        let has = base.index <= self.committed() && self.accepts_leader(from, term);
         if has {
-            self.receive(self.offered(from, term, base));
+            self.receive(self.snapshot_message(from, term, base));
         }
         has
     }
 
-    fn offered(&self, from: u64, term: u64, base: &Base) -> Message {
+    fn snapshot_message(&self, from: u64, term: u64, base: &Base) -> Message {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgSnapshot);
         (message.from, message.to, message.term) = (from, self.config.site, term);
@@ -97,27 +98,27 @@ impl Replica {
     pub fn install(&mut self, from: u64, term: u64, base: &Base, out: &mut Outputs) {
         // Earlier outputs come first, so that the snapshot comes alone.
         self.advance(out);
-        if self.hears(from, term) {
-            self.receive(self.offered(from, term, base));
+        if self.accepts_leader(from, term) {
+            self.receive(self.snapshot_message(from, term, base));
         }
         self.advance(out);
     }
 
     /// Takes the library's requests for snapshots out of its messages.
-    pub(super) fn take_sendings(&self, messages: &mut Vec<Message>, out: &mut Vec<Sending>) {
-        let is_sending = |message: &Message| message.get_msg_type() == MessageType::MsgSnapshot;
-        if !messages.iter().any(is_sending) {
+    pub(super) fn take_snapshots(&self, messages: &mut Vec<Message>, out: &mut Vec<SnapshotSend>) {
+        let is_snapshot = |message: &Message| message.get_msg_type() == MessageType::MsgSnapshot;
+        if !messages.iter().any(is_snapshot) {
             return;
         }
-        for message in messages.extract_if(.., |message| is_sending(message)) {
+        for message in messages.extract_if(.., |message| is_snapshot(message)) {
             if let Some(base) = Base::of_snapshot(message.get_snapshot()) {
-                out.push(Sending { site: message.to, term: message.term, base });
+                out.push(SnapshotSend { site: message.to, term: message.term, base });
             }
         }
     }
 
     /// Restarts the log after a snapshot that the library has accepted.
-    pub(super) fn begin_at(&mut self, snapshot: &Snapshot, out: &mut Outputs) -> Option<Base> {
+    pub(super) fn restart_log(&mut self, snapshot: &Snapshot, out: &mut Outputs) -> Option<Base> {
         let base = Base { received: true, ..Base::of_snapshot(snapshot)? };
         self.node.mut_store().rebase(&base);
         self.node.mut_store().offer(base);

@@ -1,4 +1,4 @@
-//! The entries of one shard's log that consensus may still ask for.
+//! Raft's storage for one shard: the log entries that consensus may still need.
 //!
 //! Memory holds recent entries, and only the terms of older ones, so that a follower far behind can
 //! be probed. The worker reads old entries back from the log files on request
@@ -23,38 +23,39 @@ struct Fetched {
 
 /// Entries that a follower needs and memory no longer holds.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct WantedEntries {
     pub from: u64,
-    /// Index after the last.
+    /// The exclusive end index.
     pub to: u64,
-    /// A rough bound.
+    /// An approximate limit on the bytes to read.
     pub max_bytes: u64,
     /// To be handed back with the entries.
     pub context: GetEntriesContext,
 }
 
-/// One read per follower may be under way.
+/// The limit on concurrent reads. Each follower needs at most one.
 const WANTED_MAX: usize = 16;
 
 const TAIL_MAX: usize = 4096;
 
 pub struct Store {
-    /// From `first` on, each with the chain value after it.
+    /// The entries from `first` on, each with the hash chain's value after it.
     tail: VecDeque<(Entry, [u8; 32])>,
     first: u64,
     /// Chain value before `first`.
     chain: [u8; 32],
     /// Index, term and chain value of an entry that is about to be appended. Index and term identify
     /// an entry and all before it, so the value cannot go stale.
-    pub(super) next_link: Option<(u64, u64, [u8; 32])>,
-    /// First index and term of each run, ascending. They cover the log from `known` on.
+    pub(super) next_chain: Option<(u64, u64, [u8; 32])>,
+    /// First index and term of each run, ascending. They cover the log from `known_from` on.
     terms: Vec<(u64, u64)>,
-    /// First index whose term is known; 0: the log is whole. The entries behind it can be served.
-    known: u64,
+    /// The first index whose term is known, or 0 if the log is complete. Later entries can be
+    /// served.
+    known_from: u64,
     bytes: usize,
     hard_state: HardState,
     members: ConfState,
-    wanted: RefCell<Vec<Wanted>>,
+    wanted: RefCell<Vec<WantedEntries>>,
     /// First indexes of entries that are being read back.
     reading: RefCell<Vec<u64>>,
     fetched: RefCell<Vec<Fetched>>,
@@ -70,9 +71,9 @@ impl Store {
             tail: VecDeque::new(),
             first: 1,
             chain: CHAIN_START,
-            next_link: None,
+            next_chain: None,
             terms: Vec::new(),
-            known: 0,
+            known_from: 0,
             bytes: 0,
             hard_state: HardState::default(),
             members,
@@ -85,7 +86,7 @@ impl Store {
     }
 
     /// A log that starts after a snapshot.
-    pub fn based(base: &Base) -> Self {
+    pub fn from_base(base: &Base) -> Self {
         let mut store = Self::new(&[]);
         store.rebase(base);
         store
@@ -95,7 +96,7 @@ impl Store {
     pub fn rebase(&mut self, base: &Base) {
         self.tail.clear();
         self.bytes = 0;
-        (self.first, self.chain, self.known) = (base.index + 1, base.chain, base.index);
+        (self.first, self.chain, self.known_from) = (base.index + 1, base.chain, base.index);
         self.terms = vec![(base.index, base.term)];
         self.members = base.members.conf_state();
         self.wanted.get_mut().clear();
@@ -121,14 +122,15 @@ impl Store {
         self.wants_offer.get()
     }
 
-    /// Notes the term of an entry at or below the base. The state holds its contents, but followers
-    /// may ask for it. It replaces the entries from its index on. `first`: the log begins with it.
+    /// Notes the term of an entry at or below the base. The checkpoint holds its contents, but
+    /// followers may need it. It replaces the entries from its index on. `first`: the log begins
+    /// with it.
     pub fn note_below(&mut self, index: u64, term: u64, first: bool) {
         debug_assert!(index < self.first, "at or below the base");
         self.truncate_tail(self.first);
-        if first || index <= self.known {
+        if first || index <= self.known_from {
             // Of earlier entries nothing is known, unless there are none.
-            self.known = if index == 1 { 0 } else { index };
+            self.known_from = if index == 1 { 0 } else { index };
             self.terms.clear();
         }
         self.truncate_terms(index);
@@ -137,13 +139,13 @@ impl Store {
 
     /// The log no longer holds the entries up to `index`.
     pub fn compact(&mut self, index: u64) {
-        if index <= self.known || index > self.last() {
+        if index <= self.known_from || index > self.last() {
             return;
         }
         let term = self.term_of(index);
         let later = self.terms.partition_point(|(first, _)| *first <= index);
         self.terms.splice(..later, [(index, term)]);
-        self.known = index;
+        self.known_from = index;
     }
 
     pub fn set_hard_state(&mut self, state: HardState) {
@@ -154,17 +156,17 @@ impl Store {
         self.members = members;
     }
 
-    /// 0: the log is empty.
+    /// The last index, or 0 if the log is empty.
     pub fn last(&self) -> u64 {
         self.first + self.tail.len() as u64 - 1
     }
 
-    /// 0: it is outside the log.
+    /// An entry's term, or 0 if the index is outside the log.
     pub fn term_of(&self, index: u64) -> u64 {
         self.term(index).unwrap_or(0)
     }
 
-    pub fn is_bare(&self) -> bool {
+    pub fn is_tail_empty(&self) -> bool {
         self.tail.is_empty()
     }
 
@@ -177,7 +179,7 @@ impl Store {
     pub fn append(&mut self, entry: Entry) -> [u8; 32] {
         self.truncate(entry.index);
         let hash = || chain_next(&self.chain_end(), &payload(&entry));
-        let known = self.next_link.filter(|it| (it.0, it.1) == (entry.index, entry.term));
+        let known = self.next_chain.filter(|it| (it.0, it.1) == (entry.index, entry.term));
         debug_assert!(known.is_none_or(|it| it.2 == hash()));
         let chain = known.map_or_else(hash, |it| it.2);
         self.push(entry, chain);
@@ -262,11 +264,11 @@ impl Store {
         self.tail.get(at as usize).map(|(entry, _)| entry)
     }
 
-    pub fn take_wanted(&mut self) -> Option<Wanted> {
+    pub fn take_wanted(&mut self) -> Option<WantedEntries> {
         self.wanted.get_mut().pop()
     }
 
-    /// Entries read back for a follower; none when they cannot be read.
+    /// Stores the entries read back for a follower. They are empty if the read failed.
     pub fn put_fetched(&mut self, from: u64, entries: Vec<Entry>) {
         self.reading.get_mut().retain(|first| *first != from);
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
@@ -335,7 +337,7 @@ impl Storage for Store {
         context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         let max = max_size.into().unwrap_or(u64::MAX);
-        if low <= self.known {
+        if low <= self.known_from {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         if low < self.first {
@@ -350,7 +352,7 @@ impl Storage for Store {
             if reading.len() < WANTED_MAX && !reading.contains(&low) {
                 reading.push(low);
                 let to = high.min(self.first);
-                wanted.push(Wanted { from: low, to, max_bytes: max, context });
+                wanted.push(WantedEntries { from: low, to, max_bytes: max, context });
             }
             return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
         }
@@ -359,10 +361,10 @@ impl Storage for Store {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == 0 && self.known == 0 {
+        if index == 0 && self.known_from == 0 {
             return Ok(0);
         }
-        if index < self.known {
+        if index < self.known_from {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         if index > self.last() {
@@ -376,7 +378,7 @@ impl Storage for Store {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.known + 1)
+        Ok(self.known_from + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -386,7 +388,7 @@ impl Storage for Store {
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         // The log must continue after the snapshot, and the follower must be one of its members.
         let fits = |base: &&Base| {
-            base.index >= request_index && base.index >= self.known && base.is_for(to)
+            base.index >= request_index && base.index >= self.known_from && base.is_for(to)
         };
         match self.offer.as_ref().filter(fits) {
             Some(base) => Ok(base.snapshot()),
@@ -462,11 +464,14 @@ mod tests {
     }
 
     #[test]
-    fn what_memory_lost_is_asked_for_and_taken_once_it_is_there() {
+    fn trimmed_entries_are_fetched_once() {
         let mut store = filled(&[1; 10]);
         store.trim(8, 300, &mut Vec::new());
-        let asked = store.entries(2, 11, None, GetEntriesContext::empty(true));
-        assert_eq!(asked.unwrap_err(), raft::Error::Store(StorageError::LogTemporarilyUnavailable));
+        let result = store.entries(2, 11, None, GetEntriesContext::empty(true));
+        assert_eq!(
+            result.unwrap_err(),
+            raft::Error::Store(StorageError::LogTemporarilyUnavailable)
+        );
         let wanted = store.take_wanted().unwrap();
         assert_eq!((wanted.from, wanted.to), (2, 8));
         assert!(store.take_wanted().is_none());
@@ -479,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_gave_up_is_compacted_and_the_rest_is_not() {
+    fn compaction_removes_only_released_entries() {
         let mut store = filled(&[1, 1, 3, 3, 4, 4]);
         store.trim(5, 0, &mut Vec::new());
         store.compact(4);
@@ -495,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_is_offered_to_those_that_it_knows_and_asked_for_where_it_is_not() {
+    fn a_checkpoint_is_offered_only_to_its_members() {
         let mut store = filled(&[1, 1, 2]);
         let base = |index, voters: &[u64]| Base {
             index,
@@ -516,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_begins_anew_behind_a_state() {
+    fn a_log_restarts_after_a_snapshot() {
         let mut store = filled(&[1, 1, 2]);
         let (members, chain) = (Members::new(&[1, 2, 4]), [3; 32]);
         store.rebase(&Base { index: 50, term: 6, chain, members, received: true });
@@ -527,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_dropped_payloads_comes_back() {
+    fn dropped_payloads_are_reused() {
         let mut store = filled(&[1; 3]);
         let held = store.entry(2).unwrap().data.clone();
         let mut spare = Vec::new();

@@ -17,12 +17,12 @@ use storage::CHAIN_START;
 /// Index, term and block.
 type Applied = (u64, u64, Vec<u8>);
 
-/// One replica with a log in memory that is durable up to a mark.
+/// One replica with an in-memory log, which is durable up to `durable`.
 struct Site {
     replica: Replica,
     out: Outputs,
     log: Vec<Append>,
-    /// Where each ticket stands in it.
+    /// Each ticket's position in `log`.
     tickets: Vec<usize>,
     durable: usize,
     lsn: u64,
@@ -57,7 +57,7 @@ fn beginning(config: &ReplicaConfig) -> Base {
 
 /// Replays a log after a checkpoint. Returns the applied blocks and the replica before its start.
 /// `end` is the last index that the log reports.
-fn read_back(
+fn replay(
     config: ReplicaConfig,
     base: Base,
     log: &[Append],
@@ -92,10 +92,10 @@ fn message(kind: MessageType, from: u64, to: u64, term: u64) -> Message {
 
 impl Site {
     fn new(config: ReplicaConfig) -> Self {
-        Self::over(Recovering::new(config).start())
+        Self::with_replica(Recovering::new(config).start())
     }
 
-    fn over(replica: Replica) -> Self {
+    fn with_replica(replica: Replica) -> Self {
         Self {
             replica,
             out: Outputs::default(),
@@ -111,7 +111,7 @@ impl Site {
         }
     }
 
-    /// One turn as the runtime does it; returns what leaves.
+    /// Runs one turn as the worker does, and returns the outgoing messages.
     fn turn(&mut self) -> Vec<Message> {
         self.replica.advance(&mut self.out);
         for append in self.out.appends.drain(..) {
@@ -148,9 +148,9 @@ impl Site {
     /// The same site after losing what was not durable.
     fn restarted(&self, config: ReplicaConfig) -> Self {
         let log = &self.log[..self.durable];
-        let read = read_back(config.clone(), beginning(&config), log, None);
+        let read = replay(config.clone(), beginning(&config), log, None);
         let (applied, recovering) = read.expect("what was written can be read");
-        let mut site = Self::over(recovering.start());
+        let mut site = Self::with_replica(recovering.start());
         (site.durable, site.lsn) = (self.durable, self.durable as u64);
         (site.log, site.applied) = (log.to_vec(), applied);
         site
@@ -177,19 +177,18 @@ impl Cluster {
         &mut self.sites[site as usize - 1]
     }
 
-    /// Proposes a block at a site that leads, and lets it settle.
+    /// Proposes a block at a site that leads, and runs until idle.
     fn commit(&mut self, site: u64, block: &[u8]) {
         self.site(site).replica.propose(block.to_vec()).unwrap();
-        self.settle();
+        self.run_until_idle();
     }
 
-    /// Runs turns until nothing moves.
-    fn settle(&mut self) {
-        self.settle_but(|_| false);
+    fn run_until_idle(&mut self) {
+        self.run_dropping(|_| false);
     }
 
-    /// As `settle`; some messages are lost.
-    fn settle_but(&mut self, is_lost: impl Fn(&Message) -> bool) {
+    /// Runs until idle, dropping the messages for which `is_lost` holds.
+    fn run_dropping(&mut self, is_lost: impl Fn(&Message) -> bool) {
         for _ in 0..10_000 {
             for site in &mut self.sites {
                 self.queue.extend(site.turn());
@@ -214,11 +213,11 @@ impl Cluster {
             for site in &mut self.sites {
                 site.replica.tick();
             }
-            self.settle();
+            self.run_until_idle();
         }
     }
 
-    fn led(sites: u64) -> Self {
+    fn with_leader(sites: u64) -> Self {
         let mut cluster = Self::new(sites);
         cluster.ticks(30);
         assert_eq!(cluster.leader(), Some(1), "the first choice stands first");
@@ -270,14 +269,14 @@ fn alone_a_replica_leads_once_its_first_entry_is_durable() {
 
 #[test]
 fn a_block_is_committed_on_a_majority_and_never_before() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     for site in [2, 3] {
         cluster.site(site).stuck = true;
     }
     cluster.commit(1, b"pay");
     assert!(cluster.blocks(1).is_empty(), "only the leader's disk has it");
     cluster.site(3).stuck = false;
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.blocks(1), [b"pay"]);
     cluster.site(2).stuck = false;
     cluster.ticks(5);
@@ -288,7 +287,7 @@ fn a_block_is_committed_on_a_majority_and_never_before() {
 /// heartbeat that refers to them.
 #[test]
 fn a_log_that_lacks_what_was_confirmed_takes_no_part() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     for block in [b"one", b"two"] {
         cluster.commit(1, block);
     }
@@ -300,25 +299,25 @@ fn a_log_that_lacks_what_was_confirmed_takes_no_part() {
         site.log.truncate(kept);
         site.durable = kept;
         *site = site.restarted(config(2, 3));
-        assert_eq!(site.replica.forgotten(), None);
+        assert_eq!(site.replica.lost_index(), None);
         cluster.ticks(5);
         let known = cluster.site(1).replica.committed();
-        assert_eq!(cluster.site(2).replica.forgotten(), Some(known));
-        // It neither answers nor asks.
-        let mut ask = message(MessageType::MsgRequestVote, 3, 2, 90);
-        (ask.index, ask.log_term) = (90, 80);
-        cluster.site(2).replica.receive(ask);
+        assert_eq!(cluster.site(2).replica.lost_index(), Some(known));
+        // The site sends no messages at all.
+        let mut request = message(MessageType::MsgRequestVote, 3, 2, 90);
+        (request.index, request.log_term) = (90, 80);
+        cluster.site(2).replica.receive(request);
         for _ in 0..200 {
             cluster.site(2).replica.tick();
             assert!(cluster.site(2).turn().is_empty());
         }
         assert_eq!(cluster.leader(), Some(1), "the others go on");
-        // With its whole log it is back.
+        // With its complete log, the site takes part again.
         let site = cluster.site(2);
         (site.durable, site.log) = (whole.len(), whole);
         *site = site.restarted(config(2, 3));
         cluster.ticks(5);
-        assert_eq!(cluster.site(2).replica.forgotten(), None);
+        assert_eq!(cluster.site(2).replica.lost_index(), None);
     }
     cluster.site(1).replica.propose(b"three".to_vec()).unwrap();
     cluster.ticks(5);
@@ -326,9 +325,9 @@ fn a_log_that_lacks_what_was_confirmed_takes_no_part() {
 }
 
 #[test]
-fn what_waits_behind_a_write_that_is_done_already_leaves() {
+fn a_ticket_after_a_finished_write_is_released() {
     let mut replica = Recovering::new(config(1, 3)).start();
-    let ask = message(MessageType::MsgRequestVote, 2, 1, 5);
+    let request = message(MessageType::MsgRequestVote, 2, 1, 5);
     let tickets = |out: &mut Outputs| -> Vec<u64> {
         let of = |append| match append {
             Append::Ticket(number) => Some(number),
@@ -337,12 +336,12 @@ fn what_waits_behind_a_write_that_is_done_already_leaves() {
         out.appends.drain(..).filter_map(of).collect()
     };
     let mut out = Outputs::default();
-    replica.receive(ask.clone());
+    replica.receive(request.clone());
     replica.advance(&mut out);
     let [vote] = tickets(&mut out)[..] else { panic!("the vote is written") };
     replica.appended(vote, 7);
-    // Asked once more while the disk works: an answer without frames of its own.
-    replica.receive(ask);
+    // The request is repeated during the write, so its response has no frames of its own.
+    replica.receive(request);
     replica.advance(&mut out);
     let [again] = tickets(&mut out)[..] else { panic!("it stays behind the vote") };
     assert!(out.messages.is_empty());
@@ -357,10 +356,10 @@ fn what_waits_behind_a_write_that_is_done_already_leaves() {
 
 #[test]
 fn reads_wait_for_a_quorum() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.cut = vec![1];
     assert!(cluster.site(1).replica.read_barrier(3));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(cluster.site(1).reads.is_empty(), "cut off, it may be deposed");
     cluster.cut.clear();
     cluster.ticks(5);
@@ -370,7 +369,7 @@ fn reads_wait_for_a_quorum() {
 
 #[test]
 fn a_log_that_begins_with_a_block_that_is_not_applied_keeps_it() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.site(1).replica.propose(b"first".to_vec()).unwrap();
     let sent = cluster.site(1).turn();
     let follower = cluster.site(2);
@@ -380,14 +379,14 @@ fn a_log_that_begins_with_a_block_that_is_not_applied_keeps_it() {
     follower.turn();
     let last = follower.replica.last();
     assert!(follower.applied.iter().all(|(index, ..)| *index < last), "not known committed");
-    follower.replica.released(last);
+    follower.replica.compacted(last);
     cluster.ticks(10);
     assert_eq!(cluster.blocks(2), [b"first"]);
 }
 
 #[test]
-fn a_term_is_not_spoken_of_before_it_is_durable() {
-    let mut cluster = Cluster::led(5);
+fn no_message_mentions_a_term_before_it_is_durable() {
+    let mut cluster = Cluster::with_leader(5);
     cluster.site(5).stuck = true;
     cluster.cut = vec![1];
     cluster.ticks(60);
@@ -397,12 +396,12 @@ fn a_term_is_not_spoken_of_before_it_is_durable() {
     let heartbeat = message(MessageType::MsgHeartbeat, leader as u64, 5, term);
     let last = cluster.site(5);
     last.replica.receive(heartbeat);
-    let answers = |messages: &[Message]| {
-        let is_answer = |one: &&Message| one.get_msg_type() == MessageType::MsgHeartbeatResponse;
-        messages.iter().filter(is_answer).count()
+    let responses = |messages: &[Message]| {
+        let is_response = |one: &&Message| one.get_msg_type() == MessageType::MsgHeartbeatResponse;
+        messages.iter().filter(is_response).count()
     };
-    assert_eq!(answers(&last.turn()), 0);
+    assert_eq!(responses(&last.turn()), 0);
     last.stuck = false;
     last.turn();
-    assert!(answers(&last.turn()) > 0, "now it is");
+    assert!(responses(&last.turn()) > 0, "now it is");
 }

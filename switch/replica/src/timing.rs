@@ -1,15 +1,15 @@
-//! All times follow from the election timeout.
+//! Raft's timing. Heartbeats and leases are derived from the election timeout.
 
-/// In ticks of [`Timing::tick_us`].
+/// A replica's intervals, in ticks of [`Timing::tick_us`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub tick_us: u64,
     pub heartbeat_ticks: u32,
-    /// A follower that hears nothing for this long stands for election. Less preferred sites wait
-    /// longer.
+    /// A follower that receives nothing for this long stands for election. Less preferred sites
+    /// wait longer.
     pub election_ticks: u32,
-    /// A leader transfers leadership when its disk takes longer for a write. At least four, a
-    /// quarter of the election time-out.
+    /// A leader transfers leadership if a write takes longer than this. It is at least four ticks,
+    /// a quarter of the election time-out.
     pub stall_ticks: u32,
 }
 
@@ -56,15 +56,15 @@ impl Timing {
         u64::from(self.heartbeat_ticks) * self.tick_us
     }
 
-    /// How long a leader may send to channels after it asked a majority: less than any follower
-    /// waits before it stands for election.
+    /// How long a leader may send to channels after a message that a majority acknowledged: less
+    /// than any follower waits before it stands for election.
     pub fn lease_us(&self) -> u64 {
         self.election_us() / 10 * 9
     }
 
     /// Longest round trip with which the time-outs work. A vote takes two round trips, and the next
-    /// site stands a third of the time-out later. A lease outlasts a round trip and two heartbeats,
-    /// one of them lost.
+    /// site campaigns a third of the time-out later. A lease outlasts a round trip and two
+    /// heartbeats, one of them lost.
     pub fn round_trip_max_us(&self) -> u64 {
         self.election_us() / ROUND_TRIPS_MIN
     }
@@ -78,10 +78,10 @@ impl Default for Timing {
 
 const HEARTBEAT_TICKS: u32 = 3;
 const ELECTION_TICKS: u32 = 16;
-/// A disk hangs when a write takes longer.
+/// A disk counts as hung when a write takes longer than this.
 const STALL_US: u64 = 400_000;
 const STALL_TICKS_MIN: u64 = 4;
-/// A shorter time-out would take pauses of a busy machine for deaths, however near the sites are.
+/// A shorter time-out would take pauses of a busy machine for crashes, however near the sites are.
 const ELECTION_MIN_US: u64 = 80_000;
 /// Round trips in an election time-out: by default, and at least.
 const ROUND_TRIPS: u64 = 8;

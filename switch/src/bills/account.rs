@@ -1,8 +1,9 @@
-//! Whose bills there are, and through which channel each is downloaded.
+//! The accounts that have bills (*holders*), and the channel that downloads each one's bills. A
+//! *service provider* is an Alipay partner that acts for *sellers* with their tokens.
 
 use super::compare::{CsvScope, Scope};
 use super::fetch;
-use super::sellers::{Grant, Providers};
+use super::sellers::{Grant, Partners};
 use crate::admin::api::{BillSigner, ListAccount};
 use crate::admin::client::{self, ClientError};
 use crate::channel::alipay::sellers::{is_service_provider, seller_of};
@@ -20,13 +21,13 @@ use std::sync::Arc;
 /// The holder of a bill.
 #[derive(Clone)]
 pub struct Account {
-    /// Its lines in the books.
+    /// The holder's records in the books.
     pub scope: Scope,
     source: Option<Source>,
-    /// Its authorisations of service providers.
+    /// The authorisations that the holder has granted to service providers.
     pub(super) grants: BTreeSet<Grant>,
-    providers: Option<Rc<Providers>>,
-    /// The rates of all accounts.
+    partners: Option<Rc<Partners>>,
+    /// The fee rates of all accounts.
     pub(super) rates: Rc<[FeeSection]>,
 }
 
@@ -35,18 +36,18 @@ pub struct Account {
 struct Source {
     channel: Rc<Channel>,
     signer: String,
-    is_provider: bool,
+    is_partner: bool,
 }
 
 pub(super) enum Channel {
     /// This process has the keys.
-    Here(Box<ChannelSection>, Arc<dyn Adapter>),
+    Local(Box<ChannelSection>, Arc<dyn Adapter>),
     /// Only the running site's channel with this ID has them.
     AtSite(Rc<Config>, u16),
 }
 
 impl Channel {
-    /// `signer` comes with a seller's token, or an empty one.
+    /// Downloads a day's bill. `signer` is the account and a seller's token, which may be empty.
     pub(super) fn download(
         &self,
         signer: (&str, &str),
@@ -54,7 +55,7 @@ impl Channel {
         file: &mut File,
     ) -> fetch::Outcome {
         match self {
-            Self::Here(section, adapter) => {
+            Self::Local(section, adapter) => {
                 let client = Client::of(section, bill::TIMEOUT).map_err(NoBill::Rejected)?;
                 bill::download(&client, section, &**adapter, signer, day, file)
             }
@@ -67,12 +68,12 @@ impl Channel {
 impl Account {
     /// Whether a channel has its keys, or those of its service provider.
     pub fn can_download(&self) -> bool {
-        self.source.is_some() || self.is_seller() && self.providers.is_some()
+        self.source.is_some() || self.is_seller() && self.partners.is_some()
     }
 
     /// Whether it is a service provider, which has sellers instead of bills.
-    pub fn is_provider(&self) -> bool {
-        self.source.as_ref().is_some_and(|it| it.is_provider)
+    pub fn is_partner(&self) -> bool {
+        self.source.as_ref().is_some_and(|it| it.is_partner)
     }
 
     /// Whether it trades only through service providers. Its idle days need no bill.
@@ -81,19 +82,20 @@ impl Account {
     }
 
     /// Whether only a service provider of this site could download its bills.
-    pub fn needs_provider(&self) -> bool {
+    pub fn needs_partner(&self) -> bool {
         self.source.is_none()
             && self.scope.layout.kind == alipay::PROVIDER.kind
-            && self.providers.as_ref().is_some_and(|it| !it.channels.is_empty())
+            && self.partners.as_ref().is_some_and(|it| !it.channels.is_empty())
     }
 
-    /// Asks the site for a seller's tokens, because its files name them only after its first bill.
+    /// Queries the site for a seller's tokens, because its files name them only after its first
+    /// bill.
     ///
     /// # Errors
     /// The site does not respond.
     pub fn find_grants(&mut self) -> Result<(), String> {
-        if let Some(providers) = self.providers.as_ref().filter(|_| self.needs_provider()) {
-            let grants = providers.grants_of_seller(&self.scope.name)?;
+        if let Some(partners) = self.partners.as_ref().filter(|_| self.needs_partner()) {
+            let grants = partners.grants_of_seller(&self.scope.name)?;
             self.add_grants(&grants);
         }
         Ok(())
@@ -116,13 +118,13 @@ impl Account {
             return channel.download((signer, ""), day, file);
         }
         let mut result = Err(NoBill::Rejected("no channel has keys for this account".to_owned()));
-        let Some(providers) = &self.providers else { return result };
+        let Some(partners) = &self.partners else { return result };
         // Merchants may share a seller, and some of them may have an outdated token.
         for grant in &self.grants {
             if matches!(result, Err(NoBill::Rejected(_)))
                 && file.metadata().is_ok_and(|it| it.len() == 0)
             {
-                result = providers.download(grant, day, file);
+                result = partners.download(grant, day, file);
             }
         }
         result
@@ -133,30 +135,30 @@ impl Account {
 #[derive(Default)]
 pub struct Accounts {
     known: BTreeMap<(&'static str, String), Account>,
-    pub(super) providers: Option<Rc<Providers>>,
+    pub(super) partners: Option<Rc<Partners>>,
     rates: Rc<[FeeSection]>,
-    /// The accounts with stored keys, usable or not, with their service's kind.
+    /// The accounts with stored keys, usable or not, with their provider's kind.
     pub(super) stored: BTreeSet<(&'static str, String)>,
-    /// The keys files and accounts that cannot be used, with their service's kind.
+    /// The keys files and accounts that cannot be used, with their provider's kind.
     pub faults: Vec<(&'static str, String)>,
     /// Why accounts with stored keys may be missing.
     pub incomplete: Option<String>,
 }
 
-/// A site of an earlier version stores no keys.
+/// Lists the accounts whose keys the site stores. An earlier version stores none.
 fn stored_signers(config: &Config) -> Result<Vec<BillSigner>, ClientError> {
     if config.channels.iter().all(|it| channel::stored::fields(&it.kind).is_empty()) {
         return Ok(Vec::new());
     }
     match client::Client::new(config)?.get("/v1/bills/signers") {
-        Err(ClientError::Refused { code, .. }) if code == "no_such_path" => Ok(Vec::new()),
+        Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => Ok(Vec::new()),
         response => response,
     }
 }
 
 impl Accounts {
-    /// Reads the keys files of the channels whose services have bills, and asks the site for the
-    /// accounts with stored keys.
+    /// Reads the keys files of the channels whose providers have bills, and queries the site for
+    /// the accounts with stored keys.
     pub fn of(config: &Config) -> Self {
         let stored = stored_signers(config);
         let incomplete = stored
@@ -169,7 +171,7 @@ impl Accounts {
     pub(super) fn with_stored(config: &Config, stored: Vec<BillSigner>) -> Self {
         let mut all = Self { rates: config.fees.as_slice().into(), ..Self::default() };
         for section in &config.channels {
-            let Some(product) = section.service() else { continue };
+            let Some(product) = section.product() else { continue };
             let Some(layout) = Layout::of(product.kind) else { continue };
             let mut fault = |error: channel::FileError| {
                 let fault = (layout.kind, error.to_string());
@@ -183,9 +185,9 @@ impl Accounts {
         }
         all.add_stored(&Rc::new(config.clone()), stored);
         all.add_csv(config);
-        let providers = all.all().filter(|it| it.is_provider()).filter_map(|it| it.source.clone());
-        let channels = providers.map(|source| (source.signer, source.channel)).collect();
-        all.providers = Some(Rc::new(Providers { channels, config: config.clone() }));
+        let partners = all.all().filter(|it| it.is_partner()).filter_map(|it| it.source.clone());
+        let channels = partners.map(|source| (source.signer, source.channel)).collect();
+        all.partners = Some(Rc::new(Partners { channels, config: config.clone() }));
         all
     }
 
@@ -195,17 +197,17 @@ impl Accounts {
         section: ChannelSection,
         adapter: &Arc<dyn Adapter>,
     ) {
-        let channel = Rc::new(Channel::Here(Box::new(section), Arc::clone(adapter)));
+        let channel = Rc::new(Channel::Local(Box::new(section), Arc::clone(adapter)));
         for holder in adapter.bills().map(|it| it.holders()).unwrap_or_default() {
             let signer = holder.signers.iter().min().cloned().unwrap_or_default();
-            let is_provider = is_service_provider(&**adapter, &signer);
-            self.add(layout, holder, Source { channel: Rc::clone(&channel), signer, is_provider });
+            let is_partner = is_service_provider(&**adapter, &signer);
+            self.add(layout, holder, Source { channel: Rc::clone(&channel), signer, is_partner });
         }
     }
 
     fn add_stored(&mut self, config: &Rc<Config>, stored: Vec<BillSigner>) {
-        for BillSigner { channel, account, holder, is_provider, fault } in stored {
-            let section = config.channels.iter().find(|it| it.number == channel);
+        for BillSigner { channel, account, holder, is_provider: is_partner, fault } in stored {
+            let section = config.channels.iter().find(|it| it.id == channel);
             let Some(layout) = section.and_then(|it| Layout::of(&it.kind)) else { continue };
             self.stored.insert((layout.kind, account.clone()));
             if let Some(why) = fault {
@@ -214,7 +216,7 @@ impl Accounts {
             }
             let channel = Rc::new(Channel::AtSite(Rc::clone(config), channel));
             let holder = Holder { name: holder, signers: vec![account.clone()] };
-            self.add(layout, holder, Source { channel, signer: account, is_provider });
+            self.add(layout, holder, Source { channel, signer: account, is_partner });
         }
     }
 
@@ -226,7 +228,7 @@ impl Accounts {
 
     fn add_csv(&mut self, config: &Config) {
         for bill in &config.bills {
-            let mut own = config.channels.iter().filter(|it| bill.channels.contains(&it.number));
+            let mut own = config.channels.iter().filter(|it| bill.channels.contains(&it.id));
             let is_cards = own.any(|it| it.kind == iso8583::KIND);
             for name in bill.holders() {
                 let signers = bill.account.iter().chain([&name]).cloned().collect();
@@ -250,12 +252,12 @@ impl Accounts {
             },
             source: None,
             grants: BTreeSet::new(),
-            providers: self.providers.clone(),
+            partners: self.partners.clone(),
             rates: Rc::clone(&self.rates),
         }
     }
 
-    /// All of them.
+    /// All known holders.
     pub fn all(&self) -> impl Iterator<Item = &Account> {
         self.known.values()
     }
@@ -263,7 +265,7 @@ impl Accounts {
     /// The holders of the accounts that a restore needs lists for.
     ///
     /// # Errors
-    /// A text can name no account.
+    /// An account name is invalid.
     pub fn holders<'a>(
         &self,
         layout: &'static Layout,
@@ -279,10 +281,10 @@ impl Accounts {
         Ok(holders.into_values().collect())
     }
 
-    /// The holder of this name, or of this account. One that no channel knows has only files.
+    /// Finds a holder by its name or account. An unknown one's bills can come only from files.
     ///
     /// # Errors
-    /// The text can name no account.
+    /// `text` is not a valid account name.
     pub fn named(&self, layout: &'static Layout, text: &str) -> Result<Account, String> {
         if let Some(seller) = seller_of(text).filter(|_| layout.kind == alipay::PROVIDER.kind) {
             let mut account = self.named(layout, seller)?;
@@ -313,8 +315,8 @@ impl Accounts {
 mod tests {
     use super::*;
     use crate::bills::compare::tests::{ACCOUNT, DAY};
-    use crate::bills::shelf::Shelf;
-    use crate::bills::{Trouble, due_ms};
+    use crate::bills::store::StoredBills;
+    use crate::bills::{ReconcileError, due_ms};
     use crate::channel::keys::SigningKey;
     use crate::channel::wechatpay::{self, PlatformKey, Shop, WechatPay};
     use crate::link::https::host_time;
@@ -352,8 +354,8 @@ mod tests {
         let platform = vec![PlatformKey::public("PUB_KEY_ID_1".into(), PUBLIC).unwrap()];
         let key = SigningKey::from_pem(KEY).unwrap();
         let keys = wechatpay::Account::new(ACCOUNT.into(), "1".into(), key, &[b'k'; 32], platform);
-        let (appid, store, subject, notices) = Default::default();
-        let shop = Shop { appid, store, subject, callbacks: notices };
+        let (appid, store, subject, callbacks) = Default::default();
+        let shop = Shop { appid, store, subject, callbacks };
         let adapter: Arc<dyn Adapter> =
             Arc::new(WechatPay::new(&wechatpay::BARCODE, shop, vec![keys.unwrap()]));
         let mut accounts = Accounts::default();
@@ -365,11 +367,12 @@ mod tests {
     fn a_bill_counts_as_absent_or_unfinished_only_once_it_is_due() {
         let dir = tempfile::tempdir().unwrap();
         let download = |code, now_ms| {
-            let shelf = Shelf { account: &rejected_with(code), folder: dir.path(), now_ms };
+            let shelf = StoredBills { account: &rejected_with(code), folder: dir.path(), now_ms };
             shelf.download(DAY, &mut |_| {}).map(|bill| bill.is_some())
         };
-        let not_ready =
-            |why: &str| Err(Trouble::NotReady(format!("{} {why}", wechatpay::bill::LAYOUT.title)));
+        let not_ready = |why: &str| {
+            Err(ReconcileError::NotReady(format!("{} {why}", wechatpay::bill::LAYOUT.title)))
+        };
         let early = not_ready("provides the bill from 10:00 Beijing time on 2026-12-18");
         for (code, due) in [
             ("NO_STATEMENT_EXIST", Ok(false)),

@@ -1,11 +1,11 @@
 //! Keeps the [sums](super::sums) safe from the loss of this site.
 //!
-//! A bundle has one file of every holder: `holder.json`, or a day's sums. Other sites merge the
-//! bundles into their own sums. They are also stored beside the books, where backups include them
-//! at one file a day, however many accounts there are.
+//! A *bundle* has one file of every *holder* (account with a bill): `holder.json`, or a day's sums.
+//! Other sites merge the bundles into their own sums. They are also stored beside the books, where
+//! backups include them at one file a day, however many accounts there are.
 
-use super::files::{self, found};
-use super::sums::{Folder, HOLDER, SUMS, is_holder};
+use super::files::{self, if_exists};
+use super::sums::{HOLDER, SUMS, SumsFolder, is_holder};
 use crate::admin::api::{Bundle, BundleVersions};
 use crate::config::Config;
 use books::Day;
@@ -25,18 +25,18 @@ pub struct Copies {
     pub(super) bundles: PathBuf,
 }
 
-/// It is stored among the sums, so that it is lost with them.
+/// What was packed and merged. The file is among the sums, so that it is lost with them.
 #[derive(Default, Serialize, Deserialize)]
 struct State {
-    /// Identifies the holders' folders when they were last packed.
+    /// A hash of the state of the holders' folders when they were last packed.
     folders: u64,
     packed: BundleVersions,
-    /// By site.
+    /// The versions that were merged, by site ID.
     merged: BTreeMap<u16, BundleVersions>,
 }
 
 impl Copies {
-    /// Those of a site.
+    /// Locates a site's sums and bundles.
     pub fn of(config: &Config) -> Self {
         let bills = super::folder(&config.data_dir);
         let bundles = config.books.as_ref().map_or(&bills, |books| &books.dir).join("statements");
@@ -55,13 +55,13 @@ impl Copies {
         for name in stored.iter().filter(|name| !state.packed.contains_key(**name)) {
             let path = self.path(name);
             let read = || Ok(serde_json::from_slice(&fs::read(&path)?)?);
-            self.unpack(name, &read().map_err(at(&path))?)?;
+            self.unpack(name, &read().map_err(with_path(&path))?)?;
         }
         // Files are renamed into their folder, which changes its time. That time is coarse, so each
         // hour checks the files regardless.
         let (holders, mut folders) = (self.holders()?, now_ms / 3_600_000);
         for holder in &holders {
-            folders = folders.wrapping_add(version(&Folder::new(&self.bills, holder).0)?);
+            folders = folders.wrapping_add(version(&SumsFolder::new(&self.bills, holder).0)?);
         }
         if holders.is_empty() || folders == state.folders && state.packed.keys().eq(&stored) {
             return Ok(());
@@ -70,15 +70,15 @@ impl Copies {
             let version = format!("{version:016x}");
             if state.packed.get(&name) != Some(&version) || !stored.contains(&*name) {
                 let (path, bytes) = (self.path(&name), serde_json::to_vec(&self.bundle(&name)?)?);
-                files::make_folder(&self.bundles).map_err(at(&self.bundles))?;
-                books::write_atomically(&path, &bytes).map_err(at(&path))?;
+                files::make_folder(&self.bundles).map_err(with_path(&self.bundles))?;
+                books::write_atomically(&path, &bytes).map_err(with_path(&path))?;
                 state.packed.insert(name, version);
             }
         }
         self.save(&State { folders, ..state })
     }
 
-    /// The bundles of the last [`Self::pack`].
+    /// The versions of the bundles as of the last [`Self::pack`].
     ///
     /// # Errors
     /// The disk fails.
@@ -93,14 +93,14 @@ impl Copies {
     pub fn bundle(&self, name: &str) -> io::Result<Bundle> {
         let (file, mut bundle) = (file_of(name)?, Bundle::new());
         for holder in self.holders()? {
-            let path = Folder::new(&self.bills, &holder).0.join(&file);
-            let text = found(fs::read_to_string(&path)).map_err(at(&path))?;
+            let path = SumsFolder::new(&self.bills, &holder).0.join(&file);
+            let text = if_exists(fs::read_to_string(&path)).map_err(with_path(&path))?;
             bundle.extend(text.map(|text| (holder, text)));
         }
         Ok(bundle)
     }
 
-    /// Those of another site's bundles that have changed since they were merged.
+    /// Returns those of another site's bundles that have changed since they were merged.
     ///
     /// # Errors
     /// The disk fails.
@@ -110,10 +110,10 @@ impl Copies {
         Ok(theirs)
     }
 
-    /// Takes what is newer from another site's bundle.
+    /// Merges the newer content of another site's bundle.
     ///
     /// # Errors
-    /// It is invalid, an account is being reconciled, or a file cannot be written.
+    /// The bundle is invalid, an account is being reconciled, or a file cannot be written.
     pub fn merge(
         &self,
         site: u16,
@@ -131,7 +131,7 @@ impl Copies {
         let (file, mut result) = (file_of(name)?, Ok(()));
         for (holder, text) in bundle {
             let merged = self.merge_file(holder, &file, text);
-            result = result.and(merged.map_err(at(&Path::new(holder).join(&file))));
+            result = result.and(merged.map_err(with_path(&Path::new(holder).join(&file))));
         }
         result
     }
@@ -140,8 +140,8 @@ impl Copies {
         if !is_holder(holder) {
             return Err(io::Error::other("invalid account"));
         }
-        let (sums, own) = (Folder::new(&self.bills, holder), self.bills.join(holder));
-        // Most files are unchanged, and the lock would get in the way of an acceptance.
+        let (sums, own) = (SumsFolder::new(&self.bills, holder), self.bills.join(holder));
+        // Most files are unchanged, and the lock would block an acceptance.
         if sums.merged(file, theirs)?.is_none() {
             return Ok(());
         }
@@ -160,7 +160,7 @@ impl Copies {
 
     fn current_versions(&self, holders: &[String]) -> io::Result<BTreeMap<String, u64>> {
         let mut versions = BTreeMap::<String, u64>::new();
-        for folder in holders.iter().map(|holder| Folder::new(&self.bills, holder).0) {
+        for folder in holders.iter().map(|holder| SumsFolder::new(&self.bills, holder).0) {
             for file in files::names(&folder)? {
                 let name = if file == HOLDER { HOLDERS } else { file.trim_end_matches(".jsonl") };
                 if file_of(name).is_ok_and(|it| it == file) {
@@ -180,9 +180,9 @@ impl Copies {
         self.bills.join(SUMS).join("copies.json")
     }
 
-    /// Without a valid file, everything is merged and packed again.
+    /// Reads the state. Without a valid file, everything is merged and packed again.
     fn state(&self) -> io::Result<State> {
-        let bytes = found(fs::read(self.state_path()))?.unwrap_or_default();
+        let bytes = if_exists(fs::read(self.state_path()))?.unwrap_or_default();
         Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
 
@@ -191,7 +191,7 @@ impl Copies {
     }
 }
 
-/// The file that a bundle has of each holder.
+/// The name of the file that a bundle contains for each holder.
 fn file_of(name: &str) -> io::Result<String> {
     match name.parse::<Day>() {
         Ok(day) => Ok(format!("{day}.jsonl")),
@@ -200,13 +200,13 @@ fn file_of(name: &str) -> io::Result<String> {
     }
 }
 
-/// Changes whenever the file is replaced.
+/// Returns a hash that changes whenever the file is replaced.
 fn version(path: &Path) -> io::Result<u64> {
-    let (facts, mut hasher) = (path.metadata().map_err(at(path))?, DefaultHasher::new());
-    (path, facts.ino(), facts.len(), facts.mtime(), facts.mtime_nsec()).hash(&mut hasher);
+    let (meta, mut hasher) = (path.metadata().map_err(with_path(path))?, DefaultHasher::new());
+    (path, meta.ino(), meta.len(), meta.mtime(), meta.mtime_nsec()).hash(&mut hasher);
     Ok(hasher.finish())
 }
 
-fn at(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+fn with_path(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::other(format!("{}: {error}", path.display()))
 }

@@ -1,9 +1,9 @@
 //! A site downloads a bill for `payswitch reconcile`, which cannot read stored keys.
 //!
 //! The command has a viewer's certificate, and viewers may not read bills. So it creates two files
-//! in the data directory, which only the site's user can do. The site opens and unlinks them, writes
-//! the bill into one, and keeps the other locked until that has the outcome. A crash of either side
-//! leaves no bill behind, and no request lasts as long as the download.
+//! in the data directory, which only the site's user can do. The site opens and unlinks them,
+//! writes the bill into one, and keeps the other locked until it holds the outcome. A crash of
+//! either side leaves no bill behind, and no request lasts as long as the download.
 
 use super::account::Channel;
 use super::files::{self, DRAFT};
@@ -19,10 +19,10 @@ use std::path::Path;
 use std::sync::Arc;
 use tempfile::NamedTempFile;
 
-/// The SHA-1 that the bill must have when unpacked.
+/// A download's result: the SHA-1, if any, that the bill must have when unpacked.
 pub(super) type Outcome = Result<Option<Vec<u8>>, NoBill>;
 
-/// The command's side.
+/// Has the site download a bill, and copies it to `out`. This runs in the command.
 pub(super) fn request(
     config: &Config,
     channel: u16,
@@ -48,7 +48,7 @@ pub(super) fn request(
         .map_err(|_| io::Error::other("it has stopped, or its disk is full"))
 }
 
-/// The site's side. It returns once the outcome's file is locked.
+/// Starts the download at the site. Returns once the outcome's file is locked.
 pub(crate) fn serve(
     data_dir: &Path,
     section: ChannelSection,
@@ -56,12 +56,12 @@ pub(crate) fn serve(
     request: FetchRequest,
 ) -> Result<(), String> {
     let day: Day = request.day.parse().map_err(|why| format!("day: {why}"))?;
-    let open = |name: &str| take(data_dir, name).map_err(|it| format!("the caller's file: {it}"));
+    let open = |name: &str| claim(data_dir, name).map_err(|it| format!("the caller's file: {it}"));
     let (mut bill, outcome) = (open(&request.bill_file)?, open(&request.outcome_file)?);
     let download = move || {
         storage::disk::become_background();
         let signer = (&*request.account, &*request.app_auth_token);
-        let result = Channel::Here(Box::new(section), adapter).download(signer, day, &mut bill);
+        let result = Channel::Local(Box::new(section), adapter).download(signer, day, &mut bill);
         // The command reports a missing outcome.
         drop(serde_json::to_writer(outcome, &result));
     };
@@ -69,14 +69,14 @@ pub(crate) fn serve(
     thread.spawn(download).map(drop).map_err(|error| error.to_string())
 }
 
-/// A file for [`take`], and its name.
+/// Creates a file for [`claim`], and returns it with its name.
 pub(crate) fn create(data_dir: &Path) -> io::Result<(NamedTempFile, String)> {
     let file = files::draft(data_dir)?;
     let name = file.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
     Ok((file, name))
 }
 
-pub(crate) fn take(data_dir: &Path, name: &str) -> io::Result<File> {
+pub(crate) fn claim(data_dir: &Path, name: &str) -> io::Result<File> {
     if !name.starts_with(DRAFT) || name.contains('/') {
         return Err(io::ErrorKind::InvalidFilename.into());
     }
@@ -98,10 +98,10 @@ mod tests {
             fs::write(dir.path().join(name), "").unwrap();
         }
         let callers = File::open(dir.path().join(".draft-1")).unwrap();
-        let _taken = take(dir.path(), ".draft-1").unwrap();
+        let _taken = claim(dir.path(), ".draft-1").unwrap();
         assert!(callers.try_lock().is_err());
         for name in ["log", ".draft-dir/../log", ".draft-1"] {
-            assert!(take(dir.path(), name).is_err(), "{name}");
+            assert!(claim(dir.path(), name).is_err(), "{name}");
         }
     }
 }

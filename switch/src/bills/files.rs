@@ -1,5 +1,5 @@
-//! Files below `bills/`. Bills name payers, so other users cannot read them. What root writes
-//! there belongs to the folder's owner, or the timer could not go on with it.
+//! File helpers for `bills/`. Bills name payers, so other users cannot read them. Files that root
+//! writes are given to the folder's owner, so that scheduled runs can still use them.
 
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Write};
@@ -17,11 +17,11 @@ pub(super) fn make_folder(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), make_folder)?;
     match DirBuilder::new().mode(0o750).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        made => made.and_then(|()| hand_over(&File::open(path)?, &path.join(".."))),
+        made => made.and_then(|()| inherit_owner(&File::open(path)?, &path.join(".."))),
     }
 }
 
-/// Locks an account's folder until the result is dropped, unless another process has.
+/// Locks an account's folder until the result is dropped, or returns `None` if it is locked.
 pub(super) fn try_lock(folder: &Path) -> io::Result<Option<File>> {
     let file = File::open(folder)?;
     match file.try_lock() {
@@ -33,27 +33,27 @@ pub(super) fn try_lock(folder: &Path) -> io::Result<Option<File>> {
 
 /// The names in a folder. A missing folder has none.
 pub(super) fn names(folder: &Path) -> io::Result<Vec<String>> {
-    let entries = found(fs::read_dir(folder))?.into_iter().flatten();
+    let entries = if_exists(fs::read_dir(folder))?.into_iter().flatten();
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// `None`: there is no such file.
-pub(super) fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+/// Turns a "not found" error into `None`.
+pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
 }
 
-/// A file that disappears unless it is [published](publish).
+/// Creates a temporary file that disappears unless it is [published](publish).
 pub(super) fn draft(folder: &Path) -> io::Result<NamedTempFile> {
     let mode = Permissions::from_mode(0o640);
     let draft = tempfile::Builder::new().prefix(DRAFT).permissions(mode).tempfile_in(folder)?;
-    hand_over(draft.as_file(), folder)?;
+    inherit_owner(draft.as_file(), folder)?;
     Ok(draft)
 }
 
-/// Gives a draft its name, durably.
+/// Durably renames a draft to `path`.
 pub(super) fn publish(draft: NamedTempFile, path: &Path) -> io::Result<()> {
     draft.as_file().sync_all()?;
     draft.persist(path)?;
@@ -61,7 +61,7 @@ pub(super) fn publish(draft: NamedTempFile, path: &Path) -> io::Result<()> {
 }
 
 /// Removes the drafts of a process that was killed.
-pub(super) fn sweep(folder: &Path) -> io::Result<()> {
+pub(super) fn remove_drafts(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(DRAFT) {
@@ -71,7 +71,7 @@ pub(super) fn sweep(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn hand_over(file: &File, folder: &Path) -> io::Result<()> {
+fn inherit_owner(file: &File, folder: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
@@ -79,7 +79,7 @@ fn hand_over(file: &File, folder: &Path) -> io::Result<()> {
     fchown(file, Some(folder.uid()), Some(folder.gid()))
 }
 
-/// Replaces the file at `path` by a draft in the folder `drafts`.
+/// Atomically replaces the file at `path`, using a temporary file in `drafts`.
 pub(super) fn replace(drafts: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), make_folder)?;
     let mut draft = draft(drafts)?;

@@ -1,9 +1,8 @@
-//! Reconciliation: holds a payment service's bill against the books
-//! (docs/back-office/reconciliation.md).
+//! Reconciliation: compares a provider's bill with the books (docs/back-office/reconciliation.md).
 //!
-//! `payswitch reconcile` does that in a process of its own, and only reads the books. The site
-//! knows nothing of it but the files of [`results`], from which [`watch`] raises its alarms,
-//! and the [`saved`] reports that the console shows. The [`runner`] starts the command for staff.
+//! `payswitch reconcile` does that in a process of its own, and only reads the books. The site sees
+//! only the files of [`results`], from which [`watch`] raises its alarms, and the [`saved`] reports
+//! that the console shows. The [`runner`] starts the command for staff.
 
 mod account;
 pub mod compare;
@@ -16,7 +15,7 @@ mod run;
 pub mod runner;
 pub mod saved;
 mod sellers;
-mod shelf;
+mod store;
 pub(crate) mod stored_keys;
 pub mod sums;
 #[cfg(test)]
@@ -25,16 +24,16 @@ pub(crate) mod uploads;
 pub mod watch;
 
 pub use account::{Account, Accounts};
-pub use run::{Desk, Report, Trouble};
-pub(crate) use shelf::unpacked_sha1;
+pub use run::{ReconcileError, Reconciler, Report};
+pub(crate) use store::unpacked_sha1;
 
 use crate::channel::bill::{Layout, UTC_OFFSET_MIN};
 use books::Day;
 use std::path::{Path, PathBuf};
 
 const HOUR_MS: u64 = 3_600_000;
-/// Services hand bills out for three months.
-const DAYS_BACK: i32 = 92;
+/// How many days of bills providers offer: three months.
+const LOOKBACK_DAYS: i32 = 92;
 
 /// Where a site keeps bills and results.
 pub fn folder(data_dir: &Path) -> PathBuf {
@@ -43,10 +42,10 @@ pub fn folder(data_dir: &Path) -> PathBuf {
 
 /// The provider's file of a day, if it is stored below `bills`.
 pub fn stored_bill(bills: &Path, scope: &compare::Scope, day: Day) -> Option<PathBuf> {
-    shelf::kept(&bills.join(file_name(scope.layout, &scope.name)), day)
+    store::stored_path(&bills.join(file_name(scope.layout, &scope.name)), day)
 }
 
-/// From when services have a day's bill: 10:00 on the next day.
+/// The time at which providers publish a day's bill: 10:00 on the next day.
 fn due_ms(day: Day) -> u64 {
     day.plus(1).local_start_ms(UTC_OFFSET_MIN) + 10 * HOUR_MS
 }

@@ -1,7 +1,8 @@
-//! `bills/results/`: one small file for each account, which says how its days stand.
+//! `bills/results/`: one small file per account, with each day's reconciliation result. "The timer"
+//! is the scheduled run of `payswitch reconcile`.
 
 use super::compare::Scope;
-use super::{DAYS_BACK, days, file_name, files, last_due, last_overdue};
+use super::{LOOKBACK_DAYS, days, file_name, files, last_due, last_overdue};
 use crate::admin::api::AcceptedDay;
 use crate::config::bills::BillSection;
 use books::Day;
@@ -11,14 +12,15 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// How the days of one account stand.
+/// The reconciliation results of one account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Results {
-    /// The service's kind.
-    pub service: String,
-    /// The bill's holder.
+    /// The provider's kind, such as `alipay`.
+    #[serde(rename = "service")]
+    pub provider: String,
+    /// The account to which the bills are issued.
     pub account: String,
-    /// The channels that were last named for it.
+    /// The channels that were last specified for the account.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub channels: Vec<u16>,
     /// From this day on every bill is expected. The timer's first run sets it.
@@ -30,10 +32,10 @@ pub struct Results {
     /// A seller's bills are expected only for these days.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected: BTreeSet<Day>,
-    /// A CSV bill is due so many days later than a wallet's.
+    /// How many days later than a wallet's bill a CSV bill is due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clearing_days: Option<u8>,
-    /// `None`: the timer has not seen stored keys for it, or a keys file has replaced them.
+    /// The state of the stored keys, unless the timer has seen none or a keys file replaced them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_keys: Option<StoredKeys>,
     /// The days that were compared, or accepted without a bill.
@@ -44,25 +46,25 @@ pub struct Results {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoredKeys {
-    /// The cluster has them, whether or not they work.
+    /// The cluster has the keys, whether or not they work.
     Present,
     /// No daily bills are expected. If the keys return, so do the days that were skipped.
     Removed,
 }
 
-/// How a day stands.
+/// One day's reconciliation result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// How many differences the last run found.
     pub differences: u64,
-    /// Names them. Empty if the day was never compared.
+    /// A hash of the differences. Empty if the day was never compared.
     pub fingerprint: String,
     /// Whether a later run may find more.
     pub unfinished: bool,
     /// While another day's bill is needed: when this day becomes overdue, Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue_from: Option<u64>,
-    /// A person's word that these differences, or the missing bill, need no alarm.
+    /// A person's confirmation that these differences, or the missing bill, need no alarm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<Acceptance>,
     /// Whether the run checked a CSV bill's voids and fee rows. Version 0.6.0 did not.
@@ -76,7 +78,7 @@ pub struct Outcome {
 /// Who accepted a day, when and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acceptance {
-    /// Unix milliseconds.
+    /// The time, in Unix milliseconds.
     pub at: u64,
     /// A member of staff, or the user of the machine.
     pub by: String,
@@ -117,10 +119,10 @@ impl Results {
         Ok(paths)
     }
 
-    /// Reads one of them.
+    /// Reads a results file.
     ///
     /// # Errors
-    /// It is missing or damaged.
+    /// The file is missing or damaged.
     pub fn read(path: &Path) -> io::Result<Self> {
         Ok(serde_json::from_slice(&fs::read(path)?)?)
     }
@@ -134,7 +136,7 @@ impl Results {
         folder(bills).join(format!("{file_name}.json"))
     }
 
-    /// Replaces the file at `path` by a draft in the folder `drafts`.
+    /// Atomically replaces the file at `path`, using a temporary file in `drafts`.
     pub(super) fn write(&self, drafts: &Path, path: &Path) -> io::Result<()> {
         files::replace(drafts, path, &serde_json::to_vec_pretty(self)?)
     }
@@ -148,7 +150,7 @@ impl Results {
         known
     }
 
-    /// Adds the days of another account. Of two outcomes the one that needs more work stays.
+    /// Adds the days of another account. Of two outcomes, keeps the one that needs more work.
     pub(super) fn adopt(&mut self, other: Self) {
         self.expected_from = self.expected_from.into_iter().chain(other.expected_from).min();
         let work = |it: &Outcome| (it.differs(), it.is_overdue(u64::MAX), it.unfinished);
@@ -160,11 +162,11 @@ impl Results {
     }
 
     /// The day that a replicated acceptance applies to, unless these results have it already.
-    pub(super) fn lacks(&self, logged: &AcceptedDay, now_ms: u64) -> Option<Day> {
+    pub(super) fn day_to_accept(&self, logged: &AcceptedDay, now_ms: u64) -> Option<Day> {
         let day: Day = logged.day.parse().ok()?;
         let outcome = self.days.get(&day).cloned().unwrap_or_default();
-        if (&self.service, &self.account, &outcome.fingerprint)
-            != (&logged.service, &logged.account, &logged.fingerprint)
+        if (&self.provider, &self.account, &outcome.fingerprint)
+            != (&logged.provider, &logged.account, &logged.fingerprint)
         {
             return None;
         }
@@ -180,52 +182,54 @@ impl Results {
         self.days.iter().filter(|(_, outcome)| outcome.differs()).map(|(day, _)| *day)
     }
 
-    /// The days that should have been decided by now. That needs no run of the timer.
+    /// The days that should have been decided by now, even if the timer has not run.
     pub fn overdue(&self, now_ms: u64) -> impl Iterator<Item = Day> {
         let undecided = self.days.iter().filter(|(_, it)| it.is_overdue(now_ms)).map(|it| *it.0);
-        BTreeSet::from_iter(self.missing(last_overdue(now_ms).plus(-self.delay())).chain(undecided))
-            .into_iter()
+        BTreeSet::from_iter(
+            self.missing(last_overdue(now_ms).plus(-self.delay_days())).chain(undecided),
+        )
+        .into_iter()
     }
 
     /// Expects the bills of a `[[bills]]` entry, except for days that were pruned.
-    pub(super) fn follow(&mut self, section: &BillSection, now_ms: u64) {
-        let pruned = self.expected_from.filter(|it| *it <= last_due(now_ms).plus(-DAYS_BACK));
+    pub(super) fn expect_csv_bills(&mut self, section: &BillSection, now_ms: u64) {
+        let pruned = self.expected_from.filter(|it| *it <= last_due(now_ms).plus(-LOOKBACK_DAYS));
         self.expected_from = pruned.max(Some(section.from));
         self.expected_to = section.to;
         self.expected.retain(|day| *day >= section.from);
         self.clearing_days = Some(section.due_days());
     }
 
-    pub(super) fn delay(&self) -> i32 {
+    pub(super) fn delay_days(&self) -> i32 {
         self.clearing_days.map_or(0, i32::from)
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(super) fn keys_removed(&self) -> bool {
         self.stored_keys == Some(StoredKeys::Removed)
     }
 
     pub(super) fn missing(&self, last: Day) -> impl Iterator<Item = Day> {
         let last = self.expected_to.map_or(last, |to| to.min(last));
-        let first = self.expected_from.filter(|_| !self.is_closed());
+        let first = self.expected_from.filter(|_| !self.keys_removed());
         let expected = first.into_iter().flat_map(move |first| days(first, last));
         let expected = BTreeSet::from_iter(expected.chain(self.expected.range(..=last).copied()));
         expected.into_iter().filter(|day| !self.days.contains_key(day))
     }
 
-    /// The days that the timer runs, oldest first.
+    /// The days that the timer reconciles, oldest first.
     pub(super) fn pending(&self, now_ms: u64) -> Vec<Day> {
         let again = self.days.iter().filter(|(_, it)| it.unfinished || it.differs());
         let last = last_due(now_ms);
         let mut pending: Vec<_> =
-            self.missing(last.plus(-self.delay())).chain(again.map(|(day, _)| *day)).collect();
-        pending.retain(|day| *day > last.plus(-DAYS_BACK));
+            self.missing(last.plus(-self.delay_days())).chain(again.map(|(day, _)| *day)).collect();
+        pending.retain(|day| *day > last.plus(-LOOKBACK_DAYS));
         pending.sort_unstable();
         pending
     }
 
-    /// Forgets old days that need nobody, so that the file stays small.
+    /// Forgets old days that need no attention, so that the file stays small.
     pub(super) fn prune(&mut self, now_ms: u64) {
-        let oldest = last_due(now_ms).plus(-DAYS_BACK);
+        let oldest = last_due(now_ms).plus(-LOOKBACK_DAYS);
         self.expected.retain(|day| !self.days.contains_key(day));
         let first = self.missing(oldest).next().unwrap_or(oldest);
         self.expected_from = self.expected_from.map(|from| from.max(first));

@@ -1,8 +1,8 @@
 //! Deletes the providers' files of old days, because they identify payers. Sums and reports stay.
 
-use super::files::{self, found};
+use super::files::{self, if_exists};
 use super::results::Results;
-use super::sums::{Folder, is_holder};
+use super::sums::{SumsFolder, is_holder};
 use crate::channel::bill::UTC_OFFSET_MIN;
 use books::Day;
 use std::collections::BTreeSet;
@@ -13,18 +13,18 @@ use std::{fs, io};
 /// their number.
 ///
 /// # Errors
-/// The first account's whose files cannot be read or deleted. The others are still visited.
+/// The first error in reading or deleting an account's files. The others are still visited.
 pub fn delete_old(bills: &Path, keep_days: u32, now_ms: u64) -> io::Result<u64> {
     let first_kept = Day::local(now_ms, UTC_OFFSET_MIN).plus(-keep_days.cast_signed());
     let accounts = files::names(bills)?.into_iter().filter(|name| is_holder(name));
     let counts = accounts.map(|name| {
-        let count = of_account(bills, &name, first_kept, now_ms);
+        let count = delete_of_account(bills, &name, first_kept, now_ms);
         count.map_err(|error| io::Error::other(format!("{name}: {error}")))
     });
     Vec::from_iter(counts).into_iter().sum()
 }
 
-fn of_account(bills: &Path, name: &str, first_kept: Day, now_ms: u64) -> io::Result<u64> {
+fn delete_of_account(bills: &Path, name: &str, first_kept: Day, now_ms: u64) -> io::Result<u64> {
     let folder = bills.join(name);
     let day_of = |file: &str| file.split_once('.')?.0.parse::<Day>().ok();
     let mut old = files::names(&folder)?;
@@ -33,18 +33,18 @@ fn of_account(bills: &Path, name: &str, first_kept: Day, now_ms: u64) -> io::Res
         return Ok(0);
     }
     let Some(_lock) = files::try_lock(&folder)? else { return Ok(0) };
-    let results = found(Results::read(&Results::path(bills, name)))?.unwrap_or_default();
+    let results = if_exists(Results::read(&Results::path(bills, name)))?.unwrap_or_default();
     let open = results.pending(now_ms).into_iter().chain(results.differing());
     let mut open = Vec::from_iter(open.chain(results.overdue(now_ms)));
-    let sums = Folder::new(bills, name);
+    let sums = SumsFolder::new(bills, name);
     for day in old.iter().filter_map(|file| day_of(file)) {
         open.extend(sums.lacks_discounts(day)?.then_some(day));
     }
     // Matching reads the adjacent days' bills, and those within the clearing delay. The CSV bills
     // that are not due yet will too.
-    let reach = 1 + results.delay();
-    open.extend(results.clearing_days.map(|_| super::last_due(now_ms).plus(1 - reach)));
-    let needed = open.iter().flat_map(|it| super::days(it.plus(-reach), it.plus(reach)));
+    let margin = 1 + results.delay_days();
+    open.extend(results.clearing_days.map(|_| super::last_due(now_ms).plus(1 - margin)));
+    let needed = open.iter().flat_map(|it| super::days(it.plus(-margin), it.plus(margin)));
     let needed = BTreeSet::from_iter(needed);
     old.retain(|file| day_of(file).is_some_and(|day| !needed.contains(&day)));
     old.iter().try_for_each(|file| fs::remove_file(folder.join(file)))?;

@@ -1,12 +1,12 @@
-//! The work on one account: get a day's bill, compare it, and record how the day stands.
+//! Reconciles one account: gets a day's bill, compares it with the books and records the result.
 
-use super::compare::{Comparison, Ledger, SLACK_MS, Scope};
+use super::compare::{Comparison, Ledger, MAX_SKEW_MS, Scope};
 use super::results::{Acceptance, Outcome, Results, StoredKeys};
 use super::sellers::{self, Activity};
-use super::shelf::{Bill, Shelf};
-use super::sums::{self, Folder, Header, Holder};
+use super::store::{Bill, StoredBills};
+use super::sums::{self, Header, Holder, SumsFolder};
 use super::{
-    Account, Accounts, DAYS_BACK, due_ms, file_name, files, last_due, last_overdue, saved,
+    Account, Accounts, LOOKBACK_DAYS, due_ms, file_name, files, last_due, last_overdue, saved,
 };
 use crate::admin::api::{AcceptedDay, ExactSums, GapCause};
 use crate::channel::bill::{Layout, Totals, UTC_OFFSET_MIN, csv};
@@ -18,31 +18,31 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Sites of earlier versions would add the sums of CSV bills to their statements as CNY.
+/// The format level that CSV bills need. Older sites would add their sums to statements as CNY.
 const CSV_LEVEL: u16 = 11;
 
-/// Why a day was not compared. Each is a sentence for people.
+/// Why a day was not compared. Each variant holds a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
+pub enum ReconcileError {
     /// The bill or the request is wrong.
     #[error("{0}")]
-    Refused(String),
-    /// The bill or the books cannot be had now.
+    Rejected(String),
+    /// The bill or the books are not available now.
     #[error("{0}")]
     NotReady(String),
 }
 
-impl Trouble {
+impl ReconcileError {
     pub(super) fn of_file(path: &Path, error: &io::Error) -> Self {
         Self::NotReady(format!("{}: {error}", path.display()))
     }
 }
 
-/// A day that was compared.
+/// The result of comparing one day.
 pub struct Report {
     /// The day.
     pub day: Day,
-    /// Whether it is over, also for the books. If not, nothing was recorded.
+    /// Whether the day has ended, also in the books. If not, nothing was recorded.
     pub is_over: bool,
     /// Whether findings are undecided although the bill that would decide them is due.
     pub is_overdue: bool,
@@ -58,8 +58,8 @@ pub struct Report {
     pub accepted: Option<Acceptance>,
 }
 
-/// An account with its files, which no other process changes meanwhile.
-pub struct Desk {
+/// Reconciles an account's bills, and holds the lock on its files.
+pub struct Reconciler {
     account: Account,
     bills: PathBuf,
     folder: PathBuf,
@@ -69,21 +69,20 @@ pub struct Desk {
     _lock: File,
 }
 
-impl Desk {
-    /// Waits until no other process works on the account. A scope without channels gets those of
-    /// the last run.
+impl Reconciler {
+    /// Opens an account, waiting for its lock. A scope without channels gets those of the last run.
     ///
     /// # Errors
     /// The account's files below `bills` cannot be read or written.
-    pub fn open(bills: &Path, account: Account, now_ms: u64) -> Result<Self, Trouble> {
-        Self::locked_by(File::lock, bills, account, now_ms)
+    pub fn open(bills: &Path, account: Account, now_ms: u64) -> Result<Self, ReconcileError> {
+        Self::open_with(File::lock, bills, account, now_ms)
     }
 
     /// As [`Self::open`], without waiting.
     ///
     /// # Errors
-    /// Also if another process works on the account.
-    pub fn try_open(bills: &Path, account: Account, now_ms: u64) -> Result<Self, Trouble> {
+    /// As [`Self::open`], or another process holds the lock.
+    pub fn try_open(bills: &Path, account: Account, now_ms: u64) -> Result<Self, ReconcileError> {
         let acquire = |folder: &File| match folder.try_lock() {
             Ok(()) => Ok(()),
             Err(TryLockError::Error(error)) => Err(error),
@@ -91,50 +90,52 @@ impl Desk {
                 Err(io::Error::other("reconciliation is running: retry later"))
             }
         };
-        Self::locked_by(acquire, bills, account, now_ms)
+        Self::open_with(acquire, bills, account, now_ms)
     }
 
-    fn locked_by(
+    fn open_with(
         acquire: fn(&File) -> io::Result<()>,
         bills: &Path,
         mut account: Account,
         now_ms: u64,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, ReconcileError> {
         let Scope { layout, name, channels, .. } = &mut account.scope;
         let file_name = file_name(layout, name);
         let (folder, results_path) = (bills.join(&file_name), Results::path(bills, &file_name));
         let lock = files::make_folder(&folder).and_then(|()| File::open(&folder));
-        let lock =
-            lock.and_then(|it| acquire(&it).and_then(|()| files::sweep(&folder)).map(|()| it));
-        let _lock = lock.map_err(|error| Trouble::of_file(&folder, &error))?;
+        let lock = lock
+            .and_then(|it| acquire(&it).and_then(|()| files::remove_drafts(&folder)).map(|()| it));
+        let _lock = lock.map_err(|error| ReconcileError::of_file(&folder, &error))?;
         let mut results = match Results::read(&results_path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Results { service: layout.kind.into(), account: name.clone(), ..Results::default() }
-            }
-            read => read.map_err(|error| Trouble::of_file(&results_path, &error))?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Results {
+                provider: layout.kind.into(),
+                account: name.clone(),
+                ..Results::default()
+            },
+            read => read.map_err(|error| ReconcileError::of_file(&results_path, &error))?,
         };
         match channels.is_empty() {
             true => channels.clone_from(&results.channels),
             false => results.channels.clone_from(channels),
         }
         if let Some(csv) = &account.scope.csv {
-            results.follow(&csv.section, now_ms);
+            results.expect_csv_bills(&csv.section, now_ms);
         }
-        let mut desk =
+        let mut reconciler =
             Self { account, bills: bills.to_owned(), folder, results, results_path, now_ms, _lock };
-        desk.adopt_results(bills)?;
-        let holder = desk.with_sums(Folder::holder)?;
-        desk.account.add_grants(&holder.grants);
-        Ok(desk)
+        reconciler.adopt_results(bills)?;
+        let holder = reconciler.with_sums(SumsFolder::holder)?;
+        reconciler.account.add_grants(&holder.grants);
+        Ok(reconciler)
     }
 
     /// Takes over the results of accounts that held their own bills until they got a `seller_id`.
     /// No command reaches those under the old name, so their alarms would never end.
-    fn adopt_results(&mut self, bills: &Path) -> Result<(), Trouble> {
+    fn adopt_results(&mut self, bills: &Path) -> Result<(), ReconcileError> {
         let Scope { layout, name, signers, .. } = self.scope().clone();
         for signer in signers.iter().filter(|signer| **signer != name) {
             let path = Results::path(bills, &file_name(layout, signer));
-            let failed = |error| Trouble::of_file(&path, &error);
+            let failed = |error| ReconcileError::of_file(&path, &error);
             match Results::read(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 read => self.results.adopt(read.map_err(failed)?),
@@ -145,7 +146,7 @@ impl Desk {
         Ok(())
     }
 
-    /// Whose bills these are.
+    /// The account's scope: which records belong in its bills.
     pub fn scope(&self) -> &Scope {
         &self.account.scope
     }
@@ -158,16 +159,16 @@ impl Desk {
         }
     }
 
-    /// Stops expecting bills when the account's stored keys are removed. That one time, it returns
-    /// the first day without a bill.
+    /// Stops expecting bills when the account's stored keys are removed. Only the call that detects
+    /// this returns the first day without a bill.
     ///
     /// # Errors
     /// The account's files cannot be read or written.
-    pub fn follow_keys(&mut self, accounts: &Accounts) -> Result<Option<Day>, Trouble> {
+    pub fn sync_stored_keys(&mut self, accounts: &Accounts) -> Result<Option<Day>, ReconcileError> {
         let (old, Scope { layout, signers, .. }) = (self.results.stored_keys, self.scope());
         // Without usable keys, only the files know the applications of an Alipay seller.
         let mut signers =
-            self.with_sums(Folder::holder)?.signers.into_iter().chain(signers.clone());
+            self.with_sums(SumsFolder::holder)?.signers.into_iter().chain(signers.clone());
         let new = if accounts.incomplete.is_some() {
             old
         } else if signers.any(|id| accounts.stored.contains(&(layout.kind, id))) {
@@ -181,7 +182,7 @@ impl Desk {
         let today = self.scope().day_of(self.now_ms);
         let first = self.results.missing(today).next().unwrap_or(today);
         self.results.stored_keys = new;
-        self.save().map(|()| self.results.is_closed().then_some(first))
+        self.save().map(|()| self.results.keys_removed().then_some(first))
     }
 
     /// The days that are missing, unfinished or different. From its first call on, the site
@@ -189,7 +190,7 @@ impl Desk {
     ///
     /// # Errors
     /// The results cannot be written.
-    pub fn pending(&mut self) -> Result<Vec<Day>, Trouble> {
+    pub fn pending(&mut self) -> Result<Vec<Day>, ReconcileError> {
         let before = self.results.clone();
         if !self.account.is_seller() {
             self.results.expected_from.get_or_insert(last_due(self.now_ms));
@@ -201,37 +202,38 @@ impl Desk {
             self.save()?;
         }
         let mut days = self.results.pending(self.now_ms);
-        days.retain(|day| !self.results.is_closed() || self.shelf().kept(*day).is_some());
+        days.retain(|day| !self.results.keys_removed() || self.store().stored_path(*day).is_some());
         Ok(days)
     }
 
-    /// Whether it is a service provider, whose days take [`Self::find_sellers`] instead of a bill.
-    pub fn is_provider(&self) -> bool {
-        self.account.is_provider()
+    /// Whether this is a service provider, which needs [`Self::find_sellers`] instead of a bill.
+    pub fn is_partner(&self) -> bool {
+        self.account.is_partner()
     }
 
     /// Returns the sellers that have traded on a day, whose bills the site expects from now on.
     ///
     /// # Errors
-    /// [`Trouble`]: the provider's day stays missing.
+    /// [`ReconcileError`]: the service provider's day stays missing.
     pub fn find_sellers(
         &mut self,
         day: Day,
         accounts: &Accounts,
         ledger: &mut dyn Ledger,
-    ) -> Result<Vec<Account>, Trouble> {
+    ) -> Result<Vec<Account>, ReconcileError> {
         let (mut found, mut merchants) = (Vec::new(), Vec::new());
-        let accounts_since = |mch: &str, since_ms: u64| match &accounts.providers {
-            Some(providers) => providers.accounts_since(mch, since_ms),
+        let accounts_since = |mch: &str, since_ms: u64| match &accounts.partners {
+            Some(partners) => partners.accounts_since(mch, since_ms),
             None => Err("no channel has keys for this account".to_owned()),
         };
         let active = sellers::active(self.scope(), day, ledger, &accounts_since);
-        for (seller, activity) in active.map_err(Trouble::NotReady)? {
-            let account = accounts.named(self.scope().layout, &seller).map_err(Trouble::Refused)?;
-            let mut desk = Self::open(&self.bills, account, self.now_ms)?;
-            desk.expect(&activity)?;
+        for (seller, activity) in active.map_err(ReconcileError::NotReady)? {
+            let account =
+                accounts.named(self.scope().layout, &seller).map_err(ReconcileError::Rejected)?;
+            let mut reconciler = Self::open(&self.bills, account, self.now_ms)?;
+            reconciler.expect_bills(&activity)?;
             merchants.extend(activity.grants.into_iter().map(|grant| grant.mch));
-            found.push(desk.account);
+            found.push(reconciler.account);
         }
         self.update_holder(|holder| holder.merchants.extend(merchants))?;
         self.save_sums(day, None, 0, &BTreeMap::new())?;
@@ -239,7 +241,7 @@ impl Desk {
         self.save().map(|()| found)
     }
 
-    fn expect(&mut self, Activity { grants, days }: &Activity) -> Result<(), Trouble> {
+    fn expect_bills(&mut self, Activity { grants, days }: &Activity) -> Result<(), ReconcileError> {
         self.account.add_grants(grants);
         self.update_holder(|holder| {
             holder.merchants.extend(grants.iter().map(|grant| grant.mch.clone()));
@@ -249,13 +251,18 @@ impl Desk {
         self.save()
     }
 
-    fn with_sums<T>(&self, work: impl FnOnce(&Folder) -> io::Result<T>) -> Result<T, Trouble> {
-        let sums = Folder::new(&self.bills, &file_name(self.scope().layout, &self.scope().name));
-        work(&sums).map_err(|error| Trouble::of_file(&sums.0, &error))
+    fn with_sums<T>(
+        &self,
+        work: impl FnOnce(&SumsFolder) -> io::Result<T>,
+    ) -> Result<T, ReconcileError> {
+        let sums =
+            SumsFolder::new(&self.bills, &file_name(self.scope().layout, &self.scope().name));
+        work(&sums).map_err(|error| ReconcileError::of_file(&sums.0, &error))
     }
 
-    /// Also records the account's signers and acceptances, which statements need for missing days.
-    fn update_holder(&self, change: impl FnOnce(&mut Holder)) -> Result<(), Trouble> {
+    /// Applies `change` to the holder's file. Also records the account's signers and acceptances,
+    /// which statements need for missing days.
+    fn update_holder(&self, change: impl FnOnce(&mut Holder)) -> Result<(), ReconcileError> {
         self.with_sums(|sums| {
             let name = file_name(self.scope().layout, &self.scope().name);
             let logged = sums::logged_acceptances(&self.bills, &name)?;
@@ -282,7 +289,7 @@ impl Desk {
         gap: Option<GapCause>,
         differences: u64,
         rows: &BTreeMap<String, ExactSums>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), ReconcileError> {
         self.update_holder(|holder| holder.merchants.extend(rows.keys().cloned()))?;
         let channels = self.scope().channels.clone();
         let compared_ms = self.now_ms;
@@ -294,19 +301,21 @@ impl Desk {
         self.with_sums(|sums| sums.write_day(&self.folder, day, &header, rows))
     }
 
-    /// Compares a day's bill: the named file, or else the service's, or else the one that is kept.
+    /// Compares a day's bill: the `named` file, or else a download, or else the stored bill.
     ///
     /// # Errors
-    /// [`Trouble`]: nothing is recorded, except that an overdue bill is missing.
+    /// [`ReconcileError`]: nothing is recorded, except that an overdue bill is missing.
     pub fn compare(
         &mut self,
         day: Day,
         named: Option<&Path>,
         ledger: &mut dyn Ledger,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, ReconcileError> {
         self.check_csv(day, ledger)?;
         if self.scope().csv.is_some() {
-            self.shelf().strip_stored(day).map_err(|it| Trouble::of_file(&self.folder, &it))?;
+            self.store()
+                .strip_stored(day)
+                .map_err(|it| ReconcileError::of_file(&self.folder, &it))?;
         }
         if named.is_some() && self.scope().csv.is_some() {
             return self.compare_csv(day, named, ledger);
@@ -318,23 +327,26 @@ impl Desk {
         result
     }
 
-    /// Also repeats the days whose results a late or corrected file can change: a later bill may
-    /// duplicate it, and an earlier one may wait for its rows, or rely on a reversal that it lacks.
+    /// Compares a CSV file, and repeats the days whose results a late or corrected file can change:
+    /// a later bill may duplicate it, and an earlier one may wait for its rows, or rely on a
+    /// reversal that it lacks.
     fn compare_csv(
         &mut self,
         day: Day,
         named: Option<&Path>,
         ledger: &mut dyn Ledger,
-    ) -> Result<Report, Trouble> {
-        // The same content keeps its file.
-        let stored = |desk: &Self, day| Some(desk.shelf().kept(day)?.metadata().ok()?.ino());
+    ) -> Result<Report, ReconcileError> {
+        // Identical content is not rewritten, so the inode shows whether the bill changed.
+        let stored = |reconciler: &Self, day| {
+            Some(reconciler.store().stored_path(day)?.metadata().ok()?.ino())
+        };
         let before = stored(self, day);
         let result = self.read_and_compare(day, named, ledger);
         if stored(self, day) == before {
             return result;
         }
-        let reach = 1 + self.scope().delay();
-        let near = self.results.days.range(day.plus(-reach)..=day.plus(reach));
+        let margin = 1 + self.scope().clearing_days();
+        let near = self.results.days.range(day.plus(-margin)..=day.plus(margin));
         let near = near.filter(|it| before.is_some() || *it.0 > day || it.1.has_unbilled);
         let mut stale = Vec::from_iter(near.map(|it| *it.0));
         stale.retain(|it| *it != day && self.scope().has_bill(*it) && stored(self, *it).is_some());
@@ -352,7 +364,7 @@ impl Desk {
         Ok(report)
     }
 
-    fn check_csv(&self, day: Day, ledger: &mut dyn Ledger) -> Result<(), Trouble> {
+    fn check_csv(&self, day: Day, ledger: &mut dyn Ledger) -> Result<(), ReconcileError> {
         let Scope { layout, name, .. } = self.scope();
         let why = if layout.kind != csv::KIND {
             return Ok(());
@@ -360,17 +372,22 @@ impl Desk {
             format!("{name} is not the name of a [[bills]] entry followed by one of its currencies")
         } else if !self.scope().has_bill(day) {
             format!("{day} is outside `from` and `to` of {name}")
-        } else if ledger.level().map_err(Trouble::NotReady)?.is_some_and(|it| it < CSV_LEVEL) {
+        } else if ledger.level().map_err(ReconcileError::NotReady)?.is_some_and(|it| it < CSV_LEVEL)
+        {
             format!("CSV bills need format level {CSV_LEVEL}: finish the upgrade first")
         } else {
             return Ok(());
         };
-        Err(Trouble::Refused(why))
+        Err(ReconcileError::Rejected(why))
     }
 
-    /// Only an overdue day can be accepted without a bill, and statements also need days that the
-    /// timer never expected.
-    fn expect_if_needed(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<(), Trouble> {
+    /// Marks a missing bill as expected. Only an overdue day can be accepted without a bill, and
+    /// statements also need days that the timer never expected.
+    fn expect_if_needed(
+        &mut self,
+        day: Day,
+        ledger: &mut dyn Ledger,
+    ) -> Result<(), ReconcileError> {
         let is_known = self.account.can_download()
             || self.scope().csv.is_some()
             || !self.results.days.is_empty();
@@ -391,13 +408,13 @@ impl Desk {
         day: Day,
         named: Option<&Path>,
         ledger: &mut dyn Ledger,
-    ) -> Result<Report, Trouble> {
-        let (shelf, mut comparison) = (self.shelf(), Comparison::new(self.scope().clone(), day));
+    ) -> Result<Report, ReconcileError> {
+        let (store, mut comparison) = (self.store(), Comparison::new(self.scope().clone(), day));
         let bill = match named {
-            Some(path) => Some(shelf.read_named(path, day, &mut |it| comparison.add(it))?),
+            Some(path) => Some(store.read_named(path, day, &mut |it| comparison.add(it))?),
             None if !self.account.can_download() => return self.resume(day, ledger),
-            None => match shelf.download(day, &mut |it| comparison.add(it)) {
-                Ok(None) | Err(Trouble::NotReady(_)) if shelf.kept(day).is_some() => {
+            None => match store.download(day, &mut |it| comparison.add(it)) {
+                Ok(None) | Err(ReconcileError::NotReady(_)) if store.stored_path(day).is_some() => {
                     let mut report = self.resume(day, ledger)?;
                     report
                         .totals
@@ -411,26 +428,26 @@ impl Desk {
         self.conclude(comparison, day, bill, ledger)
     }
 
-    /// As [`Self::compare`], but a bill that is kept is not downloaded again.
+    /// As [`Self::compare`], but a stored bill is not downloaded again.
     ///
     /// # Errors
-    /// [`Trouble`]: nothing is recorded.
-    pub fn resume(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<Report, Trouble> {
+    /// [`ReconcileError`]: nothing is recorded.
+    pub fn resume(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<Report, ReconcileError> {
         self.check_csv(day, ledger)?;
         let mut scope = self.scope().clone();
         // Other rules would change the findings, and so end their acceptance.
         if let (Some(csv), Some(last)) = (&mut scope.csv, self.results.days.get(&day)) {
             csv.checks_all_rows = last.checks_all_rows || last.accepted.is_none();
         }
-        let (shelf, mut comparison) = (self.shelf(), Comparison::new(scope, day));
-        let bill = match shelf.kept(day) {
-            Some(path) => Some(shelf.read_kept(path, day, &mut |it| comparison.add(it))?),
+        let (store, mut comparison) = (self.store(), Comparison::new(scope, day));
+        let bill = match store.stored_path(day) {
+            Some(path) => Some(store.read_stored(path, day, &mut |it| comparison.add(it))?),
             None if self.account.can_download() => {
-                shelf.download(day, &mut |it| comparison.add(it))?
+                store.download(day, &mut |it| comparison.add(it))?
             }
             None => {
                 let command = self.scope().command(day);
-                return Err(Trouble::NotReady(format!(
+                return Err(ReconcileError::NotReady(format!(
                     "no channel can download this bill. Specify its file: {command} --bill FILE"
                 )));
             }
@@ -443,38 +460,41 @@ impl Desk {
         Ok(report)
     }
 
-    fn shelf(&self) -> Shelf<'_> {
-        Shelf { account: &self.account, folder: &self.folder, now_ms: self.now_ms }
+    fn store(&self) -> StoredBills<'_> {
+        StoredBills { account: &self.account, folder: &self.folder, now_ms: self.now_ms }
     }
 
-    /// Without a `bill`, the service has said that it has none.
+    /// Runs the comparison and records the result. `bill` is `None` if the provider has none.
     fn conclude(
         &mut self,
         mut comparison: Comparison,
         day: Day,
         bill: Option<Bill>,
         ledger: &mut dyn Ledger,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, ReconcileError> {
         if bill.is_none() && self.with_sums(|sums| sums.has_entries(day))? {
             let why = "the provider no longer has this bill: statements keep its earlier sums";
-            return Err(Trouble::NotReady(why.to_owned()));
+            return Err(ReconcileError::NotReady(why.to_owned()));
         }
-        let (layout, as_of) = (self.scope().layout, ledger.as_of().map_err(Trouble::NotReady)?);
-        let end_ms = self.scope().end_ms(day) + SLACK_MS;
+        let (layout, as_of) =
+            (self.scope().layout, ledger.as_of().map_err(ReconcileError::NotReady)?);
+        let end_ms = self.scope().end_ms(day) + MAX_SKEW_MS;
         let is_over = self.now_ms >= end_ms;
         if as_of < if is_over { end_ms } else { comparison.last_entry_ms() } {
             let reach = books::rfc3339(as_of, UTC_OFFSET_MIN);
-            return Err(Trouble::NotReady(format!(
+            return Err(ReconcileError::NotReady(format!(
                 "the books are complete only up to {reach}: see `payswitch admin status`"
             )));
         }
-        comparison.run(ledger, (as_of, is_over), &mut self.shelf()).map_err(Trouble::NotReady)?;
+        comparison
+            .run(ledger, (as_of, is_over), &mut self.store())
+            .map_err(ReconcileError::NotReady)?;
         let unchecked = comparison.check_fees(&self.account.rates);
-        // Alipay says the same of a day without trade as of a bill that is late.
+        // Alipay's response is the same for a day without trades and for a late bill.
         let may_come = bill.is_none() && day > last_overdue(self.now_ms);
         if may_come && comparison.differences() > 0 {
             let late = format!("{} has no bill yet, but the books have records", layout.title);
-            return Err(Trouble::NotReady(late));
+            return Err(ReconcileError::NotReady(late));
         }
         let overdue_from = comparison.missing_bill().map(|missing| self.overdue_from(missing));
         let is_overdue = is_over && overdue_from.is_some_and(|from| from <= self.now_ms);
@@ -495,8 +515,9 @@ impl Desk {
             // The sums go first: the timer does not repeat a day whose results are clean.
             let mut results = self.results.clone();
             if results.record(day, outcome).accepted.is_none() && (differences > 0 || is_overdue) {
-                let logged = ledger.acceptances(day).map_err(Trouble::NotReady)?;
-                let found = logged.iter().find(|it| results.lacks(it, self.now_ms) == Some(day));
+                let logged = ledger.acceptances(day).map_err(ReconcileError::NotReady)?;
+                let found =
+                    logged.iter().find(|it| results.day_to_accept(it, self.now_ms) == Some(day));
                 results.days.entry(day).or_default().accepted = found.map(Acceptance::from);
             }
             let outcome = &results.days[&day];
@@ -507,7 +528,7 @@ impl Desk {
             self.save()?;
         }
         let (file, mut totals) =
-            bill.map_or_else(|| (None, unbilled(layout.title)), |it| (it.path, it.totals));
+            bill.map_or_else(|| (None, no_bill_totals(layout.title)), |it| (it.path, it.totals));
         comparison.complete(&mut totals);
         if unchecked > 0 && !self.account.rates.is_empty() {
             totals
@@ -524,7 +545,7 @@ impl Desk {
         if is_over {
             let path = saved::path(&self.bills, self.scope(), day);
             saved::write(&self.folder, &path, &report, self.fingerprint(day), self.now_ms)
-                .map_err(|error| Trouble::of_file(&path, &error))?;
+                .map_err(|error| ReconcileError::of_file(&path, &error))?;
         }
         Ok(report)
     }
@@ -537,7 +558,7 @@ impl Desk {
     /// When a day that needs the `missing` bill becomes overdue. Unless this run has already tried
     /// to get that bill, the timer has as long as for any other.
     fn overdue_from(&self, missing: Day) -> u64 {
-        let missing = missing.plus(self.results.delay());
+        let missing = missing.plus(self.results.delay_days());
         match due_ms(missing) {
             due_ms if due_ms <= self.now_ms => due_ms,
             _ => missing.plus(2).local_start_ms(UTC_OFFSET_MIN),
@@ -549,11 +570,11 @@ impl Desk {
     ///
     /// # Errors
     /// There is nothing to accept, or it cannot be recorded.
-    pub fn accept(&mut self, day: Day, by: String, note: String) -> Result<u64, Trouble> {
+    pub fn accept(&mut self, day: Day, by: String, note: String) -> Result<u64, ReconcileError> {
         let is_overdue = self.results.overdue(self.now_ms).any(|it| it == day);
         if !is_overdue && !self.results.days.get(&day).is_some_and(Outcome::differs) {
             let command = self.scope().command(day);
-            return Err(Trouble::Refused(format!(
+            return Err(ReconcileError::Rejected(format!(
                 "{day} is not overdue and has no unaccepted differences. To reconcile it: {command}"
             )));
         }
@@ -564,33 +585,42 @@ impl Desk {
     ///
     /// # Errors
     /// The account is being reconciled, or its files cannot be written.
-    pub fn copy_acceptance(bills: &Path, logged: &AcceptedDay, now_ms: u64) -> Result<(), Trouble> {
-        let Some(layout) = Layout::of(&logged.service) else { return Ok(()) };
+    pub fn copy_acceptance(
+        bills: &Path,
+        logged: &AcceptedDay,
+        now_ms: u64,
+    ) -> Result<(), ReconcileError> {
+        let Some(layout) = Layout::of(&logged.provider) else { return Ok(()) };
         let Ok(account) = Accounts::default().named(layout, &logged.account) else { return Ok(()) };
-        // Opening a desk would create the account's folder at every site.
+        // Opening a reconciler would create the account's folder at every site.
         let results = Results::read(&Results::path_of(bills, &account.scope));
-        if !results.is_ok_and(|it| it.lacks(logged, now_ms).is_some()) {
+        if !results.is_ok_and(|it| it.day_to_accept(logged, now_ms).is_some()) {
             return Ok(());
         }
-        let mut desk = Self::try_open(bills, account, now_ms)?;
-        let Some(day) = desk.results.lacks(logged, now_ms) else { return Ok(()) };
-        desk.record_acceptance(day, logged.into()).map(drop)
+        let mut reconciler = Self::try_open(bills, account, now_ms)?;
+        let Some(day) = reconciler.results.day_to_accept(logged, now_ms) else { return Ok(()) };
+        reconciler.record_acceptance(day, logged.into()).map(drop)
     }
 
-    fn record_acceptance(&mut self, day: Day, acceptance: Acceptance) -> Result<u64, Trouble> {
+    fn record_acceptance(
+        &mut self,
+        day: Day,
+        acceptance: Acceptance,
+    ) -> Result<u64, ReconcileError> {
         let outcome = self.results.days.entry(day).or_default();
         outcome.accepted = Some(acceptance);
         let (outcome, path) = (outcome.clone(), self.folder.join(sums::ACCEPTANCES));
-        self.append(&path, day, &outcome).map_err(|error| Trouble::of_file(&path, &error))?;
-        let is_too_old = day <= last_due(self.now_ms).plus(-DAYS_BACK);
+        self.log_acceptance(&path, day, &outcome)
+            .map_err(|error| ReconcileError::of_file(&path, &error))?;
+        let is_too_old = day <= last_due(self.now_ms).plus(-LOOKBACK_DAYS);
         self.with_sums(|sums| sums.accept_day(&self.folder, day, is_too_old))?;
         self.update_holder(|_| {})?;
         self.save()?;
         Ok(outcome.differences)
     }
 
-    /// The results forget old days. This file keeps every acceptance.
-    fn append(&self, path: &Path, day: Day, outcome: &Outcome) -> io::Result<()> {
+    /// Appends to the permanent log of acceptances, because the results forget old days.
+    fn log_acceptance(&self, path: &Path, day: Day, outcome: &Outcome) -> io::Result<()> {
         let earlier = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             read => read?,
@@ -603,9 +633,9 @@ impl Desk {
         files::publish(draft, path)
     }
 
-    fn save(&self) -> Result<(), Trouble> {
+    fn save(&self) -> Result<(), ReconcileError> {
         let written = self.results.write(&self.folder, &self.results_path);
-        written.map_err(|error| Trouble::of_file(&self.results_path, &error))
+        written.map_err(|error| ReconcileError::of_file(&self.results_path, &error))
     }
 }
 
@@ -620,7 +650,7 @@ pub(super) fn gap(outcome: &Outcome, has_bill: bool) -> Option<GapCause> {
     }
 }
 
-fn unbilled(title: &str) -> Totals {
+fn no_bill_totals(title: &str) -> Totals {
     let mut totals = Totals::default();
     totals.remarks.push(format!("{title} has no bill for this day."));
     totals

@@ -1,8 +1,8 @@
 //! Runs `payswitch reconcile` for staff who have no shell at the site. It stays a process of its
 //! own, because a bill is outside input and can take gigabytes of memory.
 
-use super::compare::SLACK_MS;
-use super::{Accounts, file_name, folder, shelf, uploads};
+use super::compare::MAX_SKEW_MS;
+use super::{Accounts, file_name, folder, store, uploads};
 use crate::admin::api::{BillId, BillUpload, ReconcileFailure, ReconcileRun};
 use crate::admin::client::WARNING;
 use crate::admin::finance::bills::BillError;
@@ -43,7 +43,7 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// The runner of a site.
+    /// Creates a site's runner.
     pub fn new(config: &Config) -> Self {
         let admin = &config.admin;
         let mut identities = vec![["bills.pem", "bills.key"].map(|it| admin.ca.with_file_name(it))];
@@ -107,8 +107,8 @@ impl Runner {
         list: PathBuf,
         now_ms: u64,
     ) -> Result<ReconcileRun, BillError> {
-        let (service, account, day) = (layout.kind.to_owned(), String::new(), String::new());
-        self.spawn(vec![BillId { site, service, account, day }], Task::FindLost(list), now_ms)
+        let (provider, account, day) = (layout.kind.to_owned(), String::new(), String::new());
+        self.spawn(vec![BillId { site, provider, account, day }], Task::FindLost(list), now_ms)
     }
 
     fn spawn(
@@ -122,7 +122,7 @@ impl Runner {
         if run.finished < run.total {
             return Err(BillError::Running);
         }
-        // Its periods may be from before another restore.
+        // The old list's periods may be from before another restore.
         if let Task::FindLost(list) = &task
             && let Err(error) = std::fs::remove_file(list)
             && error.kind() != io::ErrorKind::NotFound
@@ -172,7 +172,7 @@ impl Runner {
         let bills = folder(&self.data_dir);
         let stored = bills.join(file_name(&csv::LAYOUT, &id.account));
         let stored_at =
-            || shelf::kept(&stored, id.day.parse().ok()?)?.metadata().ok()?.modified().ok();
+            || store::stored_path(&stored, id.day.parse().ok()?)?.metadata().ok()?.modified().ok();
         let (before, result) = (stored_at(), run());
         if result.is_ok() || stored_at() != before {
             let (at_ms, replaced) = (self.progress().started_ms, before.is_some());
@@ -188,14 +188,14 @@ impl Runner {
     fn reconcile(
         &self,
         [cert, key]: &[PathBuf; 2],
-        BillId { service, account, day, .. }: &BillId,
+        BillId { provider, account, day, .. }: &BillId,
         task: &Task,
     ) -> io::Result<()> {
-        // This stays the site's version after a package upgrade has replaced the file.
+        // This path stays the site's version after a package upgrade has replaced the file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("payswitch").args(["reconcile", "--config"]).arg(&self.config);
         command.arg("--cert").arg(cert).arg("--key").arg(key);
-        command.args(["--service", service]).stdin(Stdio::null());
+        command.args(["--service", provider]).stdin(Stdio::null());
         let bill = ["--account", account, "--day", day];
         match task {
             Task::Reconcile => command.args(bill),
@@ -205,7 +205,7 @@ impl Runner {
             Task::FindLost(list) => command.arg("--lost").arg(list),
         };
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
-        // If memory runs out, the kernel must choose it and not the site. It may have ended already.
+        // If memory runs out, the kernel must kill the child, not the site. It may have exited.
         let _ = std::fs::write(format!("/proc/{}/oom_score_adj", child.id()), "1000");
         let errors = child.stderr.take().map(read_start).transpose();
         let (status, errors) = (child.wait()?, errors?.unwrap_or_default());
@@ -226,7 +226,7 @@ impl Runner {
 
 /// Checks everything that becomes an argument. A partner's run covers its sub-merchants or sellers.
 fn validate(bill: &mut BillId, now_ms: u64) -> Result<(), String> {
-    let layout = Layout::of(&bill.service).ok_or("service: this provider has no bills")?;
+    let layout = Layout::of(&bill.provider).ok_or("service: this provider has no bills")?;
     bill.account.truncate(bill.account.find('/').unwrap_or(usize::MAX));
     Accounts::default().named(layout, &bill.account)?;
     let day: Day = bill.day.parse().map_err(|why| format!("day: {why}"))?;
@@ -235,7 +235,7 @@ fn validate(bill: &mut BillId, now_ms: u64) -> Result<(), String> {
 
 /// Before the day has ended at the provider, the command would record nothing.
 fn validate_upload(expected: &[BillSection], id: &BillId, now_ms: u64) -> Result<(), String> {
-    if id.service != csv::KIND {
+    if id.provider != csv::KIND {
         return Err("service: only csv bills can be uploaded".to_owned());
     }
     let section = expected.iter().find(|it| it.holders().any(|name| name == id.account));
@@ -244,7 +244,7 @@ fn validate_upload(expected: &[BillSection], id: &BillId, now_ms: u64) -> Result
     let day: Day = id.day.parse().map_err(|why| format!("day: {why}"))?;
     let zone = section.time_zone.as_ref();
     let end_ms = zone.map_or_else(|| csv::LAYOUT.end_ms(day), |it| it.start_ms(day.plus(1)));
-    if end_ms + SLACK_MS <= now_ms { Ok(()) } else { Err(format!("day: {day} is not over")) }
+    if end_ms + MAX_SKEW_MS <= now_ms { Ok(()) } else { Err(format!("day: {day} is not over")) }
 }
 
 /// Reads to the end, so that the process never blocks, and keeps the beginning.
@@ -265,9 +265,9 @@ mod tests {
     fn an_upload_must_be_an_expected_bill_whose_day_has_ended_at_the_provider() {
         let entry = "name = 'cards'\nchannels = [1]\ncurrencies = ['EUR']\nfrom = '2026-01-01'\n\
                      clearing_days = 0\ntime_zone = 'Europe/Berlin'";
-        let is_valid = |service: &str, account: &str, hour| {
-            let (service, account, day) = (service.into(), account.into(), DAY.to_string());
-            let id = BillId { site: 1, service, account, day };
+        let is_valid = |provider: &str, account: &str, hour| {
+            let (provider, account, day) = (provider.into(), account.into(), DAY.to_string());
+            let id = BillId { site: 1, provider, account, day };
             validate_upload(&[toml::from_str(entry).unwrap()], &id, hours(hour)).is_ok()
         };
         assert!(is_valid("csv", "cardsEUR", 32));

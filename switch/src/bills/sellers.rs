@@ -2,8 +2,8 @@
 //! the books tell whose bills are needed.
 
 use super::account::Channel;
-use super::compare::{Ledger, SLACK_MS, Scope};
-use super::{DAYS_BACK, days, due_ms};
+use super::compare::{Ledger, MAX_SKEW_MS, Scope};
+use super::{LOOKBACK_DAYS, days, due_ms};
 use crate::admin::api::{MerchantPage, WrappedGrant};
 use crate::admin::client::Client;
 use crate::channel::alipay::ORDER;
@@ -22,7 +22,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::rc::Rc;
 
-/// The end of the ID that a provider sees for it.
+/// The suffix of the charge ID of a payment's first attempt.
 const FIRST_ATTEMPT: &str = "P01";
 
 /// Where a seller's token is stored.
@@ -43,28 +43,28 @@ pub(super) struct Activity {
 /// The sellers' accounts that a merchant may have used since a time, Unix milliseconds.
 type AccountsSince<'a> = &'a dyn Fn(&str, u64) -> Result<Vec<String>, String>;
 
-/// The provider's sellers that may have had an attempt or refund, of any outcome, on this day.
+/// The partner's sellers that may have had an attempt or refund, of any outcome, on this day.
 pub(super) fn active(
-    provider: &Scope,
+    partner: &Scope,
     day: Day,
     ledger: &mut dyn Ledger,
     accounts_since: AccountsSince<'_>,
 ) -> Result<BTreeMap<String, Activity>, String> {
-    let layout = provider.layout;
-    if ledger.as_of()? < layout.end_ms(day) + SLACK_MS {
+    let layout = partner.layout;
+    if ledger.as_of()? < layout.end_ms(day) + MAX_SKEW_MS {
         return Err("the books of this day are not complete yet".to_owned());
     }
     let mut sellers = BTreeMap::<String, Activity>::new();
     let mut note = |account: &str, mch: &str, first: Day| {
-        let is_own = signer(account).as_str() == provider.name;
+        let is_own = signer(account).as_str() == partner.name;
         let Some(seller) = seller_of(account).filter(|_| is_own) else { return };
         let activity = sellers.entry(seller.to_owned()).or_default();
         activity.grants.insert(Grant { account: account.into(), mch: mch.into() });
-        activity.days.extend(days(first.max(day.plus(1 - DAYS_BACK)), day));
+        activity.days.extend(days(first.max(day.plus(1 - LOOKBACK_DAYS)), day));
     };
-    let own = Filter { account: Some(provider.name.clone()), ..Filter::default() };
-    each_record(layout, day, own, ledger, &mut |line, first| {
-        note(line.account.as_deref().unwrap_or_default(), line.mch_id.as_str(), first);
+    let own = Filter { account: Some(partner.name.clone()), ..Filter::default() };
+    each_record(layout, day, own, ledger, &mut |record, first| {
+        note(record.account.as_deref().unwrap_or_default(), record.mch_id.as_str(), first);
     })?;
     for (mch, first) in failovers(layout, day, ledger)? {
         for account in accounts_since(&mch, layout.start_ms(first))? {
@@ -85,9 +85,9 @@ fn failovers(
     for method in ORDER.methods {
         let (kind, method) = (Some(Kind::Payment), Some(*method));
         let orders = Filter { kind, method, ..Filter::default() };
-        each_record(layout, day, orders, ledger, &mut |line, first| {
-            if line.charge_no.is_some_and(|it| !it.as_str().ends_with(FIRST_ATTEMPT)) {
-                let known = merchants.entry(line.mch_id.to_string()).or_insert(first);
+        each_record(layout, day, orders, ledger, &mut |record, first| {
+            if record.charge_no.is_some_and(|it| !it.as_str().ends_with(FIRST_ATTEMPT)) {
+                let known = merchants.entry(record.mch_id.to_string()).or_insert(first);
                 *known = first.min(*known);
             }
         })?;
@@ -103,15 +103,15 @@ fn each_record(
     ledger: &mut dyn Ledger,
     each: &mut dyn FnMut(&Line, Day),
 ) -> Result<(), String> {
-    let from = Some(layout.start_ms(day).saturating_sub(SLACK_MS));
+    let from = Some(layout.start_ms(day).saturating_sub(MAX_SKEW_MS));
     // A record that ended even later is found with the next day, whose bill is due by then.
     let to = Some(due_ms(day.plus(1)));
     let open = Filter { state: Some(States::Open), ..filter.clone() };
     for filter in [open, Filter { from, to, ..filter }] {
-        ledger.lines(&filter, &mut |line| {
-            let first = layout.day_of(line.created_at.saturating_sub(SLACK_MS));
+        ledger.records(&filter, &mut |record| {
+            let first = layout.day_of(record.created_at.saturating_sub(MAX_SKEW_MS));
             if first <= day {
-                each(line, first);
+                each(record, first);
             }
         })?;
     }
@@ -119,12 +119,12 @@ fn each_record(
 }
 
 /// The service providers' channels by `app_id`, and the site that has their sellers' tokens.
-pub(super) struct Providers {
+pub(super) struct Partners {
     pub(super) channels: BTreeMap<String, Rc<Channel>>,
     pub(super) config: Config,
 }
 
-impl Providers {
+impl Partners {
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         Client::new(&self.config).and_then(|site| site.get(path)).map_err(|it| it.to_string())
     }
@@ -190,19 +190,19 @@ fn rejected(why: impl Display) -> NoBill {
 mod tests {
     use super::*;
     use crate::bills::Accounts;
-    use crate::bills::compare::tests::{DAY, Lines, charge, paid};
+    use crate::bills::compare::tests::{DAY, MemoryBooks, charge, paid};
     use crate::bills::tests::hours;
     use protocol::code::Method;
 
     const ACCOUNT: &str = "2021/2088000000000001";
 
     /// The days for which one record makes a bill necessary.
-    fn needed(line: Line) -> Vec<Day> {
-        let provider = Accounts::default().named(Layout::of("alipay").unwrap(), "2021").unwrap();
-        let mut books = Lines::default();
-        (books.lines, books.as_of) = (vec![line], hours(36));
+    fn needed(record: Line) -> Vec<Day> {
+        let partner = Accounts::default().named(Layout::of("alipay").unwrap(), "2021").unwrap();
+        let mut books = MemoryBooks::default();
+        (books.records, books.as_of) = (vec![record], hours(36));
         let accounts = [ACCOUNT, "2022/2088000000000002"].map(String::from);
-        let sellers = active(&provider.scope, DAY, &mut books, &|_, _| Ok(accounts.to_vec()));
+        let sellers = active(&partner.scope, DAY, &mut books, &|_, _| Ok(accounts.to_vec()));
         sellers.unwrap().into_values().flat_map(|it| it.days).collect()
     }
 

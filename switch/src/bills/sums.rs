@@ -1,9 +1,10 @@
-//! `bills/sums/SERVICE-ACCOUNT/`: each bill's sums by merchant, from which statements are made.
+//! `bills/sums/PROVIDER-ACCOUNT/`: each bill's sums by merchant, from which statements are made.
 //!
-//! `DAY.jsonl` has a [`Header`], and a line `["MCH",{...}]` for each merchant. `holder.json` tells
-//! which merchants a missing day concerns. Unlike results, these files are kept for ever.
+//! `DAY.jsonl` has a [`Header`], and a line `["MCH",{...}]` for each merchant. `holder.json`
+//! describes the *holder* (the account that gets the bill), and tells which merchants a missing day
+//! concerns. Unlike results, these files are kept for ever.
 
-use super::files::found;
+use super::files::if_exists;
 use super::results::Results;
 use super::sellers::Grant;
 use super::{days, files};
@@ -18,17 +19,17 @@ use std::path::{Path, PathBuf};
 
 pub(super) const SUMS: &str = "sums";
 pub(super) const HOLDER: &str = "holder.json";
-/// In the account's own folder: every acceptance, one on each line.
+/// The log of acceptances, one per line, in the account's own folder.
 pub(super) const ACCEPTANCES: &str = "accepted.jsonl";
 
 /// What is known of a bill's holder, over all days.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Holder {
     pub(super) signers: BTreeSet<String>,
-    /// The merchants that have ever used it.
+    /// The merchants that have ever used the account.
     pub(super) merchants: BTreeSet<String>,
     pub(super) grants: BTreeSet<Grant>,
-    /// The days on which a seller has traded. `None`: every day needs a bill.
+    /// The days on which a seller has traded, or `None` if every day needs a bill.
     pub(super) active: Option<BTreeSet<Day>>,
     /// When it last became or ceased to be a seller, Unix milliseconds.
     #[serde(default)]
@@ -65,7 +66,7 @@ pub(super) struct Header {
     /// Whether the rows have the books' sums. Version 0.4.0 stored none.
     #[serde(default)]
     pub(super) has_books: bool,
-    /// Whether it came from another site or a backup, and so does not match this site's results.
+    /// Whether the day came from another site or a backup, and so does not match local results.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) copied: bool,
 }
@@ -88,16 +89,16 @@ impl From<Header> for HolderDay {
     }
 }
 
-/// The sums of one holder.
-pub(super) struct Folder(pub(super) PathBuf);
+/// The folder with one holder's sums.
+pub(super) struct SumsFolder(pub(super) PathBuf);
 
-impl Folder {
+impl SumsFolder {
     pub(super) fn new(bills: &Path, file_name: &str) -> Self {
         Self(bills.join(SUMS).join(file_name))
     }
 
     pub(super) fn holder(&self) -> io::Result<Holder> {
-        match found(fs::read(self.0.join(HOLDER)))? {
+        match if_exists(fs::read(self.0.join(HOLDER)))? {
             Some(bytes) => Ok(serde_json::from_slice(&bytes)?),
             None => Ok(Holder::default()),
         }
@@ -138,7 +139,7 @@ impl Folder {
     /// A copy is of another run, whose findings nobody has seen here. It is accepted only once it
     /// `is_too_old` to be reconciled again, or losing the findings would block its month for ever.
     pub(super) fn accept_day(&self, drafts: &Path, day: Day, is_too_old: bool) -> io::Result<()> {
-        let Some(text) = found(fs::read_to_string(self.day_path(day)))? else { return Ok(()) };
+        let Some(text) = if_exists(fs::read_to_string(self.day_path(day)))? else { return Ok(()) };
         let (mut header, rows) = Header::split(&text)?;
         header.gap.take_if(|gap| *gap != GapCause::Missing && (!header.copied || is_too_old));
         files::replace(drafts, &self.day_path(day), header.join(rows)?.as_bytes())
@@ -154,7 +155,7 @@ impl Folder {
         }
         let (header, rows) = Header::split(theirs)?;
         let header = Header { copied: true, ..header };
-        if let Some(own) = found(fs::read_to_string(self.0.join(file)))?
+        if let Some(own) = if_exists(fs::read_to_string(self.0.join(file)))?
             && HolderDay::from(Header::split(&own)?.0).recency()
                 >= HolderDay::from(header.clone()).recency()
         {
@@ -184,9 +185,9 @@ impl Folder {
         self.0.join(format!("{day}.jsonl"))
     }
 
-    /// `None`: the day has not been compared.
+    /// Reads a day's state and one merchant's sums, or `None` if the day has not been compared.
     fn read_day(&self, day: Day, mch: &str) -> io::Result<Option<HolderDay>> {
-        let Some(file) = found(File::open(self.day_path(day)))? else { return Ok(None) };
+        let Some(file) = if_exists(File::open(self.day_path(day)))? else { return Ok(None) };
         let mut lines = BufReader::new(file).lines();
         let header = lines.next().transpose()?.unwrap_or_default();
         let header: Header = serde_json::from_str(&header)?;
@@ -214,7 +215,9 @@ impl Folder {
         day: Day,
         all: &mut BTreeMap<String, ExactSums>,
     ) -> io::Result<Option<HolderDay>> {
-        let Some(text) = found(fs::read_to_string(self.day_path(day)))? else { return Ok(None) };
+        let Some(text) = if_exists(fs::read_to_string(self.day_path(day)))? else {
+            return Ok(None);
+        };
         let mut lines = text.lines();
         let mut header: Header = serde_json::from_str(lines.next().unwrap_or_default())?;
         for line in lines {
@@ -243,7 +246,7 @@ pub fn of_all(bills: &Path, query: &SumsQuery) -> Result<Vec<HolderSums>, String
     let read = |name: &str| holder_sums(bills, name, &query.days);
     match query.holder.as_deref() {
         None => each_holder(bills, read),
-        Some(name) if is_holder(name) && Folder::new(bills, name).0.is_dir() => {
+        Some(name) if is_holder(name) && SumsFolder::new(bills, name).0.is_dir() => {
             read(name).map(Vec::from_iter).map_err(|error| format!("{name}: {error}"))
         }
         Some(_) => Ok(Vec::new()),
@@ -253,17 +256,18 @@ pub fn of_all(bills: &Path, query: &SumsQuery) -> Result<Vec<HolderSums>, String
 /// Whether this is a valid `SERVICE-ACCOUNT`, which is safe in a path.
 pub(super) fn is_holder(name: &str) -> bool {
     let is_plain = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_alphanumeric());
-    name.split_once('-').is_some_and(|(service, account)| is_plain(service) && is_plain(account))
+    name.split_once('-').is_some_and(|(provider, account)| is_plain(provider) && is_plain(account))
 }
 
 /// The days in an account's [`ACCEPTANCES`]. Version 0.4.0 recorded them nowhere else for long.
 pub(super) fn logged_acceptances(bills: &Path, name: &str) -> io::Result<Vec<Day>> {
     #[derive(Deserialize)]
-    struct Line {
+    struct Entry {
         day: Day,
     }
-    let text = found(fs::read_to_string(bills.join(name).join(ACCEPTANCES)))?.unwrap_or_default();
-    text.lines().map(|line| Ok(serde_json::from_str::<Line>(line)?.day)).collect()
+    let text =
+        if_exists(fs::read_to_string(bills.join(name).join(ACCEPTANCES)))?.unwrap_or_default();
+    text.lines().map(|line| Ok(serde_json::from_str::<Entry>(line)?.day)).collect()
 }
 
 /// Marks the missing bills that somebody has accepted.
@@ -281,7 +285,7 @@ fn mark_accepted(
         let Some(state) = part.days.get_mut(&day.to_string()) else { continue };
         state.accepted = !state.has_bill();
         if state.compared_ms == 0 {
-            let results = found(Results::read(&Results::path(bills, name)))?;
+            let results = if_exists(Results::read(&Results::path(bills, name)))?;
             state.channels = results.unwrap_or_default().channels;
         }
     }
@@ -289,11 +293,11 @@ fn mark_accepted(
 }
 
 fn holder_sums(bills: &Path, name: &str, days: &BTreeSet<Day>) -> io::Result<Option<HolderSums>> {
-    let Some((service, account)) = name.split_once('-') else { return Ok(None) };
-    let (folder, mut merchants) = (Folder::new(bills, name), BTreeMap::new());
+    let Some((provider, account)) = name.split_once('-') else { return Ok(None) };
+    let (folder, mut merchants) = (SumsFolder::new(bills, name), BTreeMap::new());
     let Holder { signers, active, accepted, .. } = folder.holder()?;
-    let (service, account) = (service.to_owned(), account.to_owned());
-    let mut holder = HolderPart { service, account, signers, days: BTreeMap::new() };
+    let (provider, account) = (provider.to_owned(), account.to_owned());
+    let mut holder = HolderPart { provider, account, signers, days: BTreeMap::new() };
     for day in days {
         let is_needed = active.as_ref().is_none_or(|days| days.contains(day));
         let state =
@@ -321,13 +325,13 @@ fn each_holder<T>(
     Ok(parts)
 }
 
-/// `None`: the holder does not concern the merchant.
+/// Returns a holder's part of a statement, or `None` if it does not concern the merchant.
 fn holder_part(bills: &Path, name: &str, query: &StatementQuery) -> io::Result<Option<HolderPart>> {
-    let Some((service, account)) = name.split_once('-') else { return Ok(None) };
-    let folder = Folder::new(bills, name);
+    let Some((provider, account)) = name.split_once('-') else { return Ok(None) };
+    let folder = SumsFolder::new(bills, name);
     let Holder { signers, merchants, active, accepted, .. } = folder.holder()?;
-    let (service, account) = (service.to_owned(), account.to_owned());
-    let mut part = HolderPart { service, account, signers, days: BTreeMap::new() };
+    let (provider, account) = (provider.to_owned(), account.to_owned());
+    let mut part = HolderPart { provider, account, signers, days: BTreeMap::new() };
     let is_used = query.accounts.iter().any(|it| covers(&part, it));
     if !is_used && !merchants.contains(&query.mch) {
         return Ok(None);

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 const FILE: &str = "uploads.json";
-/// Older ones remain in the change history.
+/// How many uploads the file keeps. Older ones remain in the change history.
 const KEPT: usize = 2_000;
 
 pub(crate) fn read(bills: &Path) -> io::Result<Vec<BillUpload>> {
@@ -16,7 +16,7 @@ pub(crate) fn read(bills: &Path) -> io::Result<Vec<BillUpload>> {
     }
 }
 
-/// The runner's one thread is the only writer.
+/// Appends an upload. The runner's one thread is the only writer.
 pub(crate) fn add(bills: &Path, mut upload: BillUpload) -> io::Result<()> {
     let mut all = read(bills)?;
     upload.at_ms = upload.at_ms.max(all.last().map_or(0, |it| it.at_ms + 1));

@@ -1,8 +1,8 @@
-//! The site's part: it reads the results, and tells its metrics which days differ or are overdue.
+//! Reads the reconciliation results at a site, and reports differing and overdue days as metrics.
 //!
-//! A thread of its own does that, so a slow disk holds up nobody.
+//! It runs on its own thread, so that a slow disk blocks nothing else.
 
-use super::Desk;
+use super::Reconciler;
 use super::results::Results;
 use crate::admin::finance::bills::acceptances;
 use crate::clock;
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-const PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Watches the results below `bills` for as long as the metrics live, and copies the acceptances in
 /// the cluster's `settings` into them.
@@ -37,24 +37,25 @@ pub fn start(
             let inputs = (version(&bills, now_ms), settings().unwrap_or_default());
             if copied.as_ref() != Some(&inputs) {
                 let logged = acceptances::all(&inputs.1);
-                let failed =
-                    logged.iter().filter(|it| Desk::copy_acceptance(&bills, it, now_ms).is_err());
+                let failed = logged
+                    .iter()
+                    .filter(|it| Reconciler::copy_acceptance(&bills, it, now_ms).is_err());
                 copied = (failed.count() == 0).then_some(inputs);
             }
             let current = version(&bills, now_ms);
             if seen.replace(current) != Some(current) {
-                let (differing, overdue) = watch.look(&bills, now_ms);
+                let (differing, overdue) = watch.scan(&bills, now_ms);
                 metrics.bills.differing.set(differing);
                 metrics.bills.overdue.set(overdue);
             }
             drop(metrics);
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     };
     std::thread::Builder::new().name("bills".to_owned()).spawn(run).map(drop)
 }
 
-/// Spares a platform from visiting every seller's file each time. Results are renamed into their
+/// Returns a value that changes when the results need a new scan. Results are renamed into their
 /// folder, which changes its time; days also become overdue as minutes pass.
 pub(super) fn version(bills: &Path, now_ms: u64) -> (Option<SystemTime>, u64) {
     let changed = super::results::folder(bills).metadata().and_then(|it| it.modified());
@@ -68,7 +69,7 @@ pub(super) struct Watch(HashMap<PathBuf, ((u64, SystemTime), Results)>);
 impl Watch {
     /// The days that differ, and those that are overdue. A file that cannot be read counts as an
     /// overdue day: nothing shows that its account is in order.
-    pub(super) fn look(&mut self, bills: &Path, now_ms: u64) -> (Days, Days) {
+    pub(super) fn scan(&mut self, bills: &Path, now_ms: u64) -> (Days, Days) {
         let (mut differing, mut overdue) = (Days::default(), Days::default());
         let unreadable = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
         let paths = Results::files(bills).unwrap_or_else(|error| {
@@ -89,8 +90,8 @@ impl Watch {
     }
 
     fn read(&mut self, path: &Path) -> io::Result<&Results> {
-        let facts = std::fs::metadata(path)?;
-        let version = (facts.ino(), facts.modified()?);
+        let meta = std::fs::metadata(path)?;
+        let version = (meta.ino(), meta.modified()?);
         if self.0.get(path).is_none_or(|(known, _)| *known != version) {
             self.0.insert(path.to_owned(), (version, Results::read(path)?));
         }
@@ -100,7 +101,7 @@ impl Watch {
 
 fn add(sum: &mut Days, results: &Results, mut days: impl Iterator<Item = Day>) {
     if let Some(first) = days.next() {
-        let Results { service, account, .. } = results;
-        sum.add(1 + days.count() as u64, || format!("{service} {account} {first}"));
+        let Results { provider, account, .. } = results;
+        sum.add(1 + days.count() as u64, || format!("{provider} {account} {first}"));
     }
 }

@@ -1,4 +1,4 @@
-//! `payswitch admin`: operators' questions and commands, as tables or JSON.
+//! `payswitch admin`: operators' queries and commands, as tables or JSON.
 
 mod account;
 mod certificate;
@@ -29,22 +29,23 @@ mod routes;
 pub(super) mod show;
 mod staff;
 mod status;
-mod story;
 mod switch;
+mod timeline;
 
 pub(super) use account::AlipayToken;
 
 use super::print;
 use super::{Exit, Failure};
 use crate::admin::api::{
-    AskRequest, ChannelDrainRequest, ChannelRequest, ReleaseRequest, Status, TransferRequest,
+    ChannelDrainRequest, ChannelRequest, QueryChannelRequest, ReleaseRequest, Status,
+    TransferRequest,
 };
 use crate::admin::client::{Client, ClientError};
 use crate::config::AdminView;
 use account::AccountArgs;
 use clap::{Args, Subcommand};
 use decide::DecideArgs;
-use drain::Wish;
+use drain::DrainAction;
 use merchant::MerchantCommand;
 use show::Screen;
 use std::io::{IsTerminal, Write};
@@ -242,15 +243,15 @@ enum LevelCommand {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match error {
-            ClientError::Refused { status: 500.., .. } => Exit::Environment,
-            ClientError::Refused { .. } => Exit::Missed,
-            ClientError::NotConfigured(_) | ClientError::Tls(_) | ClientError::Unfit(_) => {
-                Exit::Usage
-            }
+            ClientError::Rejected { status: 500.., .. } => Exit::Environment,
+            ClientError::Rejected { .. } => Exit::Failed,
+            ClientError::NotConfigured(_)
+            | ClientError::Tls(_)
+            | ClientError::InvalidCertificate(_) => Exit::Usage,
             ClientError::Unreachable { .. }
             | ClientError::Broken { .. }
             | ClientError::Timeout { .. }
-            | ClientError::Answer(_) => Exit::Environment,
+            | ClientError::BadResponse(_) => Exit::Environment,
         };
         Self::new(exit, error)
     }
@@ -262,7 +263,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
     if args.cert.is_some() {
         (config.admin.admin_cert, config.admin.admin_key) = (args.cert, args.key);
     }
-    let client = Client::of_view(&config)?;
+    let client = Client::from_view(&config)?;
     let mut screen = Screen { out, json: args.json };
     match args.command {
         AdminCommand::Status { all } => {
@@ -283,7 +284,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::InDoubt { limit } => doubt::run(&mut screen, &client, limit.into()),
         AdminCommand::Events(args) => events::run(&mut screen, &client, args),
         AdminCommand::Ask { channel } => {
-            screen.done(&client.post("/v1/ask", &AskRequest { channel })?)
+            screen.done(&client.post("/v1/ask", &QueryChannelRequest { channel })?)
         }
         AdminCommand::Explain(args) => explain::run(&mut screen, &client, args),
         AdminCommand::Merchant(command) => merchant::run(&mut screen, &client, command),
@@ -295,18 +296,18 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::Receiver(command) => receiver::run(&mut screen, &client, command),
         AdminCommand::AccountProposals => account::list(&mut screen, &client),
         AdminCommand::Account(args) => account::run(&mut screen, &client, args),
-        AdminCommand::Channel(ChannelCommand::Rename { number, name }) => {
-            is_used(&client.get("/status")?, number, &name)?;
-            screen.done(&client.post("/v1/channel", &ChannelRequest { channel: number, name })?)
+        AdminCommand::Channel(ChannelCommand::Rename { number: id, name }) => {
+            check_name(&client.get("/status")?, id, &name)?;
+            screen.done(&client.post("/v1/channel", &ChannelRequest { channel: id, name })?)
         }
-        AdminCommand::Channel(ChannelCommand::Drain { number, times }) => {
+        AdminCommand::Channel(ChannelCommand::Drain { number: id, times }) => {
             let windows = times.windows(show::now_ms())?;
-            let request = ChannelDrainRequest { channel: number, drained: true, windows };
+            let request = ChannelDrainRequest { channel: id, drained: true, windows };
             maintenance::send(&mut screen, &client, &request)
         }
-        AdminCommand::Channel(ChannelCommand::Undrain { number, window }) => {
-            let windows = window.map(|it| maintenance::find(&client, number, &it)).transpose()?;
-            let request = ChannelDrainRequest { channel: number, drained: false, windows };
+        AdminCommand::Channel(ChannelCommand::Undrain { number: id, window }) => {
+            let windows = window.map(|it| maintenance::find(&client, id, &it)).transpose()?;
+            let request = ChannelDrainRequest { channel: id, drained: false, windows };
             maintenance::send(&mut screen, &client, &request)
         }
         AdminCommand::Channel(ChannelCommand::Release { keep_held }) => {
@@ -318,10 +319,10 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::Routes => screen.show(&client.get("/v1/routes")?, routes::text),
         AdminCommand::Route(args) => route::run(&mut screen, &client, args),
         AdminCommand::Drain { args, force } => {
-            drain::run(&mut screen, &client, args, Wish::Drain { force })
+            drain::run(&mut screen, &client, args, DrainAction::Drain { force })
         }
         AdminCommand::Undrain { args, wait } => {
-            drain::run(&mut screen, &client, args, Wish::Undrain { wait })
+            drain::run(&mut screen, &client, args, DrainAction::Undrain { wait })
         }
         AdminCommand::Transfer { shard, site } => {
             screen.done(&client.post("/v1/transfer", &TransferRequest { shard, site })?)
@@ -345,8 +346,8 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
 
 /// Checks that this site already has the new name. Only sites with that name use a renamed channel,
 /// so its payments would stall until one has it.
-fn is_used(status: &Status, number: u16, name: &str) -> Result<(), Failure> {
-    let channel = status.channels.iter().find(|channel| channel.number == number);
+fn check_name(status: &Status, id: u16, name: &str) -> Result<(), Failure> {
+    let channel = status.channels.iter().find(|channel| channel.number == id);
     let found = channel.map_or("no channel", |channel| &channel.name);
     let set = channel.and_then(|it| it.account_set.as_ref()?.split_once(':'));
     if found == name || set.is_some_and(|(_, set)| name.split_once(':') == Some((found, set))) {
@@ -354,11 +355,11 @@ fn is_used(status: &Status, number: u16, name: &str) -> Result<(), Failure> {
     }
     let name = name.replace(':', " and account_set to ");
     let text = format!(
-        "site {} has {found} configured for channel ID {number}: set the name to {name} in its \
+        "site {} has {found} configured for channel ID {id}: set the name to {name} in its \
          configuration and restart it first",
         status.site
     );
-    Err(Failure::new(Exit::Missed, text))
+    Err(Failure::new(Exit::Failed, text))
 }
 
 #[cfg(test)]
@@ -373,10 +374,10 @@ mod tests {
             ..Default::default()
         };
         let status = Status { site: 1, channels: vec![channel], ..Default::default() };
-        assert_eq!(is_used(&status, 2, "new-name"), Ok(()));
-        for (number, name) in [(2, "other"), (3, "new-name")] {
-            let refused = is_used(&status, number, name).unwrap_err();
-            assert!(refused.message.contains("restart it"), "{}", refused.message);
+        assert_eq!(check_name(&status, 2, "new-name"), Ok(()));
+        for (id, name) in [(2, "other"), (3, "new-name")] {
+            let rejected = check_name(&status, id, name).unwrap_err();
+            assert!(rejected.message.contains("restart it"), "{}", rejected.message);
         }
     }
 }

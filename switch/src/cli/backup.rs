@@ -1,4 +1,4 @@
-//! `payswitch backup`. Tested by `tests/it/backup.rs`.
+//! `payswitch backup`: creates, uploads, verifies, fetches and prunes backups.
 
 mod follow;
 mod offsite;
@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 
 use super::restore::{self, Source, VerifyArgs, timestamp};
-use super::{Exit, Failure, print, tell};
+use super::{Exit, Failure, print, print_err};
 use crate::backup::{self, CreatedBackup, Error};
 use crate::config::Config;
 use crate::secret::User;
@@ -71,7 +71,7 @@ pub(super) fn run(
     config: Result<PathBuf, Failure>,
     args: BackupArgs,
 ) -> Result<(), Failure> {
-    // Bulk work yields to the site. Tails must not, or they would starve when payments peak.
+    // Bulk work yields to the site. `--follow` must not, or it would starve when payments peak.
     if !args.follow {
         storage::disk::become_background();
     }
@@ -81,7 +81,7 @@ pub(super) fn run(
             let program = |path| Program { path, rclone_config: None, is_timed: true };
             let remote = args.ship.as_deref().map(program);
             if args.follow {
-                as_service(config, dir, || follow::run(config, dir, remote.as_ref()))?
+                as_site_user(config, dir, || follow::run(config, dir, remote.as_ref()))?
             } else {
                 create(out, config, dir, remote.as_ref())
             }
@@ -96,33 +96,33 @@ pub(super) fn run(
     }
 }
 
-/// The timer's user could not add to directories that root has created.
-fn as_service<T: Send>(
+/// Runs `work` as the site's user, who could not add to directories that root has created.
+fn as_site_user<T: Send>(
     config: &Config,
     dir: &Path,
     work: impl FnOnce() -> T + Send,
 ) -> Result<T, Error> {
-    match User::owning(dir).filter(|it| User::owning(&config.data_dir).as_ref() == Some(it)) {
-        Some(service) => service.run(work).map_err(Error::io(dir)),
+    match User::owner_of(dir).filter(|it| User::owner_of(&config.data_dir).as_ref() == Some(it)) {
+        Some(user) => user.run(work).map_err(Error::io(dir)),
         None => Ok(work()),
     }
 }
 
 /// Lets the alarm be raised if no backup ever succeeds. Later writes of the file report errors.
 fn start_alarm_clock(config: &Config, stamp: &Path) {
-    if crate::inspect::known::has_log(config) {
+    if crate::inspect::offline::has_log(config) {
         drop(File::create_new(stamp));
     }
 }
 
-/// Raises the alarm. A full data disk must not prevent the repair.
+/// Raises the alarm for lost remote backups. A full data disk must not prevent the repair.
 fn report_loss(config: &Config, folder: &str) {
-    tell(format_args!(
+    print_err(format_args!(
         "warning: the remote has lost backups in {folder}: replacing the missing data"
     ));
     let path = loss_path(config);
     if let Err(error) = books::write_atomically(&path, folder.as_bytes()) {
-        tell(format_args!("warning: cannot raise the alarm: {}: {error}", path.display()));
+        print_err(format_args!("warning: cannot raise the alarm: {}: {error}", path.display()));
     }
 }
 
@@ -140,9 +140,9 @@ fn create(
     start_alarm_clock(config, &stamp);
     let site = RunningSite::new(config)?;
     let CreatedBackup { number, time_ms, added_bytes, total_bytes, prune_error: not_pruned } =
-        as_service(config, dir, || backup::create(config, &site, dir))??;
+        as_site_user(config, dir, || backup::create(config, &site, dir))??;
     if let Some(error) = not_pruned {
-        tell(format_args!("warning: old files were not deleted: {error}"));
+        print_err(format_args!("warning: old files were not deleted: {error}"));
     }
     let [added, total] = [added_bytes, total_bytes].map(|bytes| bytes as f64 / 1e6);
     let line = format!(
@@ -154,10 +154,10 @@ fn create(
     if let Some(remote) = remote {
         let new = format!("{}-site-{}", exact_time(time_ms), config.site).replace(':', "");
         let ship = || backup::ship(dir, number, remote, &new, &|it| report_loss(config, it));
-        let folder = as_service(config, dir, ship)??;
+        let folder = as_site_user(config, dir, ship)??;
         print(out, format_args!("shipped to {folder}\n"))?;
     } else if backup::is_shipped(dir) {
-        tell(format_args!("warning: {NOT_SHIPPED}"));
+        print_err(format_args!("warning: {NOT_SHIPPED}"));
         return Ok(());
     }
     books::write_atomically(&stamp, line.as_bytes())

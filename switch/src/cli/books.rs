@@ -10,7 +10,7 @@ mod tests;
 pub(super) use export::to_file;
 
 use super::admin::show::Screen;
-use super::{Exit, Failure, tell};
+use super::{Exit, Failure, print_err};
 use crate::bookkeeper::may_be_incomplete;
 use books::{Books, Days, LIMIT_MAX, Page};
 use clap::{Args, Subcommand};
@@ -107,7 +107,7 @@ fn open(args: SourceArgs, config: Result<PathBuf, Failure>) -> Result<Source, Fa
 
 fn warn_if_incomplete(books: &Books) {
     if may_be_incomplete(books) {
-        tell(format_args!(
+        print_err(format_args!(
             "payswitch: warning: {} may be incomplete: its site was running, or stopped before it \
              had written all records. Query a running site for the rest",
             books.dir().display()
@@ -115,7 +115,7 @@ fn warn_if_incomplete(books: &Books) {
     }
 }
 
-/// Follows the pages until it has `limit` lines or there are no more.
+/// Follows the pages until it has `limit` records or there are no more.
 fn list(
     source: &Source,
     filter: &Pairs,
@@ -141,7 +141,7 @@ fn list(
     }
 }
 
-/// The first page's `as_of` holds for both.
+/// Joins two pages. The first page's `as_of` holds for both.
 fn join(mut first: Page, second: Page) -> Page {
     first.lines.extend(second.lines);
     let days = match (first.days, second.days) {
@@ -187,7 +187,7 @@ fn verify(
     match report.problems.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(
-            Exit::Missed,
+            Exit::Failed,
             "the books are corrupt: replace each affected day's directory with another site's",
         )),
     }

@@ -1,9 +1,9 @@
 //! `payswitch check`: validates everything that `serve` would read, without starting the site.
 
+mod api_servers;
 mod appids;
 mod channels;
 mod files;
-mod fronts;
 mod growth;
 mod history;
 mod placeholders;
@@ -31,24 +31,24 @@ use std::path::Path;
 
 /// Validates the file at `path` and prints the resolved configuration.
 pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Failure> {
-    if HttpConfig::is_meant(path) {
-        return check_front(out, path);
+    if HttpConfig::is_standalone(path) {
+        return check_api_server(out, path);
     }
     require_filled(path)?;
-    let (files, unjudged) = files::site(path)?;
+    let (files, unchecked) = files::site(path)?;
     let SiteFiles { config, kek, merchants, mut certificates } = files;
     let absent_operator = absent_operator(&config);
     if absent_operator.is_none() {
         certificates.extend(operator(&config).map_err(|error| Failure::new(Exit::Usage, error))?);
     }
-    all_fit(&certificates)?;
+    require_valid(&certificates)?;
     let mut warnings = channels::warnings(&config, &kek)?;
     warnings.extend(unknown_gateways(&config, &merchants));
     warnings.extend(routes::warnings(&config)?);
-    warnings.extend(fronts::judged_for_their_callers(&config));
-    warnings.extend(fronts::checkout_without_front(&config));
+    warnings.extend(api_servers::client_address_warnings(&config));
+    warnings.extend(api_servers::checkout_warning(&config));
     warnings.extend(appids::warnings(&config));
-    warnings.extend(fronts::short_of_room(&config));
+    warnings.extend(api_servers::capacity_warnings(&config));
     warnings.extend(empty_volume::check(&config).err().map(|error| error.to_string()));
     warnings.extend(growth::without_copy(&config));
     warnings.extend(growth::disk_too_small(&config));
@@ -58,7 +58,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     warnings.extend(card_like_texts(&config));
     warnings.extend(crate::link::iso8583::warnings(&config));
     warnings.extend(absent_operator);
-    warnings.extend(unjudged);
+    warnings.extend(unchecked);
     let staff = staff::review(&config);
     warnings.extend(staff.warnings);
     let text = summary(&config, merchants.len(), &certificates, &staff.notes, &warnings);
@@ -67,13 +67,13 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
 
 /// Validates the files of a site that will run on another machine, whose data and users are not here.
 pub(super) fn check_files(path: &Path) -> Result<(), Failure> {
-    all_fit(&files::site_as_is(path)?.certificates)
+    require_valid(&files::site_as_is(path)?.certificates)
 }
 
 /// Validates and prints the configuration file of `payswitch http`.
-fn check_front(out: &mut impl std::io::Write, path: &Path) -> Result<(), Failure> {
-    let ((config, certificates), unjudged) = files::front(path)?;
-    all_fit(&certificates)?;
+fn check_api_server(out: &mut impl std::io::Write, path: &Path) -> Result<(), Failure> {
+    let ((config, certificates), unchecked) = files::api_server(path)?;
+    require_valid(&certificates)?;
     let mut text = Lines::default();
     text.line("file", format_args!("{}", config.path.display()));
     text.line("sites", format_args!("{}", config.sites.len()));
@@ -81,17 +81,17 @@ fn check_front(out: &mut impl std::io::Write, path: &Path) -> Result<(), Failure
     text.webhooks(&config.webhooks);
     text.checkout(config.checkout.as_ref());
     text.certificates(&certificates);
-    if let Some(warning) = unjudged {
+    if let Some(warning) = unchecked {
         text.line("warning", format_args!("{warning}"));
     }
     text.line("result", format_args!("valid"));
     print(out, format_args!("{}", text.0))
 }
 
-fn all_fit(certificates: &[Certificate]) -> Result<(), Failure> {
-    let refused = certificates.iter().filter(|of| of.unfit.is_some());
-    let refused: Vec<_> = refused.map(ToString::to_string).collect();
-    if refused.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Usage, refused.join("\n"))) }
+fn require_valid(certificates: &[Certificate]) -> Result<(), Failure> {
+    let rejected = certificates.iter().filter(|of| of.problem.is_some());
+    let rejected: Vec<_> = rejected.map(ToString::to_string).collect();
+    if rejected.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Usage, rejected.join("\n"))) }
 }
 
 fn counted(count: impl std::fmt::Display, noun: &str) -> String {
@@ -121,11 +121,11 @@ impl Lines {
             "payments",
             format_args!("{} ({scheme}), {}", http.listen, counted(callers, "configured client")),
         );
-        let (threads, most, clients) =
+        let (threads, limit, clients) =
             (counted(http.threads, "thread"), http.connections_max, http.clients_max());
         self.line(
             "http",
-            format_args!("{threads}, up to {most} client connections and {clients} to each site"),
+            format_args!("{threads}, up to {limit} client connections and {clients} to each site"),
         );
         if !http.proxies.is_empty() {
             let ranges: Vec<_> = http.proxies.iter().map(format_range).collect();
@@ -139,7 +139,7 @@ impl Lines {
             let host = url.0.authority().map_or("", |authority| authority.as_str());
             let whose = match merchants {
                 Merchants::All => "all merchants".to_owned(),
-                Merchants::These(these) => counted(these.len(), "merchant"),
+                Merchants::Listed(these) => counted(these.len(), "merchant"),
             };
             let proxy = proxy.as_ref().map(|proxy| format!(", through {}", proxy.address));
             let secrets = if old_secret.is_some() { ", with two secrets" } else { "" };
@@ -151,24 +151,24 @@ impl Lines {
     fn certificates(&mut self, certificates: &[Certificate]) {
         for certificate in certificates {
             let (path, audience) = (certificate.path.display(), certificate.audience.description());
-            let ends = certificate.ends.map_or_else(|| "an unknown day".to_owned(), date);
-            self.line("certificate", format_args!("{path} for {audience}, until {ends}"));
+            let expires = certificate.expiry.map_or_else(|| "an unknown day".to_owned(), date);
+            self.line("certificate", format_args!("{path} for {audience}, until {expires}"));
         }
     }
 }
 
-/// Warns of merchants that a first start would refuse because they name an unknown gateway.
+/// Warns of merchants that a first start would reject because they name an unknown gateway.
 fn unknown_gateways(config: &Config, merchants: &[Merchant]) -> Option<String> {
     let exists = |name: &ShortText| config.gateways.iter().any(|of| of.name == name.as_str());
     let unknown =
         |merchant: &Merchant| merchant.gateways.iter().find(|name| !exists(name)).copied();
-    let mut refused = merchants.iter().filter_map(|merchant| Some((merchant, unknown(merchant)?)));
-    let (first, name) = refused.next()?;
+    let mut rejected = merchants.iter().filter_map(|merchant| Some((merchant, unknown(merchant)?)));
+    let (first, name) = rejected.next()?;
     Some(format!(
         "gateway {name} is not in [[gateways]], but merchant {} refers to it. This merchant and \
          {} others with unknown gateways will be rejected, unless they already exist",
         first.mch_id,
-        refused.count()
+        rejected.count()
     ))
 }
 
@@ -184,7 +184,7 @@ fn card_like_tokens(config: &Config) -> Option<String> {
     })
 }
 
-/// The same for tags and refund reasons.
+/// Warns where a card number in a tag or refund reason would reach the log.
 fn card_like_texts(config: &Config) -> Option<String> {
     let cards = config.channels.iter().find(|channel| channel.cards.is_some())?;
     config.gateway.card_like_texts.then(|| {
@@ -209,10 +209,10 @@ fn operator(config: &Config) -> Result<Option<Certificate>, TlsError> {
         read => read?,
     };
     let client = credentials.client(tls::ALPN_ADMIN)?;
-    Ok(Some(credentials.shown(client, Audience::AdminServer).certificate))
+    Ok(Some(credentials.checked(client, Audience::AdminServer).certificate))
 }
 
-/// A site does not need the operator's key, and a container should not have it.
+/// Warns of a missing operator's key. A site does not need it, and a container should lack it.
 fn absent_operator(config: &Config) -> Option<String> {
     let key =
         config.admin.admin_key.as_ref().filter(|key| matches!(key.try_exists(), Ok(false)))?;
@@ -278,18 +278,18 @@ fn summary(
         text.webhooks(&config.webhooks);
         text.checkout(config.checkout.as_ref());
     }
-    if let Some(notices) = &config.notices {
+    if let Some(callbacks) = &config.callbacks {
         text.line(
             "callbacks",
-            format_args!("{}, public callback URL {}", notices.listen, notices.public.0),
+            format_args!("{}, public callback URL {}", callbacks.listen, callbacks.public.0),
         );
     }
     for channel in &config.channels {
-        let (number, name) = (channel.number, &channel.name);
+        let (id, name) = (channel.id, &channel.name);
         match channel.access.as_slice() {
-            [] => text.line("channel", format_args!("{number} {name} at {}", channel.address)),
+            [] => text.line("channel", format_args!("{id} {name} at {}", channel.address)),
             access => {
-                text.line("channel", format_args!("{number} {name} at {}", access.join(", ")));
+                text.line("channel", format_args!("{id} {name} at {}", access.join(", ")));
             }
         }
     }
@@ -306,7 +306,7 @@ fn summary(
         } else {
             ""
         };
-        text.line("gateway", format_args!("{} {}{trust}{names}", caller.number, caller.name));
+        text.line("gateway", format_args!("{} {}{trust}{names}", caller.id, caller.name));
     }
     text.line("merchants", format_args!("{merchants} to bootstrap"));
     if !config.retired.is_empty() {

@@ -1,4 +1,4 @@
-//! `payswitch format`: creates the empty log of a new site. Tested by `tests/it/empty_volume.rs`.
+//! `payswitch format`: creates the empty log of a new site.
 
 use std::io::Write;
 use std::path::Path;
@@ -12,9 +12,9 @@ use crate::serve::empty_volume;
 
 pub(super) fn run(out: &mut impl Write, path: &Path) -> Result<(), Failure> {
     let config = Config::load(path)?;
-    // The service could not open files that root has created.
-    match User::owning(&config.data_dir) {
-        Some(service) => service.run(|| create_log(&config)).map_err(environment)??,
+    // The site's user could not open files that root has created.
+    match User::owner_of(&config.data_dir) {
+        Some(user) => user.run(|| create_log(&config)).map_err(environment)??,
         None => create_log(&config)?,
     }
     let (site, dir) = (config.site, config.data_dir.display());

@@ -17,11 +17,11 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Security", &["staff", "policy", "kek"]),
 ];
 
-/// Parses a command line, whose first word is the program.
-pub(super) fn parse(program: Command, words: &[OsString]) -> Result<ArgMatches, Error> {
+/// Parses a command line, whose first argument is the program.
+pub(super) fn parse(program: Command, args: &[OsString]) -> Result<ArgMatches, Error> {
     let mut program = program.mut_subcommand("admin", grouped);
-    program.try_get_matches_from_mut(words).map_err(|mut error| {
-        if let Some(name) = meant_for_admin(&mut program, words, &error) {
+    program.try_get_matches_from_mut(args).map_err(|mut error| {
+        if let Some(name) = meant_for_admin(&mut program, args, &error) {
             let tip = format!("did you mean 'payswitch admin {name}'?");
             error.remove(ContextKind::SuggestedSubcommand);
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
@@ -46,11 +46,11 @@ fn grouped(admin: Command) -> Command {
     admin.help_template(template)
 }
 
-/// The admin command that the rejected words would name, if they followed `admin`.
-fn meant_for_admin(program: &mut Command, words: &[OsString], error: &Error) -> Option<String> {
+/// The admin command that the rejected arguments would name, if they followed `admin`.
+fn meant_for_admin(program: &mut Command, args: &[OsString], error: &Error) -> Option<String> {
     let unknown = |error: &Error| Some(error.get(ContextKind::InvalidSubcommand)?.to_string());
     let prefix = ["payswitch", "admin"].map(OsString::from);
-    match program.try_get_matches_from_mut(prefix.iter().chain(words.iter().skip(1))) {
+    match program.try_get_matches_from_mut(prefix.iter().chain(args.iter().skip(1))) {
         Ok(matches) => Some(matches.subcommand()?.1.subcommand_name()?.to_owned()),
         // The mistake is further in, as in `payswitch log status`.
         Err(again) if unknown(&again).is_some_and(|it| program.find_subcommand(it).is_some()) => {
@@ -67,8 +67,8 @@ mod tests {
     use clap::CommandFactory;
 
     fn printed(line: &str) -> (String, i32) {
-        let words = Vec::from_iter(format!("payswitch {line}").split(' ').map(OsString::from));
-        let error = parse(Cli::command(), &words).unwrap_err();
+        let args = Vec::from_iter(format!("payswitch {line}").split(' ').map(OsString::from));
+        let error = parse(Cli::command(), &args).unwrap_err();
         (error.to_string(), error.exit_code())
     }
 

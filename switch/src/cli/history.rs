@@ -1,11 +1,11 @@
-//! `payswitch history`: the settled payments of a site that is alone.
+//! `payswitch history`: copies a single site's history, the on-disk store of final payments.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
-use super::{Exit, Failure, tell};
+use super::{Exit, Failure, print_err};
 use crate::config::Config;
 use crate::worker::{CopyError, copy_history};
 
@@ -25,7 +25,7 @@ pub(super) fn run(
     HistoryCommand::Copy { dir }: HistoryCommand,
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
-    let warn = |notice| tell(format_args!("warning: {notice}"));
+    let warn = |warning| print_err(format_args!("warning: {warning}"));
     let payments = copy_history(&config, &dir, warn).map_err(|error| {
         let (exit, state) = match &error {
             CopyError::Checkpoint(_) | CopyError::Directory(_) | CopyError::History(_) => {

@@ -1,13 +1,13 @@
-//! `payswitch log`: checking, printing and repairing a log without owning it, beside a
-//! running site or after its end.
+//! `payswitch log`: verifies, prints and repairs a log without locking it, so the site may be
+//! running.
 
 mod namespaces;
 mod start;
 
 use self::namespaces::Namespaces;
-use self::start::Start;
+use self::start::StartCheck;
 use super::print;
-use super::tell;
+use super::print_err;
 use super::{Exit, Failure};
 use crate::engine::Namespace;
 use crate::engine::record::Records;
@@ -81,8 +81,8 @@ pub(super) fn run(out: &mut impl Write, command: LogCommand) -> Result<(), Failu
     }
 }
 
-/// The logs in `dir`: its workers', or else itself. None at all is an error: an empty
-/// answer must not look like a sound log.
+/// Returns the workers' logs in `dir`, or else `dir` itself. Finding none is an error, so that an
+/// empty result does not look like an intact log.
 fn logs(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let unreadable =
         |error| Failure::new(Exit::Usage, format_args!("cannot read {}: {error}", dir.display()));
@@ -112,21 +112,21 @@ fn logs(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 struct Checked {
     report: VerifyReport,
     records: u64,
-    start: Start,
-    /// Why a start would be refused.
-    refused: Option<String>,
+    start: StartCheck,
+    /// Why the site would fail to start, if it would.
+    start_error: Option<String>,
 }
 
 /// Checks the log, and whether a start would accept it. A running site may write checkpoints and
 /// delete segments meanwhile, so a failure counts only if the checkpoints did not change.
 fn check(dir: &Path) -> Result<Checked, Failure> {
     for _ in 0..ROUNDS_MAX {
-        let mut start = Start::load(dir)?;
+        let mut start = StartCheck::load(dir)?;
         let (report, records) = read(dir, &mut start)?;
-        let refused = start.refused(&report.shards);
-        let is_sound = refused.is_none() && start.unsound.is_empty();
+        let start_error = start.start_error(&report.shards);
+        let is_sound = start_error.is_none() && start.damaged.is_empty();
         if is_sound || start.is_current(dir)? {
-            return Ok(Checked { report, records, start, refused });
+            return Ok(Checked { report, records, start, start_error });
         }
     }
     let text =
@@ -134,9 +134,9 @@ fn check(dir: &Path) -> Result<Checked, Failure> {
     Err(Failure::new(Exit::Environment, text))
 }
 
-/// Reads every record too: a log that storage finds sound may still have been
-/// written by another version of the engine.
-fn read(dir: &Path, start: &mut Start) -> Result<(VerifyReport, u64), Failure> {
+/// Reads the log and decodes every record, because an intact log may still have been written by
+/// another version of the engine.
+fn read(dir: &Path, start: &mut StartCheck) -> Result<(VerifyReport, u64), Failure> {
     let mut records = 0;
     let mut unreadable = None;
     let report = storage::read(dir, &mut |at| {
@@ -155,7 +155,7 @@ fn read(dir: &Path, start: &mut Start) -> Result<(VerifyReport, u64), Failure> {
 }
 
 fn verify(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
-    let Checked { report, records, start, refused } = check(dir)?;
+    let Checked { report, records, start, start_error } = check(dir)?;
     let VerifyReport { cluster, worker, segments, batches, frames, blocks, .. } = &report;
     print(
         out,
@@ -164,7 +164,7 @@ fn verify(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
              segments {segments}\nbatches {batches}\nframes {frames}\nblocks {blocks}\nrecords {records}\n\
              checkpoints {}\n",
             dir.display(),
-            start.sound
+            start.intact
         ),
     )?;
     for end in &report.shards {
@@ -176,10 +176,10 @@ fn verify(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
     }
     print_end(out, &report)?;
     verify_archives(out, dir)?;
-    for unsound in &start.unsound {
+    for unsound in &start.damaged {
         print(out, format_args!("damaged: {unsound}; it is skipped at startup\n"))?;
     }
-    match refused.or(start.unsound.into_iter().next()) {
+    match start_error.or(start.damaged.into_iter().next()) {
         Some(text) => Err(Failure::new(Exit::Usage, format_args!("{}: {text}", dir.display()))),
         None => print(out, format_args!("sound\n")),
     }
@@ -188,9 +188,9 @@ fn verify(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
 /// Checks the archives separately, because a start does not read them.
 fn verify_archives(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
     let mut log = WholeLog::open(dir)?;
-    let begins = log.first_segment()?;
+    let first = log.first_segment()?;
     let mut unreadable = None;
-    let report = log.read(1..=begins - 1, &mut |at| {
+    let report = log.read(1..=first - 1, &mut |at| {
         if at.frame.kind == FrameKind::Block {
             unreadable = count_block(&at).err();
         }
@@ -200,7 +200,7 @@ fn verify_archives(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
         return Err(failure);
     }
     print(out, format_args!("archived segments {}\n", report.segments))?;
-    report.gaps.iter().try_for_each(|gap| print(out, format_args!("{}\n", gone(gap))))
+    report.gaps.iter().try_for_each(|gap| print(out, format_args!("{}\n", describe_gap(gap))))
 }
 
 fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> {
@@ -212,7 +212,7 @@ fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> 
             Ok(blocks) => print(out, format_args!("{segments}: {blocks} blocks recovered\n"))?,
             Err(FillError::Log(error)) => return Err(error.into()),
             // The oldest segments are deleted on purpose.
-            Err(_) if *gap.start() == 1 => print(out, format_args!("{}\n", gone(&gap)))?,
+            Err(_) if *gap.start() == 1 => print(out, format_args!("{}\n", describe_gap(&gap)))?,
             Err(why) => left.push(format!("{segments} cannot be recovered: {why}")),
         }
     }
@@ -223,7 +223,7 @@ fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> 
 }
 
 /// Says which segments are gone, and why.
-fn gone(gap: &RangeInclusive<u64>) -> String {
+fn describe_gap(gap: &RangeInclusive<u64>) -> String {
     let (first, last) = (gap.start(), gap.end());
     let why = match first {
         1 => "retention: log.keep_mib, log.archive_mib",
@@ -295,13 +295,13 @@ fn dump(out: &mut impl Write, dir: &Path, filter: &Filter) -> Result<(), Failure
         if ended.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     for gap in &report.gaps {
-        tell(format_args!("{}: {}", dir.display(), gone(gap)));
+        print_err(format_args!("{}: {}", dir.display(), describe_gap(gap)));
     }
     ended.unwrap_or(Ok(()))
 }
 
-/// Prints one frame. `Err` ends the walk: with a failure, or without one when
-/// the reader of our output has gone away.
+/// Prints one frame. `Err` ends the walk: with a failure, or without one when the reader of our
+/// output has closed the pipe.
 fn dump_frame(
     out: &mut impl Write,
     at: &FrameAt<'_>,
@@ -378,7 +378,7 @@ mod tests {
 
     const AT_US: u64 = 1_700_000_000_000_000;
 
-    /// `index` records.
+    /// A block of `index` records.
     fn block(index: u64) -> Vec<u8> {
         let mut block = Vec::new();
         for event_id in 1..=index {
@@ -474,7 +474,7 @@ mod tests {
 
     /// Writes checkpoints of both shards at their last blocks and deletes the log that they cover,
     /// as a site's log compaction does.
-    fn released(data: &Path) -> PathBuf {
+    fn compacted(data: &Path) -> PathBuf {
         let dir = data.join("worker-0");
         write_log(&dir, 300);
         let ends = storage::verify(&dir).unwrap().shards;
@@ -505,7 +505,7 @@ mod tests {
     #[test]
     fn a_log_without_the_checkpoints_that_it_rests_on_is_not_sound() {
         let data = tempfile::tempdir().unwrap();
-        let dir = released(data.path());
+        let dir = compacted(data.path());
         let verify = || run_log(LogCommand::Verify { dir: dir.clone() });
         let text = verify().unwrap();
         assert!(text.contains("checkpoints 2\n") && text.ends_with("sound\n"), "{text}");
@@ -594,10 +594,10 @@ mod tests {
         let narrow = dump(Some(5), 3, false);
         assert_eq!(narrow.len(), 3 + 4);
         assert!(narrow.iter().all(|line| line["shard"] == 5 && line["kind"] == "delivered"));
-        let place = |line: &serde_json::Value| {
+        let position = |line: &serde_json::Value| {
             ["index", "record", "at_us"].map(|key| line[key].as_u64().unwrap())
         };
-        assert_eq!(place(&narrow[2]), [3, 2, AT_US + 3]);
+        assert_eq!(position(&narrow[2]), [3, 2, AT_US + 3]);
 
         let frames = dump(None, 0, true);
         assert_eq!(frames.len(), 2 + 8);
@@ -607,14 +607,14 @@ mod tests {
     }
 
     #[test]
-    fn records_of_another_version_are_named_by_their_place() {
+    fn records_of_another_version_are_reported_with_their_position() {
         let data = tempfile::tempdir().unwrap();
         let dir = data.path().to_owned();
         write_payloads(&data.path().join("worker-0"), 2, |_| vec![0xff; 100]);
         let failure = run_log(LogCommand::Verify { dir }).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
-        let place = ".wal at offset ";
-        assert!(failure.message.contains(place), "{}", failure.message);
+        let position = ".wal at offset ";
+        assert!(failure.message.contains(position), "{}", failure.message);
         assert!(failure.message.contains("block 1 of shard 3"), "{}", failure.message);
     }
 

@@ -36,10 +36,10 @@ pub(super) struct MakeArgs {
     #[arg(value_parser = |text: &str| MchId::parse(text.as_bytes()).or(Err(EXPECTED_MCH)))]
     mch: MchId,
     /// Order ID.
-    #[arg(value_parser = |text: &str| OutTradeNo::parse(text.as_bytes()).or(Err(EXPECTED_NUMBER)))]
+    #[arg(value_parser = |text: &str| OutTradeNo::parse(text.as_bytes()).or(Err(EXPECTED_ID)))]
     out_trade_no: OutTradeNo,
     /// Refund ID of a refund of that payment.
-    #[arg(value_parser = |text: &str| OutRefundNo::parse(text.as_bytes()).or(Err(EXPECTED_NUMBER)))]
+    #[arg(value_parser = |text: &str| OutRefundNo::parse(text.as_bytes()).or(Err(EXPECTED_ID)))]
     out_refund_no: Option<OutRefundNo>,
     #[command(flatten)]
     source: SourceArgs,
@@ -50,7 +50,7 @@ pub(super) struct MakeArgs {
 }
 
 const EXPECTED_MCH: &str = "expected 1 to 32 letters, digits, _ or -";
-const EXPECTED_NUMBER: &str = "expected 1 to 32 letters, digits or _ - | *";
+const EXPECTED_ID: &str = "expected 1 to 32 letters, digits or _ - | *";
 
 /// `config` is needed only to find a site, or its key.
 pub(super) fn run(
@@ -61,7 +61,7 @@ pub(super) fn run(
     let text = match command {
         ReceiptCommand::Make(args) => make(&config?, *args)?,
         ReceiptCommand::Keys(source) => match source.open(config)? {
-            Source::Site(site) => source::ask(&site, "/v1/receipt-keys", &Vec::new())?,
+            Source::Site(site) => source::query_site(&site, "/v1/receipt-keys", &Vec::new())?,
             Source::Dir(books) => books.keys()?.to_json().into(),
         },
         ReceiptCommand::Verify { file, keys, json } => {
@@ -80,8 +80,8 @@ fn make(config: &Path, args: MakeArgs) -> Result<Vec<u8>, Failure> {
                 ("mch".into(), mch.to_string()),
                 ("out_trade_no".into(), out_trade_no.to_string()),
             ];
-            pairs.extend(out_refund_no.map(|number| ("out_refund_no".into(), number.to_string())));
-            source::ask(&site, "/v1/books/receipt", &pairs)
+            pairs.extend(out_refund_no.map(|id| ("out_refund_no".into(), id.to_string())));
+            source::query_site(&site, "/v1/books/receipt", &pairs)
         }
         Source::Dir(books) => {
             let wanted = Wanted { mch_id: mch, out_trade_no, out_refund_no, at: None };
@@ -91,8 +91,8 @@ fn make(config: &Path, args: MakeArgs) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// Whoever could change a copy could also change the list of keys in it. So its seals must be by
-/// the site's own key, or by one of `trusted`.
+/// Signs a receipt from a copy of the books. Whoever could change a copy could also change the list
+/// of keys in it. So its seals must be by the site's own key, or by one of `trusted`.
 fn sign(
     config: &Path,
     books: &Books,
@@ -110,7 +110,7 @@ fn sign(
             Some((first, last)) => format!("the UTC days {first} to {last} were searched"),
             None => "they are empty".into(),
         };
-        Failure::new(Exit::Missed, format_args!("the books have no such record; {searched}"))
+        Failure::new(Exit::Failed, format_args!("the books have no such record; {searched}"))
     })
 }
 
@@ -121,33 +121,33 @@ fn verify(file: &Path, keys: &Path) -> Result<Receipt, Failure> {
             _ => "",
         };
         let text = format!("{} is not a valid receipt: {error}{advice}", file.display());
-        Failure::new(Exit::Missed, text)
+        Failure::new(Exit::Failed, text)
     })
 }
 
-fn describe(Receipt { cluster, line, refunded, as_of }: &Receipt) -> String {
+fn describe(Receipt { cluster, line: record, refunded, as_of }: &Receipt) -> String {
     fn text(value: Option<impl ToString>) -> Option<String> {
         value.map(|value| value.to_string())
     }
-    let money = |minor| Some(line.currency.display(minor).to_string());
-    let unknown = (line.net > 0).then(|| "not stated".to_owned());
+    let money = |minor| Some(record.currency.display(minor).to_string());
+    let unknown = (record.net > 0).then(|| "not stated".to_owned());
     let facts = [
-        ("kind", text(Some(line.kind.name()))),
-        ("state", text(Some(line.state.name()))),
-        ("at", Some(time(line.at))),
-        ("mch_id", text(Some(line.mch_id))),
-        ("out_trade_no", text(Some(line.out_trade_no))),
-        ("out_refund_no", text(line.out_refund_no)),
-        ("transaction_id", text(Some(line.transaction_id))),
-        ("amount", money(line.amount)),
-        ("moved", money(line.moved)),
-        ("net", money(line.net)),
+        ("kind", text(Some(record.kind.name()))),
+        ("state", text(Some(record.state.name()))),
+        ("at", Some(time(record.at))),
+        ("mch_id", text(Some(record.mch_id))),
+        ("out_trade_no", text(Some(record.out_trade_no))),
+        ("out_refund_no", text(record.out_refund_no)),
+        ("transaction_id", text(Some(record.transaction_id))),
+        ("amount", money(record.amount)),
+        ("moved", money(record.moved)),
+        ("net", money(record.net)),
         ("refunded", refunded.map_or(unknown, money)),
         ("as_of", as_of.map(time)),
-        ("channel_ref", text(line.channel_ref)),
-        ("capture_ref", text(line.capture_ref)),
-        ("refund_reason", text(line.refund_reason.as_deref())),
-        ("tags", text(line.tags.as_ref().map(|tags| tags.as_json()))),
+        ("channel_ref", text(record.channel_ref)),
+        ("capture_ref", text(record.capture_ref)),
+        ("refund_reason", text(record.refund_reason.as_deref())),
+        ("tags", text(record.tags.as_ref().map(|tags| tags.as_json()))),
     ];
     let facts = facts
         .into_iter()

@@ -1,16 +1,16 @@
-//! `payswitch reconcile`: holds bills against the books, one day or all that are pending.
+//! `payswitch reconcile`: compares bills with the books, for one day or all that are pending.
 
 mod ledger;
 mod lost;
 mod remote;
 mod show;
 
-use super::{Exit, Failure, print, tell};
+use super::{Exit, Failure, print, print_err};
 use crate::admin::client::WARNING;
 use crate::admin::finance::bills::acceptances::parse_note;
 use crate::bills::compare::{Ledger, Scope};
 use crate::bills::results::Results;
-use crate::bills::{self, Account, Accounts, Desk, Report, Trouble};
+use crate::bills::{self, Account, Accounts, ReconcileError, Reconciler, Report};
 use crate::channel::bill::{Layout, UTC_OFFSET_MIN, csv};
 use crate::channel::stored;
 use crate::clock;
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
                         3 the bill or the books are not ready.")]
 pub(super) struct ReconcileArgs {
     /// The provider, or csv for the channels of a `[[bills]]` entry.
-    #[arg(long, value_parser = service())]
+    #[arg(long, value_parser = provider_parser())]
     service: Option<&'static Layout>,
     /// The merchant ID at the provider; at Alipay an app_id or the seller ID. With csv: the entry's
     /// name followed by the currency, such as cardsEUR.
@@ -77,7 +77,7 @@ pub(super) struct ReconcileArgs {
     json: bool,
 }
 
-fn service() -> impl TypedValueParser<Value = &'static Layout> {
+fn provider_parser() -> impl TypedValueParser<Value = &'static Layout> {
     let kinds = PossibleValuesParser::new(Layout::all().map(|it| it.kind).chain([csv::KIND]));
     kinds.try_map(|kind| Layout::of(&kind).ok_or("unknown provider"))
 }
@@ -93,16 +93,16 @@ fn now_ms() -> u64 {
     clock::now().wall_us / 1_000
 }
 
-impl From<Trouble> for Failure {
-    fn from(trouble: Trouble) -> Self {
-        match trouble {
-            Trouble::Refused(why) => Self::new(Exit::Usage, why),
-            Trouble::NotReady(why) => Self::new(Exit::Environment, why),
+impl From<ReconcileError> for Failure {
+    fn from(error: ReconcileError) -> Self {
+        match error {
+            ReconcileError::Rejected(why) => Self::new(Exit::Usage, why),
+            ReconcileError::NotReady(why) => Self::new(Exit::Environment, why),
         }
     }
 }
 
-/// `config` is the site's file, or why there is none. A file and a directory need no site.
+/// `config` is the site's file, or why there is none. With `--dir`, it is optional.
 pub(super) fn run(
     out: &mut impl Write,
     config: Result<PathBuf, Failure>,
@@ -115,10 +115,10 @@ pub(super) fn run(
     if args.site.is_some() || args.accept && args.dir.is_none() && args.keep.is_none() {
         return remote::run(out, &config?, args);
     }
-    run_here(out, config, args)
+    run_local(out, config, args)
 }
 
-fn run_here(
+fn run_local(
     out: &mut impl Write,
     config: Result<PathBuf, Failure>,
     args: &ReconcileArgs,
@@ -172,7 +172,7 @@ impl Job<'_> {
         let named = self.accounts.named(layout, name);
         let mut account = named.map_err(|why| Failure::new(Exit::Usage, why))?;
         if self.args.dir.is_none() && !self.args.accept {
-            account.find_grants().map_err(Trouble::NotReady)?;
+            account.find_grants().map_err(ReconcileError::NotReady)?;
         }
         account.scope.channels.extend(&self.args.channel);
         account.scope.channels.sort_unstable();
@@ -180,7 +180,7 @@ impl Job<'_> {
         Ok(Some(account))
     }
 
-    /// The keys of the chosen services that cannot be used.
+    /// The errors of the selected providers' unusable keys.
     fn faults(&self) -> impl Iterator<Item = &str> {
         let faults = self.accounts.faults.iter().filter(|(kind, _)| self.is_chosen(kind));
         faults.map(|(_, fault)| &**fault)
@@ -203,7 +203,7 @@ impl Job<'_> {
             return Err(Failure::new(Exit::Environment, why));
         }
         // The cluster may have stored its first keys while this site was down.
-        tell(format_args!("{WARNING} only key files are used: {why}"));
+        print_err(format_args!("{WARNING} only key files are used: {why}"));
         Ok(())
     }
 
@@ -223,28 +223,29 @@ impl Job<'_> {
         if let Some(fault) = self.faults().next().filter(|_| is_unknown) {
             return Err(Failure::new(Exit::Usage, fault));
         }
-        let (mut ledger, mut desk) = (self.ledger()?, Desk::open(self.folder, account, now_ms())?);
-        if desk.is_provider() {
+        let (mut ledger, mut reconciler) =
+            (self.ledger()?, Reconciler::open(self.folder, account, now_ms())?);
+        if reconciler.is_partner() {
             if self.args.bill.is_some() {
                 return Err(Failure::new(
                     Exit::Usage,
                     "--bill: specify the account as APP_ID/SELLER_ID",
                 ));
             }
-            let sellers = desk.find_sellers(day, self.accounts, &mut *ledger)?;
+            let sellers = reconciler.find_sellers(day, self.accounts, &mut *ledger)?;
             if let Some(path) = &self.args.lost {
-                lost::List::open(path)?.add_provider(desk.scope(), day)?;
+                lost::List::open(path)?.add_partner(reconciler.scope(), day)?;
             }
             return self.day_of_sellers(out, sellers, day);
         }
-        let report = desk.compare(day, self.args.bill.as_deref(), &mut *ledger)?;
+        let report = reconciler.compare(day, self.args.bill.as_deref(), &mut *ledger)?;
         if let Some(path) = &self.args.lost {
-            lost::List::open(path)?.add(desk.scope(), &report)?;
+            lost::List::open(path)?.add(reconciler.scope(), &report)?;
         }
-        self.show(out, &desk, report)?.map_or(Ok(()), |exit| Err(Failure::new(exit, "")))
+        self.show(out, &reconciler, report)?.map_or(Ok(()), |exit| Err(Failure::new(exit, "")))
     }
 
-    /// Lists the valid names, which the desk does not know.
+    /// Rejects an unknown CSV bill, and lists the valid names.
     fn check_csv_name(&self, scope: &Scope) -> Result<(), Failure> {
         let known = self.accounts.all().filter(|it| it.scope.csv.is_some());
         let names = Vec::from_iter(known.map(|it| it.scope.name.as_str())).join(", ");
@@ -267,8 +268,9 @@ impl Job<'_> {
         let mut exits = Vec::new();
         for seller in sellers {
             let scope = seller.scope.clone();
-            exits
-                .extend(self.one_day(out, seller, day).err().map(|it| told_about(&scope, day, it)));
+            exits.extend(
+                self.one_day(out, seller, day).err().map(|it| report_day_error(&scope, day, it)),
+            );
             if !self.args.json {
                 print(out, format_args!("\n"))?;
             }
@@ -276,7 +278,7 @@ impl Job<'_> {
         most_urgent(exits)
     }
 
-    /// Changes only this host's files.
+    /// Accepts a day's differences in this host's files only.
     fn accept(
         &self,
         out: &mut impl Write,
@@ -287,24 +289,20 @@ impl Job<'_> {
         let names = ["SUDO_USER", "USER"].map(|name| std::env::var(name).ok());
         let by = names.into_iter().flatten().find(|name| !name.is_empty());
         let by = by.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));
-        let mut desk = Desk::open(self.folder, account, now_ms())?;
-        let differences = desk.accept(day, by, note.to_owned())?;
-        show::acceptance(out, desk.scope(), day, differences, self.args.json)
+        let mut reconciler = Reconciler::open(self.folder, account, now_ms())?;
+        let differences = reconciler.accept(day, by, note.to_owned())?;
+        show::acceptance(out, reconciler.scope(), day, differences, self.args.json)
     }
 
-    /// One day's trouble does not keep the others from being compared.
+    /// Reconciles all pending days. One day's error does not stop the others.
     fn all_pending(&self, out: &mut impl Write, named: Option<Account>) -> Result<(), Failure> {
         let mut exits = Vec::new();
-        let is_one_seller = named.as_ref().is_some_and(Account::needs_provider);
+        let is_one_seller = named.as_ref().is_some_and(Account::needs_partner);
         let accounts = match named {
             // Only the service providers' days tell which of a seller's bills are due.
-            Some(account) if is_one_seller => self
-                .accounts
-                .all()
-                .filter(|it| it.is_provider())
-                .cloned()
-                .chain([account])
-                .collect(),
+            Some(account) if is_one_seller => {
+                self.accounts.all().filter(|it| it.is_partner()).cloned().chain([account]).collect()
+            }
             Some(account) => vec![account],
             None => self.all_accounts(&mut exits)?,
         };
@@ -313,35 +311,39 @@ impl Job<'_> {
         let start_ms = ledger.as_mut().ok().and_then(|ledger| ledger.start_ms());
         let mut queue: BTreeMap<_, _> = accounts.into_iter().map(queued).collect();
         while let Some((_, account)) = queue.pop_first() {
-            let opened = Desk::open(self.folder, account, now_ms());
-            let pending = opened.and_then(|mut desk| {
-                desk.skip_days_before(start_ms.unwrap_or(0));
-                if let Some(day) = desk.follow_keys(self.accounts)? {
-                    let command = desk.scope().command(day);
-                    tell(format_args!(
+            let opened = Reconciler::open(self.folder, account, now_ms());
+            let pending = opened.and_then(|mut reconciler| {
+                reconciler.skip_days_before(start_ms.unwrap_or(0));
+                if let Some(day) = reconciler.sync_stored_keys(self.accounts)? {
+                    let command = reconciler.scope().command(day);
+                    print_err(format_args!(
                         "{WARNING} the keys of {} were removed, so its bills are skipped from {day} \
                          on. To reconcile one: {command} --bill FILE",
-                        desk.scope().name
+                        reconciler.scope().name
                     ));
                 }
-                Ok((desk.pending()?, desk))
+                Ok((reconciler.pending()?, reconciler))
             });
-            let Ok((days, mut desk)) = pending.map_err(|it| exits.push(told(it.into()))) else {
+            let Ok((days, mut reconciler)) =
+                pending.map_err(|it| exits.push(report_error(it.into())))
+            else {
                 continue;
             };
             let Ok(ledger) = &mut ledger else { continue };
             for day in days {
-                if desk.is_provider() {
-                    match desk.find_sellers(day, self.accounts, &mut **ledger) {
+                if reconciler.is_partner() {
+                    match reconciler.find_sellers(day, self.accounts, &mut **ledger) {
                         Ok(_) if is_one_seller => {}
                         Ok(sellers) => queue.extend(sellers.into_iter().map(queued)),
-                        Err(trouble) => exits.push(told_about(desk.scope(), day, trouble.into())),
+                        Err(error) => {
+                            exits.push(report_day_error(reconciler.scope(), day, error.into()))
+                        }
                     }
                     continue;
                 }
-                let exit = match desk.resume(day, &mut **ledger) {
-                    Ok(report) => self.show(out, &desk, report)?,
-                    Err(trouble) => Some(told_about(desk.scope(), day, trouble.into())),
+                let exit = match reconciler.resume(day, &mut **ledger) {
+                    Ok(report) => self.show(out, &reconciler, report)?,
+                    Err(error) => Some(report_day_error(reconciler.scope(), day, error.into())),
                 };
                 exits.extend(exit);
                 if !self.args.json {
@@ -362,13 +364,14 @@ impl Job<'_> {
         let at = |path: &Path, error: &dyn std::fmt::Display| {
             Failure::new(Exit::Environment, format_args!("{}: {error}", path.display()))
         };
-        exits.extend(self.faults().map(|fault| told(Failure::new(Exit::Usage, fault))));
+        exits.extend(self.faults().map(|fault| report_error(Failure::new(Exit::Usage, fault))));
         let mut all: Vec<_> = self.accounts.all().cloned().collect();
         for path in Results::files(self.folder).map_err(|error| at(self.folder, &error))? {
             let account = Results::read(&path).map_err(|error| error.to_string()).and_then(|it| {
-                self.accounts.named(Layout::of(&it.service).ok_or("unknown provider")?, &it.account)
+                self.accounts
+                    .named(Layout::of(&it.provider).ok_or("unknown provider")?, &it.account)
             });
-            all.extend(account.map_err(|why| exits.push(told(at(&path, &why)))).ok());
+            all.extend(account.map_err(|why| exits.push(report_error(at(&path, &why)))).ok());
         }
         all.retain(|account| self.is_chosen(account.scope.layout.kind));
         if all.is_empty() && exits.is_empty() {
@@ -384,7 +387,7 @@ impl Job<'_> {
     fn show(
         &self,
         out: &mut impl Write,
-        desk: &Desk,
+        reconciler: &Reconciler,
         mut report: Report,
     ) -> Result<Option<Exit>, Failure> {
         if self.args.dir.is_some() {
@@ -392,8 +395,8 @@ impl Job<'_> {
             report.file.take_if(|_| self.args.keep.is_none() && self.args.bill.is_none());
         }
         match self.args.json {
-            true => show::json(out, desk.scope(), &report)?,
-            false => show::text(out, desk.scope(), &report)?,
+            true => show::json(out, reconciler.scope(), &report)?,
+            false => show::text(out, reconciler.scope(), &report)?,
         }
         let differs = report.comparison.differences() > 0;
         if !differs && !report.is_overdue || report.accepted.is_some() {
@@ -401,31 +404,31 @@ impl Job<'_> {
         }
         let has_alarm = report.is_over && self.args.dir.is_none() && self.args.keep.is_none();
         if has_alarm && !self.args.json {
-            show::hint(out, desk.scope(), report.day)?;
+            show::hint(out, reconciler.scope(), report.day)?;
         }
-        Ok(Some(if differs { Exit::Missed } else { Exit::Environment }))
+        Ok(Some(if differs { Exit::Failed } else { Exit::Environment }))
     }
 }
 
-/// An account with its place in a run. Service providers go first, because they add days to sellers.
+/// An account with its sort key. Service providers go first, because they add days to sellers.
 fn queued(account: Account) -> ((bool, &'static str, String), Account) {
-    ((!account.is_provider(), account.scope.layout.kind, account.scope.name.clone()), account)
+    ((!account.is_partner(), account.scope.layout.kind, account.scope.name.clone()), account)
 }
 
 fn most_urgent(exits: Vec<Exit>) -> Result<(), Failure> {
     exits.into_iter().min_by_key(|exit| *exit as u8).map_or(Ok(()), |it| Err(Failure::new(it, "")))
 }
 
-/// As [`told`], for a day. A failure without a message is already in the day's report.
-fn told_about(scope: &Scope, day: Day, Failure { exit, message }: Failure) -> Exit {
+/// As [`report_error`], for a day. A failure without a message is already in the day's report.
+fn report_day_error(scope: &Scope, day: Day, Failure { exit, message }: Failure) -> Exit {
     if !message.is_empty() {
-        tell(format_args!("payswitch: {}: {message}", show::title(scope, day)));
+        print_err(format_args!("payswitch: {}: {message}", show::title(scope, day)));
     }
     exit
 }
 
 /// Reports a failure at once, and returns its code.
-fn told(failure: Failure) -> Exit {
-    tell(format_args!("payswitch: {}", failure.message));
+fn report_error(failure: Failure) -> Exit {
+    print_err(format_args!("payswitch: {}", failure.message));
     failure.exit
 }

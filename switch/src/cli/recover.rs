@@ -1,17 +1,18 @@
-//! `payswitch recover`: lets a site go on although a part of its cluster's log is lost.
+//! `payswitch recover`: lets a site continue although a part of its cluster's log is lost.
 //!
 //! `--force-quorum` runs on a surviving site after a majority of the sites was lost for good. It
 //! shows what this site has and what may be missing, requires a typed confirmation, and writes into
-//! the log that this site is the only member. `--restored` runs on a site alone whose backup was put
-//! back. Both move later ids. Neither can run beside the site's process, which locks the log.
+//! the log that this site is the only member. `--restored` runs on a single site whose data was
+//! restored from a copy. Both advance new IDs past the lost ones. Neither can run beside the site's
+//! process, which locks the log.
 
 mod ids;
 mod survivor;
 
-use super::{Exit, Failure, ask, finish, print};
+use super::{Exit, Failure, finish, print, prompt_yes_no};
 use crate::config::Config;
 use crate::engine::record::Records;
-use crate::inspect::known::{self, NotRead};
+use crate::inspect::offline::{self, ReadLogError};
 use crate::replica::{Append, Base, Recovering, ReplicaConfig, Timing, preference, sites};
 use crate::worker;
 pub(super) use ids::NewIds;
@@ -24,7 +25,7 @@ use storage::{
     Replay, ReplayError, ShardEnd,
 };
 
-/// Longest confirmation that is read, bytes.
+/// The longest confirmation that is read, in bytes.
 const PHRASE_MAX: u64 = 256;
 /// The pause between two polls of a write, microseconds.
 const WAIT_US: u64 = 10_000;
@@ -53,20 +54,20 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
     let (log, read, replayed) = open(out, &config)?;
-    let history = survivor::whole_history(&config, &replayed)?;
-    tell(out, &config, &read.shards)?;
+    let history = survivor::open_history(&config, &replayed)?;
+    print_shards(out, &config, &read.shards)?;
     print(out, format_args!("{}\n\n", log_end(&read.newest_us)))?;
     let hold = choose_hold(out, input, hold)?;
     let has_others = |it: &&Recovering| !it.members().is_only_member(config.site.into());
     let forced = read.shards.iter().filter(has_others).count();
     // Each shard has its own leader, so one may lag behind the others.
     let end_us = read.newest_us.values().copied().min().unwrap_or_default();
-    let ids = NewIds::at(now_us(), end_us / 1000, &config, replayed.engines(), hold)?;
+    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines(), hold)?;
     let ids = ids.removing_sites(forced > 0);
     let frames = force(read.shards, &ids)?;
     print(out, format_args!("{}", ids.warning()))?;
     confirm(out, input, &config, "the members were not changed")?;
-    survivor::fit_history(history, &config, &replayed)?;
+    survivor::trim_history(history, &config, &replayed)?;
     log.finish(&frames)?;
     let cleared = crate::serve::forced_out::clear(&config.data_dir);
     cleared.map_err(|error| Failure::new(Exit::Environment, error))?;
@@ -90,7 +91,7 @@ fn choose_hold(
         print(out, format_args!("{WITHOUT_HOLD}Using --hold is recommended.\n\n"))?;
         finish(out)?;
     }
-    Ok(given.or_else(|| ask(input, "Continue with --hold? [Y/n]")).unwrap_or(true))
+    Ok(given.or_else(|| prompt_yes_no(input, "Continue with --hold? [Y/n]")).unwrap_or(true))
 }
 
 fn hold_advice(hold: bool) -> String {
@@ -103,10 +104,10 @@ pub(super) fn restored(out: &mut impl Write, config: &Path, hold: bool) -> Resul
     let config = Config::load(config)?;
     let (log, read, replayed) = open(out, &config)?;
     let end_us = read.newest_us.values().copied().max().unwrap_or_default();
-    let ids = NewIds::at(now_us(), end_us / 1000, &config, replayed.engines(), hold)?;
+    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines(), hold)?;
     let frames = ids.frames(read.shards)?;
-    let history = survivor::whole_history(&config, &replayed)?;
-    survivor::fit_history(history, &config, &replayed)?;
+    let history = survivor::open_history(&config, &replayed)?;
+    survivor::trim_history(history, &config, &replayed)?;
     log.finish(&frames)?;
     let retries = hold_advice(hold);
     let end = jiff::Timestamp::from_second((end_us / 1_000_000) as i64).unwrap_or_default();
@@ -127,17 +128,17 @@ pub(super) fn restored(out: &mut impl Write, config: &Path, hold: bool) -> Resul
 fn open(
     out: &mut impl Write,
     config: &Config,
-) -> Result<(Writer<Log>, ReadBack, worker::Recovering), Failure> {
-    // Locks first: the history is cut by what the replay finds, and a running site adds to both.
+) -> Result<(Writer<Log>, LogReplay, worker::Recovering), Failure> {
+    // Lock first: the replay decides where to truncate the history, and a running site adds rows.
     let locked = Writer::lock(config)?;
-    // Recovery writes to the log, so it must refuse everything that a start refuses.
-    let replayed = known::replay(config);
-    if let Err(NotRead::Unfit(reason)) = replayed {
+    // Recovery writes to the log, so it must reject everything that a start rejects.
+    let replayed = offline::replay(config);
+    if let Err(ReadLogError::Mismatch(reason)) = replayed {
         return Err(Failure::new(Exit::Usage, reason));
     }
     let (log, read) = locked.read(out, config)?;
     // Opening the log has cut off what a crash left of its last write.
-    let replayed = replayed.or_else(|_| known::replay(config));
+    let replayed = replayed.or_else(|_| offline::replay(config));
     Ok((log, read, replayed.map_err(|error| Failure::new(Exit::Usage, error))?))
 }
 
@@ -163,9 +164,9 @@ impl Writer<Closed> {
         self,
         out: &mut impl Write,
         config: &Config,
-    ) -> Result<(Writer<Log>, ReadBack), Failure> {
-        let shards = begin(out, config, self.log.checkpoints())?;
-        let mut read = ReadBack { shards, newest_us: BTreeMap::new() };
+    ) -> Result<(Writer<Log>, LogReplay), Failure> {
+        let shards = initial_shards(out, config, self.log.checkpoints())?;
+        let mut read = LogReplay { shards, newest_us: BTreeMap::new() };
         let (log, _) = self.log.open_judged(&mut read)?;
         Ok((Writer { log, notify: self.notify }, read))
     }
@@ -174,9 +175,9 @@ impl Writer<Closed> {
 impl Writer<Log> {
     /// Makes every shard's frames durable, and closes the log.
     fn finish(mut self, frames: &[Vec<Append>]) -> Result<(), Failure> {
-        for (number, frames) in (0..).zip(frames) {
+        for (id, frames) in (0..).zip(frames) {
             for frame in frames {
-                put(&mut self.log, &self.notify, number, frame)?;
+                append_frame(&mut self.log, &self.notify, id, frame)?;
             }
         }
         flush(&mut self.log, &self.notify)?;
@@ -189,11 +190,10 @@ fn now_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
 }
 
-/// The frames of every shard. One that cannot be forced ends the command before any is changed.
+/// Builds each shard's frames. If one cannot be forced, the command ends before any is changed.
 fn force(shards: Vec<Recovering>, ids: &NewIds) -> Result<Vec<Vec<Append>>, Failure> {
     let at_us = now_us();
-    let frames =
-        (0..).zip(shards).map(|(number, shard)| shard.force_alone(at_us, ids.blocks(number)));
+    let frames = (0..).zip(shards).map(|(id, shard)| shard.force_alone(at_us, ids.blocks(id)));
     frames.collect::<Result<_, _>>().map_err(|error| Failure::new(Exit::Usage, error))
 }
 
@@ -213,7 +213,7 @@ fn replica(config: &Config, shard: u16) -> ReplicaConfig {
 
 /// The shards as a start would begin them, from their newest sound checkpoints. The engine state in
 /// the checkpoints is not needed here.
-fn begin(
+fn initial_shards(
     out: &mut impl Write,
     config: &Config,
     mut checkpoints: Option<Checkpoints>,
@@ -221,7 +221,7 @@ fn begin(
     let mut shards = Vec::new();
     for shard in 0..config.shards {
         let newest = match &mut checkpoints {
-            Some(checkpoints) => newest(out, config, checkpoints, shard)?,
+            Some(checkpoints) => newest_base(out, config, checkpoints, shard)?,
             None => None,
         };
         let replica = replica(config, shard);
@@ -234,7 +234,7 @@ fn begin(
 }
 
 /// The base of a shard's newest sound checkpoint.
-fn newest(
+fn newest_base(
     out: &mut impl Write,
     config: &Config,
     checkpoints: &mut Checkpoints,
@@ -255,13 +255,13 @@ fn newest(
 }
 
 /// The shards while the log is read.
-struct ReadBack {
+struct LogReplay {
     shards: Vec<Recovering>,
-    /// The stamp of each shard's newest block, Unix microseconds.
+    /// The timestamp of each shard's newest block, Unix microseconds.
     newest_us: BTreeMap<u16, u64>,
 }
 
-impl Replay for ReadBack {
+impl Replay for LogReplay {
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), ReplayError> {
         // An earlier run of this command says nothing about when the log was cut.
         if let (FrameKind::Block, Ok(mut records)) = (frame.kind, Records::new(frame.payload))
@@ -271,12 +271,12 @@ impl Replay for ReadBack {
             let newest_us = self.newest_us.entry(frame.shard).or_default();
             *newest_us = first.at_us.max(*newest_us);
         }
-        take(&mut self.shards, &frame).map_err(ReplayError::new)
+        apply_frame(&mut self.shards, &frame).map_err(ReplayError::new)
     }
 
     fn end(&mut self, ends: &[ShardEnd]) -> Result<(), ReplayError> {
-        for (number, shard) in (0..).zip(&mut self.shards) {
-            let end = ends.iter().find(|end| end.shard == number);
+        for (id, shard) in (0..).zip(&mut self.shards) {
+            let end = ends.iter().find(|end| end.shard == id);
             let checked = shard.check(end.map(|end| end.index));
             checked.map_err(|error| ReplayError::new(error.to_string()))?;
         }
@@ -284,7 +284,7 @@ impl Replay for ReadBack {
     }
 }
 
-fn take(shards: &mut [Recovering], frame: &Frame<'_>) -> Result<(), String> {
+fn apply_frame(shards: &mut [Recovering], frame: &Frame<'_>) -> Result<(), String> {
     let shard = shards
         .get_mut(usize::from(frame.shard))
         .ok_or("the shard is not configured at this site")?;
@@ -302,11 +302,15 @@ fn take(shards: &mut [Recovering], frame: &Frame<'_>) -> Result<(), String> {
 }
 
 /// Prints the blocks that this site has, and warns of those that may be missing.
-fn tell(out: &mut impl Write, config: &Config, shards: &[Recovering]) -> Result<(), Failure> {
+fn print_shards(
+    out: &mut impl Write,
+    config: &Config,
+    shards: &[Recovering],
+) -> Result<(), Failure> {
     let site = config.site;
     print(out, format_args!("site {site} of cluster {:016x}\n", config.cluster))?;
     let mut beyond_all = 0;
-    for (number, shard) in shards.iter().enumerate() {
+    for (id, shard) in shards.iter().enumerate() {
         let ((last, term), committed) = (shard.last(), shard.committed());
         let beyond = last.saturating_sub(committed);
         beyond_all += beyond;
@@ -316,7 +320,7 @@ fn tell(out: &mut impl Write, config: &Config, shards: &[Recovering]) -> Result<
         print(
             out,
             format_args!(
-                "shard {number}: last block {last} of term {term}, {committed} known committed, \
+                "shard {id}: last block {last} of term {term}, {committed} known committed, \
                  {beyond} beyond; voters {}\n",
                 voters.join(" ")
             ),
@@ -339,7 +343,7 @@ fn tell(out: &mut impl Write, config: &Config, shards: &[Recovering]) -> Result<
     )
 }
 
-/// When the log ends. Each shard has its own leader, so some may end earlier.
+/// Says when the log ends. Each shard has its own leader, so some may end earlier.
 fn log_end(newest_us: &BTreeMap<u16, u64>) -> String {
     let time = |us: &u64| jiff::Timestamp::from_second((us / 1_000_000) as i64).unwrap_or_default();
     let times = newest_us.iter().map(|(shard, us)| (time(us), shard));
@@ -368,7 +372,12 @@ pub(super) fn confirm(
     Err(Failure::new(Exit::Usage, format_args!("not confirmed: {otherwise}")))
 }
 
-fn put(log: &mut Log, notify: &Notify, shard: u16, append: &Append) -> Result<(), Failure> {
+fn append_frame(
+    log: &mut Log,
+    notify: &Notify,
+    shard: u16,
+    append: &Append,
+) -> Result<(), Failure> {
     let write = |frame: &Frame<'_>| {
         if FRAME_HEADER_BYTES + frame.payload.len() > log.room() {
             flush(log, notify)?;
@@ -414,7 +423,7 @@ mod tests {
         one_of_three(1, false)
     }
 
-    /// With `witness`, site 3 is one.
+    /// With `witness`, site 3 is a witness.
     fn one_of_three(site: u8, witness: bool) -> (tempfile::TempDir, Config) {
         let dir = tempfile::tempdir().unwrap();
         let options = InitOptions { witness, ..InitOptions::for_test(dir.path(), 3) };
@@ -428,7 +437,8 @@ mod tests {
         let mut shards: Vec<_> =
             (0..config.shards).map(|shard| Recovering::new(replica(config, shard))).collect();
         let notify = Notify::new().unwrap();
-        let mut replay = |frame: Frame<'_>| take(&mut shards, &frame).map_err(ReplayError::new);
+        let mut replay =
+            |frame: Frame<'_>| apply_frame(&mut shards, &frame).map_err(ReplayError::new);
         let (log, _) = Log::open(config.worker_log(), notify.clone(), &mut replay).unwrap();
         (log, notify, shards)
     }
@@ -440,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_that_cannot_be_forced_is_refused_before_the_confirmation() {
+    fn a_site_that_cannot_be_forced_is_rejected_before_the_confirmation() {
         let (_dir, config) = one_of_three(3, true);
         open(&config).0.close().unwrap();
         let (result, text) = recover(&config, "");
@@ -448,13 +458,13 @@ mod tests {
         assert_eq!(result.unwrap_err().exit, Exit::Usage);
     }
 
-    /// A site that is still stopping would settle payments that the replay has not seen, and they
+    /// A site that is still stopping would finalise payments that the replay has not seen, and they
     /// would be cut out of the history.
     #[test]
     fn the_log_is_locked_before_it_is_replayed() {
         let (_dir, config) = three_sites();
         open(&config).0.close().unwrap();
-        // The replay begins with this file. A pipe holds it there.
+        // The replay reads this file first, so a FIFO blocks it there.
         let peers = config.data_dir.join("peers");
         rustix::fs::mkfifoat(rustix::fs::CWD, &peers, rustix::fs::Mode::RWXU).unwrap();
         let path = config.path.clone();
@@ -480,8 +490,8 @@ mod tests {
     fn one_site_of_several_is_not_restored() {
         let (_dir, config) = three_sites();
         open(&config).0.close().unwrap();
-        let refused = restored(&mut Vec::new(), &config.path, false).unwrap_err();
-        assert_eq!(refused.exit, Exit::Usage);
+        let rejected = restored(&mut Vec::new(), &config.path, false).unwrap_err();
+        assert_eq!(rejected.exit, Exit::Usage);
         let (log, _, shards) = open(&config);
         assert!(shards.iter().all(|shard| shard.last().0 == 0), "nothing is written");
         log.close().unwrap();
@@ -497,10 +507,10 @@ mod tests {
             let chain = storage::chain_next(&storage::CHAIN_START, b"");
             let chain = (1..index).fold(chain, |chain, _| storage::chain_next(&chain, b""));
             let entry = crate::replica::entry(index, 4, bytes::Bytes::from_static(payload));
-            put(&mut log, &notify, 5, &Append::Block(entry, chain)).unwrap();
+            append_frame(&mut log, &notify, 5, &Append::Block(entry, chain)).unwrap();
         }
         let state = HardState { term: 4, vote: 2, commit: 2 };
-        put(&mut log, &notify, 5, &Append::HardState(state)).unwrap();
+        append_frame(&mut log, &notify, 5, &Append::HardState(state)).unwrap();
         flush(&mut log, &notify).unwrap();
         // Recovery fails while the log is open elsewhere.
         let (result, _) = recover(&config, "");

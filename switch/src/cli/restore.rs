@@ -1,5 +1,5 @@
 //! `payswitch restore` builds a new cluster from a backup, and `payswitch backup verify` rehearses
-//! that. Tested by `tests/it/backup.rs`.
+//! that.
 
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead, Write};
@@ -13,15 +13,15 @@ use clap::Args;
 use super::backup::RemoteArgs;
 use super::duration::duration_ms;
 use super::recover::{NewIds, confirm};
-use super::{Exit, Failure, init, print, tell};
+use super::{Exit, Failure, init, print, print_err};
 use crate::backup::{Backup, Destination, Error, Selection, require_empty};
 use crate::clock;
 use crate::config::{Config, HISTORY};
 use crate::init::RestoredFiles;
-use crate::inspect::known;
+use crate::inspect::offline;
 use crate::secret::{RestoreKeys, User};
 
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
 pub(super) struct Source {
@@ -92,7 +92,7 @@ impl Source {
         let backup = Backup::open_until(&self.backups, number, until_ms)?;
         if self.max_age_ms.is_some_and(|max_ms| age_ms(&backup) > max_ms) {
             let text = format!("the backup is {} old, which exceeds --max-age", age(&backup));
-            return Err(Failure::new(Exit::Missed, text));
+            return Err(Failure::new(Exit::Failed, text));
         }
         Ok(backup)
     }
@@ -122,7 +122,7 @@ pub(super) fn run(
         require_empty(&args.dir)?;
     }
     args.ca.iter().try_for_each(|ca| init::check_other_sites(config, ca))?;
-    // After the checks above, because a download can take hours.
+    // This follows the checks above, because a download can take hours.
     let (backup, keys) = args.source.open(&saved, args.fetch)?;
     print(out, format_args!("{}", warning(&backup)))?;
     confirm(out, input, &saved, "nothing was restored")?;
@@ -132,7 +132,7 @@ pub(super) fn run(
     keys.install(&config.keys.kek).map_err(Error::io(&config.keys.kek))?;
     let (payments, ids) = rebuild(&backup, config)?;
     files.write_configurations()?;
-    give_to_service(config).map_err(Error::io(&config.data_dir))?;
+    chown_to_site_user(config).map_err(Error::io(&config.data_dir))?;
     destination.complete()?;
     let (warning, site, cluster) = (ids.warning(), config.site, config.cluster);
     let restored = format!("restored {payments} payments to site {site} of the new cluster");
@@ -162,7 +162,7 @@ pub(super) fn verify(out: &mut impl Write, path: &Path, args: &VerifyArgs) -> Re
     config.data_dir = scratch.path().to_owned();
     config.books.iter_mut().for_each(|books| books.dir = scratch.path().join("books"));
     config.sites.iter_mut().for_each(|site| site.voter = site.id == config.site);
-    // Never completed, so what a killed rehearsal leaves behind cannot start.
+    // The destination is never completed, so what a killed rehearsal leaves behind cannot start.
     let _destination = Destination::prepare(&config)?;
     let (payments, _) = rebuild(&backup, &config)?;
     verify_books(&scratch.path().join("books")).map_err(|error| {
@@ -187,7 +187,7 @@ fn rebuild(backup: &Backup, config: &Config) -> Result<(u64, NewIds), Failure> {
     let ids = NewIds::for_new_cluster(now_us, backup.time_ms(), config, restored.engines())?;
     restored.finish(config, |shard| ids.blocks(shard))?;
     // Reads the result as the first start will.
-    let replayed = known::replay(config).map_err(Error::unavailable)?;
+    let replayed = offline::replay(config).map_err(Error::unavailable)?;
     if replayed.restored() != (usize::from(config.shards), payments) {
         let why = format!("the checkpoints in {} cannot be read back", config.data_dir.display());
         return Err(Failure::new(Exit::Environment, why));
@@ -204,7 +204,7 @@ fn verify_books(dir: &Path) -> Result<(), books::Error> {
         // A file is written before its seal, and the backup may fall between the two.
         let books::Error::Unsealed { file } = problem else { return Err(problem) };
         let name = file.strip_prefix(dir).unwrap_or(&file).display();
-        tell(format_args!(
+        print_err(format_args!(
             "note: {name} was backed up before it was signed; the restored site will sign it"
         ));
     }
@@ -217,25 +217,25 @@ fn require_stopped(saved: &Config) -> Result<(), Failure> {
     let sites = sites.map(|(site, address)| (site, address.to_string()));
     for (site, address) in sites.chain([(saved.site, saved.admin.listen.to_string())]) {
         let mut resolved = address.to_socket_addrs().into_iter().flatten();
-        if resolved.any(|at| TcpStream::connect_timeout(&at, CONNECT_MAX).is_ok()) {
+        if resolved.any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok()) {
             let text = format!(
                 "site {site} still accepts connections at {address}. If its data is intact, a \
                  forced quorum loses less (docs/operate/sites.md#lost-majority). Otherwise stop it"
             );
-            return Err(Failure::new(Exit::Missed, text));
+            return Err(Failure::new(Exit::Failed, text));
         }
     }
     Ok(())
 }
 
 /// When run as root, gives the data to the owner of `data_dir`, or else of the key-encryption key.
-fn give_to_service(config: &Config) -> io::Result<()> {
-    let owners = [&config.data_dir, &config.keys.kek].map(|path| User::owning(path));
-    let service = owners.into_iter().flatten().find(|owner| owner.id != 0);
-    let Some(service) = service.filter(|_| rustix::process::geteuid().is_root()) else {
+fn chown_to_site_user(config: &Config) -> io::Result<()> {
+    let owners = [&config.data_dir, &config.keys.kek].map(|path| User::owner_of(path));
+    let user = owners.into_iter().flatten().find(|owner| owner.id != 0);
+    let Some(user) = user.filter(|_| rustix::process::geteuid().is_root()) else {
         return Ok(());
     };
-    let give = |path: &Path| chown(path, Some(service.id), Some(service.group));
+    let give = |path: &Path| chown(path, Some(user.id), Some(user.group));
     let mut pending = vec![config.worker_log().dir, config.data_dir.join(HISTORY)];
     pending.extend(config.books.iter().map(|it| it.dir.clone()).filter(|dir| dir.exists()));
     while let Some(path) = pending.pop() {

@@ -1,7 +1,7 @@
-//! `payswitch statement`. Tested by `tests/it/bills.rs`.
+//! `payswitch statement`: shows a merchant's totals from the bills, or exports all merchants'.
 
 use super::reconcile::day;
-use super::{Exit, Failure, print, written};
+use super::{Exit, Failure, check_write, print};
 use crate::admin::api::{
     BookedRow, GapCause, MerchantStatement, PlatformStatement, StatementGap, StatementRow,
     StatementSums, percent_encode,
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Longer than the site's own limit, whose error says what to do.
-const RESPONSE_MAX: Duration = Duration::from_secs(70);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 const HEADINGS: [&str; 8] = [
     "gross",
     "refunded",
@@ -66,7 +66,7 @@ pub(super) struct StatementArgs {
     json: bool,
 }
 
-/// The first and the last day.
+/// Parses a month, and returns its first and last day.
 fn month(text: &str) -> Result<(Day, Day), &'static str> {
     let day = |number: u8| format!("{text}-{number:02}").parse::<Day>().ok();
     day(1).zip((28..=31).rev().find_map(day)).ok_or("expected a month like 2026-12")
@@ -82,7 +82,7 @@ pub(super) fn run(
     if args.cert.is_some() {
         (view.admin.admin_cert, view.admin.admin_key) = (args.cert.clone(), args.key.clone());
     }
-    let client = Client::of_view(&view)?.with_timeout(RESPONSE_MAX);
+    let client = Client::from_view(&view)?.with_timeout(RESPONSE_TIMEOUT);
     let option = if args.accepted_from_books { "&accepted_from_books=true" } else { "" };
     let query = format!("from={from}&to={to}{option}");
     let Some(mch) = &args.mch else {
@@ -109,18 +109,18 @@ fn export(
     let file = csv::write(statement, args.lang).map_err(|why| incomplete(&statement.gaps, &why))?;
     match &args.out {
         Some(path) => super::books::to_file(path, |to| Ok(to.write_all(file.as_bytes()))),
-        None => written(out.write_all(file.as_bytes())),
+        None => check_write(out.write_all(file.as_bytes())),
     }
 }
 
 fn print_json(out: &mut impl Write, value: &impl serde::Serialize) -> Result<(), Failure> {
-    written(serde_json::to_writer(&mut *out, value).map_err(Into::into))?;
+    check_write(serde_json::to_writer(&mut *out, value).map_err(Into::into))?;
     print(out, format_args!("\n"))
 }
 
 fn incomplete(gaps: &[StatementGap], message: &str) -> Failure {
     let differs = gaps.iter().any(|gap| gap.why == GapCause::Differs);
-    Failure::new(if differs { Exit::Missed } else { Exit::Environment }, message)
+    Failure::new(if differs { Exit::Failed } else { Exit::Environment }, message)
 }
 
 fn lines(statement: &MerchantStatement) -> Vec<String> {
@@ -130,8 +130,8 @@ fn lines(statement: &MerchantStatement) -> Vec<String> {
     let others = statement.other_currencies.iter().map(|it| (&it.total, &it.rows, &[][..]));
     let mut lines = Vec::new();
     for (total, rows, days) in [(total, rows, &from_books[..])].into_iter().chain(others) {
-        let billed = rows.first().map(|it| currency_of(&it.service, &it.account));
-        let booked = days.first().map(|it| currency_of(&it.service, &it.account));
+        let billed = rows.first().map(|it| currency_of(&it.provider, &it.account));
+        let booked = days.first().map(|it| currency_of(&it.provider, &it.account));
         let Some(currency) = billed.or(booked) else { continue };
         lines.push(title(currency.as_str()));
         lines.extend(table(rows, currency));
@@ -154,8 +154,8 @@ fn lines(statement: &MerchantStatement) -> Vec<String> {
 }
 
 fn table(rows: &[StatementRow], currency: Currency) -> impl Iterator<Item = String> {
-    let rows = rows.iter().map(move |StatementRow { day, service, account, sums, .. }| {
-        row(&format!("{day} {service} {account}"), amounts(sums, currency))
+    let rows = rows.iter().map(move |StatementRow { day, provider, account, sums, .. }| {
+        row(&format!("{day} {provider} {account}"), amounts(sums, currency))
     });
     std::iter::once(row("", HEADINGS.map(String::from))).chain(rows)
 }
@@ -174,7 +174,7 @@ fn with_books(
     let (mut paid, mut refunded, mut books_net) = (bills.paid, bills.refunded, bills.books_net);
     for it in days {
         let (name, net) =
-            (format!("{} {} {}", it.day, it.service, it.account), it.paid - it.refunded);
+            (format!("{} {} {}", it.day, it.provider, it.account), it.paid - it.refunded);
         lines.push(row(&name, without_fees(it.paid, it.refunded, Some(net))) + "  bill missing");
         (paid, refunded) = (paid + it.paid, refunded + it.refunded);
         books_net = books_net.map(|sum| sum + net);

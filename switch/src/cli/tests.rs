@@ -40,7 +40,7 @@ fn what_init_writes_passes_check_and_reaches_serve() {
 }
 
 #[test]
-fn check_judges_what_the_file_refers_to() {
+fn check_validates_the_referenced_files() {
     let dir = tempfile::tempdir().unwrap();
     let config = deployment(dir.path());
     let broken = |file: &str, content: &str| {
@@ -70,7 +70,7 @@ fn check_judges_what_the_file_refers_to() {
 }
 
 #[test]
-fn a_file_as_windows_saves_it_is_read_or_refused_in_plain_words() {
+fn a_file_saved_on_windows_is_read_or_clearly_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let config = deployment(dir.path());
     let good = std::fs::read_to_string(&config).unwrap();
@@ -82,14 +82,14 @@ fn a_file_as_windows_saves_it_is_read_or_refused_in_plain_words() {
     };
     for bytes in [utf16(&[0xfeff]), utf16(&[])] {
         std::fs::write(&config, bytes).unwrap();
-        let refused = run(&["check", "--config", &config]).unwrap_err();
-        assert_eq!(refused.exit, Exit::Usage);
-        assert!(refused.message.contains("save it as UTF-8"), "{}", refused.message);
+        let rejected = run(&["check", "--config", &config]).unwrap_err();
+        assert_eq!(rejected.exit, Exit::Usage);
+        assert!(rejected.message.contains("save it as UTF-8"), "{}", rejected.message);
     }
 }
 
 #[test]
-fn check_knows_the_file_of_an_http_front() {
+fn check_accepts_the_file_of_an_http_api_server() {
     let dir = tempfile::tempdir().unwrap();
     deployment(dir.path());
     let file = dir.path().join("http.toml");
@@ -98,15 +98,15 @@ fn check_knows_the_file_of_an_http_front() {
     let hook = "[[webhooks]]\nname = \"shop\"\nurl = \"https://shop.example/secret\"\n\
          secret = \"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\"\nmerchants = [\"*\"]\n";
     std::fs::write(file, format!("{text}\n{hook}")).unwrap();
-    let told = run(&["check", "--config", file]).unwrap();
+    let output = run(&["check", "--config", file]).unwrap();
     let webhook = "webhook      shop at shop.example for all merchants\n";
     let payments = "127.0.0.1:7406 (HTTP), 1 configured client\n";
     for part in [payments, webhook, "http.pem for the sites, until", "valid\n"] {
-        assert!(told.contains(part), "{part}: {told}");
+        assert!(output.contains(part), "{part}: {output}");
     }
     std::fs::copy(dir.path().join("certs/gw-1.key"), dir.path().join("certs/http.key")).unwrap();
-    let refused = run(&["check", "--config", file]).unwrap_err();
-    assert!(refused.message.contains("belongs to another certificate"), "{}", refused.message);
+    let rejected = run(&["check", "--config", file]).unwrap_err();
+    assert!(rejected.message.contains("belongs to another certificate"), "{}", rejected.message);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn failures_name_what_is_wrong_and_their_exit_code() {
 }
 
 #[test]
-fn wrong_usage_is_refused_by_the_parser() {
+fn wrong_usage_is_rejected_by_the_parser() {
     let admin = ["admin", "--config", "x"];
     let with = |rest: &[&'static str]| [&admin[..], rest].concat();
     for bad in [
@@ -161,7 +161,7 @@ fn wrong_usage_is_refused_by_the_parser() {
 }
 
 #[test]
-fn the_configuration_has_a_place_when_no_option_names_it() {
+fn the_configuration_has_a_default_path() {
     let file = |named: Option<&str>, variable: Option<&str>| {
         config_file(named.map(Into::into), variable.map(Into::into))
     };
@@ -201,8 +201,8 @@ fn operators_work_from_the_command_line() {
     assert_eq!(put.unwrap(), "done so\n");
     let empty = site.dir.path().join("empty.toml");
     std::fs::write(&empty, "# nobody\n").unwrap();
-    let refused = admin(&["merchant", "put", empty.to_str().unwrap()]).unwrap_err();
-    assert!(refused.exit == Exit::Usage && refused.message.contains("has no [[merchants]]"));
+    let rejected = admin(&["merchant", "put", empty.to_str().unwrap()]).unwrap_err();
+    assert!(rejected.exit == Exit::Usage && rejected.message.contains("has no [[merchants]]"));
     let shown = admin(&["merchant", "show", "M000001"]).unwrap();
     assert!(shown.contains("1 (hmac-sha256)") && shown.contains("100000000"), "{shown}");
     assert_eq!(admin(&["limit", "set", "M000001", "--burst", "3"]).unwrap(), "done so\n");
@@ -213,27 +213,27 @@ fn operators_work_from_the_command_line() {
     assert!(admin(&["explain", "M1", "A|1*"]).unwrap().starts_with("merchant M1, order A|1* "));
     let missing = admin(&["explain", "M404", "1"]).unwrap_err();
     assert!(
-        missing.exit == Exit::Missed && missing.message.starts_with("not found"),
+        missing.exit == Exit::Failed && missing.message.starts_with("not found"),
         "{missing:?}"
     );
     let missing = admin(&["--json", "explain", "M404", "1"]).unwrap_err();
-    assert_eq!(missing, Failure::new(Exit::Missed, "not found (not_found)"));
+    assert_eq!(missing, Failure::new(Exit::Failed, "not found (not_found)"));
     let decide = ["decide", "M1", "1", "--moved", "--note", "t"];
     assert!(admin(&decide).unwrap().starts_with("proposed by admin"));
     let file = |name: &str| site.dir.path().join("certs").join(name).to_str().unwrap().to_owned();
     let second = ["--cert", &file("admin-2.pem"), "--key", &file("admin-2.key")];
     assert_eq!(admin(&[&decide[..], &second].concat()).unwrap(), "done so\n");
 
-    // The same with a table: a refused line blocks the others.
+    // The same with a table: a rejected row blocks the others.
     let table = site.dir.path().join("decisions.csv");
     let lines = "\u{feff}Merchant;out_trade_no;decision\r\nM1;404;moved\r\nM1;2;moved\r\n";
     std::fs::write(&table, lines).unwrap();
     let decide = ["decide", "--file", table.to_str().unwrap(), "--note", "t"];
     for operator in [&[][..], &second] {
-        let refused = admin(&[&decide[..], operator].concat()).unwrap_err();
-        assert_eq!(refused.exit, Exit::Missed);
+        let rejected = admin(&[&decide[..], operator].concat()).unwrap_err();
+        assert_eq!(rejected.exit, Exit::Failed);
         let expected = "1 of 2 decisions were rejected:\n  M1 404: no such payment";
-        assert!(refused.message.starts_with(expected), "{}", refused.message);
+        assert!(rejected.message.starts_with(expected), "{}", rejected.message);
     }
     assert_eq!(site.commands(), 3, "no line of the table counts");
 }

@@ -1,16 +1,16 @@
 //! `payswitch try`: tests an account at its provider (docs/providers/go-live.md).
 
+mod api_client;
 mod cards;
-mod front;
 mod native;
 mod pay;
 mod sites;
 
-use super::{Exit, Failure, written};
+use super::{Exit, Failure, check_write};
 use crate::admin::api::{ChannelTrial, Status, TrialCheck, TrialRequest};
 use crate::admin::client::Client;
 use crate::channel::{self, Product};
-use crate::config::{Access, AdminView, ChannelSection, Config};
+use crate::config::{AccessUrl, AdminView, ChannelSection, Config};
 use crate::engine::signer;
 use crate::link::https::accounts;
 use crate::secret::User;
@@ -63,7 +63,7 @@ pub(super) fn run(out: &mut impl Write, path: &Path, args: &TryArgs) -> Result<(
              (docs/operate/production.md#shared-provider-accounts)",
         );
     }
-    match (&trial.channel.cards, trial.channel.service()) {
+    match (&trial.channel.cards, trial.channel.product()) {
         // No failed check may keep a payer from the refund.
         _ if args.payment.resumes() => {}
         (Some(section), _) => cards::check(&trial, section, &mut transcript),
@@ -75,8 +75,8 @@ pub(super) fn run(out: &mut impl Write, path: &Path, args: &TryArgs) -> Result<(
         None => transcript.skip("payment", "it needs --pay"),
     }
     let has_failures = transcript.has_failures();
-    written(transcript.finish())?;
-    if has_failures { Err(Failure::new(Exit::Missed, "")) } else { Ok(()) }
+    check_write(transcript.finish())?;
+    if has_failures { Err(Failure::new(Exit::Failed, "")) } else { Ok(()) }
 }
 
 fn prepare<'a>(config: &'a Config, args: &'a TryArgs) -> Result<Trial<'a>, Failure> {
@@ -86,7 +86,9 @@ fn prepare<'a>(config: &'a Config, args: &'a TryArgs) -> Result<Trial<'a>, Failu
     let currency = currency(&channel, args.currency.as_deref())?;
     let keys = match args.keys {
         Some(_) => Keys::Sandbox,
-        None => Keys::Files(User::owning(&config.data_dir).or_else(|| User::owning(&config.path))),
+        None => {
+            Keys::Files(User::owner_of(&config.data_dir).or_else(|| User::owner_of(&config.path)))
+        }
     };
     Trial::new(config, channel, (account, grant), currency, keys)
         .map_err(|why| Failure::new(Exit::Environment, why))
@@ -112,9 +114,9 @@ fn check_https(trial: &Trial<'_>, product: &'static Product, transcript: &mut Tr
 fn check_at_site(trial: &Trial<'_>) -> Result<Vec<TrialCheck>, Box<dyn std::error::Error>> {
     let (_file, name) = crate::bills::fetch::create(&trial.config.data_dir)?;
     let request = TrialRequest {
-        service: trial.channel.accounts_key(),
+        provider: trial.channel.accounts_key(),
         account: trial.account.to_owned(),
-        channel: Some(trial.channel.number),
+        channel: Some(trial.channel.id),
         app_auth_token: trial.grant.clone(),
         host_file: Some(name),
     };
@@ -123,7 +125,7 @@ fn check_at_site(trial: &Trial<'_>) -> Result<Vec<TrialCheck>, Box<dyn std::erro
     Ok(channels.into_iter().flat_map(|it| it.checks).collect())
 }
 
-/// The log decides. Unless the site is ready, only the configuration is known.
+/// Whether the log lacks a namespace. If the site is not ready, the configuration decides.
 fn lacks_namespace(config: &Config) -> bool {
     match Client::new(config).and_then(|site| site.get::<Status>("/status")) {
         Ok(status) if status.ready || status.namespace.is_some() => status.namespace.is_none(),
@@ -133,7 +135,7 @@ fn lacks_namespace(config: &Config) -> bool {
 
 fn chosen_channel(config: &Config, args: &TryArgs) -> Result<ChannelSection, Failure> {
     let by_name = config.channels.iter().find(|it| it.name == args.channel);
-    let by_id = || config.channels.iter().find(|it| args.channel.parse() == Ok(it.number));
+    let by_id = || config.channels.iter().find(|it| args.channel.parse() == Ok(it.id));
     let Some(mut channel) = by_name.or_else(by_id).cloned() else {
         let names: Vec<_> = config.channels.iter().map(|it| &*it.name).collect();
         return Err(usage(format!(
@@ -143,9 +145,9 @@ fn chosen_channel(config: &Config, args: &TryArgs) -> Result<ChannelSection, Fai
         )));
     };
     if let (Some(url), Some(keys)) = (&args.access, &args.keys) {
-        let parsed = match (&channel.cards, channel.service()) {
-            (Some(_), _) => Access::parse_stream(url).ok_or("expected tls://NAME:PORT"),
-            (None, Some(_)) => Access::parse(url).ok_or("expected https://NAME[:PORT]"),
+        let parsed = match (&channel.cards, channel.product()) {
+            (Some(_), _) => AccessUrl::parse_stream(url).ok_or("expected tls://NAME:PORT"),
+            (None, Some(_)) => AccessUrl::parse(url).ok_or("expected https://NAME[:PORT]"),
             (None, None) => Err("applies only to wallet and card channels"),
         };
         parsed.map_err(|why| usage(format!("--access: {why}")))?;
@@ -155,7 +157,7 @@ fn chosen_channel(config: &Config, args: &TryArgs) -> Result<ChannelSection, Fai
 }
 
 fn account<'a>(section: &ChannelSection, given: Option<&'a str>) -> Result<&'a str, Failure> {
-    match (section.service(), given) {
+    match (section.product(), given) {
         (None, None) => Ok(""),
         (None, Some(_)) => Err(usage("--account: a native channel has no accounts")),
         (Some(_), Some(account)) if channel::is_account(&section.kind, account) => Ok(account),
@@ -169,7 +171,7 @@ fn account<'a>(section: &ChannelSection, given: Option<&'a str>) -> Result<&'a s
 fn currency(channel: &ChannelSection, given: Option<&str>) -> Result<Currency, Failure> {
     let listed: Vec<&str> = match &channel.cards {
         Some(cards) => cards.currencies.keys().map(String::as_str).collect(),
-        None => channel.service().map(|it| it.currencies.to_vec()).unwrap_or_default(),
+        None => channel.product().map(|it| it.currencies.to_vec()).unwrap_or_default(),
     };
     let code = given.or(listed.first().copied()).unwrap_or("CNY");
     let currency = code.as_bytes().try_into().ok().and_then(Currency::new);

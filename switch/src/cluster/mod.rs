@@ -1,5 +1,5 @@
-//! The links to other sites, and requests that another site leads. Knows no gateway and no
-//! payment service.
+//! Connections between sites, and the forwarding of requests to their leaders. This module does not
+//! depend on gateways or providers.
 
 pub mod forward;
 pub mod peer;

@@ -1,8 +1,9 @@
-//! Compares the host's clock with the carried clock and other sites' clocks, and logs offsets.
+//! Compares the host's clock with this site's time (the *carried clock*, which follows a jump of
+//! the host's clock only gradually) and with other sites' clocks, and logs offsets.
 //!
 //! A clock offset alone does not stop the site from serving: an operator may just have corrected
-//! the clock. The site is not ready only while it answers no request and refuses some solely
-//! because of its clocks, that is, requests that another clock it knows of would accept.
+//! the clock. The site is not ready only while it serves no request and rejects some solely because
+//! of its clocks, that is, requests that another clock it knows of would accept.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,25 +16,24 @@ use crate::clock;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 
-/// The interval between two checks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The offset from which a clock counts as off, milliseconds. It allows for delays between sites.
-const OFF_MS: u64 = 5_000;
-/// How long a refusal counts, microseconds. It expires because no request may come to clear it.
-const REFUSAL_US: u64 = 60_000_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The smallest offset that is reported. It allows for delays between sites.
+const SKEW_MS: u64 = 5_000;
+/// How long a rejection counts. It expires because no request may come to clear it.
+const REJECTION_US: u64 = 60_000_000;
 
-/// The moment at which a request was refused solely because of a clock.
+/// A request that was rejected solely because of a clock.
 #[derive(Clone, Copy)]
-struct Refusal {
+struct Rejection {
     at_us: u64,
-    /// Requests that had been answered with OK by then.
-    answered: u64,
+    /// How many requests had succeeded by then.
+    ok_count: u64,
 }
 
 /// A request was too old or too new by the host's clock, and not by another one.
 #[derive(Clone, Copy)]
 struct Stale {
-    refusal: Refusal,
+    rejection: Rejection,
     /// The other clock: that of a site, or this site's own time.
     site: Option<u8>,
     /// How far the signer's clock is ahead of the monotonic clock, milliseconds.
@@ -43,12 +43,12 @@ struct Stale {
 /// A payment had expired by this site's time, and not by the host's clock.
 #[derive(Clone, Copy)]
 struct Expired {
-    refusal: Refusal,
+    rejection: Rejection,
     /// The time that it had left by the host's clock, milliseconds.
     left_ms: u64,
 }
 
-/// The network thread's record of clock offsets and of the refusals that they caused.
+/// The network thread's record of clock offsets and of the rejections that they caused.
 pub struct Clocks {
     /// Largest distance of a request's timestamp from the host's clock, milliseconds.
     window_ms: u64,
@@ -68,7 +68,7 @@ impl Clocks {
     }
 
     /// The other clocks, each with its lead over the host's in milliseconds: first the carried
-    /// clock, then those of the other sites, with their numbers.
+    /// clock, then those of the other sites, with their IDs.
     fn other_clocks(&self) -> impl Iterator<Item = (Option<u8>, i64)> + '_ {
         let own_ms = -clock::host_ahead_us() / 1_000;
         let cluster_view = &self.cluster_view;
@@ -77,46 +77,46 @@ impl Clocks {
         std::iter::once((None, own_ms)).chain(cluster_view.others().filter_map(of_site))
     }
 
-    /// Records a refusal for a stale timestamp, if another known clock would have accepted it.
+    /// Records a rejection for a stale timestamp, if another known clock would have accepted it.
     #[cold]
-    pub fn refused_stale(&self, timestamp_ms: u64, host_ms: u64) {
+    pub fn record_stale(&self, timestamp_ms: u64, host_ms: u64) {
         let window_ms = self.window_ms;
         let fits = |(_, ahead_ms): &(_, i64)| {
             let there_ms = host_ms.saturating_add_signed(*ahead_ms);
             ahead_ms.unsigned_abs() > window_ms && timestamp_ms.abs_diff(there_ms) <= window_ms
         };
         if let Some((site, _)) = self.other_clocks().find(fits) {
-            let refusal = self.refused_now();
-            let signer_ahead_ms = timestamp_ms.wrapping_sub(refusal.at_us / 1_000) as i64;
-            self.stale.set(Some(Stale { refusal, site, signer_ahead_ms }));
+            let rejection = self.rejection_now();
+            let signer_ahead_ms = timestamp_ms.wrapping_sub(rejection.at_us / 1_000) as i64;
+            self.stale.set(Some(Stale { rejection, site, signer_ahead_ms }));
         }
     }
 
     /// Records a payment that the engine will find expired only because the carried clock is ahead.
     #[inline]
-    pub fn expires(&self, expires_ms: u64, host_ms: u64) {
+    pub fn record_expiry(&self, expires_ms: u64, host_ms: u64) {
         let ahead_ms = self.carried_ahead_ms.get();
         if ahead_ms > 0 && expires_ms > host_ms && expires_ms <= host_ms + ahead_ms {
-            let (refusal, left_ms) = (self.refused_now(), expires_ms - host_ms);
-            self.expired.set(Some(Expired { refusal, left_ms }));
+            let (rejection, left_ms) = (self.rejection_now(), expires_ms - host_ms);
+            self.expired.set(Some(Expired { rejection, left_ms }));
         }
     }
 
-    fn refused_now(&self) -> Refusal {
-        let answered = self.metrics.refusals.of(Code::Ok).value();
-        Refusal { at_us: clock::mono_us(), answered }
+    fn rejection_now(&self) -> Rejection {
+        let ok_count = self.metrics.rejections.of(Code::Ok).value();
+        Rejection { at_us: clock::mono_us(), ok_count }
     }
 
-    /// Whether the refusal is recent and no request has succeeded since.
-    fn counts(&self, refusal: Refusal) -> bool {
-        let now = self.refused_now();
-        refusal.answered == now.answered && now.at_us < refusal.at_us + REFUSAL_US
+    /// Whether the rejection is recent and no request has succeeded since.
+    fn is_current(&self, rejection: Rejection) -> bool {
+        let now = self.rejection_now();
+        rejection.ok_count == now.ok_count && now.at_us < rejection.at_us + REJECTION_US
     }
 
     /// The reason why the site serves no requests, if its clocks are the cause and are still off.
-    fn refuses_for_clocks(&self) -> Option<String> {
+    fn not_ready_reason(&self) -> Option<String> {
         let host = clock::host();
-        let stale = self.stale.get().filter(|stale| self.counts(stale.refusal));
+        let stale = self.stale.get().filter(|stale| self.is_current(stale.rejection));
         if let Some(Stale { site, signer_ahead_ms, .. }) = stale {
             let signed_ms = (host.mono_us / 1_000).wrapping_add_signed(signer_ahead_ms);
             let ahead_ms = (host.wall_us / 1_000).wrapping_sub(signed_ms) as i64;
@@ -131,7 +131,7 @@ impl Clocks {
             }
         }
         let ahead_ms = self.carried_ahead_ms.get();
-        let expired = self.expired.get().filter(|expired| self.counts(expired.refusal));
+        let expired = self.expired.get().filter(|expired| self.is_current(expired.rejection));
         expired.filter(|expired| expired.left_ms <= ahead_ms).map(|_| {
             format!(
                 "payments are rejected as expired: this site's time is {} s ahead of the host's \
@@ -145,25 +145,25 @@ impl Clocks {
     /// Checks the clocks for as long as the site runs. Passes `set_not_ready` the reason, if any,
     /// why they keep the site from being ready.
     pub async fn watch(&self, set_not_ready: impl Fn(Option<String>)) {
-        let mut said = [false; crate::config::SITES_MAX + 1];
+        let mut logged = [false; crate::config::SITES_MAX + 1];
         loop {
             for (site, ahead_ms) in self.other_clocks() {
                 if site.is_none() {
                     self.carried_ahead_ms.set(ahead_ms.max(0) as u64);
                 }
-                let said = &mut said[usize::from(site.unwrap_or(0))];
-                let is_off = ahead_ms.unsigned_abs() >= OFF_MS;
-                if is_off != std::mem::replace(said, is_off) {
-                    say(site, ahead_ms, is_off);
+                let logged = &mut logged[usize::from(site.unwrap_or(0))];
+                let is_off = ahead_ms.unsigned_abs() >= SKEW_MS;
+                if is_off != std::mem::replace(logged, is_off) {
+                    log_offset(site, ahead_ms, is_off);
                 }
             }
-            set_not_ready(self.refuses_for_clocks());
-            tokio::time::sleep(LOOK_EVERY).await;
+            set_not_ready(self.not_ready_reason());
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 }
 
-fn say(site: Option<u8>, ahead_ms: i64, is_off: bool) {
+fn log_offset(site: Option<u8>, ahead_ms: i64, is_off: bool) {
     match (site, is_off) {
         (None, true) => warn!(
             "clock: the host's clock jumped, and is {} this site's time. Request timestamps are \

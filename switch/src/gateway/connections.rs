@@ -1,4 +1,4 @@
-//! The registry of gateway connections. It routes answers and events to their connection by the
+//! The registry of gateway connections. It routes responses and events to their connection by the
 //! waiter's id, and counts them.
 
 use std::cell::{Cell, RefCell};
@@ -19,7 +19,7 @@ use crate::queues::overload::Load;
 
 struct Slot {
     generation: u32,
-    /// The connection came from another machine.
+    /// Whether the connection came from another machine.
     is_remote: bool,
     connection: Option<Rc<Connection>>,
 }
@@ -28,9 +28,9 @@ struct Slot {
 pub struct Connections {
     slots: RefCell<Vec<Slot>>,
     free: RefCell<Vec<u32>>,
-    /// Unanswered requests of each gateway, by its number.
+    /// The number of outstanding requests, by gateway ID.
     by_gateway: RefCell<Vec<Rc<Cell<usize>>>>,
-    /// Connections with buffered answers whose writers must be woken.
+    /// Connections with buffered responses whose writers must be woken.
     dirty: RefCell<Vec<Rc<Connection>>>,
     load: Rc<Load>,
     metrics: Arc<Metrics>,
@@ -69,8 +69,8 @@ impl Connections {
         connection
     }
 
-    /// The count of a gateway's unanswered requests, which its connections share.
-    pub fn unanswered_of(&self, gateway: u16) -> Rc<Cell<usize>> {
+    /// The count of a gateway's outstanding requests, which its connections share.
+    pub fn outstanding_of(&self, gateway: u16) -> Rc<Cell<usize>> {
         let mut counts = self.by_gateway.borrow_mut();
         let at = usize::from(gateway);
         if counts.len() <= at {
@@ -89,10 +89,10 @@ impl Connections {
             self.free.borrow_mut().push(slot);
         }
         self.metrics.connections.sub(1);
-        let unanswered = connection.in_flight.get() as usize;
-        self.load.done(unanswered);
-        let of_gateway = &connection.of_gateway;
-        of_gateway.set(of_gateway.get().saturating_sub(unanswered));
+        let pending = connection.in_flight.get() as usize;
+        self.load.done(pending);
+        let of_gateway = &connection.gateway_load;
+        of_gateway.set(of_gateway.get().saturating_sub(pending));
     }
 
     /// Every live connection.
@@ -106,8 +106,8 @@ impl Connections {
         (slot.generation == (id >> 32) as u32).then(|| slot.connection.clone()).flatten()
     }
 
-    /// Answers gateways' requests.
-    pub fn answer_all(&self, replies: &[Reply], now_us: u64) {
+    /// Sends responses to gateways.
+    pub fn respond_all(&self, replies: &[Reply], now_us: u64) {
         let mut last: Option<Rc<Connection>> = None;
         for reply in replies {
             let id = reply.waiter.connection;
@@ -120,15 +120,15 @@ impl Connections {
         }
     }
 
-    /// Answers a gateway's request. `parts`: the bytes that another site appended to the answer.
-    pub fn answer(&self, reply: &Reply, parts: &[u8], now_us: u64) {
+    /// Sends a response to a gateway, with the `parts` that another site appended.
+    pub fn respond(&self, reply: &Reply, parts: &[u8], now_us: u64) {
         let Some(connection) = self.find(reply.waiter.connection) else { return };
         self.count(&connection, reply, now_us);
         connection.reply(reply, parts, &mut self.dirty.borrow_mut());
     }
 
-    /// Sends an event to a subscriber. If that one has gone, another gets the event later.
-    pub fn tell(
+    /// Sends an event to a subscriber. If it has gone, another gets the event later.
+    pub fn send_event(
         &self,
         waiter: &Waiter,
         event: &Event,
@@ -142,7 +142,7 @@ impl Connections {
         }
     }
 
-    /// Wakes the writers of all streams that got something.
+    /// Wakes the writers of all streams that have new output.
     pub fn wake_streams(&self) {
         for connection in self.dirty.borrow_mut().drain(..) {
             connection.wake_streams();
@@ -150,31 +150,31 @@ impl Connections {
     }
 
     /// Notifies every gateway whenever a shard's leader changes.
-    pub async fn tell_leaders(self: Rc<Self>, cluster_view: Arc<ClusterView>) {
-        let mut told = 0;
+    pub async fn announce_leaders(self: Rc<Self>, cluster_view: Arc<ClusterView>) {
+        let mut announced = 0;
         loop {
             // Register for the notification before checking, so that no change is missed.
             let mut changed = std::pin::pin!(cluster_view.leaders_changed.notified());
             changed.as_mut().enable();
             let changes = cluster_view.changes();
-            if changes == told {
+            if changes == announced {
                 changed.await;
                 continue;
             }
-            told = changes;
-            self.all().iter().for_each(|connection| connection.tell_leaders());
+            announced = changes;
+            self.all().iter().for_each(|connection| connection.announce_leaders());
         }
     }
 
     fn count(&self, connection: &Connection, reply: &Reply, now_us: u64) {
         self.load.done(1);
         connection.in_flight.set(connection.in_flight.get().saturating_sub(1));
-        connection.of_gateway.set(connection.of_gateway.get().saturating_sub(1));
+        connection.gateway_load.set(connection.gateway_load.get().saturating_sub(1));
         let code = reply.code();
         if let Some(op) = Op::from_kind(reply.waiter.kind) {
             self.metrics.replies.of(op).add(1);
         }
-        self.metrics.refusals.of(code).add(1);
+        self.metrics.rejections.of(code).add(1);
         self.count_outcome(reply);
         if reply.waiter.kind == kind::PAY && code == Code::Ok {
             self.metrics.total.record(stamp_age_us(reply.waiter.stream, now_us));

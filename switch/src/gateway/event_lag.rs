@@ -4,9 +4,9 @@
 
 use std::collections::VecDeque;
 
-/// 4 MiB, and more events than a subscriber's flow-control window usually holds.
+/// The most events tracked (4 MiB): more than a flow-control window usually holds.
 const EVENTS_MAX: usize = 1 << 18;
-/// One acknowledgement is measured in this time, because each costs a search.
+/// The interval between measured acknowledgements. Each measurement costs a search.
 const SAMPLE_US: u64 = 1_000_000;
 const LAG_MIN_US: u64 = 1_000_000;
 
@@ -25,7 +25,7 @@ impl EventLag {
         self.sent.push_back((event_id, now_us));
     }
 
-    /// How long the event has waited, if the engines should know.
+    /// Returns how long the event waited, if it is sampled and the lag is worth reporting.
     pub fn acknowledged(&mut self, event_id: u64, now_us: u64) -> Option<u64> {
         if now_us < self.next_sample_us {
             return None;

@@ -11,12 +11,12 @@ use std::rc::Rc;
 
 /// The admission decision for a new connection.
 pub enum Admission {
-    /// The handshake goes on.
-    Taken(Handshake),
-    /// Its address must be proven first (Retry).
-    Unproven,
-    /// Too many are under way.
-    Refused,
+    /// The handshake may continue.
+    Admitted(Handshake),
+    /// The address must first be validated with a QUIC Retry.
+    NeedsRetry,
+    /// Too many handshakes are in progress.
+    Rejected,
 }
 
 /// Counts the handshakes in progress.
@@ -28,44 +28,44 @@ pub struct Handshakes {
 }
 
 impl Handshakes {
-    /// At most `max` at a time.
+    /// Allows at most `max` concurrent handshakes.
     pub fn new(max: u32) -> Rc<Self> {
         Rc::new(Self { max, total: Cell::new(0), by_host: RefCell::default() })
     }
 
-    /// How many are under way.
+    /// The number of handshakes in progress.
     pub fn total(&self) -> u32 {
         self.total.get()
     }
 
-    /// Decides on a new handshake from `address`. `proven`: the address has been validated.
-    pub fn admit(self: &Rc<Self>, address: IpAddr, proven: bool) -> Admission {
+    /// Decides whether to admit a new handshake from `address`.
+    pub fn admit(self: &Rc<Self>, address: IpAddr, validated: bool) -> Admission {
         let (host, share) = (host(address), (self.max / 4).max(1));
         let mut by_host = self.by_host.borrow_mut();
         let (total, own) = (self.total.get(), by_host.get(&host).copied().unwrap_or(0));
         if total >= self.max || own >= share {
-            return Admission::Refused;
+            return Admission::Rejected;
         }
         // Once half of either budget is used, only validated addresses are admitted.
-        if !proven && (total >= self.max.div_ceil(2) || own >= share.div_ceil(2)) {
-            return Admission::Unproven;
+        if !validated && (total >= self.max.div_ceil(2) || own >= share.div_ceil(2)) {
+            return Admission::NeedsRetry;
         }
         self.total.set(total + 1);
         by_host.insert(host, own + 1);
-        Admission::Taken(Handshake { of: Rc::clone(self), host })
+        Admission::Admitted(Handshake { owner: Rc::clone(self), host })
     }
 }
 
 /// A handshake in progress. Dropping it frees its slot.
 pub struct Handshake {
-    of: Rc<Handshakes>,
+    owner: Rc<Handshakes>,
     host: IpAddr,
 }
 
 impl Drop for Handshake {
     fn drop(&mut self) {
-        self.of.total.set(self.of.total.get().saturating_sub(1));
-        let mut by_host = self.of.by_host.borrow_mut();
+        self.owner.total.set(self.owner.total.get().saturating_sub(1));
+        let mut by_host = self.owner.by_host.borrow_mut();
         match by_host.get_mut(&self.host) {
             Some(own) if *own > 1 => *own -= 1,
             _ => drop(by_host.remove(&self.host)),
@@ -87,10 +87,10 @@ fn host(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    fn admit(handshakes: &Rc<Handshakes>, address: &str, proven: bool) -> Option<Handshake> {
-        match handshakes.admit(address.parse().unwrap(), proven) {
-            Admission::Taken(handshake) => Some(handshake),
-            Admission::Unproven | Admission::Refused => None,
+    fn admit(handshakes: &Rc<Handshakes>, address: &str, validated: bool) -> Option<Handshake> {
+        match handshakes.admit(address.parse().unwrap(), validated) {
+            Admission::Admitted(handshake) => Some(handshake),
+            Admission::NeedsRetry | Admission::Rejected => None,
         }
     }
 
@@ -101,7 +101,7 @@ mod tests {
             (0..64).filter_map(|_| admit(&handshakes, "10.0.0.2", true)).collect();
         assert_eq!((stalled.len(), handshakes.total()), (16, 16));
         let mapped = handshakes.admit("::ffff:10.0.0.2".parse().unwrap(), true);
-        assert!(matches!(mapped, Admission::Refused), "the same host");
+        assert!(matches!(mapped, Admission::Rejected), "the same host");
         assert!(admit(&handshakes, "10.0.0.1", true).is_some(), "another one");
         assert_eq!(handshakes.total(), 16, "it has ended");
         stalled.pop();
@@ -124,18 +124,18 @@ mod tests {
     }
 
     #[test]
-    fn who_pretends_an_address_uses_up_neither_its_share_nor_the_budget() {
+    fn a_spoofed_address_exhausts_neither_its_share_nor_the_budget() {
         let handshakes = Handshakes::new(64);
-        let mut pretended: Vec<_> =
+        let mut spoofed: Vec<_> =
             (0..64).filter_map(|_| admit(&handshakes, "10.0.0.1", false)).collect();
-        assert_eq!(pretended.len(), 8);
+        assert_eq!(spoofed.len(), 8);
         let unproven = handshakes.admit("10.0.0.1".parse().unwrap(), false);
-        assert!(matches!(unproven, Admission::Unproven));
+        assert!(matches!(unproven, Admission::NeedsRetry));
         assert!(admit(&handshakes, "10.0.0.1", true).is_some(), "the host itself");
         for host in 2..200 {
-            pretended.extend(admit(&handshakes, &format!("10.0.0.{host}"), false));
+            spoofed.extend(admit(&handshakes, &format!("10.0.0.{host}"), false));
         }
-        assert_eq!(pretended.len(), 32);
+        assert_eq!(spoofed.len(), 32);
         assert!(admit(&handshakes, "10.0.0.200", true).is_some());
     }
 

@@ -1,14 +1,13 @@
-//! The gateway front: accepts connections, checks certificates, reads streams and writes answers.
-//! `request` decodes and authorises each frame.
+//! The QUIC server for gateways: accepts connections, checks certificates, reads streams and writes
+//! responses. `request` decodes and authorises each frame.
 //!
-//! Never executes a request: valid ones go to the open batch,
-//! invalid ones are answered here.
+//! It executes nothing: valid requests go into the worker's next batch, and others are rejected.
 
 pub mod clocks;
 pub mod connections;
 mod event_lag;
 mod handshakes;
-mod leader_notices;
+mod leader_updates;
 pub mod prehash;
 mod request;
 pub mod service_accounts;
@@ -38,7 +37,7 @@ use crate::engine::output::{EventParts, Reply};
 use crate::gateway::clocks::Clocks;
 use crate::gateway::connections::Connections;
 use crate::gateway::handshakes::{Admission, Handshakes};
-use crate::gateway::leader_notices::LeaderNotices;
+use crate::gateway::leader_updates::LeaderUpdates;
 use crate::gateway::stream::{Stream, Streams, stream_slot};
 use crate::gateway::throttle::{Backlog, Span};
 use crate::gateway::turns::Turns;
@@ -52,36 +51,36 @@ use crate::queues::overload::Load;
 use crate::queues::requests::Requests;
 use crate::tls::{self, Role};
 
-/// The longest time that a gateway may wait for answers after it was told to go away.
-pub const GO_AWAY_MAX: Duration = Duration::from_secs(10);
-/// The time that such a gateway has to stop sending.
-const GO_AWAY_MIN: Duration = Duration::from_secs(2);
-/// Unread answers of one stream before its connection is closed, bytes.
+/// The longest that a gateway may wait for responses after a `GoAway`.
+pub const DRAIN_GRACE_MAX: Duration = Duration::from_secs(10);
+/// The time that a gateway has to stop sending after a `GoAway`.
+const DRAIN_GRACE_MIN: Duration = Duration::from_secs(2);
+/// The most bytes of unread responses on a stream before its connection is closed.
 const UNREAD_MAX: usize = 1 << 20;
-/// Unwritten events of one stream before its subscription is paused, bytes.
+/// The most bytes of unwritten events on a stream before its subscription is paused.
 const EVENTS_PAUSE: usize = 256 << 10;
-/// Room for the events that the engines offer until they hear of the pause, bytes. Beyond it an
-/// event is left to its next repeat.
+/// The limit in bytes for events that the engines send before they see the pause. Beyond it, an
+/// event waits for its next retry.
 const EVENTS_MAX: usize = 8 << 20;
 
 /// A gateway's connection.
 pub struct Connection {
-    /// Slot and generation.
+    /// The connection's slot in the registry, with the slot's generation in the upper 32 bits.
     pub id: u64,
     /// The gateway's identity and address, for authorisation.
     pub peer: Peer,
-    /// Number of the gateway in the configuration.
+    /// The gateway's ID in the configuration.
     pub gateway: u16,
-    /// Requests without answer.
+    /// The number of outstanding requests.
     pub in_flight: Cell<u32>,
-    /// Requests without answer on all connections of the same gateway.
-    pub of_gateway: Rc<Cell<usize>>,
-    /// The limit for `of_gateway`.
-    pub of_gateway_max: usize,
-    /// The connection is closed or removed. Frames that are still read from it are ignored.
+    /// The number of outstanding requests on all connections of the same gateway.
+    pub gateway_load: Rc<Cell<usize>>,
+    /// The limit for `gateway_load`.
+    pub gateway_load_max: usize,
+    /// Whether the connection is closed or removed. Any further frames from it are ignored.
     pub gone: Cell<bool>,
-    /// Requests that were taken since the last [`Span`].
-    taken: Cell<u64>,
+    /// The number of requests accepted since the last [`Span`].
+    accepted: Cell<u64>,
     /// The throttle that waits to be sent on the control stream.
     throttle: Cell<Option<Throttle>>,
     quic: quinn::Connection,
@@ -89,13 +88,13 @@ pub struct Connection {
     dirty: Cell<bool>,
     /// Wakes the control stream's task when there is something to send.
     control: Notify,
-    /// When the peer was told to go away, monotonic microseconds; 0: not yet.
-    leaving_since_us: Cell<u64>,
+    /// When draining began, in monotonic microseconds, or 0 if it has not.
+    draining_since_us: Cell<u64>,
     opened_us: u64,
 }
 
 impl Connection {
-    /// Encodes an answer into its stream's buffer. `parts`: the bytes that another site appended.
+    /// Encodes a response into its stream's buffer, with the `parts` that another site appended.
     pub fn reply(self: &Rc<Self>, reply: &Reply, parts: &[u8], dirty: &mut Vec<Rc<Connection>>) {
         let waiter = &reply.waiter;
         let Some(stream) = self.streams.get(stream_slot(waiter.stream)) else { return };
@@ -105,7 +104,7 @@ impl Connection {
             return;
         }
         encode_reply(reply, parts, &mut stream.buffer.borrow_mut());
-        self.touch(&stream, dirty);
+        self.mark_dirty(&stream, dirty);
     }
 
     /// Encodes an event into its subscriber's buffer, and returns whether it did. If the
@@ -119,14 +118,14 @@ impl Connection {
         dirty: &mut Vec<Rc<Connection>>,
     ) -> bool {
         let Some(stream) = self.streams.get(stream_slot(waiter.stream)) else { return false };
-        if stream.name != waiter.stream || !stream.subscribed.get() {
+        if stream.id != waiter.stream || !stream.subscribed.get() {
             return false;
         }
         let unwritten = stream.buffer.borrow().len();
         if unwritten > EVENTS_PAUSE && !stream.paused.replace(true) {
             inbox.push_for_all(Item::Input(Input::PauseEvents {
                 connection: self.id,
-                stream: stream.name,
+                stream: stream.id,
                 paused: true,
             }));
         }
@@ -134,16 +133,16 @@ impl Connection {
             return false;
         }
         // An HTTP API server queues by webhook, so one's backlog must not delay another's retries.
-        if !self.peer.is_front {
+        if !self.peer.is_api_server {
             stream.lag.borrow_mut().sent(event.event_id, clock::now().mono_us);
         }
         encode_event(waiter.correlation, event, parts, &mut stream.buffer.borrow_mut());
         stream.event_bytes.update(|bytes| bytes + stream.buffer.borrow().len() - unwritten);
-        self.touch(&stream, dirty);
+        self.mark_dirty(&stream, dirty);
         true
     }
 
-    fn touch(self: &Rc<Self>, stream: &Rc<Stream>, dirty: &mut Vec<Rc<Connection>>) {
+    fn mark_dirty(self: &Rc<Self>, stream: &Rc<Stream>, dirty: &mut Vec<Rc<Connection>>) {
         stream.dirty.set(true);
         self.bound_unread(stream);
         if !self.dirty.replace(true) {
@@ -151,7 +150,7 @@ impl Connection {
         }
     }
 
-    /// Closes the connection if the stream's unwritten answers exceed `UNREAD_MAX`.
+    /// Closes the connection if the stream's unwritten responses exceed `UNREAD_MAX`.
     fn bound_unread(&self, stream: &Stream) {
         if stream.closed.get() {
             // The stream's write side has ended, so discard its output.
@@ -161,7 +160,7 @@ impl Connection {
         }
     }
 
-    /// Wakes the writers of the streams that got something.
+    /// Wakes the writers of the streams that have new output.
     pub fn wake_streams(&self) {
         self.dirty.set(false);
         self.streams.each(|stream| {
@@ -171,7 +170,7 @@ impl Connection {
         });
     }
 
-    /// Where its newest packets came from, IPv4 mapped.
+    /// The source address of the latest packets, with IPv4 mapped to IPv6.
     pub fn newest_address(&self) -> [u8; 16] {
         mapped(self.quic.remote_address().ip())
     }
@@ -182,35 +181,35 @@ impl Connection {
         self.quic.close(code.wire().into(), reason.as_bytes());
     }
 
-    /// Tells the peer to reconnect elsewhere.
-    pub fn go_away(&self) {
-        if self.leaving_since_us.get() == 0 {
-            self.leaving_since_us.set(clock::mono_us().max(1));
+    /// Sends a `GoAway`, which tells the peer to reconnect elsewhere.
+    pub fn start_drain(&self) {
+        if self.draining_since_us.get() == 0 {
+            self.draining_since_us.set(clock::mono_us().max(1));
             self.control.notify_one();
         }
     }
 
-    fn is_overstayed(&self, now_us: u64) -> bool {
-        match self.leaving_since_us.get() {
+    fn is_drain_over(&self, now_us: u64) -> bool {
+        match self.draining_since_us.get() {
             0 => false,
-            since_us => has_had_its_time(now_us.saturating_sub(since_us), self.in_flight.get()),
+            since_us => is_grace_over(now_us.saturating_sub(since_us), self.in_flight.get()),
         }
     }
 
     /// Sends the peer the shards' leaders, as soon as it reads.
-    pub fn tell_leaders(&self) {
+    pub fn announce_leaders(&self) {
         self.control.notify_one();
     }
 }
 
-/// Whether the grace period after a go-away has ended. It is `GO_AWAY_MIN` to stop sending, or
-/// `GO_AWAY_MAX` while requests are unanswered.
-fn has_had_its_time(told_us: u64, in_flight: u32) -> bool {
-    let of = if in_flight == 0 { GO_AWAY_MIN } else { GO_AWAY_MAX };
-    u128::from(told_us) > of.as_micros()
+/// Whether the grace period after a `GoAway` has ended. It is `DRAIN_GRACE_MIN` to stop sending, or
+/// `DRAIN_GRACE_MAX` while requests are outstanding.
+fn is_grace_over(elapsed_us: u64, in_flight: u32) -> bool {
+    let grace = if in_flight == 0 { DRAIN_GRACE_MIN } else { DRAIN_GRACE_MAX };
+    u128::from(elapsed_us) > grace.as_micros()
 }
 
-/// Appends the answer's frame. `parts`: the bytes that another site appended to the answer.
+/// Appends a response's frame, with the `parts` that another site appended.
 pub fn encode_reply(reply: &Reply, parts: &[u8], out: &mut Vec<u8>) {
     let waiter = &reply.waiter;
     let start = frame::begin(out, waiter.kind | kind::REPLY, waiter.correlation);
@@ -235,13 +234,13 @@ fn encode_event(
     frame::end(out, start);
 }
 
-/// The state of the gateway front.
-pub struct Front {
-    /// `None` on CPUs that hash single messages as fast.
+/// The QUIC server to which gateways connect.
+pub struct GatewayServer {
+    /// Hashes requests in batches. `None` on CPUs where that is no faster.
     pub prehasher: RefCell<Option<prehash::Prehasher>>,
     /// The configuration.
     pub config: Rc<Config>,
-    /// Its connections.
+    /// The open connections.
     pub connections: Rc<Connections>,
     /// The site's load, for load shedding.
     pub load: Rc<Load>,
@@ -259,7 +258,7 @@ pub struct Front {
     pub inbox: Rc<Inbox>,
     /// Forwards requests to other sites. `None` with a single site, which leads every shard.
     pub forward: Option<Rc<Forwarder>>,
-    /// Detects refusals that this site's clocks cause.
+    /// Detects rejections that this site's clocks cause.
     pub clocks: Rc<Clocks>,
     /// The leader of each shard.
     pub cluster_view: Arc<ClusterView>,
@@ -267,38 +266,38 @@ pub struct Front {
     pub metrics: Arc<Metrics>,
 }
 
-impl Front {
+impl GatewayServer {
     /// Accepts connections until the endpoint closes.
     pub async fn run(self: Rc<Self>, endpoint: quinn::Endpoint) {
-        let front = Rc::clone(&self);
-        tokio::task::spawn_local(async move { front.turns.run().await });
+        let server = Rc::clone(&self);
+        tokio::task::spawn_local(async move { server.turns.run().await });
         let limits = &self.config.gateway;
         let handshakes = Handshakes::new(limits.handshakes_max);
         while let Some(incoming) = endpoint.accept().await {
             let address = incoming.remote_address().ip();
             let admission = if self.connections.all().len() >= limits.connections_max as usize {
-                Admission::Refused
+                Admission::Rejected
             } else {
                 handshakes.admit(address, incoming.remote_address_validated())
             };
             match admission {
-                Admission::Taken(handshake) => {
+                Admission::Admitted(handshake) => {
                     self.metrics.handshakes.set(handshakes.total().into());
-                    let (front, handshakes) = (Rc::clone(&self), Rc::clone(&handshakes));
+                    let (server, handshakes) = (Rc::clone(&self), Rc::clone(&handshakes));
                     tokio::task::spawn_local(async move {
-                        let accepted = front.shake_hands(incoming).await;
+                        let accepted = server.shake_hands(incoming).await;
                         drop(handshake);
-                        front.metrics.handshakes.set(handshakes.total().into());
+                        server.metrics.handshakes.set(handshakes.total().into());
                         match accepted {
-                            Some(quic) => front.serve(quic, address).await,
-                            None => front.metrics.connections_refused.add(1),
+                            Some(quic) => server.serve(quic, address).await,
+                            None => server.metrics.connections_rejected.add(1),
                         }
                     });
                 }
                 // Retry only fails for validated addresses, which this one is not.
-                Admission::Unproven => drop(incoming.retry()),
-                Admission::Refused => {
-                    self.metrics.connections_refused.add(1);
+                Admission::NeedsRetry => drop(incoming.retry()),
+                Admission::Rejected => {
+                    self.metrics.connections_rejected.add(1);
                     incoming.refuse();
                 }
             }
@@ -310,20 +309,20 @@ impl Front {
         tokio::time::timeout(allowed, incoming).await.ok()?.ok()
     }
 
-    /// `address`: where the handshake came from.
+    /// Serves a connection until it closes. `address` is the source of its handshake.
     async fn serve(self: Rc<Self>, quic: quinn::Connection, address: IpAddr) {
-        let (peer, gateway) = match self.judge(&quic, address) {
-            Ok(judged) => judged,
+        let (peer, gateway) = match self.authenticate(&quic, address) {
+            Ok(identity) => identity,
             Err((code, reason)) => {
-                self.metrics.connections_refused.add(1);
+                self.metrics.connections_rejected.add(1);
                 quic.close(code.wire().into(), reason.as_bytes());
                 return;
             }
         };
         let connection = self.connections.register(|id| self.connection(id, peer, gateway, &quic));
         let control = Rc::clone(&connection);
-        let front = Rc::clone(&self);
-        tokio::task::spawn_local(async move { front.run_control(&control).await });
+        let server = Rc::clone(&self);
+        tokio::task::spawn_local(async move { server.run_control(&control).await });
         while let Ok((send, recv)) = quic.accept_bi().await {
             self.open_stream(&connection, send, recv);
         }
@@ -333,14 +332,14 @@ impl Front {
             stream.closed.set(true);
             stream.wake.notify_one();
         });
-        connection.go_away();
+        connection.start_drain();
     }
 
     /// Removes a connection, and drops the waiters of its requests.
     fn forget(&self, connection: &Connection) {
-        let unanswered = connection.in_flight.get() > 0;
+        let has_pending = connection.in_flight.get() > 0;
         self.connections.remove(connection);
-        if let Some(forward) = self.forward.as_ref().filter(|_| unanswered) {
+        if let Some(forward) = self.forward.as_ref().filter(|_| has_pending) {
             forward.forget(connection.id);
         }
         self.inbox.push_for_all(Item::Input(Input::ConnectionClosed { connection: connection.id }));
@@ -358,16 +357,16 @@ impl Front {
             peer,
             gateway,
             in_flight: Cell::new(0),
-            of_gateway: self.connections.unanswered_of(gateway),
-            of_gateway_max: self.load.of_gateway_max(),
+            gateway_load: self.connections.outstanding_of(gateway),
+            gateway_load_max: self.load.per_gateway_max(),
             gone: Cell::new(false),
-            taken: Cell::new(0),
+            accepted: Cell::new(0),
             throttle: Cell::new(None),
             quic: quic.clone(),
             streams: Streams::default(),
             dirty: Cell::new(false),
             control: Notify::new(),
-            leaving_since_us: Cell::new(0),
+            draining_since_us: Cell::new(0),
             opened_us: clock::mono_us(),
         }
     }
@@ -379,19 +378,19 @@ impl Front {
         mut recv: quinn::RecvStream,
     ) {
         let Some(stream) = connection.streams.open() else {
-            // Fail only when the stream has ended already.
+            // These fail only when the stream has ended already.
             drop(send.reset(CloseCode::Overload.wire().into()));
             drop(recv.stop(CloseCode::Overload.wire().into()));
             return;
         };
-        let (front, writer) = (Rc::clone(self), (Rc::clone(connection), Rc::clone(&stream)));
-        tokio::task::spawn_local(async move { front.write(&writer.0, &writer.1, send).await });
-        let (front, connection) = (Rc::clone(self), Rc::clone(connection));
-        tokio::task::spawn_local(async move { front.read(&connection, &stream, recv).await });
+        let (server, writer) = (Rc::clone(self), (Rc::clone(connection), Rc::clone(&stream)));
+        tokio::task::spawn_local(async move { server.write(&writer.0, &writer.1, send).await });
+        let (server, connection) = (Rc::clone(self), Rc::clone(connection));
+        tokio::task::spawn_local(async move { server.read(&connection, &stream, recv).await });
     }
 
-    /// Reads the gateway's identity off its certificate.
-    fn judge(
+    /// Identifies the gateway by its certificate, and checks the connection limits.
+    fn authenticate(
         &self,
         quic: &quinn::Connection,
         address: IpAddr,
@@ -408,7 +407,7 @@ impl Front {
             .find(|gateway| gateway.name == identity.name)
             .ok_or((CloseCode::NotAuthorised, "the gateway is not configured"))?;
         let same =
-            self.connections.all().iter().filter(|other| other.gateway == gateway.number).count();
+            self.connections.all().iter().filter(|other| other.gateway == gateway.id).count();
         // Check again: concurrent handshakes may all have passed the check at accept time.
         if self.connections.all().len() >= self.config.gateway.connections_max as usize {
             return Err((CloseCode::TooManyConnections, "too many connections"));
@@ -424,17 +423,17 @@ impl Front {
             address: mapped(address),
             trusted: gateway.trust_certificate,
             names_callers: gateway.trust_caller_address,
-            is_front: gateway.front,
+            is_api_server: gateway.api_server,
         };
-        Ok((peer, gateway.number))
+        Ok((peer, gateway.id))
     }
 
-    /// Runs the control stream: sends the hello, then leader notices and throttles, and finally the
-    /// go-away. A gateway that does not read blocks only this task.
+    /// Runs the control stream: sends the hello, then leader updates and throttles, and finally the
+    /// `GoAway`. A gateway that does not read blocks only this task.
     async fn run_control(&self, connection: &Connection) {
         let Ok(mut control) = connection.quic.open_uni().await else { return };
-        // Fails only when the stream is gone. The priority keeps a notice about a dead leader from
-        // waiting behind many answers.
+        // Fails only when the stream is gone. The priority keeps an update about a dead leader from
+        // waiting behind many responses.
         drop(control.set_priority(1));
         let hello = Hello {
             in_flight_max: self.config.gateway.in_flight_max,
@@ -445,11 +444,11 @@ impl Front {
             cluster: self.config.cluster,
         };
         let mut frame = Vec::new();
-        let mut told = LeaderNotices::default();
-        told.greet(&hello, &self.cluster_view, &mut frame);
+        let mut leaders = LeaderUpdates::default();
+        leaders.greet(&hello, &self.cluster_view, &mut frame);
         loop {
             if self.cluster_view.sites() > 1 {
-                told.news(&self.cluster_view, &mut frame);
+                leaders.encode_changes(&self.cluster_view, &mut frame);
             }
             if let Some(throttle) = connection.throttle.take() {
                 throttle.encode_frame(0, &mut frame);
@@ -458,12 +457,12 @@ impl Front {
                 return;
             }
             frame.clear();
-            if connection.leaving_since_us.get() != 0 {
+            if connection.draining_since_us.get() != 0 {
                 break;
             }
             connection.control.notified().await;
         }
-        let deadline_ms = GO_AWAY_MAX.as_millis() as u32;
+        let deadline_ms = DRAIN_GRACE_MAX.as_millis() as u32;
         GoAway { code: CloseCode::Draining, deadline_ms }.encode_frame(0, &mut frame);
         // The peer may already be gone, so ignore errors.
         drop(control.write_all(&frame).await);
@@ -505,14 +504,16 @@ impl Front {
                         unshared -= left;
                     }
                     if stream.subscribed.get() {
-                        self.have_room(connection, stream).await;
+                        self.wait_for_capacity(connection, stream).await;
                     }
                     if connection.gone.get() {
                         return;
                     }
                     let piece = chunk.split_to(chunk.len().min(left));
                     left -= piece.len();
-                    if let Err(error) = self.take(connection, stream, &mut splitters, &piece) {
+                    if let Err(error) =
+                        self.handle_bytes(connection, stream, &mut splitters, &piece)
+                    {
                         connection.close(error.close_code(), "invalid frame");
                         return;
                     }
@@ -521,8 +522,8 @@ impl Front {
         }
     }
 
-    /// Takes the frames that a piece of a stream completes.
-    fn take(
+    /// Handles the frames that a piece of a stream completes.
+    fn handle_bytes(
         self: &Rc<Self>,
         connection: &Rc<Connection>,
         stream: &Rc<Stream>,
@@ -540,32 +541,39 @@ impl Front {
         splitter.push(piece, |header, body| {
             let prehashed = prehasher.as_ref().and_then(|it| it.get(frames as usize));
             frames += 1;
-            wrote |=
-                request::frame(self, connection, stream, header, body, prehashed.as_ref(), now);
+            wrote |= request::handle_frame(
+                self,
+                connection,
+                stream,
+                header,
+                body,
+                prehashed.as_ref(),
+                now,
+            );
         })?;
-        // The worker's answers are bounded where they arrive. Bound the front's own answers here.
+        // The worker's responses are bounded as they arrive. This bounds the server's own.
         if wrote {
             connection.bound_unread(stream);
             stream.wake.notify_one();
         }
-        stream.has_read(frames > 0, !splitter.is_empty(), now.mono_us);
-        if let Some(span) = self.backlog.borrow_mut().taken(frames, waited_us, now.mono_us) {
+        stream.record_read(frames > 0, !splitter.is_empty(), now.mono_us);
+        if let Some(span) = self.backlog.borrow_mut().record(frames, waited_us, now.mono_us) {
             self.throttle(span);
         }
         Ok(())
     }
 
-    /// In overload, sends every connection a limit on its unanswered requests. A connection that
+    /// In overload, sends every connection a limit on its outstanding requests. A connection that
     /// got less than the mean may grow to it, so a busy connection cannot starve the others.
     fn throttle(&self, span: Span) {
         let connections = self.connections.all();
-        let taken = connections.iter().map(|connection| connection.taken.get());
+        let taken = connections.iter().map(|connection| connection.accepted.get());
         let mean = taken.clone().sum::<u64>() / taken.filter(|n| *n > 0).count().max(1) as u64;
         self.metrics.throttles.add(span.is_overload.into());
         for connection in connections {
-            let taken = connection.taken.take().max(mean);
+            let taken = connection.accepted.take().max(mean);
             // An HTTP API server would reject all of its merchants alike.
-            if span.is_overload && !connection.peer.is_front {
+            if span.is_overload && !connection.peer.is_api_server {
                 let round_trip_us = connection.quic.min_rtt().as_micros() as u64;
                 let throttle = span.throttle(connection.in_flight.get(), taken, round_trip_us);
                 connection.throttle.set(Some(throttle));
@@ -574,10 +582,10 @@ impl Front {
         }
     }
 
-    /// Applies backpressure. An acknowledgement has no answer that could refuse it, so a stream is
-    /// not read while acknowledgements arrive faster than the worker takes them.
-    async fn have_room(&self, connection: &Connection, stream: &Stream) {
-        while self.inbox.is_crowded() && !connection.gone.get() {
+    /// Applies backpressure. An acknowledgement has no response that could reject it, so a stream
+    /// is not read while acknowledgements arrive faster than the worker takes them.
+    async fn wait_for_capacity(&self, connection: &Connection, stream: &Stream) {
+        while self.inbox.is_half_full() && !connection.gone.get() {
             // The site causes this wait, so it must not count towards the peer's frame time-out.
             stream.partial_since_us.set(0);
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -590,13 +598,13 @@ impl Front {
         if stream.subscribed.replace(false) && !connection.gone.get() {
             self.inbox.push_for_all(Item::Input(Input::Unsubscribe {
                 connection: connection.id,
-                stream: stream.name,
+                stream: stream.id,
             }));
         }
     }
 
-    /// Writes a stream's buffer whenever it was woken; ends when the peer has
-    /// finished and everything is answered.
+    /// Writes a stream's buffer whenever it was woken; ends when the peer has finished and every
+    /// request has its response.
     async fn write(
         &self,
         connection: &Rc<Connection>,
@@ -615,7 +623,7 @@ impl Front {
             if stream.paused.replace(false) {
                 self.inbox.push_for_all(Item::Input(Input::PauseEvents {
                     connection: connection.id,
-                    stream: stream.name,
+                    stream: stream.id,
                     paused: false,
                 }));
             }
@@ -631,8 +639,8 @@ impl Front {
         connection.streams.release(stream);
     }
 
-    /// Once a second: publishes how many requests are unanswered, closes connections that
-    /// leave frames unfinished or are past their age.
+    /// Once a second, publishes the number of outstanding requests, and closes connections that
+    /// leave a frame unfinished or are too old.
     pub async fn run_sweeper(self: Rc<Self>) {
         let frame_us = self.config.gateway.frame_timeout_ms * 1000;
         let age_us = self.config.gateway.connection_age_h * 3_600_000_000;
@@ -645,11 +653,11 @@ impl Front {
                 if connection.streams.is_stalled(now, frame_us) {
                     connection
                         .close(CloseCode::SlowPeer, "timed out waiting for the rest of a frame");
-                } else if connection.is_overstayed(now) {
+                } else if connection.is_drain_over(now) {
                     connection
                         .close(CloseCode::Draining, "the connection's drain period has ended");
                 } else if now.saturating_sub(connection.opened_us) > age_us {
-                    connection.go_away();
+                    connection.start_drain();
                 }
             }
         }

@@ -13,9 +13,9 @@ use crate::queues::digests::{PayDigests, PendingDigests};
 /// The hashes of one pay request.
 #[derive(Clone, Copy)]
 pub struct Prehashed<'a> {
-    /// `None`: the request names none of its merchant's HMAC keys.
+    /// The signed bytes and their HMAC, unless the request names no HMAC key of its merchant.
     pub signed: Option<Signed<'a>>,
-    /// For the engine.
+    /// The digests that the engine needs.
     pub digests: PayDigests,
 }
 

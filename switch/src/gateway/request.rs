@@ -1,5 +1,4 @@
-//! One frame of a gateway: decoded, authorised, and turned into an engine
-//! input or into an answer.
+//! Decodes and authorises one frame of a gateway, and turns it into engine input or a response.
 //!
 //! Allocates nothing per message: the canonical form is built in one reused
 //! buffer, contents are copied once into the batch that goes to the worker.
@@ -18,53 +17,53 @@ use protocol::message::{
 };
 
 use crate::clock;
-use crate::cluster::forward::{Incoming, Placed};
+use crate::cluster::forward::{Dispatch, Incoming};
 use crate::engine::Input;
 use crate::engine::Now;
 use crate::engine::input::Waiter;
 use crate::engine::output::Reply;
 use crate::gateway::prehash::Prehashed;
 use crate::gateway::stream::{Stream, stamp_stream};
-use crate::gateway::{Connection, Front};
+use crate::gateway::{Connection, GatewayServer};
 use crate::merchants::directory::{Peer, Signed};
 use crate::metrics::Op;
 use crate::queues::digests::PayDigests;
 use crate::queues::exchange::Item;
 use crate::queues::overload::Caller;
-use crate::queues::requests::{Delivery, belongs, merchant_of};
+use crate::queues::requests::{RequestContext, check_shard, merchant_of};
 
 thread_local! {
     static CANONICAL: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 struct Context<'a> {
-    front: &'a Rc<Front>,
+    server: &'a Rc<GatewayServer>,
     connection: &'a Rc<Connection>,
     stream: &'a Rc<Stream>,
     waiter: Waiter,
     /// The time since the frame was read.
     waited_us: u64,
     caller: Caller,
-    /// By the host's clock.
+    /// The current time by the host's clock.
     now: Now,
 }
 
-/// Why a request is not taken.
-struct Refusal {
+/// Why a request is rejected.
+struct Rejection {
     code: Code,
-    /// The site to ask instead; 0: none is known.
+    /// The site to try instead, or 0 if none is known.
     leader: u8,
     /// The field at fault.
     field: Option<&'static str>,
 }
 
-impl From<Code> for Refusal {
+impl From<Code> for Rejection {
     fn from(code: Code) -> Self {
         Self { code, leader: 0, field: None }
     }
 }
 
-impl From<DecodeError> for Refusal {
+impl From<DecodeError> for Rejection {
     fn from(error: DecodeError) -> Self {
         Self { field: Some(error.field()), ..error.code().into() }
     }
@@ -74,15 +73,15 @@ impl From<DecodeError> for Refusal {
 struct Authorised<'a> {
     mch_id: &'a MchId,
     /// The result of [`Directory::authorise`](crate::merchants::directory::Directory::authorise).
-    authority: u64,
-    /// A second signature was verified.
+    auth_hash: u64,
+    /// Whether a second signature was verified.
     second: bool,
 }
 
-/// Handles one frame. Returns whether an answer was put into the stream's buffer. Frames of a
+/// Handles one frame. Returns whether a response was put into the stream's buffer. Frames of a
 /// connection that is gone are ignored, because its close has already been announced.
-pub fn frame(
-    front: &Rc<Front>,
+pub fn handle_frame(
+    server: &Rc<GatewayServer>,
     connection: &Rc<Connection>,
     stream: &Rc<Stream>,
     header: Header,
@@ -101,9 +100,9 @@ pub fn frame(
         correlation: header.correlation,
     };
     let mut context =
-        Context { front, connection, stream, waiter, waited_us, caller: Caller::default(), now };
+        Context { server, connection, stream, waiter, waited_us, caller: Caller::default(), now };
     if let Some(op) = Op::from_kind(header.kind) {
-        front.metrics.requests.of(op).add(1);
+        server.metrics.requests.of(op).add(1);
     }
     match header.kind {
         kind::PAY
@@ -120,10 +119,10 @@ pub fn frame(
         | kind::CLOSE
         | kind::REVERSE => match context.request(body, prehashed) {
             Ok(()) => false,
-            Err(refusal) => context.refuse(&refusal),
+            Err(rejection) => context.reject(&rejection),
         },
         kind::PING => context.ping(body),
-        kind::SUBSCRIBE_WEBHOOKS if !connection.peer.is_front => {
+        kind::SUBSCRIBE_WEBHOOKS if !connection.peer.is_api_server => {
             context.error(Code::GatewayNotAllowed, "the gateway lacks front = true")
         }
         kind::SUBSCRIBE | kind::SUBSCRIBE_WEBHOOKS => context.subscribe(body),
@@ -133,17 +132,17 @@ pub fn frame(
 }
 
 impl Context<'_> {
-    fn request(&mut self, body: &[u8], prehashed: Option<&Prehashed<'_>>) -> Result<(), Refusal> {
-        if self.front.load.draining.get() && !kind::is_query(self.waiter.kind) {
+    fn request(&mut self, body: &[u8], prehashed: Option<&Prehashed<'_>>) -> Result<(), Rejection> {
+        if self.server.load.draining.get() && !kind::is_query(self.waiter.kind) {
             return Err(Code::Draining.into());
         }
-        if self.connection.in_flight.get() >= self.front.config.gateway.in_flight_max {
+        if self.connection.in_flight.get() >= self.server.config.gateway.in_flight_max {
             return Err(Code::TooManyInFlight.into());
         }
-        let (load, now_us) = (&self.front.load, self.now.mono_us);
+        let (load, now_us) = (&self.server.load, self.now.mono_us);
         self.caller = load.caller(|| merchant_of(self.waiter.kind, body), self.waited_us, now_us);
-        let own = (self.connection.of_gateway.get(), self.connection.of_gateway_max);
-        if load.reaches(own, &self.caller, now_us)
+        let own = (self.connection.gateway_load.get(), self.connection.gateway_load_max);
+        if load.at_limit(own, &self.caller, now_us)
             || load.is_overloaded(&self.caller, self.waited_us, now_us)
         {
             return Err(Code::Overloaded.into());
@@ -159,164 +158,165 @@ impl Context<'_> {
         }
     }
 
-    fn pay(&self, body: &[u8], prehashed: Option<&Prehashed<'_>>) -> Result<(), Refusal> {
+    fn pay(&self, body: &[u8], prehashed: Option<&Prehashed<'_>>) -> Result<(), Rejection> {
         let (pay, parts) = Pay::decode_with_parts(body)?;
         let shard = self.shard(&pay.mch_id)?;
-        let (authority, second) = CANONICAL.with_borrow_mut(|canonical| {
+        let (auth_hash, second) = CANONICAL.with_borrow_mut(|canonical| {
             let signed = match prehashed.and_then(|it| it.signed) {
                 Some(signed) => signed,
                 None => {
                     canonical.clear();
-                    self.front.merchants.directory.borrow().warm(&pay.mch_id);
+                    self.server.merchants.directory.borrow().prefetch(&pay.mch_id);
                     pay.canonical_as(self.waiter.kind, canonical);
                     Signed::from(&*canonical)
                 }
             };
-            let authority = self.authorise(&pay.mch_id, &pay.auth, parts, signed)?;
+            let auth_hash = self.authorise(&pay.mch_id, &pay.auth, parts, signed)?;
             if pay.second.key_id == 0 {
-                return Ok((authority, false));
+                return Ok((auth_hash, false));
             }
-            let directory = self.front.merchants.directory.borrow();
-            let judged = directory.second(&pay.mch_id, &pay.auth, &pay.second, signed.canonical);
-            judged.map(|()| (authority, true)).map_err(|code| self.verdict(&pay.mch_id, code))
+            let directory = self.server.merchants.directory.borrow();
+            let result =
+                directory.verify_second(&pay.mch_id, &pay.auth, &pay.second, signed.canonical);
+            result.map(|()| (auth_hash, true)).map_err(|code| self.to_rejection(&pay.mch_id, code))
         })?;
-        let by = Authorised { mch_id: &pay.mch_id, authority, second };
-        if let Some(to) = self.place(shard, &by, pay.wait_ms, body)? {
-            self.front.clocks.expires(pay.time_expire_ms, self.now.wall_us / 1000);
+        let by = Authorised { mch_id: &pay.mch_id, auth_hash, second };
+        if let Some(to) = self.dispatch(shard, &by, pay.wait_ms, body)? {
+            self.server.clocks.record_expiry(pay.time_expire_ms, self.now.wall_us / 1000);
             let digests = prehashed.map_or_else(|| PayDigests::of(&pay), |it| it.digests);
-            self.front.requests.pay(shard, (&pay, parts), digests, &to);
+            self.server.requests.pay(shard, (&pay, parts), digests, &to);
         }
-        self.taken();
+        self.count_accepted();
         Ok(())
     }
 
-    fn order(&self, body: &[u8]) -> Result<(), Refusal> {
+    fn order(&self, body: &[u8]) -> Result<(), Rejection> {
         let (request, parts) = OrderRequest::decode_with_parts(body)?;
         let shard = self.shard_of_order(&request.mch_id, &request.order)?;
-        let authority = self.authorise_with(&request.mch_id, &request.auth, parts, |out| {
+        let auth_hash = self.authorise_with(&request.mch_id, &request.auth, parts, |out| {
             request.canonical(self.waiter.kind, out);
         })?;
-        let by = Authorised { mch_id: &request.mch_id, authority, second: false };
+        let by = Authorised { mch_id: &request.mch_id, auth_hash, second: false };
         if let Some(to) =
-            self.place(shard, &by, self.hold_ms(parts).unwrap_or(request.wait_ms), body)?
+            self.dispatch(shard, &by, self.hold_ms(parts).unwrap_or(request.wait_ms), body)?
         {
-            self.front.requests.order(shard, (&request, parts), &to);
+            self.server.requests.order(shard, (&request, parts), &to);
         }
-        self.taken();
+        self.count_accepted();
         Ok(())
     }
 
-    fn capture(&self, body: &[u8]) -> Result<(), Refusal> {
+    fn capture(&self, body: &[u8]) -> Result<(), Rejection> {
         let (capture, parts) = Capture::decode_with_parts(body)?;
         let shard = self.shard_of_order(&capture.mch_id, &capture.order)?;
-        let authority = self
+        let auth_hash = self
             .authorise_with(&capture.mch_id, &capture.auth, parts, |out| capture.canonical(out))?;
-        let by = Authorised { mch_id: &capture.mch_id, authority, second: false };
-        if let Some(to) = self.place(shard, &by, capture.wait_ms, body)? {
-            self.front.requests.capture(shard, &capture, &to);
+        let by = Authorised { mch_id: &capture.mch_id, auth_hash, second: false };
+        if let Some(to) = self.dispatch(shard, &by, capture.wait_ms, body)? {
+            self.server.requests.capture(shard, &capture, &to);
         }
-        self.taken();
+        self.count_accepted();
         Ok(())
     }
 
-    fn refund(&self, body: &[u8]) -> Result<(), Refusal> {
+    fn refund(&self, body: &[u8]) -> Result<(), Rejection> {
         let (refund, parts) = Refund::decode_with_parts(body)?;
         let shard = self.shard_of_order(&refund.mch_id, &refund.order)?;
-        let authority =
+        let auth_hash =
             self.authorise_with(&refund.mch_id, &refund.auth, parts, |out| refund.canonical(out))?;
-        let by = Authorised { mch_id: &refund.mch_id, authority, second: false };
-        if let Some(to) = self.place(shard, &by, refund.wait_ms, body)? {
-            self.front.requests.refund(shard, &refund, &to);
+        let by = Authorised { mch_id: &refund.mch_id, auth_hash, second: false };
+        if let Some(to) = self.dispatch(shard, &by, refund.wait_ms, body)? {
+            self.server.requests.refund(shard, &refund, &to);
         }
-        self.taken();
+        self.count_accepted();
         Ok(())
     }
 
-    fn share(&self, body: &[u8]) -> Result<(), Refusal> {
+    fn share(&self, body: &[u8]) -> Result<(), Rejection> {
         let (share, parts) = Share::decode_with_parts(body)?;
         let shard = self.shard_of_order(&share.mch_id, &share.order)?;
-        let authority =
+        let auth_hash =
             self.authorise_with(&share.mch_id, &share.auth, parts, |out| share.canonical(out))?;
-        let by = Authorised { mch_id: &share.mch_id, authority, second: false };
-        if let Some(to) = self.place(shard, &by, share.wait_ms, body)? {
-            self.front.requests.share(shard, &share, &to);
+        let by = Authorised { mch_id: &share.mch_id, auth_hash, second: false };
+        if let Some(to) = self.dispatch(shard, &by, share.wait_ms, body)? {
+            self.server.requests.share(shard, &share, &to);
         }
-        self.taken();
+        self.count_accepted();
         Ok(())
     }
 
-    fn query_refund(&self, body: &[u8]) -> Result<(), Refusal> {
+    fn query_refund(&self, body: &[u8]) -> Result<(), Rejection> {
         let (query, parts) = QueryRefund::decode_with_parts(body)?;
         let shard = self.shard_of_order(&query.mch_id, &query.order)?;
-        let authority =
+        let auth_hash =
             self.authorise_with(&query.mch_id, &query.auth, parts, |out| match self.waiter.kind {
                 kind::QUERY_SHARE => query.canonical_for_share(out),
                 _ => query.canonical(out),
             })?;
-        let by = Authorised { mch_id: &query.mch_id, authority, second: false };
-        if let Some(to) = self.place(shard, &by, self.hold_ms(parts).unwrap_or(0), body)? {
-            self.front.requests.query_refund(shard, (&query, parts), &to);
+        let by = Authorised { mch_id: &query.mch_id, auth_hash, second: false };
+        if let Some(to) = self.dispatch(shard, &by, self.hold_ms(parts).unwrap_or(0), body)? {
+            self.server.requests.query_refund(shard, (&query, parts), &to);
         }
-        self.taken();
+        self.count_accepted();
         Ok(())
     }
 
     #[cold]
-    fn service_account(&self, body: &[u8]) -> Result<(), Refusal> {
-        if !self.connection.peer.is_front {
+    fn service_account(&self, body: &[u8]) -> Result<(), Rejection> {
+        if !self.connection.peer.is_api_server {
             return Err(Code::GatewayNotAllowed.into());
         }
-        self.front.cluster_view.level().check_service_accounts().map_err(|_| Code::NoRoute)?;
-        let accounts = &self.front.service_accounts;
+        self.server.cluster_view.level().check_service_accounts().map_err(|_| Code::NoRoute)?;
+        let accounts = &self.server.service_accounts;
         let exchange = match self.waiter.kind {
             kind::OAUTH => Some(accounts.admit(&OAuthCode::decode(body)?)?),
             _ if accounts.has_domain_token(&DomainToken::decode(body)?) => None,
             _ => return Err(Code::OrderNotFound.into()),
         };
-        self.taken();
-        let (connections, waiter) = (Rc::clone(&self.front.connections), self.waiter);
+        self.count_accepted();
+        let (connections, waiter) = (Rc::clone(&self.server.connections), self.waiter);
         tokio::task::spawn_local(async move {
             let parts = if let Some(it) = exchange { it.run().await } else { Vec::new() };
-            connections.answer(&Reply::rejection(waiter, Code::Ok, 0), &parts, clock::mono_us());
+            connections.respond(&Reply::rejection(waiter, Code::Ok, 0), &parts, clock::mono_us());
             connections.wake_streams();
         });
         Ok(())
     }
 
-    /// The wait of a long poll. Forwarding shortens it to a payment's, so that only its leader holds
-    /// it for long.
+    /// How long to hold a long poll. Forwarding shortens that to a payment's wait, so that only the
+    /// leader holds it for long.
     fn hold_ms(&self, parts: Parts<'_>) -> Option<u32> {
         let poll = LongPoll::of(parts).filter(|_| kind::is_query(self.waiter.kind))?;
         // A connection that is full of long polls would carry no payment until they end.
-        let limit = self.front.config.gateway.in_flight_max;
-        let has_room = self.connection.in_flight.get() < limit - limit.div_ceil(8);
-        let may_hold = has_room && self.front.load.may_hold(self.connection.of_gateway.get());
+        let limit = self.server.config.gateway.in_flight_max;
+        let has_space = self.connection.in_flight.get() < limit - limit.div_ceil(8);
+        let may_hold = has_space && self.server.load.may_hold(self.connection.gateway_load.get());
         Some(if may_hold { poll.hold_ms.max(1) } else { 1 })
     }
 
-    /// Decides where the request runs. `None`: not on this site's worker, at least not now. With a
-    /// single site it always runs here.
-    fn place(
+    /// Decides where the request runs. Returns `None` if it was forwarded or waits for a leader,
+    /// which never happens with a single site.
+    fn dispatch(
         &self,
         shard: u16,
         by: &Authorised<'_>,
         wait_ms: u32,
         body: &[u8],
-    ) -> Result<Option<Delivery>, Code> {
+    ) -> Result<Option<RequestContext>, Code> {
         let (waiter, gateway) = (self.waiter, self.connection.gateway);
-        let &Authorised { mch_id: &mch_id, authority, second } = by;
-        let here = |waiter| Delivery {
+        let &Authorised { mch_id: &mch_id, auth_hash, second } = by;
+        let here = |waiter| RequestContext {
             waiter,
             gateway,
             wait_us: u64::from(wait_ms) * 1000,
-            second,
+            second_signed: second,
             term: 0,
         };
-        let Some(forward) = &self.front.forward else { return Ok(Some(here(waiter))) };
-        let incoming = Incoming { waiter, mch_id, authority, gateway, shard, second };
-        Ok(match forward.take(incoming, &self.caller, wait_ms, body)? {
-            Placed::Here(waiter) => Some(here(waiter)),
-            Placed::Elsewhere => None,
+        let Some(forward) = &self.server.forward else { return Ok(Some(here(waiter))) };
+        let incoming = Incoming { waiter, mch_id, auth_hash, gateway, shard, second };
+        Ok(match forward.submit(incoming, &self.caller, wait_ms, body)? {
+            Dispatch::Local(waiter) => Some(here(waiter)),
+            Dispatch::Elsewhere => None,
         })
     }
 
@@ -327,7 +327,7 @@ impl Context<'_> {
                     self.webhook_attempt(attempt, DeliveryCause::of_ping(body));
                 }
                 if let Some(report) = Stalled::of_ping(body) {
-                    self.front.metrics.stalls.hear(&report, Instant::now());
+                    self.server.metrics.stalls.record(&report, Instant::now());
                 }
                 let out = &mut self.stream.buffer.borrow_mut();
                 ping.pong(self.now.wall_us / 1000).encode_frame(self.waiter.correlation, out);
@@ -339,12 +339,12 @@ impl Context<'_> {
 
     /// Only a subscribed stream may report, because only those get backpressure.
     fn webhook_attempt(&self, attempt: DeliveryAttempt, cause: Option<DeliveryCause>) {
-        let shard = self.front.config.cell.event_shard(attempt.event_id);
-        if self.connection.peer.is_front
+        let shard = self.server.config.cell.event_shard(attempt.event_id);
+        if self.connection.peer.is_api_server
             && self.stream.subscribed.get()
-            && usize::from(shard) < self.front.cluster_view.shards()
+            && usize::from(shard) < self.server.cluster_view.shards()
         {
-            self.front.inbox.push(shard, Item::Input(Input::WebhookAttempt(attempt, cause)));
+            self.server.inbox.push(shard, Item::Input(Input::WebhookAttempt(attempt, cause)));
         }
     }
 
@@ -356,18 +356,18 @@ impl Context<'_> {
             // The stream could not deliver any events.
             return false;
         }
-        if self.front.inbox.is_full() {
+        if self.server.inbox.is_full() {
             return self.error(Code::Overloaded, "subscribe");
         }
         self.stream.subscribed.set(true);
-        let waiter = Waiter { stream: self.stream.name, ..self.waiter };
+        let waiter = Waiter { stream: self.stream.id, ..self.waiter };
         let gateway = self.connection.gateway;
-        self.front.inbox.push_for_all(Item::Input(match waiter.kind {
+        self.server.inbox.push_for_all(Item::Input(match waiter.kind {
             kind::SUBSCRIBE_WEBHOOKS => Input::SubscribeWebhooks { waiter, gateway },
             _ => Input::Subscribe { waiter, gateway },
         }));
         if self.stream.paused.get() {
-            self.front.inbox.push_for_all(Item::Input(Input::PauseEvents {
+            self.server.inbox.push_for_all(Item::Input(Input::PauseEvents {
                 connection: waiter.connection,
                 stream: waiter.stream,
                 paused: true,
@@ -381,24 +381,24 @@ impl Context<'_> {
     }
 
     fn ack(&self, body: &[u8]) -> bool {
-        let waiter = Waiter { stream: self.stream.name, ..self.waiter };
+        let waiter = Waiter { stream: self.stream.id, ..self.waiter };
         match Ack::decode(body) {
             Ok(ack) => {
-                // An event's id leads with its payment's transaction shard.
-                let shard = self.front.config.cell.event_shard(ack.event_id);
+                // An event's ID begins with its payment's shard.
+                let shard = self.server.config.cell.event_shard(ack.event_id);
                 // Only a subscribed stream can acknowledge an event. The engine makes the final
                 // check.
                 if self.stream.subscribed.get()
-                    && usize::from(shard) < self.front.cluster_view.shards()
+                    && usize::from(shard) < self.server.cluster_view.shards()
                 {
-                    self.front.inbox.push(
+                    self.server.inbox.push(
                         shard,
                         Item::Input(Input::EventAck { event_id: ack.event_id, waiter }),
                     );
                     let lag =
                         self.stream.lag.borrow_mut().acknowledged(ack.event_id, self.now.mono_us);
                     if let Some(lag_us) = lag {
-                        self.front
+                        self.server
                             .inbox
                             .push_for_all(Item::Input(Input::EventLag { waiter, lag_us }));
                     }
@@ -415,10 +415,10 @@ impl Context<'_> {
         auth: &Auth<'_>,
         parts: Parts<'_>,
         canonical_form: impl FnOnce(&mut Vec<u8>),
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, Rejection> {
         CANONICAL.with_borrow_mut(|canonical| {
             canonical.clear();
-            self.front.merchants.directory.borrow().warm(mch_id);
+            self.server.merchants.directory.borrow().prefetch(mch_id);
             canonical_form(canonical);
             self.authorise(mch_id, auth, parts, Signed::from(&*canonical))
         })
@@ -430,52 +430,52 @@ impl Context<'_> {
         auth: &Auth<'_>,
         parts: Parts<'_>,
         signed: Signed<'_>,
-    ) -> Result<u64, Refusal> {
-        let directory = self.front.merchants.directory.borrow();
+    ) -> Result<u64, Rejection> {
+        let directory = self.server.merchants.directory.borrow();
         let (connection, now_ms) = (self.connection, self.now.wall_us / 1000);
-        // A named caller stands in for both ends of the connection's way.
+        // A reported client address replaces the connection's first and latest address.
         let caller = connection.peer.caller(parts);
         let peer = Peer { address: caller.unwrap_or(connection.peer.address), ..connection.peer };
         let newest = || caller.unwrap_or_else(|| connection.newest_address());
-        let judged = match peer.speaks_for_payer(self.waiter.kind, parts)? {
+        let result = match peer.acts_for_payer(self.waiter.kind, parts)? {
             true => directory.authorise_payer(mch_id, &peer),
             false => directory.authorise(mch_id, &peer, newest, auth, now_ms, signed),
         };
-        judged.map_err(|code| match code {
+        result.map_err(|code| match code {
             Code::Draining => {
-                connection.go_away();
+                connection.start_drain();
                 code.into()
             }
             Code::StaleTimestamp => {
-                self.front.clocks.refused_stale(auth.timestamp_ms, now_ms);
-                self.verdict(mch_id, code)
+                self.server.clocks.record_stale(auth.timestamp_ms, now_ms);
+                self.to_rejection(mch_id, code)
             }
-            code => self.verdict(mch_id, code),
+            code => self.to_rejection(mch_id, code),
         })
     }
 
-    /// Turns the directory's refusal into an answer. Only the leader of the merchant's shard
-    /// refuses for good. Another site, especially one that was away or has just joined, may not yet
-    /// know the merchant or its newest keys, gateways and addresses.
-    fn verdict(&self, mch_id: &MchId, code: Code) -> Refusal {
-        let shard = self.front.requests.shard(mch_id);
+    /// Turns the directory's error into a rejection. Only the leader of the merchant's shard
+    /// rejects definitively. Another site, especially one that was unreachable or has just joined,
+    /// may not yet know the merchant or its newest keys, gateways and addresses.
+    fn to_rejection(&self, mch_id: &MchId, code: Code) -> Rejection {
+        let shard = self.server.requests.shard(mch_id);
         // A wrong timestamp is wrong at every site.
-        if code == Code::StaleTimestamp || self.front.merchants.judges(shard) {
+        if code == Code::StaleTimestamp || self.server.merchants.is_authoritative(shard) {
             return code.into();
         }
-        let cluster_view = &self.front.cluster_view;
+        let cluster_view = &self.server.cluster_view;
         let leader = Some(cluster_view.leader(shard))
             .filter(|leader| *leader != cluster_view.site())
             .unwrap_or(0);
-        Refusal { leader, ..Code::NotLeader.into() }
+        Rejection { leader, ..Code::NotLeader.into() }
     }
 
     /// The merchant's shard, unless it is congested: then the request is shed
     /// before any signature is computed.
     fn shard(&self, mch_id: &MchId) -> Result<u16, Code> {
-        let shard = self.front.requests.shard(mch_id);
-        let own = self.connection.of_gateway.get();
-        if self.front.load.is_congested(shard, own, &self.caller) {
+        let shard = self.server.requests.shard(mch_id);
+        let own = self.connection.gateway_load.get();
+        if self.server.load.is_congested(shard, own, &self.caller) {
             Err(Code::Overloaded)
         } else {
             Ok(shard)
@@ -484,32 +484,33 @@ impl Context<'_> {
 
     fn shard_of_order(&self, mch_id: &MchId, order: &OrderRef) -> Result<u16, Code> {
         let shard = self.shard(mch_id)?;
-        belongs(order, shard)?;
+        check_shard(order, shard)?;
         Ok(shard)
     }
 
-    fn taken(&self) {
+    fn count_accepted(&self) {
         self.stream.pending.set(self.stream.pending.get() + 1);
         self.connection.in_flight.set(self.connection.in_flight.get() + 1);
-        self.connection.of_gateway.set(self.connection.of_gateway.get() + 1);
-        self.connection.taken.update(|taken| taken + 1);
-        self.front.load.taken(&self.caller);
+        self.connection.gateway_load.set(self.connection.gateway_load.get() + 1);
+        self.connection.accepted.update(|taken| taken + 1);
+        self.server.load.admit(&self.caller);
     }
 
-    fn refuse(&self, refusal: &Refusal) -> bool {
-        let retry_ms = if refusal.code.retryable() { self.front.load.retry_after_ms() } else { 0 };
-        self.front.metrics.refusals.of(refusal.code).add(1);
-        let mut reply = Reply::rejection(self.waiter, refusal.code, retry_ms);
-        reply.body.set_leader_hint(refusal.leader);
-        reply.body.field_at_fault = refusal.field;
+    fn reject(&self, rejection: &Rejection) -> bool {
+        let retry_ms =
+            if rejection.code.retryable() { self.server.load.retry_after_ms() } else { 0 };
+        self.server.metrics.rejections.of(rejection.code).add(1);
+        let mut reply = Reply::rejection(self.waiter, rejection.code, retry_ms);
+        reply.body.set_leader_hint(rejection.leader);
+        reply.body.field_at_fault = rejection.field;
         let out = &mut self.stream.buffer.borrow_mut();
         crate::gateway::encode_reply(&reply, &[], out);
         true
     }
 
     fn error(&self, code: Code, detail: &str) -> bool {
-        self.front.metrics.refusals.of(code).add(1);
-        let retry_after_ms = if code.retryable() { self.front.load.retry_after_ms() } else { 0 };
+        self.server.metrics.rejections.of(code).add(1);
+        let retry_after_ms = if code.retryable() { self.server.load.retry_after_ms() } else { 0 };
         let frame = ErrorFrame { code, retry_after_ms, detail: detail.as_bytes() };
         frame.encode_frame(self.waiter.correlation, &mut self.stream.buffer.borrow_mut());
         true

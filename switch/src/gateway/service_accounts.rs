@@ -1,5 +1,5 @@
-//! The checkout's requests about merchants' own WeChat service accounts. They need no log record,
-//! so any site responds from the keys that its links use.
+//! Serves the checkout's requests about merchants' own WeChat service accounts (official accounts).
+//! They need no log record, so any site responds using its channels' keys.
 
 use crate::channel::AccountCall;
 use crate::channel::wechatpay::oauth::has_domain_token;
@@ -11,10 +11,10 @@ use protocol::message::{Detail, DomainToken, OAuthCode, Openid};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Exchanges in progress. Anonymous payers cause them, and each has a connection of its own.
+/// The most concurrent OAuth code exchanges. Anonymous payers cause them, each with a connection.
 const EXCHANGES_MAX: usize = 256;
-/// The part that one account may take.
-const OF_ACCOUNT_MAX: usize = EXCHANGES_MAX / 8;
+/// The most concurrent exchanges of one account.
+const PER_ACCOUNT_MAX: usize = EXCHANGES_MAX / 8;
 
 /// The links that may have a service account, and the exchanges in progress.
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl ServiceAccounts {
     pub(super) fn admit(self: &Rc<Self>, request: &OAuthCode<'_>) -> Result<Exchange, Code> {
         let (mut open, account) = (self.exchanges.borrow_mut(), request.account);
         let of_account = open.iter().filter(|it| **it == account).count();
-        if open.len() >= EXCHANGES_MAX || of_account >= OF_ACCOUNT_MAX {
+        if open.len() >= EXCHANGES_MAX || of_account >= PER_ACCOUNT_MAX {
             return Err(Code::RateLimited);
         }
         open.push(account);
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flooded_account_leaves_room_for_others_until_the_site_is_full() {
+    fn a_flooded_account_leaves_capacity_for_others() {
         let accounts = Rc::new(ServiceAccounts::default());
         let flood = |id: usize| {
             let account = ShortText::new(id.to_string().as_bytes()).unwrap();

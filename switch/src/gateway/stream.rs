@@ -12,42 +12,42 @@ use crate::config::STREAMS_MAX;
 
 /// One long-lived or single-use stream of a connection.
 pub struct Stream {
-    /// Slot within the connection: answers find their stream by it.
+    /// The slot within the connection, by which responses find the stream.
     pub slot: u32,
-    /// Unique among all streams of the connection, past ones included. Events find the stream by
-    /// it, because they can arrive at any time.
-    pub name: u32,
+    /// An ID that is unique among all streams of the connection, past ones included. Events find
+    /// the stream by it, because they can arrive at any time.
+    pub id: u32,
     /// Frames to write.
     pub buffer: RefCell<Vec<u8>>,
-    /// Requests without answer.
+    /// The number of outstanding requests.
     pub pending: Cell<u32>,
-    /// Nothing more is read: the peer finished or reset its side.
+    /// Whether the peer has finished or reset its side, so that nothing more is read.
     pub finished: Cell<bool>,
-    /// The write side failed or ended.
+    /// Whether the write side has failed or ended.
     pub closed: Cell<bool>,
-    /// Events flow on it.
+    /// Whether the stream is subscribed to events.
     pub subscribed: Cell<bool>,
-    /// The engines were told to offer it no events until its buffer has drained.
+    /// Whether its events are paused until the buffer has drained.
     pub paused: Cell<bool>,
     /// The bytes of `buffer` that are events.
     pub event_bytes: Cell<usize>,
     /// How far its subscriber is behind.
     pub lag: RefCell<EventLag>,
-    /// When the bytes being processed were read, monotonic microseconds; 0: nothing was read.
+    /// When the current bytes were read, in monotonic microseconds, or 0 before the first read.
     pub read_us: Cell<u64>,
-    /// When an unfinished frame began, monotonic microseconds; 0: none.
+    /// When an unfinished frame began, in monotonic microseconds, or 0 if there is none.
     pub partial_since_us: Cell<u64>,
-    /// Something is to be written.
+    /// Whether there is new output to write.
     pub dirty: Cell<bool>,
     /// Wakes its writer.
     pub wake: Notify,
 }
 
 impl Stream {
-    fn new(slot: u32, name: u32) -> Self {
+    fn new(slot: u32, id: u32) -> Self {
         Self {
             slot,
-            name,
+            id,
             buffer: RefCell::new(Vec::new()),
             pending: Cell::new(0),
             finished: Cell::new(false),
@@ -63,7 +63,7 @@ impl Stream {
         }
     }
 
-    /// How long a request that is taken at this moment has waited since it was read.
+    /// How long the request being processed has waited since it was read.
     pub fn waited_us(&self, now_us: u64) -> u64 {
         let read_us = self.read_us.get();
         if read_us == 0 { 0 } else { now_us.saturating_sub(read_us) }
@@ -71,7 +71,7 @@ impl Stream {
 
     /// Records the result of a read: whether it completed frames, and whether one is unfinished. An
     /// unfinished frame's time-out runs from its own first bytes, not from an earlier frame's.
-    pub fn has_read(&self, completed: bool, unfinished: bool, now_us: u64) {
+    pub fn record_read(&self, completed: bool, unfinished: bool, now_us: u64) {
         if !unfinished {
             self.partial_since_us.set(0);
         } else if completed || self.partial_since_us.get() == 0 {
@@ -94,8 +94,8 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// A new stream; `None` when all slots are taken, most of them by streams that the peer
-    /// has given up before their answers came.
+    /// Opens a stream, or returns `None` if all slots are in use. Most are then held by streams
+    /// that the peer abandoned before their responses came.
     pub fn open(&self) -> Option<Rc<Stream>> {
         let mut slots = self.slots.borrow_mut();
         let slot = slots.iter().position(Option::is_none).unwrap_or(slots.len());
@@ -107,7 +107,7 @@ impl Streams {
         }
         self.opened.set(self.opened.get().wrapping_add(1));
         let slot_number = slot as u32;
-        let stream = Rc::new(Stream::new(slot_number, stream_name(slot_number, self.opened.get())));
+        let stream = Rc::new(Stream::new(slot_number, stream_id(slot_number, self.opened.get())));
         slots[slot] = Some(Rc::clone(&stream));
         Some(stream)
     }
@@ -117,14 +117,14 @@ impl Streams {
         self.slots.borrow().get(slot as usize).cloned().flatten()
     }
 
-    /// Frees a stream's slot once both its sides have ended and nothing can be answered on
-    /// it any more, so that a late answer never reaches a newer stream.
+    /// Frees a stream's slot once both its sides have ended and no request is outstanding, so that
+    /// a late response never reaches a newer stream.
     pub fn release(&self, stream: &Stream) {
         if stream.closed.get()
             && stream.finished.get()
             && stream.pending.get() == 0
             && let Some(slot) = self.slots.borrow_mut().get_mut(stream.slot as usize)
-            && slot.as_ref().is_some_and(|held| held.name == stream.name)
+            && slot.as_ref().is_some_and(|held| held.id == stream.id)
         {
             *slot = None;
         }
@@ -135,7 +135,7 @@ impl Streams {
         self.slots.borrow().iter().flatten().for_each(each);
     }
 
-    /// Whether a frame of any has been unfinished for longer than allowed.
+    /// Whether a frame of any stream has been unfinished for longer than allowed.
     pub fn is_stalled(&self, now_us: u64, allowed_us: u64) -> bool {
         self.slots.borrow().iter().flatten().any(|stream| stream.is_stalled(now_us, allowed_us))
     }
@@ -144,8 +144,8 @@ impl Streams {
 const STREAM_BITS: u32 = STREAMS_MAX.ilog2();
 const STAMP_UNIT_US: u64 = 16;
 
-/// Packs a stream slot and the moment of arrival (16 us units, 67 s range) into
-/// the waiter's stream field, which the engine carries without looking at it.
+/// Packs a stream slot and the time of arrival (16 us units, 67 s range) into the waiter's stream
+/// field, which the engine carries without looking at it.
 pub fn stamp_stream(slot: u32, now_us: u64) -> u32 {
     slot | ((now_us / STAMP_UNIT_US) as u32) << STREAM_BITS
 }
@@ -155,9 +155,9 @@ pub fn stream_slot(stamped: u32) -> u32 {
     stamped & (STREAMS_MAX - 1)
 }
 
-/// Names the `opened`th stream of a connection, in `slot`. No other one that the
-/// connection opens within four million has the same name.
-pub fn stream_name(slot: u32, opened: u32) -> u32 {
+/// Returns the ID of a connection's `opened`th stream, in `slot`. It is unique among four million
+/// consecutive streams.
+pub fn stream_id(slot: u32, opened: u32) -> u32 {
     slot | opened << STREAM_BITS
 }
 
@@ -188,7 +188,7 @@ mod tests {
             (400, true, true, true),
             (970, true, false, false),
         ] {
-            stream.has_read(completed, unfinished, at);
+            stream.record_read(completed, unfinished, at);
             assert_eq!(streams.is_stalled(1_000, 500), stalled, "{at}");
         }
     }
@@ -216,13 +216,13 @@ mod tests {
         streams.release(&first);
         let next = streams.open().unwrap();
         assert_eq!(next.slot, first.slot);
-        assert_ne!(next.name, first.name, "an event for the first must not reach it");
+        assert_ne!(next.id, first.id, "an event for the first must not reach it");
         streams.release(&first);
         assert!(streams.get(0).is_some(), "not its slot any more");
     }
 
     #[test]
-    fn streams_that_no_answer_could_find_are_not_opened() {
+    fn no_stream_is_opened_without_a_free_slot() {
         let streams = Streams::default();
         for slot in 0..STREAMS_MAX {
             assert_eq!(streams.open().unwrap().slot, slot);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamped_stream_tells_slot_and_age() {
+    fn a_stamp_encodes_slot_and_age() {
         for (slot, at, later) in [(0, 0, 160), (1023, 5_000_000, 16), (7, 1 << 40, 32)] {
             let stamped = stamp_stream(slot, at);
             assert_eq!(stream_slot(stamped), slot);

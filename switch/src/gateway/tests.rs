@@ -1,4 +1,4 @@
-//! Tests of the front on loopback, without a worker. They inspect the batches meant for the worker.
+//! Tests of the gateway server on loopback. No worker runs; they inspect the batches for it.
 
 mod prehash;
 mod service_accounts;
@@ -25,11 +25,11 @@ use crate::serve::testing::{self, Cluster, Node, eventually_async};
 use crate::tls::{Credentials, EndpointKeys};
 
 const OUTSTANDING_MAX: usize = 8;
-/// Batches that the worker, which does not run, has room for.
+/// The capacity of the worker's queue, in batches.
 const BATCHES: usize = 2;
 
 struct Site {
-    front: Rc<Front>,
+    server: Rc<GatewayServer>,
     exchange: Arc<Exchange>,
     endpoint: quinn::Endpoint,
     client: quinn::Endpoint,
@@ -68,20 +68,20 @@ impl Site {
         let mut config = cluster.config(1).clone();
         config.gateways[0].trust_certificate = true;
         config.gateways.extend((2..=gateways).map(|number| GatewayEntry {
-            number,
+            id: number,
             name: format!("gw-{number}"),
             trust_certificate: true,
             trust_caller_address: false,
-            front: false,
+            api_server: false,
             checkout_events: false,
         }));
         let mut shared = Node::shared(&config);
         let net_wake = Arc::new(tokio::sync::Notify::new());
         let exchange = Arc::new(Exchange::new(BATCHES, storage::Notify::new().unwrap(), net_wake));
         shared.exchange = Arc::clone(&exchange);
-        let front = testing::net(&config, &shared, outstanding_max, None).front;
-        front.merchants.directory.borrow_mut().put(&merchant());
-        tokio::task::spawn_local(Rc::clone(&front.inbox).run());
+        let server = testing::net(&config, &shared, outstanding_max, None).server;
+        server.merchants.directory.borrow_mut().put(&merchant());
+        tokio::task::spawn_local(Rc::clone(&server.inbox).run());
         let keys = EndpointKeys::load_or_create(&config.data_dir).unwrap();
         let endpoint = quinn::Endpoint::new(
             tls::gateway_endpoint(&config.gateway, &keys),
@@ -97,35 +97,35 @@ impl Site {
         let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
         let mut client = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
         client.set_default_client_config(quinn::ClientConfig::new(Arc::new(crypto)));
-        Self { front, exchange, endpoint, client }
+        Self { server, exchange, endpoint, client }
     }
 
     fn serve(&self) {
-        tokio::task::spawn_local(Rc::clone(&self.front).run(self.endpoint.clone()));
+        tokio::task::spawn_local(Rc::clone(&self.server).run(self.endpoint.clone()));
     }
 
     async fn connect(&self) -> quinn::Connection {
         let address = self.endpoint.local_addr().unwrap();
-        let name = &self.front.config.this_site().server_name;
+        let name = &self.server.config.this_site().server_name;
         self.client.connect(address, name).unwrap().await.unwrap()
     }
 
-    /// Connections of gateways by their numbers, as `serve` registers them.
+    /// Connections of gateways by their IDs, as `serve` registers them.
     async fn registered(&self, gateways: &[u16]) -> Vec<Rc<Connection>> {
         let accept = async { self.endpoint.accept().await.unwrap().await.unwrap() };
         let (quic, _client) = tokio::join!(accept, self.connect());
         let register = |&gateway: &u16| {
             let peer = Peer {
                 trusted: true,
-                ..self.front.judge(&quic, quic.remote_address().ip()).unwrap().0
+                ..self.server.authenticate(&quic, quic.remote_address().ip()).unwrap().0
             };
-            self.front.connections.register(|id| self.front.connection(id, peer, gateway, &quic))
+            self.server.connections.register(|id| self.server.connection(id, peer, gateway, &quic))
         };
         gateways.iter().map(register).collect()
     }
 
     /// Removes the queued batches and returns the items that the worker would get.
-    fn handed_in(&self) -> Vec<Item> {
+    fn worker_items(&self) -> Vec<Item> {
         let mut items = Vec::new();
         while let Some(mut batch) = self.exchange.pop() {
             items.extend(batch.items.drain(..).map(|(_, item)| item));
@@ -134,12 +134,12 @@ impl Site {
         items
     }
 
-    /// As `read` does it.
-    fn take(&self, connection: &Rc<Connection>, stream: &Rc<Stream>, frame: &[u8]) -> bool {
-        self.take_at(connection, stream, frame, clock::now())
+    /// Handles a frame as `read` does.
+    fn handle(&self, connection: &Rc<Connection>, stream: &Rc<Stream>, frame: &[u8]) -> bool {
+        self.handle_at(connection, stream, frame, clock::now())
     }
 
-    fn take_at(
+    fn handle_at(
         &self,
         connection: &Rc<Connection>,
         stream: &Rc<Stream>,
@@ -148,7 +148,7 @@ impl Site {
     ) -> bool {
         let (head, body) = frame.split_first_chunk::<HEADER_LEN>().unwrap();
         let header = Header::decode(head).unwrap();
-        request::frame(&self.front, connection, stream, header, body, None, now)
+        request::handle_frame(&self.server, connection, stream, header, body, None, now)
     }
 }
 
@@ -165,7 +165,7 @@ fn query(correlation: u64) -> Vec<u8> {
     frame
 }
 
-/// A pay whose body the test may spoil.
+/// A pay request that the test may make invalid.
 fn pay(payer_token: &str, method: Method) -> Pay<'_> {
     Pay {
         mch_id: mch_id(),
@@ -216,12 +216,12 @@ fn event(event_id: u64) -> Event {
 }
 
 /// The one order reply in a stream's buffer, which it leaves empty.
-fn told(stream: &Stream) -> OrderReply {
-    told_with_field(stream).0
+fn take_reply(stream: &Stream) -> OrderReply {
+    take_reply_and_field(stream).0
 }
 
-/// The same, and the field at fault.
-fn told_with_field(stream: &Stream) -> (OrderReply, Option<String>) {
+/// As [`take_reply`], and also returns the invalid field.
+fn take_reply_and_field(stream: &Stream) -> (OrderReply, Option<String>) {
     let bytes = stream.buffer.take();
     let (head, body) = bytes.split_first_chunk::<HEADER_LEN>().expect("an answer");
     assert_eq!(Header::decode(head).unwrap().length as usize, body.len());
@@ -235,10 +235,10 @@ fn with_site(test: impl AsyncFnOnce(Site)) {
 }
 
 fn with_gateways(gateways: u16, test: impl AsyncFnOnce(Site)) {
-    with_room(OUTSTANDING_MAX, gateways, test);
+    with_capacity(OUTSTANDING_MAX, gateways, test);
 }
 
-fn with_room(outstanding_max: usize, gateways: u16, test: impl AsyncFnOnce(Site)) {
+fn with_capacity(outstanding_max: usize, gateways: u16, test: impl AsyncFnOnce(Site)) {
     let cluster = Cluster::new(1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let local = tokio::task::LocalSet::new();
@@ -246,9 +246,9 @@ fn with_room(outstanding_max: usize, gateways: u16, test: impl AsyncFnOnce(Site)
 }
 
 #[test]
-fn who_was_told_to_go_is_waited_for_only_while_something_is_unanswered() {
+fn a_draining_connection_stays_open_only_for_pending_requests() {
     let second = 1_000_000;
-    for (told_us, in_flight, ended) in [
+    for (elapsed_us, in_flight, ended) in [
         (0, 0, false),
         (2 * second, 0, false),
         (2 * second + 1, 0, true),
@@ -256,36 +256,36 @@ fn who_was_told_to_go_is_waited_for_only_while_something_is_unanswered() {
         (10 * second, 1, false),
         (10 * second + 1, 1, true),
     ] {
-        assert_eq!(has_had_its_time(told_us, in_flight), ended, "{told_us} {in_flight}");
+        assert_eq!(is_grace_over(elapsed_us, in_flight), ended, "{elapsed_us} {in_flight}");
     }
 }
 
 /// The streams that arrive with the end of a connection are read after it was forgotten.
 #[test]
-fn what_is_read_of_a_connection_that_is_gone_leaves_nothing_behind() {
+fn frames_of_a_closed_connection_are_ignored() {
     with_site(async |site| {
         let connections = site.registered(&[1, 1]).await;
         for (connection, forgotten) in connections.iter().zip([true, false]) {
             let stream = connection.streams.open().unwrap();
-            assert!(!site.take(connection, &stream, &query(1)));
-            assert_eq!((site.front.load.outstanding.get(), connection.of_gateway.get()), (1, 1));
+            assert!(!site.handle(connection, &stream, &query(1)));
+            assert_eq!((site.server.load.outstanding.get(), connection.gateway_load.get()), (1, 1));
             if forgotten {
-                site.front.forget(connection);
+                site.server.forget(connection);
             } else {
                 // Closed by us, and not forgotten yet.
                 connection.close(CloseCode::SlowPeer, "test");
             }
-            assert!(!site.take(connection, &stream, &query(2)));
-            assert!(!site.take(connection, &stream, &subscribe(3)));
+            assert!(!site.handle(connection, &stream, &query(2)));
+            assert!(!site.handle(connection, &stream, &subscribe(3)));
             assert!(!stream.subscribed.get());
             if !forgotten {
-                site.front.forget(connection);
+                site.server.forget(connection);
             }
-            assert_eq!((site.front.load.outstanding.get(), connection.of_gateway.get()), (0, 0));
+            assert_eq!((site.server.load.outstanding.get(), connection.gateway_load.get()), (0, 0));
         }
         let mut items = Vec::new();
         eventually_async("the batch is handed over", || {
-            items.extend(site.handed_in());
+            items.extend(site.worker_items());
             items.len() >= 4
         })
         .await;
@@ -294,63 +294,63 @@ fn what_is_read_of_a_connection_that_is_gone_leaves_nothing_behind() {
 }
 
 #[test]
-fn one_gateway_has_half_of_the_room_and_the_others_the_rest() {
+fn one_gateway_gets_at_most_half_of_the_capacity() {
     with_site(async |site| {
         let connections = site.registered(&[1, 1, 2]).await;
         let streams: Vec<_> = connections.iter().map(|it| it.streams.open().unwrap()).collect();
-        let ask = |at: usize, correlation: u64| {
-            let refused = site.take(&connections[at], &streams[at], &query(correlation));
-            refused.then(|| told(&streams[at]))
+        let send = |at: usize, correlation: u64| {
+            let rejected = site.handle(&connections[at], &streams[at], &query(correlation));
+            rejected.then(|| take_reply(&streams[at]))
         };
         for correlation in 0..OUTSTANDING_MAX as u64 / 2 {
-            assert!(ask(correlation as usize % 2, correlation).is_none());
+            assert!(send(correlation as usize % 2, correlation).is_none());
         }
         for at in [0, 1] {
-            let refused = ask(at, 100).expect("its half is used up, whatever the connection");
-            assert_eq!((refused.code, refused.state), (Code::Overloaded, OrderState::None));
-            assert!(refused.retry_after_ms > 0);
+            let rejected = send(at, 100).expect("its half is used up, whatever the connection");
+            assert_eq!((rejected.code, rejected.state), (Code::Overloaded, OrderState::None));
+            assert!(rejected.retry_after_ms > 0);
         }
         for correlation in 0..OUTSTANDING_MAX as u64 / 2 {
-            assert!(ask(2, correlation).is_none(), "the other gateway is served");
+            assert!(send(2, correlation).is_none(), "the other gateway is served");
         }
-        assert_eq!(site.front.load.outstanding.get(), OUTSTANDING_MAX);
-        // An answer makes room for its gateway, and so does the end of a connection.
+        assert_eq!(site.server.load.outstanding.get(), OUTSTANDING_MAX);
+        // A response frees capacity for its gateway, and so does the end of a connection.
         let waiter = Waiter {
             connection: connections[0].id,
             stream: streams[0].slot,
             kind: kind::QUERY,
             correlation: 0,
         };
-        let answer = Reply::rejection(waiter, Code::OrderNotFound, 0);
-        site.front.connections.answer(&answer, &[], 0);
-        assert_eq!(told(&streams[0]).code, Code::OrderNotFound);
-        assert!(ask(1, 101).is_none());
-        assert!(ask(1, 102).is_some());
-        site.front.forget(&connections[0]);
-        assert!(ask(1, 102).is_none());
-        assert_eq!(connections[1].of_gateway.get(), OUTSTANDING_MAX / 2);
+        let response = Reply::rejection(waiter, Code::OrderNotFound, 0);
+        site.server.connections.respond(&response, &[], 0);
+        assert_eq!(take_reply(&streams[0]).code, Code::OrderNotFound);
+        assert!(send(1, 101).is_none());
+        assert!(send(1, 102).is_some());
+        site.server.forget(&connections[0]);
+        assert!(send(1, 102).is_none());
+        assert_eq!(connections[1].gateway_load.get(), OUTSTANDING_MAX / 2);
     });
 }
 
 #[test]
-fn long_polls_leave_half_of_the_room_and_do_not_delay_a_stop() {
-    with_room(16, 2, async |site| {
+fn long_polls_leave_half_of_the_capacity_and_do_not_delay_a_stop() {
+    with_capacity(16, 2, async |site| {
         let connections = site.registered(&[1, 2]).await;
         let mut poll = query(1);
         LongPoll { hold_ms: 9, known_state: 2 }.encode(&mut poll);
         frame::end(&mut poll, 0);
         let send = |at: usize, count: usize| {
             let stream = connections[at].streams.open().unwrap();
-            assert!((0..count).all(|_| !site.take(&connections[at], &stream, &poll)));
+            assert!((0..count).all(|_| !site.handle(&connections[at], &stream, &poll)));
         };
-        site.front.load.draining.set(true);
+        site.server.load.draining.set(true);
         send(0, 1);
-        site.front.load.draining.set(false);
+        site.server.load.draining.set(false);
         send(0, 4);
         send(1, 4);
         let mut waits = Vec::new();
         eventually_async("the batch is handed over", || {
-            let items = site.handed_in();
+            let items = site.worker_items();
             waits.extend(items.iter().filter_map(Item::origin).map(|it| it.wait_us / 1000));
             waits.len() == 9
         })
@@ -360,19 +360,19 @@ fn long_polls_leave_half_of_the_room_and_do_not_delay_a_stop() {
 }
 
 #[test]
-fn long_polls_leave_room_on_their_connection() {
-    with_room(16, 1, async |site| {
+fn long_polls_leave_capacity_on_their_connection() {
+    with_capacity(16, 1, async |site| {
         let connections = site.registered(&[1]).await;
         let stream = connections[0].streams.open().unwrap();
         let mut poll = query(1);
         LongPoll { hold_ms: 9, known_state: 2 }.encode(&mut poll);
         frame::end(&mut poll, 0);
-        // By default, all that an HTTP server sends on one connection are held.
+        // By default, all polls that an HTTP server sends on one connection are held.
         connections[0].in_flight.set(crate::config::http::REQUESTS_PER_CLIENT as u32 - 1);
-        assert!((0..2).all(|_| !site.take(&connections[0], &stream, &poll)));
+        assert!((0..2).all(|_| !site.handle(&connections[0], &stream, &poll)));
         let mut waits = Vec::new();
         eventually_async("the batch is handed over", || {
-            let items = site.handed_in();
+            let items = site.worker_items();
             waits.extend(items.iter().filter_map(Item::origin).map(|it| it.wait_us / 1000));
             waits.len() == 2
         })
@@ -382,34 +382,34 @@ fn long_polls_leave_room_on_their_connection() {
 }
 
 #[test]
-fn a_gateway_that_is_alone_has_all_of_the_room() {
+fn a_single_gateway_gets_the_whole_capacity() {
     with_gateways(1, async |site| {
         let connection = site.registered(&[1]).await.remove(0);
         let stream = connection.streams.open().unwrap();
         for correlation in 0..OUTSTANDING_MAX as u64 {
-            assert!(!site.take(&connection, &stream, &query(correlation)));
+            assert!(!site.handle(&connection, &stream, &query(correlation)));
         }
-        assert!(site.take(&connection, &stream, &query(100)));
-        assert_eq!(told(&stream).code, Code::Overloaded);
+        assert!(site.handle(&connection, &stream, &query(100)));
+        assert_eq!(take_reply(&stream).code, Code::Overloaded);
     });
 }
 
 #[test]
-fn a_loaded_site_refuses_new_requests_and_lets_in_who_has_little() {
-    with_room(1_000, 2, async |site| {
+fn a_loaded_site_admits_only_gateways_with_few_requests() {
+    with_capacity(1_000, 2, async |site| {
         let connections = site.registered(&[1, 2]).await;
         let streams: Vec<_> = connections.iter().map(|it| it.streams.open().unwrap()).collect();
         let exchange = &site.exchange;
-        exchange.room.store(100, Ordering::Relaxed);
-        site.front.load.outstanding.set(200);
-        connections[0].of_gateway.set(150);
+        exchange.load_max.store(100, Ordering::Relaxed);
+        site.server.load.outstanding.set(200);
+        connections[0].gateway_load.set(150);
         for (waiting, taken) in [(100, [true, true]), (101, [false, true]), (126, [false; 2])] {
             exchange.begun.store(waiting, Ordering::Relaxed);
             for (at, taken) in taken.into_iter().enumerate() {
-                let refused = site.take(&connections[at], &streams[at], &query(7));
-                assert_eq!(refused, !taken, "gateway {at} while {waiting} wait");
-                if refused {
-                    assert_eq!(told(&streams[at]).code, Code::Overloaded);
+                let rejected = site.handle(&connections[at], &streams[at], &query(7));
+                assert_eq!(rejected, !taken, "gateway {at} while {waiting} wait");
+                if rejected {
+                    assert_eq!(take_reply(&streams[at]).code, Code::Overloaded);
                 }
             }
         }
@@ -419,18 +419,18 @@ fn a_loaded_site_refuses_new_requests_and_lets_in_who_has_little() {
 /// All HTTP callers are one gateway.
 #[test]
 fn a_loaded_site_sheds_a_gateways_busy_merchant_before_its_small_one() {
-    with_room(800, 1, async |site| {
+    with_capacity(800, 1, async |site| {
         let connection = site.registered(&[1]).await.remove(0);
         let stream = connection.streams.open().unwrap();
         let (other, mut small) = (MchId::parse(b"small").unwrap(), Vec::new());
         Pay { mch_id: other, ..pay("token", Method::Wallet) }.encode_frame(0, &mut small);
-        site.front.merchants.directory.borrow_mut().put(&Merchant { mch_id: other, ..merchant() });
+        site.server.merchants.directory.borrow_mut().put(&Merchant { mch_id: other, ..merchant() });
         let now = clock::now();
-        let takes = |frame: &[u8]| !site.take_at(&connection, &stream, frame, now);
+        let takes = |frame: &[u8]| !site.handle_at(&connection, &stream, frame, now);
         let flood = |count| (0..count).filter(|_| takes(&query(1))).count();
         assert!(flood(600) == 600 && takes(&small));
 
-        site.exchange.room.store(1_000, Ordering::Relaxed);
+        site.exchange.load_max.store(1_000, Ordering::Relaxed);
         site.exchange.begun.store(1_100, Ordering::Relaxed);
         assert!(flood(1) == 0 && takes(&small), "the worker's queue is full");
         site.exchange.begun.store(0, Ordering::Relaxed);
@@ -444,13 +444,13 @@ fn an_acknowledgement_counts_only_where_events_flow() {
         let connection = site.registered(&[1]).await.remove(0);
         let (other, stream) =
             (connection.streams.open().unwrap(), connection.streams.open().unwrap());
-        site.take(&connection, &other, &ack(7));
-        assert!(site.take(&connection, &stream, &subscribe(3)), "answered");
-        site.take(&connection, &stream, &ack(8));
-        site.take(&connection, &other, &ack(9));
+        site.handle(&connection, &other, &ack(7));
+        assert!(site.handle(&connection, &stream, &subscribe(3)), "answered");
+        site.handle(&connection, &stream, &ack(8));
+        site.handle(&connection, &other, &ack(9));
         let mut items = Vec::new();
         eventually_async("the batch is handed over", || {
-            items.extend(site.handed_in());
+            items.extend(site.worker_items());
             items.len() >= 2
         })
         .await;
@@ -461,11 +461,11 @@ fn an_acknowledgement_counts_only_where_events_flow() {
         else {
             panic!("{} items", items.len())
         };
-        let named = (connection.id, stream.name);
+        let named = (connection.id, stream.id);
         assert_eq!((subscriber.connection, subscriber.stream), named);
         assert_eq!((waiter.connection, waiter.stream), named);
         other.closed.set(true);
-        assert!(!site.take(&connection, &other, &subscribe(4)), "nobody would hear the events");
+        assert!(!site.handle(&connection, &other, &subscribe(4)), "nobody would hear the events");
         assert!(!other.subscribed.get());
     });
 }
@@ -475,21 +475,21 @@ fn a_full_stream_pauses_its_subscription_also_when_that_is_renewed() {
     with_site(async |site| {
         let connection = site.registered(&[1]).await.remove(0);
         let stream = connection.streams.open().unwrap();
-        site.take(&connection, &stream, &subscribe(3));
+        site.handle(&connection, &stream, &subscribe(3));
         let waiter =
-            Waiter { connection: connection.id, stream: stream.name, kind: 0, correlation: 3 };
+            Waiter { connection: connection.id, stream: stream.id, kind: 0, correlation: 3 };
         while connection.event(
             &waiter,
             &event(1),
             (&EventParts::default(), None),
-            &site.front.inbox,
+            &site.server.inbox,
             &mut Vec::new(),
         ) {}
         assert!(!connection.gone.get(), "events close no connection");
-        site.take(&connection, &stream, &subscribe(4));
+        site.handle(&connection, &stream, &subscribe(4));
         let mut items = Vec::new();
         eventually_async("the batch is handed over", || {
-            items.extend(site.handed_in());
+            items.extend(site.worker_items());
             !items.is_empty()
         })
         .await;
@@ -500,24 +500,24 @@ fn a_full_stream_pauses_its_subscription_also_when_that_is_renewed() {
 }
 
 #[test]
-fn a_paused_subscription_leaves_no_more_room_for_unread_answers() {
+fn a_paused_subscription_does_not_raise_the_limit_on_unread_responses() {
     with_site(async |site| {
         let connection = site.registered(&[1]).await.remove(0);
         let stream = connection.streams.open().unwrap();
         stream.subscribed.set(true);
         let waiter =
-            Waiter { connection: connection.id, stream: stream.name, kind: 0, correlation: 3 };
+            Waiter { connection: connection.id, stream: stream.id, kind: 0, correlation: 3 };
         while !stream.paused.get() {
             connection.event(
                 &waiter,
                 &event(1),
                 (&EventParts::default(), None),
-                &site.front.inbox,
+                &site.server.inbox,
                 &mut Vec::new(),
             );
         }
-        for (answers, is_closed) in [(UNREAD_MAX, false), (1, true)] {
-            stream.buffer.borrow_mut().extend(std::iter::repeat_n(0, answers));
+        for (responses, is_closed) in [(UNREAD_MAX, false), (1, true)] {
+            stream.buffer.borrow_mut().extend(std::iter::repeat_n(0, responses));
             connection.bound_unread(&stream);
             assert_eq!(connection.gone.get(), is_closed);
         }
@@ -533,7 +533,7 @@ fn a_subscription_ends_with_its_stream_and_its_events_reach_no_other() {
         let mut wait_for = async |what: &str, is_it: &dyn Fn(&Item) -> bool| {
             let mut found = None;
             eventually_async(what, || {
-                items.extend(site.handed_in());
+                items.extend(site.worker_items());
                 found = items.iter().position(is_it);
                 found.is_some()
             })
@@ -563,16 +563,16 @@ fn a_subscription_ends_with_its_stream_and_its_events_reach_no_other() {
                 unreachable!()
             };
             assert_eq!((connection, stream), (waiter.connection, waiter.stream));
-            // Then the server finishes its side: the answer, and no more.
-            let answer = recv.read_to_end(1_000).await.unwrap();
-            assert_eq!(answer.len(), HEADER_LEN + 2);
+            // Then the server finishes its side: the response, and no more.
+            let response = recv.read_to_end(1_000).await.unwrap();
+            assert_eq!(response.len(), HEADER_LEN + 2);
             ended.push(waiter);
         }
         assert_eq!(stream_slot(ended[0].stream), stream_slot(ended[1].stream), "one slot");
         assert_ne!(ended[0].stream, ended[1].stream);
 
-        // An event that was under way finds its slot taken by another subscription.
-        let connection = site.front.connections.all().remove(0);
+        // An event that was in flight finds its slot taken by another subscription.
+        let connection = site.server.connections.all().remove(0);
         let stream = connection.streams.open().unwrap();
         stream.subscribed.set(true);
         assert_eq!(stream.slot, stream_slot(ended[0].stream));
@@ -582,30 +582,30 @@ fn a_subscription_ends_with_its_stream_and_its_events_reach_no_other() {
                 waiter,
                 &event(1),
                 (&EventParts::default(), None),
-                &site.front.inbox,
+                &site.server.inbox,
                 &mut dirty
             ));
         }
         assert!(stream.buffer.borrow().is_empty() && dirty.is_empty());
-        let waiter = Waiter { stream: stream.name, ..ended[0] };
+        let waiter = Waiter { stream: stream.id, ..ended[0] };
         for moved in [None, Some(Moved(60))] {
             assert!(connection.event(
                 &waiter,
                 &event(1),
                 (&EventParts { moved, ..EventParts::default() }, None),
-                &site.front.inbox,
+                &site.server.inbox,
                 &mut dirty
             ));
             let frame = stream.buffer.take();
-            let (told, parts) = Event::decode_with_parts(&frame[HEADER_LEN..]).unwrap();
-            assert_eq!((told, Moved::of(parts)), (event(1), moved));
+            let (sent, parts) = Event::decode_with_parts(&frame[HEADER_LEN..]).unwrap();
+            assert_eq!((sent, Moved::of(parts)), (event(1), moved));
         }
         stream.subscribed.set(false);
         assert!(!connection.event(
             &waiter,
             &event(1),
             (&EventParts::default(), None),
-            &site.front.inbox,
+            &site.server.inbox,
             &mut dirty
         ));
         assert!(stream.buffer.borrow().is_empty(), "unsubscribed meanwhile");
@@ -613,17 +613,17 @@ fn a_subscription_ends_with_its_stream_and_its_events_reach_no_other() {
 }
 
 #[test]
-fn what_has_waited_too_long_behind_others_is_refused_unread() {
+fn a_request_that_waited_too_long_is_rejected_without_decoding() {
     with_site(async |site| {
         let connections = site.registered(&[1]).await;
         let stream = connections[0].streams.open().unwrap();
-        let (read, wait_us) = (clock::now(), site.front.config.worker.queue_delay_max_ms * 1_000);
+        let (read, wait_us) = (clock::now(), site.server.config.worker.queue_delay_max_ms * 1_000);
         stream.read_us.set(read.mono_us);
-        for (waited_us, refused) in [(wait_us * 3 / 4, false), (wait_us * 3 / 4 + 1, true)] {
+        for (waited_us, rejected) in [(wait_us * 3 / 4, false), (wait_us * 3 / 4 + 1, true)] {
             let now = Now { mono_us: read.mono_us + waited_us, ..read };
-            assert_eq!(site.take_at(&connections[0], &stream, &query(1), now), refused);
+            assert_eq!(site.handle_at(&connections[0], &stream, &query(1), now), rejected);
         }
-        assert_eq!(told(&stream).code, Code::Overloaded);
+        assert_eq!(take_reply(&stream).code, Code::Overloaded);
     });
 }
 
@@ -632,7 +632,7 @@ fn what_has_waited_too_long_behind_others_is_refused_unread() {
 #[test]
 fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
     const QUERIES: usize = 2_000;
-    with_room(2 * QUERIES, 1, async |site| {
+    with_capacity(2 * QUERIES, 1, async |site| {
         let accept = async { site.endpoint.accept().await.unwrap().await.unwrap() };
         let (quic, client) = tokio::join!(accept, site.connect());
         let (mut send, _recv) = client.open_bi().await.unwrap();
@@ -642,11 +642,11 @@ fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
         send.finish().unwrap();
         // All of it has arrived, and none has been read yet.
         send.stopped().await.unwrap();
-        let (peer, gateway) = site.front.judge(&quic, quic.remote_address().ip()).unwrap();
-        let register = |id| site.front.connection(id, peer, gateway, &quic);
-        let connection = site.front.connections.register(register);
+        let (peer, gateway) = site.server.authenticate(&quic, quic.remote_address().ip()).unwrap();
+        let register = |id| site.server.connection(id, peer, gateway, &quic);
+        let connection = site.server.connections.register(register);
         let (send, recv) = quic.accept_bi().await.unwrap();
-        site.front.open_stream(&connection, send, recv);
+        site.server.open_stream(&connection, send, recv);
         eventually_async("a batch leaves", || site.exchange.waiting() > 0).await;
         let first = site.exchange.pop().unwrap().items.len();
         let most = turns::BYTES_PER_TURN / query(0).len() + 1;
@@ -654,7 +654,7 @@ fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
     });
 }
 
-/// An acknowledgement cannot be refused, so a stream that brings too many is not read.
+/// An acknowledgement cannot be rejected, so a stream that brings too many is not read.
 #[test]
 fn acknowledgements_wait_while_the_worker_does_not_take_them() {
     const ACKS: u64 = 100_000;
@@ -669,12 +669,12 @@ fn acknowledgements_wait_while_the_worker_does_not_take_them() {
             }
             send.finish().unwrap();
         });
-        eventually_async("the worker is behind", || site.front.inbox.is_crowded()).await;
+        eventually_async("the worker is behind", || site.server.inbox.is_half_full()).await;
         // Leave time for excess items to arrive if backpressure fails.
         tokio::time::sleep(Duration::from_millis(500)).await;
         let (mut next, mut most) = (0, 0);
         eventually_async("all of them come", || {
-            let items = site.handed_in();
+            let items = site.worker_items();
             most = most.max(items.len());
             for item in items {
                 if let Item::Input(Input::EventAck { event_id, .. }) = item {
@@ -686,32 +686,32 @@ fn acknowledgements_wait_while_the_worker_does_not_take_them() {
         })
         .await;
         written.await.unwrap();
-        // The batches of the queue, each half full and what one piece of a stream holds.
-        let window = site.front.config.gateway.stream_receive_window_kib as usize * 1024;
+        // Each queued batch holds at most half its capacity, plus one piece of a stream.
+        let window = site.server.config.gateway.stream_receive_window_kib as usize * 1024;
         let batch = crate::queues::inbox::ITEMS_MAX / 2 + window / ack(0).len();
         assert!(most <= BATCHES * batch, "{most} at once");
     });
 }
 
-/// The front's own answers are bounded like those of the worker.
+/// The server's own responses are bounded like the worker's.
 #[test]
-fn who_reads_no_answers_of_the_front_is_closed() {
+fn a_gateway_that_reads_no_responses_is_closed() {
     with_site(async |site| {
         site.serve();
         let (quic, bystander) = (site.connect().await, site.connect().await);
         let (mut send, _unread) = quic.open_bi().await.unwrap();
         // A ping, a kind that does not exist, and a query that cannot be read.
-        let mut asked = Vec::new();
-        Ping { token: 7 }.encode_frame(1, &mut asked);
+        let mut requests = Vec::new();
+        Ping { token: 7 }.encode_frame(1, &mut requests);
         for kind in [0x77, kind::QUERY] {
-            asked.extend([0, 0, 0, 0, kind, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
+            requests.extend([0, 0, 0, 0, kind, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
         }
-        let many = asked.repeat(1_000);
-        // Far more than all windows between here and there.
+        let many = requests.repeat(1_000);
+        // This is far more than all flow-control windows hold.
         let (mut sent, mut highest) = (0, 0);
         while sent < 32 << 20 && send.write_all(&many).await.is_ok() {
             sent += many.len();
-            for connection in site.front.connections.all() {
+            for connection in site.server.connections.all() {
                 connection.streams.each(|it| highest = highest.max(it.buffer.borrow().len()));
             }
         }
@@ -720,18 +720,18 @@ fn who_reads_no_answers_of_the_front_is_closed() {
             panic!("closed otherwise, {sent} bytes sent")
         };
         assert_eq!(close.error_code, CloseCode::SlowPeer.wire().into());
-        // The buffer may exceed the bound by the answers to one piece of a stream.
+        // The buffer may exceed the bound by the responses to one piece of a stream.
         assert!(highest <= 2 * UNREAD_MAX, "{highest} bytes unread");
         let (mut send, mut recv) = bystander.open_bi().await.unwrap();
-        send.write_all(&asked).await.unwrap();
+        send.write_all(&requests).await.unwrap();
         send.finish().unwrap();
-        let answers = recv.read_to_end(1_000).await.unwrap();
-        assert!(answers.len() > 3 * HEADER_LEN, "others are served");
+        let responses = recv.read_to_end(1_000).await.unwrap();
+        assert!(responses.len() > 3 * HEADER_LEN, "others are served");
     });
 }
 
 #[test]
-fn a_refused_body_names_its_field_and_never_what_stood_in_it() {
+fn a_rejection_names_the_invalid_field_but_not_its_value() {
     with_site(async |site| {
         let connections = site.registered(&[1]).await;
         let stream = connections[0].streams.open().unwrap();
@@ -745,11 +745,11 @@ fn a_refused_body_names_its_field_and_never_what_stood_in_it() {
         ] {
             let mut spoiled = frame.clone();
             spoiled[HEADER_LEN + at] = value;
-            assert!(site.take(&connections[0], &stream, &spoiled));
-            let (reply, named) = told_with_field(&stream);
+            assert!(site.handle(&connections[0], &stream, &spoiled));
+            let (reply, named) = take_reply_and_field(&stream);
             assert_eq!((reply.code, reply.state), (code, OrderState::None));
             assert_eq!(named.as_deref(), Some(field));
         }
-        assert!(!site.take(&connections[0], &stream, &frame), "whole, it is the worker's");
+        assert!(!site.handle(&connections[0], &stream, &frame), "whole, it is the worker's");
     });
 }

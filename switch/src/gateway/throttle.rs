@@ -1,34 +1,34 @@
 //! Tells gateways to send less when the network thread stays behind.
 //!
-//! A refusal costs that thread up to a fifth of a payment, so refusals alone cannot protect it.
+//! A rejection costs that thread up to a fifth of a payment, so rejections alone cannot protect it.
 //! Also, a gateway with a full window queues requests where no site sees their age. So the site
-//! announces how many unanswered requests it can use, and the gateway refuses the rest itself.
+//! announces how many outstanding requests it can use, and the gateway rejects the rest itself.
 //!
 //! The first throttle allows as long a queue as the site itself would accept. The queue shrinks
 //! only while requests wait too long, and the throttle ends when it has grown back.
 //!
-//! Pure: time and counts come from outside.
+//! The module does no I/O: the caller supplies times and counts.
 
 use protocol::message::Throttle;
 
 /// The span over which waits are averaged, microseconds.
 const SPAN_US: u64 = 100_000;
 /// This many spans with a queue mean overload. A busy host is slow for a second or two and then
-/// catches up: a throttle would turn that delay into refusals.
-const SPANS: u8 = 50;
+/// catches up: a throttle would turn that delay into rejections.
+const OVERLOAD_SPANS: u8 = 50;
 /// The weight of a span with a queue at over 1.5 times the usual rate: then load is the cause.
-const SURGE: u8 = 10;
+const SURGE_WEIGHT: u8 = 10;
 /// The usual rate is averaged over this time, microseconds.
 const USUAL_US: u64 = 50 * SPAN_US;
 /// A throttle lasts three spans, so two more can renew it. A stalled site renews nothing.
 const DURATION_US: u64 = 3 * SPAN_US;
 /// A mean wait above the longest accepted wait divided by this counts as a queue.
-const QUEUE: u64 = 50;
-/// The divisor for a mean wait that is too long. In overload an answer takes about four times that
+const QUEUE_DIVISOR: u64 = 50;
+/// The divisor for a mean wait that is too long. In overload a response takes about four times that
 /// mean, because log and channel work in larger batches. The slowest take twice as long again.
-const TOO_LONG: u64 = 12;
+const TOO_LONG_DIVISOR: u64 = 12;
 /// The divisor for the shortest queue. A shorter one makes batches small, which costs throughput.
-const SHORTEST: u64 = 8;
+const SHORTEST_DIVISOR: u64 = 8;
 
 /// How long requests wait for the network thread.
 #[derive(Debug, Default)]
@@ -36,12 +36,12 @@ pub struct Backlog {
     /// The longest accepted wait (`worker.queue_delay_max_ms`), microseconds.
     wait_us: u64,
     from_us: u64,
-    /// Frames since then, and the sum of their waits.
+    /// The frames in the current span, and the sum of their waits.
     frames: u64,
     waited_us: u64,
     /// Frames in a second, on average.
     usual_rate: u64,
-    /// Recent spans with a queue; one without halves it. It stays at [`SPANS`] during overload.
+    /// Counts spans with a queue; one without halves it. In overload it stays at its maximum.
     spans: u8,
     /// The queue that a throttle leaves, microseconds.
     queue_us: u64,
@@ -61,8 +61,8 @@ impl Backlog {
         Self { wait_us, queue_us: wait_us * 3 / 4, ..Self::default() }
     }
 
-    /// Records `frames` that waited `waited_us`. Returns the span that ended, unless all is calm.
-    pub(super) fn taken(&mut self, frames: u64, waited_us: u64, now_us: u64) -> Option<Span> {
+    /// Records `frames` that waited `waited_us`. Returns a finished span if queues are building.
+    pub(super) fn record(&mut self, frames: u64, waited_us: u64, now_us: u64) -> Option<Span> {
         let length_us = now_us.saturating_sub(self.from_us);
         let ended = (length_us >= SPAN_US).then(|| self.end_span(length_us)).flatten();
         self.frames += frames;
@@ -76,29 +76,29 @@ impl Backlog {
         let usual_rate = (self.usual_rate * (USUAL_US - weight) + rate * weight) / USUAL_US;
         let calm =
             Self { from_us: self.from_us + length_us, usual_rate, ..Self::new(self.wait_us) };
-        let queue_us = match mean_us > self.wait_us / TOO_LONG {
-            true => (self.queue_us * 3 / 5).max(self.wait_us / SHORTEST),
+        let queue_us = match mean_us > self.wait_us / TOO_LONG_DIVISOR {
+            true => (self.queue_us * 3 / 5).max(self.wait_us / SHORTEST_DIVISOR),
             false => (self.queue_us * 9 / 8).min(calm.queue_us),
         };
-        let spans = match mean_us > self.wait_us / QUEUE {
+        let spans = match mean_us > self.wait_us / QUEUE_DIVISOR {
             // The gateways have paused, or this host has.
             _ if length_us > DURATION_US => 0,
-            true if rate > usual_rate * 3 / 2 => SPANS.min(self.spans + SURGE),
-            true => SPANS.min(self.spans + 1),
-            false if self.spans < SPANS => self.spans / 2,
+            true if rate > usual_rate * 3 / 2 => OVERLOAD_SPANS.min(self.spans + SURGE_WEIGHT),
+            true => OVERLOAD_SPANS.min(self.spans + 1),
+            false if self.spans < OVERLOAD_SPANS => self.spans / 2,
             // The throttle itself may be why nothing waits.
-            false if queue_us < calm.queue_us => SPANS,
+            false if queue_us < calm.queue_us => OVERLOAD_SPANS,
             false => 0,
         };
         *self = if spans == 0 { calm } else { Self { spans, queue_us, ..calm } };
-        (spans > 0).then_some(Span { length_us, queue_us, is_overload: spans == SPANS })
+        (spans > 0).then_some(Span { length_us, queue_us, is_overload: spans == OVERLOAD_SPANS })
     }
 }
 
 impl Span {
     /// The throttle for a connection with `in_work` requests in progress and `taken` requests in
     /// this span. It allows those in progress plus the queue before them (Little's law), so a slow
-    /// payment service or a long round trip to the gateway does not reduce its throughput.
+    /// provider or a long round trip to the gateway does not reduce its throughput.
     pub(super) fn throttle(self, in_work: u32, taken: u64, round_trip_us: u64) -> Throttle {
         let queued = (taken * (self.queue_us + round_trip_us)).div_ceil(self.length_us).max(1);
         let in_flight_max = in_work.saturating_add(queued.try_into().unwrap_or(u32::MAX));
@@ -125,7 +125,7 @@ mod tests {
     #[derive(Debug, Default)]
     struct Seen {
         taken: u64,
-        kept_back: u64,
+        withheld: u64,
         longest_ms: u64,
         throttles: u64,
     }
@@ -136,7 +136,7 @@ mod tests {
             Self { backlog, now_ms: 0, queued: 0, taken: 0, throttle: (0, 0) }
         }
 
-        /// `capacity` is 100 at most, and 0 while the site stands still.
+        /// `capacity` is 100 at most, and 0 while the site is stalled.
         fn run(&mut self, ms: u64, offered: u64, capacity: u64) -> Seen {
             let mut seen = Seen::default();
             for _ in 0..ms {
@@ -145,7 +145,7 @@ mod tests {
                 let sent = offered.min(window.saturating_sub(self.queued));
                 let taken = capacity.min(self.queued + sent);
                 self.queued = self.queued + sent - taken;
-                seen.kept_back += offered - sent;
+                seen.withheld += offered - sent;
                 seen.taken += taken;
                 seen.longest_ms = seen.longest_ms.max(self.queued / 100);
                 seen.throttles += u64::from(taken > 0 && self.take(taken));
@@ -157,13 +157,13 @@ mod tests {
         fn take(&mut self, frames: u64) -> bool {
             self.taken += frames;
             let waited_us = self.queued * MS / 100;
-            let Some(span) = self.backlog.taken(frames, waited_us, self.now_ms * MS) else {
+            let Some(span) = self.backlog.record(frames, waited_us, self.now_ms * MS) else {
                 return false;
             };
-            let told = span.throttle(0, std::mem::take(&mut self.taken), 0);
+            let limit = span.throttle(0, std::mem::take(&mut self.taken), 0);
             if span.is_overload {
-                let until_ms = self.now_ms + u64::from(told.duration_ms);
-                self.throttle = (told.in_flight_max.into(), until_ms);
+                let until_ms = self.now_ms + u64::from(limit.duration_ms);
+                self.throttle = (limit.in_flight_max.into(), until_ms);
             }
             span.is_overload
         }
@@ -181,12 +181,12 @@ mod tests {
     }
 
     #[test]
-    fn a_site_that_stands_still_for_moments_keeps_nothing_back() {
+    fn short_stalls_withhold_no_requests() {
         for (still_ms, runs_ms, offered) in [(25, 225, 80), (70, 930, 60)] {
             let mut site = Site::new();
             for _ in 0..40 {
-                assert_eq!(site.run(still_ms, offered, 0).kept_back, 0);
-                assert_eq!(site.run(runs_ms, offered, 100).kept_back, 0, "{still_ms} ms");
+                assert_eq!(site.run(still_ms, offered, 0).withheld, 0);
+                assert_eq!(site.run(runs_ms, offered, 100).withheld, 0, "{still_ms} ms");
             }
         }
     }
@@ -206,9 +206,9 @@ mod tests {
     fn the_throttle_ends_with_the_overload() {
         let mut site = Site::new();
         site.run(3_000, 300, 100);
-        assert_eq!(site.run(2_500, 50, 100).kept_back, 0);
+        assert_eq!(site.run(2_500, 50, 100).withheld, 0);
         assert_eq!(site.run(1_000, 50, 100).throttles, 0);
-        assert_eq!(site.run(10, 700, 100).kept_back, 0, "a burst is taken again");
+        assert_eq!(site.run(10, 700, 100).withheld, 0, "a burst is taken again");
     }
 
     #[test]
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_at_a_slow_service_or_on_a_long_way_are_added() {
+    fn the_limit_allows_for_a_slow_provider_and_a_long_round_trip() {
         let span = Span { length_us: 100 * MS, queue_us: 20 * MS, is_overload: true };
         assert_eq!(span.throttle(0, 1_000, 0).in_flight_max, 200);
         assert_eq!(span.throttle(3_000, 1_000, 0).in_flight_max, 3_200);

@@ -1,14 +1,14 @@
-//! Shares the network thread's turns among the gateways' streams.
+//! Shares each *turn* (one pass over the network thread's tasks) among the gateways' streams.
 //!
-//! A payment needs seven turns of the thread on its way through the site. So a turn must not grow
-//! with the gateways' backlog, on however many streams. Excess requests wait here in arrival order,
-//! where their age is known and refusing them is cheap.
+//! A payment needs seven turns of the thread to pass through the site. So a turn must not grow with
+//! the gateways' backlog, on however many streams. Excess requests wait here in arrival order,
+//! where their age is known and rejecting them is cheap.
 
 use tokio::sync::{Notify, Semaphore};
 
-/// Bytes of all streams that are taken in one turn: some 300 payments.
+/// The bytes that all streams together may process in one turn: about 300 payments.
 pub(super) const BYTES_PER_TURN: usize = 64 << 10;
-/// The most that one stream gets before it is the next one's turn.
+/// The most bytes that one stream processes before the next stream runs.
 const SHARE_MAX: usize = 4 << 10;
 
 /// The byte budget of the current turn.
@@ -25,14 +25,14 @@ impl Default for Turns {
 
 impl Turns {
     /// Waits for a stream's turn and returns how many of `bytes` it may process. Late requests are
-    /// only refused, so they use none of the budget. In overload most requests that waited are
+    /// only rejected, so they use none of the budget. In overload most requests that waited are
     /// late, and they would otherwise leave little for the others.
     pub(super) async fn share(&self, bytes: usize, is_late: impl Fn() -> bool) -> usize {
         if is_late() {
             return bytes;
         }
         let share = bytes.min(SHARE_MAX);
-        self.take(share).await;
+        self.acquire(share).await;
         if !is_late() {
             return share;
         }
@@ -40,8 +40,8 @@ impl Turns {
         bytes
     }
 
-    /// Waits until so many bytes may be taken.
-    async fn take(&self, bytes: usize) {
+    /// Waits until the turn's budget allows `bytes`.
+    async fn acquire(&self, bytes: usize) {
         if self.bytes.available_permits() == BYTES_PER_TURN {
             self.begun.notify_one();
         }
@@ -85,7 +85,7 @@ mod tests {
             for _ in 0..1_000 {
                 let shared = Rc::clone(&shared);
                 spawn_local(async move {
-                    shared.0.take(SHARE_MAX).await;
+                    shared.0.acquire(SHARE_MAX).await;
                     shared.1.update(|taken| taken + SHARE_MAX);
                 });
             }
@@ -103,7 +103,7 @@ mod tests {
     fn streams_that_became_late_in_the_queue_leave_the_turn_to_others() {
         let mut context = Context::from_waker(Waker::noop());
         let (turns, late) = (Turns::default(), Cell::new(false));
-        assert!(pin!(turns.take(BYTES_PER_TURN)).poll(&mut context).is_ready());
+        assert!(pin!(turns.acquire(BYTES_PER_TURN)).poll(&mut context).is_ready());
         let stream = |_| Box::pin(turns.share(2 * SHARE_MAX, || late.get()));
         let mut ahead: Vec<_> = (0..100).map(stream).collect();
         assert!(ahead.iter_mut().all(|stream| stream.as_mut().poll(&mut context).is_pending()));
@@ -130,7 +130,7 @@ mod tests {
             for _ in 0..10 {
                 for _ in 0..BYTES_PER_TURN / SHARE_MAX - 1 {
                     let mut context = Context::from_waker(Waker::noop());
-                    assert!(pin!(turns.take(SHARE_MAX)).poll(&mut context).is_ready());
+                    assert!(pin!(turns.acquire(SHARE_MAX)).poll(&mut context).is_ready());
                 }
                 for _ in 0..3 {
                     yield_now().await;

@@ -17,7 +17,9 @@ use crate::admin::finance::statement::{StatementQuery, SumsQuery};
 use crate::bills::copies::Copies;
 use crate::bills::results::{Acceptance, Results};
 use crate::bills::runner::Runner;
-use crate::bills::{Account, Accounts, Desk, Trouble, saved, stored_bill, sums, uploads};
+use crate::bills::{
+    Account, Accounts, ReconcileError, Reconciler, saved, stored_bill, sums, uploads,
+};
 use crate::channel::bill::Layout;
 use crate::clock;
 use crate::engine::RejectKind;
@@ -57,10 +59,10 @@ impl BillFiles {
             None if outcome.unfinished => BillState::Unfinished,
             None => BillState::Matched,
         };
-        let (service, account) = (results.service.clone(), results.account.clone());
+        let (provider, account) = (results.provider.clone(), results.account.clone());
         let acceptance = |Acceptance { at, by, note }| BillAcceptance { at_ms: at, by, note };
         BillDay {
-            id: BillId { site: self.site, service, account, day: day.to_string() },
+            id: BillId { site: self.site, provider, account, day: day.to_string() },
             state,
             differences: outcome.differences,
             fingerprint: outcome.fingerprint,
@@ -70,7 +72,7 @@ impl BillFiles {
 
     /// Validates the ID before any part of it enters a path.
     fn find(&self, id: &BillId) -> Result<(Account, Day, BillDay), BillError> {
-        let layout = Layout::of(&id.service).ok_or(BillError::NotFound)?;
+        let layout = Layout::of(&id.provider).ok_or(BillError::NotFound)?;
         let account = Accounts::default().named(layout, &id.account);
         let account = account.map_err(|_| BillError::NotFound)?;
         let day: Day = id.day.parse().map_err(|_| BillError::NotFound)?;
@@ -80,8 +82,8 @@ impl BillFiles {
         Ok((account, day, result))
     }
 
-    fn lost_file(&self, service: &str) -> Result<(&'static Layout, PathBuf), BillError> {
-        let layout = Layout::of(service).ok_or_else(|| {
+    fn lost_file(&self, provider: &str) -> Result<(&'static Layout, PathBuf), BillError> {
+        let layout = Layout::of(provider).ok_or_else(|| {
             RejectKind::BillInvalid.because("service: this provider has no bills")
         })?;
         Ok((layout, self.folder.with_file_name(format!("lost-{}.csv", layout.kind))))
@@ -146,13 +148,13 @@ impl BillStore for BillFiles {
         uploads::read(&self.folder).map_err(unavailable)
     }
 
-    fn find_lost(&self, service: &str) -> Result<ReconcileRun, BillError> {
-        let (layout, path) = self.lost_file(service)?;
+    fn find_lost(&self, provider: &str) -> Result<ReconcileRun, BillError> {
+        let (layout, path) = self.lost_file(provider)?;
         self.runner.find_lost(self.site, layout, path, now_ms())
     }
 
-    fn lost(&self, service: &str) -> Result<Vec<u8>, BillError> {
-        let (_, path) = self.lost_file(service)?;
+    fn lost(&self, provider: &str) -> Result<Vec<u8>, BillError> {
+        let (_, path) = self.lost_file(provider)?;
         std::fs::read(&path).map_err(|error| file_error(&path, &error))
     }
 
@@ -185,7 +187,7 @@ impl BillStore for BillFiles {
         let logged = acceptances::all(&self.settings);
         for logged in logged.iter().filter(|it| it.account == id.account && it.day == id.day) {
             // This only saves waiting for the watcher, which retries until it succeeds.
-            drop(Desk::copy_acceptance(&self.folder, logged, now_ms()));
+            drop(Reconciler::copy_acceptance(&self.folder, logged, now_ms()));
         }
         let (account, day, result) = self.find(id)?;
         let path = saved::path(&self.folder, &account.scope, day);
@@ -203,11 +205,15 @@ impl BillStore for BillFiles {
 
     fn accept(&self, request: &AcceptBillRequest, operator: &str) -> Result<(), BillError> {
         let (account, day, _) = self.find(&request.id)?;
-        let mut desk = Desk::try_open(&self.folder, account, now_ms()).map_err(desk_error)?;
-        if desk.fingerprint(day) != request.fingerprint {
+        let mut reconciler =
+            Reconciler::try_open(&self.folder, account, now_ms()).map_err(bill_error)?;
+        if reconciler.fingerprint(day) != request.fingerprint {
             return Err(BillError::Changed);
         }
-        desk.accept(day, operator.to_owned(), request.note.clone()).map(drop).map_err(desk_error)
+        reconciler
+            .accept(day, operator.to_owned(), request.note.clone())
+            .map(drop)
+            .map_err(bill_error)
     }
 }
 
@@ -226,10 +232,10 @@ fn unavailable(error: io::Error) -> BillError {
     BillError::Unavailable(error.to_string())
 }
 
-fn desk_error(trouble: Trouble) -> BillError {
-    match trouble {
-        Trouble::Refused(why) => RejectKind::BillResolved.because(why).into(),
-        Trouble::NotReady(why) => BillError::Unavailable(why),
+fn bill_error(error: ReconcileError) -> BillError {
+    match error {
+        ReconcileError::Rejected(why) => RejectKind::BillResolved.because(why).into(),
+        ReconcileError::NotReady(why) => BillError::Unavailable(why),
     }
 }
 

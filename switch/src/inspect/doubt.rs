@@ -1,28 +1,28 @@
-//! Lists the payments and refunds that are in doubt or wait for an operator, with the reasons.
+//! Lists the payments and refunds that are in doubt or waiting for an operator, with the reasons.
 
 use protocol::code::{Reason, RefundState};
 use protocol::id::{ChannelNo, ShortText};
 
-use super::sentences::{Teller, why_adoption_is_manual};
-use crate::admin::api::{CardIds, InDoubt, Said};
+use super::sentences::{Narrator, why_adoption_is_manual};
+use crate::admin::api::{CardIds, InDoubt, LatestEvidence};
 use crate::clock;
 use crate::engine::order::{AttemptState, Class, PayFlags};
 use crate::engine::{AttemptView, DoubtView, Engine, Progress, RefundView};
 
-/// The payments and refunds that are in doubt or wait for an operator, oldest payment first.
+/// Lists the payments and refunds in doubt or waiting for an operator, oldest payment first.
 pub fn in_doubt(engine: &Engine, limit: usize) -> Vec<InDoubt> {
-    engine.doubt_views(limit).into_iter().map(|doubt| item(engine, doubt)).collect()
+    engine.doubt_views(limit).into_iter().map(|doubt| entry(engine, doubt)).collect()
 }
 
-/// One entry of that list.
-pub fn item(engine: &Engine, doubt: DoubtView) -> InDoubt {
+/// Builds one entry of [`in_doubt`]'s list.
+pub fn entry(engine: &Engine, doubt: DoubtView) -> InDoubt {
     let now = clock::now();
-    let since = if doubt.monotonic { now.mono_us } else { now.wall_us };
+    let now_us = if doubt.monotonic { now.mono_us } else { now.wall_us };
     let order = &doubt.order;
     let refund = order.refunds.iter().find(|refund| refund.ordinal == doubt.ordinal);
     let attempt = order.attempts.last();
-    let of_charge = || attempt.map(|it| why_charge(it, &doubt));
-    let (cause, why) = refund.map(|it| why_refund(it, &doubt)).or_else(of_charge).unzip();
+    let cause_of_charge = || attempt.map(|it| charge_cause(it, &doubt));
+    let (cause, why) = refund.map(|it| refund_cause(it, &doubt)).or_else(cause_of_charge).unzip();
     let mut item = InDoubt {
         mch_id: order.mch_id.to_string(),
         out_trade_no: order.out_trade_no.to_string(),
@@ -32,16 +32,16 @@ pub fn item(engine: &Engine, doubt: DoubtView) -> InDoubt {
         channel: doubt.channel.to_string(),
         amount: refund.map_or(order.amount, |refund| refund.amount),
         currency: order.currency.to_string(),
-        age_s: since.saturating_sub(doubt.since_us) / 1_000_000,
+        age_s: now_us.saturating_sub(doubt.since_us) / 1_000_000,
         out_refund_no: refund.map(|refund| refund.out_refund_no.to_string()),
         kind: refund.map(|refund| refund.kind.name().to_owned()),
         reason: refund
             .map(|it| it.reason)
             .or(attempt.map(|it| it.reason))
             .map(|it| it.name().to_owned()),
-        said: match refund {
-            Some(refund) => said_of_refund(refund),
-            None => attempt.and_then(said_of_charge),
+        evidence: match refund {
+            Some(refund) => refund_result(refund),
+            None => attempt.and_then(describe_charge_status),
         },
         cause: cause.map(str::to_owned),
         why: why.unwrap_or_default(),
@@ -50,57 +50,60 @@ pub fn item(engine: &Engine, doubt: DoubtView) -> InDoubt {
         channel_name: doubt.channel_name,
         ..InDoubt::default()
     };
-    put_in_words(&mut item, &Teller::new(engine, doubt.order), doubt.ordinal);
+    add_instructions(&mut item, &Narrator::new(engine, doubt.order), doubt.ordinal);
     item
 }
 
-/// Adds what an operator needs at the service. `ordinal`: of the refund, or 0.
-fn put_in_words(item: &mut InDoubt, teller: &Teller, ordinal: u8) {
-    let order = &teller.order;
+/// Adds what an operator needs to check with the provider. `ordinal` is the refund's, or 0.
+fn add_instructions(item: &mut InDoubt, narrator: &Narrator, ordinal: u8) {
+    let order = &narrator.order;
     let refund = order.refunds.iter().find(|refund| refund.ordinal == ordinal);
-    let is_its = |attempt: &&AttemptView| refund.is_none_or(|it| it.attempt == attempt.ordinal);
-    let Some(attempt) = order.attempts.iter().rfind(is_its) else { return };
-    let (what, number, theirs, answered) = match refund {
-        Some(it) => (it.kind.label(), it.refund_no, it.channel_ref, teller.refund(it)),
-        None if teller.is_authorisation() => {
-            ("authorisation", attempt.charge_no, attempt.channel_ref, teller.attempt(attempt))
+    let is_relevant =
+        |attempt: &&AttemptView| refund.is_none_or(|it| it.attempt == attempt.ordinal);
+    let Some(attempt) = order.attempts.iter().rfind(is_relevant) else { return };
+    let (noun, outbound_id, channel_ref, response) = match refund {
+        Some(it) => (it.kind.label(), it.refund_no, it.channel_ref, narrator.refund(it)),
+        None if narrator.is_authorisation() => {
+            ("authorisation", attempt.charge_no, attempt.channel_ref, narrator.attempt(attempt))
         }
-        None => ("charge", attempt.charge_no, attempt.channel_ref, teller.attempt(attempt)),
+        None => ("charge", attempt.charge_no, attempt.channel_ref, narrator.attempt(attempt)),
     };
-    let channel = teller.channel(attempt.ordinal);
-    let id = |number: ChannelNo, trace: Option<u32>, at_ms: u64| match trace {
+    let channel = narrator.channel(attempt.ordinal);
+    let id = |outbound_id: ChannelNo, trace: Option<u32>, at_ms: u64| match trace {
         Some(trace) => format!("with {}", CardIds::new(trace, at_ms)),
-        None => number.to_string(),
+        None => outbound_id.to_string(),
     };
     let charge = id(attempt.charge_no, attempt.trace, attempt.began_ms);
-    let own = refund.map(|it| id(it.refund_no, it.trace, it.created_at_ms));
-    let mut look_up = match own.filter(|own| *own != charge) {
-        Some(own) => format!("At {channel}, look up the {what} {own} of the charge {charge}"),
-        None => format!("At {channel}, look up the {what} {charge}"),
+    let refund_id = refund.map(|it| id(it.refund_no, it.trace, it.created_at_ms));
+    let mut look_up = match refund_id.filter(|refund_id| *refund_id != charge) {
+        Some(refund_id) => {
+            format!("At {channel}, look up the {noun} {refund_id} of the charge {charge}")
+        }
+        None => format!("At {channel}, look up the {noun} {charge}"),
     };
     if !attempt.account.is_empty() {
         look_up += &format!(" in the account {}", attempt.account);
     }
-    if !theirs.is_empty() {
-        look_up += &format!(". The provider's reference is {theirs}");
+    if !channel_ref.is_empty() {
+        look_up += &format!(". The provider's reference is {channel_ref}");
     }
-    item.number = number.to_string();
+    item.number = outbound_id.to_string();
     let (trace, at_ms) =
         refund.map_or((attempt.trace, attempt.began_ms), |it| (it.trace, it.created_at_ms));
     item.card = trace.map(|trace| CardIds::new(trace, at_ms));
     item.account = attempt.account.to_string();
-    let verb = if what == "authorisation" { "reserve" } else { what };
-    item.asked = format!("{channel} was asked to {verb} {}.", teller.money(item.amount));
-    item.answered = answered;
+    let verb = if noun == "authorisation" { "reserve" } else { noun };
+    item.request = format!("{channel} was asked to {verb} {}.", narrator.money(item.amount));
+    item.response = response;
     item.look_up = look_up + ".";
 }
 
 /// A code, which the console translates as `doubt.CODE`, and its English text.
 type Cause = (&'static str, String);
 
-fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
-    let standing = (attempt.state, attempt.class, attempt.reason);
-    if let Some(why) = why_adoption_is_manual(&doubt.order, standing) {
+fn charge_cause(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
+    let status = (attempt.state, attempt.class, attempt.reason);
+    if let Some(why) = why_adoption_is_manual(&doubt.order, status) {
         let is_repeated = (attempt.class, attempt.reason) == (Class::Silent, Reason::Integrity);
         let code = if is_repeated { "LOST_AND_CHARGED_TWICE" } else { "LOST" };
         return (code, format!("the payment was lost in a restore, and {why}"));
@@ -108,7 +111,7 @@ fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
     match attempt.state {
         AttemptState::Awaiting if doubt.order.flags.has(PayFlags::AUTHORISE) => (
             "AUTHORISATION_UNCONFIRMED",
-            format!("the authorisation's state is not confirmed{}", asked(doubt)),
+            format!("the authorisation's state is not confirmed{}", query_note(doubt)),
         ),
         AttemptState::Awaiting if doubt.is_cancelled => (
             "STILL_PAYABLE",
@@ -116,7 +119,7 @@ fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
         ),
         AttemptState::Awaiting => ("WAIT_PAYER", "waiting for the payer".into()),
         AttemptState::Reversing => {
-            ("REVERSAL_UNCONFIRMED", format!("the reversal is not confirmed{}", asked(doubt)))
+            ("REVERSAL_UNCONFIRMED", format!("the reversal is not confirmed{}", query_note(doubt)))
         }
         AttemptState::Manual => match (attempt.class, attempt.reason) {
             (Class::Integrity, _) => (
@@ -131,11 +134,11 @@ fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
             }
             _ => ("UNVERIFIED", "the result must be checked manually with the provider".into()),
         },
-        _ => ("NO_RESULT", format!("no result yet{}", asked(doubt))),
+        _ => ("NO_RESULT", format!("no result yet{}", query_note(doubt))),
     }
 }
 
-fn why_refund(refund: &RefundView, doubt: &DoubtView) -> Cause {
+fn refund_cause(refund: &RefundView, doubt: &DoubtView) -> Cause {
     if refund.state != RefundState::Manual {
         return match (doubt.progress, refund.class) {
             (Progress::Stuck(advice), _) => ("NEEDS_ACTION", advice.into()),
@@ -145,7 +148,7 @@ fn why_refund(refund: &RefundView, doubt: &DoubtView) -> Cause {
             (Progress::Accepted, _) | (_, Class::Pending) => {
                 ("PROCESSING", "the provider is processing it".into())
             }
-            _ => ("NO_RESULT", format!("no result yet{}", asked(doubt))),
+            _ => ("NO_RESULT", format!("no result yet{}", query_note(doubt))),
         };
     }
     match (refund.class, refund.reason) {
@@ -161,7 +164,7 @@ fn why_refund(refund: &RefundView, doubt: &DoubtView) -> Cause {
     }
 }
 
-fn asked(doubt: &DoubtView) -> &'static str {
+fn query_note(doubt: &DoubtView) -> &'static str {
     if doubt.channel_is_up {
         "; payswitch is checking with the provider"
     } else {
@@ -169,20 +172,24 @@ fn asked(doubt: &DoubtView) -> &'static str {
     }
 }
 
-/// The latest statement about a charge, by the channel or by operators.
-pub fn said_of_charge(attempt: &AttemptView) -> Option<Said> {
-    said((attempt.class, attempt.reason), attempt.charged, &attempt.channel_ref)
+/// Returns the latest result of a charge, as the provider reported or operators decided it.
+pub fn describe_charge_status(attempt: &AttemptView) -> Option<LatestEvidence> {
+    last_result((attempt.class, attempt.reason), attempt.charged, &attempt.channel_ref)
 }
 
-fn said_of_refund(refund: &RefundView) -> Option<Said> {
-    said((refund.class, refund.reason), 0, &refund.channel_ref)
+fn refund_result(refund: &RefundView) -> Option<LatestEvidence> {
+    last_result((refund.class, refund.reason), 0, &refund.channel_ref)
 }
 
-/// `None` until there is a statement that counts.
-fn said((class, reason): (Class, Reason), moved: i64, channel_ref: &ShortText) -> Option<Said> {
+/// Returns `None` until the provider or operators have given a result.
+fn last_result(
+    (class, reason): (Class, Reason),
+    moved: i64,
+    channel_ref: &ShortText,
+) -> Option<LatestEvidence> {
     let statement = if reason == Reason::Operator { "OPERATORS" } else { class.name() };
     let silent = class == Class::Silent || class == Class::BudgetSpent && moved == 0;
-    (!silent).then(|| Said {
+    (!silent).then(|| LatestEvidence {
         statement: statement.into(),
         moved: Some(moved).filter(|moved| *moved != 0),
         channel_ref: channel_ref.to_string(),
@@ -193,7 +200,7 @@ fn said((class, reason): (Class, Reason), moved: i64, channel_ref: &ShortText) -
 mod tests {
     #[test]
     fn the_console_translates_every_cause() {
-        let source = include_str!("doubt.rs").split("fn said_of_charge").next().unwrap();
+        let source = include_str!("doubt.rs").split("fn describe_charge_status").next().unwrap();
         let is_code =
             |it: &&str| it.len() > 3 && it.chars().all(|it| it.is_uppercase() || it == '_');
         let codes: Vec<_> = source.split('"').filter(is_code).collect();

@@ -1,5 +1,5 @@
-//! Looks at the site's engines from another thread, one shard at a time, so that payments are
-//! served between two looks.
+//! Reads the site's engines from another thread. Each read covers one shard, so that the worker can
+//! serve payments between reads.
 
 use std::cell::Cell;
 
@@ -7,70 +7,71 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::admin::control::ControlError;
 use crate::engine::{Engine, HistoryKey};
-use crate::queues::exchange::{Item, Look};
+use crate::queues::exchange::{InspectFn, Item};
 
-/// The way to the engines.
+/// A handle that runs read-only closures on the site's engines.
 #[derive(Clone)]
 pub struct Engines {
-    /// Items for the worker, with their shard.
+    /// The worker's command queue. Each item is sent with its shard ID.
     pub items: mpsc::Sender<(u16, Item)>,
     /// Number of shards.
     pub shards: u16,
 }
 
 impl Engines {
-    /// Joins the lists of all shards. It asks one at a time, so as not to fill the queue of commands.
+    /// Concatenates the results of all shards. Reads one shard at a time, so as not to fill the
+    /// command queue.
     ///
     /// # Errors
-    /// The site stops.
+    /// The site is stopping.
     pub async fn gather<T: Send + 'static>(
         self,
-        look: impl Fn(&Engine) -> Vec<T> + Clone + Send + Sync + 'static,
+        read: impl Fn(&Engine) -> Vec<T> + Clone + Send + Sync + 'static,
     ) -> Result<Vec<T>, ControlError> {
         let mut all = Vec::new();
         for shard in 0..self.shards {
-            all.extend(self.look(shard, look.clone()).await?);
+            all.extend(self.read(shard, read.clone()).await?);
         }
         Ok(all)
     }
 
-    /// Runs `look` on an engine, on its worker's thread.
+    /// Runs `read` on a shard's engine, on the worker's thread.
     ///
     /// # Errors
-    /// The site stops.
-    pub async fn look<T: Send + 'static>(
+    /// The site is stopping.
+    pub async fn read<T: Send + 'static>(
         &self,
         shard: u16,
-        look: impl FnOnce(&Engine) -> T + Send + 'static,
+        read: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Result<T, ControlError> {
-        let seen = self.send(shard, Item::Inspect, look).await;
-        seen.ok_or_else(|| ControlError::Refused("the site is stopping".into()))
+        let result = self.send(shard, Item::Inspect, read).await;
+        result.ok_or_else(|| ControlError::Failed("the site is stopping".into()))
     }
 
-    /// As [`Self::look`], with a payment brought back from the history if it has left memory.
+    /// Like [`Self::read`], but first loads the payment from the history if it has left memory.
     ///
     /// # Errors
     /// The history cannot be read.
-    pub async fn look_with<T: Send + 'static>(
+    pub async fn read_payment<T: Send + 'static>(
         &self,
         shard: u16,
-        wanted: HistoryKey,
-        look: impl FnOnce(&Engine) -> T + Send + 'static,
+        key: HistoryKey,
+        read: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Result<T, ControlError> {
         let why = "the payment cannot be read from this site's history: ask another site";
-        let seen = self.send(shard, |look| Item::InspectPayment(wanted, look), look).await;
-        seen.ok_or_else(|| crate::engine::RejectKind::History.because(why).into())
+        let result = self.send(shard, |read| Item::InspectPayment(key, read), read).await;
+        result.ok_or_else(|| crate::engine::RejectKind::History.because(why).into())
     }
 
     async fn send<T: Send + 'static>(
         &self,
         shard: u16,
-        item: impl FnOnce(Cell<Option<Look>>) -> Item,
-        look: impl FnOnce(&Engine) -> T + Send + 'static,
+        item: impl FnOnce(Cell<Option<InspectFn>>) -> Item,
+        read: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Option<T> {
-        let (tell, told) = oneshot::channel();
-        let look: Look = Box::new(move |engine: &Engine| drop(tell.send(look(engine))));
-        self.items.send((shard, item(Cell::new(Some(look))))).await.ok()?;
-        told.await.ok()
+        let (sender, receiver) = oneshot::channel();
+        let read: InspectFn = Box::new(move |engine: &Engine| drop(sender.send(read(engine))));
+        self.items.send((shard, item(Cell::new(Some(read))))).await.ok()?;
+        receiver.await.ok()
     }
 }

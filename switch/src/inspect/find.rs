@@ -1,8 +1,8 @@
-//! Finds payments by a number in the engines and the history.
+//! Finds payments by any of their IDs, in the engines and the history.
 //!
-//! Merchant and order number, a transaction id and our numbers at services lead straight to a
-//! payment of any age. The other numbers have no index here: they are compared with the payments
-//! that the books may not have yet.
+//! A payment of any age is found by its merchant and order ID, its transaction ID, or an ID that we
+//! sent to a provider. Other IDs have no index here, so we scan the payments that the books may not
+//! have yet.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -14,58 +14,57 @@ use protocol::id::{ShortText, TransactionId};
 use super::engines::Engines;
 use crate::admin::api::{Hit, NumberKind};
 use crate::admin::control::ControlError;
-use crate::admin::payments::Sought;
+use crate::admin::payments::SearchKey;
 use crate::engine::{Engine, HistoryKey, OrderView, RefundView};
 
-/// So many of a shard's newest payments are compared, besides the open ones. They bridge the moment
-/// between a payment's end and its line in the books.
-const RECENT: u64 = 4096;
+/// How many of a shard's newest payments are scanned, besides the open ones. They cover the delay
+/// between a payment becoming final and its record in the books.
+const RECENT_PAYMENTS: u64 = 4096;
 
-/// The payments that have the number, newest first, at most `limit`, of `only` these shards or of
-/// all.
+/// Returns up to `limit` payments with the ID, newest first. `only` restricts the shards.
 ///
 /// # Errors
-/// The history cannot be read, so the list might be short.
+/// The history cannot be read, so the list might be incomplete.
 pub async fn find(
     engines: Engines,
-    sought: Sought,
+    search: SearchKey,
     only: Option<BTreeSet<u16>>,
     limit: usize,
 ) -> Result<Vec<Hit>, ControlError> {
-    let of_merchant = sought.mch_id.map(|mch_id| mch_id.shard(engines.shards));
+    let merchant_shard = search.mch_id.map(|mch_id| mch_id.shard(engines.shards));
     let shards = (0..engines.shards).filter(|shard| {
         only.as_ref().is_none_or(|only| only.contains(shard))
-            && of_merchant.is_none_or(|own| own == *shard)
+            && merchant_shard.is_none_or(|own| own == *shard)
     });
     let shards: Vec<u16> = shards.collect();
-    let mut views = Vec::from_iter(by_name(&engines, &sought, &shards).await?);
+    let mut views = Vec::from_iter(by_digest(&engines, &search, &shards).await?);
     if views.is_empty() {
-        views.extend(by_id(&engines, &sought, &shards).await?);
+        views.extend(by_transaction_id(&engines, &search, &shards).await?);
         for shard in shards {
-            let look = move |engine: &Engine| {
-                engine.views_with_id((sought.mch_id.as_ref(), &sought.number), RECENT, limit)
+            let read = move |engine: &Engine| {
+                engine.views_with_id((search.mch_id.as_ref(), &search.id), RECENT_PAYMENTS, limit)
             };
-            views.extend(engines.look(shard, look).await?);
+            views.extend(engines.read(shard, read).await?);
         }
     }
-    views.retain(|view| sought.mch_id.is_none_or(|mch_id| mch_id == view.mch_id));
+    views.retain(|view| search.mch_id.is_none_or(|mch_id| mch_id == view.mch_id));
     views.sort_by_key(|view| Reverse((view.created_at_ms, view.transaction_id)));
     views.dedup_by_key(|view| view.transaction_id);
-    Ok(views.iter().take(limit).map(|view| hit(view, &sought.number)).collect())
+    Ok(views.iter().take(limit).map(|view| hit(view, &search.id)).collect())
 }
 
-/// The payment that the number names without doubt: with its merchant, or by its digest.
-async fn by_name(
+/// Finds the payment by merchant and order ID, or by the digest in an ID sent to a provider.
+async fn by_digest(
     engines: &Engines,
-    sought: &Sought,
+    search: &SearchKey,
     shards: &[u16],
 ) -> Result<Option<OrderView>, ControlError> {
-    let of_order = sought.order().map(|(mch_id, number)| order_digest(&mch_id, &number));
-    // One shard that cannot answer must not hide a payment of another.
+    let order_key = search.order().map(|(mch_id, order_id)| order_digest(&mch_id, &order_id));
+    // An error in one shard must not hide a payment in another.
     let mut failed = None;
-    // A digest does not tell its shard.
+    // A digest does not identify its shard.
     for &shard in shards {
-        match in_shard(engines, shard, of_order, sought.digest()).await {
+        match in_shard(engines, shard, order_key, search.digest()).await {
             Ok(None) => {}
             Ok(found) => return Ok(found),
             Err(error) => failed = Some(error),
@@ -74,42 +73,42 @@ async fn by_name(
     failed.map_or(Ok(None), Err)
 }
 
-/// The payment with this digest, or else the one that has `sent` in its IDs at a provider.
+/// Finds the payment by its order's digest, or else by the digest `sent` to a provider.
 async fn in_shard(
     engines: &Engines,
     shard: u16,
-    of_order: Option<[u8; 16]>,
+    order_key: Option<[u8; 16]>,
     sent: Option<[u8; 16]>,
 ) -> Result<Option<OrderView>, ControlError> {
-    if let Some(digest) = of_order {
-        let look = move |engine: &Engine| engine.view_by_digest(&digest);
-        if let Some(found) = engines.look_with(shard, HistoryKey::Digest(digest), look).await? {
+    if let Some(digest) = order_key {
+        let read = move |engine: &Engine| engine.view_by_digest(&digest);
+        if let Some(found) = engines.read_payment(shard, HistoryKey::Digest(digest), read).await? {
             return Ok(Some(found));
         }
     }
     let Some(sent) = sent else { return Ok(None) };
-    for digest in engines.look(shard, Engine::namespace).await?.order_digests(sent) {
-        let look = move |engine: &Engine| engine.view_sent_as(&digest, &sent);
-        if let Some(found) = engines.look_with(shard, HistoryKey::Digest(digest), look).await? {
+    for digest in engines.read(shard, Engine::namespace).await?.order_digests(sent) {
+        let read = move |engine: &Engine| engine.view_sent_as(&digest, &sent);
+        if let Some(found) = engines.read_payment(shard, HistoryKey::Digest(digest), read).await? {
             return Ok(Some(found));
         }
     }
     Ok(None)
 }
 
-/// The payment whose transaction id the number is. A merchant may have chosen the same digits.
-async fn by_id(
+/// Finds the payment by transaction ID. A merchant may have used the same digits as an order ID.
+async fn by_transaction_id(
     engines: &Engines,
-    sought: &Sought,
+    search: &SearchKey,
     shards: &[u16],
 ) -> Result<Option<OrderView>, ControlError> {
-    let Some(id) = sought.transaction_id().filter(|id| shards.contains(&id.shard())) else {
+    let Some(id) = search.transaction_id().filter(|id| shards.contains(&id.shard())) else {
         return Ok(None);
     };
     view(engines, id).await
 }
 
-/// The refunded amounts of those payments that this site knows.
+/// Returns the refunded amounts of those payments that this site knows.
 ///
 /// # Errors
 /// The history cannot be read.
@@ -129,14 +128,14 @@ pub async fn refunded(
 }
 
 async fn view(engines: &Engines, id: TransactionId) -> Result<Option<OrderView>, ControlError> {
-    let sequence = engines.look(id.shard(), move |engine| engine.sequence_by_id(id)).await?;
+    let sequence = engines.read(id.shard(), move |engine| engine.sequence_by_id(id)).await?;
     let Some(sequence) = sequence else { return Ok(None) };
-    let look = move |engine: &Engine| engine.view(sequence);
-    engines.look_with(id.shard(), HistoryKey::Payment(sequence), look).await
+    let read = move |engine: &Engine| engine.view(sequence);
+    engines.read_payment(id.shard(), HistoryKey::Payment(sequence), read).await
 }
 
-fn hit(view: &OrderView, number: &ShortText) -> Hit {
-    let (by, refund) = kind_of(view, number.as_str());
+fn hit(view: &OrderView, id: &ShortText) -> Hit {
+    let (by, refund) = id_kind(view, id.as_str());
     let paid = view.attempts.last().filter(|_| view.state == OrderState::Paid);
     Hit {
         mch_id: view.mch_id.to_string(),
@@ -153,24 +152,24 @@ fn hit(view: &OrderView, number: &ShortText) -> Hit {
     }
 }
 
-/// Which of a payment's numbers this is, and of which refund.
-fn kind_of<'a>(view: &'a OrderView, number: &str) -> (NumberKind, Option<&'a RefundView>) {
-    if view.out_trade_no.as_str() == number {
+/// Returns which of the payment's IDs matches, and the refund that it belongs to, if any.
+fn id_kind<'a>(view: &'a OrderView, id: &str) -> (NumberKind, Option<&'a RefundView>) {
+    if view.out_trade_no.as_str() == id {
         return (NumberKind::OutTradeNo, None);
     }
-    if view.transaction_id.to_string() == number {
+    if view.transaction_id.to_string() == id {
         return (NumberKind::TransactionId, None);
     }
-    let matches = |it: &str| it == number || is_part_of_card_ref(number, it);
-    let of_attempt = view.attempts.iter().find_map(|attempt| match number {
-        _ if attempt.charge_no.as_str().eq_ignore_ascii_case(number) => Some(NumberKind::ChargeNo),
+    let matches = |it: &str| it == id || is_part_of_card_ref(id, it);
+    let of_attempt = view.attempts.iter().find_map(|attempt| match id {
+        _ if attempt.charge_no.as_str().eq_ignore_ascii_case(id) => Some(NumberKind::ChargeNo),
         _ if matches(attempt.channel_ref.as_str()) => Some(NumberKind::ChannelRef),
         _ => None,
     });
     let of_refund = view.refunds.iter().find_map(|refund| {
-        let kind = match number {
-            _ if refund.refund_no.as_str().eq_ignore_ascii_case(number) => NumberKind::RefundNo,
-            _ if refund.out_refund_no.as_str() == number => NumberKind::OutRefundNo,
+        let kind = match id {
+            _ if refund.refund_no.as_str().eq_ignore_ascii_case(id) => NumberKind::RefundNo,
+            _ if refund.out_refund_no.as_str() == id => NumberKind::OutRefundNo,
             _ if matches(refund.channel_ref.as_str()) => NumberKind::ChannelRef,
             _ => return None,
         };

@@ -1,4 +1,5 @@
-//! Counts what needs each key-encryption key. The worker only copies, and the caller decrypts.
+//! Counts the secrets and offers that each key-encryption key (KEK) protects. The worker only
+//! copies them, and the calling task decrypts.
 
 use super::engines::Engines;
 use crate::admin::api::KekUsage;
@@ -9,13 +10,13 @@ use crate::engine::keys::Slot;
 use crate::link::https::offer_token::{is_concealed, original};
 use crate::secret::Kek;
 
-/// So many items are handled before other work gets its turn.
+/// The number of items to process before yielding to other work.
 const BATCH: usize = 128;
 
-/// The usage of each of these keys.
+/// Returns the usage of each key.
 ///
 /// # Errors
-/// The site stops.
+/// The site is stopping.
 pub async fn usage(engines: Engines, keys: Vec<Kek>) -> Result<Vec<KekUsage>, ControlError> {
     let mut all = Vec::new();
     for key in &keys {
@@ -32,16 +33,16 @@ pub async fn usage(engines: Engines, keys: Vec<Kek>) -> Result<Vec<KekUsage>, Co
 
 async fn count_secrets(engines: &Engines, shard: u16, key: &Kek) -> Result<usize, ControlError> {
     let mut count = 0;
-    for first in (0..engines.look(shard, Engine::merchant_count).await?).step_by(BATCH) {
+    for first in (0..engines.read(shard, Engine::merchant_count).await?).step_by(BATCH) {
         let copy = move |it: &Engine| Vec::from_iter(it.merchants_from(first).take(BATCH).cloned());
-        let merchants = engines.look(shard, copy).await?;
+        let merchants = engines.read(shard, copy).await?;
         count += merchants.iter().map(|it| key.count_secrets(it)).sum::<usize>();
     }
     Ok(count)
 }
 
 async fn count_provider_keys(engines: &Engines, key: &Kek) -> Result<usize, ControlError> {
-    let (store, mut count) = (engines.look(0, |it| it.stored_keys().clone()).await?, 0);
+    let (store, mut count) = (engines.read(0, |it| it.stored_keys().clone()).await?, 0);
     for (kind, id) in store.all() {
         for slot in Slot::ALL {
             let version = store.get(kind, id, slot);
@@ -64,7 +65,7 @@ async fn add_offers(
         let open = engine.open_offers(clock::now().wall_us / 1000);
         Vec::from_iter(open.filter(|offer| is_concealed(offer)).cloned())
     };
-    for batch in engines.look(shard, copy).await?.chunks(BATCH) {
+    for batch in engines.read(shard, copy).await?.chunks(BATCH) {
         for offer in batch.iter().filter(|offer| original(key, &offer.text).is_some()) {
             usage.offers += 1;
             usage.offers_until_ms = usage.offers_until_ms.max(offer.until_ms);

@@ -7,27 +7,28 @@ use protocol::message::LinkValidity;
 use super::engines::Engines;
 use crate::admin::api::{HITS_MAX, UnusedLink};
 use crate::admin::control::ControlError;
-use crate::admin::payments::Sought;
+use crate::admin::payments::SearchKey;
 use crate::clock;
 use crate::engine::{Engine, HistoryKey};
 
-/// The history's index needs the merchant. Without one, this many links of each shard are compared.
-const RECENT: usize = 16_384;
+/// How many of a shard's newest links are scanned if no merchant is given. The history's index
+/// needs the merchant.
+const RECENT_LINKS: usize = 16_384;
 
-/// The links with this ID, as this site knows them.
+/// Returns the unused payment links with this ID, as this site knows them.
 ///
 /// # Errors
 /// The history cannot be read.
-pub async fn unused(engines: Engines, sought: Sought) -> Result<Vec<UnusedLink>, ControlError> {
-    let ids = ["", "*1"].map(|end| OutTradeNo::parse(format!("{}{end}", sought.number).as_bytes()));
+pub async fn unused(engines: Engines, search: SearchKey) -> Result<Vec<UnusedLink>, ControlError> {
+    let ids = ["", "*1"].map(|end| OutTradeNo::parse(format!("{}{end}", search.id).as_bytes()));
     let [Ok(id), Ok(first_try)] = ids else { return Ok(Vec::new()) };
-    let owners = match sought.mch_id {
+    let owners = match search.mch_id {
         Some(mch_id) => vec![mch_id],
-        None => engines.clone().gather(move |it| it.link_owners(&sought.number, RECENT)).await?,
+        None => engines.clone().gather(move |it| it.link_owners(&search.id, RECENT_LINKS)).await?,
     };
     let mut links = Vec::new();
     for mch_id in owners {
-        links.extend(read(&engines, mch_id, [id, first_try]).await?);
+        links.extend(read_link(&engines, mch_id, [id, first_try]).await?);
         if links.len() > HITS_MAX {
             break;
         }
@@ -35,20 +36,20 @@ pub async fn unused(engines: Engines, sought: Sought) -> Result<Vec<UnusedLink>,
     Ok(links)
 }
 
-async fn read(
+async fn read_link(
     engines: &Engines,
     mch_id: MchId,
     ids: [OutTradeNo; 2],
 ) -> Result<Option<UnusedLink>, ControlError> {
     let (shard, now_ms) = (mch_id.shard(engines.shards), clock::now().wall_us / 1000);
     let [link, first_try] = ids.map(|id| order_digest(&mch_id, &id));
-    let look = move |it: &Engine| it.link_by_digest(&link, now_ms);
-    let Some(terms) = engines.look_with(shard, HistoryKey::Digest(link), look).await? else {
+    let read = move |it: &Engine| it.link_by_digest(&link, now_ms);
+    let Some(terms) = engines.read_payment(shard, HistoryKey::Digest(link), read).await? else {
         return Ok(None);
     };
-    let look = move |it: &Engine| (it.view_by_digest(&first_try), it.link_closed_ms(&first_try));
+    let read = move |it: &Engine| (it.view_by_digest(&first_try), it.link_closed_ms(&first_try));
     let (payment, closed_ms) =
-        engines.look_with(shard, HistoryKey::Digest(first_try), look).await?;
+        engines.read_payment(shard, HistoryKey::Digest(first_try), read).await?;
     let state = match terms.validity {
         // An HTTP API server also closes links that have expired.
         _ if closed_ms.is_some_and(|it| it < terms.expire_ms) => "CLOSED",

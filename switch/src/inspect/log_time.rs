@@ -6,11 +6,11 @@ use storage::{FrameKind, VerifyError, WholeLog};
 
 use crate::engine::record::Records;
 
-/// The stamp of the first record from a segment on, Unix microseconds; `None`: there is none.
+/// Returns the time of the first record in or after `segment`, in Unix microseconds.
 ///
 /// # Errors
 /// [`VerifyError`].
-pub fn stamp_from(log: &mut WholeLog, segment: u64) -> Result<Option<u64>, VerifyError> {
+pub fn first_timestamp(log: &mut WholeLog, segment: u64) -> Result<Option<u64>, VerifyError> {
     let mut stamp = None;
     log.read(segment..=u64::MAX, &mut |at| {
         if at.frame.kind == FrameKind::Block {
@@ -22,22 +22,22 @@ pub fn stamp_from(log: &mut WholeLog, segment: u64) -> Result<Option<u64>, Verif
     Ok(stamp)
 }
 
-/// The indices in `segments` of the segments that were written between two times.
-pub(super) fn places_of(
+/// Returns the indices in `segments` of the segments that were written between two times.
+pub(super) fn segments_between(
     log: &mut WholeLog,
     segments: &[u64],
     (from_us, to_us): (u64, u64),
 ) -> Result<RangeInclusive<usize>, VerifyError> {
-    let mut begun_by = |at_us: u64| -> Result<usize, VerifyError> {
+    let mut index_at = |at_us: u64| -> Result<usize, VerifyError> {
         let (mut low, mut high) = (0, segments.len());
         while low < high {
             let middle = usize::midpoint(low, high);
-            match stamp_from(log, segments[middle])? {
+            match first_timestamp(log, segments[middle])? {
                 Some(stamp) if stamp <= at_us => low = middle + 1,
                 _ => high = middle,
             }
         }
         Ok(low.saturating_sub(1))
     };
-    Ok(begun_by(from_us)?..=begun_by(to_us)?)
+    Ok(index_at(from_us)?..=index_at(to_us)?)
 }

@@ -1,5 +1,5 @@
-//! The lists that a restore needs, and whether their entries can match. Both take all shards, which
-//! shard 0 does not see when it records an import.
+//! Plans and checks the imports of providers' transaction lists, which recover payments lost in a
+//! restore. Both steps read all shards, which shard 0 cannot do when it records an import.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use crate::admin::api::{ChannelPlan, ListAccount, RestorePlan};
 use crate::admin::control::ControlError;
 use crate::engine::{Engine, HistoryKey, LostEntry, RejectKind, Rejection};
 
-/// The open windows, with their accounts in order.
+/// Returns each channel's open restore window, with its accounts sorted.
 ///
 /// # Errors
-/// The site stops.
+/// The site is stopping.
 pub async fn plan(engines: Engines) -> Result<RestorePlan, ControlError> {
-    let mut plan = engines.look(0, windows).await?;
+    let mut plan = engines.read(0, windows).await?;
     for ChannelPlan { channel, covered_ms, accounts, former_accounts, .. } in &mut plan.channels {
         let channel = *channel;
         let former = move |engine: &Engine| Vec::from_iter(engine.former_accounts(channel));
@@ -38,7 +38,7 @@ pub async fn plan(engines: Engines) -> Result<RestorePlan, ControlError> {
     Ok(plan)
 }
 
-/// The windows as shard 0 has recorded them.
+/// Returns the restore windows as shard 0 has recorded them.
 fn windows(engine: &Engine) -> RestorePlan {
     let window = engine.restore_window();
     let account = |(account, covered_ms): (&str, u64)| ListAccount {
@@ -48,7 +48,7 @@ fn windows(engine: &Engine) -> RestorePlan {
     };
     let channels = window.channels().map(|(channel, _)| ChannelPlan {
         channel,
-        service: engine.wallet_kind(channel).unwrap_or_default().to_string(),
+        provider: engine.wallet_kind(channel).unwrap_or_default().to_string(),
         covered_ms: window.covered_ms(channel, "").unwrap_or_default(),
         accounts: window
             .recorded_accounts(channel)
@@ -65,18 +65,18 @@ fn windows(engine: &Engine) -> RestorePlan {
     }
 }
 
-/// Each row's entry as it is to be recorded, or why it could never match. `accounts` are the former
-/// card accounts.
+/// Returns for each row the entry to record, or why it could never match a payment. `accounts` are
+/// the former card accounts.
 ///
 /// # Errors
-/// The channel takes no import, or the history cannot be read.
+/// The channel accepts no import, or the history cannot be read.
 pub async fn check(
     engines: Engines,
     channel: u16,
     rows: Vec<(LostEntry, Option<MchId>)>,
     mut accounts: BTreeSet<String>,
 ) -> Result<Vec<Result<LostEntry, Rejection>>, ControlError> {
-    let by_itself = move |engine: &Engine| {
+    let check_rows = move |engine: &Engine| {
         engine.check_import(channel)?;
         let check = |(entry, mch_id): (LostEntry, _)| {
             let changed = engine.order_with_other_amount(channel, &entry);
@@ -85,7 +85,7 @@ pub async fn check(
         let rows = Vec::from_iter(rows.into_iter().map(check));
         Ok::<_, Rejection>((engine.is_card_channel(channel), rows))
     };
-    let (is_card, rows) = engines.look(0, by_itself).await??;
+    let (is_card, rows) = engines.read(0, check_rows).await??;
     let entries = || rows.iter().flatten().map(|(entry, ..)| entry);
     if is_card && entries().any(|it| !it.account.is_empty()) {
         accounts.extend(engines.clone().gather(move |it| it.card_accounts(channel)).await?);
@@ -100,16 +100,16 @@ pub async fn check(
             Ok((entry, ..)) if entry.amount == 0 => Ok(entry),
             Ok((entry, _, Some(order))) if !is_card => check_amount(&engines, order, entry).await?,
             Ok((entry, ..)) if !is_card => Ok(entry),
-            Ok((entry, ..)) if !begins_one(&entry.account, &accounts) => {
+            Ok((entry, ..)) if !is_prefix_of_any(&entry.account, &accounts) => {
                 let why = "account: no terminal of the channel begins so. Correct it, with any \
                            leading zeros, or empty it";
                 Err(RejectKind::Invalid.because(why))
             }
             Ok((entry @ LostEntry { order: Some(order), .. }, Some(mch_id), _)) => {
                 let has_charge = charged.contains(&order);
-                let look = move |it: &Engine| it.check_card_order(&mch_id, entry, has_charge);
+                let read = move |it: &Engine| it.check_card_order(&mch_id, entry, has_charge);
                 engines
-                    .look_with(mch_id.shard(engines.shards), HistoryKey::Digest(order), look)
+                    .read_payment(mch_id.shard(engines.shards), HistoryKey::Digest(order), read)
                     .await?
             }
             Ok((entry, ..)) => Ok(entry),
@@ -118,7 +118,7 @@ pub async fn check(
     Ok(results)
 }
 
-/// A wallet's entry does not tell its merchant, so any shard may have its payment.
+/// Checks the amount in every shard, because a wallet's entry does not name its merchant.
 async fn check_amount(
     engines: &Engines,
     order: [u8; 16],
@@ -126,15 +126,15 @@ async fn check_amount(
 ) -> Result<Result<LostEntry, Rejection>, ControlError> {
     let amount = entry.amount;
     for shard in 0..engines.shards {
-        let look = move |it: &Engine| it.check_adopted_amount(order, amount);
-        if let Err(why) = engines.look_with(shard, HistoryKey::Digest(order), look).await? {
+        let read = move |it: &Engine| it.check_adopted_amount(order, amount);
+        if let Err(why) = engines.read_payment(shard, HistoryKey::Digest(order), read).await? {
             return Ok(Err(why));
         }
     }
     Ok(Ok(entry))
 }
 
-fn begins_one(start: &str, accounts: &BTreeSet<String>) -> bool {
-    start.is_empty()
-        || accounts.range(start.to_owned()..).next().is_some_and(|it| it.starts_with(start))
+fn is_prefix_of_any(prefix: &str, accounts: &BTreeSet<String>) -> bool {
+    prefix.is_empty()
+        || accounts.range(prefix.to_owned()..).next().is_some_and(|it| it.starts_with(prefix))
 }

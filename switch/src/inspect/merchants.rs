@@ -1,4 +1,4 @@
-//! Searches the merchants, and shows one with its accounts and today's use.
+//! Searches the merchants, and shows one with its accounts and today's usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,43 +16,45 @@ use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Kind, codes, stores};
 use crate::engine::{AccountUse, DailyUse, Engine};
 
-/// Merchants that one look compares. The worker serves payments between two looks.
-const PER_LOOK: usize = 2048;
-/// The same in a search for stores, of which each merchant may have hundreds.
-const STORE_OWNERS_PER_LOOK: usize = 256;
+/// The number of merchants scanned per read. The worker serves payments between reads.
+const BATCH: usize = 2048;
+/// The batch size in a search for stores, of which each merchant may have hundreds.
+const STORE_SEARCH_BATCH: usize = 256;
 
-/// One page of the merchants that a search finds, by id.
+/// Returns one page of the matching merchants, sorted by ID.
 ///
 /// # Errors
-/// The site stops.
+/// The site is stopping.
 pub async fn page(engines: Engines, search: MerchantSearch) -> Result<MerchantPage, ControlError> {
     let search = Arc::new(search);
     let mut ids = Vec::new();
     for shard in 0..engines.shards {
-        let count = engines.look(shard, Engine::merchant_count).await?;
-        for first in (0..count).step_by(PER_LOOK) {
+        let count = engines.read(shard, Engine::merchant_count).await?;
+        for first in (0..count).step_by(BATCH) {
             let search = Arc::clone(&search);
-            ids.extend(engines.look(shard, move |engine| found(engine, first, &search)).await?);
+            ids.extend(
+                engines.read(shard, move |engine| search_batch(engine, first, &search)).await?,
+            );
         }
     }
     let total = ids.len() as u64;
-    let next = cut(&mut ids, &search).map(|last| last.to_string());
+    let next = retain_page(&mut ids, &search).map(|last| last.to_string());
     let mut merchants = Vec::new();
     for shard in 0..engines.shards {
-        let its: Vec<_> =
+        let in_shard: Vec<_> =
             ids.iter().copied().filter(|id| id.shard(engines.shards) == shard).collect();
-        if !its.is_empty() {
-            let look = move |engine: &Engine| -> Vec<_> {
-                its.iter().filter_map(|mch_id| in_use(engine, mch_id)).collect()
+        if !in_shard.is_empty() {
+            let read = move |engine: &Engine| -> Vec<_> {
+                in_shard.iter().filter_map(|mch_id| with_usage(engine, mch_id)).collect()
             };
-            merchants.extend(engines.look(shard, look).await?);
+            merchants.extend(engines.read(shard, read).await?);
         }
     }
     merchants.sort_by(|a, b| a.merchant.id.cmp(&b.merchant.id));
     Ok(MerchantPage { merchants, total, next })
 }
 
-fn found(engine: &Engine, first: usize, search: &MerchantSearch) -> Vec<MchId> {
+fn search_batch(engine: &Engine, first: usize, search: &MerchantSearch) -> Vec<MchId> {
     let part: String = folded(&search.text).collect();
     let has_status =
         |merchant: &Merchant| search.status.is_none_or(|it| it == merchant.status_now().into());
@@ -60,14 +62,14 @@ fn found(engine: &Engine, first: usize, search: &MerchantSearch) -> Vec<MchId> {
         true => folded(text).eq(part.chars()),
         false => contains(text, &part),
     };
-    engine.merchant_ids(first..first + PER_LOOK, has_status, has_part)
+    engine.merchant_ids(first..first + BATCH, has_status, has_part)
 }
 
-/// Up to `limit` stores whose name contains the text. The shortest names come first, and so any
-/// that equals it.
+/// Returns up to `limit` stores whose name contains `text`. Shorter names come first, so exact
+/// matches lead.
 ///
 /// # Errors
-/// The site stops.
+/// The site is stopping.
 pub async fn find_stores(
     engines: Engines,
     text: String,
@@ -75,14 +77,14 @@ pub async fn find_stores(
 ) -> Result<Vec<FoundStore>, ControlError> {
     let (part, mut found) = (String::from_iter(folded(&text)), Vec::new());
     for shard in 0..engines.shards {
-        let count = engines.look(shard, Engine::merchant_count).await?;
-        for first in (0..count).step_by(STORE_OWNERS_PER_LOOK) {
+        let count = engines.read(shard, Engine::merchant_count).await?;
+        for first in (0..count).step_by(STORE_SEARCH_BATCH) {
             let part = part.clone();
-            let look = move |engine: &Engine| {
-                let merchants = engine.merchants_from(first).take(STORE_OWNERS_PER_LOOK);
+            let read = move |engine: &Engine| {
+                let merchants = engine.merchants_from(first).take(STORE_SEARCH_BATCH);
                 Vec::from_iter(merchants.flat_map(|it| stores_of(it, &part)))
             };
-            found.extend(engines.look(shard, look).await?);
+            found.extend(engines.read(shard, read).await?);
             found.sort_by_key(|store| store.name.chars().count());
             found.truncate(limit);
         }
@@ -100,7 +102,7 @@ fn stores_of(Merchant { mch_id, settings, .. }: &Merchant, part: &str) -> Vec<Fo
     names.into_iter().map(|name| FoundStore { mch_id: mch_id.to_string(), name }).collect()
 }
 
-/// Ignores case, and the full-width forms that Chinese input methods type.
+/// Folds case, and the full-width forms that Chinese input methods produce.
 fn folded(text: &str) -> impl Iterator<Item = char> {
     text.chars().map(|character| match character {
         '\u{ff01}'..='\u{ff5e}' => {
@@ -125,10 +127,10 @@ fn contains(text: &str, part: &str) -> bool {
     })
 }
 
-/// The names of those merchants that exist; empty if one has none.
+/// Returns the names of those merchants that exist. An unnamed merchant gets an empty string.
 ///
 /// # Errors
-/// The site stops.
+/// The site is stopping.
 pub async fn names(
     engines: Engines,
     ids: Vec<MchId>,
@@ -139,17 +141,17 @@ pub async fn names(
     }
     let mut names = Vec::new();
     for (shard, ids) in by_shard {
-        let look = move |engine: &Engine| -> Vec<_> {
+        let read = move |engine: &Engine| -> Vec<_> {
             let known = ids.iter().filter_map(|id| engine.merchant(id));
             known.map(|it| (it.mch_id, it.name().unwrap_or_default().to_owned())).collect()
         };
-        names.extend(engines.look(shard, look).await?);
+        names.extend(engines.read(shard, read).await?);
     }
     Ok(names)
 }
 
-/// Keeps the ids of the page, in any order. Returns its last one if more follow.
-fn cut(ids: &mut Vec<MchId>, search: &MerchantSearch) -> Option<MchId> {
+/// Keeps the page's IDs, in any order. Returns the page's last ID if more pages follow.
+fn retain_page(ids: &mut Vec<MchId>, search: &MerchantSearch) -> Option<MchId> {
     ids.retain(|id| search.after.is_none_or(|after| id.as_bytes() > after.as_bytes()));
     if ids.len() <= search.limit {
         return None;
@@ -160,12 +162,12 @@ fn cut(ids: &mut Vec<MchId>, search: &MerchantSearch) -> Option<MchId> {
     Some(last)
 }
 
-/// A merchant with its accounts and today's use.
-pub fn in_use(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
+/// Returns a merchant with its accounts and today's usage.
+pub fn with_usage(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
     let wall_us = clock::now().wall_us;
     let known = engine.merchant_use(mch_id, wall_us)?;
     let account = |it: &AccountUse| AccountView {
-        service: it.kind.to_string(),
+        provider: it.kind.to_string(),
         account: it.account.to_string(),
         own: it.own,
         ..AccountView::default()
@@ -188,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_hold_every_id_once_in_the_order_of_its_text() {
+    fn pages_hold_every_id_once_in_byte_order() {
         let all = ["b", "a10", "B", "a2", "a", "c"].map(|id| MchId::parse(id.as_bytes()).unwrap());
         let mut search = MerchantSearch {
             text: String::new(),
@@ -200,7 +202,7 @@ mod tests {
         let mut pages = Vec::new();
         loop {
             let mut ids = all.to_vec();
-            search.after = cut(&mut ids, &search);
+            search.after = retain_page(&mut ids, &search);
             let mut page: Vec<_> = ids.iter().map(ToString::to_string).collect();
             page.sort();
             pages.push(page.join(" "));

@@ -1,6 +1,6 @@
-//! The sentences of a payment's story: about the payment, an attempt, a refund and a record.
+//! Describes a payment, its attempts, its refunds and its log records in English sentences.
 //!
-//! They hold amounts, channels' names and numbers. They never hold a time, a payer's token or an
+//! The sentences contain amounts, channel names and IDs, but never a time, a payer's token or an
 //! offer.
 
 use protocol::code::{Method, OrderState, Reason, RefundState};
@@ -10,18 +10,18 @@ use crate::engine::order::{AttemptState, CancelCause, Class, FollowUpKind, PayFl
 use crate::engine::record::{CancelStart, Decision, Outcome, Record, RefundStart};
 use crate::engine::{AttemptView, Engine, OrderView, RefundView};
 
-/// Speaks of one payment.
-pub struct Teller {
+/// Builds the sentences for one payment.
+pub struct Narrator {
     /// The payment.
     pub order: OrderView,
     /// The name of each attempt's channel.
     channels: Vec<String>,
 }
 
-/// How an attempt or a refund stands, and by which statement.
-type Standing<State> = (State, Class, Reason);
+/// The state of an attempt or a refund, with the class and reason of the result that led to it.
+type Status<State> = (State, Class, Reason);
 
-fn external(origin: RefundOrigin, amount: &str, channel: &str) -> String {
+fn describe_external(origin: RefundOrigin, amount: &str, channel: &str) -> String {
     match origin {
         RefundOrigin::Chargeback => format!("a chargeback of {amount} at {channel}"),
         RefundOrigin::Lost => format!("a refund of {amount} that was lost in a restore"),
@@ -29,14 +29,14 @@ fn external(origin: RefundOrigin, amount: &str, channel: &str) -> String {
     }
 }
 
-impl Teller {
+impl Narrator {
     /// Takes the channels' names from the engine.
     pub fn new(engine: &Engine, order: OrderView) -> Self {
-        Self::named(order, |number| engine.channel_name(number))
+        Self::with_names(order, |channel_id| engine.channel_name(channel_id))
     }
 
-    /// `name`: of a channel; empty if it is unknown.
-    pub fn named(order: OrderView, name: impl Fn(u16) -> String) -> Self {
+    /// Takes the channels' names from `name`, which returns an empty string for an unknown channel.
+    pub fn with_names(order: OrderView, name: impl Fn(u16) -> String) -> Self {
         let name = |attempt: &AttemptView| match name(attempt.channel) {
             name if name.is_empty() => format!("channel {}", attempt.channel),
             name => name,
@@ -55,18 +55,18 @@ impl Teller {
         self.order.flags.has(PayFlags::AUTHORISE)
     }
 
-    /// Whether it waits for its capture.
+    /// Whether the payment is waiting for its capture.
     pub fn is_authorised(&self) -> bool {
         self.is_authorisation() && self.order.state == OrderState::WaitPayer
     }
 
-    /// An amount with its currency.
+    /// Formats an amount with the payment's currency.
     pub fn money(&self, minor: i64) -> String {
         self.order.currency.display(minor).to_string()
     }
 
-    /// What an attempt charged, minor units. Old records do not keep the amount.
-    pub fn moved(&self, attempt: &AttemptView) -> i64 {
+    /// Returns what an attempt charged, in minor units. Old records do not keep the amount.
+    pub fn charged(&self, attempt: &AttemptView) -> i64 {
         match attempt.state {
             AttemptState::Succeeded if attempt.charged > 0 => attempt.charged,
             AttemptState::Succeeded => self.order.amount,
@@ -74,33 +74,33 @@ impl Teller {
         }
     }
 
-    /// State and reason of the payment, and what went back.
+    /// Describes the payment's state, the reason for it, and any refunds.
     pub fn payment(&self) -> String {
         let order = &self.order;
-        let mut said = vec![self.state()];
+        let mut sentences = vec![self.state()];
         let capture = order.refunds.iter().find(|it| it.kind == FollowUpKind::Capture);
-        said.extend(
+        sentences.extend(
             capture.filter(|it| it.state != RefundState::Success).map(|it| self.refund(it)),
         );
         if order.refunded > 0 {
-            said.push(format!("Refunded {}.", self.money(order.refunded)));
+            sentences.push(format!("Refunded {}.", self.money(order.refunded)));
         }
         if order.reserved > 0 {
-            said.push(format!("Refunds of {} are pending.", self.money(order.reserved)));
+            sentences.push(format!("Refunds of {} are pending.", self.money(order.reserved)));
         }
         let orphans = order.refunds.iter().filter(|refund| refund.kind == FollowUpKind::Orphan);
-        said.extend(orphans.clone().map(|orphan| self.refund(orphan)));
+        sentences.extend(orphans.clone().map(|orphan| self.refund(orphan)));
         let is_unpaid = matches!(order.state, OrderState::Failed | OrderState::Closed);
         if is_unpaid && orphans.clone().all(|orphan| orphan.state == RefundState::Success) {
-            said.push("No charge remains.".to_owned());
+            sentences.push("No charge remains.".to_owned());
         }
-        said.join(" ")
+        sentences.join(" ")
     }
 
     fn state(&self) -> String {
         let order = &self.order;
-        let (asked, last) = (self.money(order.amount), order.attempts.last());
-        let how = last.map(|attempt| self.attempt(attempt)).unwrap_or_default();
+        let (amount, last) = (self.money(order.amount), order.attempts.last());
+        let detail = last.map(|attempt| self.attempt(attempt)).unwrap_or_default();
         match (order.state, last) {
             (OrderState::Paid, Some(attempt)) => self.paid(attempt),
             (OrderState::Failed, Some(it))
@@ -108,65 +108,65 @@ impl Teller {
                     == (Method::Card, Reason::NotSent, Class::Reversed) =>
             {
                 format!(
-                    "The payment of {asked} failed: it was sent to {}, and reversed because no full \
+                    "The payment of {amount} failed: it was sent to {}, and reversed because no full \
                      approval was recorded in time. The payer may see it on their card for a \
                      while.",
                     self.channel(it.ordinal)
                 )
             }
             (OrderState::Failed, _) => {
-                format!("The payment of {asked} failed{}.", why(order.reason))
+                format!("The payment of {amount} failed{}.", why_unpaid(order.reason))
             }
             (OrderState::Closed, _) => {
-                format!("The payment of {asked} is closed{}.", why(order.reason))
+                format!("The payment of {amount} is closed{}.", why_unpaid(order.reason))
             }
             _ if self.is_authorised() => {
-                format!("The payment of {asked} is authorised and awaiting capture.")
+                format!("The payment of {amount} is authorised and awaiting capture.")
             }
             (OrderState::WaitPayer, _) => {
-                format!("The payment of {asked} is waiting for the payer.")
+                format!("The payment of {amount} is waiting for the payer.")
             }
             (OrderState::Manual, _) => {
-                format!("The payment of {asked} needs a manual decision. {how}")
+                format!("The payment of {amount} needs a manual decision. {detail}")
             }
-            _ => format!("The payment of {asked} is not final yet. {how}"),
+            _ => format!("The payment of {amount} is not final yet. {detail}"),
         }
     }
 
     fn paid(&self, attempt: &AttemptView) -> String {
-        let (moved, channel) = (self.moved(attempt), self.channel(attempt.ordinal));
-        let paid = self.order.payer_amount.unwrap_or(moved);
-        let mut said = format!("The payer paid {} through {channel}", self.money(paid));
-        if paid != moved {
-            said += &format!(", and discounts covered the rest of {}", self.money(moved));
+        let (charged, channel) = (self.charged(attempt), self.channel(attempt.ordinal));
+        let paid = self.order.payer_amount.unwrap_or(charged);
+        let mut text = format!("The payer paid {} through {channel}", self.money(paid));
+        if paid != charged {
+            text += &format!(", and discounts covered the rest of {}", self.money(charged));
         }
         if self.is_authorisation() {
-            said += &format!(", of {} authorised", self.money(self.order.amount));
-        } else if moved != self.order.amount {
-            said += &format!(", although {} was requested", self.money(self.order.amount));
+            text += &format!(", of {} authorised", self.money(self.order.amount));
+        } else if charged != self.order.amount {
+            text += &format!(", although {} was requested", self.money(self.order.amount));
         }
-        said + match self.order.reason {
+        text + match self.order.reason {
             Reason::Operator => ". Operators confirmed this manually.",
             Reason::CancelRefused => ". It was cancelled too late, and could not be reversed.",
             _ => ".",
         }
     }
 
-    /// How an attempt stands.
+    /// Describes an attempt's state.
     pub fn attempt(&self, attempt: &AttemptView) -> String {
-        let standing = (attempt.state, attempt.class, attempt.reason);
-        self.charge(attempt.ordinal, standing, attempt.charged)
+        let status = (attempt.state, attempt.class, attempt.reason);
+        self.charge(attempt.ordinal, status, attempt.charged)
     }
 
-    /// `named`: the amount in the statement; 0: none.
-    fn charge(&self, attempt: u8, standing: Standing<AttemptState>, named: i64) -> String {
+    /// Describes a charge. `reported` is the amount in its result, or 0 if there is none.
+    fn charge(&self, attempt: u8, status: Status<AttemptState>, reported: i64) -> String {
         use AttemptState as S;
         let channel = self.channel(attempt);
-        let amount = self.money(if named > 0 { named } else { self.order.amount });
-        if let Some(why) = why_adoption_is_manual(&self.order, standing) {
+        let amount = self.money(if reported > 0 { reported } else { self.order.amount });
+        if let Some(why) = why_adoption_is_manual(&self.order, status) {
             return format!("The charge at {channel} was lost in a restore, and {why}.");
         }
-        match standing {
+        match status {
             (S::Succeeded, _, Reason::Operator) => {
                 format!("Operators decided that {channel} charged {amount}.")
             }
@@ -207,7 +207,7 @@ impl Teller {
             (S::Reversing, ..) => {
                 format!("payswitch is closing or reversing the charge at {channel}.")
             }
-            (S::Manual, Class::Integrity, _) => self.mismatch(channel, named),
+            (S::Manual, Class::Integrity, _) => self.mismatch(channel, reported),
             (S::Manual, Class::Declined, _) => format!("{channel} declined to reverse the charge."),
             (S::Manual, Class::Success, _) => {
                 format!("{channel} reports that it charged {amount}.")
@@ -216,28 +216,28 @@ impl Teller {
         }
     }
 
-    /// The log does not keep the currency that the service named, so the amount has none.
-    fn mismatch(&self, channel: &str, named: i64) -> String {
-        let said = format!("{channel} reported a different amount, currency or ID than requested");
-        match named {
-            0 => said + ".",
-            named => {
-                format!("{said}; the reported amount is {}.", self.order.currency.decimal(named))
+    /// The log does not keep the currency that the provider reported, so the amount has none.
+    fn mismatch(&self, channel: &str, reported: i64) -> String {
+        let text = format!("{channel} reported a different amount, currency or ID than requested");
+        match reported {
+            0 => text + ".",
+            reported => {
+                format!("{text}; the reported amount is {}.", self.order.currency.decimal(reported))
             }
         }
     }
 
-    /// How a refund stands.
+    /// Describes a refund's state.
     pub fn refund(&self, refund: &RefundView) -> String {
         self.refund_as(refund, (refund.state, refund.class, refund.reason))
     }
 
-    fn refund_as(&self, refund: &RefundView, standing: Standing<RefundState>) -> String {
+    fn refund_as(&self, refund: &RefundView, status: Status<RefundState>) -> String {
         use RefundState as S;
         let (amount, channel) = (self.money(refund.amount), self.channel(refund.attempt));
         let it = match refund.kind {
             FollowUpKind::External(origin) => {
-                return format!("This is {}.", external(origin, &amount, channel));
+                return format!("This is {}.", describe_external(origin, &amount, channel));
             }
             FollowUpKind::Capture => format!("The capture of {amount}"),
             FollowUpKind::Merchant => format!("The refund of {amount}"),
@@ -249,7 +249,7 @@ impl Teller {
             ),
             FollowUpKind::Finish => "The request to finish profit sharing".to_owned(),
         };
-        match standing {
+        match status {
             (S::Success, _, Reason::Operator) => {
                 format!("{it} was marked successful by operators.")
             }
@@ -282,7 +282,7 @@ impl Teller {
         }
     }
 
-    /// What a record about the payment says. `event`: the number of an event by its id in the log.
+    /// Describes a log record of the payment. `event` names an event, given its ID in the log.
     pub fn record(&self, record: &Record<'_>, event: impl Fn(u64) -> String) -> String {
         match record {
             Record::Begin(it) if it.flags.has(crate::engine::order::PayFlags::ADOPTED) => format!(
@@ -304,8 +304,8 @@ impl Teller {
             Record::RefundOutcome(it) => {
                 let refund = self.order.refunds.iter().find(|refund| refund.ordinal == it.ordinal);
                 let unknown = || format!("Refund {} became {}.", it.ordinal, it.state.name());
-                let standing = (it.state, it.class, it.reason);
-                refund.map_or_else(unknown, |refund| self.refund_as(refund, standing))
+                let status = (it.state, it.class, it.reason);
+                refund.map_or_else(unknown, |refund| self.refund_as(refund, status))
             }
             Record::Doubt { attempt, .. } => {
                 format!(
@@ -335,7 +335,7 @@ impl Teller {
     }
 
     fn outcome(&self, it: &Outcome) -> String {
-        let said = match it.class {
+        let text = match it.class {
             Class::Noted => {
                 let channel = self.channel(it.attempt);
                 return format!(
@@ -346,11 +346,11 @@ impl Teller {
             class => self.charge(it.attempt, (it.attempt_state, class, it.reason), it.amount),
         };
         match it.order_state {
-            OrderState::Paid => said + " The payment is paid.",
-            OrderState::Failed => said + " The payment failed.",
-            OrderState::Closed => said + " The payment is closed.",
-            OrderState::Manual => said + " The payment needs a manual decision.",
-            _ => said,
+            OrderState::Paid => text + " The payment is paid.",
+            OrderState::Failed => text + " The payment failed.",
+            OrderState::Closed => text + " The payment is closed.",
+            OrderState::Manual => text + " The payment needs a manual decision.",
+            _ => text,
         }
     }
 
@@ -378,7 +378,7 @@ impl Teller {
         let (amount, channel) = (self.money(it.amount.minor()), self.channel(it.attempt));
         match it.kind {
             FollowUpKind::External(origin) => {
-                let what = external(origin, &amount, channel);
+                let what = describe_external(origin, &amount, channel);
                 match it.by.and_then(|by| Some((by.operator, by.confirmation?.second))) {
                     Some((first, second)) => format!("{first} and {second} recorded {what}."),
                     None => format!("The provider reported {what}."),
@@ -407,7 +407,7 @@ impl Teller {
             true => it.operator.to_string(),
             false => format!("{} and {}", it.operator, it.second),
         };
-        let moved = self.money(it.money.map_or(self.order.amount, |money| money.moved));
+        let charged = self.money(it.money.map_or(self.order.amount, |money| money.moved));
         let follow_up = self.order.refunds.iter().find(|known| known.ordinal == it.ordinal);
         let noun = follow_up.map_or("refund", |known| known.kind.label());
         let what = match (it.refund, it.success) {
@@ -415,9 +415,9 @@ impl Teller {
             (true, false) => format!("the {noun} failed"),
             (false, false) => "nothing was charged".to_owned(),
             _ if it.money.is_some_and(|money| money.refund_payer) => {
-                format!("{moved} was charged and must be refunded")
+                format!("{charged} was charged and must be refunded")
             }
-            _ => format!("{moved} was charged"),
+            _ => format!("{charged} was charged"),
         };
         format!("{who} decided that {what}.")
     }
@@ -427,7 +427,7 @@ impl Teller {
 /// `BUDGET_SPENT` although no request has timed out.
 pub(super) fn why_adoption_is_manual(
     order: &OrderView,
-    (state, class, reason): Standing<AttemptState>,
+    (state, class, reason): Status<AttemptState>,
 ) -> Option<&'static str> {
     match (class, reason) {
         _ if state != AttemptState::Manual || !order.flags.has(PayFlags::ADOPTED) => None,
@@ -438,7 +438,7 @@ pub(super) fn why_adoption_is_manual(
 }
 
 /// Why a payment ended unpaid, as the end of a sentence.
-fn why(reason: Reason) -> &'static str {
+fn why_unpaid(reason: Reason) -> &'static str {
     match reason {
         Reason::ChannelDeclined => ": the provider declined it",
         Reason::NotSent => ": it never reached a provider, or was reversed there",

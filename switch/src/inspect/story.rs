@@ -1,11 +1,11 @@
-//! The story of a payment, from its state alone: so it is told also when the log is gone.
+//! Builds a payment's "story", its summary for operators. It needs only the state, not the log.
 
 use crate::engine::order::PayFlags;
 use protocol::channel::order_digest;
 use protocol::id::OutRefundNo;
 
 use super::doubt;
-use super::sentences::Teller;
+use super::sentences::Narrator;
 use crate::admin::api::{
     CardIds, Delivery, InDoubt, SkippedChannel, Story, StoryAttempt, StoryEvent, StoryRefund,
 };
@@ -16,66 +16,67 @@ use crate::engine::{AttemptView, Engine, EventView, OrderView, RefundView};
 /// What an engine knows of a payment.
 pub struct Payment {
     /// The payment, and the names that its sentences need.
-    pub teller: Teller,
-    /// Its events, oldest first.
+    pub narrator: Narrator,
+    /// The payment's events, oldest first.
     pub events: Vec<EventView>,
-    /// What of it is in doubt.
-    pub waits: Vec<InDoubt>,
+    /// The payment's charges and refunds that are in doubt.
+    pub in_doubt: Vec<InDoubt>,
     /// The recent requests to its merchant's stored webhook.
     pub deliveries: Vec<crate::engine::WebhookAttempt>,
-    /// The namespace of its log.
+    /// The ID namespace of the shard's log.
     pub namespace: crate::engine::Namespace,
-    /// By attempt: the channels that it skipped, if this site knows them.
+    /// The channels that routing skipped for each attempt, if this site knows them.
     pub skipped: Vec<Option<Vec<SkippedChannel>>>,
 }
 
 impl Payment {
     /// Copies what the story needs.
     pub fn new(engine: &Engine, order: OrderView) -> Self {
-        let waits = engine.doubts_of(order.sequence).map(|it| doubt::item(engine, it)).collect();
+        let in_doubt =
+            engine.doubts_of(order.sequence).map(|it| doubt::entry(engine, it)).collect();
         Self {
             events: engine.event_views(order.sequence),
-            waits,
+            in_doubt,
             deliveries: engine.webhook_state(&order.mch_id).unwrap_or_default().attempts,
             namespace: engine.namespace(),
             skipped: order.attempts.iter().map(|it| skipped(engine, &order, it)).collect(),
-            teller: Teller::new(engine, order),
+            narrator: Narrator::new(engine, order),
         }
     }
 
-    /// What a record about the payment says.
+    /// Describes a log record of the payment.
     pub fn sentence(&self, record: &Record<'_>) -> String {
-        self.teller.record(record, |id| {
+        self.narrator.record(record, |id| {
             let event = self.events.iter().find(|event| event.logged_id == id);
-            event.map_or("A notification".to_owned(), |event| about(self.refund_of(event)))
+            event.map_or("A notification".to_owned(), |event| event_name(self.refund_of(event)))
         })
     }
 
-    /// The story. `taken`: whether the log's last word on an event, by its id there, is that it was
-    /// acknowledged.
-    pub fn story(&self, taken: impl Fn(u64) -> Option<bool>) -> Story {
-        let (teller, order) = (&self.teller, &self.teller.order);
+    /// Builds the story. Given an event's ID in the log, `acked` returns whether its last recorded
+    /// delivery was acknowledged.
+    pub fn story(&self, acked: impl Fn(u64) -> Option<bool>) -> Story {
+        let (narrator, order) = (&self.narrator, &self.narrator.order);
         let link = order
             .out_trade_no
             .as_str()
             .rsplit_once('*')
             .filter(|_| order.flags.has(PayFlags::LINK));
         Story {
-            sentence: teller.payment(),
+            sentence: narrator.payment(),
             method: order.method.name().into(),
             scene: order.scene.name().into(),
             created_at_ms: order.created_at_ms,
             finished_at_ms: order.finished_at_ms,
             expires_at_ms: order.time_expire_ms,
-            moved: order.attempts.last().map_or(0, |attempt| teller.moved(attempt)),
-            authorised: teller.is_authorised(),
+            moved: order.attempts.last().map_or(0, |attempt| narrator.charged(attempt)),
+            authorised: narrator.is_authorised(),
             sharing: order.flags.has(PayFlags::SHARING),
             link_id: link.map(|(id, _)| id.to_owned()),
             tags_known: false,
             attempts: order.attempts.iter().map(|it| self.attempt(it)).collect(),
             refunds: order.refunds.iter().map(|it| self.refund(it)).collect(),
-            events: self.events.iter().map(|it| self.event(it, taken(it.logged_id))).collect(),
-            waits: self.waits.clone(),
+            events: self.events.iter().map(|it| self.event(it, acked(it.logged_id))).collect(),
+            waits: self.in_doubt.clone(),
             silent: Vec::new(),
         }
     }
@@ -84,15 +85,15 @@ impl Payment {
         StoryAttempt {
             ordinal: attempt.ordinal,
             channel: attempt.channel,
-            channel_name: self.teller.channel(attempt.ordinal).into(),
+            channel_name: self.narrator.channel(attempt.ordinal).into(),
             account: attempt.account.to_string(),
             state: attempt.state.name().into(),
             reason: attempt.reason.name().into(),
             charge_no: attempt.charge_no.to_string(),
             card: attempt.trace.map(|trace| CardIds::new(trace, attempt.began_ms)),
             channel_ref: attempt.channel_ref.to_string(),
-            moved: self.teller.moved(attempt),
-            sentence: self.teller.attempt(attempt),
+            moved: self.narrator.charged(attempt),
+            sentence: self.narrator.attempt(attempt),
             skipped: self.skipped.get(usize::from(attempt.ordinal) - 1).cloned().flatten(),
         }
     }
@@ -105,7 +106,7 @@ impl Payment {
             reason: refund.reason.name().into(),
             amount: refund.amount,
             attempt: refund.attempt,
-            channel_name: self.teller.channel(refund.attempt).into(),
+            channel_name: self.narrator.channel(refund.attempt).into(),
             refund_no: if refund.kind.is_foreign() {
                 String::new()
             } else {
@@ -118,12 +119,12 @@ impl Payment {
             receiver: refund.receiver.as_deref().map(str::to_owned),
             created_at_ms: refund.created_at_ms,
             finished_at_ms: refund.finished_at_ms,
-            sentence: self.teller.refund(refund),
+            sentence: self.narrator.refund(refund),
         }
     }
 
-    fn event(&self, event: &EventView, taken: Option<bool>) -> StoryEvent {
-        let (delivery, became) = match (event.held, taken) {
+    fn event(&self, event: &EventView, acked: Option<bool>) -> StoryEvent {
+        let (delivery, outcome) = match (event.held, acked) {
             (Some(held), _) if held.is_given_up => {
                 (Delivery::GivenUp, "could not be delivered; an operator can resend it")
             }
@@ -144,14 +145,14 @@ impl Payment {
             next_retry_ms: event.held.and_then(|held| held.next_retry_ms),
             event_id: event.shown_id.map(|id| id.to_string()),
             sequence: event.number,
-            out_refund_no: refund.map(|number| number.to_string()),
+            out_refund_no: refund.map(|refund_id| refund_id.to_string()),
             delivery,
-            sentence: format!("{} {became}.", about(refund)),
+            sentence: format!("{} {outcome}.", event_name(refund)),
         }
     }
 
-    /// The refund that an event tells of. The first event tells of the payment, and one more follows
-    /// for each refund that ends once the payment is paid.
+    /// Returns the refund that an event reports. The first event reports the payment, and one more
+    /// follows for each refund that becomes final once the payment is paid.
     fn refund_of(&self, event: &EventView) -> Option<OutRefundNo> {
         if let Some(held) = event.held {
             return held.out_refund_no;
@@ -160,7 +161,7 @@ impl Payment {
             return event.refund;
         }
         let later = self.events.last().filter(|_| event.number > 1)?.number - event.number;
-        let refunds = self.teller.order.refunds.iter();
+        let refunds = self.narrator.order.refunds.iter();
         let mut ended: Vec<_> =
             refunds.filter(|it| it.kind.reduces_payment() && it.finished_at_ms > 0).collect();
         ended.sort_by_key(|refund| refund.finished_at_ms);
@@ -180,9 +181,9 @@ fn skipped(engine: &Engine, order: &OrderView, of: &AttemptView) -> Option<Vec<S
     Some(skips.iter().map(view).collect())
 }
 
-fn about(refund: Option<OutRefundNo>) -> String {
+fn event_name(refund: Option<OutRefundNo>) -> String {
     match refund {
-        Some(number) => format!("The notification of refund {number}"),
+        Some(refund_id) => format!("The notification of refund {refund_id}"),
         None => "The payment notification".to_owned(),
     }
 }

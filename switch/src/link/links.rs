@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
-use crate::queues::lease_gate::{self, Fate, LeaseGate};
+use crate::queues::lease_gate::{self, GateDecision, LeaseGate};
 
 /// A channel's link, of any protocol.
 #[derive(Clone)]
@@ -125,9 +125,12 @@ impl Links {
         let now_us = clock::mono_us();
         for send in sends {
             let is_open = self.gate.borrow().is_empty();
-            if is_open && lease_gate::fate(send, &self.cluster_view, now_us) == Some(Fate::Sent) {
+            if is_open
+                && lease_gate::gate_decision(send, &self.cluster_view, now_us)
+                    == Some(GateDecision::Pass)
+            {
                 self.send(send);
-                self.cluster_view.count_passed(send.operation.shard);
+                self.cluster_view.count_gate_exit(send.operation.shard);
             } else {
                 self.gate.borrow_mut().push(send);
             }
@@ -146,9 +149,11 @@ impl Links {
         if gate.is_empty() {
             return;
         }
-        gate.settle(&self.cluster_view, clock::mono_us(), |send, fate| match fate {
-            Fate::Sent => self.send(send),
-            Fate::TooLate | Fate::Forgotten => self.report_unsent(send, Obstacle::Lease),
+        gate.release(&self.cluster_view, clock::mono_us(), |send, fate| match fate {
+            GateDecision::Pass => self.send(send),
+            GateDecision::TooLate | GateDecision::StaleTerm => {
+                self.report_unsent(send, Obstacle::Lease)
+            }
         });
     }
 

@@ -12,9 +12,9 @@ use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tracing::error;
 
 use crate::channel::Product;
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::config::ChannelSection;
-use crate::config::HOLD_US;
+use crate::config::LEASE_WAIT_US;
 use crate::engine::Input;
 use crate::engine::input::Operation;
 use crate::engine::keys::KeyStore;
@@ -25,7 +25,7 @@ use crate::link::https::sources::{Cause, Sources};
 use crate::link::https::{HttpLink, LinkEvent, Settings, start};
 use crate::link::send_by::SendBy;
 use crate::metrics::Metrics;
-use crate::metrics::service::ServiceState;
+use crate::metrics::provider::ProviderState;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 use crate::secret::Kek;
@@ -40,7 +40,8 @@ pub(super) struct SendTimeouts {
 
 impl SendTimeouts {
     pub(super) fn of(channel: &ChannelSection) -> Self {
-        let other = Duration::from_micros(HOLD_US) + Duration::from_millis(channel.link_idle_ms());
+        let other =
+            Duration::from_micros(LEASE_WAIT_US) + Duration::from_millis(channel.link_idle_ms());
         Self { other, charge: other.min(Duration::from_millis(channel.reply_timeout_ms) * 7 / 10) }
     }
 
@@ -60,7 +61,7 @@ pub struct ProviderLink {
     sources: Arc<Mutex<Sources>>,
     store: watch::Receiver<KeyStore>,
     timeouts: SendTimeouts,
-    state: Arc<ServiceState>,
+    state: Arc<ProviderState>,
     http: HttpLink,
     up: Cell<bool>,
     attempted: Notify,
@@ -82,13 +83,13 @@ impl ProviderLink {
         let mut sources = Sources::read(channel, product, kek).map_err(|error| config(&error))?;
         let keys = sources.merge(&KeyStore::default(), Cause::Start);
         let store = metrics.stored_keys.subscribe();
-        let state = metrics.channel(channel.number).map(|it| Arc::clone(&it.service));
+        let state = metrics.channel(channel.id).map(|it| Arc::clone(&it.provider));
         let state = state.unwrap_or_default();
         let ca = Some(&*channel.ca).filter(|path: &&Path| !path.as_os_str().is_empty());
         let write_timeout = Duration::from_millis(channel.link_idle_ms());
         let settings = Settings {
             name: channel.name.clone(),
-            access: channel.access.iter().filter_map(|url| Access::parse(url)).collect(),
+            access: channel.access.iter().filter_map(|url| AccessUrl::parse(url)).collect(),
             proxy: channel.proxy.clone(),
             state: Arc::clone(&state),
             kek: Arc::clone(kek),
@@ -96,20 +97,20 @@ impl ProviderLink {
             reply_timeout: Duration::from_millis(channel.reply_timeout_ms),
             overdue: Duration::from_millis(channel.reply_timeout_ms - channel.reply_grace_ms),
             write_timeout,
-            tls: tls::service_client(ca).map_err(|error| config(&error))?,
+            tls: tls::provider_client(ca).map_err(|error| config(&error))?,
         };
         let (sender, events) = mpsc::unbounded_channel();
         // The first key checks may take several timeouts. Other sites should lead meanwhile.
         let open = sources.signers(&store.borrow());
         let unchecked = Arc::new(KeyVerdicts { unchecked: open, ..KeyVerdicts::default() });
         inbox.push_for_all(Item::Input(Input::ChannelKeys {
-            channel: channel.number,
+            channel: channel.id,
             verdicts: unchecked,
         }));
         let http = start(settings, keys, sender)
             .map_err(|error| ServeError::Environment(error.to_string()))?;
         let link = Rc::new(Self {
-            id: channel.number,
+            id: channel.id,
             product,
             keys_file: channel.keys.clone(),
             sources: Arc::new(Mutex::new(sources)),
@@ -203,7 +204,7 @@ impl ProviderLink {
         let mut is_reached = true;
         while let Some(event) = events.recv().await {
             let (reloads_rejected, metrics) =
-                (&metrics.tls_reloads_refused, metrics.channel(self.id));
+                (&metrics.tls_reloads_rejected, metrics.channel(self.id));
             match event {
                 LinkEvent::Evidence(operation, evidence) => {
                     metrics.inspect(|it| it.count(&evidence));
@@ -224,7 +225,7 @@ impl ProviderLink {
                     }));
                     self.attempted.notify_one();
                 }
-                LinkEvent::Capacity(report) => inbox.push(0, Item::Link(self.id, report)),
+                LinkEvent::Capacity(report) => inbox.push(0, Item::LinkReport(self.id, report)),
                 LinkEvent::KeysRejected => reloads_rejected.add(1),
                 // The channel stays up: it may be the only one that can charge a payer.
                 LinkEvent::Reachable(reached) => {

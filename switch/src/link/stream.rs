@@ -1,6 +1,6 @@
 //! A TCP connection to a provider, with TLS unless it stays on this machine.
 
-use crate::config::Access;
+use crate::config::AccessUrl;
 use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -18,7 +18,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 /// `write_timeout` or until the stream is dropped, so no request outlives its message life.
 pub(super) async fn open(
     tcp: TcpStream,
-    access: &Access,
+    access: &AccessUrl,
     tls: Arc<ClientConfig>,
     write_timeout: Duration,
 ) -> Result<Box<dyn Stream>, String> {

@@ -1,8 +1,8 @@
 //! Keeps idle cores from halting while the site is busy.
 //!
-//! A payment wakes a sleeping thread some six times, and the halted core of a virtual machine
-//! takes tens of microseconds to come back. While a process holds `/dev/cpu_dma_latency` open with
-//! 0 in it, idle cores spin in the kernel. That costs power, so it is done under load only.
+//! A payment wakes a sleeping thread some six times, and the halted core of a virtual machine takes
+//! tens of microseconds to resume. While a process holds `/dev/cpu_dma_latency` open with 0 in it,
+//! idle cores spin in the kernel. That costs power, so it is done under load only.
 
 use std::fs::File;
 use std::io::Write;
@@ -16,29 +16,29 @@ use crate::metrics::Metrics;
 
 pub(super) const DEVICE: &str = "/dev/cpu_dma_latency";
 const PERIOD_MS: u64 = 250;
-/// After so many periods below the rate the cores may sleep.
+/// The number of periods below the rate after which the cores may sleep again.
 const QUIET_PERIODS: u32 = 8;
 /// The approximate log bytes of one payment. Other sites' payments show only in the log.
 const PAYMENT_BYTES: u64 = 175;
-/// A log write counts as this many requests. A few clients that wait for each answer send few
-/// requests, but each of those wakes every thread on its way.
-const WRITE_REQUESTS: u64 = 8;
+/// A log write counts as this many requests. A few clients that wait for each response send few
+/// requests, but each of those wakes every thread on its path.
+const REQUESTS_PER_WRITE: u64 = 8;
 
-/// Holds the device while there are `from_rate` requests a second. Ends if it cannot.
-pub(super) async fn keep(device: &Path, from_rate: u32, metrics: Arc<Metrics>) {
-    if from_rate == 0 {
+/// Holds the device open at `min_rate` requests per second or more. Returns if that fails.
+pub(super) async fn keep(device: &Path, min_rate: u32, metrics: Arc<Metrics>) {
+    if min_rate == 0 {
         return;
     }
-    let work = || {
+    let counters = || {
         let logged = metrics.log_written_bytes.value() / PAYMENT_BYTES;
-        [metrics.requests.sum(), logged, metrics.batches.value() * WRITE_REQUESTS]
+        [metrics.requests.sum(), logged, metrics.batches.value() * REQUESTS_PER_WRITE]
     };
-    let (mut counted, mut quiet, mut held) = (work(), 0, None);
+    let (mut counted, mut quiet, mut held) = (counters(), 0, None);
     loop {
         tokio::time::sleep(Duration::from_millis(PERIOD_MS)).await;
-        let before = std::mem::replace(&mut counted, work());
-        let more = counted.iter().zip(before).map(|(now, before)| now - before).fold(0, u64::max);
-        let is_busy = more * 1_000 >= u64::from(from_rate) * PERIOD_MS;
+        let before = std::mem::replace(&mut counted, counters());
+        let delta = counted.iter().zip(before).map(|(now, before)| now - before).fold(0, u64::max);
+        let is_busy = delta * 1_000 >= u64::from(min_rate) * PERIOD_MS;
         quiet = if is_busy { 0 } else { QUIET_PERIODS.min(quiet + 1) };
         if quiet == QUIET_PERIODS {
             held = None;

@@ -1,5 +1,5 @@
-//! The site's part in backups: a low-priority thread that reads the history for `payswitch backup`,
-//! and reports the age of the last backup. Tested by `tests/it/backup.rs`.
+//! Runs a low-priority thread that reads the history for `payswitch backup`, and reports the age of
+//! the last backup.
 
 mod age;
 
@@ -13,11 +13,11 @@ use bytes::Bytes;
 use history::History;
 use tokio::sync::oneshot;
 
-use crate::admin::control::{Answer, ControlError};
+use crate::admin::control::{ControlError, PendingReply};
 use crate::backup::{RowQuery, read_rows};
 use crate::config::Config;
 use crate::metrics::Metrics;
-use age::Watch;
+use age::AgeMonitor;
 
 const QUERIES_MAX: usize = 4;
 /// The pause after each chunk of 256 KiB, which limits all backups together to 64 MiB/s.
@@ -42,7 +42,7 @@ pub(crate) fn loss_path(config: &Config) -> PathBuf {
     config.data_dir.join("backup-lost")
 }
 
-/// The queue of the thread, which ends with it.
+/// A handle to the backup thread, which exits when this is dropped.
 pub struct RowReader(SyncSender<Job>);
 
 impl RowReader {
@@ -53,29 +53,30 @@ impl RowReader {
     ) -> io::Result<Self> {
         let (sender, jobs) = mpsc::sync_channel(QUERIES_MAX);
         let (history, metrics) = (Arc::downgrade(history), Arc::clone(metrics));
-        let (thread, watch) = (thread::Builder::new().name("backup".into()), Watch::new(config));
-        thread.spawn(move || run(&jobs, &history, &watch, &metrics))?;
+        let (thread, monitor) =
+            (thread::Builder::new().name("backup".into()), AgeMonitor::new(config));
+        thread.spawn(move || run(&jobs, &history, &monitor, &metrics))?;
         Ok(Self(sender))
     }
 
-    /// `None`: the queue is full.
-    pub(super) fn read(&self, query: RowQuery) -> Option<Answer<Bytes>> {
+    /// Queues a read of the history. Returns `None` if the queue is full.
+    pub(super) fn read(&self, query: RowQuery) -> Option<PendingReply<Bytes>> {
         let (sender, response) = oneshot::channel();
         self.0.try_send((query, sender)).ok().map(|()| response)
     }
 }
 
-fn run(jobs: &Receiver<Job>, history: &Weak<dyn History>, watch: &Watch, metrics: &Metrics) {
+fn run(jobs: &Receiver<Job>, history: &Weak<dyn History>, monitor: &AgeMonitor, metrics: &Metrics) {
     storage::disk::become_background();
     loop {
-        watch.update(metrics);
+        monitor.update(metrics);
         let (query, response) = match jobs.recv_timeout(AGE_INTERVAL) {
             Ok(job) => job,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let Some(rows) = history.upgrade().map(|it| read_rows(&*it, query)) else { return };
-        drop(response.send(rows.map_err(|error| ControlError::Refused(error.to_string()))));
+        drop(response.send(rows.map_err(|error| ControlError::Failed(error.to_string()))));
         thread::sleep(THROTTLE);
     }
 }

@@ -10,7 +10,7 @@ use crate::channel::{AccountCertificate, FileError};
 use crate::config::ChannelSection;
 use crate::link::https::accounts;
 use crate::link::iso8583;
-use crate::metrics::{CertificateEnds, ChannelMetrics};
+use crate::metrics::{CertificateExpiry, ChannelMetrics};
 use crate::tls::{Audience, Certificate};
 
 /// The most accounts of a channel whose certificates the status lists one by one.
@@ -20,72 +20,73 @@ const LISTED_MAX: usize = 3;
 #[derive(Default)]
 pub struct Certificates {
     own: Mutex<Vec<Certificate>>,
-    /// Those of operators and tools.
+    /// The client certificates of operators and tools.
     clients: Mutex<Vec<Certificate>>,
 }
 
 impl Certificates {
-    /// Replaces the list, which includes refused certificates.
+    /// Replaces the list, which includes rejected certificates.
     pub fn replace(&self, certificates: Vec<Certificate>) {
         *self.lock() = certificates;
     }
 
-    /// Replaces those of operators and tools.
+    /// Replaces the client certificates of operators and tools.
     pub fn replace_clients(&self, certificates: Vec<Certificate>) {
         *self.clients.lock().unwrap_or_else(PoisonError::into_inner) = certificates;
     }
 
-    /// Finds a certificate of `fresh` that is unfit and would replace a good one. Where the current
-    /// one is already refused or has expired, nothing is lost, so the reload may go on.
-    pub fn loses(&self, fresh: &[Certificate]) -> Option<Certificate> {
-        let (shown, now) = (self.lock(), now());
-        let is_good =
-            |of: &Certificate| shown.iter().any(|it| it.audience == of.audience && it.is_fit(now));
-        fresh.iter().find(|of| !of.is_fit(now) && is_good(of)).cloned()
+    /// Finds an invalid certificate in `fresh` that would replace a valid one. If the current one
+    /// is already rejected or has expired, nothing is lost, so the reload may go on.
+    pub fn find_regression(&self, fresh: &[Certificate]) -> Option<Certificate> {
+        let (current, now) = (self.lock(), now());
+        let is_good = |of: &Certificate| {
+            current.iter().any(|it| it.audience == of.audience && it.is_usable(now))
+        };
+        fresh.iter().find(|of| !of.is_usable(now) && is_good(of)).cloned()
     }
 
-    /// The unfit certificates, whose ports or links stay closed.
-    pub fn refused(&self) -> Vec<Certificate> {
-        self.lock().iter().filter(|certificate| certificate.unfit.is_some()).cloned().collect()
+    /// Returns the invalid certificates, whose ports or links stay closed.
+    pub fn rejected(&self) -> Vec<Certificate> {
+        self.lock().iter().filter(|certificate| certificate.problem.is_some()).cloned().collect()
     }
 
-    /// Why gateways are not served.
-    pub fn without_gateways(&self) -> Option<String> {
-        let refused = self.refused();
-        refused.iter().find(|of| of.audience == Audience::Gateways).map(ToString::to_string)
+    /// Returns why the certificate for gateways was rejected, if it was.
+    pub fn gateway_problem(&self) -> Option<String> {
+        let rejected = self.rejected();
+        rejected.iter().find(|of| of.audience == Audience::Gateways).map(ToString::to_string)
     }
 
-    /// For `/status`.
+    /// Returns the entries for `/status`.
     pub fn status(&self, channels: &[ChannelMetrics]) -> Vec<CertificateStatus> {
         let now = now();
         let status = |of: &Certificate| CertificateStatus {
             shown_to: of.audience.to_string(),
             file: of.path.display().to_string(),
-            ends_at_ms: of.ends.map(|ends| ends * 1_000),
-            authority_ends_at_ms: of.authority_ends(now).map(|ends| ends * 1_000),
-            refused: of.unfit.as_ref().map(ToString::to_string).unwrap_or_default(),
+            ends_at_ms: of.expiry.map(|ends| ends * 1_000),
+            ca_ends_at_ms: of.ca_expiry(now).map(|ends| ends * 1_000),
+            rejected: of.problem.as_ref().map(ToString::to_string).unwrap_or_default(),
         };
-        let accounts = channels.iter().map(|it| of_accounts(&it.name, it.service.certificates()));
+        let accounts = channels.iter().map(|it| of_accounts(&it.name, it.provider.certificates()));
         let own = self.lock().clone();
         let all = own.into_iter().chain(accounts.flat_map(summarised)).chain(self.clients());
         all.map(|it| status(&it)).collect()
     }
 
-    /// For `/metrics`.
-    pub fn ends(&self, channels: &[ChannelMetrics]) -> Vec<CertificateEnds> {
+    /// Returns the expiry times for `/metrics`.
+    pub fn expiries(&self, channels: &[ChannelMetrics]) -> Vec<CertificateExpiry> {
         let now = now();
-        let ends = |of: &Certificate| CertificateEnds {
+        let expiry = |of: &Certificate| CertificateExpiry {
             shown_to: of.audience.to_string(),
-            certificate: of.ends,
-            authority: of.authority_ends(now),
+            certificate: of.expiry,
+            ca: of.ca_expiry(now),
         };
-        self.with_accounts(channels).iter().chain(&self.clients()).map(ends).collect()
+        self.with_accounts(channels).iter().chain(&self.clients()).map(expiry).collect()
     }
 
-    /// The site's own certificates, and those of its accounts at payment services.
+    /// Returns the site's own certificates, and those of its accounts at providers.
     fn with_accounts(&self, channels: &[ChannelMetrics]) -> Vec<Certificate> {
         let accounts =
-            channels.iter().flat_map(|it| of_accounts(&it.name, it.service.certificates()));
+            channels.iter().flat_map(|it| of_accounts(&it.name, it.provider.certificates()));
         self.lock().iter().cloned().chain(accounts).collect()
     }
 
@@ -101,10 +102,10 @@ impl Certificates {
 /// Validates the keys files of these channels, and returns their accounts' certificates.
 ///
 /// # Errors
-/// Every fault once, although channels share files.
+/// Lists each problem once, even if channels share a file.
 pub fn check_keys(channels: &[ChannelSection]) -> Result<Vec<Certificate>, FileError> {
     let (mut certificates, mut faults) = (Vec::new(), Vec::new());
-    for (channel, product) in channels.iter().filter_map(|it| Some((it, it.service()?))) {
+    for (channel, product) in channels.iter().filter_map(|it| Some((it, it.product()?))) {
         let read = match &channel.cards {
             Some(cards) => iso8583::check(channel, cards),
             None => accounts::load(channel, product).map(|keys| {
@@ -113,7 +114,7 @@ pub fn check_keys(channels: &[ChannelSection]) -> Result<Vec<Certificate>, FileE
             }),
         };
         match read {
-            Ok(ends) => certificates.extend(of_accounts(&channel.name, ends)),
+            Ok(found) => certificates.extend(of_accounts(&channel.name, found)),
             Err(fault) => faults.push(fault),
         }
     }
@@ -127,25 +128,25 @@ pub fn check_keys(channels: &[ChannelSection]) -> Result<Vec<Certificate>, FileE
     all.map_or(Ok(certificates), Err)
 }
 
-/// For each account of a channel, the certificate that ends first.
+/// Returns, for each account of a channel, the certificate that expires first.
 fn of_accounts(channel: &str, mut all: Vec<AccountCertificate>) -> Vec<Certificate> {
     all.sort_by(|a, b| (&a.account, a.expiry_s).cmp(&(&b.account, b.expiry_s)));
     all.dedup_by(|later, first| later.account == first.account);
-    let shown = |of: AccountCertificate| Certificate {
+    let convert = |of: AccountCertificate| Certificate {
         audience: Audience::Channel(format!("{channel} as {}", of.account)),
         path: of.path,
-        ends: Some(of.expiry_s),
-        authorities: Vec::new(),
-        unfit: None,
+        expiry: Some(of.expiry_s),
+        ca_expiries: Vec::new(),
+        problem: None,
     };
-    all.into_iter().map(shown).collect()
+    all.into_iter().map(convert).collect()
 }
 
-/// Lets the certificate that expires first stand for those of a channel's many accounts.
+/// If a channel has many accounts, keeps only the certificate that expires first.
 fn summarised(mut accounts: Vec<Certificate>) -> Vec<Certificate> {
     let count = accounts.len();
     if count > LISTED_MAX {
-        accounts.sort_by_key(|certificate| certificate.ends);
+        accounts.sort_by_key(|certificate| certificate.expiry);
         accounts.truncate(1);
         if let Audience::Channel(name) = &mut accounts[0].audience {
             *name += &format!(" (first of {count} accounts)");
@@ -154,7 +155,7 @@ fn summarised(mut accounts: Vec<Certificate>) -> Vec<Certificate> {
     accounts
 }
 
-/// The clock that handshakes use to check validity, Unix seconds.
+/// Returns the time that TLS handshakes use to check validity, in Unix seconds.
 fn now() -> i64 {
     UnixTime::now().as_secs() as i64
 }

@@ -1,6 +1,5 @@
-//! The running node as operators see it: implements the admin interface's
-//! `Control` by reading what the threads publish and by handing commands to the
-//! network thread, which puts them into the workers' batches.
+//! Implements the admin API's `Control` for a running site. It reads the state that the threads
+//! publish, and hands commands to the network thread, which adds them to the worker's batches.
 
 mod account_calls;
 mod agreements;
@@ -33,19 +32,19 @@ use tokio::sync::{mpsc, oneshot};
 use super::backup::RowReader;
 use super::certificates::Certificates;
 use crate::admin::api::{
-    Explain, FoundStore, GivenUpEvent, Hit, InDoubt, KekUsage, KnownChannel, Listed,
+    Explain, FoundStore, GivenUpEvent, Hit, InDoubt, KekUsage, KnownChannel, ListEntry,
     MemberProgress, MerchantInUse, MerchantPage, RestorePlan, Route, Status, StoryAttempt,
     Unclaimed, UnusedLink,
 };
 use crate::admin::auth::AuthControl;
 use crate::admin::cluster::backup::Positions;
-use crate::admin::cluster::{ClusterControl, RouteQuestion, Work};
-use crate::admin::control::{Answer, Control, ControlError};
+use crate::admin::cluster::{ClusterControl, ReadyFor, RouteQuery};
+use crate::admin::control::{Control, ControlError, PendingReply};
 use crate::admin::finance::FinanceControl;
 use crate::admin::finance::bills::BillStore;
 use crate::admin::merchants::agreements::{AgreementRequest, AgreementResult};
 use crate::admin::merchants::{MerchantControl, MerchantSearch};
-use crate::admin::payments::{PaymentControl, Sought};
+use crate::admin::payments::{PaymentControl, SearchKey};
 use crate::backup::RowQuery;
 use crate::bills::copies::Copies;
 use crate::bills::runner::Runner;
@@ -61,9 +60,9 @@ use crate::engine::{
 };
 use crate::inspect::bill_files::BillFiles;
 use crate::inspect::engines::Engines;
-use crate::inspect::{doubt, explain, find, known, links, lost, merchants};
+use crate::inspect::{doubt, explain, find, links, lost, merchants, offline};
 use crate::link::links::Links;
-use crate::merchants::Keyed;
+use crate::merchants::KekStats;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::{Exchange, Item};
@@ -71,13 +70,13 @@ use crate::queues::inbox::Inbox;
 use crate::secret::Kek;
 use crate::worker::Shared;
 
-/// Commands waiting for the network thread, besides one for each shard; more are refused as busy.
+/// The command queue's capacity, besides one slot per shard. Further commands are rejected as busy.
 const COMMANDS_MAX: usize = 256;
 
-/// Answer of an engine to an operator's command.
-pub type CommandAnswer = oneshot::Receiver<AdminResult>;
+/// Receives an engine's response to an operator's command.
+pub type CommandResponse = oneshot::Receiver<AdminResult>;
 
-/// The node.
+/// The admin API's handle to the running site.
 pub struct NodeControl {
     site: u16,
     cluster: u64,
@@ -97,7 +96,7 @@ pub struct NodeControl {
     reloaded_sites: Mutex<Option<Arc<[SiteConfig]>>>,
     /// The names that the configured channels get in the log.
     logged_names: Vec<String>,
-    /// Their sets of accounts.
+    /// The account set of each configured channel.
     account_sets: Vec<String>,
     shared: Arc<Shared>,
     started: Instant,
@@ -105,26 +104,26 @@ pub struct NodeControl {
     inbox: Mutex<Option<mpsc::Receiver<(u16, Item)>>>,
     tickets: Mutex<HashMap<u64, oneshot::Sender<AdminResult>>>,
     next_ticket: AtomicU64,
-    /// Sites that never lead, a bit per number.
+    /// The sites that never lead, as one bit per site ID.
     witnesses: u64,
-    /// Why a configured merchant is not recorded; empty: nothing is wrong.
-    unrecorded: Mutex<String>,
-    /// The certificates that the site shows.
+    /// Why a configured merchant could not be recorded, or empty if nothing is wrong.
+    bootstrap_error: Mutex<String>,
+    /// The certificates that the site presents.
     pub certificates: Certificates,
     /// The books, if the site keeps them.
     pub books: Option<View>,
     /// Reads the history for backups.
     pub backup: Option<RowReader>,
-    /// The links that carry operators' requests about accounts.
+    /// The channels' links that carry operators' requests about accounts.
     http_links: std::sync::OnceLock<Vec<crate::link::https::HttpLink>>,
-    /// Those of the HTTP API server, if the site runs one.
+    /// The metrics of the HTTP API server, if the site runs one.
     pub http_metrics: std::sync::OnceLock<crate::http::HttpMetrics>,
-    /// Makes requests for `try` and `reconcile`.
+    /// Makes the requests to providers for the `try` and `reconcile` commands.
     pub(super) wallets: std::sync::OnceLock<Arc<providers::Wallets>>,
     listening: AtomicBool,
     bootstrapped: AtomicBool,
     draining: AtomicBool,
-    /// With the reason, for operators.
+    /// What keeps the site from being ready, each with a message for operators.
     not_ready: Mutex<BTreeMap<NotReadyReason, String>>,
     /// The key-encryption key's file; `None` at a witness, which unwraps nothing.
     kek: Option<PathBuf>,
@@ -135,7 +134,7 @@ pub struct NodeControl {
 }
 
 impl NodeControl {
-    /// Reads the state that the worker shares.
+    /// Creates the handle over the state that the worker shares.
     pub fn new(config: &Config, kek: &Arc<Kek>, shared: Arc<Shared>, started: Instant) -> Self {
         let (commands, inbox) = mpsc::channel(COMMANDS_MAX + usize::from(config.shards));
         Self {
@@ -148,7 +147,7 @@ impl NodeControl {
             bill_runner: Arc::new(Runner::new(config)),
             bill_copies: Copies::of(config),
             billed_channels: Vec::from_iter(config.channels.iter().filter_map(|it| {
-                crate::channel::bill::Layout::of(it.service()?.kind).map(|_| it.number)
+                crate::channel::bill::Layout::of(it.product()?.kind).map(|_| it.id)
             })),
             logged_names: config.channels.iter().map(|it| it.logged_name()).collect(),
             account_sets: config.channels.iter().map(|it| it.accounts_key()).collect(),
@@ -165,7 +164,7 @@ impl NodeControl {
             next_ticket: AtomicU64::new(1),
             witnesses: config.witnesses().iter().fold(0, |set, site| set | 1 << site),
             reloaded_sites: Mutex::default(),
-            unrecorded: Mutex::default(),
+            bootstrap_error: Mutex::default(),
             certificates: Certificates::default(),
             books: None,
             backup: None,
@@ -197,8 +196,8 @@ impl NodeControl {
         &self.shared.metrics
     }
 
-    /// A ticket for a command, and where its answer comes.
-    pub fn ticket(&self) -> (u64, CommandAnswer) {
+    /// Allocates a ticket, which identifies a command, and the receiver for its response.
+    pub fn ticket(&self) -> (u64, CommandResponse) {
         let ticket = self.next_ticket.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         if let Ok(mut tickets) = self.tickets.lock() {
@@ -207,17 +206,17 @@ impl NodeControl {
         (ticket, receiver)
     }
 
-    /// An engine answered a ticket.
-    pub fn answer(&self, ticket: u64, result: AdminResult) {
+    /// Delivers an engine's response to the holder of the ticket.
+    pub fn respond(&self, ticket: u64, result: AdminResult) {
         let sender = self.tickets.lock().ok().and_then(|mut tickets| tickets.remove(&ticket));
         if let Some(sender) = sender {
-            // The caller may have left; the record stands all the same.
+            // The caller may have stopped waiting. The command has taken effect regardless.
             drop(sender.send(result));
         }
     }
 
     /// Whether every shard has a leader that this site knows of.
-    pub fn all_led(&self) -> bool {
+    pub fn all_have_leaders(&self) -> bool {
         (0..self.shards).all(|shard| self.cluster_view().leader(shard) != 0)
     }
 
@@ -262,8 +261,8 @@ impl NodeControl {
         self.shared.exchange.wake();
     }
 
-    /// Why a command about this shard must be asked elsewhere, if it must.
-    fn elsewhere(&self, shard: u16) -> Option<ControlError> {
+    /// Returns the error that redirects a command, unless this site leads the shard.
+    fn not_leader(&self, shard: u16) -> Option<ControlError> {
         match u16::from(self.cluster_view().leader(shard)) {
             0 => Some(ControlError::NoLeader),
             leader if leader == self.site => None,
@@ -272,31 +271,32 @@ impl NodeControl {
     }
 
     /// Sends an item with a ticket to a shard led here.
-    fn ask(&self, shard: u16, item: impl FnOnce(u64) -> Item) -> Answer<String> {
+    fn submit(&self, shard: u16, item: impl FnOnce(u64) -> Item) -> PendingReply<String> {
         if shard >= self.shards {
-            return refused(ControlError::NotFound);
+            return rejected(ControlError::NotFound);
         }
-        if let Some(error) = self.elsewhere(shard) {
-            return refused(error);
+        if let Some(error) = self.not_leader(shard) {
+            return rejected(error);
         }
-        let (ticket, answer) = self.ticket();
+        let (ticket, response) = self.ticket();
         if self.commands.try_send((shard, item(ticket))).is_err() {
             if let Ok(mut tickets) = self.tickets.lock() {
                 tickets.remove(&ticket);
             }
-            return refused(ControlError::Busy);
+            return rejected(ControlError::Busy);
         }
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
-            // A dropped ticket means that the node stops; so does our sender then.
-            if let Ok(result) = answer.await {
+            // A dropped ticket means that the site is stopping, so we drop our sender too.
+            if let Ok(result) = response.await {
                 drop(sender.send(result.map_err(ControlError::from)));
             }
         });
         receiver
     }
 
-    /// Executes a command for a thread that may block. `None`: the node is busy, or stops.
+    /// Executes a command and blocks for its result. Returns `None` if the site is busy or
+    /// stopping.
     pub fn command_and_wait(
         &self,
         shard: u16,
@@ -304,70 +304,70 @@ impl NodeControl {
         command: AdminCommand,
     ) -> Option<AdminResult> {
         let permit = self.commands.try_reserve().ok()?;
-        let (ticket, answer) = self.ticket();
+        let (ticket, response) = self.ticket();
         permit.send((shard, Item::Input(Input::Admin(AdminInput { ticket, operator, command }))));
-        answer.blocking_recv().ok()
+        response.blocking_recv().ok()
     }
 
-    /// The gateway port is open, and the channels were tried.
-    pub fn listening(&self) {
+    /// Notes that the gateway port is open and each channel has tried to connect.
+    pub fn set_listening(&self) {
         self.listening.store(true, Ordering::Release);
     }
 
-    /// Whether the channels were tried and the configured merchants are known.
-    pub fn knows_all(&self) -> bool {
+    /// Whether the site is listening and knows all configured merchants.
+    pub fn has_started(&self) -> bool {
         self.listening.load(Ordering::Acquire) && self.bootstrapped.load(Ordering::Acquire)
     }
 
-    /// The configured merchants are known.
-    pub fn bootstrapped(&self) {
+    /// Notes that all configured merchants are known.
+    pub fn set_bootstrapped(&self) {
         self.bootstrapped.store(true, Ordering::Release);
     }
 
-    /// Why a configured merchant is not recorded.
-    pub fn unrecorded(&self, why: String) {
-        if let Ok(mut unrecorded) = self.unrecorded.lock() {
-            *unrecorded = why;
+    /// Notes why a configured merchant could not be recorded.
+    pub fn set_bootstrap_error(&self, why: String) {
+        if let Ok(mut error) = self.bootstrap_error.lock() {
+            *error = why;
         }
     }
 
-    /// A reload has brought the `[[tokens]]` with this digest.
+    /// Stores the digest of the `[[tokens]]` after a reload.
     pub fn use_tokens(&self, digest: Option<String>) {
         if let Ok(mut in_use) = self.tokens_digest.lock() {
             *in_use = digest;
         }
     }
 
-    /// The node stops.
-    pub fn draining(&self) {
+    /// Notes that the site is stopping.
+    pub fn set_draining(&self) {
         self.draining.store(true, Ordering::Release);
     }
 
-    /// So many merchants can sign.
-    pub fn judge_keys(&self, keyed: Keyed) {
-        self.metrics().merchants_locked_out.set(keyed.locked_out as u64);
+    /// Updates metrics and readiness from how many merchants' secrets the KEK can decrypt.
+    pub fn update_kek_stats(&self, stats: KekStats) {
+        self.metrics().merchants_locked_out.set(stats.locked_out as u64);
         let Some(kek) = &self.kek else { return };
-        let is_needed = self.checks_signatures || keyed.settings_lost > 0;
-        let reason = (is_needed && keyed.is_foreign()).then(|| keyed.describe(kek));
+        let is_needed = self.checks_signatures || stats.settings_lost > 0;
+        let reason = (is_needed && stats.is_wrong_kek()).then(|| stats.describe(kek));
         self.set_not_ready(NotReadyReason::Keys, reason);
     }
 
-    /// Runs `look` on an engine, on its worker's thread.
-    fn inspect(&self, shard: u16, look: impl FnOnce(&Engine) + Send + 'static) -> bool {
-        self.commands.try_send((shard, inspection(look))).is_ok()
+    /// Runs `read` on an engine, on its worker's thread.
+    fn inspect(&self, shard: u16, read: impl FnOnce(&Engine) + Send + 'static) -> bool {
+        self.commands.try_send((shard, inspection(read))).is_ok()
     }
 
-    /// Runs `look` on the engine of an owner's shard.
-    fn look_at_owner<T: Send + 'static>(
+    /// Runs `read` on the engine of an owner's shard.
+    fn inspect_owner<T: Send + 'static>(
         &self,
         owner: Owner,
-        look: impl FnOnce(&Engine) -> Option<T> + Send + 'static,
-    ) -> Answer<T> {
+        read: impl FnOnce(&Engine) -> Option<T> + Send + 'static,
+    ) -> PendingReply<T> {
         let (engines, shard) = (self.engines(), owner.shard(self.shards));
         if shard >= self.shards {
-            return refused(ControlError::NotFound);
+            return rejected(ControlError::NotFound);
         }
-        later(async move { engines.look(shard, look).await?.ok_or(ControlError::NotFound) })
+        spawn_reply(async move { engines.read(shard, read).await?.ok_or(ControlError::NotFound) })
     }
 
     fn engines(&self) -> Engines {
@@ -375,15 +375,15 @@ impl NodeControl {
     }
 
     /// Joins the lists of `only` these shards or of all: highest rank first, at most `limit`.
-    fn list<T: Listed>(
+    fn list<T: ListEntry>(
         &self,
         only: Option<BTreeSet<u16>>,
         limit: usize,
-        look: impl Fn(&Engine) -> Vec<T> + Clone + Send + 'static,
-    ) -> Answer<Vec<T>> {
+        read: impl Fn(&Engine) -> Vec<T> + Clone + Send + 'static,
+    ) -> PendingReply<Vec<T>> {
         let is_wanted = |shard: &u16| only.as_ref().is_none_or(|only| only.contains(shard));
         let shards: Vec<u16> = (0..self.shards).filter(is_wanted).collect();
-        self.inspect_all(shards.into_iter(), look, move |lists| {
+        self.inspect_all(shards.into_iter(), read, move |lists| {
             let mut all: Vec<T> = lists.into_iter().flatten().collect();
             all.sort_by_key(|item| std::cmp::Reverse(item.rank()));
             all.truncate(limit);
@@ -391,28 +391,28 @@ impl NodeControl {
         })
     }
 
-    /// Runs `look` on the engines of these shards, and `merge` on the results. The answer covers
-    /// all of them or none: a shorter list would pass for a whole one.
+    /// Runs `read` on the engines of these shards, and `merge` on the results. The response covers
+    /// all shards or none, because a partial list would look complete.
     fn inspect_all<T: Send + 'static, U: Send + 'static>(
         &self,
         shards: impl ExactSizeIterator<Item = u16>,
-        look: impl Fn(&Engine) -> T + Clone + Send + 'static,
+        read: impl Fn(&Engine) -> T + Clone + Send + 'static,
         merge: impl FnOnce(Vec<T>) -> U + Send + 'static,
-    ) -> Answer<U> {
+    ) -> PendingReply<U> {
         let Ok(permits) = self.commands.try_reserve_many(shards.len()) else {
-            return refused(ControlError::Busy);
+            return rejected(ControlError::Busy);
         };
         let mut parts = Vec::new();
         for (permit, shard) in permits.zip(shards) {
-            let ((part, answer), look) = (oneshot::channel(), look.clone());
-            permit.send((shard, inspection(move |engine| drop(part.send(look(engine))))));
-            parts.push(answer);
+            let ((part, response), read) = (oneshot::channel(), read.clone());
+            permit.send((shard, inspection(move |engine| drop(part.send(read(engine))))));
+            parts.push(response);
         }
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
             let mut all = Vec::new();
             for part in parts {
-                // The node stops; so does our sender then.
+                // The site is stopping, so we drop our sender too.
                 let Ok(part) = part.await else { return };
                 all.push(part);
             }
@@ -423,17 +423,17 @@ impl NodeControl {
 }
 
 /// Puts operators' commands into the workers' batches.
-pub async fn run_commands(open: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeControl>) {
+pub async fn run_commands(batch: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeControl>) {
     let inbox = control.inbox.lock().ok().and_then(|mut inbox| inbox.take());
     let Some(mut inbox) = inbox else { return };
     while let Some((shard, item)) = inbox.recv().await {
         if let Item::Input(Input::Admin(input)) = &item
             && let Some(why) = cannot_charge(&links, &control.account_sets, &input.command)
         {
-            control.answer(input.ticket, Err(RejectKind::AccountKeys.because(why).into()));
+            control.respond(input.ticket, Err(RejectKind::AccountKeys.because(why).into()));
             continue;
         }
-        open.push(shard, item);
+        batch.push(shard, item);
     }
 }
 
@@ -451,15 +451,14 @@ fn cannot_charge(links: &Links, sets: &[String], command: &AdminCommand) -> Opti
     }
 }
 
-/// How far a change of members is, for operators.
-fn inspection(look: impl FnOnce(&Engine) + Send + 'static) -> Item {
-    Item::Inspect(Cell::new(Some(Box::new(look))))
+fn inspection(read: impl FnOnce(&Engine) + Send + 'static) -> Item {
+    Item::Inspect(Cell::new(Some(Box::new(read))))
 }
 
-/// The answer of work that goes on in a task of its own, until nobody waits for it.
-fn later<T: Send + 'static>(
+/// Runs `work` in its own task, and cancels it if the returned receiver is dropped.
+fn spawn_reply<T: Send + 'static>(
     work: impl Future<Output = Result<T, ControlError>> + Send + 'static,
-) -> Answer<T> {
+) -> PendingReply<T> {
     let (mut sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
         tokio::select! {
@@ -470,7 +469,7 @@ fn later<T: Send + 'static>(
     receiver
 }
 
-fn refused<T>(error: ControlError) -> Answer<T> {
+fn rejected<T>(error: ControlError) -> PendingReply<T> {
     let (sender, receiver) = oneshot::channel();
     drop(sender.send(Err(error)));
     receiver
@@ -485,16 +484,16 @@ impl Control for NodeControl {
         &self.shared.metrics
     }
 
-    fn settings(&self, owner: Owner) -> Answer<Settings> {
-        self.look_at_owner(owner, move |engine| engine.settings(owner).cloned())
+    fn settings(&self, owner: Owner) -> PendingReply<Settings> {
+        self.inspect_owner(owner, move |engine| engine.settings(owner).cloned())
     }
 
     fn check_leads(&self, owner: Owner) -> Result<(), ControlError> {
         let shard = Some(owner.shard(self.shards)).filter(|shard| *shard < self.shards);
-        self.elsewhere(shard.ok_or(ControlError::NotFound)?).map_or(Ok(()), Err)
+        self.not_leader(shard.ok_or(ControlError::NotFound)?).map_or(Ok(()), Err)
     }
 
-    fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {
+    fn command(&self, operator: ShortText, command: AdminCommand) -> PendingReply<String> {
         let shard = match &command {
             AdminCommand::PutMerchant { merchant, .. } => merchant.mch_id.shard(self.shards),
             AdminCommand::EditSettings(edit) => edit.owner.shard(self.shards),
@@ -517,11 +516,11 @@ impl Control for NodeControl {
             AdminCommand::Refund(refund) => refund.mch_id.shard(self.shards),
             AdminCommand::Act(request) => request.mch_id.shard(self.shards),
             AdminCommand::ExternalRefund(request) => request.mch_id.shard(self.shards),
-            // Concerns every shard: see `ask_channel`.
-            AdminCommand::QueryChannel { .. } => return refused(ControlError::NotFound),
+            // Concerns every shard: see `query_channel`.
+            AdminCommand::QueryChannel { .. } => return rejected(ControlError::NotFound),
             AdminCommand::SetDrained { site, .. } | AdminCommand::SetMember { site, .. } => {
                 if !(1..=self.cluster_view().sites()).contains(site) {
-                    return refused(
+                    return rejected(
                         RejectKind::NoSite.because(format!("there is no site {site}")).into(),
                     );
                 }
@@ -529,7 +528,7 @@ impl Control for NodeControl {
             }
             &AdminCommand::DismissCharge { channel, id } if !self.lists_charge(channel, id) => {
                 let why = format!("the list of channel {channel} has no charge {id}");
-                return refused(RejectKind::Invalid.because(why).into());
+                return rejected(RejectKind::Invalid.because(why).into());
             }
             AdminCommand::RenameChannel { .. }
             | AdminCommand::DrainChannel { .. }
@@ -539,7 +538,7 @@ impl Control for NodeControl {
             | AdminCommand::DismissCharge { .. }
             | AdminCommand::ReleaseChannels { .. } => 0,
         };
-        self.ask(shard, |ticket| {
+        self.submit(shard, |ticket| {
             Item::Input(Input::Admin(AdminInput { ticket, operator, command }))
         })
     }
@@ -558,129 +557,143 @@ impl AuthControl for NodeControl {
 }
 
 impl MerchantControl for NodeControl {
-    fn merchant(&self, mch_id: MchId) -> Answer<Merchant> {
+    fn merchant(&self, mch_id: MchId) -> PendingReply<Merchant> {
         let (sender, receiver) = oneshot::channel();
-        let look = move |engine: &Engine| {
+        let read = move |engine: &Engine| {
             let found = engine.merchant(&mch_id).cloned();
             drop(sender.send(found.ok_or(ControlError::NotFound)));
         };
-        match self.inspect(mch_id.shard(self.shards), look) {
+        match self.inspect(mch_id.shard(self.shards), read) {
             true => receiver,
-            false => refused(ControlError::Busy),
+            false => rejected(ControlError::Busy),
         }
     }
 
-    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
+    fn merchant_in_use(&self, mch_id: MchId) -> PendingReply<MerchantInUse> {
         let (engines, shard) = (self.engines(), self.shard(&mch_id));
-        later(async move {
+        spawn_reply(async move {
             let found =
-                engines.look(shard, move |engine| merchants::in_use(engine, &mch_id)).await?;
+                engines.read(shard, move |engine| merchants::with_usage(engine, &mch_id)).await?;
             found.ok_or(ControlError::NotFound)
         })
     }
 
-    fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage> {
-        later(merchants::page(self.engines(), search))
+    fn merchants(&self, search: MerchantSearch) -> PendingReply<MerchantPage> {
+        spawn_reply(merchants::page(self.engines(), search))
     }
 
-    fn find_stores(&self, text: String, limit: usize) -> Answer<Vec<FoundStore>> {
-        later(merchants::find_stores(self.engines(), text, limit))
+    fn find_stores(&self, text: String, limit: usize) -> PendingReply<Vec<FoundStore>> {
+        spawn_reply(merchants::find_stores(self.engines(), text, limit))
     }
 
-    fn merchant_names(&self, ids: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
-        later(merchants::names(self.engines(), ids))
+    fn merchant_names(&self, ids: Vec<MchId>) -> PendingReply<Vec<(MchId, String)>> {
+        spawn_reply(merchants::names(self.engines(), ids))
     }
 
-    fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String> {
-        self.look_at_owner(owner, move |engine| {
-            Some(engine.own_account(owner, &service).unwrap_or_default().to_owned())
+    fn own_account(&self, owner: Owner, provider: ShortText) -> PendingReply<String> {
+        self.inspect_owner(owner, move |engine| {
+            Some(engine.own_account(owner, &provider).unwrap_or_default().to_owned())
         })
     }
 
-    fn accounts_after(&self, owner: Owner, set: ShortText, new: &str) -> Answer<Vec<SetAccount>> {
+    fn accounts_after(
+        &self,
+        owner: Owner,
+        set: ShortText,
+        new: &str,
+    ) -> PendingReply<Vec<SetAccount>> {
         let new = new.to_owned();
-        self.look_at_owner(owner, move |engine| Some(engine.accounts_after(owner, set, &new)))
+        self.inspect_owner(owner, move |engine| Some(engine.accounts_after(owner, set, &new)))
     }
 
-    fn assigned_accounts(&self) -> Answer<Vec<Arc<str>>> {
-        later(self.engines().gather(|engine| engine.assigned_accounts()))
+    fn assigned_accounts(&self) -> PendingReply<Vec<Arc<str>>> {
+        spawn_reply(self.engines().gather(|engine| engine.assigned_accounts()))
     }
 
     fn account_holders(
         &self,
-        service: ShortText,
+        provider: ShortText,
         account: &str,
         limit: usize,
-    ) -> Answer<Vec<MchId>> {
+    ) -> PendingReply<Vec<MchId>> {
         let account = account.to_owned();
-        later(
-            self.engines().gather(move |engine| engine.account_holders(&service, &account, limit)),
+        spawn_reply(
+            self.engines().gather(move |engine| engine.account_holders(&provider, &account, limit)),
         )
     }
 
-    fn uses_keys(&self, kind: &str, id: ShortText) -> Answer<bool> {
+    fn uses_keys(&self, kind: &str, id: ShortText) -> PendingReply<bool> {
         let kind = kind.to_owned();
         let shards = self.engines().gather(move |engine| vec![engine.uses_keys(&kind, id)]);
-        later(async move { Ok(shards.await?.contains(&true)) })
+        spawn_reply(async move { Ok(shards.await?.contains(&true)) })
     }
 
-    fn newest_restore(&self) -> Answer<u64> {
-        self.look_at_owner(Owner::CLUSTER, |engine| Some(engine.newest_restore()))
+    fn newest_restore(&self) -> PendingReply<u64> {
+        self.inspect_owner(Owner::CLUSTER, |engine| Some(engine.newest_restore()))
     }
 
-    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
-        later(self.engines().gather(Engine::settings_with_proposals))
+    fn settings_with_proposals(&self) -> PendingReply<Vec<(Owner, Settings)>> {
+        spawn_reply(self.engines().gather(Engine::settings_with_proposals))
     }
 
-    fn call_account(&self, account: &str, call: crate::channel::AccountCall) -> Answer<String> {
+    fn call_account(
+        &self,
+        account: &str,
+        call: crate::channel::AccountCall,
+    ) -> PendingReply<String> {
         self.call_provider(account.to_owned(), call)
     }
 
-    fn agreement(&self, request: AgreementRequest) -> Answer<AgreementResult> {
-        self.inquire(request)
+    fn agreement(&self, request: AgreementRequest) -> PendingReply<AgreementResult> {
+        self.query_agreement(request)
     }
 
     fn providers(&self) -> Option<Arc<dyn crate::admin::merchants::providers::Providers>> {
         Some(self.wallets.get()?.clone())
     }
 
-    fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState> {
+    fn webhook_state(&self, mch_id: MchId) -> PendingReply<crate::engine::WebhookState> {
         let (engines, shard) = (self.engines(), mch_id.shard(self.shards));
-        later(async move {
-            let found = engines.look(shard, move |engine| engine.webhook_state(&mch_id)).await?;
+        spawn_reply(async move {
+            let found = engines.read(shard, move |engine| engine.webhook_state(&mch_id)).await?;
             found.ok_or(ControlError::NotFound)
         })
     }
 }
 
 impl PaymentControl for NodeControl {
-    fn find(&self, sought: Sought, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<Hit>> {
-        later(find::find(self.engines(), sought, only, limit))
+    fn find(
+        &self,
+        search: SearchKey,
+        only: Option<BTreeSet<u16>>,
+        limit: usize,
+    ) -> PendingReply<Vec<Hit>> {
+        spawn_reply(find::find(self.engines(), search, only, limit))
     }
 
-    fn unused_links(&self, sought: Sought) -> Answer<Vec<UnusedLink>> {
-        later(links::unused(self.engines(), sought))
+    fn unused_links(&self, search: SearchKey) -> PendingReply<Vec<UnusedLink>> {
+        spawn_reply(links::unused(self.engines(), search))
     }
 
-    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
-        later(explain::explain(self.engines(), self.log_dir.clone(), (mch_id, out_trade_no)))
+    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> PendingReply<Explain> {
+        spawn_reply(explain::explain(self.engines(), self.log_dir.clone(), (mch_id, out_trade_no)))
     }
 
-    fn attempts(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Vec<StoryAttempt>> {
-        later(explain::attempts(self.engines(), (mch_id, out_trade_no)))
+    fn attempts(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> PendingReply<Vec<StoryAttempt>> {
+        spawn_reply(explain::attempts(self.engines(), (mch_id, out_trade_no)))
     }
 
-    fn refunded(&self, ids: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
-        later(find::refunded(self.engines(), ids))
+    fn refunded(&self, ids: Vec<TransactionId>) -> PendingReply<Vec<(TransactionId, i64)>> {
+        spawn_reply(find::refunded(self.engines(), ids))
     }
 
-    fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
+    fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> PendingReply<Vec<InDoubt>> {
         self.list(only, limit, move |engine| doubt::in_doubt(engine, limit))
     }
 
-    fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String> {
+    fn query_channel(&self, operator: ShortText, channel: u16) -> PendingReply<String> {
         if self.metrics().channel(channel).is_none() {
-            return refused(
+            return rejected(
                 RejectKind::NoChannel.because(format!("there is no channel {channel}")).into(),
             );
         }
@@ -690,19 +703,20 @@ impl PaymentControl for NodeControl {
         let item = |ticket| {
             Item::Input(Input::Admin(AdminInput { ticket, operator, command: command.clone() }))
         };
-        let parts: Vec<_> = here.into_iter().map(|shard| self.ask(shard, item)).collect();
+        let parts: Vec<_> = here.into_iter().map(|shard| self.submit(shard, item)).collect();
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
-            let mut asked = 0;
+            let mut queried = 0;
             for part in parts {
                 match part.await {
-                    Ok(Ok(count)) => asked += count.parse::<u64>().unwrap_or_default(),
+                    Ok(Ok(count)) => queried += count.parse::<u64>().unwrap_or_default(),
                     Ok(Err(error)) => return drop(sender.send(Err(error))),
-                    // The node stops; so does our sender then.
+                    // The site is stopping, so we drop our sender too.
                     Err(_) => return,
                 }
             }
-            let mut done = format!("querying channel {channel} about {asked} payments and refunds");
+            let mut done =
+                format!("querying channel {channel} about {queried} payments and refunds");
             if !elsewhere.is_empty() {
                 done += &format!(
                     "; {} shards are led by other sites: run the command there too",
@@ -719,7 +733,7 @@ impl PaymentControl for NodeControl {
         mch_id: Option<MchId>,
         only: Option<BTreeSet<u16>>,
         limit: usize,
-    ) -> Answer<Vec<GivenUpEvent>> {
+    ) -> PendingReply<Vec<GivenUpEvent>> {
         self.list(only, limit, move |engine| {
             explain::given_up_events(engine, mch_id.as_ref(), limit)
         })
@@ -740,8 +754,8 @@ impl FinanceControl for NodeControl {
 }
 
 impl ClusterControl for NodeControl {
-    fn ready(&self, work: Work) -> Result<(), String> {
-        self.unready(work).map_or(Ok(()), Err)
+    fn ready(&self, work: ReadyFor) -> Result<(), String> {
+        self.why_not_ready(work).map_or(Ok(()), Err)
     }
 
     fn set_client_certificates(&self, certificates: Vec<crate::tls::Certificate>) {
@@ -756,9 +770,9 @@ impl ClusterControl for NodeControl {
         }
     }
 
-    fn channels(&self) -> Answer<Vec<KnownChannel>> {
+    fn channels(&self) -> PendingReply<Vec<KnownChannel>> {
         let names = self.logged_names.clone();
-        let merge = move |all| known::with_configured(known::merge(all), &names);
+        let merge = move |all| offline::with_configured(offline::merge(all), &names);
         self.inspect_all(0..self.shards, Engine::channel_uses, merge)
     }
 
@@ -766,58 +780,68 @@ impl ClusterControl for NodeControl {
         self.routes().rules.to_vec()
     }
 
-    fn usable_routes(&self) -> Answer<Vec<(usize, u16)>> {
-        later(self.engines().gather(Engine::usable_routes))
+    fn usable_routes(&self) -> PendingReply<Vec<(usize, u16)>> {
+        spawn_reply(self.engines().gather(Engine::usable_routes))
     }
 
-    fn route(&self, question: RouteQuestion) -> Answer<Route> {
-        self.ask_route(question)
+    fn route(&self, query: RouteQuery) -> PendingReply<Route> {
+        self.preview_route(query)
     }
 
-    fn transfer(&self, shard: u16, site: u16) -> Answer<String> {
-        self.ask(shard, |ticket| Item::Transfer(ticket, site))
+    fn transfer(&self, shard: u16, site: u16) -> PendingReply<String> {
+        self.submit(shard, |ticket| Item::Transfer(ticket, site))
     }
 
-    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String> {
+    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> PendingReply<String> {
         let voters = self.report().shards.first().map_or(0, |shard| shard.members.voters);
         let others = voters & !self.witnesses & !(1_u64.checked_shl(site.into()).unwrap_or(0));
         self.command(operator, AdminCommand::SetDrained { site, drained, others })
     }
 
-    fn seek_member(
+    fn step_membership(
         &self,
         operator: ShortText,
         shard: u16,
         site: u16,
         member: bool,
-    ) -> Answer<MemberProgress> {
+    ) -> PendingReply<MemberProgress> {
         self.member_step(operator, shard, site, member)
     }
 
-    fn seek_voters(&self, operator: ShortText, shard: u16, voters: u64) -> Answer<MemberProgress> {
+    fn step_voters(
+        &self,
+        operator: ShortText,
+        shard: u16,
+        voters: u64,
+    ) -> PendingReply<MemberProgress> {
         self.switch_step(operator, shard, voters)
     }
 
-    fn raise_level(&self, operator: ShortText) -> Answer<String> {
-        self.ask(0, |ticket| Item::RaiseLevel(ticket, operator))
+    fn raise_level(&self, operator: ShortText) -> PendingReply<String> {
+        self.submit(0, |ticket| Item::RaiseLevel(ticket, operator))
     }
 
-    fn unclaimed(&self) -> Answer<Unclaimed> {
+    fn unclaimed(&self) -> PendingReply<Unclaimed> {
         self.unclaimed_charges()
     }
 
-    fn kek_usage(&self) -> Answer<Vec<KekUsage>> {
-        later(crate::inspect::kek::usage(self.engines(), self.keys.split()))
+    fn kek_usage(&self) -> PendingReply<Vec<KekUsage>> {
+        spawn_reply(crate::inspect::kek::usage(self.engines(), self.keys.split()))
     }
 
-    fn merchant_entries(&self, shard: u16, first: usize, count: usize) -> Answer<Vec<Merchant>> {
-        self.look_at_owner(Owner::Shard(shard), move |engine| {
+    fn merchant_entries(
+        &self,
+        shard: u16,
+        first: usize,
+        count: usize,
+    ) -> PendingReply<Vec<Merchant>> {
+        self.inspect_owner(Owner::Shard(shard), move |engine| {
             Some(engine.merchants_from(first).take(count).cloned().collect())
         })
     }
 
-    fn restore_plan(&self) -> Answer<RestorePlan> {
-        later(lost::plan(self.engines()))
+    fn restore_plan(&self) -> PendingReply<RestorePlan> {
+        spawn_reply(lost::plan(self.engines()))
     }
 
     fn check_lost(
@@ -825,16 +849,16 @@ impl ClusterControl for NodeControl {
         channel: u16,
         rows: Vec<(LostEntry, Option<MchId>)>,
         former: BTreeSet<String>,
-    ) -> Answer<Vec<Result<LostEntry, Rejection>>> {
-        later(lost::check(self.engines(), channel, rows, former))
+    ) -> PendingReply<Vec<Result<LostEntry, Rejection>>> {
+        spawn_reply(lost::check(self.engines(), channel, rows, former))
     }
 
-    fn backup_positions(&self) -> Answer<Positions> {
+    fn backup_positions(&self) -> PendingReply<Positions> {
         self.positions()
     }
 
-    fn backup_rows(&self, query: RowQuery) -> Answer<bytes::Bytes> {
+    fn backup_rows(&self, query: RowQuery) -> PendingReply<bytes::Bytes> {
         let response = self.backup.as_ref().and_then(|reader| reader.read(query));
-        response.unwrap_or_else(|| refused(ControlError::Busy))
+        response.unwrap_or_else(|| rejected(ControlError::Busy))
     }
 }

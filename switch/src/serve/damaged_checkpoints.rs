@@ -1,5 +1,5 @@
 //! Reports the checkpoints that were set aside. The files are the alarm's only state, so it
-//! survives restarts and ends when an operator deletes them. Tested by `tests/it/checkpoint.rs`.
+//! survives restarts and ends when an operator deletes them.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,9 +10,9 @@ use tracing::error;
 
 use crate::metrics::Metrics;
 
-const PAUSE: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Starts the thread, which ends with the metrics.
+/// Starts the thread, which exits when `metrics` is dropped.
 pub(super) fn start(checkpoints: Checkpoints, metrics: &Arc<Metrics>) -> io::Result<()> {
     let (thread, metrics) = (thread::Builder::new(), Arc::downgrade(metrics));
     thread.name("damage-watch".into()).spawn(move || watch(checkpoints, &metrics)).map(drop)
@@ -33,6 +33,6 @@ fn watch(mut checkpoints: Checkpoints, metrics: &Weak<Metrics>) {
             reported = files;
         }
         drop(metrics);
-        thread::sleep(PAUSE);
+        thread::sleep(INTERVAL);
     }
 }

@@ -1,5 +1,5 @@
 //! Dispatches the output of the worker and of other sites on the network thread: requests to
-//! payment services, answers and events to gateways, updates to the directory and operators.
+//! providers, responses and events to gateways, updates to the directory and operators.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -22,17 +22,17 @@ use crate::queues::exchange::{Exchange, OutBatch};
 use crate::queues::inbox::Inbox;
 
 /// The pause between two checks of requests that wait for a lease.
-const GATE_PAUSE: Duration = Duration::from_millis(5);
+const LEASE_POLL: Duration = Duration::from_millis(5);
 
 /// The network thread's task that routes output to its receivers.
 pub struct Dispatcher {
     /// The queues to the worker.
     pub exchange: Arc<Exchange>,
-    /// The way back to the worker, for subscriptions that must pause.
+    /// The queue back to the worker, for subscriptions that must pause.
     pub inbox: Rc<Inbox>,
-    /// The gateways' connections, which get the answers.
+    /// The gateways' connections, which get the responses.
     pub connections: Rc<Connections>,
-    /// The links that carry requests to payment services.
+    /// The channels' links, which carry requests to providers.
     pub links: Rc<Links>,
     /// The directory that authorises requests for merchants.
     pub merchants: Rc<Merchants>,
@@ -46,26 +46,26 @@ impl Dispatcher {
     /// Runs until the process ends. `wake` signals new output.
     pub async fn run(self, wake: Arc<Notify>) {
         loop {
-            let mut taken = false;
+            let mut has_work = false;
             while let Some(mut out) = self.exchange.pop_out() {
-                taken = true;
+                has_work = true;
                 self.dispatch(&mut out);
                 self.exchange.recycle_out(out);
             }
             if let Some(forward) = &self.forward {
-                taken |= forward.arrivals();
+                has_work |= forward.poll_arrivals();
                 let now_us = clock::mono_us();
-                taken |= forward.hand_out(|reply, parts| {
-                    self.connections.answer(reply, parts, now_us);
+                has_work |= forward.drain_replies(|reply, parts| {
+                    self.connections.respond(reply, parts, now_us);
                 });
             }
-            if !taken {
+            if !has_work {
                 if !self.links.is_waiting() {
                     wake.notified().await;
                     continue;
                 }
                 // The timer only wakes the task. The state found afterwards decides.
-                drop(tokio::time::timeout(GATE_PAUSE, wake.notified()).await);
+                drop(tokio::time::timeout(LEASE_POLL, wake.notified()).await);
             }
             self.links.flush_gate();
             self.connections.wake_streams();
@@ -75,14 +75,14 @@ impl Dispatcher {
     }
 
     /// Updates the directory. A wrong key-encryption key fails all merchants, so it logs one line.
-    fn put(&self, merchants: &[Merchant]) {
+    fn update_merchants(&self, merchants: &[Merchant]) {
         let mut directory = self.merchants.directory.borrow_mut();
         // A recovery also reports superseded entries, whose key may have been rotated out since.
         let mut seen = HashSet::new();
         let newest = merchants.iter().rev().filter(|merchant| seen.insert(merchant.mch_id));
-        let mut left_out = newest.filter(|merchant| directory.put(merchant) > 0);
-        if let Some(Merchant { mch_id, .. }) = left_out.next() {
-            let others = left_out.count();
+        let mut undecryptable = newest.filter(|merchant| directory.put(merchant) > 0);
+        if let Some(Merchant { mch_id, .. }) = undecryptable.next() {
+            let others = undecryptable.count();
             error!(
                 %mch_id,
                 others,
@@ -98,37 +98,37 @@ impl Dispatcher {
 
     fn dispatch(&self, out: &mut OutBatch) {
         if !out.merchants.is_empty() {
-            self.put(&out.merchants);
-            self.control.judge_keys(self.merchants.directory.borrow().keyed());
+            self.update_merchants(&out.merchants);
+            self.control.update_kek_stats(self.merchants.directory.borrow().kek_stats());
         }
-        for &(shard, term) in &out.led {
-            self.merchants.has_heard(shard, term);
+        for &(shard, term) in &out.newly_led {
+            self.merchants.mark_synced(shard, term);
         }
-        if let Some(forward) = self.forward.as_ref().filter(|_| !out.led.is_empty()) {
-            forward.has_heard();
+        if let Some(forward) = self.forward.as_ref().filter(|_| !out.newly_led.is_empty()) {
+            forward.on_merchants_ready();
         }
-        // Sends first: the channel works while we encode answers.
+        // Requests go out first, so that providers work while we encode the responses.
         self.links.send_all(&out.sends);
         self.reveal_offers(&mut out.replies);
         let now_us = clock::mono_us();
         match &self.forward {
-            None => self.connections.answer_all(&out.replies, now_us),
+            None => self.connections.respond_all(&out.replies, now_us),
             Some(forward) => {
-                for reply in out.replies.iter().filter_map(|reply| forward.settle(reply)) {
-                    self.connections.answer(&reply, &[], now_us);
+                for reply in out.replies.iter().filter_map(|reply| forward.on_reply(reply)) {
+                    self.connections.respond(&reply, &[], now_us);
                 }
             }
         }
         for (waiter, event, parts) in &out.events {
             let directory = self.merchants.directory.borrow();
-            // Without its endpoint, the event waits for its next offer.
+            // Without its webhook endpoint, the event waits for the next delivery attempt.
             let endpoint = parts.needs_endpoint.then(|| directory.webhook(&event.mch_id)).flatten();
             if endpoint.is_some() == parts.needs_endpoint {
-                self.connections.tell(waiter, event, (parts, endpoint), &self.inbox);
+                self.connections.send_event(waiter, event, (parts, endpoint), &self.inbox);
             }
         }
         for (ticket, result) in &out.admin {
-            self.control.answer(*ticket, result.clone());
+            self.control.respond(*ticket, result.clone());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps a site with `log.create = false` from starting without its log.
 //!
 //! Only a peer that remembers the old log can recognise a wiped site. A single site, or a wiped
-//! majority, would begin a new log and accept used order IDs. Tested by `tests/it/empty_volume.rs`.
+//! majority, would begin a new log and accept used order IDs.
 
 use storage::disk::{Directory, Source};
 use tracing::warn;
@@ -40,7 +40,7 @@ pub(crate) fn has_log(config: &Config) -> Result<bool, ServeError> {
     Ok(identity.map_err(|error| environment(&dir, &error))?.is_some())
 }
 
-/// Revokes the permit, once the log exists and before anything is promised by it.
+/// Revokes the permit to create a log. Called once the log exists, before anything is acknowledged.
 pub(super) fn revoke_permit(config: &Config) {
     if let Some(permit) = permit(config)
         && let Err(error) = permit.revoke()

@@ -2,8 +2,8 @@
 //!
 //! Only the leader that got the acknowledgements can detect the loss, and only in the same term
 //! (`replica`): the next leader knows nothing of them. So the site records the finding in a marker
-//! file, and refuses to start again with this `data_dir`. Only the file's presence counts, not its
-//! content. Tested below, and with real processes.
+//! file, and will not start again with this `data_dir`. Only the file's presence counts, not its
+//! content.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -12,14 +12,14 @@ use std::path::Path;
 use super::WorkerError;
 use crate::failure::{ServeError, environment};
 
-/// In the site's `data_dir`.
+/// The marker file's name in the site's `data_dir`.
 const FILE: &str = "forgotten";
 
-/// Refuses a start if the marker file exists.
+/// Rejects a start if the marker file exists.
 ///
 /// # Errors
 /// [`ServeError::Damaged`], or an error from checking for the file.
-pub(super) fn refuse(data_dir: &Path, site: u16) -> Result<(), ServeError> {
+pub(super) fn check(data_dir: &Path, site: u16) -> Result<(), ServeError> {
     let path = data_dir.join(FILE);
     match fs::symlink_metadata(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -35,8 +35,8 @@ pub(super) fn refuse(data_dir: &Path, site: u16) -> Result<(), ServeError> {
 }
 
 /// Writes the marker file durably, and returns the error to report.
-pub(super) fn found(data_dir: &Path, error: &WorkerError) -> ServeError {
-    match mark(data_dir, FILE, &error.to_string()) {
+pub(super) fn record(data_dir: &Path, error: &WorkerError) -> ServeError {
+    match write_marker(data_dir, FILE, &error.to_string()) {
         Ok(()) => ServeError::Damaged(error.to_string()),
         Err(failed) => ServeError::Damaged(format!(
             "{error}. Cannot write the marker {} ({failed}), so nothing prevents a restart: do \
@@ -47,9 +47,9 @@ pub(super) fn found(data_dir: &Path, error: &WorkerError) -> ServeError {
 }
 
 /// Durably writes a marker file, with its cause for operators.
-pub(super) fn mark(data_dir: &Path, name: &str, what: &str) -> io::Result<()> {
+pub(super) fn write_marker(data_dir: &Path, name: &str, cause: &str) -> io::Result<()> {
     let mut file = File::create(data_dir.join(name))?;
-    writeln!(file, "{what}")?;
+    writeln!(file, "{cause}")?;
     file.sync_all()?;
     File::open(data_dir)?.sync_all()
 }
@@ -61,29 +61,32 @@ mod tests {
     const LOST: WorkerError = WorkerError::LostBlocks { site: 3, shard: 5, last: 7, known: 9 };
 
     #[test]
-    fn what_was_found_once_refuses_every_later_start() {
+    fn a_recorded_rollback_rejects_every_later_start() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(refuse(dir.path(), 3).is_ok());
-        let said = found(dir.path(), &LOST);
-        assert!(matches!(&said, ServeError::Damaged(text) if *text == LOST.to_string()), "{said}");
+        assert!(check(dir.path(), 3).is_ok());
+        let error = record(dir.path(), &LOST);
+        assert!(
+            matches!(&error, ServeError::Damaged(text) if *text == LOST.to_string()),
+            "{error}"
+        );
         for content in [None, Some(&b""[..]), Some(&b"\xff\0"[..])] {
             if let Some(content) = content {
                 fs::write(dir.path().join(FILE), content).unwrap();
             }
-            let refused = refuse(dir.path(), 3).unwrap_err();
-            let ServeError::Damaged(text) = &refused else { panic!("{refused}") };
+            let rejected = check(dir.path(), 3).unwrap_err();
+            let ServeError::Damaged(text) = &rejected else { panic!("{rejected}") };
             assert!(text.contains("member remove 3") && text.contains("member add"), "{text}");
         }
-        let text = found(dir.path(), &LOST).to_string();
+        let text = record(dir.path(), &LOST).to_string();
         assert_eq!(fs::read_to_string(dir.path().join(FILE)).unwrap(), format!("{text}\n"));
     }
 
     #[test]
-    fn what_cannot_be_written_down_is_said() {
+    fn a_failure_to_write_the_marker_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join(FILE)).unwrap();
-        let said = found(dir.path(), &LOST);
-        let ServeError::Damaged(text) = &said else { panic!("{said}") };
+        let error = record(dir.path(), &LOST);
+        let ServeError::Damaged(text) = &error else { panic!("{error}") };
         assert!(text.contains("block 9") && text.contains("Cannot write the marker"), "{text}");
     }
 }

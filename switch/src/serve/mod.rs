@@ -1,4 +1,4 @@
-//! The node: everything that touches sockets, files, threads and clocks.
+//! Runs a site (`payswitch serve`): sets up its sockets, files, threads and clocks.
 //!
 //! The main thread starts the others in order, waits for a signal or a failure, and stops them in
 //! the reverse order. docs/internals/architecture.md lists the threads and their ports.
@@ -6,6 +6,7 @@
 mod awake;
 pub(crate) mod backup;
 mod bootstrap;
+mod callbacks;
 mod certificates;
 mod control;
 mod damaged_checkpoints;
@@ -14,7 +15,6 @@ pub(crate) mod empty_volume;
 pub(crate) mod forced_out;
 mod log_rollback;
 mod net;
-mod notices;
 mod reload;
 mod risk;
 mod store;
@@ -41,7 +41,7 @@ use crate::config::Config;
 use crate::engine::Input;
 pub use crate::failure::ServeError;
 use crate::failure::environment;
-use crate::gateway::{Front, GO_AWAY_MAX};
+use crate::gateway::{DRAIN_GRACE_MAX, GatewayServer};
 use crate::http::HttpServer;
 use crate::link::iso8583::CardLink;
 use crate::link::links::{AnyLink, Links};
@@ -55,8 +55,8 @@ use crate::queues::inbox::Inbox;
 use crate::queues::peer_inbox::PeerInbox;
 use crate::secret::Kek;
 use crate::signals::Signals;
-use crate::tls::{self, EndpointKeys, FrontTls, PeerTls, Shown, SiteTls};
-use crate::udp::{bind_udp, say_granted};
+use crate::tls::{self, ApiServerTls, CheckedTls, EndpointKeys, PeerTls, SiteTls};
+use crate::udp::{bind_udp, warn_if_clamped};
 pub use crate::worker::LogMismatch;
 use crate::worker::{Recovering, Report, Shared, Worker, WorkerError, WorkerSettings};
 pub use certificates::check_keys;
@@ -64,29 +64,28 @@ use control::{NodeControl, NotReadyReason};
 use net::Net;
 use reload::Reload;
 
-/// How long a starting node is not ready because a channel does not answer.
-const CHANNELS_TRIED_MAX: Duration = Duration::from_millis(500);
+/// How long a starting site delays its readiness for a channel that does not respond.
+const CHANNEL_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// How long a stopping node tries to hand its shards to other sites.
+/// How long a stopping site tries to hand its shards to other sites.
 const TRANSFER_MAX: Duration = Duration::from_secs(3);
 /// How long a stopping site waits for providers' responses.
 const FORWARDING_MAX: Duration = Duration::from_secs(35);
 
-/// How long the log of a stopping node may take to be sealed: a disk that takes nothing more
-/// must not keep the process.
+/// How long a stopping site waits for its log to be sealed. A hung disk must not block the exit.
 const SEAL_MAX: Duration = Duration::from_secs(6);
 
 enum Event {
     WorkerEnded(Result<(), WorkerError>),
     NetEnded(ServeError),
-    /// Another site knows another log of this one.
-    Disowned(u8),
+    /// The given site has seen this one with a different log, so our disk was wiped or replaced.
+    LogReplaced(u8),
     /// Another site says that a forced quorum has removed this one.
     ForcedOut(u8),
     Drained,
 }
 
-/// Serves until the signals say that it shall end, or until the log fails.
+/// Runs the site until a signal stops it, or until the log fails.
 ///
 /// # Errors
 /// [`ServeError`], with one line that says what to do.
@@ -97,9 +96,9 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     empty_volume::check(&config)?;
     storage::disk::make_dir(&config.data_dir)
         .map_err(|error| environment(&config.data_dir, &error))?;
-    log_rollback::refuse(&config.data_dir, config.site)?;
+    log_rollback::check(&config.data_dir, config.site)?;
     forced_out::check(&config.data_dir)?;
-    let met = crate::cluster::peer::met(&config)?;
+    let known_sites = crate::cluster::peer::known_peers(&config)?;
     let keys = EndpointKeys::load_or_create(&config.data_dir)
         .map_err(|error| ServeError::Environment(error.to_string()))?;
     let mut tls = SiteTls::read(&config, &keys).map_err(|error| config_error(&error))?;
@@ -108,7 +107,7 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let admin_tls = AdminKeys::new(&tls.admin);
     let bootstrap = bootstrap::load(&config, &kek).map_err(ServeError::Config)?;
     let socket = bind_udp("gateway.listen", config.gateway.listen, config.gateway.udp_buffer_kib)?;
-    say_granted(&socket, config.gateway.udp_buffer_kib)
+    warn_if_clamped(&socket, config.gateway.udp_buffer_kib)
         .map_err(|error| ServeError::Environment(error.to_string()))?;
 
     let (events, inbox) = mpsc::channel();
@@ -132,13 +131,13 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
         log_is_empty: Arc::default(),
         report: Mutex::new(Report::default()),
     });
-    let watched = Arc::downgrade(&shared);
-    let settings = move || watched.upgrade()?.report.lock().ok()?.settings.clone();
+    let weak = Arc::downgrade(&shared);
+    let settings = move || weak.upgrade()?.report.lock().ok()?.settings.clone();
     bills::watch::start(bills::folder(&config.data_dir), &metrics, settings)
         .map_err(|error| ServeError::Environment(error.to_string()))?;
 
     info!("site {} is starting and reading its log in {}", config.site, config.data_dir.display());
-    let (mut worker, recovery, history) = recover(&config, met, notify, &shared)?;
+    let (mut worker, recovery, history) = recover(&config, known_sites, notify, &shared)?;
     if let Some(view) = &books {
         worker.feed_books(Arc::clone(view.queue()));
     }
@@ -150,12 +149,12 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     crate::retention::start(&config, &metrics)
         .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
 
-    let sites = tls.sites.take().and_then(Shown::fit);
+    let sites = tls.sites.take().and_then(CheckedTls::usable);
     let peering =
         Peering::start(&config, &keys, sites, &shared, &net_wake, &recovery, events.clone())?;
     match forced_out::wait_for_members(worker.members(), &shared.cluster_view, &inbox) {
-        Some(Event::ForcedOut(by)) => return Err(forced_out::found(&config.data_dir, by)),
-        Some(Event::Disowned(by)) => return Err(disowned(config.site, by)),
+        Some(Event::ForcedOut(by)) => return Err(forced_out::record(&config.data_dir, by)),
+        Some(Event::LogReplaced(by)) => return Err(log_replaced(config.site, by)),
         // No other thread reports anything yet.
         _ => {}
     }
@@ -165,8 +164,8 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     (control.books, control.backup) = (books, Some(backup));
     let control = Arc::new(control);
     control.certificates.replace(certificates);
-    reload::say_refused(&control.certificates);
-    let front = match (config.this_site().witness, control.certificates.without_gateways()) {
+    reload::log_rejected(&control.certificates);
+    let role = match (config.this_site().witness, control.certificates.gateway_problem()) {
         (true, _) => "is a witness".to_owned(),
         (false, None) => format!("serves gateways on {}", config.gateway.listen),
         (false, Some(_)) => "serves no gateways".to_owned(),
@@ -193,13 +192,13 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     )
     .map_err(|error| ServeError::Environment(error.to_string()))?;
     let (site, version) = (config.site, env!("CARGO_PKG_VERSION"));
-    info!(site, version, "payswitch site {site} {front}, admin on {}", config.admin.listen);
-    if let Err(error) = supervisor::started() {
+    info!(site, version, "payswitch site {site} {role}, admin on {}", config.admin.listen);
+    if let Err(error) = supervisor::notify_started() {
         warn!("cannot notify systemd that the site has started: {error}");
     }
     let outcome = wait_for_end(&config, &inbox, &shared);
     drop(admin);
-    // A site whose worker failed says no goodbye: the others shall take over.
+    // If the worker failed, we skip the graceful close, so that the other sites fail over.
     if let (Ok(()), Some(peering)) = (&outcome, &peering) {
         peering.peers.stop();
     }
@@ -210,7 +209,7 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     outcome
 }
 
-/// The way to other sites; none in a deployment of one.
+/// The connections to other sites. A single-site deployment has none.
 #[derive(Clone)]
 struct Peering {
     peers: Arc<Peers>,
@@ -242,8 +241,8 @@ impl Peering {
         let log = OwnLog {
             id: recovery.log,
             is_empty,
-            // Where nobody listens any more the node ends anyway.
-            disowned: Box::new(move |by| drop(events.send(Event::Disowned(by)))),
+            // If the receiver is gone, the site is stopping anyway.
+            on_data_lost: Box::new(move |by| drop(events.send(Event::LogReplaced(by)))),
             forced_out: Box::new(move |by| drop(stop.send(Event::ForcedOut(by)))),
         };
         let peers = Peers::start(config, keys, tls, shared, log)?;
@@ -257,31 +256,31 @@ fn wait_for_end(
     inbox: &mpsc::Receiver<Event>,
     shared: &Shared,
 ) -> Result<(), ServeError> {
-    let mut patience = Duration::MAX;
+    let mut timeout = Duration::MAX;
     loop {
-        match inbox.recv_timeout(patience) {
+        match inbox.recv_timeout(timeout) {
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                let seconds = patience.as_secs();
+                let seconds = timeout.as_secs();
                 return Err(ServeError::Log(format!(
                     "stopped without closing the log cleanly, because the disk stalled for \
                      {seconds} s; every acknowledged change was already written"
                 )));
             }
             Ok(Event::Drained) => {
-                patience = SEAL_MAX;
+                timeout = SEAL_MAX;
                 shared.stop.store(true, Ordering::Release);
                 shared.exchange.wake();
             }
             Ok(Event::WorkerEnded(Ok(()))) => return Ok(()),
             Ok(Event::WorkerEnded(Err(error @ WorkerError::LostBlocks { .. }))) => {
-                return Err(log_rollback::found(&config.data_dir, &error));
+                return Err(log_rollback::record(&config.data_dir, &error));
             }
             Ok(Event::WorkerEnded(Err(error))) => {
                 return Err(ServeError::Worker(error.to_string()));
             }
             Ok(Event::NetEnded(error)) => return Err(error),
-            Ok(Event::Disowned(by)) => return Err(disowned(config.site, by)),
-            Ok(Event::ForcedOut(by)) => return Err(forced_out::found(&config.data_dir, by)),
+            Ok(Event::LogReplaced(by)) => return Err(log_replaced(config.site, by)),
+            Ok(Event::ForcedOut(by)) => return Err(forced_out::record(&config.data_dir, by)),
             Err(mpsc::RecvTimeoutError::Disconnected) => {
                 return Err(ServeError::Log("a thread of the site panicked".into()));
             }
@@ -289,8 +288,8 @@ fn wait_for_end(
     }
 }
 
-/// The log is empty, and another site knows one that was not.
-fn disowned(site: u16, by: u8) -> ServeError {
+/// Returns the error for an empty log, when site `by` has seen this site with a different one.
+fn log_replaced(site: u16, by: u8) -> ServeError {
     ServeError::Damaged(format!(
         "site {by} has seen site {site} with a different log, and the current log is empty: the \
          disk was wiped or replaced, so its votes and blocks are lost. The site must not rejoin \
@@ -320,20 +319,20 @@ fn spawn_worker(
 
 fn recover(
     config: &Config,
-    met: u64,
+    known_sites: u64,
     notify: Notify,
     shared: &Arc<Shared>,
 ) -> Result<(Worker, Recovery, Arc<dyn History>), ServeError> {
     let (log_config, settings) = (config.worker_log(), WorkerSettings::of(config));
-    let closed = match storage::Closed::lock(&log_config, notify) {
-        Ok(closed) => closed,
+    let locked = match storage::Closed::lock(&log_config, notify) {
+        Ok(locked) => locked,
         Err(error) => return Err(log_error(&error)),
     };
     let started = Instant::now();
     let opening = store::start_opening(config);
-    let recovering = Recovering::new(&settings, closed.checkpoints().as_ref());
+    let recovering = Recovering::new(&settings, locked.checkpoints().as_ref());
     let recovering = recovering.map_err(|error| ServeError::Damaged(error.to_string()));
-    let mut recovering = recovering?.with_known_sites(met);
+    let mut recovering = recovering?.with_known_sites(known_sites);
     if let (shards @ 1.., payments) = recovering.restored() {
         info!(
             shards,
@@ -342,9 +341,9 @@ fn recover(
             started.elapsed().as_millis()
         );
     }
-    let opened = closed.open_judged(&mut recovering);
+    let opened = locked.open_judged(&mut recovering);
     let (log, recovery) = opened.map_err(|error| log_error(&error))?;
-    // Only now: a start that the log refuses writes nothing.
+    // The history is opened only now, so that a start that the log rejects writes nothing.
     let history = store::open(opening, config, &recovering, &shared.metrics)?;
     empty_volume::revoke_permit(config);
     damaged_checkpoints::start(log.checkpoints(), &shared.metrics)
@@ -356,8 +355,8 @@ fn recover(
         .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))
 }
 
-/// Missing segments are filled at full speed, which would stall the first payments. A full or slow
-/// disk must not keep the site down.
+/// Waits for spare log segments, because filling them at full speed would stall the first payments.
+/// The wait is bounded: a full or slow disk must not keep the site down.
 fn await_spares(log: &storage::Log) {
     let until = Instant::now() + Duration::from_secs(5);
     let is_filling = || log.stats().disk.spares < 2 && log.space() == storage::Space::Ok;
@@ -424,7 +423,7 @@ fn spawn_net(
         let served = local.block_on(&runtime, async {
             let endpoint = quinn::Endpoint::new(
                 tls::gateway_endpoint(&config.gateway, &keys),
-                tls.gateways.take().and_then(Shown::fit),
+                tls.gateways.take().and_then(CheckedTls::usable),
                 socket,
                 Arc::new(quinn::TokioRuntime),
             )
@@ -461,16 +460,16 @@ async fn net_main(
 ) -> Result<(), ServeError> {
     signals.serve();
     let directory = Directory::new(Arc::clone(&kek), config.gateway.timestamp_window_s * 1000);
-    let http = start_http(&config, tls.front, &control)?;
+    let http = start_http(&config, tls.api_server, &control)?;
     if let Some(http) = &http {
         control.http_metrics.get_or_init(|| http.metrics());
     }
     let config = Rc::new(config);
     let peer_inbox = peering.as_ref().map(|peering| Arc::clone(&peering.peer_inbox));
     let net = Net::new(Rc::clone(&config), &control, directory, peer_inbox, |inbox| {
-        // Before any channel is up.
+        // The engines need the routes before any channel is up.
         inbox.push_for_all(Item::Input(Input::Routes(Arc::new(config.routing()))));
-        let clients = tls.channels.into_iter().map(Shown::fit).collect();
+        let clients = tls.channels.into_iter().map(CheckedTls::usable).collect();
         start_links(&config, clients, inbox, control.metrics(), control.cluster_view(), &kek)
     })?;
     control
@@ -480,13 +479,13 @@ async fn net_main(
     tokio::task::spawn_local(crate::bills::stored_keys::mark(config.data_dir.clone(), store));
     control.use_links(&net.links);
     net.start(net_wake);
-    let (clocks, hindered) = (Rc::clone(&net.front.clocks), Arc::clone(&control));
+    let (clocks, readiness) = (Rc::clone(&net.server.clocks), Arc::clone(&control));
     tokio::task::spawn_local(async move {
-        clocks.watch(|reason| hindered.set_not_ready(NotReadyReason::Clocks, reason)).await;
+        clocks.watch(|reason| readiness.set_not_ready(NotReadyReason::Clocks, reason)).await;
     });
-    let (front, inbox) = (Rc::clone(&net.front), &net.front.inbox);
-    bootstrap.start(inbox, &front.merchants, &control);
-    let notices = notices::start(&front.config, tls.notices, &net)?;
+    let (server, inbox) = (Rc::clone(&net.server), &net.server.inbox);
+    bootstrap.start(inbox, &server.merchants, &control);
+    let callbacks = callbacks::start(&server.config, tls.callbacks, &net)?;
     let links = Rc::clone(&net.links);
     tokio::task::spawn_local(control::run_commands(Rc::clone(inbox), links, Arc::clone(&control)));
     let (rate, metrics) = (config.worker.awake_from_rate, Arc::clone(control.metrics()));
@@ -497,56 +496,56 @@ async fn net_main(
         endpoint: endpoint.clone(),
         admin,
         control: Arc::clone(&control),
-        merchants: Rc::clone(&front.merchants),
+        merchants: Rc::clone(&server.merchants),
         inbox: Rc::clone(inbox),
         links: Rc::clone(&net.links),
         metrics: Arc::clone(control.metrics()),
         peers: peering.map(|peering| peering.peers),
         http: http.clone(),
-        notices: notices.clone(),
+        callbacks: callbacks.clone(),
         risk: risk::start(&control)
             .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?,
     };
     reload.start(signals.clone());
     control::unclaimed::start(&control)
         .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
-    tokio::task::spawn_local(Rc::clone(&front).run_sweeper());
-    tokio::task::spawn_local(Rc::clone(&front).run(endpoint.clone()));
-    tokio::task::spawn_local(say_listening(Rc::clone(&net.links), Arc::clone(&control)));
+    tokio::task::spawn_local(Rc::clone(&server).run_sweeper());
+    tokio::task::spawn_local(Rc::clone(&server).run(endpoint.clone()));
+    tokio::task::spawn_local(await_channels(Rc::clone(&net.links), Arc::clone(&control)));
     tokio::task::spawn_local(supervisor::report(Arc::clone(&control)));
     signals.stop().await;
-    if let Some(notices) = &notices {
-        notices.stop();
+    if let Some(callbacks) = &callbacks {
+        callbacks.stop();
     }
-    // Its requests are answered while the site still serves.
+    // HTTP requests must finish while the site still serves.
     if let Some(http) = &http {
         http.drain().await;
     }
-    drain(&front, &net.links, &control).await;
+    drain(&server, &net.links, &control).await;
     drop(events.send(Event::Drained));
-    // The answers of the last commits still have to leave.
+    // The thread stays alive to send the responses of the last commits.
     std::future::pending::<()>().await;
     Ok(())
 }
 
-/// The HTTP front, where the site runs one: a gateway on a thread of its own.
+/// Starts the HTTP API server, if the site runs one. It is a gateway on its own thread.
 fn start_http(
     config: &Config,
-    tls: Option<FrontTls>,
+    tls: Option<ApiServerTls>,
     control: &Arc<NodeControl>,
 ) -> Result<Option<Rc<HttpServer>>, ServeError> {
-    let start = |(front, tls)| {
+    let start = |(settings, tls)| {
         let control = Arc::clone(control);
-        HttpServer::start(front, tls, move || control.knows_all())
+        HttpServer::start(settings, tls, move || control.has_started())
     };
-    let server = config.http_front().zip(tls).map(start).transpose();
+    let server = config.api_server().zip(tls).map(start).transpose();
     server.map(|server| server.map(Rc::new)).map_err(|error| match error.is_configuration() {
         true => ServeError::Config(error.to_string()),
         false => ServeError::Environment(error.to_string()),
     })
 }
 
-/// Links to the channels, of which a witness has none.
+/// Starts each channel's link to its provider. A witness has none.
 fn start_links(
     config: &Config,
     clients: Vec<Option<quinn::ClientConfig>>,
@@ -564,7 +563,7 @@ fn start_links(
             links.push(AnyLink::Cards(link));
             continue;
         }
-        if let Some(product) = channel.service() {
+        if let Some(product) = channel.product() {
             let link = ProviderLink::start(channel, product, inbox, metrics, kek)?;
             links.push(AnyLink::Provider(link));
             continue;
@@ -578,18 +577,17 @@ fn start_links(
     Ok(links)
 }
 
-/// Says that the site is ready once its channels were tried: the first payments
-/// would be refused for want of a channel. One that does not answer is not waited
-/// for; what concerns the others, and queries, can be served.
-async fn say_listening(links: Rc<Links>, control: Arc<NodeControl>) {
+/// Marks the site as listening once each channel has tried to connect, or the first payments would
+/// be rejected. The wait is bounded, because queries and the other channels can be served without
+/// an unresponsive one.
+async fn await_channels(links: Rc<Links>, control: Arc<NodeControl>) {
     let tried = async {
         for link in links.all() {
             link.wait_for_attempt().await;
         }
     };
-    // Not reached within the bound: that is an answer, too.
-    drop(tokio::time::timeout(CHANNELS_TRIED_MAX, tried).await);
-    control.listening();
+    drop(tokio::time::timeout(CHANNEL_WAIT_MAX, tried).await);
+    control.set_listening();
 }
 
 /// Hands the shards led here to the other sites, while requests go on.
@@ -607,27 +605,28 @@ async fn transfer_leadership(control: &NodeControl, awaits_host: impl Fn() -> bo
     }
 }
 
-/// Refuses new payments, tells every gateway, waits for the answers in flight.
-async fn drain(front: &Front, links: &Links, control: &NodeControl) {
-    let in_flight = front.load.outstanding.get();
+/// Rejects new payments, notifies every gateway, and waits for the requests in flight.
+async fn drain(server: &GatewayServer, links: &Links, control: &NodeControl) {
+    let in_flight = server.load.outstanding.get();
     info!(in_flight, "stopping: {in_flight} requests in flight");
     // A purchase that is open when its leader stops would be reversed.
     let stopping = Instant::now();
     let awaits_host = || control.leads_any() && links.cards().any(|it| it.awaits_host(stopping));
     transfer_leadership(control, awaits_host).await;
-    front.load.draining.set(true);
-    front.inbox.push_for_all(Item::Input(Input::EndWatches));
-    control.draining();
-    for connection in front.connections.all() {
-        connection.go_away();
+    server.load.draining.set(true);
+    server.inbox.push_for_all(Item::Input(Input::EndWatches));
+    control.set_draining();
+    for connection in server.connections.all() {
+        connection.start_drain();
     }
     let started = Instant::now();
-    while front.load.outstanding.get() > 0 && started.elapsed() < GO_AWAY_MAX || awaits_host() {
+    while server.load.outstanding.get() > 0 && started.elapsed() < DRAIN_GRACE_MAX || awaits_host()
+    {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // One more turn for the answers to be written.
+    // This leaves time for the responses to be written.
     tokio::time::sleep(Duration::from_millis(50)).await;
-    for connection in front.connections.all() {
+    for connection in server.connections.all() {
         connection.close(protocol::code::CloseCode::Draining, "the site is stopping");
     }
     let closed_us = crate::clock::mono_us();

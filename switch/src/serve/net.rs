@@ -1,13 +1,13 @@
-//! The network thread's parts, put together: the only place that knows them all.
+//! Wires the network thread's components together. No other module knows them all.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::control::NodeControl;
 use super::dispatch::Dispatcher;
-use crate::cluster::forward::{Around, Forwarder};
+use crate::cluster::forward::{ForwardContext, Forwarder};
 use crate::config::Config;
-use crate::gateway::Front;
+use crate::gateway::GatewayServer;
 use crate::gateway::clocks::Clocks;
 use crate::gateway::connections::Connections;
 use crate::gateway::service_accounts::ServiceAccounts;
@@ -22,9 +22,9 @@ use crate::queues::requests::Requests;
 
 /// The network thread's components. All of them live on one thread.
 pub struct Net {
-    /// The gateway front and its state.
-    pub front: Rc<Front>,
-    /// The links to payment services.
+    /// The QUIC server for gateways.
+    pub server: Rc<GatewayServer>,
+    /// The channels' links to providers.
     pub links: Rc<Links>,
     /// The interface for operators' requests.
     pub control: Arc<NodeControl>,
@@ -32,10 +32,10 @@ pub struct Net {
 
 impl Net {
     /// `peer_inbox` holds input from other sites, and is `None` with a single site. `links` creates
-    /// the links to payment services, which report to the worker through the inbox.
+    /// the links to providers, which report to the worker through the inbox.
     ///
     /// # Errors
-    /// Those of `links`.
+    /// Any error that `links` returns.
     pub fn new<E>(
         config: Rc<Config>,
         control: &Arc<NodeControl>,
@@ -59,7 +59,7 @@ impl Net {
         let requests =
             Requests::new(Rc::clone(&inbox), Arc::clone(metrics), config.shards, &config.gateway);
         let forward = peer_inbox.map(|peer_inbox| {
-            let around = Around {
+            let context = ForwardContext {
                 cluster_view: Arc::clone(cluster_view),
                 peer_inbox,
                 inbox: Rc::clone(&inbox),
@@ -68,12 +68,12 @@ impl Net {
                 merchants: Rc::clone(&merchants),
                 metrics: Arc::clone(metrics),
             };
-            Rc::new(Forwarder::new(around, config.engine.sync_wait_ms * 1000))
+            Rc::new(Forwarder::new(context, config.engine.sync_wait_ms * 1000))
         });
         let links = links(&inbox)?;
         let links =
             Links::new(links, Rc::clone(&inbox), Arc::clone(cluster_view), Arc::clone(metrics));
-        let front = Front {
+        let server = GatewayServer {
             backlog: Backlog::new(settings.queue_delay_max_ms * 1_000).into(),
             config,
             connections: Connections::new(Rc::clone(&load), Arc::clone(metrics)),
@@ -89,27 +89,29 @@ impl Net {
             cluster_view: Arc::clone(cluster_view),
             metrics: Arc::clone(metrics),
         };
-        Ok(Self { front: Rc::new(front), links, control: Arc::clone(control) })
+        Ok(Self { server: Rc::new(server), links, control: Arc::clone(control) })
     }
 
     /// Starts the tasks that move whole batches. `wake` signals new output to dispatch.
     pub fn start(&self, wake: Arc<tokio::sync::Notify>) {
-        let front = &self.front;
-        tokio::task::spawn_local(Rc::clone(&front.inbox).run());
-        if let Some(forward) = &front.forward {
+        let server = &self.server;
+        tokio::task::spawn_local(Rc::clone(&server.inbox).run());
+        if let Some(forward) = &server.forward {
             let (run, packets) = (Rc::clone(forward), Rc::clone(forward));
             tokio::task::spawn_local(async move { run.run().await });
             tokio::task::spawn_local(async move { packets.run_packets().await });
-            let connections = Rc::clone(&front.connections);
-            tokio::task::spawn_local(connections.tell_leaders(Arc::clone(&front.cluster_view)));
+            let connections = Rc::clone(&server.connections);
+            tokio::task::spawn_local(
+                connections.announce_leaders(Arc::clone(&server.cluster_view)),
+            );
         }
         let dispatcher = Dispatcher {
             exchange: Arc::clone(self.control.exchange()),
-            inbox: Rc::clone(&front.inbox),
-            connections: Rc::clone(&front.connections),
+            inbox: Rc::clone(&server.inbox),
+            connections: Rc::clone(&server.connections),
             links: Rc::clone(&self.links),
-            merchants: Rc::clone(&front.merchants),
-            forward: front.forward.clone(),
+            merchants: Rc::clone(&server.merchants),
+            forward: server.forward.clone(),
             control: Arc::clone(&self.control),
         };
         tokio::task::spawn_local(dispatcher.run(wake));

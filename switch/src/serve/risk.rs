@@ -1,7 +1,8 @@
-//! The thread that proposes the risk rules' freezes, and hands them the rules of a reload.
+//! The thread that proposes the merchant freezes that risk rules demand, and applies reloaded
+//! rules.
 //!
-//! It stands between the bookkeeper, which may stand still with the watcher locked, and the
-//! network thread, which must never wait for it. Tested by `tests/it/risk.rs`.
+//! The bookkeeper may stall while it holds the risk watcher's lock. This thread takes that lock
+//! instead of the network thread, which must never wait.
 
 use std::io;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use crate::engine::input::AdminCommand;
 use crate::engine::{AdminError, RejectKind};
 use crate::risk::Rules;
 
-/// The time between two looks for freezes.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The interval between checks for due freezes.
+const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Starts the thread, if the site keeps books. It takes new rules, and ends with their sender.
+/// Starts the thread if the site keeps books. It exits when the returned sender is dropped.
 pub(super) fn start(control: &Arc<NodeControl>) -> io::Result<Option<Sender<Rules>>> {
     let Some(books) = control.books.clone() else { return Ok(None) };
     let ((sender, reloads), control) = (mpsc::channel(), Arc::clone(control));
@@ -33,9 +34,9 @@ pub(super) fn start(control: &Arc<NodeControl>) -> io::Result<Option<Sender<Rule
 }
 
 fn run(control: &NodeControl, books: &View, reloads: &Receiver<Rules>) {
-    let mut said = None;
+    let mut last_warning = None;
     loop {
-        match reloads.recv_timeout(PAUSE) {
+        match reloads.recv_timeout(INTERVAL) {
             Ok(rules) => use_rules(books, rules),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -43,9 +44,11 @@ fn run(control: &NodeControl, books: &View, reloads: &Receiver<Rules>) {
         // Books that have not caught up since their start do not know the last hour's freezes.
         let leads = |shard| books.as_of().is_some() && control.leads(shard);
         for freeze in books.watch().due(clock::now().wall_us / 1000, leads) {
-            if let Some(why) = propose(control, freeze).filter(|why| said.as_ref() != Some(why)) {
+            if let Some(why) =
+                propose(control, freeze).filter(|why| last_warning.as_ref() != Some(why))
+            {
                 warn!("risk: merchant {} cannot be frozen: {why}", freeze.mch_id);
-                said = Some(why);
+                last_warning = Some(why);
             }
         }
     }
@@ -58,7 +61,7 @@ fn use_rules(books: &View, rules: Rules) {
     }
 }
 
-/// Returns a refusal that will not pass by itself. The watcher repeats a freeze in any case.
+/// Proposes a freeze, and returns the reason of a lasting rejection. The watcher always retries.
 fn propose(control: &NodeControl, Freeze { mch_id, note, read }: Freeze) -> Option<String> {
     let operator = ShortText::new(OPERATOR.as_bytes()).expect("short, and ASCII");
     let command = AdminCommand::FreezeMerchant { mch_id, note, read };

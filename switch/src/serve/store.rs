@@ -1,7 +1,5 @@
-//! The site's history: how it is opened, and the threads that merge it into generations, look for
-//! damage in it, and tell operators of its background work.
-//!
-//! Tested here and by `tests/it/history.rs`.
+//! Opens the site's history (its on-disk store of final payments), and runs the threads that merge
+//! its index, scrub it for damage, and report on its background work.
 
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -21,11 +19,11 @@ use crate::engine::digest_of;
 use crate::metrics::Metrics;
 use crate::worker::Recovering;
 
-/// From the end of one scrub to the next.
+/// The time from the end of one scrub to the start of the next.
 const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
-/// From one look at the history's notices to the next.
+/// The interval between polls of the history's events.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
-/// From a failed step of merging to the next attempt.
+/// The delay before a failed merge step is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// Added to the nice value of the thread that merges. It must keep up with the checkpoints' thread.
 const MERGE_NICE: i32 = 5;
@@ -40,7 +38,8 @@ pub(super) fn start_opening(config: &Config) -> Opening {
         .at_site(config.site.into())
 }
 
-/// Opens the history, and starts its threads. With other sites it need not be whole.
+/// Opens the history and starts its threads. It may be incomplete if other sites can supply the
+/// rest.
 pub(super) fn open(
     opening: Opening,
     config: &Config,
@@ -51,7 +50,7 @@ pub(super) fn open(
     let began = Instant::now();
     let opened = opening.finish(config.cluster, config.history.generation_keys);
     let opened = match opened.and_then(|history| history.with_checked_keys(digest_of)) {
-        Err(error) if error.is_damage() && !alone => begin_anew(&dir, config, &error),
+        Err(error) if error.is_damage() && !alone => recreate(&dir, config, &error),
         opened => opened,
     };
     let dir = dir.display();
@@ -82,12 +81,13 @@ pub(super) fn open(
 /// The threads end when the history is closed.
 fn start_threads(history: &Arc<DiskHistory>, mib_s: u32, metrics: &Arc<Metrics>) -> io::Result<()> {
     let named = |name: &str| thread::Builder::new().name(name.into());
-    let (scrub_now, called) = mpsc::sync_channel(1);
-    let (merged, counted, call) = (Arc::downgrade(history), Arc::clone(metrics), scrub_now.clone());
-    named("history-merge").spawn(move || merge(&merged, &counted, &call))?;
+    let (scrub_now, scrub_requests) = mpsc::sync_channel(1);
+    let (weak, counters, trigger) =
+        (Arc::downgrade(history), Arc::clone(metrics), scrub_now.clone());
+    named("history-merge").spawn(move || merge(&weak, &counters, &trigger))?;
     if mib_s > 0 {
         let (history, metrics) = (Arc::downgrade(history), Arc::clone(metrics));
-        named("history-scrub").spawn(move || scrub(&history, mib_s, &metrics, &called))?;
+        named("history-scrub").spawn(move || scrub(&history, mib_s, &metrics, &scrub_requests))?;
     }
     let (history, metrics) = (Arc::downgrade(history), Arc::clone(metrics));
     named("history-watch").spawn(move || watch(&history, &metrics, &scrub_now)).map(drop)
@@ -119,7 +119,7 @@ fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
                 );
                 metrics.history_merge_failures.add(1);
                 if error.is_damage() {
-                    // A table's error names no file.
+                    // A table's error names no file, so a scrub must find it.
                     let _ = scrub_now.try_send(());
                 }
                 thread::sleep(RETRY_PAUSE);
@@ -128,20 +128,20 @@ fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
     }
 }
 
-/// Logs the history's notices. A merge does not say why it failed, so a scrub looks for damage.
+/// Logs the history's events. A merge does not say why it failed, so a scrub looks for damage.
 fn watch(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<()>) {
-    let look = |history: Arc<DiskHistory>| (history.take_notices(), history.status());
-    while let Some((notices, status)) = history.upgrade().map(look) {
+    let poll = |history: Arc<DiskHistory>| (history.take_notices(), history.status());
+    while let Some((events, status)) = history.upgrade().map(poll) {
         if let Ok(status) = status {
             publish(status, metrics);
         }
-        for notice in notices {
-            match notice {
-                Notice::Moved { .. } => warn!("{notice}"),
+        for event in events {
+            match event {
+                Notice::Moved { .. } => warn!("{event}"),
                 Notice::MergeFailed => {
-                    error!("{notice}: see docs/RUNBOOK.md#checkpoint-fails");
+                    error!("{event}: see docs/RUNBOOK.md#checkpoint-fails");
                     metrics.history_merge_failures.add(1);
-                    // Refused when a scrub is due already, or none runs.
+                    // This fails harmlessly if a scrub is already requested, or scrubbing is off.
                     let _ = scrub_now.try_send(());
                 }
             }
@@ -165,7 +165,7 @@ fn publish(status: Status, metrics: &Metrics) {
 }
 
 /// Starts an empty history. The damaged one is kept, as the other sites' may be damaged too.
-fn begin_anew(
+fn recreate(
     dir: &Path,
     config: &Config,
     error: &HistoryError,
@@ -179,9 +179,14 @@ fn begin_anew(
     start_opening(config).finish(config.cluster, config.history.generation_keys)
 }
 
-/// Reads all of the history again and again, until it is closed or found damaged. A call ends the
+/// Reads the whole history repeatedly, until it is closed or found damaged. A request ends the
 /// pause between two scrubs.
-fn scrub(history: &Weak<DiskHistory>, mib_s: u32, metrics: &Metrics, called: &Receiver<()>) {
+fn scrub(
+    history: &Weak<DiskHistory>,
+    mib_s: u32,
+    metrics: &Metrics,
+    scrub_requests: &Receiver<()>,
+) {
     become_background();
     let mut scrub = Scrub::default();
     while let Some(read) = history.upgrade().map(|history| history.scrub(&mut scrub)) {
@@ -190,7 +195,7 @@ fn scrub(history: &Weak<DiskHistory>, mib_s: u32, metrics: &Metrics, called: &Re
             Ok(None) => {
                 metrics.history_scrubs.add(1);
                 scrub = Scrub::default();
-                let _ = called.recv_timeout(SCRUB_PAUSE);
+                let _ = scrub_requests.recv_timeout(SCRUB_PAUSE);
                 continue;
             }
             Err(error) if error.is_damage() => {
@@ -215,15 +220,15 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_merge_is_counted_and_calls_for_a_scrub() {
+    fn a_failed_merge_is_counted_and_requests_a_scrub() {
         let dir = tempfile::tempdir().unwrap();
         let (history, metrics) = opened(dir.path());
-        let (scrub_now, called) = mpsc::sync_channel(1);
+        let (scrub_now, scrub_requests) = mpsc::sync_channel(1);
         let (watched, counted) = (Arc::downgrade(&history), Arc::clone(&metrics));
         thread::spawn(move || watch(&watched, &counted, &scrub_now));
-        let put = |number: u64| {
-            // A page for each, so that no put reads an earlier one.
-            let row = Row { sequence: number * 64, digest: [number as u8; 16], state: vec![1] };
+        let put = |index: u64| {
+            // Each row gets its own page, so that no put reads an earlier one.
+            let row = Row { sequence: index * 64, digest: [index as u8; 16], state: vec![1] };
             history.put(0, 1, &mut [row].into_iter())
         };
         (0..20).try_for_each(put).unwrap();
@@ -233,7 +238,7 @@ mod tests {
         fs::write(table, bytes).unwrap();
         // A merge begins when 64 tables wait. A put after its failure may meet the damage too.
         drop((20..80).try_for_each(put));
-        eventually("a scrub is called for", || called.try_recv().is_ok());
+        eventually("a scrub is called for", || scrub_requests.try_recv().is_ok());
         assert!(metrics.history_merge_failures.value() > 0);
     }
 
@@ -248,12 +253,12 @@ mod tests {
     }
 
     #[test]
-    fn a_call_ends_the_pause_between_two_scrubs() {
+    fn a_request_ends_the_pause_between_two_scrubs() {
         let dir = tempfile::tempdir().unwrap();
         let (history, metrics) = opened(dir.path());
-        let (scrub_now, called) = mpsc::sync_channel(1);
+        let (scrub_now, scrub_requests) = mpsc::sync_channel(1);
         let (scrubbed, counted) = (Arc::downgrade(&history), Arc::clone(&metrics));
-        thread::spawn(move || scrub(&scrubbed, 100, &counted, &called));
+        thread::spawn(move || scrub(&scrubbed, 100, &counted, &scrub_requests));
         scrub_now.send(()).unwrap();
         eventually("two scrubs end", || metrics.history_scrubs.value() == 2);
         drop(history);

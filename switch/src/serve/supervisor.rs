@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::control::NodeControl;
-use crate::admin::cluster::{ClusterControl, Work};
+use crate::admin::cluster::{ClusterControl, ReadyFor};
 
 /// Longest pause between two reports.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The socket that the environment names cannot be reached.
-pub fn started() -> io::Result<()> {
+pub fn notify_started() -> io::Result<()> {
     let Some(socket) = socket()? else { return Ok(()) };
     socket.send(b"READY=1").map(drop)
 }
@@ -46,32 +46,36 @@ pub async fn report(control: Arc<NodeControl>) {
     }
     let watchdog_us = env::var("WATCHDOG_USEC").ok().and_then(|us| us.parse().ok());
     let pause = watchdog_us.map_or(PAUSE_MAX, |us: u64| Duration::from_micros(us / 2));
-    let mut told = String::new();
+    let mut last_status = String::new();
     loop {
-        let news = news(control.ready(Work::Payments), control.worker_has_turns(), &mut told);
-        if !news.is_empty() {
+        let message = next_message(
+            control.ready(ReadyFor::Payments),
+            control.is_worker_alive(),
+            &mut last_status,
+        );
+        if !message.is_empty() {
             // If systemd's queue is full, drop the report.
-            drop(socket.send(news.as_bytes()));
+            drop(socket.send(message.as_bytes()));
         }
         tokio::time::sleep(pause.min(PAUSE_MAX)).await;
     }
 }
 
-/// Builds the next report. `told` holds the status that was last sent.
-fn news(ready: Result<(), String>, lives: bool, told: &mut String) -> String {
-    let mut news = String::new();
+/// Builds the next report. It includes the status only if that has changed.
+fn next_message(ready: Result<(), String>, is_alive: bool, last_status: &mut String) -> String {
+    let mut message = String::new();
     let status = ready.map_or_else(|reason| format!("not ready: {reason}"), |()| "ready".into());
-    if status != *told {
-        news = format!("STATUS={}\n", status.replace('\n', " "));
-        *told = status;
+    if status != *last_status {
+        message = format!("STATUS={}\n", status.replace('\n', " "));
+        *last_status = status;
     }
-    if lives {
-        news += "WATCHDOG=1\n";
+    if is_alive {
+        message += "WATCHDOG=1\n";
     }
-    news
+    message
 }
 
-/// The socket that the environment names: a path, or an abstract name behind `@`.
+/// Connects to the socket that the environment names: a path, or an abstract name after `@`.
 fn socket() -> io::Result<Option<UnixDatagram>> {
     let Some(name) = env::var_os("NOTIFY_SOCKET") else { return Ok(None) };
     let address = match name.as_bytes().strip_prefix(b"@") {
@@ -86,14 +90,14 @@ fn socket() -> io::Result<Option<UnixDatagram>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_status_is_told_once_and_a_site_lives_while_its_worker_does() {
-        let mut told = String::new();
-        let mut news = |ready: Result<(), &str>, lives| {
-            super::news(ready.map_err(str::to_owned), lives, &mut told)
+    fn a_status_is_sent_once_and_the_watchdog_follows_the_worker() {
+        let mut last_status = String::new();
+        let mut message = |ready: Result<(), &str>, lives| {
+            super::next_message(ready.map_err(str::to_owned), lives, &mut last_status)
         };
-        assert_eq!(news(Ok(()), true), "STATUS=ready\nWATCHDOG=1\n");
-        assert_eq!(news(Ok(()), true), "WATCHDOG=1\n");
-        assert_eq!(news(Err("it\nstops"), false), "STATUS=not ready: it stops\n");
-        assert_eq!(news(Err("it\nstops"), false), "");
+        assert_eq!(message(Ok(()), true), "STATUS=ready\nWATCHDOG=1\n");
+        assert_eq!(message(Ok(()), true), "WATCHDOG=1\n");
+        assert_eq!(message(Err("it\nstops"), false), "STATUS=not ready: it stops\n");
+        assert_eq!(message(Err("it\nstops"), false), "");
     }
 }

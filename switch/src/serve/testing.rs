@@ -1,5 +1,5 @@
-//! Nodes in one process for the tests of peer links and forwarding: real
-//! sockets on loopback, certificates as `init` makes them, no worker.
+//! In-process sites for testing peer connections and forwarding. They have real loopback sockets
+//! and certificates from `init`, but no worker.
 
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -24,7 +24,7 @@ use crate::worker::Shared;
 
 pub use crate::init::testing::{Cluster, eventually, eventually_async};
 
-/// A site without worker.
+/// A site without a worker.
 pub struct Node {
     /// Its peer thread.
     pub peers: Peers,
@@ -35,19 +35,19 @@ pub struct Node {
 }
 
 impl Node {
-    /// A site's shared state and peer thread.
+    /// Starts a site's shared state and peer thread.
     pub fn start(config: &Config) -> Self {
         let net_wake = Arc::new(tokio::sync::Notify::new());
-        let shared = Self::woken(config, &net_wake);
+        let shared = Self::shared_with_wake(config, &net_wake);
         Self { peers: Self::peers(config, &shared), shared, net_wake }
     }
 
-    /// A site's shared state alone.
+    /// Creates a site's shared state, without a peer thread.
     pub fn shared(config: &Config) -> PeerShared {
-        Self::woken(config, &Arc::new(tokio::sync::Notify::new()))
+        Self::shared_with_wake(config, &Arc::new(tokio::sync::Notify::new()))
     }
 
-    fn woken(config: &Config, net_wake: &Arc<tokio::sync::Notify>) -> PeerShared {
+    fn shared_with_wake(config: &Config, net_wake: &Arc<tokio::sync::Notify>) -> PeerShared {
         let exchange = Exchange::new(64, Notify::new().unwrap(), Arc::clone(net_wake));
         let sites = config.sites.len() as u8;
         PeerShared {
@@ -58,10 +58,10 @@ impl Node {
         }
     }
 
-    /// A peer thread over `shared`.
+    /// Starts a peer thread over `shared`.
     pub fn peers(config: &Config, shared: &PeerShared) -> Peers {
         let keys = EndpointKeys::load_or_create(&config.data_dir).unwrap();
-        let tls = PeerTls::load(&config.gateway, &keys).unwrap().fit();
+        let tls = PeerTls::load(&config.gateway, &keys).unwrap().usable();
         let log = Self::log(config, Box::new(|_| panic!("a site is disowned")));
         Peers::start(config, &keys, tls, shared.clone(), log).unwrap()
     }
@@ -69,24 +69,28 @@ impl Node {
     /// The identity of a site's log, which is the same at every start.
     pub fn log(config: &Config, disowned: Box<dyn Fn(u8) + Send>) -> OwnLog {
         let forced_out = Box::new(|_| panic!("a site is forced out"));
-        OwnLog { id: u64::from(config.site), is_empty: Arc::default(), disowned, forced_out }
+        OwnLog {
+            id: u64::from(config.site),
+            is_empty: Arc::default(),
+            on_data_lost: disowned,
+            forced_out,
+        }
     }
 
-    /// Whether this site's link to `site` is up.
+    /// Whether this site's connection to `site` is up.
     pub fn is_up(&self, site: u8) -> bool {
         self.shared.cluster_view.route(site).unwrap().is_up()
     }
 
-    /// Waits for this site's links to all others.
-    pub fn linked(&self) {
+    /// Waits until this site is connected to all others.
+    pub fn wait_connected(&self) {
         for site in self.shared.cluster_view.others() {
             eventually("the link comes up", || self.is_up(site));
         }
     }
 }
 
-/// The parts of a site's network thread over what it shares. It knows no merchant, and has no
-/// links to payment services.
+/// Builds the network thread's components over `shared`, without merchants or channels.
 pub fn net(
     config: &Config,
     shared: &PeerShared,
@@ -95,9 +99,9 @@ pub fn net(
 ) -> Net {
     let mut config = config.clone();
     config.worker.outstanding_max = outstanding_max as u32;
-    // One connection may have all of them.
+    // One connection may carry all outstanding requests.
     config.gateway.in_flight_max = config.gateway.in_flight_max.max(outstanding_max as u32);
-    // The machine may stand still: not what is tested here.
+    // Long timeouts keep a stalled test machine from failing the test.
     config.worker.queue_delay_max_ms = 60_000;
     config.engine.sync_wait_ms = 60_000;
     let control = Arc::new(control(&config, shared));

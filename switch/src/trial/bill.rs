@@ -6,7 +6,7 @@ use super::{Keys, Trial};
 use crate::bills::{last_due, unpacked_sha1};
 use crate::channel::alipay::sellers::seller_of;
 use crate::channel::bill::{Expected, Layout, NoBill};
-use crate::config::{Access, ChannelSection};
+use crate::config::{AccessUrl, ChannelSection};
 use crate::link::https::bill::download;
 use books::Day;
 use std::io::Write;
@@ -15,7 +15,7 @@ use std::sync::mpsc;
 pub(super) fn check(
     trial: &Trial<'_>,
     provider: &Provider,
-    access: &Access,
+    access: &AccessUrl,
     transcript: &mut Transcript<'_>,
 ) {
     let Some(layout) = Layout::of(&trial.channel.kind) else {
@@ -23,13 +23,13 @@ pub(super) fn check(
     };
     let (day, mut channel) = (last_due(trial.started_ms), trial.channel.clone());
     // The address that is known to work goes first.
-    channel.access.sort_by_key(|url| Access::parse(url).as_ref() != Some(access));
+    channel.access.sort_by_key(|url| AccessUrl::parse(url).as_ref() != Some(access));
     // A large bill must not exceed the time limit.
     let ((sender, receiver), copy) = (mpsc::channel(), provider.clone());
     let grant = trial.grant.clone();
     let signer = if grant.is_empty() { provider.signer.as_str() } else { trial.account }.to_owned();
     // A site never parses a bill: see `bills::runner`.
-    let layout = Some(layout).filter(|_| !matches!(trial.keys, Keys::Link(_)));
+    let layout = Some(layout).filter(|_| !matches!(trial.keys, Keys::Running(_)));
     let finding = if layout.is_some() { "is readable" } else { "can be downloaded" };
     std::thread::spawn(move || sender.send(read(&copy, (&signer, &grant), &channel, layout, day)));
     match receiver.recv_timeout(trial.time_left()) {
@@ -69,7 +69,7 @@ fn read(
     let account = holder.map_or(seller_of(signer).unwrap_or(signer), |it| it.name.as_str());
     let expected = Expected { account, day, is_delivered: true };
     layout.read(&mut file, &expected, &mut |_| {}).map_err(|error| {
-        // The cause quotes the bill.
+        // The cause is left out, because it quotes the bill.
         let line = error.line.map(|line| format!(" at line {line}")).unwrap_or_default();
         NoBill::Rejected(format!("it is rejected{line}; `payswitch reconcile` shows why"))
     })?;

@@ -5,7 +5,7 @@ use super::{Keys, TIMEOUT, Trial, bill, order, random, text};
 use crate::channel::keys::ClientCertificate;
 use crate::channel::wechatpay::BARCODE_V2;
 use crate::channel::{Adapter, HttpRequest, ProbeError, Product, Unverified};
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::engine::signer;
 use crate::link::https::{Client, HttpResponse, accounts, host_time};
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const CHECKS: [&str; 7] = ["address", "clock", "credentials", "query", "order", "close", "bill"];
-/// The tolerance of the strictest adapter.
+/// The clock skew that the strictest adapter tolerates.
 const SKEW_MAX_S: i64 = 15;
 
 /// A provider, with an account's keys.
@@ -26,15 +26,15 @@ pub(super) struct Provider {
     pub(super) signer: ShortText,
 }
 
-pub(super) struct Response {
-    pub(super) answer: HttpResponse,
-    took: Duration,
+pub(super) struct TimedResponse {
+    pub(super) http: HttpResponse,
+    elapsed: Duration,
 }
 
 pub(crate) fn check(trial: &Trial<'_>, product: &'static Product, transcript: &mut Transcript<'_>) {
     let keys = trial.channel.keys.display().to_string();
     let provider = match &trial.keys {
-        Keys::Link(adapter) => {
+        Keys::Running(adapter) => {
             let provider = adapter.clone().and_then(|it| Provider::new(trial, it));
             transcript.report("keys", provider, &format!("in use at site {}", trial.config.site))
         }
@@ -77,9 +77,9 @@ impl Provider {
         &mut self,
         trial: &Trial<'_>,
         transcript: &mut Transcript<'_>,
-    ) -> Option<Access> {
+    ) -> Option<AccessUrl> {
         let mut first = None;
-        for access in trial.channel.access.iter().filter_map(|url| Access::parse(url)) {
+        for access in trial.channel.access.iter().filter_map(|url| AccessUrl::parse(url)) {
             let scheme = if access.is_plain { "without TLS" } else { "over TLS" };
             let proxy = if trial.channel.proxy.is_some() { ", through the proxy" } else { "" };
             let finding = format!("{access} responds {scheme}{proxy}");
@@ -87,31 +87,39 @@ impl Provider {
             let Some(response) = transcript.report("address", reached, &finding) else { continue };
             let hint =
                 if check_clock(&response, transcript) { "" } else { "; correct the clock first" };
-            let proven = self.prove(&access, transcript).map_err(|why| why + hint);
-            if transcript.report("credentials", proven, "accepted in both directions").is_some() {
+            let verified = self.check_credentials(&access, transcript).map_err(|why| why + hint);
+            if transcript.report("credentials", verified, "accepted in both directions").is_some() {
                 first.get_or_insert(access);
             }
         }
         first
     }
 
-    fn reach(&self, access: &Access, transcript: &mut Transcript<'_>) -> Result<Response, String> {
+    fn reach(
+        &self,
+        access: &AccessUrl,
+        transcript: &mut Transcript<'_>,
+    ) -> Result<TimedResponse, String> {
         let response = self.probe(access).map_err(|why| format!("cannot reach {why}"))?;
-        if response.answer.is_served() {
+        if response.http.is_served() {
             return Ok(response);
         }
         self.describe("probe", &response, "not verified", transcript);
         Err(format!("{access} is unavailable or overloaded"))
     }
 
-    /// Does what a site does before it uses an account.
-    fn prove(&mut self, access: &Access, transcript: &mut Transcript<'_>) -> Result<(), String> {
+    /// Verifies the credentials, as a site does before it uses an account.
+    fn check_credentials(
+        &mut self,
+        access: &AccessUrl,
+        transcript: &mut Transcript<'_>,
+    ) -> Result<(), String> {
         let (signer, mut download) = (self.signer, Ok(()));
         let signer = signer.as_str();
         if let Some(request) = self.adapter.keys_request(signer, host_time(), &random()?) {
             let keys = self.send(access, &request)?;
             download = self.add_keys(&keys, transcript);
-            match keys.answer.view(|it| self.adapter.decrypts(signer, it, host_time())) {
+            match keys.http.view(|it| self.adapter.decrypts(signer, it, host_time())) {
                 Some(true) => {
                     transcript.pass("callback key", "api_key decrypts the provider's certificates")
                 }
@@ -122,12 +130,12 @@ impl Provider {
         }
         let probe = self.probe(access)?;
         if let Some(request) =
-            probe.answer.view(|it| self.adapter.signer_request(signer, it, host_time()))
+            probe.http.view(|it| self.adapter.signer_request(signer, it, host_time()))
         {
             let keys = self.send(access, &request)?;
             download = self.add_keys(&keys, transcript);
         }
-        let verdict = probe.answer.view(|it| self.adapter.check_probe(signer, it, host_time()));
+        let verdict = probe.http.view(|it| self.adapter.check_probe(signer, it, host_time()));
         self.describe(
             "probe",
             &probe,
@@ -147,7 +155,7 @@ impl Provider {
     fn check_v2_key(
         &self,
         trial: &Trial<'_>,
-        access: &Access,
+        access: &AccessUrl,
         transcript: &mut Transcript<'_>,
     ) -> bool {
         let request = random().map(|nonce| self.adapter.second_probe(trial.account, &nonce));
@@ -155,65 +163,73 @@ impl Provider {
         let verdict = request.and_then(|it| self.send(access, &it)).and_then(|response| {
             self.describe("probe", &response, "", transcript);
             let verdict =
-                response.answer.view(|it| self.adapter.check_second_probe(trial.account, it));
+                response.http.view(|it| self.adapter.check_second_probe(trial.account, it));
             verdict.map_err(|why| self.client.redactor().redact(&cause(why)))
         });
         transcript.report("API v2 key", verdict, "the provider accepts it").is_some()
     }
 
-    fn add_keys(&mut self, keys: &Response, transcript: &mut Transcript<'_>) -> Result<(), String> {
+    fn add_keys(
+        &mut self,
+        keys: &TimedResponse,
+        transcript: &mut Transcript<'_>,
+    ) -> Result<(), String> {
         self.describe("keys", keys, "", transcript);
         let renewed =
-            keys.answer.view(|it| self.adapter.with_keys(self.signer.as_str(), it, host_time()));
+            keys.http.view(|it| self.adapter.with_keys(self.signer.as_str(), it, host_time()));
         self.adapter = renewed?.into();
         Ok(())
     }
 
-    fn probe(&self, access: &Access) -> Result<Response, String> {
+    fn probe(&self, access: &AccessUrl) -> Result<TimedResponse, String> {
         let request = self.adapter.probe(self.signer.as_str(), host_time(), &random()?);
         self.send(access, &request.map_err(text)?)
     }
 
-    pub(super) fn send(&self, access: &Access, request: &HttpRequest) -> Result<Response, String> {
+    pub(super) fn send(
+        &self,
+        access: &AccessUrl,
+        request: &HttpRequest,
+    ) -> Result<TimedResponse, String> {
         self.send_as(None, access, request)
     }
 
     pub(super) fn send_as(
         &self,
         certificate: Option<&ClientCertificate>,
-        access: &Access,
+        access: &AccessUrl,
         request: &HttpRequest,
-    ) -> Result<Response, String> {
+    ) -> Result<TimedResponse, String> {
         let started = Instant::now();
-        let answer = self.client.exchange_as(certificate, access, request)?;
-        Ok(Response { answer, took: started.elapsed() })
+        let http = self.client.exchange_as(certificate, access, request)?;
+        Ok(TimedResponse { http, elapsed: started.elapsed() })
     }
 
     /// Adds an exchange to the transcript. `verdict` is about its authenticity, and may be empty.
     pub(super) fn describe(
         &self,
         call: &str,
-        Response { answer, took }: &Response,
+        TimedResponse { http, elapsed }: &TimedResponse,
         verdict: &str,
         transcript: &mut Transcript<'_>,
     ) {
         let redactor = self.client.redactor();
-        let remark = redactor.redact(&answer.view(|it| self.adapter.remark(it)).to_string());
-        let (status, ms) = (answer.status, took.as_millis());
+        let remark = redactor.redact(&http.view(|it| self.adapter.remark(it)).to_string());
+        let (status, ms) = (http.status, elapsed.as_millis());
         let comma = if verdict.is_empty() { "" } else { ", " };
         transcript.detail(format!("{call}: HTTP {status} in {ms} ms{comma}{verdict}{remark}"));
-        let fields = redactor.outline(&answer.body);
+        let fields = redactor.outline(&http.body);
         if !fields.is_empty() {
             transcript.detail(format!("  fields: {fields}"));
         }
     }
 }
 
-fn cause(unproven: ProbeError) -> String {
+fn cause(error: ProbeError) -> String {
     let is_wrong_key = |why: &str| {
         [Unverified::Forged, Unverified::UnknownKey].iter().any(|it| why.contains(&it.to_string()))
     };
-    match unproven {
+    match error {
         ProbeError::Unavailable => {
             "the provider is busy, or another server has responded".to_owned()
         }
@@ -225,9 +241,9 @@ fn cause(unproven: ProbeError) -> String {
 }
 
 /// Returns `false` if the clock is known to be wrong.
-fn check_clock(response: &Response, transcript: &mut Transcript<'_>) -> bool {
+fn check_clock(response: &TimedResponse, transcript: &mut Transcript<'_>) -> bool {
     let date =
-        response.answer.view(|it| DateTimeParser::new().parse_timestamp(it.header("date")?).ok());
+        response.http.view(|it| DateTimeParser::new().parse_timestamp(it.header("date")?).ok());
     let Some(date) = date else {
         transcript.skip("clock", "the response has no Date header");
         return true;

@@ -1,10 +1,11 @@
-//! The checks under the full account: a query, and a QR code order whose offer nobody sees.
+//! Checks the full account, including any sub-merchant: a query, then a QR code order that no payer
+//! sees.
 
 use super::https::Provider;
 use super::transcript::Transcript;
 use super::{Keys, PARTNER_HINT, Trial, random, text};
 use crate::channel::{Call, ProviderCall, ProviderReply, unionpay, wechatpay};
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::engine::input::{Operation, OperationId, Phase};
 use crate::engine::payer::PayerDetails;
 use crate::link::https::host_time;
@@ -20,23 +21,23 @@ const EXPIRES: &str = "it expires in five minutes, and was not shown to any paye
 struct Order<'a> {
     trial: &'a Trial<'a>,
     provider: &'a Provider,
-    access: &'a Access,
+    access: &'a AccessUrl,
 }
 
 pub(super) fn check(
     trial: &Trial<'_>,
     provider: &Provider,
-    access: &Access,
+    access: &AccessUrl,
     transcript: &mut Transcript<'_>,
 ) {
     let (order, contract) =
         (Order { trial, provider, access }, provider.adapter.product().contract);
-    let absent = order.find_nothing(transcript);
+    let absent = order.query_unknown_order(transcript);
     if transcript.report("query", absent, "a random order ID is not found, as expected").is_none() {
         return transcript.skip_rest(&["order", "close"]);
     }
     if *provider.adapter.product() == wechatpay::BARCODE_V2 {
-        let reversed = order.reverse_nothing(transcript);
+        let reversed = order.reverse_unknown_order(transcript);
         let reversed = reversed.map_err(|why| format!("payments could not be reversed: {why}"));
         transcript.report("certificate", reversed, "accepted in a reversal of that order ID");
     }
@@ -63,7 +64,7 @@ pub(super) fn check(
 
 impl Order<'_> {
     /// The probe is not enough: WeChat Pay's names no sub-merchant, and accepts any signed error.
-    fn find_nothing(&self, transcript: &mut Transcript<'_>) -> Result<(), String> {
+    fn query_unknown_order(&self, transcript: &mut Transcript<'_>) -> Result<(), String> {
         let reply = self.send(Operation::Query, transcript)?;
         let signer = self.provider.signer;
         let hint = match self.trial.account.split('/').nth(1) {
@@ -78,7 +79,7 @@ impl Order<'_> {
     }
 
     /// Only a reversal uses the client certificate. The order is known not to exist.
-    fn reverse_nothing(&self, transcript: &mut Transcript<'_>) -> Result<(), String> {
+    fn reverse_unknown_order(&self, transcript: &mut Transcript<'_>) -> Result<(), String> {
         let reply = self.send(Operation::Reverse, transcript)?;
         let code = reply.channel_ref.as_str();
         if reply.keys_rejected || reply.unknown_code || self.provider.adapter.blames_account(code) {
@@ -91,7 +92,9 @@ impl Order<'_> {
         let reply = self.send(Operation::Charge, transcript)?;
         let hint = match &*reply.channel_ref.as_str().replace('_', "") {
             _ if reply.offer.is_some() => return Ok(()),
-            "APPIDMCHIDNOTMATCH" | "APPIDNOTEXIST" if matches!(self.trial.keys, Keys::Link(_)) => {
+            "APPIDMCHIDNOTMATCH" | "APPIDNOTEXIST"
+                if matches!(self.trial.keys, Keys::Running(_)) =>
+            {
                 "enter an `appid` that is bound to this account".to_owned()
             }
             "APPIDMCHIDNOTMATCH" | "APPIDNOTEXIST" => format!(
@@ -142,10 +145,10 @@ impl Order<'_> {
             _ => Err("the adapter sends no request for this operation, so it cannot be tested"
                 .to_owned()),
         }?;
-        let mut reply = response.answer.view(|it| adapter.response(&call, it, host_time(), &nonce));
-        // This product never passes "not found" on. Its probe accepts exactly that response.
+        let mut reply = response.http.view(|it| adapter.response(&call, it, host_time(), &nonce));
+        // This adapter never reports "not found", but its probe accepts exactly that response.
         if *adapter.product() == unionpay::BARCODE
-            && response.answer.view(|it| adapter.check_probe(call.account, it, host_time())).is_ok()
+            && response.http.view(|it| adapter.check_probe(call.account, it, host_time())).is_ok()
         {
             reply.status = ChannelStatus::NotFound;
         }

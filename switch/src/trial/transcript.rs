@@ -1,4 +1,4 @@
-//! The output: each check is passed, failed or not tried, with its exchanges below it.
+//! A trial's output: each check is passed, failed or not tried, with its exchanges below it.
 
 use crate::admin::api::TrialCheck;
 use std::io::{self, Write};
@@ -55,7 +55,7 @@ impl<'a> Transcript<'a> {
         result.inspect(|_| self.pass(check, finding)).map_err(|why| self.fail(check, &why)).ok()
     }
 
-    /// Lists those of the checks that have no verdict yet.
+    /// Marks each of these checks as not tried, unless it already has a verdict.
     pub(crate) fn skip_rest(&mut self, checks: &[&'static str]) {
         for check in checks {
             if self.checks.iter().all(|done| done.check != *check) {

@@ -168,7 +168,7 @@ impl Shop {
         let client =
             Client::with_credentials(address, "site-1.site.payswitch", &credentials.unwrap());
         client.unwrap().get(path).map_err(|error| match error {
-            ClientError::Refused { code, message, .. } => (code, message),
+            ClientError::Rejected { code, message, .. } => (code, message),
             other => panic!("{path}: {other}"),
         })
     }

@@ -1,6 +1,6 @@
-//! A list of the whole cluster, and how it is put together from the parts that leaders give.
+//! Merges the lists that the shards' leaders return into one list for the cluster.
 
-use super::{GivenUpEvent, InDoubt, LINES_MAX, Status};
+use super::{GivenUpEvent, InDoubt, LIST_ITEMS_MAX, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -34,21 +34,21 @@ pub struct SilentLeader {
 }
 
 impl SilentLeader {
-    /// Stands for shards that have no leader.
-    pub fn none() -> Self {
+    /// Returns the entry for shards that have no leader.
+    pub fn no_leader() -> Self {
         Self { site: 0, why: "a shard has no leader".to_owned(), earlier_version: false }
     }
 }
 
 /// An entry of a list to which each shard contributes.
-pub trait Listed: DeserializeOwned + Send + 'static {
-    /// The shard that it comes from.
+pub trait ListEntry: DeserializeOwned + Send + 'static {
+    /// The entry's shard.
     fn shard(&self) -> u16;
-    /// Higher ranks stand first.
+    /// The sort key. Higher ranks come first.
     fn rank(&self) -> u64;
 }
 
-impl Listed for InDoubt {
+impl ListEntry for InDoubt {
     fn shard(&self) -> u16 {
         self.shard
     }
@@ -58,7 +58,7 @@ impl Listed for InDoubt {
     }
 }
 
-impl Listed for GivenUpEvent {
+impl ListEntry for GivenUpEvent {
     fn shard(&self) -> u16 {
         self.shard
     }
@@ -68,33 +68,33 @@ impl Listed for GivenUpEvent {
     }
 }
 
-/// The part of a list that one site is asked for.
+/// The part of a list that is requested from one site.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
-    /// The site; 0: these shards have no leader.
+pub struct ListPart {
+    /// The leader's site ID, or 0 if these shards have no leader.
     pub leader: u16,
     /// The shards that it leads.
     pub shards: BTreeSet<u16>,
-    /// Most entries. One more than is shown tells whether there are more.
+    /// The maximum number of entries: one more than is shown, to detect truncation.
     pub limit: usize,
 }
 
-impl Part {
-    /// The parts of a list of at most `limit` entries: of `only` one shard, or of all.
-    pub fn all(status: &Status, only: Option<u16>, limit: usize) -> Vec<Self> {
+impl ListPart {
+    /// Splits a list of at most `limit` entries by leader. `only` restricts it to one shard.
+    pub fn by_leader(status: &Status, only: Option<u16>, limit: usize) -> Vec<Self> {
         let mut by_leader = BTreeMap::<u16, BTreeSet<u16>>::new();
         for shard in status.shards.iter().filter(|it| only.is_none_or(|only| only == it.shard)) {
             by_leader.entry(shard.leader).or_default().insert(shard.shard);
         }
-        let limit = (limit + 1).min(LINES_MAX);
+        let limit = (limit + 1).min(LIST_ITEMS_MAX);
         by_leader.into_iter().map(|(leader, shards)| Self { leader, shards, limit }).collect()
     }
 
-    /// The path that asks for this part. `list` is a path with or without a query.
+    /// The path that requests this part. `list` is a path with or without a query.
     pub fn path(&self, list: &str) -> String {
-        let joint = if list.contains('?') { '&' } else { '?' };
+        let separator = if list.contains('?') { '&' } else { '?' };
         let shards: Vec<_> = self.shards.iter().map(u16::to_string).collect();
-        format!("{list}{joint}limit={}&shards={}", self.limit, shards.join(","))
+        format!("{list}{separator}limit={}&shards={}", self.limit, shards.join(","))
     }
 }
 
@@ -104,11 +104,11 @@ impl<T> Default for ClusterList<T> {
     }
 }
 
-impl<T: Listed> ClusterList<T> {
-    /// Takes a part's entries in, and keeps the first `limit` of all.
-    pub fn add(&mut self, part: &Part, items: Vec<T>, limit: usize) {
+impl<T: ListEntry> ClusterList<T> {
+    /// Merges a part's entries into the list, and keeps the first `limit`.
+    pub fn add(&mut self, part: &ListPart, items: Vec<T>, limit: usize) {
         self.more |= items.len() >= part.limit;
-        // A site of an earlier version may answer for all shards.
+        // A site of an earlier version may return the entries of all shards.
         self.items.extend(items.into_iter().filter(|item| part.shards.contains(&item.shard())));
         self.items.sort_by_key(|item| Reverse(item.rank()));
         self.more |= self.items.len() > limit;
@@ -131,9 +131,9 @@ mod tests {
     }
 
     #[test]
-    fn each_leader_is_asked_for_its_shards_and_for_one_entry_more() {
+    fn each_leader_is_queried_for_its_shards_and_one_extra_entry() {
         let paths = |only| -> Vec<_> {
-            let parts = Part::all(&status(&[2, 1, 2, 0]), only, 5);
+            let parts = ListPart::by_leader(&status(&[2, 1, 2, 0]), only, 5);
             parts.iter().map(|part| format!("{} {}", part.leader, part.path("/l?a=b"))).collect()
         };
         let all = [
@@ -150,7 +150,7 @@ mod tests {
         let item = |(shard, age_s)| InDoubt { shard, age_s, ..InDoubt::default() };
         let merged = |limit| {
             let (parts, mut list) =
-                (Part::all(&status(&[1, 2]), None, limit), ClusterList::default());
+                (ListPart::by_leader(&status(&[1, 2]), None, limit), ClusterList::default());
             list.add(&parts[0], [(0, 9), (0, 3)].map(item).into(), limit);
             list.add(&parts[1], [(0, 9), (1, 5)].map(item).into(), limit);
             (list.items.iter().map(|item| item.age_s).collect::<Vec<_>>(), list.more)

@@ -1,5 +1,5 @@
-//! Who may use which route. A route enters the server only through the [`Table`], which demands
-//! its [`Access`]. One guard then judges every request, at every port.
+//! Access control for the admin API. Routes are added only through the [`RouteTable`], which
+//! requires an [`Access`] level for each. One middleware enforces it on every listener.
 
 pub(crate) mod clients;
 mod recent;
@@ -7,13 +7,13 @@ mod redact;
 #[cfg(test)]
 mod tests;
 
-use super::session::{Invalid, Session, now_ms};
+use super::session::{Session, SessionError, now_ms};
 use super::staff::{self, Person, Rights, STALE_AFTER};
 use crate::api::StaffRole;
 use crate::engine::settings::Settings;
 use crate::finance::bills::upload;
 use crate::http::server::Peer;
-use crate::shared::request::{Refusal, Routed};
+use crate::shared::request::{ApiError, ApiResult};
 use crate::shared::{Context, relay};
 use crate::tls::{Identity, Role};
 use axum::Router;
@@ -27,18 +27,19 @@ use protocol::id::ShortText;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Answers to sessions hold users' texts. A browser shall never take them for a page.
+/// Responses contain user-supplied text, which a browser must never render as a page.
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
-/// Whom a route admits.
+/// Who may use a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     /// Anybody: the console's files.
     Public,
-    /// Anybody who calls the site by its name.
+    /// Anybody whose request uses one of the site's host names.
     Login,
-    /// This machine, any certificate and any session: figures that name no payment. Certificates
-    /// without [`Self::Lists`], and proxied requests without a session, get them redacted.
+    /// This machine, any certificate and any session: status and metrics, which name no payment.
+    /// Certificates without [`Self::Lists`], and proxied requests without a session, get them
+    /// redacted.
     Local,
     /// As [`Self::Read`], and the other sites: a site's part of a list.
     Lists,
@@ -50,23 +51,23 @@ pub(crate) enum Access {
     Gateways,
     /// Recovery certificates only.
     Recovery,
-    /// Operators: it changes something.
+    /// Operators: general changes.
     Change,
-    /// Operators: it decides about money.
+    /// Operators: decisions about money.
     Decide,
-    /// Operators: it changes a merchant.
+    /// Operators: changing a merchant.
     Merchants,
-    /// Operators and onboarding: it creates a merchant.
+    /// Operators and onboarding: creating a merchant.
     Onboard,
-    /// Operators and finance: it changes the result of a reconciliation.
+    /// Operators and finance: changing the result of a reconciliation.
     Reconcile,
-    /// Operators and support: it resends events.
+    /// Operators and support: resending events.
     Resend,
-    /// Operators and support: it refunds a payment.
+    /// Operators and support: refunding a payment.
     Refund,
 }
 
-/// The port that a request came to.
+/// The listener that received a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Listener {
     /// `admin.listen`.
@@ -77,19 +78,19 @@ pub(crate) enum Listener {
     Console,
 }
 
-/// Who asks. Handlers from [`Access::Lists`] on find it among the request's extensions.
+/// The authenticated caller: a request extension for [`Access::Lists`] and later variants.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     pub(crate) identity: Identity,
-    /// `None`: the connection's certificate speaks.
+    /// The login session, or `None` if the client certificate identifies the caller.
     pub(crate) session: Option<Session>,
-    /// For people, this counts instead of the identity's role.
+    /// A person's rights from the staff list, which apply instead of the identity's role.
     pub(crate) rights: Rights,
 }
 
 /// The routes, each behind the guard.
 #[derive(Default)]
-pub(crate) struct Table {
+pub(crate) struct RouteTable {
     router: Router<Arc<Context>>,
     /// For the tests, which try every route.
     #[cfg(test)]
@@ -98,17 +99,17 @@ pub(crate) struct Table {
 
 impl Access {
     /// A new variant counts as a change until it is listed here.
-    fn changes(self) -> bool {
+    fn is_change(self) -> bool {
         use Access::{Gateways, Lists, Local, Login, Public, Read, Sites};
         !matches!(self, Public | Login | Local | Lists | Read | Sites | Gateways)
     }
 
-    /// Other changes, such as a drain, must also work during an outage.
+    /// Whether the staff list must be current. Other changes, such as drains, must work in outages.
     fn needs_current_list(self) -> bool {
-        self.changes() && !matches!(self, Self::Change | Self::Resend)
+        self.is_change() && !matches!(self, Self::Change | Self::Resend)
     }
 
-    /// The people that it admits.
+    /// Returns the staff roles that have this access.
     pub(crate) fn staff(self) -> &'static [StaffRole] {
         use StaffRole::{Finance, Onboarding, Operator, Support, Viewer};
         match self {
@@ -123,7 +124,7 @@ impl Access {
         }
     }
 
-    /// The machines that it admits.
+    /// Returns the role of machine certificates that have this access.
     pub(crate) fn machine(self) -> Option<Role> {
         match self {
             Self::Lists | Self::Sites => Some(Role::Site),
@@ -139,7 +140,7 @@ impl Access {
     }
 }
 
-impl Table {
+impl RouteTable {
     /// Adds a `GET`, which never changes anything.
     pub(crate) fn get<T: 'static>(
         self,
@@ -147,7 +148,7 @@ impl Table {
         access: Access,
         handler: impl Handler<T, Arc<Context>>,
     ) -> Self {
-        assert!(!access.changes(), "GET {path} must not change anything");
+        assert!(!access.is_change(), "GET {path} must not change anything");
         self.route((Method::GET, path, access), get(handler))
     }
 
@@ -168,12 +169,12 @@ impl Table {
 
     /// Adds routes that only read. Any method but `GET` among them counts as a change.
     pub(crate) fn reads(mut self, access: Access, routes: Router<Arc<Context>>) -> Self {
-        let judge = async |State(access), site, listener, request: Request, next| {
+        let check = async |State(access), site, listener, request: Request, next| {
             let reads = matches!(*request.method(), Method::GET | Method::HEAD);
             let access = if reads { access } else { Access::Change };
             guard(State(access), site, listener, request, next).await
         };
-        self.router = self.router.merge(routes.route_layer(from_fn_with_state(access, judge)));
+        self.router = self.router.merge(routes.route_layer(from_fn_with_state(access, check)));
         self
     }
 
@@ -201,11 +202,11 @@ async fn guard(
     Extension(listener): Extension<Listener>,
     mut request: Request,
     next: Next,
-) -> Routed {
+) -> ApiResult {
     if let Some(Peer { identity: Some(Ok(identity)), cert_expiry: Some(ends), .. }) =
         request.extensions().get::<Peer>()
     {
-        site.staff.expiries.note(identity, *ends);
+        site.staff.expiries.record(identity, *ends);
     }
     match (access, listener) {
         (Access::Public, Listener::Loopback)
@@ -213,29 +214,29 @@ async fn guard(
             return Ok(next.run(request).await);
         }
         (Access::Local, Listener::Loopback | Listener::Certificates) => {
-            return figures(&site, listener, request, next).await;
+            return serve_local(&site, listener, request, next).await;
         }
         (Access::Public | Access::Login, _) => {
-            site.logins.check_names(request.headers())?;
+            site.logins.check_origin(request.headers())?;
             return Ok(next.run(request).await);
         }
         _ => {}
     }
     let age_max = if access.needs_current_list() { STALE_AFTER } else { Duration::MAX };
     let settings = staff::settings(&site, age_max).await?;
-    let caller = caller(&site, listener, &request, &settings)?;
-    admit(access, &caller)?;
+    let caller = authenticate(&site, listener, &request, &settings)?;
+    authorize(access, &caller)?;
     if let Some(session) = &caller.session
         && access.needs_recent_login(request.uri().path())
     {
         recent::require(session, now_ms())?;
     }
-    if access.changes() {
+    if access.is_change() {
         request.extensions_mut().insert(operator(&caller)?);
     }
     request.extensions_mut().insert(caller);
-    let _turn = upload::turn(request.uri().path()).await?;
-    // The command line follows 421 by itself, and a request is passed on only once.
+    let _permit = upload::permit(request.uri().path()).await?;
+    // The command line follows 421 by itself, and a request is forwarded only once.
     if listener == Listener::Certificates {
         return Ok(relay::with_location(&site.neighbours, request, next).await);
     }
@@ -246,8 +247,8 @@ async fn guard(
     Ok(response)
 }
 
-/// Whether a request to an [`Access::Local`] route may see what names merchants.
-fn sees_merchants(site: &Context, listener: Listener, request: &Request) -> Result<bool, Refusal> {
+/// Whether a request to an [`Access::Local`] route may see data that names merchants.
+fn sees_merchants(site: &Context, listener: Listener, request: &Request) -> Result<bool, ApiError> {
     if listener == Listener::Loopback && request.extensions().get::<clients::Direct>().is_some() {
         return Ok(true);
     }
@@ -256,13 +257,18 @@ fn sees_merchants(site: &Context, listener: Listener, request: &Request) -> Resu
     let caller = match identity {
         Some(identity) => Some(Caller::new(site, identity, None, &settings)?),
         // Probes and Prometheus send whatever headers they like, so a wrong token is no error.
-        None => caller(site, listener, request, &settings).ok(),
+        None => authenticate(site, listener, request, &settings).ok(),
     };
     Ok(caller.is_some_and(|caller| Access::Lists.admits(&caller)))
 }
 
 /// Serves an [`Access::Local`] route at a listener where it needs no session.
-async fn figures(site: &Context, listener: Listener, request: Request, next: Next) -> Routed {
+async fn serve_local(
+    site: &Context,
+    listener: Listener,
+    request: Request,
+    next: Next,
+) -> ApiResult {
     let sees_all = sees_merchants(site, listener, &request)?;
     let uri = request.uri().clone();
     let response = next.run(request).await;
@@ -275,8 +281,8 @@ impl Caller {
         identity: Identity,
         session: Option<Session>,
         settings: &Settings,
-    ) -> Result<Self, Refusal> {
-        site.staff.seen.note(&identity, settings);
+    ) -> Result<Self, ApiError> {
+        site.staff.seen.record(&identity, settings);
         Ok(Self { rights: rights(&identity, session.as_ref(), settings)?, identity, session })
     }
 }
@@ -286,32 +292,32 @@ pub(super) fn rights(
     Identity { role, name }: &Identity,
     session: Option<&Session>,
     settings: &Settings,
-) -> Result<Rights, Refusal> {
+) -> Result<Rights, ApiError> {
     if !matches!(role, Role::Admin | Role::Viewer) {
         return Ok(Rights::default());
     }
     let person = Person::named(name, settings);
     if person.disabled {
         let message = format!("{name} is disabled");
-        return Err(Refusal::new(StatusCode::UNAUTHORIZED, "staff_disabled", message));
+        return Err(ApiError::new(StatusCode::UNAUTHORIZED, "staff_disabled", message));
     }
     if person.highest_role().is_none() {
         let message = format!("{name} is not on the staff list: two operators must add this name");
-        return Err(Refusal::new(StatusCode::UNAUTHORIZED, "staff_unlisted", message));
+        return Err(ApiError::new(StatusCode::UNAUTHORIZED, "staff_unlisted", message));
     }
     if session.is_some_and(|session| session.begins_ms <= person.disabled_ms) {
-        return Err(Invalid::Ended.into());
+        return Err(SessionError::Expired.into());
     }
     Ok(person.rights(*role))
 }
 
-/// Finds out who asks. Another site speaks for the session whose token it passes on.
-fn caller(
+/// Authenticates the caller. Another site acts for the session whose token it forwards.
+fn authenticate(
     site: &Context,
     listener: Listener,
     request: &Request,
     settings: &Settings,
-) -> Result<Caller, Refusal> {
+) -> Result<Caller, ApiError> {
     let peer = request.extensions().get::<Peer>().ok_or_else(certificate_required)?;
     let token = match (listener, &peer.identity, bearer(request)) {
         (Listener::Certificates, Some(Ok(other)), Some(token)) if other.role == Role::Site => token,
@@ -320,12 +326,12 @@ fn caller(
             return Caller::new(site, identity, None, settings);
         }
         (Listener::Loopback | Listener::Console, _, Some(token)) => {
-            site.logins.check_names(request.headers())?;
+            site.logins.check_origin(request.headers())?;
             token
         }
         (Listener::Console, _, None) => {
             let message = "log in with a passkey, or with a link from `payswitch admin console`";
-            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "login_required", message));
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, "login_required", message));
         }
         _ => return Err(certificate_required()),
     };
@@ -338,7 +344,7 @@ fn bearer(request: &Request) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-fn admit(access: Access, caller: &Caller) -> Result<(), Refusal> {
+fn authorize(access: Access, caller: &Caller) -> Result<(), ApiError> {
     let Identity { role, name } = &caller.identity;
     if !access.admits(caller) {
         let what = if caller.session.is_some() { "session" } else { "certificate" };
@@ -346,7 +352,7 @@ fn admit(access: Access, caller: &Caller) -> Result<(), Refusal> {
         let staff = access.staff().iter().map(|role| role.name());
         let needed: Vec<_> = staff.chain(access.machine().map(Role::label)).collect();
         let needed = needed.join(" or ");
-        let only_reads = *role == Role::Viewer && caller.session.is_none() && access.changes();
+        let only_reads = *role == Role::Viewer && caller.session.is_none() && access.is_change();
         let hint = if only_reads {
             ": use your own profile (docs/back-office/staff.md#profiles)"
         } else {
@@ -360,17 +366,17 @@ fn admit(access: Access, caller: &Caller) -> Result<(), Refusal> {
 }
 
 /// The name under which the log records a change.
-fn operator(caller: &Caller) -> Result<ShortText, Refusal> {
+fn operator(caller: &Caller) -> Result<ShortText, ApiError> {
     ShortText::new(caller.identity.name.as_bytes())
         .ok_or_else(|| wrong_role("the operator's name is not ASCII".to_owned()))
 }
 
-fn wrong_role(message: String) -> Refusal {
-    Refusal::new(StatusCode::FORBIDDEN, "wrong_role", message)
+fn wrong_role(message: String) -> ApiError {
+    ApiError::new(StatusCode::FORBIDDEN, "wrong_role", message)
 }
 
-fn certificate_required() -> Refusal {
+fn certificate_required() -> ApiError {
     let message = "authentication required: use a client certificate at admin.tls_listen, or log \
                    in to the console (`payswitch admin console`)";
-    Refusal::new(StatusCode::FORBIDDEN, "client_certificate_required", message)
+    ApiError::new(StatusCode::FORBIDDEN, "client_certificate_required", message)
 }

@@ -1,6 +1,7 @@
 //! Who may use the admin API: certificates, sessions, passkeys and the staff list.
 //!
-//! It owns the guard that every request passes, and changes only the cluster's staff settings.
+//! This module has the middleware that every request passes, and changes only the cluster's staff
+//! settings.
 
 pub(crate) mod access;
 pub(crate) mod api;
@@ -17,6 +18,6 @@ use std::time::Duration;
 /// What authentication needs from the running node.
 pub trait AuthControl {
     /// The cluster's settings, and the time since this site last knew them to be current. It needs
-    /// no worker, so staff can inspect a stalled site. `None`: the site is starting.
+    /// no worker, so staff can inspect a stalled site. Returns `None` while the site is starting.
     fn cluster_settings(&self) -> Option<(Settings, Duration)>;
 }

@@ -1,4 +1,4 @@
-//! The summary, parameters and bodies of the feature's routes.
+//! The OpenAPI descriptions of the session and staff routes.
 
 use crate::api::*;
 use crate::openapi::{Operation, get, post};

@@ -1,7 +1,7 @@
-//! Sessions of the console: statements that an operator's own key has signed
-//! (docs/back-office/console.md#sessions).
+//! Console sessions. A session is a *statement* (name, role, cluster and validity) that an
+//! operator's own key has signed (docs/back-office/console.md#sessions).
 //!
-//! No site stores a session, and none can make one. The caller passes the time.
+//! No site stores sessions, and no site can create one.
 //!
 //! A token is `STATEMENT.SIGNATURE.CERTIFICATE[.CERTIFICATE]...`, each part in base64url. The
 //! statement is JSON. The signature begins with the two bytes of its TLS scheme.
@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::passkey::{Assertion, PublicKey, Rejected, RelyingParty};
+use super::passkey::{Assertion, PasskeyError, PublicKey, RelyingParty};
 use crate::api::{Challenge, SessionRole};
 use crate::tls::{Credentials, Identity, Role, Signature, SignatureError, Signers, TlsError};
 use aws_lc_rs::rand;
@@ -21,24 +21,23 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 
-/// The longest life of a session.
+/// The maximum lifetime of a session.
 pub const HOURS_MAX: u8 = 24;
 /// The longest token. It must fit into a request's head beside a browser's headers.
 const TOKEN_MAX: usize = 10 << 10;
-/// How long after its beginning a session may decide about money.
-pub(super) const DECIDES_MS: u64 = 30 * 60_000;
+/// How long a login counts as recent, which most changes require.
+pub(super) const RECENT_LOGIN_MS: u64 = 30 * 60_000;
 /// How far the signer's clock may be ahead of a site's.
-const AHEAD_MAX_MS: u64 = 60_000;
+const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 const HOUR_MS: u64 = 3_600_000;
-/// What is signed before the statement. Nothing else that these keys sign begins with it.
+/// A domain separator that is signed with the statement. These keys use it for nothing else.
 const PREFIX: &[u8] = b"payswitch console session 1\0";
-/// Begins the tokens that a passkey signed.
-pub(super) const PASSKEY: &str = "passkey.";
+pub(super) const PASSKEY_PREFIX: &str = "passkey.";
 
-/// What an operator signs.
+/// The claims of a session, which its user signs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Statement {
+pub struct SessionStatement {
     name: String,
     role: SessionRole,
     cluster: String,
@@ -54,36 +53,36 @@ pub(crate) struct Session {
     pub(super) identity: Identity,
     pub(super) by_passkey: bool,
     pub(super) begins_ms: u64,
-    /// The statement's end, or its certificate's if that comes first.
+    /// The statement's expiry, or its certificate's if that is earlier.
     pub(super) ends_ms: u64,
 }
 
-/// Why a token is no session.
+/// Why a session token is invalid.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(super) enum Invalid {
+pub(super) enum SessionError {
     #[error("it is malformed")]
-    Form,
+    Malformed,
     #[error("it is longer than {TOKEN_MAX} bytes: shorten the certificate chain")]
-    Length,
+    TooLong,
     #[error(transparent)]
     Signature(#[from] SignatureError),
     #[error(transparent)]
-    Passkey(#[from] Rejected),
+    Passkey(#[from] PasskeyError),
     #[error("its name does not match the certificate")]
-    OtherName,
+    WrongName,
     #[error("a certificate with the role {} cannot sign it", .0.label())]
     Role(Role),
     #[error("it is for another cluster")]
-    OtherCluster,
+    WrongCluster,
     #[error("it lasts longer than {HOURS_MAX} hours")]
-    Life,
+    Lifetime,
     #[error("it is not valid yet: check the clocks of this site and of your machine")]
-    NotYet,
+    NotYetValid,
     #[error("it has expired")]
-    Ended,
+    Expired,
 }
 
-impl Statement {
+impl SessionStatement {
     /// A statement for a session that begins now.
     ///
     /// # Errors
@@ -101,12 +100,12 @@ impl Statement {
         Ok(Self { name, role, cluster, begins_ms: now_ms, ends_ms, nonce })
     }
 
-    /// The token.
+    /// Signs the statement, and returns the session token.
     ///
     /// # Errors
     /// [`TlsError`]: the key cannot sign.
     pub fn sign(&self, credentials: &Credentials) -> Result<String, TlsError> {
-        // Texts and numbers always serialise.
+        // Strings and numbers always serialise.
         let statement = serde_json::to_vec(self).unwrap_or_default();
         let Signature { scheme, bytes, chain } =
             credentials.sign(&[PREFIX, &statement].concat())?;
@@ -122,15 +121,15 @@ impl Statement {
         Challenge { statement, challenge, rp_id: rp_id.to_owned() }
     }
 
-    fn check_scope(&self, cluster: u64, now_ms: u64) -> Result<(), Invalid> {
+    fn check_scope(&self, cluster: u64, now_ms: u64) -> Result<(), SessionError> {
         if self.cluster != cluster_id(cluster) {
-            Err(Invalid::OtherCluster)
+            Err(SessionError::WrongCluster)
         } else if self.ends_ms.saturating_sub(self.begins_ms) > u64::from(HOURS_MAX) * HOUR_MS {
-            Err(Invalid::Life)
-        } else if self.begins_ms > now_ms + AHEAD_MAX_MS {
-            Err(Invalid::NotYet)
+            Err(SessionError::Lifetime)
+        } else if self.begins_ms > now_ms + CLOCK_SKEW_MAX_MS {
+            Err(SessionError::NotYetValid)
         } else if self.ends_ms <= now_ms {
-            Err(Invalid::Ended)
+            Err(SessionError::Expired)
         } else {
             Ok(())
         }
@@ -138,31 +137,33 @@ impl Statement {
 }
 
 impl Session {
-    /// Verifies a token. The certificate is judged each time, so a session ends with it, and with
-    /// its authority.
+    /// Verifies a token. Its certificate is checked each time, so the session ends when the
+    /// certificate expires or its CA is no longer trusted.
     pub(super) fn verify(
         token: &str,
         signers: &Signers,
         cluster: u64,
         now_ms: u64,
-    ) -> Result<Self, Invalid> {
+    ) -> Result<Self, SessionError> {
         if token.len() > TOKEN_MAX {
-            return Err(Invalid::Length);
+            return Err(SessionError::TooLong);
         }
-        let (bytes, signature) = decode(token).ok_or(Invalid::Form)?;
+        let (bytes, signature) = decode(token).ok_or(SessionError::Malformed)?;
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
         let signer = signers.verify(&[PREFIX, &bytes].concat(), &signature, now)?;
-        let statement: Statement = serde_json::from_slice(&bytes).map_err(|_| Invalid::Form)?;
+        let statement: SessionStatement =
+            serde_json::from_slice(&bytes).map_err(|_| SessionError::Malformed)?;
         let role = match (signer.identity.role, statement.role) {
             (Role::Admin, SessionRole::Operator) => Role::Admin,
             (Role::Admin | Role::Viewer, SessionRole::Viewer) => Role::Viewer,
-            (role, _) => return Err(Invalid::Role(role)),
+            (role, _) => return Err(SessionError::Role(role)),
         };
         if statement.name != signer.identity.name {
-            return Err(Invalid::OtherName);
+            return Err(SessionError::WrongName);
         }
         statement.check_scope(cluster, now_ms)?;
-        let certificate_ends_ms = signer.ends.map_or(u64::MAX, |ends| ends.unsigned_abs() * 1_000);
+        let certificate_ends_ms =
+            signer.expiry.map_or(u64::MAX, |ends| ends.unsigned_abs() * 1_000);
         Ok(Self {
             identity: Identity { role, ..signer.identity },
             by_passkey: false,
@@ -171,29 +172,31 @@ impl Session {
         })
     }
 
-    /// Verifies a passkey's token. The key is looked up each time, so a session ends with it.
+    /// Verifies a passkey's token. The key is looked up each time, so removing it ends the session.
     pub(super) fn verify_passkey(
         token: &str,
         party: &RelyingParty,
         keys_of: impl FnOnce(&str) -> Vec<PublicKey>,
         cluster: u64,
         now_ms: u64,
-    ) -> Result<Self, Invalid> {
+    ) -> Result<Self, SessionError> {
         if token.len() > TOKEN_MAX {
-            return Err(Invalid::Length);
+            return Err(SessionError::TooLong);
         }
-        let (bytes, assertion) = decode_passkey(token).ok_or(Invalid::Form)?;
-        let statement: Statement = serde_json::from_slice(&bytes).map_err(|_| Invalid::Form)?;
+        let (bytes, assertion) = decode_passkey(token).ok_or(SessionError::Malformed)?;
+        let statement: SessionStatement =
+            serde_json::from_slice(&bytes).map_err(|_| SessionError::Malformed)?;
         party.verify(&assertion, &challenge_of(&bytes), &keys_of(&statement.name))?;
         statement.check_scope(cluster, now_ms)?;
-        let Statement { name, role, begins_ms, ends_ms, .. } = statement;
+        let SessionStatement { name, role, begins_ms, ends_ms, .. } = statement;
         let role = if role == SessionRole::Operator { Role::Admin } else { Role::Viewer };
         Ok(Self { identity: Identity { role, name }, by_passkey: true, begins_ms, ends_ms })
     }
 
-    /// Until when it may decide about money; `None`: it is a viewer's.
-    pub(super) fn decides_until_ms(&self) -> Option<u64> {
-        (self.identity.role == Role::Admin).then(|| self.ends_ms.min(self.begins_ms + DECIDES_MS))
+    /// Returns until when the login counts as recent, or `None` for a viewer.
+    pub(super) fn recent_until_ms(&self) -> Option<u64> {
+        (self.identity.role == Role::Admin)
+            .then(|| self.ends_ms.min(self.begins_ms + RECENT_LOGIN_MS))
     }
 }
 
@@ -208,7 +211,8 @@ fn decode(token: &str) -> Option<(Vec<u8>, Signature)> {
 }
 
 fn decode_passkey(token: &str) -> Option<(Vec<u8>, Assertion)> {
-    let parts = token.strip_prefix(PASSKEY)?.split('.').map(|it| BASE64.decode(it.as_bytes()).ok());
+    let parts =
+        token.strip_prefix(PASSKEY_PREFIX)?.split('.').map(|it| BASE64.decode(it.as_bytes()).ok());
     let parts: [Vec<u8>; 4] = parts.collect::<Option<Vec<_>>>()?.try_into().ok()?;
     let [statement, authenticator_data, client_data, signature] = parts;
     Some((statement, Assertion { authenticator_data, client_data, signature }))
@@ -222,7 +226,7 @@ pub(super) fn cluster_id(cluster: u64) -> String {
     format!("{cluster:016x}")
 }
 
-/// The host's clock, which also judges certificates; Unix milliseconds.
+/// Returns the host's time in Unix milliseconds. Certificates are checked by the same clock.
 pub fn now_ms() -> u64 {
     jiff::Timestamp::now().as_millisecond().unsigned_abs()
 }

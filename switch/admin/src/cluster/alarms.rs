@@ -1,5 +1,5 @@
 //! Evaluates the alarms of a site. [`crate::metrics::alarms`] defines them. Prometheus evaluates
-//! their conditions from the metrics, and this module evaluates them from the same figures.
+//! their conditions from the metrics, and this module evaluates them from the same values.
 
 use crate::api::{RaisedAlarm, SiteState, Status};
 use crate::clock;
@@ -15,11 +15,9 @@ use std::time::Instant;
 use switch_base::risk::Rule;
 
 /// A certificate that expires within this time must be replaced.
-const CERTIFICATE_MS: i64 = 14 * 24 * 3600 * 1000;
-/// The largest tolerated age of the last backup, seconds.
+const EXPIRY_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
 const BACKUP_AGE_MAX_S: u64 = 3600;
-/// The largest tolerated clock offset, seconds.
-const CLOCK_OFF_S: u64 = 2;
+const CLOCK_OFFSET_MAX_S: u64 = 2;
 /// The largest tolerated replication lag, seconds.
 const LAG_MAX_S: u32 = 30;
 /// The longest tolerated restore window, seconds.
@@ -28,12 +26,12 @@ const WINDOW_AGE_MAX_S: u64 = 2 * 24 * 3600;
 const ATTEMPTS_MIN: u64 = 50;
 /// The most accounts that alarms name. The channels' statuses list all of them.
 const ACCOUNTS_MAX: usize = 10;
-/// What a provider's maintenance causes.
-const PLANNED: [Alarm; 4] =
+/// The alarms that are suppressed during a provider's maintenance.
+const MAINTENANCE_ALARMS: [Alarm; 4] =
     [Alarm::ChannelDown, Alarm::NotSent, Alarm::ApprovalsFell, Alarm::ChannelFull];
 
 /// The current counters and earlier readings of them.
-pub(super) struct Past<'a> {
+pub(super) struct Readings<'a> {
     pub(super) now: &'a Reading,
     pub(super) minute_ago: &'a Reading,
     pub(super) five_minutes_ago: &'a Reading,
@@ -42,11 +40,11 @@ pub(super) struct Past<'a> {
 }
 
 /// A raised alarm and its text.
-pub(crate) struct Raised {
+pub(crate) struct ActiveAlarm {
     pub(super) alarm: Alarm,
-    /// The alarm table's sentence for this case. It stays the same while the alarm is raised.
+    /// The alarm's message with its labels filled in. It does not change while the alarm is raised.
     pub(super) sentence: String,
-    /// Tells apart cases with the same sentence, which may not name an account.
+    /// Distinguishes alarms with the same message, which may not name an account.
     pub(super) subject: String,
     /// Text that may change while the alarm is raised: a reason or a count.
     pub(super) detail: String,
@@ -54,9 +52,9 @@ pub(crate) struct Raised {
     pub(super) labels: BTreeMap<String, String>,
 }
 
-impl Raised {
+impl ActiveAlarm {
     pub(crate) fn new(alarm: Alarm, labels: &[(&str, &dyn Display)], detail: String) -> Self {
-        let mut sentence = alarm.say(labels);
+        let mut sentence = alarm.describe(labels);
         // The label keeps its stable value; only the sentence gets the plain name.
         if let Some((_, shown_to)) = labels.iter().find(|(name, _)| *name == "shown_to") {
             let shown_to = shown_to.to_string();
@@ -71,16 +69,16 @@ impl Raised {
 /// Ends the alarms about payments that operators have since decided. Their counters would keep
 /// them raised for ten minutes.
 #[derive(Default)]
-pub(super) struct Decided {
+pub(super) struct DecisionFilter {
     was_waiting: bool,
     /// The counts of [`Self::KINDS`] when the last waiting payment was resolved.
     counts: [u64; 2],
 }
 
-impl Decided {
+impl DecisionFilter {
     const KINDS: [AlarmKind; 2] = [AlarmKind::Integrity, AlarmKind::InDoubtTooLong];
 
-    pub(super) fn clear(&mut self, raised: &mut Vec<Raised>, now: &Reading) {
+    pub(super) fn clear(&mut self, raised: &mut Vec<ActiveAlarm>, now: &Reading) {
         let is_waiting = raised.iter().any(|it| it.alarm == Alarm::Manual);
         if std::mem::replace(&mut self.was_waiting, is_waiting) && !is_waiting {
             self.counts = Self::KINDS.map(|kind| now.alarms(kind));
@@ -91,14 +89,18 @@ impl Decided {
     }
 }
 
-/// Every alarm that is raised.
-pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec<Raised> {
+/// Returns every alarm whose condition holds.
+pub(super) fn evaluate(
+    status: &Status,
+    metrics: &Metrics,
+    past: &Readings<'_>,
+) -> Vec<ActiveAlarm> {
     let mut all = Vec::new();
     let site = status.site;
     let mut raise = |alarm: Alarm, labels: &[(&str, &dyn Display)], detail: &dyn Display| {
-        all.push(Raised::new(alarm, labels, detail.to_string()));
+        all.push(ActiveAlarm::new(alarm, labels, detail.to_string()));
     };
-    // Only a shard's members hear from its leader.
+    // Only a shard's members know its leader.
     let leaderless = status.shards.iter().filter(|shard| shard.leader == 0 && shard.role != "none");
     let leaderless: Vec<_> = leaderless.map(|shard| shard.shard.to_string()).collect();
     if !leaderless.is_empty() {
@@ -149,7 +151,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     if !status.ready {
         raise(Alarm::NotReady, &[("site", &site)], &status.reason);
     }
-    let mut out = BTreeMap::new();
+    let mut rejected_accounts = BTreeMap::new();
     for (at, channel) in status.channels.iter().enumerate() {
         let labels: [(&str, &dyn Display); 2] = [("site", &site), ("channel", &channel.name)];
         if let Some(it) = metrics.channel(at as u16 + 1).filter(|it| it.account_missing.value() > 0)
@@ -157,21 +159,21 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             let accounts = it.missing_accounts.lock().map(|all| all.join(", ")).unwrap_or_default();
             raise(Alarm::AccountMissing, &labels, &accounts);
         }
-        if let Some(service) = metrics.channel(at as u16 + 1).map(|it| &it.service) {
-            for (account, why) in service.accounts_out() {
-                out.entry(account).or_insert((why, &channel.name));
+        if let Some(provider) = metrics.channel(at as u16 + 1).map(|it| &it.provider) {
+            for (account, why) in provider.accounts_out() {
+                rejected_accounts.entry(account).or_insert((why, &channel.name));
             }
-            if service.trace_overlap.value() > 0 {
+            if provider.trace_overlap.value() > 0 {
                 raise(Alarm::TraceOverlap, &labels, &"");
             }
-            if service.on_standby.value() > 0 {
+            if provider.on_standby.value() > 0 {
                 raise(Alarm::OnStandby, &labels, &"");
             }
         }
         if let Some(load) = channel.load.as_ref().filter(|load| load.full) {
             raise(Alarm::ChannelFull, &labels, &format_args!("limited by {}", load.limit_text()));
         }
-        if let Some(why) = past.now.notices_fail(at, past.ten_minutes_ago) {
+        if let Some(why) = past.now.callback_failure(at, past.ten_minutes_ago) {
             let advice = key_advice(&channel.undecryptable_accounts);
             raise(Alarm::NoticesRefused, &labels, &format_args!("{why}{advice}"));
         }
@@ -182,11 +184,12 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(Alarm::ApprovalsFell, &[("channel", &channel.name)], &"");
         }
     }
-    let shed = |reading: &Reading| reading.refused(Code::Overloaded) + reading.throttles;
+    let shed = |reading: &Reading| reading.rejected(Code::Overloaded) + reading.throttles;
     if shed(past.now) > shed(past.minute_ago) {
         raise(Alarm::Overloaded, &[("site", &site)], &"");
     }
-    let sum = |of: fn(&crate::api::ShardStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
+    let sum =
+        |cert: fn(&crate::api::ShardStatus) -> u64| status.shards.iter().map(cert).sum::<u64>();
     let gauges = status.shards.iter().filter_map(|shard| metrics.shard(shard.shard));
     let overdue = gauges.clone().filter(|shard| shard.backlog_overdue.value() > 0);
     if let Some(age_s) = overdue.map(|shard| shard.backlog_age_s.value()).max() {
@@ -232,13 +235,18 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(kind.into(), &[], &format_args!("logged at site {site}"));
         }
     }
-    let soon_ms = (clock::now().wall_us / 1000) as i64 + CERTIFICATE_MS;
-    for of in &status.certificates {
-        let ends = [of.ends_at_ms, of.authority_ends_at_ms].into_iter().flatten().min();
+    let soon_ms = (clock::now().wall_us / 1000) as i64 + EXPIRY_WARNING_MS;
+    for cert in &status.certificates {
+        let ends = [cert.ends_at_ms, cert.ca_ends_at_ms].into_iter().flatten().min();
         if let Some(ends) = ends.filter(|ends| *ends < soon_ms) {
-            let which = if of.ends_at_ms == Some(ends) { of.file.as_str() } else { "a trusted CA" };
+            let which =
+                if cert.ends_at_ms == Some(ends) { cert.file.as_str() } else { "a trusted CA" };
             let expiry = format!("{which} is valid until {}", crate::tls::date(ends / 1000));
-            raise(Alarm::CertificateEnds, &[("site", &site), ("shown_to", &of.shown_to)], &expiry);
+            raise(
+                Alarm::CertificateEnds,
+                &[("site", &site), ("shown_to", &cert.shown_to)],
+                &expiry,
+            );
         }
     }
     for other in &status.sites {
@@ -249,11 +257,11 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             let names = super::drift::names(set);
             raise(Alarm::SettingsDiffer, &[("site", &site), ("peer", &other.site)], &names);
         }
-        let cause = LatencyCause::ALL.get(peer.far_cause.value() as usize);
+        let cause = LatencyCause::ALL.get(peer.latency_cause.value() as usize);
         for (alarm, gauge, detail) in [
             (Alarm::SecondCluster, &peer.second_cluster, ""),
             (Alarm::SiteFlapping, &peer.flapping, ""),
-            (Alarm::PeerTooFar, &peer.far, cause.map_or("", |it| it.text())),
+            (Alarm::PeerTooFar, &peer.too_far, cause.map_or("", |it| it.text())),
         ] {
             if gauge.value() == 1 {
                 raise(alarm, &[("site", &site), ("peer", &other.site)], &detail);
@@ -272,7 +280,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         raise(Alarm::BooksStopped, &[("site", &site)], &why);
     }
     for (alarm, is_raised) in [
-        (Alarm::ReloadRefused, past.now.reloads_refused > past.ten_minutes_ago.reloads_refused),
+        (Alarm::ReloadRefused, past.now.reloads_rejected > past.ten_minutes_ago.reloads_rejected),
         (Alarm::HistoryDamaged, metrics.history_damaged.value() > 0),
         (Alarm::CheckpointDamaged, metrics.checkpoints_damaged.value() > 0),
         (Alarm::BackupOld, metrics.backup_age_s.value() > BACKUP_AGE_MAX_S),
@@ -298,15 +306,16 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     }
     for channel in status.channels.iter().filter(|it| it.in_maintenance) {
         all.retain(|it| {
-            !PLANNED.contains(&it.alarm) || it.labels.get("channel") != Some(&channel.name)
+            !MAINTENANCE_ALARMS.contains(&it.alarm)
+                || it.labels.get("channel") != Some(&channel.name)
         });
     }
-    all.extend(out.into_iter().map(|(account, (why, channel))| {
+    all.extend(rejected_accounts.into_iter().map(|(account, (why, channel))| {
         let detail = format!("{account}: {why}, at channel {channel} of site {site}");
-        Raised { subject: account, ..Raised::new(Alarm::AccountOut, &[], detail) }
+        ActiveAlarm { subject: account, ..ActiveAlarm::new(Alarm::AccountOut, &[], detail) }
     }));
-    all.extend(links(status));
-    all.extend(risks(metrics, past));
+    all.extend(peer_alarms(status));
+    all.extend(risk_alarms(metrics, past));
     all.retain(|it| metrics.non_member.value() == 0 || !it.alarm.is_only_for_members());
     all
 }
@@ -319,14 +328,14 @@ pub(super) fn limit_accounts(alarms: &mut Vec<RaisedAlarm>) {
     alarms[first..first + count].sort_by_key(|it| std::cmp::Reverse(it.since_ms));
     if count > ACCOUNTS_MAX {
         alarms.drain(first + ACCOUNTS_MAX..first + count);
-        let (last, more) = (&mut alarms[first + ACCOUNTS_MAX - 1], more(count));
+        let (last, more) = (&mut alarms[first + ACCOUNTS_MAX - 1], more_suffix(count));
         last.text += &more;
         last.detail += &more;
     }
 }
 
-/// Counts the accounts that alarms leave out.
-fn more(count: usize) -> String {
+/// Returns a suffix that counts the accounts left out.
+fn more_suffix(count: usize) -> String {
     match count.saturating_sub(ACCOUNTS_MAX) {
         0 => String::new(),
         rest => format!("; and {rest} more"),
@@ -337,7 +346,7 @@ fn more(count: usize) -> String {
 fn key_advice(accounts: &[String]) -> String {
     match accounts[..accounts.len().min(ACCOUNTS_MAX)].join(", ").as_str() {
         "" => String::new(),
-        named => format!("; check the API v3 key of {named}{}", more(accounts.len())),
+        named => format!("; check the API v3 key of {named}{}", more_suffix(accounts.len())),
     }
 }
 
@@ -350,8 +359,8 @@ fn failing_account(metrics: &Metrics, channel: u16) -> Option<String> {
     Some(format!("{mch_id}, account {account}. If it is mistyped or closed, {advice}{more}"))
 }
 
-/// The alarms about other sites and this site's links to them.
-fn links(status: &Status) -> Vec<Raised> {
+/// The alarms about other sites and this site's connections to them.
+fn peer_alarms(status: &Status) -> Vec<ActiveAlarm> {
     let (own, mut all) = (status.reach.iter().find(|row| row.site == status.site), Vec::new());
     for other in &status.sites {
         let link = own.and_then(|own| own.links.iter().find(|link| link.to == other.site));
@@ -360,7 +369,7 @@ fn links(status: &Status) -> Vec<Raised> {
         let alarm = match fault {
             Some(LinkFault::TcpBlocked | LinkFault::PacketLoss) => Alarm::LinkDegraded,
             Some(_) => Alarm::LinkDown,
-            None if other.state == SiteState::Away => Alarm::SiteAway,
+            None if other.state == SiteState::Unreachable => Alarm::SiteAway,
             None => continue,
         };
         let cause = fault.map_or("", LinkFault::text);
@@ -368,13 +377,13 @@ fn links(status: &Status) -> Vec<Raised> {
             [("site", &status.site), ("peer", &other.site), ("cause", &cause)];
         let detail =
             link.and_then(|link| link.via).map(|via| format!("site {via} relays the traffic"));
-        all.push(Raised::new(alarm, &labels, detail.unwrap_or_default()));
+        all.push(ActiveAlarm::new(alarm, &labels, detail.unwrap_or_default()));
     }
     all
 }
 
-/// The alarms of the risk rules, each with the figures of its last case.
-fn risks(metrics: &Metrics, past: &Past<'_>) -> Vec<Raised> {
+/// The alarms of the risk rules, each with the details of its latest finding.
+fn risk_alarms(metrics: &Metrics, past: &Readings<'_>) -> Vec<ActiveAlarm> {
     let (risk, mut all) = (&metrics.risk, Vec::new());
     let mut raise = |alarm: Alarm, rule: &str, last: String, count: u64| {
         let detail = match count {
@@ -382,7 +391,7 @@ fn risks(metrics: &Metrics, past: &Past<'_>) -> Vec<Raised> {
             1 => last,
             _ => format!("{last}; and {} more", count - 1),
         };
-        all.push(Raised::new(alarm, &[("rule", &rule)], detail));
+        all.push(ActiveAlarm::new(alarm, &[("rule", &rule)], detail));
     };
     raise(Alarm::MerchantFrozen, "", risk.frozen_last.value(), risk.frozen.value());
     for rule in Rule::ALL {
@@ -392,13 +401,13 @@ fn risks(metrics: &Metrics, past: &Past<'_>) -> Vec<Raised> {
     all
 }
 
-/// Whether the host's clock has jumped, or differs from that of every other site or from that
-/// of a payment service.
+/// Whether the host's clock has jumped, or differs from that of every other site or from that of a
+/// provider.
 fn clock_is_off(status: &Status, metrics: &Metrics) -> bool {
     let peers = status.sites.iter().filter_map(|other| metrics.peer(other.site.try_into().ok()?));
     let offsets = peers.filter(|peer| peer.up.value() == 1).map(|peer| peer.clock_offset_s.value());
     let mut channels = (1..=status.channels.len() as u16).filter_map(|at| metrics.channel(at));
-    metrics.clock_offset_s.value().max(offsets.min().unwrap_or(0)) > CLOCK_OFF_S
+    metrics.clock_offset_s.value().max(offsets.min().unwrap_or(0)) > CLOCK_OFFSET_MAX_S
         || channels.any(|channel| channel.clock_off.value() > 0)
 }
 
@@ -408,13 +417,13 @@ fn has_unsubscribed_events(metrics: &Metrics) -> bool {
         || metrics.stalls.uncovered(Instant::now())
 }
 
-fn payments_stopped(past: &Past<'_>) -> bool {
+fn payments_stopped(past: &Readings<'_>) -> bool {
     let payments = past.now.payments;
     payments == past.five_minutes_ago.payments && (1..payments).contains(&past.hour_before.payments)
 }
 
 /// Whether a channel's approval rate is at most half of its rate in the hour before.
-fn approvals_fell(channel: usize, past: &Past<'_>) -> bool {
+fn approvals_fell(channel: usize, past: &Readings<'_>) -> bool {
     let (approved, ended) = past.now.approved(channel, past.five_minutes_ago);
     let (approved_before, ended_before) = past.five_minutes_ago.approved(channel, past.hour_before);
     ended >= ATTEMPTS_MIN
@@ -438,7 +447,7 @@ mod tests {
                 reading.payments = payments;
                 reading
             });
-            payments_stopped(&Past {
+            payments_stopped(&Readings {
                 now,
                 minute_ago: ago,
                 five_minutes_ago: ago,
@@ -458,22 +467,22 @@ mod tests {
             let metrics = Metrics::sized(1, 2, []);
             cause(&metrics);
             let (status, now) = (Status { ready: true, ..Status::default() }, &metrics.read());
-            let past = Past {
+            let past = Readings {
                 now,
                 minute_ago: now,
                 five_minutes_ago: now,
                 ten_minutes_ago: now,
                 hour_before: now,
             };
-            raised(&status, &metrics, &past).into_iter().map(|raised| raised.sentence).collect()
+            evaluate(&status, &metrics, &past).into_iter().map(|raised| raised.sentence).collect()
         };
         let later = Instant::now() + std::time::Duration::from_secs(3_600);
-        let reported = |report| sentences(&|metrics| metrics.stalls.hear(&report, later));
+        let reported = |report| sentences(&|metrics| metrics.stalls.record(&report, later));
         assert_eq!(
             reported(Stalled::new(ShortText::new(b"shop"), false)),
             ["deliveries to webhook shop have been failing for 5 minutes"]
         );
-        let unsubscribed = [Alarm::EventsUnsubscribed.say(&[])];
+        let unsubscribed = [Alarm::EventsUnsubscribed.describe(&[])];
         assert_eq!(reported(Stalled::new(None, true)), unsubscribed);
         assert_eq!(sentences(&|it| it.shard(1).unwrap().events_unsubscribed.set(1)), unsubscribed);
     }
@@ -483,18 +492,18 @@ mod tests {
         let metrics = Metrics::sized(1, 1, []);
         metrics.grow_peers(2);
         metrics.peer(2).unwrap().differing_settings.set(0b11);
-        metrics.peer(2).unwrap().far.set(1);
-        metrics.peer(2).unwrap().far_cause.set(LatencyCause::BusySite as u64);
+        metrics.peer(2).unwrap().too_far.set(1);
+        metrics.peer(2).unwrap().latency_cause.set(LatencyCause::BusySite as u64);
         let (peer, now) = (SiteStatus { site: 2, ..SiteStatus::default() }, &metrics.read());
         let status = Status { site: 1, ready: true, sites: vec![peer], ..Status::default() };
-        let past = Past {
+        let past = Readings {
             now,
             minute_ago: now,
             five_minutes_ago: now,
             ten_minutes_ago: now,
             hour_before: now,
         };
-        let all = raised(&status, &metrics, &past);
+        let all = evaluate(&status, &metrics, &past);
         assert_eq!((all[0].alarm, &*all[0].detail), (Alarm::SettingsDiffer, "routes, tokens"));
         let far = all.iter().find(|it| it.alarm == Alarm::PeerTooFar).unwrap();
         assert_eq!(far.detail, LatencyCause::BusySite.text());
@@ -506,7 +515,7 @@ mod tests {
         let site = |(site, lag_s)| SiteStatus { site, lag_s, ..SiteStatus::default() };
         let sites = (1..).zip([None, Some(LAG_MAX_S), Some(LAG_MAX_S + 1)]).map(site).collect();
         let (status, now) = (Status { ready: true, sites, ..Status::default() }, &metrics.read());
-        let past = Past {
+        let past = Readings {
             now,
             minute_ago: now,
             five_minutes_ago: now,
@@ -514,17 +523,17 @@ mod tests {
             hour_before: now,
         };
         let all =
-            Vec::from_iter(raised(&status, &metrics, &past).into_iter().map(|it| it.sentence));
-        assert_eq!(all, [Alarm::SiteLagging.say(&[("peer", &3)])]);
+            Vec::from_iter(evaluate(&status, &metrics, &past).into_iter().map(|it| it.sentence));
+        assert_eq!(all, [Alarm::SiteLagging.describe(&[("peer", &3)])]);
         assert!(Alarm::SiteLagging.row().condition.ends_with(&format!("> {LAG_MAX_S}")));
     }
 
     #[test]
     fn the_last_decision_ends_the_alarm_until_the_next_case() {
-        let (metrics, mut decided) = (Metrics::sized(1, 1, []), Decided::default());
+        let (metrics, mut decided) = (Metrics::sized(1, 1, []), DecisionFilter::default());
         let mut stays = |new_cases, others: &[Alarm]| {
             metrics.alarm(AlarmKind::Integrity).add(new_cases);
-            let raise = |alarm| Raised::new(alarm, &[], String::new());
+            let raise = |alarm| ActiveAlarm::new(alarm, &[], String::new());
             let mut all =
                 Vec::from_iter(others.iter().copied().chain([Alarm::Integrity]).map(raise));
             decided.clear(&mut all, &metrics.read());
@@ -540,19 +549,21 @@ mod tests {
     fn failing_callbacks_name_their_accounts_even_among_those_of_strangers() {
         use crate::channel::Unverified::{Undecryptable, Unsigned};
         let metrics = Metrics::sized(1, 1, ["wallet".to_owned()]);
-        let (then, service) = (&metrics.read(), &metrics.channel(1).unwrap().service);
-        [Unsigned, Unsigned, Undecryptable].into_iter().for_each(|it| service.refused_notice(it));
+        let (then, provider) = (&metrics.read(), &metrics.channel(1).unwrap().provider);
+        [Unsigned, Unsigned, Undecryptable]
+            .into_iter()
+            .for_each(|it| provider.count_bad_callback(it));
         let undecryptable_accounts = vec!["19".into(), "20".into()];
         let channel = ChannelStatus { up: true, undecryptable_accounts, ..Default::default() };
         let status = Status { ready: true, channels: vec![channel], ..Status::default() };
-        let past = Past {
+        let past = Readings {
             now: &metrics.read(),
             minute_ago: then,
             five_minutes_ago: then,
             ten_minutes_ago: then,
             hour_before: then,
         };
-        let detail = &raised(&status, &metrics, &past)[0].detail;
+        let detail = &evaluate(&status, &metrics, &past)[0].detail;
         assert_eq!(detail, "it is not signed; check the API v3 key of 19, 20");
     }
 
@@ -565,21 +576,22 @@ mod tests {
             ChannelStatus { name: name.into(), in_maintenance, ..Default::default() }
         });
         let status = Status { ready: true, channels: channels.into(), ..Status::default() };
-        let past = Past {
+        let past = Readings {
             now: &metrics.read(),
             minute_ago: then,
             five_minutes_ago: then,
             ten_minutes_ago: then,
             hour_before: then,
         };
-        let all = raised(&status, &metrics, &past);
+        let all = evaluate(&status, &metrics, &past);
         let all = Vec::from_iter(all.iter().map(|it| (it.alarm, it.labels["channel"].as_str())));
         assert_eq!(all, [(Alarm::ChannelDown, "other"), (Alarm::NotSent, "other")]);
     }
 
     #[test]
     fn old_rejected_accounts_do_not_hide_a_new_one() {
-        let raise = |alarm, at: u64| Raised::new(alarm, &[], format!("account {at}")).since(at);
+        let raise =
+            |alarm, at: u64| ActiveAlarm::new(alarm, &[], format!("account {at}")).since(at);
         let mut all = vec![raise(Alarm::Manual, 0)];
         all.extend((1..=12).map(|at| raise(Alarm::AccountOut, at)));
         all.push(raise(Alarm::BillOverdue, 99));
@@ -595,29 +607,29 @@ mod tests {
         let channel = ChannelStatus { name: "wallet".into(), up: true, ..Default::default() };
         let status = Status { ready: true, channels: vec![channel], ..Status::default() };
         let hour_before = metrics.read();
-        metrics.ended(1, [900, 100, 0]);
+        metrics.count_outcomes(1, [900, 100, 0]);
         let before = metrics.read();
         let names = || -> Vec<_> {
             let now = metrics.read();
-            let past = Past {
+            let past = Readings {
                 now: &now,
                 minute_ago: &before,
                 five_minutes_ago: &before,
                 ten_minutes_ago: &before,
                 hour_before: &hour_before,
             };
-            raised(&status, &metrics, &past).into_iter().map(|raised| raised.alarm).collect()
+            evaluate(&status, &metrics, &past).into_iter().map(|raised| raised.alarm).collect()
         };
         assert_eq!(names(), []);
-        metrics.ended(1, [40, 0, 9]);
+        metrics.count_outcomes(1, [40, 0, 9]);
         assert_eq!(names(), [], "too few to judge by");
-        metrics.ended(1, [0, 39, 0]);
+        metrics.count_outcomes(1, [0, 39, 0]);
         assert_eq!(names(), [], "more than half");
-        metrics.ended(1, [0, 1, 0]);
+        metrics.count_outcomes(1, [0, 1, 0]);
         assert_eq!(names(), [Alarm::ApprovalsFell], "40 of 89, after 900 of 1000");
         metrics.alarm(AlarmKind::Integrity).add(1);
         assert_eq!(names(), [Alarm::ApprovalsFell, Alarm::Integrity]);
-        metrics.channel(1).unwrap().answered.add(20);
+        metrics.channel(1).unwrap().responses.add(20);
         metrics.channel(1).unwrap().not_sent.add(20);
         assert_eq!(names().len(), 2, "half of them were sent");
         metrics.channel(1).unwrap().not_sent.add(1);
@@ -626,10 +638,10 @@ mod tests {
         assert_eq!(names()[..2], [Alarm::AccountMissing, Alarm::NotSent]);
         metrics.channel(1).unwrap().clock_off.set(1);
         assert_eq!(names().last(), Some(&Alarm::ClockOff));
-        let (service, before) = (&metrics.channel(1).unwrap().service, names());
-        service.set_accounts([("19".into(), "revoked".into())].into(), Vec::new());
-        service.on_standby.set(1);
-        service.refused_notice(crate::channel::Unverified::Undecryptable);
+        let (provider, before) = (&metrics.channel(1).unwrap().provider, names());
+        provider.set_accounts([("19".into(), "revoked".into())].into(), Vec::new());
+        provider.on_standby.set(1);
+        provider.count_bad_callback(crate::channel::Unverified::Undecryptable);
         let new: Vec<_> = names().into_iter().filter(|it| !before.contains(it)).collect();
         assert_eq!(new, [Alarm::OnStandby, Alarm::NoticesRefused, Alarm::AccountOut]);
     }

@@ -1,4 +1,4 @@
-//! The feature's request and response bodies.
+//! The request and response bodies for operating the cluster.
 
 mod breakers;
 mod drain;

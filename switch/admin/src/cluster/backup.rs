@@ -1,7 +1,7 @@
 //! The routes that `payswitch backup` reads, with the site's own certificate.
 
 use crate::shared::Site;
-use crate::shared::request::{Query, Routed, json, wait};
+use crate::shared::request::{ApiResult, Query, json, wait};
 use axum::extract::State;
 use axum::response::IntoResponse;
 use serde::{Deserialize, Serialize};
@@ -47,11 +47,11 @@ pub fn rows_path(RowQuery { shard, since, through, payments, from }: RowQuery) -
     format!("{ROWS}?shard={shard}&since={since}&through={through}&payments={payments}&from={from}")
 }
 
-pub(crate) async fn positions(State(site): Site) -> Routed {
+pub(crate) async fn positions(State(site): Site) -> ApiResult {
     Ok(json(&wait(site.control.backup_positions()).await?))
 }
 
-pub(crate) async fn rows(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn rows(State(site): Site, query: Query) -> ApiResult {
     let query = RowQuery {
         shard: query.number("shard")?,
         since: query.number("since")?,

@@ -1,4 +1,5 @@
-//! The drain of a site and its end: what will happen, the command, and what did happen.
+//! Drains or undrains a site: predicts which shards will move, runs the command, reports the
+//! result.
 
 #[cfg(test)]
 mod tests;
@@ -9,7 +10,7 @@ use crate::api::{
 };
 use crate::engine::{Level, RejectKind, Rejection};
 use crate::replica::Priorities;
-use crate::shared::request::{Json, Query, Refusal, Routed, json, site_number, wait};
+use crate::shared::request::{ApiError, ApiResult, Json, Query, json, parse_site_id, wait};
 use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,27 +19,28 @@ use tokio::time::{Instant, sleep};
 
 /// How long a drain waits for the shards to be led elsewhere.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// How often it looks.
+/// How often a drain checks its progress.
 pub const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// A voter with this lag would not help to commit at once.
-const BEHIND_S: u32 = 5;
+const LAGGING_S: u32 = 5;
 
-/// The cluster as a drain finds it.
-struct Before<'a> {
+/// The cluster's state before a drain.
+struct ClusterState<'a> {
     status: Status,
     witnesses: &'a [u64],
-    /// Sites whose disks are full. One that does not answer is not among them.
-    full: Vec<u16>,
+    /// The sites whose disks are full, among those that responded.
+    full_sites: Vec<u16>,
     /// The names of the channels that any site has used recently.
-    used: BTreeSet<String>,
+    used_channels: BTreeSet<String>,
 }
 
-pub(crate) async fn show_plan(State(site): Site, query: Query) -> Routed {
-    let number = query.required("site")?.parse();
-    let number = number.map_err(|_| Refusal::bad_request("site: expected a site ID"))?;
+pub(crate) async fn show_plan(State(site): Site, query: Query) -> ApiResult {
+    let site_id = query.required("site")?.parse();
+    let site_id = site_id.map_err(|_| ApiError::bad_request("site: expected a site ID"))?;
     let drained = query.flag("drained")?.unwrap_or(true);
-    let request = DrainRequest { site: number, drained, force: query.flag("force")? == Some(true) };
-    Ok(json(&Before::ask(&site).await.plan(&request)))
+    let request =
+        DrainRequest { site: site_id, drained, force: query.flag("force")? == Some(true) };
+    Ok(json(&ClusterState::fetch(&site).await.plan(&request)))
 }
 
 pub(crate) async fn drain(
@@ -46,18 +48,18 @@ pub(crate) async fn drain(
     Extension(operator): Operator,
     query: Query,
     Json(request): Json<DrainRequest>,
-) -> Routed {
-    let (number, waits) = (site_number(request.site)?, query.flag("wait")?.unwrap_or(false));
+) -> ApiResult {
+    let (site_id, waits) = (parse_site_id(request.site)?, query.flag("wait")?.unwrap_or(false));
     let until = Instant::now() + DRAIN_MAX;
-    let turn = site.draining.lock().await;
-    let before = Before::ask(&site).await;
-    // The log judges the rest. It does not know the disks and the channels.
+    let guard = site.draining.lock().await;
+    let before = ClusterState::fetch(&site).await;
+    // The log's state machine checks the rest, but does not know about disks and channels.
     if let Some(rejection) = before.needs_force(&request) {
         return Err(rejection.into());
     }
     let warning = before.quorum_warning(&request);
-    let done = wait(site.control.drain(operator, number, request.drained)).await?;
-    drop(turn);
+    let done = wait(site.control.drain(operator, site_id, request.drained)).await?;
+    drop(guard);
     if !waits {
         return Ok(json(&DrainDone { done, outcome: None, warning }));
     }
@@ -71,29 +73,34 @@ pub(crate) async fn drain(
     }
 }
 
-impl<'a> Before<'a> {
-    async fn ask(site: &'a Context) -> Self {
-        let others = site.neighbours.ask("/status").await.into_iter();
+impl<'a> ClusterState<'a> {
+    async fn fetch(site: &'a Context) -> Self {
+        let others = site.neighbours.get_all("/status").await.into_iter();
         let others =
             others.filter_map(|other| serde_json::from_value::<Status>(other.sample?).ok());
         let status = site.control.status();
         let all: Vec<_> = others.chain([status.clone()]).collect();
-        let full = all.iter().filter(|of| of.log.disk_full).map(|of| of.site).collect();
+        let full_sites = all.iter().filter(|of| of.log.disk_full).map(|of| of.site).collect();
         let used = all.into_iter().flat_map(|of| of.channels).filter(|it| it.recently_used);
-        Self { status, witnesses: &site.witnesses, full, used: used.map(|it| it.name).collect() }
+        Self {
+            status,
+            witnesses: &site.witnesses,
+            full_sites,
+            used_channels: used.map(|it| it.name).collect(),
+        }
     }
 
     fn plan(&self, request: &DrainRequest) -> DrainPlan {
         let DrainRequest { site, drained, .. } = *request;
         let plan = DrainPlan { site, drained, ..DrainPlan::default() };
-        if let Some(why) = self.refusal(request) {
-            return DrainPlan { text: why.clone(), refused: Some(why), ..plan };
+        if let Some(why) = self.rejection(request) {
+            return DrainPlan { text: why.clone(), rejected: Some(why), ..plan };
         }
         if let Some(Rejection { kind: ground, message }) = self.needs_force(request) {
             let needs_force = Some(ground.code().to_owned());
             return DrainPlan {
                 text: message.clone(),
-                refused: Some(message),
+                rejected: Some(message),
                 needs_force,
                 ..plan
             };
@@ -107,21 +114,24 @@ impl<'a> Before<'a> {
         let leads = self.status.shards.iter().any(|shard| shard.leader == site);
         let will = match (drained, moves.is_empty()) {
             (true, false) => {
-                format!("will hand {}, and lead none until it is undrained", spread(&moves, true))
+                format!(
+                    "will hand {}, and lead none until it is undrained",
+                    describe_moves(&moves, true)
+                )
             }
             (true, true) if leads => "will keep its shards until another site can take them".into(),
             (true, true) if unknown_leaders(&self.status) > 0 => {
                 "will give up any shards that it leads; some leaders are unknown here".into()
             }
             (true, true) => "leads no shard, and will lead none until it is undrained".into(),
-            (false, false) => format!("will take {}", spread(&moves, false)),
+            (false, false) => format!("will take {}", describe_moves(&moves, false)),
             (false, true) => "may lead again; no shard will move now".into(),
         };
         let text = format!("site {site} {will}{}", self.warnings(&moves));
         DrainPlan { moves, text, warning: self.quorum_warning(request), ..plan }
     }
 
-    fn refusal(&self, request: &DrainRequest) -> Option<String> {
+    fn rejection(&self, request: &DrainRequest) -> Option<String> {
         let (site, status) = (request.site, &self.status);
         if !status.sites.iter().any(|known| known.site == site) {
             return Some(format!("there is no site {site}"));
@@ -146,8 +156,8 @@ impl<'a> Before<'a> {
         if !request.drained || request.force || serving.clone().count() < 2 {
             return None;
         }
-        let with_room = serving.filter(|it| !self.full.contains(it));
-        if with_room.clone().eq([site]) {
+        let with_space = serving.filter(|it| !self.full_sites.contains(it));
+        if with_space.clone().eq([site]) {
             return Some(RejectKind::DisksFull.because(format!(
                 "site {site} is the last available one with free disk space: new payments would \
                  be rejected. First free some space at another site, or undrain one; or use --force"
@@ -156,8 +166,9 @@ impl<'a> Before<'a> {
         let reaches = |site: u16, name: &String| {
             self.reach(site).is_none_or(|row| !row.unreachable_channels.contains(name))
         };
-        let is_lost = |name: &&String| with_room.clone().filter(|it| reaches(*it, name)).eq([site]);
-        let lost: Vec<_> = self.used.iter().filter(is_lost).map(String::as_str).collect();
+        let is_lost =
+            |name: &&String| with_space.clone().filter(|it| reaches(*it, name)).eq([site]);
+        let lost: Vec<_> = self.used_channels.iter().filter(is_lost).map(String::as_str).collect();
         (!lost.is_empty()).then(|| {
             RejectKind::LastReach.because(format!(
                 "site {site} is the last available one that reaches channel {}: its payments \
@@ -193,12 +204,12 @@ impl<'a> Before<'a> {
         &SiteStatus { site, state, disk_hung, lag_s, .. }: &SiteStatus,
     ) -> Option<String> {
         let has_rows = Level::known(self.status.level.in_force).is_some_and(Level::shares_reach);
-        if state == SiteState::Away || has_rows && self.reach(site).is_none() {
+        if state == SiteState::Unreachable || has_rows && self.reach(site).is_none() {
             Some(format!("site {site} is not responding"))
         } else if disk_hung {
             Some(format!("the disk of site {site} hangs"))
         } else {
-            lag_s.filter(|it| *it >= BEHIND_S).map(|it| format!("site {site} is {it} s behind"))
+            lag_s.filter(|it| *it >= LAGGING_S).map(|it| format!("site {site} is {it} s behind"))
         }
     }
 
@@ -206,7 +217,7 @@ impl<'a> Before<'a> {
         self.status.shards.first().map_or(&[][..], |shard| &shard.voters)
     }
 
-    /// The site that a shard prefers once the request is carried out.
+    /// The site that a shard prefers once the request is executed.
     fn next_leader(&self, shard: &ShardStatus, request: &DrainRequest) -> Option<u16> {
         let will_serve = |site: &u16| {
             let of = self.status.sites.iter().find(|of| of.site == *site && !of.disk_hung);
@@ -224,13 +235,14 @@ impl<'a> Before<'a> {
         self.status.sites.iter().for_each(|of| priorities.set(of.site.into(), of.leader_priority));
         let order = priorities.preference(shard.shard, &voters, self.witnesses).into_iter();
         let order = order.map(|site| site as u16).filter(will_serve);
-        let order: Vec<_> = order.filter(|site| !self.full.contains(site)).collect();
+        let order: Vec<_> = order.filter(|site| !self.full_sites.contains(site)).collect();
         // A successor may pass the shard on.
         let first = self.successor(shard.leader, &order)?;
         order.iter().try_fold(first, |leader, _| self.successor(leader, &order))
     }
 
-    /// Whom a leader chooses, perhaps itself. As in the replica, channels outrank the order.
+    /// Returns the site that a leader would choose, perhaps itself. As in the replica, reaching the
+    /// channels matters more than the order.
     fn successor(&self, leader: u16, order: &[u16]) -> Option<u16> {
         let links = self.reach(leader).map_or(&[][..], |row| &row.links);
         let linked =
@@ -248,7 +260,7 @@ impl<'a> Before<'a> {
         lost.map(String::as_str).collect()
     }
 
-    /// Warns of the channels that these moves take away from merchants.
+    /// Warns of the channels that become unreachable through these moves.
     fn warnings(&self, moves: &[ShardMove]) -> String {
         let mut warnings = BTreeSet::new();
         for &ShardMove { from, to, .. } in moves {
@@ -267,12 +279,12 @@ impl<'a> Before<'a> {
     }
 }
 
-/// How far a plan has come.
+/// Compares the shards' current leaders with the plan.
 pub fn outcome(plan: &DrainPlan, before: &Status, now: &Status) -> DrainOutcome {
     let (site, mut moves, mut left) = (plan.site, Vec::new(), 0);
-    for (at, is) in now.shards.iter().enumerate().filter(|(_, is)| is.leader != 0) {
+    for (at, current) in now.shards.iter().enumerate().filter(|(_, current)| current.leader != 0) {
         let from = before.shards.get(at).map_or(0, |was| was.leader);
-        let (shard, to) = (is.shard, is.leader);
+        let (shard, to) = (current.shard, current.leader);
         let (has_moved, is_left) = match plan.drained {
             true => (from == site && to != site, to == site),
             false => (
@@ -295,33 +307,34 @@ pub fn outcome(plan: &DrainPlan, before: &Status, now: &Status) -> DrainOutcome 
             shards(unknown)
         ),
         (true, 0, true) => "leads no shard".to_owned(),
-        (true, 0, false) => format!("handed {}", spread(&moves, true)),
+        (true, 0, false) => format!("handed {}", describe_moves(&moves, true)),
         (true, ..) => format!(
             "still leads {}: no other site has caught up with it; leadership moves as soon as one \
              has",
             shards(left)
         ),
         (false, 0, true) => "took no shard".to_owned(),
-        (false, 0, false) => format!("took {}", spread(&moves, false)),
+        (false, 0, false) => format!("took {}", describe_moves(&moves, false)),
         (false, ..) => format!("has yet to take {}, when it has caught up", shards(left)),
     };
     DrainOutcome { moves, left: left + unknown, text: format!("site {site} {did}") }
 }
 
-/// The shards that any site may be leading. A site that has just started lists none yet.
+/// Counts the shards without a known leader. A site that has just started lists none yet.
 fn unknown_leaders(status: &Status) -> usize {
     let unknown = status.shards.iter().filter(|shard| shard.leader == 0).count();
     unknown.max(status.shards.is_empty().into())
 }
 
 /// For example "3 shards to site 1 and 1 shard to site 3".
-fn spread(moves: &[ShardMove], away: bool) -> String {
+fn describe_moves(moves: &[ShardMove], outgoing: bool) -> String {
     let mut counts = BTreeMap::<u16, usize>::new();
     for it in moves {
-        *counts.entry(if away { it.to } else { it.from }).or_default() += 1;
+        *counts.entry(if outgoing { it.to } else { it.from }).or_default() += 1;
     }
-    let way = if away { "to" } else { "from" };
-    let parts = counts.iter().map(|(site, count)| format!("{} {way} site {site}", shards(*count)));
+    let direction = if outgoing { "to" } else { "from" };
+    let parts =
+        counts.iter().map(|(site, count)| format!("{} {direction} site {site}", shards(*count)));
     parts.collect::<Vec<_>>().join(" and ")
 }
 

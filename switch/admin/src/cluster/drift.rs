@@ -5,12 +5,12 @@ use crate::shared::Context;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_secs(5);
-const RESPONSE_MAX: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const SITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 type Digest = fn(&Status) -> Option<&String>;
 
-/// A setting's place is its bit in a set of differences.
+/// The settings to compare. A setting's index is its bit in a set of differences.
 const SETTINGS: [(&str, Digest); 5] = [
     ("routes", |it| it.routes.as_ref().map(|routes| &routes.digest)),
     ("tokens", |it| it.tokens_digest.as_ref()),
@@ -22,7 +22,7 @@ const SETTINGS: [(&str, Digest); 5] = [
 /// Updates each peer's gauge, forever.
 pub(crate) async fn watch(site: Arc<Context>) {
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let own = site.control.status();
         for other in &own.sites {
             let Some(peer) = site.control.metrics().peer(other.site as u8) else { continue };
@@ -32,9 +32,9 @@ pub(crate) async fn watch(site: Arc<Context>) {
                 continue;
             }
             // A timeout keeps the last result, or it would restart the alarm's five minutes.
-            if let Ok(theirs) = site.neighbours.get(other.site, "/status", RESPONSE_MAX).await {
+            if let Ok(theirs) = site.neighbours.get(other.site, "/status", SITE_TIMEOUT).await {
                 peer.differing_settings.set(differences(&own, &theirs));
-                site.staff.expiries.learn(&theirs.certificates);
+                site.staff.expiries.merge(&theirs.certificates);
             }
         }
     }

@@ -1,13 +1,13 @@
 //! Readiness, status, alarms and metrics, for probes and the first page of the console.
 
-use super::Work;
+use super::ReadyFor;
 use super::live::Sample;
 use crate::api::{RaisedAlarm, SiteState, Status};
 use crate::clock;
 use crate::metrics::alarms::Alarm;
 use crate::shared::Site;
 use crate::shared::neighbours::Other;
-use crate::shared::request::{JSON, Query, Refusal, Routed, TEXT, json};
+use crate::shared::request::{ApiError, ApiResult, JSON, Query, TEXT, json};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
@@ -24,12 +24,14 @@ pub(super) struct Live {
     others: Vec<Other>,
 }
 
-pub(crate) async fn ready(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn ready(State(site): Site, query: Query) -> ApiResult {
     let work = match query.optional("for")?.as_deref() {
-        None | Some("payments") => Work::Payments,
-        Some("queries") => Work::Queries,
-        Some("liveness") => Work::Liveness,
-        Some(_) => return Err(Refusal::bad_request("for: expected payments, queries or liveness")),
+        None | Some("payments") => ReadyFor::Payments,
+        Some("queries") => ReadyFor::Queries,
+        Some("liveness") => ReadyFor::Liveness,
+        Some(_) => {
+            return Err(ApiError::bad_request("for: expected payments, queries or liveness"));
+        }
     };
     let (status, text) = match site.control.ready(work) {
         Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
@@ -42,17 +44,19 @@ pub(crate) async fn status(State(site): Site) -> Response {
     json(&site.live.status())
 }
 
-/// Lists this site's alarms, then those of the other sites. A site that is there and does not tell
-/// its alarms gets a line of its own, because silence would pass for health.
+/// Lists this site's alarms, then those of the other sites. A reachable site that does not return
+/// its alarms gets an alarm itself, or it would appear healthy.
 pub(crate) async fn alarms(State(site): Site) -> Response {
     let Status { site: own, alarms, sites, .. } = site.live.status();
     let mut all = alarms.unwrap_or_default();
-    let mut answers = site.neighbours.ask("/status").await;
+    let mut responses = site.neighbours.get_all("/status").await;
     for other in sites.iter().filter(|other| other.site != own) {
-        let at = answers.iter().position(|answer| answer.site == other.site);
-        let theirs = match alarms_of(at.map(|at| answers.swap_remove(at))) {
+        let at = responses.iter().position(|response| response.site == other.site);
+        let theirs = match alarms_of(at.map(|at| responses.swap_remove(at))) {
             Ok(theirs) => theirs,
-            Err(_) if matches!(other.state, SiteState::Away | SiteState::NoMember) => continue,
+            Err(_) if matches!(other.state, SiteState::Unreachable | SiteState::NoMember) => {
+                continue;
+            }
             Err(why) => vec![RaisedAlarm {
                 name: Alarm::SiteSilent.row().name.to_owned(),
                 severity: "ticket".to_owned(),
@@ -71,16 +75,16 @@ pub(crate) async fn alarms(State(site): Site) -> Response {
     json(&all)
 }
 
-/// Sites report an account's fault in different words, after its ID.
+/// Compares two alarms. Text after an account's ID is ignored, because it differs among sites.
 fn is_same(one: &RaisedAlarm, other: &RaisedAlarm) -> bool {
     let parts = if one.name == Alarm::AccountOut.row().name { 2 } else { usize::MAX };
     one.text.split(": ").take(parts).eq(other.text.split(": ").take(parts))
 }
 
-/// The alarms in another site's answer to `GET /status`, or why there are none.
-fn alarms_of(answer: Option<Other>) -> Result<Vec<RaisedAlarm>, String> {
-    let answer = answer.ok_or("its [[sites]] entry has no `admin`")?;
-    let status = answer.sample.ok_or(answer.why.unwrap_or_default())?;
+/// The alarms in another site's response to `GET /status`, or why there are none.
+fn alarms_of(response: Option<Other>) -> Result<Vec<RaisedAlarm>, String> {
+    let response = response.ok_or("its [[sites]] entry has no `admin`")?;
+    let status = response.sample.ok_or(response.why.unwrap_or_default())?;
     let status: Status = serde_json::from_value(status).map_err(|error| error.to_string())?;
     status.alarms.ok_or_else(|| "it runs an older version".to_owned())
 }
@@ -91,18 +95,18 @@ pub(crate) async fn metrics(State(site): Site) -> Response {
     ([(CONTENT_TYPE, METRICS)], text).into_response()
 }
 
-pub(crate) async fn live(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn live(State(site): Site, query: Query) -> ApiResult {
     let since = query.since()?;
     let respond = async {
-        let others = site.neighbours.ask(&format!("/v1/sample?since={since}")).await;
+        let others = site.neighbours.get_all(&format!("/v1/sample?since={since}")).await;
         let live = Live { own: site.live.sample(since), others };
-        // Texts and numbers always serialise.
+        // Strings and numbers always serialise.
         bytes::Bytes::from(serde_json::to_vec(&live).unwrap_or_default())
     };
     let body = site.live.polls.share(since, respond).await;
     Ok(([(CONTENT_TYPE, JSON)], body).into_response())
 }
 
-pub(crate) async fn sample(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn sample(State(site): Site, query: Query) -> ApiResult {
     Ok(json(&site.live.sample(query.since()?)))
 }

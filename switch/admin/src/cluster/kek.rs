@@ -1,21 +1,21 @@
-//! Rotation of the key-encryption key (docs/operate/keys.md). Tested by `tests/it/keys.rs`.
+//! Rotation of the key-encryption key (docs/operate/keys.md).
 
 use crate::api::{RewrapProgress, RewrapRequest, SiteState, SiteStatus, Status};
 use crate::control::ControlError;
 use crate::engine::RejectKind;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::Owner;
-use crate::shared::lists::silent;
-use crate::shared::request::{Json, Refusal, Routed, json, wait};
+use crate::shared::lists::silent_leader;
+use crate::shared::request::{ApiError, ApiResult, Json, json, wait};
 use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
 use std::time::Duration;
 
-/// The most records that a payment waits behind.
+/// The number of merchants per batch. It bounds the log records that a payment waits behind.
 const BATCH: usize = 128;
-const RESPONSE_MAX: Duration = Duration::from_secs(3);
+const SITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn usage(State(site): Site) -> Routed {
+pub(crate) async fn usage(State(site): Site) -> ApiResult {
     Ok(json(&wait(site.control.kek_usage()).await?))
 }
 
@@ -25,7 +25,7 @@ pub(crate) async fn rewrap(
     State(site): Site,
     Extension(operator): Operator,
     Json(RewrapRequest { shard, from }): Json<RewrapRequest>,
-) -> Routed {
+) -> ApiResult {
     site.control.check_leads(Owner::Shard(shard))?;
     require_same_keys(&site).await?;
     if (shard, from) == (0, 0) && crate::merchants::keys::upkeep::rewrap(&site, operator).await? {
@@ -44,7 +44,7 @@ pub(crate) async fn rewrap(
     };
     for response in pending {
         match wait(response).await {
-            Err(refusal) if !refusal.is(RejectKind::Conflict) => return Err(refusal),
+            Err(rejection) if !rejection.has_reason(RejectKind::Conflict) => return Err(rejection),
             _ => {}
         }
     }
@@ -53,17 +53,17 @@ pub(crate) async fn rewrap(
 
 /// A site without the new key would reject every merchant, and one that still wraps with the old
 /// key would undo the work.
-async fn require_same_keys(site: &Context) -> Result<(), Refusal> {
+async fn require_same_keys(site: &Context) -> Result<(), ApiError> {
     let own = site.control.status();
     for &SiteStatus { site: other, state, .. } in &own.sites {
         let is_witness = site.witnesses.contains(&other.into());
         if other == own.site || state == SiteState::NoMember || is_witness {
             continue;
         }
-        let why = match site.neighbours.get::<Status>(other, "/status", RESPONSE_MAX).await {
+        let why = match site.neighbours.get::<Status>(other, "/status", SITE_TIMEOUT).await {
             Ok(theirs) if theirs.kek_check == own.kek_check => continue,
             Ok(_) => "give all sites the same keys.kek, and reload them".to_owned(),
-            Err(error) => silent(other, &error).why,
+            Err(error) => silent_leader(other, &error).why,
         };
         return Err(rejected(format!(
             "cannot confirm that site {other} has site {}'s key-encryption keys: {why}",
@@ -73,6 +73,6 @@ async fn require_same_keys(site: &Context) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn rejected(why: String) -> Refusal {
-    ControlError::Refused(why).into()
+fn rejected(why: String) -> ApiError {
+    ControlError::Failed(why).into()
 }

@@ -1,10 +1,10 @@
-//! Data that the page shows beside `/status`: the last 15 minutes, the start time of each alarm,
+//! Data that the console shows beside `/status`: the last 15 minutes, the start time of each alarm,
 //! and recent events. The site samples once a second even when no page is open, so a page that is
 //! opened after an incident still shows it.
 
 mod polls;
 
-use super::alarms::{self, Decided, Past, Raised};
+use super::alarms::{self, ActiveAlarm, DecisionFilter, Readings};
 use crate::api::{RaisedAlarm, SiteState, Status};
 use crate::clock;
 use crate::control::Control;
@@ -18,36 +18,36 @@ use std::time::Duration;
 
 /// Seconds between two readings that are kept.
 const STEP_S: u64 = 5;
-const MINUTE: usize = 60 / STEP_S as usize;
+const STEPS_PER_MINUTE: usize = 60 / STEP_S as usize;
 /// The time span of the charts, in readings.
-const CHART: usize = 15 * MINUTE;
+const CHART_STEPS: usize = 15 * STEPS_PER_MINUTE;
 /// The approval rate of the last five minutes is compared with that of the hour before.
-const RECENT: usize = 5 * MINUTE;
-pub(super) const RECENT_S: u64 = RECENT as u64 * STEP_S;
-const READINGS: usize = RECENT + 60 * MINUTE;
+const RECENT_STEPS: usize = 5 * STEPS_PER_MINUTE;
+pub(super) const RECENT_S: u64 = RECENT_STEPS as u64 * STEP_S;
+const READINGS_MAX: usize = RECENT_STEPS + 60 * STEPS_PER_MINUTE;
 const EVENTS_MAX: usize = 20;
 
 /// Samples a site's state and keeps its recent history.
-pub(crate) struct Live {
+pub(crate) struct Monitor {
     control: Arc<dyn Control>,
-    /// The address that serves the page.
+    /// The address that serves the console.
     listen: SocketAddr,
-    seen: Mutex<Seen>,
+    state: Mutex<MonitorState>,
     pub(super) polls: polls::Polls,
 }
 
 #[derive(Default)]
-struct Seen {
+struct MonitorState {
     /// Readings with their Unix second, the newest last.
     readings: VecDeque<(u64, Reading)>,
     /// By sentence and subject: when each alarm was raised, and whether it has been logged.
     raised: BTreeMap<(Alarm, String, String), (u64, bool)>,
-    /// The newest last.
+    /// Recent events, oldest first.
     events: VecDeque<Event>,
-    decided: Decided,
+    decided: DecisionFilter,
     leaders: Vec<u16>,
     drained: bool,
-    away: Vec<u16>,
+    unreachable: Vec<u16>,
     reloads: u64,
 }
 
@@ -67,8 +67,10 @@ struct Event {
 struct Step {
     at_s: u64,
     seconds: u64,
-    answers: u64,
-    refusals: u64,
+    #[serde(rename = "answers")]
+    responses: u64,
+    #[serde(rename = "refusals")]
+    rejections: u64,
     /// Latency histogram, as pairs of an upper bound in microseconds and a count of payments.
     times: Vec<u64>,
 }
@@ -89,17 +91,18 @@ pub(crate) struct Sample {
     listen: SocketAddr,
     pub(super) status: Status,
     steps: Vec<Step>,
-    most_refused: Option<&'static str>,
+    #[serde(rename = "most_refused")]
+    most_rejected: Option<&'static str>,
     pub(super) approvals: Vec<Approvals>,
     events: Vec<Event>,
 }
 
-impl Live {
+impl Monitor {
     pub(crate) fn new(control: Arc<dyn Control>, listen: SocketAddr) -> Arc<Self> {
         let uptime_ms = control.status().uptime_s * 1000;
-        let live = Self { control, listen, seen: Mutex::default(), polls: Default::default() };
-        live.note_at(now_ms().saturating_sub(uptime_ms), "started".to_owned());
-        live.seen().readings.push_back((now_ms() / 1000, live.control.metrics().read()));
+        let live = Self { control, listen, state: Mutex::default(), polls: Default::default() };
+        live.add_event_at(now_ms().saturating_sub(uptime_ms), "started".to_owned());
+        live.state().readings.push_back((now_ms() / 1000, live.control.metrics().read()));
         Arc::new(live)
     }
 
@@ -107,7 +110,7 @@ impl Live {
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             drop(self.status());
-            self.seen().keep(now_ms() / 1000, self.control.metrics().read());
+            self.state().add_reading(now_ms() / 1000, self.control.metrics().read());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
@@ -116,109 +119,109 @@ impl Live {
     pub(crate) fn status(&self) -> Status {
         let mut status = self.control.status();
         let (metrics, now) = (self.control.metrics(), self.control.metrics().read());
-        let mut seen = self.seen();
-        let past = Past {
+        let mut state = self.state();
+        let past = Readings {
             now: &now,
-            minute_ago: seen.ago(MINUTE),
-            five_minutes_ago: seen.ago(RECENT),
-            ten_minutes_ago: seen.ago(10 * MINUTE),
-            hour_before: seen.ago(READINGS),
+            minute_ago: state.ago(STEPS_PER_MINUTE),
+            five_minutes_ago: state.ago(RECENT_STEPS),
+            ten_minutes_ago: state.ago(10 * STEPS_PER_MINUTE),
+            hour_before: state.ago(READINGS_MAX),
         };
-        let mut raised = alarms::raised(&status, metrics, &past);
-        seen.decided.clear(&mut raised, &now);
-        let mut known = std::mem::take(&mut seen.raised);
-        // In the table's order, the most urgent first.
+        let mut raised = alarms::evaluate(&status, metrics, &past);
+        state.decided.clear(&mut raised, &now);
+        let mut known = std::mem::take(&mut state.raised);
+        // The map sorts the alarms in their table's order, with the most urgent first.
         let mut alarms = BTreeMap::new();
         for raised in raised {
             let alarm = raised.alarm;
             let key = (alarm, raised.sentence.clone(), raised.subject.clone());
-            let (since_ms, was_said) = known.remove(&key).unwrap_or_else(|| (now_ms(), false));
+            let (since_ms, was_logged) = known.remove(&key).unwrap_or_else(|| (now_ms(), false));
             let row = alarm.row();
-            let fires = was_said || now_ms() >= since_ms + u64::from(row.for_s) * 1_000;
-            if fires && !was_said {
+            let fires = was_logged || now_ms() >= since_ms + u64::from(row.for_s) * 1_000;
+            if fires && !was_logged {
                 let detail = Some(raised.detail.as_str()).filter(|it| !it.is_empty());
                 tracing::warn!(alert = row.name, detail, first = row.command, "{}", key.1);
             }
-            seen.raised.insert(key.clone(), (since_ms, fires));
+            state.raised.insert(key.clone(), (since_ms, fires));
             if fires || alarm.is_shown_at_once() {
                 alarms.insert(key, raised.since(since_ms));
             }
         }
         alarms::limit_accounts(status.alarms.insert(alarms.into_values().collect()));
-        seen.compare(&status, now.reloads);
+        state.record_changes(&status, now.reloads);
         status
     }
 
     /// The site's sample, with the retained steps after the Unix second `since`.
     pub(super) fn sample(&self, since: u64) -> Sample {
         let status = self.status();
-        let seen = self.seen();
-        let readings = &seen.readings;
-        let from = readings.len().saturating_sub(CHART + 1);
+        let state = self.state();
+        let readings = &state.readings;
+        let from = readings.len().saturating_sub(CHART_STEPS + 1);
         let pairs = readings.iter().skip(from).zip(readings.iter().skip(from + 1));
         let steps = pairs.filter(|(_, (at, _))| *at > since).map(|(before, after)| {
             let ((began, before), (at_s, after)) = (before, after);
             Step {
                 at_s: *at_s,
                 seconds: at_s - began,
-                answers: after.answers - before.answers,
-                refusals: after.refusals() - before.refusals(),
-                times: Histogram::between(&before.times, &after.times),
+                responses: after.responses - before.responses,
+                rejections: after.rejections() - before.rejections(),
+                times: Histogram::between(&before.latencies, &after.latencies),
             }
         });
-        let now = seen.ago(0);
+        let now = state.ago(0);
         let approvals = status.channels.iter().enumerate().map(|(at, channel)| Approvals {
             channel: channel.name.clone(),
-            recent: now.approved(at, seen.ago(RECENT)),
-            hour_before: seen.ago(RECENT).approved(at, seen.ago(READINGS)),
+            recent: now.approved(at, state.ago(RECENT_STEPS)),
+            hour_before: state.ago(RECENT_STEPS).approved(at, state.ago(READINGS_MAX)),
         });
         Sample {
             listen: self.listen,
             steps: steps.collect(),
-            most_refused: now.most_refused(seen.ago(MINUTE)).map(|code| code.name()),
+            most_rejected: now.most_rejected(state.ago(STEPS_PER_MINUTE)).map(|code| code.name()),
             approvals: approvals.collect(),
-            events: seen.events.iter().cloned().collect(),
+            events: state.events.iter().cloned().collect(),
             status,
         }
     }
 
     /// Records an event with the current time.
-    pub(crate) fn note(&self, text: &str) {
-        self.note_at(now_ms(), text.to_owned());
+    pub(crate) fn add_event(&self, text: &str) {
+        self.add_event_at(now_ms(), text.to_owned());
     }
 
-    fn note_at(&self, at_ms: u64, text: String) {
-        self.seen().note(at_ms, text);
+    fn add_event_at(&self, at_ms: u64, text: String) {
+        self.state().add_event(at_ms, text);
     }
 
-    /// Ignores poisoning: a panic under the lock loses at most one figure.
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Ignores poisoning: a panic under the lock loses at most one sample.
+    fn state(&self) -> MutexGuard<'_, MonitorState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Seen {
+impl MonitorState {
     /// The reading from `steps` steps ago, or else the oldest one.
     fn ago(&self, steps: usize) -> &Reading {
         let at = self.readings.len().saturating_sub(1 + steps);
         &self.readings[at].1
     }
 
-    fn keep(&mut self, at_s: u64, reading: Reading) {
+    fn add_reading(&mut self, at_s: u64, reading: Reading) {
         if self.readings.back().is_none_or(|(last, _)| at_s / STEP_S > last / STEP_S) {
             self.readings.push_back((at_s, reading));
         }
-        if self.readings.len() > READINGS + 1 {
+        if self.readings.len() > READINGS_MAX + 1 {
             self.readings.pop_front();
         }
     }
 
-    fn note(&mut self, at_ms: u64, text: String) {
+    fn add_event(&mut self, at_ms: u64, text: String) {
         self.push(Event { at_ms, text, peer: None });
     }
 
     /// The console of version 0.3 recognises these events by their first word.
-    fn note_peer(&mut self, at_ms: u64, peer: u16, text: &str) {
+    fn add_peer_event(&mut self, at_ms: u64, peer: u16, text: &str) {
         self.push(Event { at_ms, text: format!("site {peer} {text}"), peer: Some(peer) });
     }
 
@@ -229,9 +232,9 @@ impl Seen {
         self.events.push_back(event);
     }
 
-    /// Records events for changes at this site, and for sites that went away or came back. Other
-    /// sites report their own changes.
-    fn compare(&mut self, status: &Status, reloads: u64) {
+    /// Records events for changes at this site, and for sites that became unreachable or reachable.
+    /// Other sites report their own changes.
+    fn record_changes(&mut self, status: &Status, reloads: u64) {
         let (site, now_ms) = (status.site, now_ms());
         let leaders: Vec<_> = status.shards.iter().map(|shard| shard.leader).collect();
         let was = |at: usize| self.leaders.get(at).copied().unwrap_or(0);
@@ -239,7 +242,7 @@ impl Seen {
             leaders.iter().enumerate().filter(|(at, now)| **now == site && was(*at) != site);
         let taken: Vec<_> = taken.map(|(at, _)| status.shards[at].shard.to_string()).collect();
         if !taken.is_empty() {
-            self.note(now_ms, format!("leads shard {}", taken.join(", ")));
+            self.add_event(now_ms, format!("leads shard {}", taken.join(", ")));
         }
         self.leaders = leaders;
         let drained = status.drained.contains(&site);
@@ -249,27 +252,28 @@ impl Seen {
             } else {
                 "may lead shards again"
             };
-            self.note(now_ms, text.to_owned());
+            self.add_event(now_ms, text.to_owned());
         }
         if reloads != std::mem::replace(&mut self.reloads, reloads) {
-            self.note(now_ms, "reloaded its certificates and keys".to_owned());
+            self.add_event(now_ms, "reloaded its certificates and keys".to_owned());
         }
-        let away = status.sites.iter().filter(|other| other.state == SiteState::Away);
+        let down = status.sites.iter().filter(|other| other.state == SiteState::Unreachable);
         // Skip sites not seen since this one started: they may never have run.
-        let away = away.filter(|other| other.away_since_ms.is_some());
-        let away: Vec<_> = away.map(|other| other.site).collect();
-        let before = std::mem::replace(&mut self.away, away.clone());
-        for other in away.iter().filter(|other| !before.contains(other)) {
-            self.note_peer(now_ms, *other, "became unreachable");
+        let down = down.filter(|other| other.unreachable_since_ms.is_some());
+        let down: Vec<_> = down.map(|other| other.site).collect();
+        let before = std::mem::replace(&mut self.unreachable, down.clone());
+        for other in down.iter().filter(|other| !before.contains(other)) {
+            self.add_peer_event(now_ms, *other, "became unreachable");
         }
-        for other in before.iter().filter(|other| !away.contains(other)) {
-            self.note_peer(now_ms, *other, "is reachable again");
+        for other in before.iter().filter(|other| !down.contains(other)) {
+            self.add_peer_event(now_ms, *other, "is reachable again");
         }
     }
 }
 
-impl Raised {
-    /// Sites of version 0.3 redact the text by cutting it at the first colon.
+impl ActiveAlarm {
+    /// Converts the alarm for the API. Version 0.3 redacts the text by cutting it at the first
+    /// colon.
     pub(crate) fn since(self, since_ms: u64) -> RaisedAlarm {
         let Self { alarm, sentence, detail, labels, .. } = self;
         let row = alarm.row();

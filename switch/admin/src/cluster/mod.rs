@@ -16,11 +16,11 @@ pub(crate) mod restore;
 pub(crate) mod routing;
 pub(crate) mod shards;
 
-pub use routing::RouteQuestion;
+pub use routing::RouteQuery;
 
 use crate::api::{KekUsage, KnownChannel, MemberProgress, RestorePlan, Route, Unclaimed};
 use crate::config::RouteSection;
-use crate::control::Answer;
+use crate::control::PendingReply;
 use crate::engine::merchant::Merchant;
 use crate::engine::{LostEntry, Rejection};
 use backup::Positions;
@@ -35,7 +35,7 @@ pub trait ClusterControl {
     ///
     /// # Errors
     /// The reason why it is not, in one line for people.
-    fn ready(&self, work: Work) -> Result<(), String>;
+    fn ready(&self, work: ReadyFor) -> Result<(), String>;
 
     /// Replaces the certificates of operators and tools that the status and metrics show.
     fn set_client_certificates(&self, _: Vec<crate::tls::Certificate>) {}
@@ -43,52 +43,60 @@ pub trait ClusterControl {
     /// Appends the metrics as Prometheus text.
     fn render_metrics(&self, out: &mut String);
 
-    /// The channels that the log knows or this site has, by number, and what is open there.
-    fn channels(&self) -> Answer<Vec<KnownChannel>>;
+    /// Lists the channels in the log or the configuration by ID, each with its open transactions.
+    fn channels(&self) -> PendingReply<Vec<KnownChannel>>;
 
     /// The rules in use, and last the default route.
     fn rules(&self) -> Vec<RouteSection>;
 
-    /// The channels that can take some payment of their rule, each after the rule's index.
-    fn usable_routes(&self) -> Answer<Vec<(usize, u16)>>;
+    /// Returns (rule index, channel ID) for each channel that can take some payment of its rule.
+    fn usable_routes(&self) -> PendingReply<Vec<(usize, u16)>>;
 
     /// Where a payment would go now.
-    fn route(&self, question: RouteQuestion) -> Answer<Route>;
+    fn route(&self, query: RouteQuery) -> PendingReply<Route>;
 
-    /// Transfers a shard's leadership to another site. The answer comes when the transfer has
-    /// started.
-    fn transfer(&self, shard: u16, site: u16) -> Answer<String>;
+    /// Transfers a shard's leadership to another site. Responds when the transfer has started.
+    fn transfer(&self, shard: u16, site: u16) -> PendingReply<String>;
 
     /// Keeps a site from leading any shard, or lets it lead again.
-    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String>;
+    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> PendingReply<String>;
 
     /// Takes the next step towards adding a site to a shard's members, or removing it.
-    fn seek_member(
+    fn step_membership(
         &self,
         operator: ShortText,
         shard: u16,
         site: u16,
         member: bool,
-    ) -> Answer<MemberProgress>;
+    ) -> PendingReply<MemberProgress>;
 
-    /// Takes the next step towards giving a shard's votes to these sites, a bit per ID.
-    fn seek_voters(&self, operator: ShortText, shard: u16, voters: u64) -> Answer<MemberProgress>;
+    /// Takes the next step towards making these sites, a bit mask of IDs, the voters of a shard.
+    fn step_voters(
+        &self,
+        operator: ShortText,
+        shard: u16,
+        voters: u64,
+    ) -> PendingReply<MemberProgress>;
 
-    /// Raises the format level. The answer comes when shard 0 has the new level, or says why the
-    /// level cannot be raised.
-    fn raise_level(&self, operator: ShortText) -> Answer<String>;
+    /// Raises the format level. Responds when shard 0 has the new level, or with the obstacle.
+    fn raise_level(&self, operator: ShortText) -> PendingReply<String>;
 
     /// The charges in a restore's list that no merchant was told about.
-    fn unclaimed(&self) -> Answer<Unclaimed>;
+    fn unclaimed(&self) -> PendingReply<Unclaimed>;
 
     /// This site's key-encryption keys, starting with the one that wraps.
-    fn kek_usage(&self) -> Answer<Vec<KekUsage>>;
+    fn kek_usage(&self) -> PendingReply<Vec<KekUsage>>;
 
     /// Up to `count` of a shard's merchants, in order of creation.
-    fn merchant_entries(&self, shard: u16, first: usize, count: usize) -> Answer<Vec<Merchant>>;
+    fn merchant_entries(
+        &self,
+        shard: u16,
+        first: usize,
+        count: usize,
+    ) -> PendingReply<Vec<Merchant>>;
 
     /// The lists that the open restore windows need.
-    fn restore_plan(&self) -> Answer<RestorePlan>;
+    fn restore_plan(&self) -> PendingReply<RestorePlan>;
 
     /// Checks entries for an import, each with the merchant that it names. `former` has card
     /// accounts that merchants once had.
@@ -97,21 +105,21 @@ pub trait ClusterControl {
         channel: u16,
         rows: Vec<(LostEntry, Option<MchId>)>,
         former: BTreeSet<String>,
-    ) -> Answer<Vec<Result<LostEntry, Rejection>>>;
+    ) -> PendingReply<Vec<Result<LostEntry, Rejection>>>;
 
     /// How far the shards are applied and committed.
-    fn backup_positions(&self) -> Answer<Positions>;
+    fn backup_positions(&self) -> PendingReply<Positions>;
 
     /// The next chunk of final payments for a backup.
-    fn backup_rows(&self, query: RowQuery) -> Answer<Bytes>;
+    fn backup_rows(&self, query: RowQuery) -> PendingReply<Bytes>;
 }
 
 /// A kind of work that a site may be ready for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum ReadyFor {
     /// New payments are taken here, or by the site that leads.
     Payments,
-    /// Queries are answered.
+    /// Queries are served.
     Queries,
     /// The worker runs, with or without a majority.
     Liveness,

@@ -10,7 +10,7 @@ use crate::engine::{IMPORT_BATCH_MAX, ListPeriod, LostEntry, RejectKind, for_acc
 use crate::finance::{bills::with_store, books};
 use crate::shared::command::{Command, command};
 use crate::shared::request::{
-    Json, Query, Refusal, Routed, currency, json, mch_id, out_trade_no, text, wait,
+    ApiError, ApiResult, Json, Query, currency, json, mch_id, out_trade_no, text, wait,
 };
 use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
@@ -20,7 +20,7 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::collections::BTreeSet;
 use switch_base::queues::card::contains_card_number;
 
-/// Each of a platform's sellers has one for each day.
+/// The maximum number of periods in an import. A platform has one per seller and day.
 const PERIODS_MAX: usize = 100_000;
 const IMPORT_BYTES_MAX: usize = 16 << 20;
 
@@ -32,18 +32,18 @@ pub(crate) fn period_advice(account: &str) -> String {
     )
 }
 
-pub(crate) async fn unclaimed(State(site): Site) -> Routed {
+pub(crate) async fn unclaimed(State(site): Site) -> ApiResult {
     Ok(json(&wait(site.control.unclaimed()).await?))
 }
 
 impl Command for RestoreDismissRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
+    fn command(self) -> Result<AdminCommand, ApiError> {
         Ok(AdminCommand::DismissCharge { channel: self.channel, id: text("id", &self.id)? })
     }
 }
 
 impl Command for RestoreResumeRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
+    fn command(self) -> Result<AdminCommand, ApiError> {
         Ok(AdminCommand::ReleaseChannels { keep_held: true })
     }
 }
@@ -52,14 +52,15 @@ pub(crate) async fn finish(
     State(site): Site,
     Extension(operator): Operator,
     Json(RestoreFinishRequest { channel }): Json<RestoreFinishRequest>,
-) -> Routed {
+) -> ApiResult {
     site.control.check_leads(Owner::CLUSTER)?;
     check_accounts(&wait(site.control.restore_plan()).await?, channel)?;
     command(&site, operator, AdminCommand::FinishRestore { channel }).await
 }
 
-/// Shard 0 knows only the accounts of the last import. It rejects the step if none has a list.
-fn check_accounts(plan: &RestorePlan, channel: u16) -> Result<(), Refusal> {
+/// Checks that no account lacks a list, because shard 0 knows only the accounts of the last import.
+/// Shard 0 itself rejects the step if no account has a list.
+fn check_accounts(plan: &RestorePlan, channel: u16) -> Result<(), ApiError> {
     let own = plan.channels.iter().filter(|it| it.channel == channel);
     let accounts = own.flat_map(|it| &it.accounts);
     let behind = accounts.clone().filter(|it| it.covered_ms < plan.since_ms);
@@ -76,7 +77,7 @@ fn check_accounts(plan: &RestorePlan, channel: u16) -> Result<(), Refusal> {
     Ok(())
 }
 
-pub(crate) async fn plan(State(site): Site) -> Routed {
+pub(crate) async fn plan(State(site): Site) -> ApiResult {
     // Only the leader is sure to have applied the last import.
     site.control.check_leads(Owner::CLUSTER)?;
     Ok(json(&wait(site.control.restore_plan()).await?))
@@ -84,28 +85,28 @@ pub(crate) async fn plan(State(site): Site) -> Routed {
 
 pub(crate) async fn fetch_bills(
     State(site): Site,
-    Json(RestoreBillsRequest { service }): Json<RestoreBillsRequest>,
-) -> Routed {
+    Json(RestoreBillsRequest { provider }): Json<RestoreBillsRequest>,
+) -> ApiResult {
     site.control.books().ok_or_else(books::no_books)?;
-    Ok(json(&with_store(&site, move |store| store.find_lost(&service)).await?))
+    Ok(json(&with_store(&site, move |store| store.find_lost(&provider)).await?))
 }
 
-pub(crate) async fn lost_in_bills(State(site): Site, query: Query) -> Routed {
-    let service = query.required("service")?;
-    Ok(with_store(&site, move |store| store.lost(&service)).await?.into_response())
+pub(crate) async fn lost_in_bills(State(site): Site, query: Query) -> ApiResult {
+    let provider = query.required("service")?;
+    Ok(with_store(&site, move |store| store.lost(&provider)).await?.into_response())
 }
 
 pub(crate) async fn check(
     State(site): Site,
     Json(request): Json<RestoreImportRequest, IMPORT_BYTES_MAX>,
-) -> Routed {
+) -> ApiResult {
     site.control.check_leads(Owner::CLUSTER)?;
     let results = check_rows(&site, &request).await?.into_iter().enumerate();
     let problems = results.filter_map(|(row, result)| {
         let error = result.err()?;
         Some(RowProblem {
             row,
-            needs_charge: error.is(RejectKind::NoPayment),
+            needs_charge: error.has_reason(RejectKind::NoPayment),
             message: error.message,
         })
     });
@@ -116,7 +117,7 @@ pub(crate) async fn import(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<RestoreImportRequest, IMPORT_BYTES_MAX>,
-) -> Routed {
+) -> ApiResult {
     site.control.check_leads(Owner::CLUSTER)?;
     let results = check_rows(&site, &request).await?.into_iter().enumerate();
     let entries = results.map(|(row, result)| {
@@ -126,7 +127,7 @@ pub(crate) async fn import(
         })
     });
     let entries = entries.collect::<Result<_, _>>()?;
-    let names = request.entries.iter().filter_map(name).collect();
+    let names = request.entries.iter().filter_map(charge_and_order).collect();
     let RestoreImportRequest { channel, complete: is_complete, periods, .. } = request;
     let mut accounts = Vec::new();
     if is_complete {
@@ -151,10 +152,10 @@ pub(crate) async fn import(
 async fn check_rows(
     site: &Context,
     request: &RestoreImportRequest,
-) -> Result<Vec<Result<LostEntry, Refusal>>, Refusal> {
+) -> Result<Vec<Result<LostEntry, ApiError>>, ApiError> {
     if request.entries.len() > IMPORT_BATCH_MAX || request.periods.len() > PERIODS_MAX {
         let why = format!("at most {IMPORT_BATCH_MAX} entries and {PERIODS_MAX} periods");
-        return Err(Refusal::bad_request(why));
+        return Err(ApiError::bad_request(why));
     }
     let parsed: Vec<_> = request.entries.iter().map(entry).collect();
     let rows: Vec<_> = parsed.iter().flatten().cloned().collect();
@@ -169,38 +170,38 @@ async fn check_rows(
     Ok(parsed.into_iter().map(|row| row.and_then(|_| Ok(next()?))).collect())
 }
 
-/// Only the books' audit trail remembers them. Without it, such a row needs an empty account.
+/// Returns former card accounts from the audit trail. Without it, rows must omit such accounts.
 async fn former_card_accounts(site: &Context) -> BTreeSet<String> {
     let accounts = books::recorded_accounts(site).await.unwrap_or_default();
     accounts.into_iter().filter(|it| it.split('/').count() == 3).collect()
 }
 
-/// A charge's ID, and that of the order which its row names.
-fn name(row: &LostRow) -> Option<(ShortText, OutTradeNo)> {
+/// Returns a row's charge ID and order ID, if it is a charge that has both.
+fn charge_and_order(row: &LostRow) -> Option<(ShortText, OutTradeNo)> {
     (row.kind == "charge" && row.amount > 0).then_some(())?;
     ShortText::new(row.id.as_bytes()).zip(OutTradeNo::parse(row.out_trade_no.as_bytes()).ok())
 }
 
 /// A row's entry, and the merchant that it names.
-fn entry(row: &LostRow) -> Result<(LostEntry, Option<MchId>), Refusal> {
+fn entry(row: &LostRow) -> Result<(LostEntry, Option<MchId>), ApiError> {
     let is_refund = match &*row.kind {
         "charge" => false,
         "refund" => true,
-        _ => return Err(Refusal::bad_request("kind: expected charge or refund")),
+        _ => return Err(ApiError::bad_request("kind: expected charge or refund")),
     };
     // An acquirer's list has card numbers in its other columns.
     let is_ours = crate::engine::parse_digest(row.id.as_bytes()).is_some();
     if !is_ours
         && [&row.id, &row.reference].iter().any(|it| contains_card_number(it.as_bytes(), b""))
     {
-        return Err(Refusal::bad_request("id or reference: it looks like a card number"));
+        return Err(ApiError::bad_request("id or reference: it looks like a card number"));
     }
     let order = match (&*row.mch, &*row.out_trade_no) {
         ("", "") => None,
         // One of our charge IDs tells which merchant's order it is, if any.
         ("", _) if is_ours && row.id.as_bytes().get(26) == Some(&b'P') => None,
         ("", _) | (_, "") => {
-            return Err(Refusal::bad_request("mch and out_trade_no: fill in both, or empty both"));
+            return Err(ApiError::bad_request("mch and out_trade_no: fill in both, or empty both"));
         }
         (mch, order) => Some((mch_id(mch)?, out_trade_no(order)?)),
     };
@@ -213,7 +214,7 @@ fn entry(row: &LostRow) -> Result<(LostEntry, Option<MchId>), Refusal> {
         currency: currency(&row.currency)?,
         account: row.account.as_str().into(),
         reference: reference
-            .ok_or_else(|| Refusal::bad_request("reference: expected printable ASCII"))?,
+            .ok_or_else(|| ApiError::bad_request("reference: expected printable ASCII"))?,
         is_imported: true,
     };
     Ok((entry, order.map(|(mch_id, _)| mch_id)))

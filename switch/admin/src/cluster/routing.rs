@@ -10,7 +10,7 @@ use crate::engine::payer::encode_fields;
 use crate::engine::routing::{RoutingInput, WALLETS_TAG};
 use crate::shared::Site;
 use crate::shared::command::Command;
-use crate::shared::request::{Json, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::request::{ApiError, ApiResult, Json, json, mch_id, text, wait};
 use axum::extract::State;
 use protocol::code::{Method, Scene};
 use protocol::id::MchId;
@@ -18,34 +18,34 @@ use protocol::message::Tags;
 use protocol::money::{Amount, Currency};
 use std::net::IpAddr;
 
-/// Longest token and tag of a payment.
+/// The maximum length of the payer's token and of the `wallets` tag.
 const TEXT_MAX: usize = 128;
 
-/// A payment that an operator asks about.
-pub struct RouteQuestion {
+/// A hypothetical payment whose routing an operator wants to preview.
+pub struct RouteQuery {
     /// The merchant.
     pub mch_id: MchId,
-    /// Without its payer.
-    wish: RoutingInput<'static>,
+    /// The routing input, without the payer.
+    input: RoutingInput<'static>,
     client_ip: [u8; 16],
     content: Vec<u8>,
 }
 
-impl RouteQuestion {
-    /// What routing reads of it.
-    pub fn wish(&self) -> RoutingInput<'_> {
-        RoutingInput { payer: Some((self.client_ip, &self.content)), ..self.wish }
+impl RouteQuery {
+    /// Returns the input for routing.
+    pub fn input(&self) -> RoutingInput<'_> {
+        RoutingInput { payer: Some((self.client_ip, &self.content)), ..self.input }
     }
 
-    fn of(request: &RouteRequest) -> Result<Self, Refusal> {
-        let bad = Refusal::bad_request;
+    fn parse(request: &RouteRequest) -> Result<Self, ApiError> {
+        let bad = ApiError::bad_request;
         let currency = request.currency.as_bytes().try_into().ok().and_then(Currency::new);
         let currency = currency.filter(|currency| currency.exponent().is_some());
-        let wish = RoutingInput {
+        let input = RoutingInput {
             flags: Default::default(),
             time_expire_ms: 0,
-            method: named("method", &request.method, Method::ALL, |it| it.name())?,
-            scene: named("scene", &request.scene, Scene::ALL, |it| it.name())?,
+            method: parse_enum("method", &request.method, Method::ALL, |it| it.name())?,
+            scene: parse_enum("scene", &request.scene, Scene::ALL, |it| it.name())?,
             currency: currency.ok_or_else(|| bad("currency: expected an ISO 4217 code"))?,
             amount: Amount::new(request.amount)
                 .ok_or_else(|| bad("amount: expected 1 to 10^15 minor units"))?
@@ -56,15 +56,15 @@ impl RouteQuestion {
             IpAddr::V4(v4) => v4.to_ipv6_mapped().octets(),
             IpAddr::V6(v6) => v6.octets(),
         });
-        Ok(Self { mch_id: mch_id(&request.mch)?, wish, client_ip, content: content(request)? })
+        Ok(Self { mch_id: mch_id(&request.mch)?, input, client_ip, content: content(request)? })
     }
 }
 
 /// The content that such a payment would have.
-fn content(request: &RouteRequest) -> Result<Vec<u8>, Refusal> {
+fn content(request: &RouteRequest) -> Result<Vec<u8>, ApiError> {
     for (key, text) in [("payer", &request.payer), ("wallets", &request.wallets)] {
         if text.len() > TEXT_MAX {
-            return Err(Refusal::bad_request(format!("{key}: at most {TEXT_MAX} bytes")));
+            return Err(ApiError::bad_request(format!("{key}: at most {TEXT_MAX} bytes")));
         }
     }
     let (mut encoded, mut content) = (Vec::new(), Vec::new());
@@ -77,24 +77,24 @@ fn content(request: &RouteRequest) -> Result<Vec<u8>, Refusal> {
     Ok(content)
 }
 
-fn named<T: Copy>(
+fn parse_enum<T: Copy>(
     key: &str,
     text: &str,
     all: &[T],
     name: fn(&T) -> &'static str,
-) -> Result<T, Refusal> {
+) -> Result<T, ApiError> {
     all.iter().find(|it| name(it) == text).copied().ok_or_else(|| {
         let names: Vec<_> = all.iter().map(name).collect();
-        Refusal::bad_request(format!("{key}: expected one of {}", names.join(", ")))
+        ApiError::bad_request(format!("{key}: expected one of {}", names.join(", ")))
     })
 }
 
-pub(crate) async fn route(State(site): Site, Json(request): Json<RouteRequest>) -> Routed {
-    Ok(json(&wait(site.control.route(RouteQuestion::of(&request)?)).await?))
+pub(crate) async fn route(State(site): Site, Json(request): Json<RouteRequest>) -> ApiResult {
+    Ok(json(&wait(site.control.route(RouteQuery::parse(&request)?)).await?))
 }
 
 impl Command for ChannelDrainRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
+    fn command(self) -> Result<AdminCommand, ApiError> {
         let Self { channel, drained, windows } = self;
         let Some(windows) = windows else {
             return Ok(AdminCommand::DrainChannel { channel, drained });
@@ -104,19 +104,19 @@ impl Command for ChannelDrainRequest {
     }
 }
 
-pub(crate) async fn channels(State(site): Site) -> Routed {
+pub(crate) async fn channels(State(site): Site) -> ApiResult {
     Ok(json(&wait(site.control.channels()).await?))
 }
 
 impl Command for ChannelRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
+    fn command(self) -> Result<AdminCommand, ApiError> {
         let ChannelRequest { channel, name } = self;
         Ok(AdminCommand::RenameChannel { channel, name: text("name", &name)? })
     }
 }
 
 impl Command for ReleaseRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
+    fn command(self) -> Result<AdminCommand, ApiError> {
         Ok(AdminCommand::ReleaseChannels { keep_held: self.keep_held })
     }
 }

@@ -38,7 +38,7 @@ macro_rules! files {
     };
 }
 
-/// Path, type and content.
+/// Each file's path, content type and content.
 pub(super) const FILES: &[(&str, &str, &str)] = files! {
     shared: address api csv dialog format language names page parts providers redraw words zh;
     auth: changes login passkey staff tabs;
@@ -58,14 +58,14 @@ pub(super) const FILES: &[(&str, &str, &str)] = files! {
 };
 const INDEX: &str = include_str!("index.html");
 
-/// The answer to `GET /` for clients that do not ask for HTML.
+/// The response to `GET /` for clients that do not accept HTML.
 const PATHS: &str = "/ready\n/status\n/metrics\n/v1/live\n";
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
      connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
      frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types lit-html";
 
-/// The console's files. They tell nothing about the cluster, so they need no session.
+/// The console's files. They reveal nothing about the cluster, so they need no session.
 pub(super) fn files() -> Router<Arc<Context>> {
     let files = Router::new()
         .route("/", get(index))

@@ -1,4 +1,4 @@
-//! The feature's request and response bodies.
+//! The request and response bodies for reconciliation and statements.
 
 mod bills;
 mod statement;

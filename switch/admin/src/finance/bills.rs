@@ -12,8 +12,8 @@ use crate::api::{
 use crate::client::ClientError;
 use crate::control::ControlError;
 use crate::engine::Rejection;
-use crate::shared::lists::silent;
-use crate::shared::request::{Json, Query, Refusal, Routed, json};
+use crate::shared::lists::silent_leader;
+use crate::shared::request::{ApiError, ApiResult, Json, Query, json};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -24,17 +24,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinSet, spawn_blocking};
 
-/// Another site may have to read thousands of files.
+/// The timeout for a request to another site, which may have to read thousands of files.
 pub(super) const SITE_TIMEOUT: Duration = Duration::from_secs(6);
 /// An uploaded or downloaded bill is held in memory, and must fit a message that a site relays.
 pub const FILE_BYTES_MAX: usize = 48 << 20;
 /// The most bills in one request to reconcile.
 const RUN_BILLS_MAX: usize = 500;
 
-/// Selects days.
+/// A filter for the list of reconciled days.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BillSearch {
-    /// Part of the account; may be empty.
+    /// A substring of the account; may be empty.
     pub account: String,
     /// Only this day.
     pub day: Option<Day>,
@@ -62,15 +62,15 @@ pub enum BillError {
     Unavailable(String),
 }
 
-/// A site's own results. The methods block on the disk.
+/// A site's own reconciliation results. The methods block on the disk.
 pub trait BillStore: Send + Sync {
-    /// The matching days. Unreadable files are reported as silence.
+    /// Lists the matching days. Unreadable files are reported in `silent`.
     fn list(&self, search: &BillSearch) -> BillList;
 
     /// One day with its report.
     ///
     /// # Errors
-    /// It is unknown or unreadable.
+    /// The day is unknown or unreadable.
     fn details(&self, id: &BillId) -> Result<BillDetails, BillError>;
 
     /// This site's part of a merchant's statement.
@@ -112,13 +112,13 @@ pub trait BillStore: Send + Sync {
     /// Takes what is newer from another site's bundle of this name and version.
     ///
     /// # Errors
-    /// It is invalid, an account is being reconciled, or a file cannot be written.
+    /// The bundle is invalid, an account is being reconciled, or a file cannot be written.
     fn merge(&self, site: u16, id: (String, String), files: &Bundle) -> Result<(), BillError>;
 
     /// The provider's file of a day.
     ///
     /// # Errors
-    /// It is unknown, unreadable or too large.
+    /// The file is unknown, unreadable or too large.
     fn file(&self, id: &BillId) -> Result<Vec<u8>, BillError>;
 
     /// Starts reconciling bills in the background.
@@ -143,13 +143,13 @@ pub trait BillStore: Send + Sync {
     ///
     /// # Errors
     /// The provider has no bills, or another run is in progress.
-    fn find_lost(&self, service: &str) -> Result<ReconcileRun, BillError>;
+    fn find_lost(&self, provider: &str) -> Result<ReconcileRun, BillError>;
 
     /// The CSV file of the latest [`Self::find_lost`].
     ///
     /// # Errors
     /// There is none, or it is unreadable.
-    fn lost(&self, service: &str) -> Result<Vec<u8>, BillError>;
+    fn lost(&self, provider: &str) -> Result<Vec<u8>, BillError>;
 
     /// The progress of the latest [`Self::reconcile`] or [`Self::find_lost`].
     fn progress(&self) -> ReconcileRun;
@@ -161,7 +161,7 @@ pub trait BillStore: Send + Sync {
     fn accept(&self, request: &AcceptBillRequest, operator: &str) -> Result<(), BillError>;
 }
 
-impl From<BillError> for Refusal {
+impl From<BillError> for ApiError {
     fn from(error: BillError) -> Self {
         let (status, code) = match error {
             BillError::NotFound => (StatusCode::NOT_FOUND, "not_found"),
@@ -174,7 +174,7 @@ impl From<BillError> for Refusal {
     }
 }
 
-/// Keeps the disk off the server's only thread.
+/// Runs `work` on a blocking thread, to keep disk I/O off the server's only thread.
 pub(crate) async fn with_store<T: Send + 'static>(
     site: &Context,
     work: impl FnOnce(&dyn BillStore) -> Result<T, BillError> + Send + 'static,
@@ -184,23 +184,23 @@ pub(crate) async fn with_store<T: Send + 'static>(
     result.map_err(|error| BillError::Unavailable(error.to_string()))?
 }
 
-fn search(query: &Query) -> Result<BillSearch, Refusal> {
+fn search(query: &Query) -> Result<BillSearch, ApiError> {
     let day = query.optional("day")?.map(|day| day.parse::<Day>()).transpose();
-    let day = day.map_err(|why| Refusal::bad_request(format!("day: {why}")))?;
+    let day = day.map_err(|why| ApiError::bad_request(format!("day: {why}")))?;
     let account = query.optional("account")?.unwrap_or_default();
     Ok(BillSearch { account, day, limit: query.limit()? })
 }
 
-pub(crate) async fn part(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn part(State(site): Site, query: Query) -> ApiResult {
     let search = search(&query)?;
     Ok(json(&with_store(&site, move |store| Ok(store.list(&search))).await?))
 }
 
-pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
-    Ok(json(&of_all_sites(&site, search(&query)?).await?))
+pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
+    Ok(json(&list_all_sites(&site, search(&query)?).await?))
 }
 
-async fn of_all_sites(site: &Arc<Context>, search: BillSearch) -> Result<BillList, BillError> {
+async fn list_all_sites(site: &Arc<Context>, search: BillSearch) -> Result<BillList, BillError> {
     let status = site.control.status();
     let (account, limit) = (percent_encode(&search.account), search.limit);
     let day = search.day.map(|day| format!("&day={day}")).unwrap_or_default();
@@ -208,7 +208,7 @@ async fn of_all_sites(site: &Arc<Context>, search: BillSearch) -> Result<BillLis
     let mut parts = JoinSet::new();
     for other in &status.sites {
         if other.site != status.site && other.state != SiteState::NoMember {
-            parts.spawn(part_of(Arc::clone(site), other.site, path.clone()));
+            parts.spawn(fetch_part(Arc::clone(site), other.site, path.clone()));
         }
     }
     let mut all = with_store(site, move |store| Ok(store.list(&search))).await?;
@@ -223,28 +223,30 @@ async fn of_all_sites(site: &Arc<Context>, search: BillSearch) -> Result<BillLis
     Ok(all)
 }
 
-/// A site that fails is named, or its silence would read as "no differences".
-async fn part_of(site: Arc<Context>, other: u16, path: String) -> BillList {
+/// Fetches another site's days. A failure is reported, or it would read as "no differences".
+async fn fetch_part(site: Arc<Context>, other: u16, path: String) -> BillList {
     match site.neighbours.get(other, &path, SITE_TIMEOUT).await {
         Ok(part) => part,
-        Err(error) => BillList { silent: vec![silent(other, &error)], ..BillList::default() },
+        Err(error) => {
+            BillList { silent: vec![silent_leader(other, &error)], ..BillList::default() }
+        }
     }
 }
 
-fn site_id(query: &Query) -> Result<u16, Refusal> {
-    query.required("site")?.parse().map_err(|_| Refusal::bad_request("site: expected a site ID"))
+fn site_id(query: &Query) -> Result<u16, ApiError> {
+    query.required("site")?.parse().map_err(|_| ApiError::bad_request("site: expected a site ID"))
 }
 
-fn bill_id(query: &Query) -> Result<BillId, Refusal> {
-    let (service, account) = (query.required("service")?, query.required("account")?);
-    Ok(BillId { site: site_id(query)?, service, account, day: query.required("day")? })
+fn bill_id(query: &Query) -> Result<BillId, ApiError> {
+    let (provider, account) = (query.required("service")?, query.required("account")?);
+    Ok(BillId { site: site_id(query)?, provider, account, day: query.required("day")? })
 }
 
-pub(crate) async fn report(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn report(State(site): Site, query: Query) -> ApiResult {
     Ok(json(&details(&site, bill_id(&query)?).await?))
 }
 
-async fn details(site: &Context, id: BillId) -> Result<BillDetails, Refusal> {
+async fn details(site: &Context, id: BillId) -> Result<BillDetails, ApiError> {
     match is_here(site, id.site)? {
         true => Ok(with_store(site, move |store| store.details(&id)).await?),
         false => Ok(fetch(site, id.site, &id.report_path()).await?),
@@ -252,7 +254,7 @@ async fn details(site: &Context, id: BillId) -> Result<BillDetails, Refusal> {
 }
 
 /// Bills name payers, so viewers cannot read them. Only a POST can be restricted and relayed.
-pub(crate) async fn file(State(site): Site, Json(id): Json<BillId>) -> Routed {
+pub(crate) async fn file(State(site): Site, Json(id): Json<BillId>) -> ApiResult {
     require_here(&site, id.site)?;
     Ok(with_store(&site, move |store| store.file(&id)).await?.into_response())
 }
@@ -260,53 +262,53 @@ pub(crate) async fn file(State(site): Site, Json(id): Json<BillId>) -> Routed {
 pub(crate) async fn reconcile(
     State(site): Site,
     Json(ReconcileRequest { bills }): Json<ReconcileRequest, { 256 * RUN_BILLS_MAX }>,
-) -> Routed {
+) -> ApiResult {
     if !(1..=RUN_BILLS_MAX).contains(&bills.len())
         || bills.iter().any(|it| it.site != bills[0].site)
     {
         let message = format!("bills: expected 1 to {RUN_BILLS_MAX} bills of the same site");
-        return Err(Refusal::bad_request(message));
+        return Err(ApiError::bad_request(message));
     }
     require_here(&site, bills[0].site)?;
     site.control.books().ok_or_else(super::books::no_books)?;
     Ok(json(&with_store(&site, move |store| store.reconcile(bills)).await?))
 }
 
-pub(crate) async fn progress(State(site): Site, query: Query) -> Routed {
-    let holder = site_id(&query)?;
-    let run = match is_here(&site, holder)? {
+pub(crate) async fn progress(State(site): Site, query: Query) -> ApiResult {
+    let target = site_id(&query)?;
+    let run = match is_here(&site, target)? {
         true => with_store(&site, |store| Ok(store.progress())).await?,
-        false => fetch(&site, holder, &format!("/v1/bills/progress?site={holder}")).await?,
+        false => fetch(&site, target, &format!("/v1/bills/progress?site={target}")).await?,
     };
     Ok(json(&run))
 }
 
 async fn fetch<T: DeserializeOwned>(
     site: &Context,
-    holder: u16,
+    target: u16,
     path: &str,
 ) -> Result<T, BillError> {
-    site.neighbours.get(holder, path, SITE_TIMEOUT).await.map_err(|error| match error {
-        ClientError::Refused { code, .. } if code == "not_found" => BillError::NotFound,
+    site.neighbours.get(target, path, SITE_TIMEOUT).await.map_err(|error| match error {
+        ClientError::Rejected { code, .. } if code == "not_found" => BillError::NotFound,
         error => {
-            let why = silent(holder, &error).why;
-            BillError::Unavailable(format!("cannot read the results of site {holder}: {why}"))
+            let why = silent_leader(target, &error).why;
+            BillError::Unavailable(format!("cannot read the results of site {target}: {why}"))
         }
     })
 }
 
-/// Sessions are relayed, and certificates redirected, as they are to a leader.
-fn require_here(site: &Context, holder: u16) -> Result<(), Refusal> {
-    match is_here(site, holder)? {
+/// Sends the caller to `target`, as to a leader: sessions are relayed, certificates redirected.
+fn require_here(site: &Context, target: u16) -> Result<(), ApiError> {
+    match is_here(site, target)? {
         true => Ok(()),
-        false => Err(ControlError::NotLeader { leader: holder }.into()),
+        false => Err(ControlError::NotLeader { leader: target }.into()),
     }
 }
 
-fn is_here(site: &Context, holder: u16) -> Result<bool, Refusal> {
+fn is_here(site: &Context, target: u16) -> Result<bool, ApiError> {
     let status = site.control.status();
-    match status.site == holder || status.sites.iter().any(|it| it.site == holder) {
-        true => Ok(status.site == holder),
-        false => Err(Refusal::bad_request("site: no such site")),
+    match status.site == target || status.sites.iter().any(|it| it.site == target) {
+        true => Ok(status.site == target),
+        false => Err(ApiError::bad_request("site: no such site")),
     }
 }

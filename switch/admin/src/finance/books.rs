@@ -1,8 +1,8 @@
-//! The books' routes: for operators, and for gateways that speak for one merchant.
+//! The routes that query the books, for staff and for gateways that act for one merchant.
 
-pub(crate) mod asker;
 pub(crate) mod copies;
 mod parameters;
+pub(crate) mod scope;
 
 use crate::api::BooksStart;
 use crate::auth::access::Caller;
@@ -12,15 +12,15 @@ use crate::config::{Config, GatewayEntry};
 use crate::control::Control;
 use crate::http::AS_OF;
 use crate::http::stream::{self, Writer};
-use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Json, json};
 use crate::shared::{Context, Site};
-use asker::{Asked, Operator, Who};
 use axum::extract::{Extension, State};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{StatusCode, Version};
 use axum::response::{AppendHeaders, IntoResponse};
 use books::{Filter, LIMIT_DEFAULT, LIMIT_MAX, Page, Totals, Wanted};
-use parameters::Named;
+use parameters::ParamReader;
+use scope::{BooksRequest, Operator, QueryScope};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
@@ -28,47 +28,47 @@ use std::time::Duration;
 use switch_base::merchants::store::{QUERIES_MAX, TallyRequest};
 use tracing::warn;
 
-/// A question ends before the port would close its connection without a word.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(50);
+/// The time limit of a query. It expires before the server would silently close the connection.
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// The site's books, if it keeps any, and the gateways that may ask them.
+/// The site's books, if it keeps any, and the gateways that may query them.
 pub(crate) struct Books {
-    questions: Option<QueryRunner>,
+    runner: Option<QueryRunner>,
     tallies: Option<TallyReader>,
     gateways: Vec<GatewayEntry>,
 }
 
 impl Books {
     pub(crate) fn start(config: &Config, control: &dyn Control) -> io::Result<Self> {
-        let questions = control.books().map(QueryRunner::start).transpose()?;
+        let runner = control.books().map(QueryRunner::start).transpose()?;
         let tallies = control.books().map(TallyReader::start).transpose()?;
-        Ok(Self { questions, tallies, gateways: config.gateways.clone() })
+        Ok(Self { runner, tallies, gateways: config.gateways.clone() })
     }
 
-    fn questions(&self) -> Result<&QueryRunner, Refusal> {
-        self.questions.as_ref().ok_or_else(no_books)
+    fn runner(&self) -> Result<&QueryRunner, ApiError> {
+        self.runner.as_ref().ok_or_else(no_books)
     }
 }
 
-pub(crate) fn no_books() -> Refusal {
+pub(crate) fn no_books() -> ApiError {
     let message = "this site keeps no books: its configuration has no [books]";
-    Refusal::new(StatusCode::NOT_FOUND, "no_books", message)
+    ApiError::new(StatusCode::NOT_FOUND, "no_books", message)
 }
 
-/// What `GET /v1/books/lines` answers an operator to this query string.
-pub(crate) async fn page(site: &Context, query: &str) -> Result<Page, Refusal> {
-    answer(site.books.questions()?.page(Querier::Operator, parameters::decode(query)?)).await
+/// Returns what `GET /v1/books/lines` would return to an operator for this query string.
+pub(crate) async fn page(site: &Context, query: &str) -> Result<Page, ApiError> {
+    with_timeout(site.books.runner()?.page(Querier::Operator, parameters::decode(query)?)).await
 }
 
 /// As [`page`], for `GET /v1/books/totals`.
-pub(super) async fn sums(site: &Context, query: &str) -> Result<Totals, Refusal> {
+pub(super) async fn sums(site: &Context, query: &str) -> Result<Totals, ApiError> {
     let parameters = parameters::decode(query)?;
-    answer(site.books.questions()?.totals(Querier::Operator, parameters, Totals::clone)).await
+    with_timeout(site.books.runner()?.totals(Querier::Operator, parameters, Totals::clone)).await
 }
 
-/// A new cluster records its channels and merchants before any payment.
-pub(super) async fn start(site: &Context) -> Result<BooksStart, Refusal> {
-    let read = site.books.questions()?.run(Querier::Operator, |view| {
+/// Returns a time before the first payment. A new cluster records channels and merchants first.
+pub(super) async fn start(site: &Context) -> Result<BooksStart, ApiError> {
+    let read = site.books.runner()?.run(Querier::Operator, |view| {
         if view.as_of().is_none() || view.is_backfilling() {
             return Ok(None);
         }
@@ -83,7 +83,7 @@ pub(super) async fn start(site: &Context) -> Result<BooksStart, Refusal> {
         }
         Ok(oldest)
     });
-    Ok(BooksStart { start_ms: answer(read).await? })
+    Ok(BooksStart { start_ms: with_timeout(read).await? })
 }
 
 /// See [`changes::containing`].
@@ -91,40 +91,51 @@ pub(crate) async fn changes_containing(
     site: &Context,
     since: books::Day,
     text: String,
-) -> Result<Vec<serde_json::Value>, Refusal> {
-    let read = site.books.questions()?.run(Querier::Operator, move |view| {
+) -> Result<Vec<serde_json::Value>, ApiError> {
+    let read = site.books.runner()?.run(Querier::Operator, move |view| {
         changes::containing(view.dir(), since, &text).map_err(ReportError::Changes)
     });
-    answer(read).await
+    with_timeout(read).await
 }
 
 /// See [`changes::accounts`].
-pub(crate) async fn recorded_accounts(site: &Context) -> Result<BTreeSet<String>, Refusal> {
-    let questions = site.books.questions()?;
-    let read = questions
+pub(crate) async fn recorded_accounts(site: &Context) -> Result<BTreeSet<String>, ApiError> {
+    let runner = site.books.runner()?;
+    let read = runner
         .run(Querier::Operator, |view| changes::accounts(view.dir()).map_err(ReportError::Changes));
-    answer(read).await
+    with_timeout(read).await
 }
 
-pub(crate) async fn show_start(State(site): Site) -> Routed {
+pub(crate) async fn show_start(State(site): Site) -> ApiResult {
     Ok(json(&start(&site).await?))
 }
 
-pub(crate) async fn lines<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
-    Ok(json(&answer(site.books.questions()?.page(asked.asker, asked.parameters)).await?))
+pub(crate) async fn records<W: QueryScope>(
+    State(site): Site,
+    request: BooksRequest<W>,
+) -> ApiResult {
+    Ok(json(&with_timeout(site.books.runner()?.page(request.querier, request.parameters)).await?))
 }
 
-pub(crate) async fn totals<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
-    answer(site.books.questions()?.totals(asked.asker, asked.parameters, json)).await
+pub(crate) async fn totals<W: QueryScope>(
+    State(site): Site,
+    request: BooksRequest<W>,
+) -> ApiResult {
+    with_timeout(site.books.runner()?.totals(request.querier, request.parameters, json)).await
 }
 
-pub(crate) async fn export<W: Who>(State(site): Site, version: Version, asked: Asked<W>) -> Routed {
+pub(crate) async fn export<W: QueryScope>(
+    State(site): Site,
+    version: Version,
+    request: BooksRequest<W>,
+) -> ApiResult {
     if !stream::supports_chunks(version) {
-        return Err(Refusal::bad_request(stream::NEEDS_CHUNKS));
+        return Err(ApiError::bad_request(stream::NEEDS_CHUNKS));
     }
-    let mut export = answer(site.books.questions()?.export(asked.asker, asked.parameters)).await?;
-    // What fails at once gets a status and a message, and not a broken connection.
-    let first = answer(export.next()).await?;
+    let mut export =
+        with_timeout(site.books.runner()?.export(request.querier, request.parameters)).await?;
+    // Read the first chunk now, so that an early failure gets a proper error response.
+    let first = with_timeout(export.next()).await?;
     let name = format!("attachment; filename=\"books.{}\"", export.format.extension());
     let headers =
         [(CONTENT_TYPE, export.format.content_type().to_owned()), (CONTENT_DISPOSITION, name)];
@@ -138,35 +149,41 @@ pub(crate) async fn export<W: Who>(State(site): Site, version: Version, asked: A
 async fn send(mut part: Option<Vec<u8>>, mut export: Export, writer: Writer) -> Option<()> {
     while let Some(bytes) = part {
         writer.write(bytes.into()).await.ok()?;
-        let next = answer(export.next()).await;
+        let next = with_timeout(export.next()).await;
         part = next.inspect_err(|why| warn!("books: export aborted: {}", why.message)).ok()?;
     }
-    // Its place is free before its reader can ask again.
+    // Free the export's slot before the client can send its next request.
     drop(export);
     writer.finish().await.ok()
 }
 
-pub(crate) async fn refunds<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
-    let (asker, mut named) = (asked.asker, Named::new(asked.parameters));
-    let (payment, from) = (named.payment(asker)?, named.time("from")?);
-    named.end()?;
-    Ok(json(&answer(site.books.questions()?.refunds(asker, payment, from)).await?))
+pub(crate) async fn refunds<W: QueryScope>(
+    State(site): Site,
+    request: BooksRequest<W>,
+) -> ApiResult {
+    let (querier, mut params) = (request.querier, ParamReader::new(request.parameters));
+    let (payment, from) = (params.payment(querier)?, params.time("from")?);
+    params.finish()?;
+    Ok(json(&with_timeout(site.books.runner()?.refunds(querier, payment, from)).await?))
 }
 
-pub(crate) async fn receipt<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
-    let (asker, mut named) = (asked.asker, Named::new(asked.parameters));
-    let (mch_id, out_trade_no) = named.payment(asker)?;
-    let out_refund_no = named.take("out_refund_no", crate::shared::request::out_refund_no)?;
-    let wanted = Wanted { mch_id, out_trade_no, out_refund_no, at: named.time("at")? };
-    named.end()?;
-    match answer(site.books.questions()?.receipt(asker, wanted)).await? {
+pub(crate) async fn receipt<W: QueryScope>(
+    State(site): Site,
+    request: BooksRequest<W>,
+) -> ApiResult {
+    let (querier, mut params) = (request.querier, ParamReader::new(request.parameters));
+    let (mch_id, out_trade_no) = params.payment(querier)?;
+    let out_refund_no = params.take("out_refund_no", crate::shared::request::out_refund_no)?;
+    let wanted = Wanted { mch_id, out_trade_no, out_refund_no, at: params.time("at")? };
+    params.finish()?;
+    match with_timeout(site.books.runner()?.receipt(querier, wanted)).await? {
         Receipt::Signed(jws) => Ok(([(CONTENT_TYPE, "application/jose")], jws).into_response()),
         Receipt::NotBooked => {
-            Err(Refusal::new(StatusCode::CONFLICT, "not_booked", "not in the books yet: retry"))
+            Err(ApiError::new(StatusCode::CONFLICT, "not_booked", "not in the books yet: retry"))
         }
         Receipt::NotFound => {
             let message = "record not found: it is not final, or its day is no longer retained";
-            Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", message))
+            Err(ApiError::new(StatusCode::NOT_FOUND, "not_found", message))
         }
     }
 }
@@ -175,19 +192,19 @@ pub(crate) async fn tallies(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     Json(TallyRequest { queries }): Json<TallyRequest, { 256 * QUERIES_MAX }>,
-) -> Routed {
-    let gateway = asker::trusted_gateway(&site, Some(&caller))?.name.clone();
+) -> ApiResult {
+    let gateway = scope::trusted_gateway(&site, Some(&caller))?.name.clone();
     if queries.len() > QUERIES_MAX {
-        return Err(Refusal::bad_request(format!("queries: at most {QUERIES_MAX}")));
+        return Err(ApiError::bad_request(format!("queries: at most {QUERIES_MAX}")));
     }
     let reader = site.books.tallies.as_ref().ok_or_else(no_books)?;
-    Ok(json(&answer(reader.read(gateway, queries)).await?))
+    Ok(json(&with_timeout(reader.read(gateway, queries)).await?))
 }
 
-pub(crate) async fn keys(State(site): Site) -> Routed {
-    let questions = site.books.questions()?;
-    let keys = questions.run(Querier::Operator, |view| Ok(view.live(None)?.0.keys()?.to_json()));
-    Ok(([(CONTENT_TYPE, "application/jwk-set+json")], answer(keys).await?).into_response())
+pub(crate) async fn keys(State(site): Site) -> ApiResult {
+    let runner = site.books.runner()?;
+    let keys = runner.run(Querier::Operator, |view| Ok(view.live(None)?.0.keys()?.to_json()));
+    Ok(([(CONTENT_TYPE, "application/jwk-set+json")], with_timeout(keys).await?).into_response())
 }
 
 /// Operators' changes, newest first.
@@ -202,40 +219,42 @@ pub(super) struct Changes {
     as_of: Option<u64>,
 }
 
-pub(crate) async fn list_changes(State(site): Site, asked: Asked<Operator>) -> Routed {
-    let mut named = Named::new(asked.parameters);
-    let mch_id = named.take("mch", crate::shared::request::mch_id)?;
-    let after = named.take("after", |text| {
+pub(crate) async fn list_changes(State(site): Site, request: BooksRequest<Operator>) -> ApiResult {
+    let mut params = ParamReader::new(request.parameters);
+    let mch_id = params.take("mch", crate::shared::request::mch_id)?;
+    let after = params.take("after", |text| {
         text.parse::<changes::Position>()
-            .map_err(|why| Refusal::bad_request(format!("after: {why}")))
+            .map_err(|why| ApiError::bad_request(format!("after: {why}")))
     })?;
-    let limit = named.take("limit", |text| {
+    let limit = params.take("limit", |text| {
         let limit = text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
-        limit.ok_or_else(|| Refusal::bad_request(format!("limit: 1 to {LIMIT_MAX}")))
+        limit.ok_or_else(|| ApiError::bad_request(format!("limit: 1 to {LIMIT_MAX}")))
     })?;
-    named.end()?;
-    let read = site.books.questions()?.run(Querier::Operator, move |view| {
+    params.finish()?;
+    let read = site.books.runner()?.run(Querier::Operator, move |view| {
         let as_of = view.as_of();
         let page =
             changes::read(view.dir(), mch_id.as_ref(), after, limit.unwrap_or(LIMIT_DEFAULT));
         let changes::Page { changes, next } = page.map_err(ReportError::Changes)?;
         Ok(Changes { changes, next: next.map(|next| next.to_string()), as_of })
     });
-    Ok(json(&answer(read).await?))
+    Ok(json(&with_timeout(read).await?))
 }
 
-async fn answer<T>(asked: impl Future<Output = Result<T, ReportError>>) -> Result<T, Refusal> {
-    let Ok(answer) = tokio::time::timeout(ANSWER_MAX, asked).await else {
+async fn with_timeout<T>(
+    query: impl Future<Output = Result<T, ReportError>>,
+) -> Result<T, ApiError> {
+    let Ok(result) = tokio::time::timeout(QUERY_TIMEOUT, query).await else {
         let message = format!(
             "timed out after {} s: request fewer days, or query a copy of the books with --dir",
-            ANSWER_MAX.as_secs()
+            QUERY_TIMEOUT.as_secs()
         );
-        return Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "too_long", message));
+        return Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, "too_long", message));
     };
-    Ok(answer?)
+    Ok(result?)
 }
 
-impl From<ReportError> for Refusal {
+impl From<ReportError> for ApiError {
     fn from(error: ReportError) -> Self {
         let (status, code) = match &error {
             ReportError::Query(_) | ReportError::Books(books::Error::TooManyGroups) => {

@@ -1,7 +1,7 @@
 //! Reports from the books, reconciliation results and statements.
 //!
-//! It reads the books and the providers' bills, and changes no payment. Its only command records
-//! that a day's differences are accepted.
+//! This module reads the books and the providers' bills, and changes no payment. Its only command
+//! records that a day's differences are accepted.
 
 pub(crate) mod api;
 pub mod bills;

@@ -1,4 +1,4 @@
-//! The summary, parameters and bodies of the feature's routes.
+//! The OpenAPI descriptions of the routes for the books, bills and statements.
 
 use crate::api::*;
 use crate::openapi::Content::{Bytes, Csv, Like};

@@ -1,12 +1,13 @@
-//! A merchant's statement. Any site may have reconciled a bill, so all are asked.
+//! Builds a merchant's statement. Any site may have reconciled a bill, so all sites are queried. A
+//! *holder* is the account for which a bill is issued; its *signers* are the accounts it covers.
 
+mod book_totals;
 pub(crate) mod copies;
 pub mod csv;
 mod from_books;
 pub(crate) mod platform;
 #[cfg(test)]
 mod tests;
-mod used;
 
 pub use platform::SumsQuery;
 
@@ -18,7 +19,7 @@ use crate::api::{
 use crate::channel::bill::{self, CURRENCY, Layout, currency_of, rounded_fen};
 use crate::config::bills::BillSection;
 use crate::engine::{kind_of_set, signer};
-use crate::shared::request::{Query, Refusal, Routed, json, mch_id, wait};
+use crate::shared::request::{ApiError, ApiResult, Query, json, mch_id, wait};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 use books::Day;
@@ -35,80 +36,80 @@ const UNKNOWN_PROVIDER: &str = "unknown";
 /// The kind of each configured channel, by ID.
 pub(crate) type ChannelKinds = BTreeMap<u16, String>;
 
-/// Selects a statement.
+/// The parameters of a statement.
 #[derive(Clone, Debug)]
 pub struct StatementQuery {
-    /// The merchant; empty: all.
+    /// The merchant, or empty for all merchants.
     pub mch: String,
     /// The first day of bills.
     pub from: Day,
-    /// The last.
+    /// The last day of bills.
     pub to: Day,
-    /// The merchant's current accounts and those that it used then, each after its provider.
+    /// The merchant's current accounts and those used in the period, as (provider, account).
     pub accounts: Vec<(String, String)>,
 }
 
 /// Whether a holder's bills cover an account.
-pub fn covers(holder: &HolderPart, (service, account): &(String, String)) -> bool {
-    (holder.service == *service || service == UNKNOWN_PROVIDER)
+pub fn covers(holder: &HolderPart, (provider, account): &(String, String)) -> bool {
+    (holder.provider == *provider || provider == UNKNOWN_PROVIDER)
         && (holder.signers.contains(account) || holder.signers.contains(signer(account).as_str()))
 }
 
-pub(super) fn parse_day(key: &str, text: &str) -> Result<Day, Refusal> {
-    text.parse().map_err(|why| Refusal::bad_request(format!("{key}: {why}")))
+pub(super) fn parse_day(key: &str, text: &str) -> Result<Day, ApiError> {
+    text.parse().map_err(|why| ApiError::bad_request(format!("{key}: {why}")))
 }
 
 /// The first and the last day.
-fn period(query: &Query, days_max: i32) -> Result<(Day, Day), Refusal> {
+fn period(query: &Query, days_max: i32) -> Result<(Day, Day), ApiError> {
     let day = |key: &str| parse_day(key, &query.required(key)?);
     let (from, to) = (day("from")?, day("to")?);
     match (0..days_max).contains(&(to.0 - from.0)) {
         true => Ok((from, to)),
-        false => Err(Refusal::bad_request(format!("from, to: expected 1 to {days_max} days"))),
+        false => Err(ApiError::bad_request(format!("from, to: expected 1 to {days_max} days"))),
     }
 }
 
 impl StatementQuery {
-    fn parse(query: &Query) -> Result<Self, Refusal> {
+    fn parse(query: &Query) -> Result<Self, ApiError> {
         let (mch, (from, to)) = (mch_id(&query.required("mch")?)?, period(query, DAYS_MAX)?);
         let accounts = query.optional("accounts")?.unwrap_or_default();
         let pairs = accounts.split(',').filter_map(|it| it.split_once(':'));
-        let accounts = pairs.map(|(service, account)| (service.into(), account.into())).collect();
+        let accounts = pairs.map(|(provider, account)| (provider.into(), account.into())).collect();
         Ok(Self { mch: mch.to_string(), from, to, accounts })
     }
 
     fn part_path(&self) -> String {
         let Self { mch, from, to, accounts } = self;
-        let pairs = accounts.iter().map(|(service, account)| format!("{service}:{account}"));
+        let pairs = accounts.iter().map(|(provider, account)| format!("{provider}:{account}"));
         let accounts = percent_encode(&Vec::from_iter(pairs).join(","));
         format!("/v1/statement/part?mch={mch}&from={from}&to={to}&accounts={accounts}")
     }
 }
 
-pub(crate) async fn part(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn part(State(site): Site, query: Query) -> ApiResult {
     let query = StatementQuery::parse(&query)?;
     Ok(json(&with_store(&site, move |store| store.statement(&query)).await?))
 }
 
-pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn statement(State(site): Site, query: Query) -> ApiResult {
     let uses_books = from_books::is_requested(&query)?;
     let (mut query, (here, others)) = (StatementQuery::parse(&query)?, sites(&site));
-    let name_merchant = |error: Refusal| match error.code {
-        "not_found" => Refusal::new(error.status, error.code, "no such merchant"),
+    let name_merchant = |error: ApiError| match error.code {
+        "not_found" => ApiError::new(error.status, error.code, "no such merchant"),
         _ => error,
     };
     let merchant = wait(site.control.merchant_in_use(mch_id(&query.mch)?)).await;
     query.accounts =
         merchant.map_err(name_merchant)?.accounts.into_iter().filter_map(billed).collect();
-    let used = used::accounts(&site, &others, &query).await;
+    let used = book_totals::accounts(&site, &others, &query).await;
     let mut books_error = used.map(|used| query.accounts.extend(used.into_keys())).err();
     let (mut found, silent) =
         gather::<HolderPart>(&site, &others, &query.part_path(), SITE_TIMEOUT).await;
     let own = query.clone();
     let own = with_store(&site, move |store| store.statement(&own)).await?;
     found.extend(own.into_iter().map(|part| (here, part)));
-    let parts = Vec::from_iter(found.into_iter().map(|(site, part)| located(site, part)));
-    let mut bills = latest(&query, &parts, used::first_day(&site, &others).await);
+    let parts = Vec::from_iter(found.into_iter().map(|(site, part)| with_site(site, part)));
+    let mut bills = latest(&query, &parts, book_totals::first_day(&site, &others).await);
     limit_csv_bills(&mut bills, &site.csv_bills);
     let mut from_books = Vec::new();
     if uses_books {
@@ -120,30 +121,30 @@ pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
     Ok(json(&MerchantStatement { from_books, ..assemble(&query, &bills, silent, books_error) }))
 }
 
-/// An account after its provider, if that has bills.
+/// Returns (provider, account), if the provider issues bills.
 fn billed(view: AccountView) -> Option<(String, String)> {
-    Some((Layout::of(kind_of_set(&view.service))?.kind.into(), view.account))
+    Some((Layout::of(kind_of_set(&view.provider))?.kind.into(), view.account))
 }
 
-/// This site, and the other members.
+/// Returns this site's ID and those of the other members.
 pub(super) fn sites(site: &Context) -> (u16, Vec<u16>) {
     let status = site.control.status();
     let members = status.sites.iter().filter(|it| it.state != SiteState::NoMember);
     (status.site, members.map(|it| it.site).filter(|other| *other != status.site).collect())
 }
 
-/// The other sites' parts, each after its site, and the sites that did not respond.
+/// Fetches the other sites' parts, with their site IDs. Also returns the sites that failed.
 async fn gather<T: DeserializeOwned + Send + 'static>(
     site: &Arc<Context>,
     others: &[u16],
     path: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> (Vec<(u16, T)>, Vec<u16>) {
     let (mut requests, mut parts, mut silent) = (JoinSet::new(), Vec::new(), Vec::new());
     for &other in others {
         let (site, path) = (Arc::clone(site), path.to_owned());
         requests.spawn(async move {
-            (other, site.neighbours.get::<Vec<T>>(other, &path, patience).await.ok())
+            (other, site.neighbours.get::<Vec<T>>(other, &path, timeout).await.ok())
         });
     }
     for (other, response) in requests.join_all().await {
@@ -156,7 +157,7 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
     (parts, silent)
 }
 
-fn located(site: u16, mut part: HolderPart) -> HolderPart {
+fn with_site(site: u16, mut part: HolderPart) -> HolderPart {
     part.days.values_mut().filter(|day| day.compared_ms > 0).for_each(|day| day.site = Some(site));
     part
 }
@@ -189,7 +190,11 @@ type BillKey = (String, String, String);
 type Bills = BTreeMap<BillKey, HolderDay>;
 
 /// Each bill's latest reconciliation at any site. Days before the cluster's first need none.
-fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: used::FirstDay<'_>) -> Bills {
+fn latest(
+    query: &StatementQuery,
+    parts: &[HolderPart],
+    first_day: book_totals::FirstDay<'_>,
+) -> Bills {
     let holders = BySigner::new(parts);
     let mut bills = BTreeMap::new();
     for part in parts {
@@ -220,8 +225,8 @@ fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: used::FirstDa
 fn limit_csv_bills(bills: &mut Bills, sections: &[BillSection]) {
     let named = sections.iter().flat_map(|it| it.holders().map(move |name| (name, it)));
     let sections = BTreeMap::from_iter(named);
-    bills.retain(|(day, service, holder), state| {
-        if service != bill::csv::KIND || state.compared_ms > 0 {
+    bills.retain(|(day, provider, holder), state| {
+        if provider != bill::csv::KIND || state.compared_ms > 0 {
             return true;
         }
         state.accepted = false;
@@ -229,8 +234,8 @@ fn limit_csv_bills(bills: &mut Bills, sections: &[BillSection]) {
     });
 }
 
-fn is_in(currency: &str, service: &str, holder: &str) -> bool {
-    currency_of(service, holder).as_str() == currency
+fn is_in(currency: &str, provider: &str, holder: &str) -> bool {
+    currency_of(provider, holder).as_str() == currency
 }
 
 /// The part of a statement in CNY, and the others. `sum` returns a currency's rows and their total.
@@ -248,7 +253,7 @@ fn by_currency<Row>(
 }
 
 fn key(day: &str, part: &HolderPart) -> BillKey {
-    (day.to_owned(), part.service.clone(), part.account.clone())
+    (day.to_owned(), part.provider.clone(), part.account.clone())
 }
 
 /// An Alipay application that has got a `seller_id` has its bills under two names. Returns the
@@ -258,7 +263,7 @@ fn renamed(parts: &[HolderPart], holders: &BySigner<'_>, bills: &Bills) -> BTree
     let mut redundant = BTreeSet::new();
     for old in parts {
         let others = holders.get(&old.account).iter();
-        for new in others.filter(|it| it.service == old.service && it.account != old.account) {
+        for new in others.filter(|it| it.provider == old.provider && it.account != old.account) {
             for (old, new) in old.days.keys().map(|day| (key(day, old), key(day, new))) {
                 redundant.insert(if is_compared(&old) && !is_compared(&new) { new } else { old });
             }
@@ -269,10 +274,10 @@ fn renamed(parts: &[HolderPart], holders: &BySigner<'_>, bills: &Bills) -> BTree
 
 fn gaps(bills: &Bills) -> Vec<StatementGap> {
     let gap = |(bill, state): (&BillKey, &HolderDay)| {
-        let (why, (day, service, account)) = (state.gap?, bill.clone());
+        let (why, (day, provider, account)) = (state.gap?, bill.clone());
         Some(StatementGap {
             day,
-            service,
+            provider,
             account,
             site: state.site,
             why,
@@ -282,20 +287,23 @@ fn gaps(bills: &Bills) -> Vec<StatementGap> {
     bills.iter().filter_map(gap).collect()
 }
 
-/// Why a statement is incomplete, one cause each.
+/// Lists the reasons why a statement is incomplete.
 pub fn problems(gaps: &[StatementGap], silent: &[u16], books_error: Option<&str>) -> Vec<String> {
-    let bills = gaps.iter().map(|StatementGap { day, service, account, why, accepted, .. }| {
-        let why = match why {
-            GapCause::Missing if *accepted => "is missing and accepted: use --accepted-from-books",
-            GapCause::Missing if service == bill::csv::KIND => {
-                "is missing: reconcile its file, or one with only the header"
-            }
-            GapCause::Missing => "is missing",
-            GapCause::Differs => "has differences",
-            GapCause::Unfinished => "must be reconciled again",
-        };
-        format!("the bill of {day} for {service} {account} {why}")
-    });
+    let bills =
+        gaps.iter().map(|StatementGap { day, provider, account, why, accepted, .. }| {
+            let why = match why {
+                GapCause::Missing if *accepted => {
+                    "is missing and accepted: use --accepted-from-books"
+                }
+                GapCause::Missing if provider == bill::csv::KIND => {
+                    "is missing: reconcile its file, or one with only the header"
+                }
+                GapCause::Missing => "is missing",
+                GapCause::Differs => "has differences",
+                GapCause::Unfinished => "must be reconciled again",
+            };
+            format!("the bill of {day} for {provider} {account} {why}")
+        });
     let sites = silent.iter().map(|site| format!("site {site} did not respond"));
     let books = books_error.map(|why| format!("cannot check the books: {why}"));
     sites.chain(books).chain(bills).collect()
@@ -330,8 +338,8 @@ fn merchant_rows(bills: &Bills, currency: &str) -> (Vec<StatementRow>, Statement
     let (mut rows, mut exact) = (Vec::new(), Vec::new());
     for (bill, &HolderDay { sums, site, has_books, .. }) in bills {
         let Some(sums) = sums.filter(|_| is_in(currency, &bill.1, &bill.2)) else { continue };
-        let (day, service, account) = bill.clone();
-        rows.push(StatementRow { day, service, account, site, sums: rounded(&[sums], has_books) });
+        let (day, provider, account) = bill.clone();
+        rows.push(StatementRow { day, provider, account, site, sums: rounded(&[sums], has_books) });
         exact.push(sums);
     }
     (rows, rounded(&exact, have_books(bills.values())))
@@ -343,7 +351,7 @@ fn have_books<'a>(mut days: impl Iterator<Item = &'a HolderDay>) -> bool {
     days.all(|day| day.has_books || !day.has_bill())
 }
 
-/// Adds first, and rounds last.
+/// Sums the exact amounts, and only then rounds the fees.
 fn rounded(all: &[ExactSums], has_books: bool) -> StatementSums {
     let sum = |of: fn(&ExactSums) -> i64| all.iter().map(|it| i128::from(of(it))).sum::<i128>();
     let (paid, refunded) = (sum(|it| it.paid), sum(|it| it.refunded));

@@ -13,9 +13,9 @@ use crate::channel::{is_account, kinds};
 use crate::engine::input::{AccountOf, AdminCommand};
 use crate::engine::kind_of_set;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
-use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
+use crate::shared::approvals::{Approvals, Validity, in_effect, pending};
 use crate::shared::command::execute;
-use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::request::{ApiError, ApiResult, Json, Query, json, mch_id, text, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -26,10 +26,10 @@ use std::sync::Mutex;
 /// The name of the policy's setting, which exists while it is on.
 pub(crate) const APPROVAL: &str = "account_approval";
 
-/// A set of accounts, `KIND` or `KIND:SET`, and an account there; empty: none.
+/// An account set (`KIND` or `KIND:SET`) and an account in it, which is empty for none.
 type Account = (ShortText, Box<str>);
 
-/// What waits for a second operator.
+/// The account and policy changes that wait for a second operator.
 #[derive(Default)]
 pub(crate) struct AccountApprovals {
     unlogged: Mutex<proposals::Unlogged>,
@@ -44,18 +44,18 @@ struct AccountChange {
     effects: Vec<AccountEffect>,
 }
 
-pub(super) fn parse(set: &str, account: &str) -> Result<Account, Refusal> {
+pub(super) fn parse(set: &str, account: &str) -> Result<Account, ApiError> {
     if set.split_once(':').is_some_and(|(_, name)| !crate::config::is_set_name(name)) {
-        return Err(Refusal::bad_request(
+        return Err(ApiError::bad_request(
             "service: expected KIND, or KIND:SET with an account_set",
         ));
     }
-    let service = kind_of_set(set);
-    if !account.is_empty() && !is_account(service, account) {
-        return Err(Refusal::bad_request(match kinds().any(|kind| kind == service) {
-            true => format!("account: not a valid {service} account"),
+    let provider = kind_of_set(set);
+    if !account.is_empty() && !is_account(provider, account) {
+        return Err(ApiError::bad_request(match kinds().any(|kind| kind == provider) {
+            true => format!("account: not a valid {provider} account"),
             false => {
-                format!("service: {service:?}; allowed: {}", Vec::from_iter(kinds()).join(", "))
+                format!("service: {provider:?}; allowed: {}", Vec::from_iter(kinds()).join(", "))
             }
         }));
     }
@@ -66,19 +66,19 @@ pub(super) fn parse(set: &str, account: &str) -> Result<Account, Refusal> {
 pub(super) async fn token_change(
     site: &Context,
     owner: Owner,
-    (service, account): &Account,
+    (set, account): &Account,
     token: Option<&str>,
-) -> Result<Option<Change>, Refusal> {
-    let is_alipay = kind_of_set(service.as_str()) == "alipay";
+) -> Result<Option<Change>, ApiError> {
+    let is_alipay = kind_of_set(set.as_str()) == "alipay";
     match owner.mch_id() {
         Some(mch_id) if is_alipay && !account.is_empty() => {
             alipay::token_setting(site, &mch_id, account, token).await
         }
         None if is_alipay && account.contains('/') => {
-            Err(Refusal::bad_request("account: a seller's account cannot be the default"))
+            Err(ApiError::bad_request("account: a seller's account cannot be the default"))
         }
         _ if token.is_some() => {
-            Err(Refusal::bad_request("app_auth_token: only for a merchant's Alipay account"))
+            Err(ApiError::bad_request("app_auth_token: only for a merchant's Alipay account"))
         }
         _ => Ok(None),
     }
@@ -86,34 +86,34 @@ pub(super) async fn token_change(
 
 impl AccountChange {
     /// The change that a request makes at the leader, still without its token.
-    async fn of(site: &Context, request: &AccountRequest) -> Result<Self, Refusal> {
+    async fn from_request(site: &Context, request: &AccountRequest) -> Result<Self, ApiError> {
         let owner = owner_of(request.mch.as_deref(), request.shard)?;
-        let new = parse(&request.service, &request.account)?;
+        let new = parse(&request.provider, &request.account)?;
         site.control.check_leads(owner)?;
         let change = Self::read(site, owner, new).await?;
         let old = &*change.old;
         if request.old.as_deref().is_some_and(|seen| seen != old) {
             let message = format!("somebody else has changed the account to {old:?}");
-            return Err(Refusal::new(StatusCode::CONFLICT, "account_changed", message));
+            return Err(ApiError::new(StatusCode::CONFLICT, "account_changed", message));
         }
         Ok(change)
     }
 
-    async fn read(site: &Context, owner: Owner, new: Account) -> Result<Self, Refusal> {
+    async fn read(site: &Context, owner: Owner, new: Account) -> Result<Self, ApiError> {
         let old = wait(site.control.own_account(owner, new.0)).await?.into();
-        let effects = effect::of(site, owner, &new).await?;
+        let effects = effect::compute(site, owner, &new).await?;
         Ok(Self { owner, old, new, token: None, effects })
     }
 
     /// A removal from a misspelt set would leave the intended account in use.
-    fn check_set(&self) -> Result<(), Refusal> {
+    fn check_set(&self) -> Result<(), ApiError> {
         let (set, new) = &self.new;
         if self.effects[0].has_channel || !self.old.is_empty() || !new.is_empty() {
             return Ok(());
         }
         let message =
             format!("no channel uses the account set {set}, and it has no account to remove");
-        Err(Refusal::new(StatusCode::CONFLICT, "unknown_set", message))
+        Err(ApiError::new(StatusCode::CONFLICT, "unknown_set", message))
     }
 
     fn keeps_account(&self) -> bool {
@@ -121,11 +121,11 @@ impl AccountChange {
     }
 
     fn describe(&self) -> String {
-        let (service, new) = &self.new;
+        let (set, new) = &self.new;
         let [old, new] = [&*self.old, &**new].map(|it| if it.is_empty() { "none" } else { it });
         let account = match self.owner {
-            Owner::Merchant(mch_id) => format!("the {service} account of merchant {mch_id}"),
-            Owner::Shard(_) => format!("the default {service} account"),
+            Owner::Merchant(mch_id) => format!("the {set} account of merchant {mch_id}"),
+            Owner::Shard(_) => format!("the default {set} account"),
         };
         match self.keeps_account() {
             true => format!("{account} stays {new}"),
@@ -145,7 +145,7 @@ impl AccountChange {
 
     /// The response once its edit is committed.
     fn report(self, site: &Context) -> Response {
-        site.live.note(&format!("changed an account at {}", self.new.0));
+        site.live.add_event(&format!("changed an account at {}", self.new.0));
         self.respond(&self.describe(), false)
     }
 
@@ -160,36 +160,37 @@ impl AccountChange {
     }
 }
 
-fn owner_of(mch: Option<&str>, shard: Option<u16>) -> Result<Owner, Refusal> {
+fn owner_of(mch: Option<&str>, shard: Option<u16>) -> Result<Owner, ApiError> {
     match (mch, shard) {
         (Some(mch), None) => Ok(Owner::Merchant(mch_id(mch)?)),
         (None, Some(shard)) => Ok(Owner::Shard(shard)),
-        _ => Err(Refusal::bad_request("specify exactly one of mch and shard")),
+        _ => Err(ApiError::bad_request("specify exactly one of mch and shard")),
     }
 }
 
-/// Sharing is allowed, because a chain's branches may have one account. More often it is a typo.
+/// Lists other merchants with this account. A chain's branches may share one, but often it is a
+/// typo.
 async fn other_holders(
     site: &Context,
     own: Option<MchId>,
-    (service, account): &Account,
-) -> Result<Vec<String>, Refusal> {
+    (set, account): &Account,
+) -> Result<Vec<String>, ApiError> {
     if account.is_empty() {
         return Ok(Vec::new());
     }
-    let all = wait(site.control.account_holders(*service, account, HOLDERS_MAX + 1)).await?;
+    let all = wait(site.control.account_holders(*set, account, HOLDERS_MAX + 1)).await?;
     let others = all.into_iter().filter(|it| Some(*it) != own);
     Ok(others.take(HOLDERS_MAX).map(|it| it.to_string()).collect())
 }
 
-/// The audit trail alone would not do: books that were rebuilt from the history lack a part of it.
-pub(crate) async fn known(State(site): Site) -> Routed {
+/// Lists all current and former accounts. The audit trail alone is incomplete in rebuilt books.
+pub(crate) async fn known(State(site): Site) -> ApiResult {
     let mut all = crate::finance::books::recorded_accounts(&site).await?;
     all.extend(wait(site.control.assigned_accounts()).await?.iter().map(ToString::to_string));
     Ok(json(&all))
 }
 
-pub(crate) async fn holders(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn holders(State(site): Site, query: Query) -> ApiResult {
     let account = parse(&query.required("service")?, &query.required("account")?)?;
     Ok(json(&other_holders(&site, None, &account).await?))
 }
@@ -198,7 +199,7 @@ async fn requested_token(
     site: &Context,
     owner: Owner,
     request: AccountRequest,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Option<String>, ApiError> {
     let AccountRequest { account, app_auth_token, app_auth_code, .. } = request;
     if app_auth_code.is_some() {
         // A misspelt merchant must not use up the code.
@@ -211,15 +212,15 @@ pub(crate) async fn put(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<AccountRequest>,
-) -> Routed {
-    let mut change = AccountChange::of(&site, &request).await?;
+) -> ApiResult {
+    let mut change = AccountChange::from_request(&site, &request).await?;
     change.check_set()?;
     let needs_approval = policy(&settings::read(&site, Owner::CLUSTER).await?).account_approval;
     if needs_approval && !change.keeps_account() {
         // Not 202, which released scripts take for success.
         let message = "changing an account takes two operators: each runs `payswitch admin account` \
                        with --propose";
-        return Err(Refusal::new(StatusCode::CONFLICT, "approval_required", message));
+        return Err(ApiError::new(StatusCode::CONFLICT, "approval_required", message));
     }
     let token = requested_token(&site, change.owner, request).await?;
     change.token = token_change(&site, change.owner, &change.new, token.as_deref()).await?;
@@ -243,7 +244,7 @@ pub(super) fn policy(settings: &Settings) -> Policy {
     Policy { account_approval: settings.get(Kind::Policy, APPROVAL).is_some() }
 }
 
-pub(crate) async fn show_policy(State(site): Site) -> Routed {
+pub(crate) async fn show_policy(State(site): Site) -> ApiResult {
     Ok(json(&policy(&settings::read_at_leader(&site, Owner::CLUSTER).await?)))
 }
 
@@ -251,20 +252,24 @@ pub(crate) async fn set_policy(
     State(site): Site,
     Extension(operator): Operator,
     Json(new): Json<Policy>,
-) -> Routed {
+) -> ApiResult {
     let old = policy(&settings::read_at_leader(&site, Owner::CLUSTER).await?);
     let done = format!("account approval is {}", if new.account_approval { "on" } else { "off" });
     let (operators, change) = match (old.account_approval, new.account_approval) {
         (false, false) => return Ok(in_effect(done)),
         (_, true) => ([operator, ShortText::EMPTY], Change::set(Kind::Policy, APPROVAL, "on", b"")),
         (true, false) => {
-            match site.account_approvals.policy.submit(((), new), operator, &Moment::at(&site))? {
+            match site.account_approvals.policy.submit(
+                ((), new),
+                operator,
+                &Validity::current(&site),
+            )? {
                 Some(first) => ([first, operator], Change::remove(Kind::Policy, APPROVAL)),
                 None => return Ok(pending("account approval is turned off")),
             }
         }
     };
     settings::update(&site, operators, Owner::CLUSTER, |_| Ok(vec![change.clone()])).await?;
-    site.live.note(&done);
+    site.live.add_event(&done);
     Ok(in_effect(done))
 }

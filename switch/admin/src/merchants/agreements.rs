@@ -1,12 +1,12 @@
 //! A merchant's query or cancellation of a payer's agreement. Only an HTTP API server can relay
-//! these, because staff must not see a number that can be charged.
+//! these, because staff must not see an agreement ID that can be charged.
 
 use crate::api::AgreementCommand;
 use crate::channel::alipay::agreement::{Agreement, Failure};
 use crate::channel::alipay::terms;
 use crate::control::ControlError;
 use crate::shared::Context;
-use crate::shared::request::{self, Refusal, Routed, json, wait};
+use crate::shared::request::{self, ApiError, ApiResult, json, wait};
 use axum::http::StatusCode;
 use protocol::id::{MchId, OutTradeNo};
 use std::time::Instant;
@@ -15,32 +15,32 @@ use std::time::Instant;
 pub struct AgreementRequest {
     /// The merchant.
     pub mch_id: MchId,
-    /// The payment that was to sign.
+    /// The order ID of the payment that was to sign the agreement.
     pub out_trade_no: OutTradeNo,
-    /// The scene of its terms.
+    /// The `sign_scene` of the agreement's terms.
     pub scene: String,
     /// Whether to end the agreement.
     pub cancels: bool,
 }
 
-/// What the provider has said.
+/// The provider's response.
 pub type AgreementResult = Result<Agreement, Failure>;
 
-pub(super) async fn execute(site: &Context, mch_id: MchId, command: AgreementCommand) -> Routed {
+pub(super) async fn execute(site: &Context, mch_id: MchId, command: AgreementCommand) -> ApiResult {
     let AgreementCommand { out_trade_no, sign_scene: scene, cancel: cancels } = command;
     let out_trade_no = request::out_trade_no(&out_trade_no)?;
     if !terms::is_scene(&scene) {
-        return Err(Refusal::bad_request(format!("sign_scene: {}", terms::SCENE_RULE)));
+        return Err(ApiError::bad_request(format!("sign_scene: {}", terms::SCENE_RULE)));
     }
     site.agreement_rates.take_agreement(mch_id, cancels, Instant::now())?;
     let request = AgreementRequest { mch_id, out_trade_no, scene, cancels };
     let agreement = wait(site.control.agreement(request)).await?.map_err(|it| match it {
-        Failure::Rejected(why) => ControlError::Refused(why).into(),
+        Failure::Rejected(why) => ControlError::Failed(why).into(),
         Failure::OtherScene(scene) => {
-            Refusal::bad_request(format!("sign_scene: expected the payment's tag, {scene}"))
+            ApiError::bad_request(format!("sign_scene: expected the payment's tag, {scene}"))
         }
         Failure::Unavailable(why) => {
-            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "channel_unavailable", why)
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "channel_unavailable", why)
         }
     })?;
     let mut response = serde_json::json!(agreement);

@@ -1,4 +1,4 @@
-//! Creates, lists, resets and revokes collection codes.
+//! Creates, lists, resets and revokes collection codes: merchants' reusable, printed QR codes.
 
 mod poster;
 #[cfg(test)]
@@ -16,7 +16,7 @@ use crate::engine::routing::SIGN_TAG_PREFIX;
 use crate::engine::settings::codes::{Code, end_ms};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::engine::text::Printable;
-use crate::shared::request::{self, Json, Query, Refusal, Routed, json, mch_id, wait};
+use crate::shared::request::{self, ApiError, ApiResult, Json, Query, json, mch_id, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -27,16 +27,16 @@ use protocol::text::{self, TAG_NAME_MAX, TAG_VALUE_MAX};
 use switch_base::hex;
 
 const CODES_MAX: usize = 256;
-/// The checkout adds six of its own.
+/// The maximum number of tags on a code. The checkout adds six of its own.
 const TAGS_MAX: usize = 6;
 /// 5,000 yuan.
 const MAX_AMOUNT_DEFAULT: i64 = 500_000;
 const GRACE_MAX_MS: u64 = 366 * 86_400_000;
 
-fn random_bits() -> Result<[u8; 16], Refusal> {
+fn random_bits() -> Result<[u8; 16], ApiError> {
     let mut bits = [0; 16];
     aws_lc_rs::rand::fill(&mut bits).map_err(|_| {
-        Refusal::new(
+        ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal",
             "the random number generator failed",
@@ -45,19 +45,19 @@ fn random_bits() -> Result<[u8; 16], Refusal> {
     Ok(bits)
 }
 
-/// Validates a new code.
-pub(super) fn generate(request: &CreateCodeRequest) -> Result<Code, Refusal> {
+/// Validates the request, and creates a code with a random ID.
+pub(super) fn generate(request: &CreateCodeRequest) -> Result<Code, ApiError> {
     let (terms, tags) = (terms(request)?, tags(request)?);
     Ok(Code { bits: random_bits()?, terms, tags, request: String::new() })
 }
 
-pub(super) fn find(settings: &Settings, id: &str) -> Result<Code, Refusal> {
+pub(super) fn find(settings: &Settings, id: &str) -> Result<Code, ApiError> {
     settings.get(Kind::Code, id).and_then(Code::read).ok_or_else(|| {
-        Refusal::new(StatusCode::NOT_FOUND, "not_found", "the merchant has no such code")
+        ApiError::new(StatusCode::NOT_FOUND, "not_found", "the merchant has no such code")
     })
 }
 
-fn find_valid(settings: &Settings, id: &str) -> Result<Code, Refusal> {
+fn find_valid(settings: &Settings, id: &str) -> Result<Code, ApiError> {
     let code = find(settings, id)?;
     match code.terms.has_ended(now_ms()) {
         true => Err(conflict(RejectKind::CodeEnded, "the code has expired: create a new one")),
@@ -65,8 +65,8 @@ fn find_valid(settings: &Settings, id: &str) -> Result<Code, Refusal> {
     }
 }
 
-/// Whether their terms and tags agree, apart from the times.
-pub(super) fn are_alike(one: &Code, other: &Code) -> bool {
+/// Whether two codes have the same terms and tags, apart from the times.
+pub(super) fn same_terms(one: &Code, other: &Code) -> bool {
     let CodeTerms { created_ms, ends_ms, .. } = one.terms;
     one.tags == other.tags && one.terms == CodeTerms { created_ms, ends_ms, ..other.terms.clone() }
 }
@@ -76,11 +76,11 @@ fn replaces(new: &Code, old: &Code) -> bool {
     ends_ms > 0
         && new.terms.created_ms >= created_ms
         && !new.terms.has_ended(ends_ms)
-        && are_alike(new, old)
+        && same_terms(new, old)
 }
 
-/// The changes that add a code. At the limit, the one that ended first makes room.
-pub(super) fn add(code: &Code, settings: &Settings) -> Result<Vec<Change>, Refusal> {
+/// Returns the changes that add a code. At the limit, the code that expired first is evicted.
+pub(super) fn add(code: &Code, settings: &Settings) -> Result<Vec<Change>, ApiError> {
     if settings.get(Kind::Code, &code.id()).is_some() {
         return Err(conflict(RejectKind::Busy, "the generated code ID is already in use: retry"));
     }
@@ -99,15 +99,15 @@ pub(super) fn add(code: &Code, settings: &Settings) -> Result<Vec<Change>, Refus
     Ok(changes)
 }
 
-/// A code's successor, which has the same terms including any end, and the changes that add it.
+/// Returns a successor with the code's terms and expiry, and the changes that add it.
 pub(super) fn replace(
     settings: &Settings,
     id: &str,
     grace_ms: u64,
     request: String,
-) -> Result<(Code, Vec<Change>), Refusal> {
+) -> Result<(Code, Vec<Change>), ApiError> {
     if grace_ms > GRACE_MAX_MS {
-        return Err(Refusal::bad_request("grace_ms: at most 366 days"));
+        return Err(ApiError::bad_request("grace_ms: at most 366 days"));
     }
     let (mut old, created_ms) = (find_valid(settings, id)?, now_ms());
     // A second successor would end with the grace period, perhaps after it was printed.
@@ -146,7 +146,7 @@ pub(super) fn view(code: &Code, site: &Context, mch: &str) -> CollectionCode {
     }
 }
 
-/// Oldest first.
+/// Lists the merchant's codes, oldest first.
 pub(super) fn views(settings: &Settings, site: &Context, mch: &str) -> Vec<CollectionCode> {
     let codes = settings.of(Kind::Code).filter_map(Code::read);
     let mut codes: Vec<_> = codes.map(|code| view(&code, site, mch)).collect();
@@ -159,7 +159,7 @@ pub(super) fn poster_of(
     site: &Context,
     mch: &str,
     id: &str,
-) -> Result<Poster, Refusal> {
+) -> Result<Poster, ApiError> {
     let code = find_valid(settings, id)?;
     let name = settings.get(Kind::Name, "").map_or(mch, |name| name.value);
     let svg = url(&code, site, mch).and_then(|url| poster::svg(&url, name, id, &code.terms));
@@ -169,24 +169,24 @@ pub(super) fn poster_of(
     Ok(Poster { svg })
 }
 
-pub(super) fn conflict(ground: RejectKind, message: &str) -> Refusal {
-    ground.because(message).into()
+pub(super) fn conflict(reason: RejectKind, message: &str) -> ApiError {
+    reason.because(message).into()
 }
 
-pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     let mch = query.required("mch")?;
     let settings = settings::read_at_leader(&site, Owner::Merchant(mch_id(&mch)?)).await?;
     Ok(json(&views(&settings, &site, &mch)))
 }
 
-pub(crate) async fn print(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn print(State(site): Site, query: Query) -> ApiResult {
     let (mch, id) = (query.required("mch")?, query.required("id")?);
     let settings = settings::read_at_leader(&site, Owner::Merchant(mch_id(&mch)?)).await?;
     Ok(json(&poster_of(&settings, &site, &mch, &id)?))
 }
 
-fn tags(request: &CreateCodeRequest) -> Result<CodeTags, Refusal> {
-    let invalid = |why: String| Err(Refusal::bad_request(format!("tags: {why}")));
+fn tags(request: &CreateCodeRequest) -> Result<CodeTags, ApiError> {
+    let invalid = |why: String| Err(ApiError::bad_request(format!("tags: {why}")));
     if request.tags.len() > TAGS_MAX {
         return invalid(format!("a code has at most {TAGS_MAX} tags"));
     }
@@ -209,40 +209,40 @@ fn tags(request: &CreateCodeRequest) -> Result<CodeTags, Refusal> {
     Ok(CodeTags(request.tags.clone()))
 }
 
-fn terms(request: &CreateCodeRequest) -> Result<CodeTerms, Refusal> {
+fn terms(request: &CreateCodeRequest) -> Result<CodeTerms, ApiError> {
     let store = request::label("store", &request.store)?.to_owned();
     if text::encode(&store, TAG_VALUE_MAX).is_none() {
-        return Err(Refusal::bad_request(format!("store: at most {TAG_VALUE_MAX} bytes")));
+        return Err(ApiError::bad_request(format!("store: at most {TAG_VALUE_MAX} bytes")));
     }
     let letters = request.currency.as_deref().unwrap_or("CNY").as_bytes().try_into().ok();
     let currency = letters.and_then(Currency::new).filter(|it| it.exponent().is_some());
-    let currency = currency.ok_or_else(|| Refusal::bad_request("currency: not in ISO 4217"))?;
+    let currency = currency.ok_or_else(|| ApiError::bad_request("currency: not in ISO 4217"))?;
     let (min, max) = match (request.amount, request.max_amount) {
         (Some(_), Some(_)) => {
-            return Err(Refusal::bad_request("amount: cannot be combined with max_amount"));
+            return Err(ApiError::bad_request("amount: cannot be combined with max_amount"));
         }
         (Some(amount), None) => (amount, amount),
         (None, max) => (1, max.unwrap_or(MAX_AMOUNT_DEFAULT)),
     };
     if Amount::new(max).is_none() {
-        return Err(Refusal::bad_request("amount, max_amount: 1 to 10^15 minor units"));
+        return Err(ApiError::bad_request("amount, max_amount: 1 to 10^15 minor units"));
     }
     let created_ms = now_ms();
     if request.ends_ms.is_some_and(|ends_ms| ends_ms <= created_ms) {
-        return Err(Refusal::bad_request("ends_ms: expected a future time in Unix milliseconds"));
+        return Err(ApiError::bad_request("ends_ms: expected a future time in Unix milliseconds"));
     }
     Ok(CodeTerms { currency, min, max, created_ms, ends_ms: request.ends_ms.unwrap_or(0), store })
 }
 
 /// The merchant's WeChat Pay accounts, if none of them can identify payers inside WeChat.
-async fn accounts_without_oauth(site: &Context, owner: Owner) -> Result<Vec<String>, Refusal> {
+async fn accounts_without_oauth(site: &Context, owner: Owner) -> Result<Vec<String>, ApiError> {
     let kind = ShortText::new(wechatpay::PROVIDER.kind.as_bytes()).unwrap_or_default();
     let own = wait(site.control.own_account(owner, kind)).await?;
     let sets = wait(site.control.accounts_after(owner, kind, &own)).await?;
     let used = sets.into_iter().filter(|it| it.is_used).filter_map(|it| it.account);
     let accounts = Vec::from_iter(used.map(|it| it.to_string()));
-    let channels = (1..).map_while(|number| site.control.metrics().channel(number));
-    let adapters = Vec::from_iter(channels.filter_map(|it| it.service.adapter()));
+    let channels = (1..).map_while(|id| site.control.metrics().channel(id));
+    let adapters = Vec::from_iter(channels.filter_map(|it| it.provider.adapter()));
     let lacks = |account: &String| {
         adapters.iter().any(|it| {
             // Only standalone servers may know the checkout's appid. It is usually the default.
@@ -253,7 +253,7 @@ async fn accounts_without_oauth(site: &Context, owner: Owner) -> Result<Vec<Stri
     Ok(if accounts.iter().all(lacks) { accounts } else { Vec::new() })
 }
 
-async fn created(site: &Context, mch: &str, code: &Code, mut done: String) -> Routed {
+async fn created(site: &Context, mch: &str, code: &Code, mut done: String) -> ApiResult {
     // The code exists, so the request must not fail for a warning.
     let without_oauth = accounts_without_oauth(site, Owner::Merchant(mch_id(mch)?)).await;
     let without_oauth = without_oauth.unwrap_or_default();
@@ -271,7 +271,7 @@ pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<CreateCodeRequest>,
-) -> Routed {
+) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&request.mch)?);
     let code = generate(&request)?;
     let change = |settings: &Settings| add(&code, settings);
@@ -284,7 +284,7 @@ pub(crate) async fn reset(
     State(site): Site,
     Extension(operator): Operator,
     Json(ResetCodeRequest { mch, id, grace_ms }): Json<ResetCodeRequest>,
-) -> Routed {
+) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&mch)?);
     let change = |settings: &Settings| replace(settings, &id, grace_ms, String::new());
     let new = settings::transact(&site, operator, owner, change).await?;
@@ -297,7 +297,7 @@ pub(crate) async fn revoke(
     State(site): Site,
     Extension(operator): Operator,
     Json(RevokeCodeRequest { mch, id }): Json<RevokeCodeRequest>,
-) -> Routed {
+) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&mch)?);
     let remove =
         |settings: &Settings| find(settings, &id).map(|_| vec![Change::remove(Kind::Code, &id)]);

@@ -1,8 +1,8 @@
 //! Provider keys that the cluster stores. No route returns them.
 //!
 //! A version moves through an account's slots: proposed, if it needs a second operator; pending,
-//! while the links probe it; current, once the provider has accepted it. Each move is one record,
-//! on condition that the account is unchanged since it was read.
+//! while the channels' links test it with the provider; current, once the provider has accepted it.
+//! Each move is one record, on condition that the account is unchanged since it was read.
 
 pub(crate) mod health;
 mod removal;
@@ -20,8 +20,8 @@ use crate::config::Config;
 use crate::engine::keys::{KeyStore, Slot, Version};
 use crate::engine::settings::{Edit, Owner};
 use crate::engine::{RejectKind, kind_of_set, signer};
-use crate::shared::approvals::{Moment, PROPOSAL_LIFE, pending_text};
-use crate::shared::request::{Json, Refusal, Routed, json, wait};
+use crate::shared::approvals::{PROPOSAL_TTL, Validity, pending_text};
+use crate::shared::request::{ApiError, ApiResult, Json, json, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -30,7 +30,7 @@ use protocol::id::ShortText;
 use std::time::{Duration, Instant};
 
 /// What these routes need from the configuration.
-pub(crate) struct Rules {
+pub(crate) struct KeyConfig {
     refund_window_ms: u64,
     /// The names of the channels that use WeChat Pay's API v2.
     v2_channels: Vec<String>,
@@ -38,14 +38,14 @@ pub(crate) struct Rules {
     account_sets: Vec<(u16, String)>,
 }
 
-impl Rules {
-    pub(crate) fn of(config: &Config) -> Self {
+impl KeyConfig {
+    pub(crate) fn new(config: &Config) -> Self {
         let v2 =
-            config.channels.iter().filter(|it| it.service().is_some_and(|it| it.name == "code-v2"));
+            config.channels.iter().filter(|it| it.product().is_some_and(|it| it.name == "code-v2"));
         Self {
             refund_window_ms: config.engine.refund_window_h * 3_600_000,
             v2_channels: v2.map(|it| it.name.clone()).collect(),
-            account_sets: config.channels.iter().map(|it| (it.number, it.accounts_key())).collect(),
+            account_sets: config.channels.iter().map(|it| (it.id, it.accounts_key())).collect(),
         }
     }
 }
@@ -69,17 +69,17 @@ fn snapshot(site: &Context) -> KeyStore {
 }
 
 impl<'a> Account<'a> {
-    fn read(site: &'a Context, service: &'a str, account: &str) -> Self {
-        Self { site, store: snapshot(site), kind: kind_of_set(service), id: signer(account) }
+    fn read(site: &'a Context, provider: &'a str, account: &str) -> Self {
+        Self { site, store: snapshot(site), kind: kind_of_set(provider), id: signer(account) }
     }
 
-    fn at_leader(site: &'a Context, service: &'a str, account: &str) -> Result<Self, Refusal> {
-        if stored::fields(kind_of_set(service)).is_empty() {
-            return Err(Refusal::bad_request("service: expected wechatpay or alipay"));
+    fn at_leader(site: &'a Context, provider: &'a str, account: &str) -> Result<Self, ApiError> {
+        if stored::fields(kind_of_set(provider)).is_empty() {
+            return Err(ApiError::bad_request("service: expected wechatpay or alipay"));
         }
-        accounts::parse(service, account)?;
+        accounts::parse(provider, account)?;
         site.control.check_leads(Owner::CLUSTER)?;
-        Ok(Self::read(site, service, account))
+        Ok(Self::read(site, provider, account))
     }
 
     fn get(&self, slot: Slot) -> Option<Version<'_>> {
@@ -116,8 +116,8 @@ impl<'a> Account<'a> {
     }
 
     /// Retries only while the conflict is with other accounts or settings.
-    async fn commit(&self, operator: ShortText, edit: Edit) -> Result<(), Refusal> {
-        let until = tokio::time::Instant::now() + settings::CONFLICTS_MAX;
+    async fn commit(&self, operator: ShortText, edit: Edit) -> Result<(), ApiError> {
+        let until = tokio::time::Instant::now() + settings::CONFLICT_TIMEOUT;
         while !edit.changes.is_empty()
             && !settings::try_commit(self.site, operator, edit.clone(), until).await?
         {
@@ -135,7 +135,7 @@ impl<'a> Account<'a> {
         slot: Slot,
         details: KeysVersion,
         wrapped: &[u8],
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, ApiError> {
         let mut random = [0; 8];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| RejectKind::Internal)?;
         let id = u64::from_le_bytes(random);
@@ -153,17 +153,17 @@ impl<'a> Account<'a> {
     }
 
     /// The proposal and its author, if it can still be approved.
-    async fn open_proposal(&self) -> Result<Option<(KeysVersion, ShortText)>, Refusal> {
+    async fn open_proposal(&self) -> Result<Option<(KeysVersion, ShortText)>, ApiError> {
         let Some(proposal) = self.details(Slot::Proposed) else { return Ok(None) };
         let restore = wait(self.site.control.newest_restore()).await?.to_string();
         let author = ShortText::new(proposal.operator.as_bytes()).unwrap_or_default();
-        let counts = |left| Moment::at(self.site).counts(author, Instant::now() + left);
+        let counts = |left| Validity::current(self.site).is_valid(author, Instant::now() + left);
         let is_open = proposal.restore == restore && time_left(&proposal).is_some_and(counts);
         Ok(is_open.then_some((proposal, author)))
     }
 
     /// The keys and details that result from changing some fields of the version in `base`.
-    fn merge(&self, base: Slot, fields: &Bundle) -> Result<(Bundle, KeysVersion), Refusal> {
+    fn merge(&self, base: Slot, fields: &Bundle) -> Result<(Bundle, KeysVersion), ApiError> {
         let (old, known) = (self.keys(base).unwrap_or_default(), self.details(base));
         let (keys, known) = (old.with(fields), known.unwrap_or_default());
         let is_lost = |name: &&String| old.get(name).or(fields.get(name)).is_none();
@@ -179,14 +179,14 @@ impl<'a> Account<'a> {
         Ok((keys, details))
     }
 
-    /// Puts another operator's open proposal into effect, if it is the one that `second` means.
+    /// Puts another operator's open proposal into effect, if it is the one that `second` approves.
     async fn accept(
         &self,
         second: ShortText,
-        is_meant: impl Fn(&KeysVersion) -> bool,
-    ) -> Result<Option<Response>, Refusal> {
+        is_wanted: impl Fn(&KeysVersion) -> bool,
+    ) -> Result<Option<Response>, ApiError> {
         let open =
-            self.open_proposal().await?.filter(|(it, author)| is_meant(it) && *author != second);
+            self.open_proposal().await?.filter(|(it, author)| is_wanted(it) && *author != second);
         let Some((proposal, author)) = open else { return Ok(None) };
         let (edit, effect, version) = if proposal.removes {
             self.check_removal(proposal.abandons_refunds).await?;
@@ -202,7 +202,7 @@ impl<'a> Account<'a> {
 
     /// As with a new merchant, one operator can set up an unused account: its first keys, its
     /// settings, and the keys that the provider has not confirmed.
-    async fn needs_approval(&self, new: &KeysVersion) -> Result<bool, Refusal> {
+    async fn needs_approval(&self, new: &KeysVersion) -> Result<bool, ApiError> {
         let policy = accounts::policy(&settings::read(self.site, Owner::CLUSTER).await?);
         let replaces_keys = match self.details(Slot::Current) {
             Some(current) => replaces_proven_key(&current, new),
@@ -221,12 +221,13 @@ impl<'a> Account<'a> {
             .is_some_and(|seller| versions.any(|it| it.details.contains(seller)))
     }
 
-    async fn is_in_use(&self) -> Result<bool, Refusal> {
+    async fn is_in_use(&self) -> Result<bool, ApiError> {
         wait(self.site.control.uses_keys(self.kind, self.id)).await
     }
 
-    /// Links use a version that they have proved before it is current, also at other sites.
-    async fn may_use_pending(&self) -> Result<bool, Refusal> {
+    /// Whether the pending version may be in use: any site's link uses it as soon as it has proved
+    /// it.
+    async fn may_use_pending(&self) -> Result<bool, ApiError> {
         let id = self.get(Slot::Pending).map(|it| it.id);
         let is_used_here = self.statuses().any(|it| it.version == id);
         let is_rejected = self.statuses().any(|it| it.rejected.map(|it| it.0) == id);
@@ -255,7 +256,7 @@ fn replaces_proven_key(current: &KeysVersion, new: &KeysVersion) -> bool {
 }
 
 fn time_left(proposal: &KeysVersion) -> Option<Duration> {
-    PROPOSAL_LIFE.checked_sub(Duration::from_millis(now_ms().saturating_sub(proposal.at_ms)))
+    PROPOSAL_TTL.checked_sub(Duration::from_millis(now_ms().saturating_sub(proposal.at_ms)))
 }
 
 const STORED: &str = "the new keys take over when the provider accepts them";
@@ -266,8 +267,8 @@ pub(crate) async fn put(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<PutKeysRequest>,
-) -> Routed {
-    let account = Account::at_leader(&site, &request.service, &request.account)?.settled().await?;
+) -> ApiResult {
+    let account = Account::at_leader(&site, &request.provider, &request.account)?.advance().await?;
     let newest = if account.get(Slot::Pending).is_some() { Slot::Pending } else { Slot::Current };
     let open = account.open_proposal().await?;
     let is_own = open.as_ref().is_some_and(|(it, author)| *author == operator && !it.removes);
@@ -310,8 +311,8 @@ pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<KeysRequest>,
-) -> Routed {
-    let account = Account::at_leader(&site, &request.service, &request.account)?;
+) -> ApiResult {
+    let account = Account::at_leader(&site, &request.provider, &request.account)?;
     let abandons_refunds = request.abandon_refunds;
     let is_same = |it: &KeysVersion| it.removes && it.abandons_refunds == abandons_refunds;
     if let Some(response) = account.accept(operator, is_same).await? {
@@ -332,9 +333,9 @@ pub(crate) async fn remove(
 pub(crate) async fn approve(
     State(site): Site,
     Extension(second): Operator,
-    Json(KeysRequest { service, account, version, .. }): Json<KeysRequest>,
-) -> Routed {
-    let account = Account::at_leader(&site, &service, &account)?.settled().await?;
+    Json(KeysRequest { provider, account, version, .. }): Json<KeysRequest>,
+) -> ApiResult {
+    let account = Account::at_leader(&site, &provider, &account)?.advance().await?;
     if matches!(account.slot_of(&version), Some(Slot::Pending | Slot::Current)) {
         return Ok(account.respond(STORED, version, false));
     }
@@ -346,9 +347,9 @@ pub(crate) async fn approve(
 pub(crate) async fn discard(
     State(site): Site,
     Extension(operator): Operator,
-    Json(KeysRequest { service, account, version, .. }): Json<KeysRequest>,
-) -> Routed {
-    let account = Account::at_leader(&site, &service, &account)?.settled().await?;
+    Json(KeysRequest { provider, account, version, .. }): Json<KeysRequest>,
+) -> ApiResult {
+    let account = Account::at_leader(&site, &provider, &account)?.advance().await?;
     let slot = account.slot_of(&version).ok_or(crate::control::ControlError::NotFound)?;
     if slot == Slot::Current || slot == Slot::Pending && account.may_use_pending().await? {
         return Err(removal::in_use("these keys may be in use: replace or remove them instead"));

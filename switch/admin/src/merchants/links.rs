@@ -8,7 +8,9 @@ use crate::engine::input::AdminCommand;
 use crate::engine::{LINK_LIFE_MAX_MS, StaffLink};
 use crate::http::LinkKey;
 use crate::shared::command::execute;
-use crate::shared::request::{Json, Refusal, Routed, currency, json, label, mch_id, out_trade_no};
+use crate::shared::request::{
+    ApiError, ApiResult, Json, currency, json, label, mch_id, out_trade_no,
+};
 use crate::shared::{Operator, Site};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -19,12 +21,12 @@ pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<CreateLinkRequest>,
-) -> Routed {
+) -> ApiResult {
     let link = parse(&request)?;
     let (origin, key) =
         site.checkout_url.as_ref().zip(site.link_key.as_ref()).ok_or_else(|| {
             let message = "to create links, set admin.checkout_url and admin.link_key at all sites";
-            Refusal::new(StatusCode::CONFLICT, "no_link_key", message)
+            ApiError::new(StatusCode::CONFLICT, "no_link_key", message)
         })?;
     // Read for each link, so that a new key needs no restart.
     let key = LinkKey::load(key).map_err(|error| internal(&error.to_string()))?;
@@ -36,13 +38,13 @@ pub(crate) async fn create(
     Ok(json(&LinkCreated { id: link.id.to_string(), url, svg, expires_ms: link.expire_ms }))
 }
 
-fn parse(request: &CreateLinkRequest) -> Result<StaffLink, Refusal> {
+fn parse(request: &CreateLinkRequest) -> Result<StaffLink, ApiError> {
     let subject = label("subject", &request.subject)?;
     if subject.is_empty() {
-        return Err(Refusal::bad_request("subject: must not be empty"));
+        return Err(ApiError::bad_request("subject: must not be empty"));
     }
     if !(1..=LINK_LIFE_MAX_MS).contains(&request.valid_ms) {
-        return Err(Refusal::bad_request("valid_ms: from 1 ms to 24 hours"));
+        return Err(ApiError::bad_request("valid_ms: from 1 ms to 24 hours"));
     }
     let mut random = [0; 15];
     aws_lc_rs::rand::fill(&mut random)
@@ -51,7 +53,7 @@ fn parse(request: &CreateLinkRequest) -> Result<StaffLink, Refusal> {
         mch_id: mch_id(&request.mch)?,
         id: out_trade_no(&format!("L{}", BASE32_NOPAD.encode(&random)))?,
         amount: Amount::new(request.amount)
-            .ok_or_else(|| Refusal::bad_request("amount: 1 to 10^15 minor units"))?,
+            .ok_or_else(|| ApiError::bad_request("amount: 1 to 10^15 minor units"))?,
         currency: currency(&request.currency)?,
         expire_ms: now_ms() + request.valid_ms,
         subject: subject.to_owned(),
@@ -59,6 +61,6 @@ fn parse(request: &CreateLinkRequest) -> Result<StaffLink, Refusal> {
     })
 }
 
-fn internal(message: &str) -> Refusal {
-    Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
+fn internal(message: &str) -> ApiError {
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
 }

@@ -1,6 +1,7 @@
-//! Merchants: their limits, credentials, receiving accounts, codes, stores and links.
+//! Merchants: their limits, credentials, receiving accounts, collection codes, stores and payment
+//! links.
 //!
-//! It changes merchants' entries and settings, and the policy for accounts. It moves no money.
+//! These routes change merchants' entries and settings, and the account policy. They move no money.
 
 pub(crate) mod accounts;
 pub mod agreements;
@@ -23,7 +24,7 @@ pub(crate) mod webhooks;
 use crate::api::{FoundStore, MerchantInUse, MerchantPage};
 use crate::channel::AccountCall;
 use crate::config::merchants::StatusSpec;
-use crate::control::Answer;
+use crate::control::PendingReply;
 use crate::engine::SetAccount;
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
@@ -33,65 +34,71 @@ use protocol::id::{MchId, ShortText};
 /// What the merchants' routes need from the running node.
 pub trait MerchantControl {
     /// A merchant as this site knows it.
-    fn merchant(&self, mch_id: MchId) -> Answer<Merchant>;
+    fn merchant(&self, mch_id: MchId) -> PendingReply<Merchant>;
 
     /// A merchant with its accounts and today's use, as this site knows it.
-    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse>;
+    fn merchant_in_use(&self, mch_id: MchId) -> PendingReply<MerchantInUse>;
 
     /// A page of merchants, as this site knows them.
-    fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage>;
+    fn merchants(&self, search: MerchantSearch) -> PendingReply<MerchantPage>;
 
     /// Up to `limit` stores whose name contains the text, shortest name first.
-    fn find_stores(&self, text: String, limit: usize) -> Answer<Vec<FoundStore>>;
+    fn find_stores(&self, text: String, limit: usize) -> PendingReply<Vec<FoundStore>>;
 
     /// The names of those merchants that this site knows; empty if one has none.
-    fn merchant_names(&self, ids: Vec<MchId>) -> Answer<Vec<(MchId, String)>>;
+    fn merchant_names(&self, ids: Vec<MchId>) -> PendingReply<Vec<(MchId, String)>>;
 
-    /// An owner's own account at a provider, as this site knows it; empty: none.
-    fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String>;
+    /// The account that a merchant or shard itself has at a provider, or empty if there is none.
+    fn own_account(&self, owner: Owner, provider: ShortText) -> PendingReply<String>;
 
-    /// An owner's accounts at a provider, if `new` became its own in this set, which comes first.
-    fn accounts_after(&self, owner: Owner, set: ShortText, new: &str) -> Answer<Vec<SetAccount>>;
+    /// Previews an owner's accounts at a provider if `new` were assigned in `set`, which comes
+    /// first.
+    fn accounts_after(
+        &self,
+        owner: Owner,
+        set: ShortText,
+        new: &str,
+    ) -> PendingReply<Vec<SetAccount>>;
 
     /// The current accounts of all merchants, and the defaults.
-    fn assigned_accounts(&self) -> Answer<Vec<std::sync::Arc<str>>>;
+    fn assigned_accounts(&self) -> PendingReply<Vec<std::sync::Arc<str>>>;
 
     /// The merchants that have this account as their own, up to `limit` from each shard.
     fn account_holders(
         &self,
-        service: ShortText,
+        provider: ShortText,
         account: &str,
         limit: usize,
-    ) -> Answer<Vec<MchId>>;
+    ) -> PendingReply<Vec<MchId>>;
 
     /// Whether an assigned account, an open payment or a restore window needs these keys.
-    fn uses_keys(&self, kind: &str, id: ShortText) -> Answer<bool>;
+    fn uses_keys(&self, kind: &str, id: ShortText) -> PendingReply<bool>;
 
-    /// Identifies the newest restore or forced quorum; 0: there was none.
-    fn newest_restore(&self) -> Answer<u64>;
+    /// Identifies the newest restore or forced quorum, or 0 if there was none.
+    fn newest_restore(&self) -> PendingReply<u64>;
 
     /// The settings of every owner that may have a proposed account, as this site knows them.
-    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>>;
+    fn settings_with_proposals(&self) -> PendingReply<Vec<(Owner, Settings)>>;
 
     /// Sends a request about an account to its provider.
-    fn call_account(&self, account: &str, call: AccountCall) -> Answer<String>;
+    fn call_account(&self, account: &str, call: AccountCall) -> PendingReply<String>;
 
     /// Queries or ends, at the provider, the agreement that a payment has signed.
-    fn agreement(&self, request: AgreementRequest) -> Answer<AgreementResult>;
+    fn agreement(&self, request: AgreementRequest) -> PendingReply<AgreementResult>;
 
-    /// The links to wallets, once they have started.
+    /// The channels' links to the wallets, once they have started.
     fn providers(&self) -> Option<std::sync::Arc<dyn providers::Providers>> {
         None
     }
 
     /// The delivery of a merchant's events. Only the leader knows attempts and retries.
-    fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState>;
+    fn webhook_state(&self, mch_id: MchId) -> PendingReply<crate::engine::WebhookState>;
 }
 
-/// Which merchants are listed.
+/// A filter for the list of merchants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MerchantSearch {
-    /// Part of the id, the name or an own account, in any case; may be empty.
+    /// A case-insensitive substring of the ID, the name or an own account; may be empty.
     pub text: String,
     /// The text must match in full.
     pub exact: bool,
@@ -99,6 +106,6 @@ pub struct MerchantSearch {
     pub status: Option<StatusSpec>,
     /// Only those whose id follows this one.
     pub after: Option<MchId>,
-    /// At most so many; from 1.
+    /// The maximum number of results, at least 1.
     pub limit: usize,
 }

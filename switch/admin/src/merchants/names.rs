@@ -1,7 +1,7 @@
 //! Merchants' names, for lists and files that have only their IDs.
 
 use crate::api::{MerchantNames, NamesRequest};
-use crate::shared::request::{Json, Refusal, Routed, json, mch_id, wait};
+use crate::shared::request::{ApiError, ApiResult, Json, json, mch_id, wait};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 use protocol::id::MchId;
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 const BATCH_MAX: usize = 1000;
 
 /// The names of any number of merchants. Those without a name are omitted.
-pub(crate) async fn of(
+pub(crate) async fn look_up(
     site: &Context,
     ids: Vec<MchId>,
-) -> Result<BTreeMap<MchId, String>, Refusal> {
+) -> Result<BTreeMap<MchId, String>, ApiError> {
     let mut names = BTreeMap::new();
     for batch in ids.chunks(BATCH_MAX) {
         let found = wait(site.control.merchant_names(batch.to_vec())).await?;
@@ -23,9 +23,9 @@ pub(crate) async fn of(
     Ok(names)
 }
 
-pub(crate) async fn list(State(site): Site, Json(request): Json<NamesRequest>) -> Routed {
+pub(crate) async fn list(State(site): Site, Json(request): Json<NamesRequest>) -> ApiResult {
     if request.ids.len() > BATCH_MAX {
-        return Err(Refusal::bad_request(format!("ids: at most {BATCH_MAX}")));
+        return Err(ApiError::bad_request(format!("ids: at most {BATCH_MAX}")));
     }
     let ids = request.ids.iter().map(|id| mch_id(id)).collect::<Result<Vec<_>, _>>()?;
     let found = wait(site.control.merchant_names(ids)).await?;

@@ -9,7 +9,7 @@ use crate::api::{CreateRequest, Done, H5Request, MerchantCreated, NameRequest, N
 use crate::config::merchants::MerchantSpec;
 use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
-use crate::shared::request::{Json, Refusal, Routed, invalid, json, label, mch_id};
+use crate::shared::request::{ApiError, ApiResult, Json, invalid, json, label, mch_id};
 use crate::shared::{Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -21,7 +21,7 @@ pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<CreateRequest>,
-) -> Routed {
+) -> ApiResult {
     let CreateRequest { id, name, webhook, accounts, status, keys, gateways, addresses, limits } =
         request;
     let spec = MerchantSpec { id, status, keys, gateways, addresses, limits };
@@ -35,20 +35,21 @@ pub(crate) async fn create(
     edit.changes.extend(name.as_deref().map(name_change).transpose()?.filter(|it| !it.removes()));
     let webhook = webhook.map(|webhook| webhooks::first_setting(&site, &id, &webhook.url));
     let (endpoint, webhook_secret) = webhook.transpose()?.unzip();
-    // Without a webhook of its own, its events go to a handler that may not expect these.
-    edit.changes.extend(endpoint.is_some().then(|| crate::payments::returned::events_change(true)));
+    // Enable external refund events only for its own webhook: another handler may not expect them.
+    edit.changes
+        .extend(endpoint.is_some().then(|| crate::payments::external_refunds::events_change(true)));
     edit.changes.extend(endpoint);
     let (mut done, mut shared_with) = (format!("merchant {id} created"), Vec::new());
     // An account also turns off the defaults in its provider's other sets.
     let mut stated: BTreeSet<_> = accounts.keys().cloned().collect();
-    for (service, NewAccount { account, app_auth_token, app_auth_code }) in accounts {
+    for (provider, NewAccount { account, app_auth_token, app_auth_code }) in accounts {
         // An unset variable in a script must not send the money to the default account.
         if account.is_empty() {
-            return Err(Refusal::bad_request("accounts: an account is empty"));
+            return Err(ApiError::bad_request("accounts: an account is empty"));
         }
-        let account = accounts::parse(&service, &account)?;
-        for effect in accounts::effect::of(&site, owner, &account).await? {
-            if effect.service == service || stated.insert(effect.service.clone()) {
+        let account = accounts::parse(&provider, &account)?;
+        for effect in accounts::effect::compute(&site, owner, &account).await? {
+            if effect.provider == provider || stated.insert(effect.provider.clone()) {
                 done = done + ". " + &effect.describe(Some(id.as_str()));
                 shared_with.extend(effect.shared_with);
             }
@@ -64,8 +65,8 @@ pub(crate) async fn create(
         edit.accounts.push(account);
     }
 
-    settings::commit(&site, operator, edit).await.map_err(|refusal| explain(refusal, id))?;
-    site.live.note(&format!("created merchant {id}"));
+    settings::commit(&site, operator, edit).await.map_err(|rejection| explain(rejection, id))?;
+    site.live.add_event(&format!("created merchant {id}"));
     Ok(json(&MerchantCreated {
         done,
         shared_with,
@@ -76,22 +77,22 @@ pub(crate) async fn create(
     }))
 }
 
-fn explain(refusal: Refusal, id: MchId) -> Refusal {
-    if !refusal.is(RejectKind::MerchantExists) {
-        return refusal;
+fn explain(rejection: ApiError, id: MchId) -> ApiError {
+    if !rejection.has_reason(RejectKind::MerchantExists) {
+        return rejection;
     }
     let message = format!(
         "merchant {id} exists already. If the response to its creation was lost, replace its token \
          and rotate its webhook's secret"
     );
-    Refusal::new(StatusCode::CONFLICT, "merchant_exists", message)
+    ApiError::new(StatusCode::CONFLICT, "merchant_exists", message)
 }
 
 pub(crate) async fn rename(
     State(site): Site,
     Extension(operator): Operator,
     Json(NameRequest { mch, name }): Json<NameRequest>,
-) -> Routed {
+) -> ApiResult {
     let (owner, change) = (Owner::Merchant(mch_id(&mch)?), name_change(&name)?);
     settings::update(&site, [operator, ShortText::EMPTY], owner, |_| Ok(vec![change.clone()]))
         .await?;
@@ -102,12 +103,12 @@ pub(crate) async fn switch_h5(
     State(site): Site,
     Extension(operator): Operator,
     Json(H5Request { mch, wallet, enabled }): Json<H5Request>,
-) -> Routed {
+) -> ApiResult {
     let mut wallets = WithoutH5::WALLETS.to_vec();
     wallets.retain(|known| wallet.as_deref().is_none_or(|it| it == *known));
     if wallets.is_empty() {
         let known = WithoutH5::WALLETS.join(" or ");
-        return Err(Refusal::bad_request(format!("wallet: expected {known}")));
+        return Err(ApiError::bad_request(format!("wallet: expected {known}")));
     }
     let changes: Vec<_> = wallets.iter().map(|wallet| Change::h5(wallet, enabled)).collect();
     let owner = Owner::Merchant(mch_id(&mch)?);
@@ -116,7 +117,7 @@ pub(crate) async fn switch_h5(
     Ok(json(&Done { done: format!("H5 is {state} for {wallets} in the checkout of {mch}") }))
 }
 
-fn name_change(name: &str) -> Result<Change, Refusal> {
+fn name_change(name: &str) -> Result<Change, ApiError> {
     Ok(match label("name", name)? {
         "" => Change::remove(Kind::Name, ""),
         name => Change::set(Kind::Name, "", name, b""),

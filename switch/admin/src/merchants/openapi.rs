@@ -1,9 +1,9 @@
-//! The summary, parameters and bodies of the feature's routes.
+//! The OpenAPI descriptions of the merchant and store routes.
 
 use crate::api::*;
 use crate::config::merchants::MerchantSpec;
 use crate::openapi::shapes::ShopResponse;
-use crate::openapi::{LIMIT, Operation, PART, get, post};
+use crate::openapi::{LIMIT, Operation, PART_QUERY, get, post};
 
 pub(crate) fn merchants() -> Vec<Operation> {
     let put = "only_if_absent:boolean? replace:boolean?";
@@ -19,7 +19,7 @@ pub(crate) fn merchants() -> Vec<Operation> {
             "Test an account at its wallet, as an operator or from the site's host",
         ),
         post::<MerchantSpec, Done>("/v1/merchant", "Create or replace a merchant").query(put),
-        post::<MerchantsRequest, Vec<EntryAnswer>>(
+        post::<MerchantsRequest, Vec<EntryResponse>>(
             "/v1/merchants",
             "Create or replace several merchants",
         )
@@ -69,7 +69,7 @@ pub(crate) fn merchants() -> Vec<Operation> {
         )
         .query(LIMIT),
         get::<Vec<AccountProposal>>("/v1/proposed-accounts", "List proposed accounts at this site")
-            .query(PART),
+            .query(PART_QUERY),
         post::<RejectAccountRequest, Done>("/v1/account/reject", "Reject a proposed account"),
         get::<AccountKeys>("/v1/account/keys", "Get the state of an account's keys")
             .query("service account"),

@@ -1,10 +1,11 @@
-//! Stored keys never leave a site, so it makes the requests of `try` and `reconcile` for them.
-//! Commands on its host have only a viewer's certificate, and prove where they run with a file.
+//! Calls providers for `payswitch try` and `reconcile`, because stored keys never leave a site.
+//! These commands have only a viewer's certificate, and prove with a file that they run on its
+//! host.
 
 use crate::api::{BillSigner, ChannelTrial, Done, FetchRequest, StaffRole, TrialRequest};
 use crate::auth::access::Caller;
 use crate::control::ControlError;
-use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Json, json};
 use crate::shared::{Context, Site};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -33,25 +34,25 @@ pub trait Providers: Send + Sync {
 async fn on_thread<T: Send + 'static>(
     site: &Context,
     work: impl FnOnce(Arc<dyn Providers>) -> Result<T, String> + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, ApiError> {
     let providers = site.control.providers().ok_or(ControlError::Busy)?;
     let (sender, receiver) = oneshot::channel();
-    // If there is no thread, the receiver fails.
+    // If the thread cannot be spawned, the receiver returns an error.
     drop(std::thread::Builder::new().name("provider-call".to_owned()).spawn(move || {
         drop(sender.send(work(providers)));
     }));
-    receiver.await.map_err(|_| ControlError::Busy)?.map_err(Refusal::bad_request)
+    receiver.await.map_err(|_| ControlError::Busy)?.map_err(ApiError::bad_request)
 }
 
 pub(crate) async fn try_account(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     Json(request): Json<TrialRequest>,
-) -> Routed {
+) -> ApiResult {
     static TRIALS: Semaphore = Semaphore::const_new(8);
     if request.host_file.is_none() && caller.rights.role != Some(StaffRole::Operator) {
         let message = "only operators and commands on the site's host can test an account";
-        return Err(Refusal::new(StatusCode::FORBIDDEN, "wrong_role", message));
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "wrong_role", message));
     }
     let permit = TRIALS.try_acquire().map_err(|_| ControlError::Busy)?;
     let channels = on_thread(&site, move |providers| {
@@ -62,11 +63,11 @@ pub(crate) async fn try_account(
     Ok(json(&channels.await?))
 }
 
-pub(crate) async fn bill_signers(State(site): Site) -> Routed {
+pub(crate) async fn bill_signers(State(site): Site) -> ApiResult {
     Ok(json(&on_thread(&site, |it| Ok(it.bill_signers())).await?.ok_or(ControlError::Busy)?))
 }
 
-pub(crate) async fn fetch_bill(State(site): Site, Json(request): Json<FetchRequest>) -> Routed {
+pub(crate) async fn fetch_bill(State(site): Site, Json(request): Json<FetchRequest>) -> ApiResult {
     on_thread(&site, move |it| it.fetch_bill(request)).await?;
     Ok(json(&Done { done: "the download has started".to_owned() }))
 }

@@ -3,21 +3,21 @@
 use super::MerchantSearch;
 use super::keys::health;
 use crate::api::{
-    EntryAnswer, ErrorDetail, LimitDone, LimitRequest, MERCHANTS_MAX, MerchantsRequest, Status,
+    EntryResponse, ErrorDetail, LimitDone, LimitRequest, MERCHANTS_MAX, MerchantsRequest, Status,
     SuspendRequest,
 };
 use crate::auth::access::Caller;
 use crate::clock;
 use crate::config::merchants::MerchantSpec;
-use crate::control::{Answer, Control, ControlError};
+use crate::control::{Control, ControlError, PendingReply};
 use crate::engine::Existing;
 use crate::engine::input::AdminCommand;
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::Owner;
 use crate::engine::text::Note;
-use crate::payments::number::words;
+use crate::payments::search_key::tokenize;
 use crate::shared::command::{Command, command, execute};
-use crate::shared::request::{self, Json, Query, Refusal, Routed, invalid, json, mch_id, wait};
+use crate::shared::request::{self, ApiError, ApiResult, Json, Query, invalid, json, mch_id, wait};
 use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 
 /// The most entries of one request that are in flight at once. This bounds how many entries a
 /// payment waits behind.
-const AT_ONCE: usize = 128;
+const IN_FLIGHT_MAX: usize = 128;
 
 /// How a request treats merchants that already exist.
 #[derive(Clone, Copy)]
@@ -36,12 +36,12 @@ struct PutMode {
 
 impl PutMode {
     /// By default, a request replaces whole entries.
-    fn of(query: &Query) -> Result<Self, Refusal> {
+    fn parse(query: &Query) -> Result<Self, ApiError> {
         let keep = query.flag("only_if_absent")?.unwrap_or(false);
         Ok(Self { keep, replace: query.flag("replace")?.unwrap_or(true) })
     }
 
-    fn about(self, spec: &MerchantSpec) -> Existing {
+    fn for_spec(self, spec: &MerchantSpec) -> Existing {
         match self {
             Self { keep: true, .. } => Existing::Kept,
             Self { replace: true, .. } => Existing::Replaced,
@@ -60,7 +60,7 @@ pub(crate) async fn show(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     query: Query,
-) -> Routed {
+) -> ApiResult {
     let id = query.required("mch")?;
     if caller.session.is_some()
         && let Err(elsewhere @ ControlError::NotLeader { .. }) =
@@ -68,23 +68,23 @@ pub(crate) async fn show(
     {
         return Err(elsewhere.into());
     }
-    let mut merchant = named(&id, site.control.merchant_in_use(mch_id(&id)?)).await?;
+    let mut merchant = await_merchant(&id, site.control.merchant_in_use(mch_id(&id)?)).await?;
     for it in &mut merchant.accounts {
-        it.rejections = health::rejections(&site, &it.service, &it.account);
-        it.lacks_v2_key = health::lacks_v2_key(&site, &it.service, &it.account);
+        it.rejections = health::rejections(&site, &it.provider, &it.account);
+        it.lacks_v2_key = health::lacks_v2_key(&site, &it.provider, &it.account);
     }
     Ok(json(&merchant))
 }
 
-pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
-    let given = |key| Ok::<_, Refusal>(query.optional(key)?.filter(|text| !text.is_empty()));
+pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
+    let given = |key| Ok::<_, ApiError>(query.optional(key)?.filter(|text| !text.is_empty()));
     let status = given("status")?.map(|name| serde_json::from_value(name.into())).transpose();
     let status = status.map_err(|_| {
-        Refusal::bad_request("status: expected active, limited, suspended or dormant")
+        ApiError::bad_request("status: expected active, limited, suspended or dormant")
     })?;
     let limit = query.limit().ok().filter(|limit| *limit <= MERCHANTS_MAX);
     let limit = limit
-        .ok_or_else(|| Refusal::bad_request(format!("limit: expected 1 to {MERCHANTS_MAX}")))?;
+        .ok_or_else(|| ApiError::bad_request(format!("limit: expected 1 to {MERCHANTS_MAX}")))?;
     let text = given("q")?.unwrap_or_default().trim().to_owned();
     let exact = query.flag("exact")?.unwrap_or(false);
     let after = given("after")?.as_deref().map(mch_id).transpose()?;
@@ -98,7 +98,7 @@ pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
 
 /// The ID or account in a text such as `商户号：1900 0001`. The digit in `7号店` is neither.
 fn pasted_id(text: &str) -> Option<String> {
-    let id = words(text).ok()?.concat();
+    let id = tokenize(text).ok()?.concat();
     let has_chinese = text.contains(|it| ('\u{4e00}'..='\u{9fff}').contains(&it));
     (id != text && (id.len() > 4 || !has_chinese || text.contains([':', '：']))).then_some(id)
 }
@@ -108,57 +108,65 @@ pub(crate) async fn put(
     Extension(operator): Operator,
     query: Query,
     Json(spec): Json<MerchantSpec>,
-) -> Routed {
-    let put = sealed(&site, PutMode::of(&query)?, &spec)?;
+) -> ApiResult {
+    let put = put_command(&site, PutMode::parse(&query)?, &spec)?;
     command(&site, operator, put).await
 }
 
-fn sealed(context: &Context, wish: PutMode, spec: &MerchantSpec) -> Result<AdminCommand, Refusal> {
+fn put_command(
+    context: &Context,
+    mode: PutMode,
+    spec: &MerchantSpec,
+) -> Result<AdminCommand, ApiError> {
     let merchant = spec.seal(&context.kek).map_err(|problems| invalid(&problems))?;
-    Ok(AdminCommand::PutMerchant { merchant, existing: wish.about(spec) })
+    Ok(AdminCommand::PutMerchant { merchant, existing: mode.for_spec(spec) })
 }
 
-/// Puts many merchants. Each entry succeeds or is refused independently.
+/// Puts many merchants. Each entry succeeds or is rejected independently.
 pub(crate) async fn put_many(
     State(site): Site,
     Extension(operator): Operator,
     query: Query,
     Json(MerchantsRequest { merchants }): Json<MerchantsRequest, { request::LARGE_BODY_MAX }>,
-) -> Routed {
-    let wish = PutMode::of(&query)?;
-    let mut answers = Vec::with_capacity(merchants.len());
+) -> ApiResult {
+    let mode = PutMode::parse(&query)?;
+    let mut responses = Vec::with_capacity(merchants.len());
     let mut open = VecDeque::new();
     for spec in merchants {
-        if open.len() == AT_ONCE
+        if open.len() == IN_FLIGHT_MAX
             && let Some(first) = open.pop_front()
         {
-            answers.push(answer(first).await);
+            responses.push(await_entry(first).await);
         }
-        let command = sealed(&site, wish, &spec);
-        let under_way = command.map(|command| site.control.command(operator, command));
-        open.push_back((spec.id, under_way));
+        let command = put_command(&site, mode, &spec);
+        let pending = command.map(|command| site.control.command(operator, command));
+        open.push_back((spec.id, pending));
     }
     for last in open {
-        answers.push(answer(last).await);
+        responses.push(await_entry(last).await);
     }
-    let done = answers.iter().filter(|answer| answer.done.is_some()).count();
-    site.live.note(&format!("recorded {done} merchants"));
-    Ok(json(&answers))
+    let done = responses.iter().filter(|response| response.done.is_some()).count();
+    site.live.add_event(&format!("recorded {done} merchants"));
+    Ok(json(&responses))
 }
 
-async fn answer((id, under_way): (String, Result<Answer<String>, Refusal>)) -> EntryAnswer {
-    let done = match under_way {
-        Ok(answer) => wait(answer).await,
-        Err(refusal) => Err(refusal),
+async fn await_entry(
+    (id, pending): (String, Result<PendingReply<String>, ApiError>),
+) -> EntryResponse {
+    let done = match pending {
+        Ok(response) => wait(response).await,
+        Err(rejection) => Err(rejection),
     };
     match done {
-        Ok(done) => EntryAnswer { id, done: Some(done), error: None },
-        Err(refusal) => EntryAnswer { id, done: None, error: Some(ErrorDetail::from(refusal)) },
+        Ok(done) => EntryResponse { id, done: Some(done), error: None },
+        Err(rejection) => {
+            EntryResponse { id, done: None, error: Some(ErrorDetail::from(rejection)) }
+        }
     }
 }
 
 impl Command for SuspendRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
+    fn command(self) -> Result<AdminCommand, ApiError> {
         let SuspendRequest { mch, suspended, note } = self;
         let note = match suspended || !note.is_empty() {
             true => request::note(&note)?,
@@ -172,11 +180,11 @@ pub(crate) async fn limit(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<LimitRequest>,
-) -> Routed {
+) -> ApiResult {
     // A follower may not have a merchant that was just created.
     site.control.check_leads(Owner::Merchant(mch_id(&request.mch)?))?;
     let (merchant, now_ms) =
-        (known(&*site.control, &request.mch).await?, clock::now().wall_us / 1000);
+        (get_merchant(&*site.control, &request.mch).await?, clock::now().wall_us / 1000);
     let change = request.parse().map_err(|problems| invalid(&problems))?;
     let (mch_id, until_ms) = (merchant.mch_id, request.end_ms(now_ms));
     let done =
@@ -185,9 +193,10 @@ pub(crate) async fn limit(
     Ok(json(&LimitDone { done, warning }))
 }
 
-/// Only leaders reject requests, so this asks all sites. `/alarms` reports one that is silent.
-pub(crate) async fn limited(State(site): Site) -> Routed {
-    let others = site.neighbours.ask("/status").await.into_iter();
+/// Lists rate-limited merchants from all sites, as only leaders know. `/alarms` reports failed
+/// sites.
+pub(crate) async fn limited(State(site): Site) -> ApiResult {
+    let others = site.neighbours.get_all("/status").await.into_iter();
     let others = others.filter_map(|other| serde_json::from_value::<Status>(other.sample?).ok());
     let all = others.chain([site.control.status()]).flat_map(|it| it.limited_merchants);
     let mut all = Vec::from_iter(all);
@@ -195,16 +204,16 @@ pub(crate) async fn limited(State(site): Site) -> Routed {
     Ok(json(&all))
 }
 
-pub(super) async fn known(control: &dyn Control, id: &str) -> Result<Merchant, Refusal> {
-    named(id, control.merchant(mch_id(id)?)).await
+pub(super) async fn get_merchant(control: &dyn Control, id: &str) -> Result<Merchant, ApiError> {
+    await_merchant(id, control.merchant(mch_id(id)?)).await
 }
 
-/// Waits for an answer about a merchant. "Not found" names the merchant.
-async fn named<T>(id: &str, answer: Answer<T>) -> Result<T, Refusal> {
-    wait(answer).await.map_err(|mut refusal| {
-        if refusal.status == StatusCode::NOT_FOUND {
-            refusal.message = format!("no merchant {id}");
+/// Waits for a response about a merchant, and adds its ID to a "not found" error.
+async fn await_merchant<T>(id: &str, response: PendingReply<T>) -> Result<T, ApiError> {
+    wait(response).await.map_err(|mut rejection| {
+        if rejection.status == StatusCode::NOT_FOUND {
+            rejection.message = format!("no merchant {id}");
         }
-        refusal
+        rejection
     })
 }

@@ -1,30 +1,29 @@
-//! What the risk rules have found, and whether all sites have the same. Tested by
-//! `tests/it/risk.rs`.
+//! Reports the risk rules' findings, and whether all sites have the same rules.
 
-use super::registry::known;
+use super::registry::get_merchant;
 use crate::api::{RiskFinding, RiskReport, RiskStatus};
 use crate::bookkeeper::View;
 use crate::clock;
 use crate::control::ControlError;
 use crate::engine::merchant::Merchant;
 use crate::shared::Site;
-use crate::shared::request::{Query, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Query, json};
 use axum::extract::State;
 use axum::http::StatusCode;
 use std::cmp::Reverse;
 use switch_base::risk::{Mch, Rule};
 
-pub(crate) async fn findings(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn findings(State(site): Site, query: Query) -> ApiResult {
     let (books, limit) = (site.control.books().ok_or_else(no_books)?, query.limit()?);
     let merchant = match query.optional("mch")? {
-        Some(id) => Some(known(&*site.control, &id).await?),
+        Some(id) => Some(get_merchant(&*site.control, &id).await?),
         None => None,
     };
     // Earlier clients reject a whole report that has figures of an unknown kind.
     let with_cards = query.flag("cards")?.unwrap_or(false);
     // The server has one thread, which must not wait for the bookkeeper.
-    let answer = move || json(&report(&books, merchant.as_ref(), limit, with_cards));
-    tokio::task::spawn_blocking(answer).await.map_err(|_| ControlError::Busy.into())
+    let respond = move || json(&report(&books, merchant.as_ref(), limit, with_cards));
+    tokio::task::spawn_blocking(respond).await.map_err(|_| ControlError::Busy.into())
 }
 
 fn report(books: &View, merchant: Option<&Merchant>, limit: usize, with_cards: bool) -> RiskReport {
@@ -42,9 +41,9 @@ fn report(books: &View, merchant: Option<&Merchant>, limit: usize, with_cards: b
     RiskReport { as_of, modes: modes.into(), frozen, findings, more, means }
 }
 
-pub(crate) async fn rules(State(site): Site) -> Routed {
+pub(crate) async fn rules(State(site): Site) -> ApiResult {
     let digest = site.control.status().risk.ok_or_else(no_books)?.digest;
-    let mut others = site.neighbours.ask("/status").await;
+    let mut others = site.neighbours.get_all("/status").await;
     others.retain(|other| {
         !site.witnesses.contains(&other.site.into())
             && other.sample.as_ref().is_some_and(|status| status["risk"]["digest"] != digest)
@@ -52,7 +51,7 @@ pub(crate) async fn rules(State(site): Site) -> Routed {
     Ok(json(&RiskStatus { digest, differs_at: others.iter().map(|other| other.site).collect() }))
 }
 
-fn no_books() -> Refusal {
+fn no_books() -> ApiError {
     let message = "this site applies no risk rules: its configuration has no [books]";
-    Refusal::new(StatusCode::NOT_FOUND, "no_books", message)
+    ApiError::new(StatusCode::NOT_FOUND, "no_books", message)
 }

@@ -1,4 +1,4 @@
-//! Executes merchants' own commands for their codes and stores. An HTTP API server has
+//! Executes merchants' own commands for their collection codes and stores. An HTTP API server has
 //! authenticated the merchant, as for the books.
 //!
 //! Each command is a function of the merchant's settings, which also tell whether it is a retry.
@@ -14,8 +14,8 @@ use crate::control::ControlError;
 use crate::engine::RejectKind;
 use crate::engine::settings::codes::{Code, request_of};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
-use crate::finance::books::asker::Delegate;
-use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::finance::books::scope::Delegate;
+use crate::shared::request::{ApiError, ApiResult, Json, json};
 use crate::shared::{Context, Site, settings};
 use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
@@ -41,7 +41,7 @@ const AGREEMENTS: Rate =
     Rate { interval: Duration::from_millis(200), burst: 60, text: "60 requests, then 5 a second" };
 
 /// A response, and the changes that must commit before it is sent.
-type Plan<T> = Result<(T, Vec<Change>), Refusal>;
+type Plan<T> = Result<(T, Vec<Change>), ApiError>;
 
 struct Rate {
     interval: Duration,
@@ -50,12 +50,12 @@ struct Rate {
 }
 
 impl Rate {
-    /// When an allowance is full again after one more change (GCRA).
-    fn advance(&self, full: Instant, now: Instant) -> Result<Instant, Refusal> {
+    /// Counts one request (GCRA). Takes and returns the time at which the allowance is full again.
+    fn advance(&self, full: Instant, now: Instant) -> Result<Instant, ApiError> {
         let full = full.max(now) + self.interval;
         if full > now + self.interval * self.burst {
             let message = format!("rate limit exceeded: {}", self.text);
-            return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", message));
+            return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", message));
         }
         Ok(full)
     }
@@ -63,11 +63,12 @@ impl Rate {
 
 /// When the two allowances of each recently active merchant are full again.
 #[derive(Default)]
-pub(crate) struct Rates(Mutex<HashMap<MchId, [Instant; 2]>>);
+pub(crate) struct RateLimiter(Mutex<HashMap<MchId, [Instant; 2]>>);
 
-impl Rates {
-    /// Revocations must work after a leak, and creations already bound their number.
-    fn take(&self, mch_id: MchId, revokes: bool, now: Instant) -> Result<(), Refusal> {
+impl RateLimiter {
+    /// Counts a change. Revocations skip the long-term limit: they must work after a leak, and
+    /// creations already bound their number.
+    fn take(&self, mch_id: MchId, revokes: bool, now: Instant) -> Result<(), ApiError> {
         self.update(mch_id, now, [Some(&SHORT_TERM), (!revokes).then_some(&LONG_TERM)])
     }
 
@@ -77,11 +78,11 @@ impl Rates {
         mch_id: MchId,
         cancels: bool,
         now: Instant,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         self.update(mch_id, now, [!cancels, cancels].map(|it| it.then_some(&AGREEMENTS)))
     }
 
-    fn update(&self, mch_id: MchId, now: Instant, by: [Option<&Rate>; 2]) -> Result<(), Refusal> {
+    fn update(&self, mch_id: MchId, now: Instant, by: [Option<&Rate>; 2]) -> Result<(), ApiError> {
         let mut rates = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         rates.retain(|_, full| full.iter().any(|full| *full > now));
         let full = rates.get(&mch_id).copied().unwrap_or([now; 2]);
@@ -95,13 +96,13 @@ impl Rates {
 pub(crate) struct Shop(MchId);
 
 impl FromRequestParts<Arc<Context>> for Shop {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, site: &Arc<Context>) -> Result<Self, Refusal> {
-        let delegate = Delegate::of(parts, site).await?;
-        if !delegate.gateway.front {
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Context>) -> Result<Self, ApiError> {
+        let delegate = Delegate::extract(parts, site).await?;
+        if !delegate.gateway.api_server {
             let message = "this server lacks front = true in [[gateways]]";
-            return Err(Refusal::new(StatusCode::FORBIDDEN, "gateway_not_allowed", message));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, "gateway_not_allowed", message));
         }
         // Another site's copy of the merchant may be outdated.
         site.control.check_leads(Owner::Merchant(delegate.mch_id))?;
@@ -113,11 +114,11 @@ pub(crate) async fn execute(
     State(site): Site,
     Shop(mch_id): Shop,
     Json(command): Json<ShopCommand>,
-) -> Routed {
+) -> ApiResult {
     // The restore may have revived a revoked token.
     if site.control.status().restore.is_some_and(|restore| restore.held) {
         let message = "the service is paused after a restore; retry later";
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message));
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message));
     }
     if let ShopCommand::Agreement(command) = command {
         return super::agreements::execute(&site, mch_id, command).await;
@@ -126,7 +127,7 @@ pub(crate) async fn execute(
     let change = |seen: &Settings| -> Plan<Value> {
         let (response, changes) = plan(&site, mch_id.as_str(), &command, seen)?;
         if !changes.is_empty() {
-            check_room(seen, &changes)?;
+            check_capacity(seen, &changes)?;
             if !std::mem::replace(&mut is_counted, true) {
                 site.shop_rates.take(mch_id, response == revoked(true), Instant::now())?;
             }
@@ -135,12 +136,14 @@ pub(crate) async fn execute(
     };
     let author = ShortText::new(AUTHOR).unwrap_or(ShortText::EMPTY);
     match settings::transact(&site, author, Owner::Merchant(mch_id), change).await {
-        Err(refusal) if refusal.is(RejectKind::Conflict) => Err(ControlError::Busy.into()),
+        Err(rejection) if rejection.has_reason(RejectKind::Conflict) => {
+            Err(ControlError::Busy.into())
+        }
         result => Ok(json(&result?)),
     }
 }
 
-fn check_room(seen: &Settings, changes: &[Change]) -> Result<(), Refusal> {
+fn check_capacity(seen: &Settings, changes: &[Change]) -> Result<(), ApiError> {
     match seen.with(changes).free_bytes() < seen.free_bytes().min(RESERVED_BYTES) {
         true => Err(conflict(
             RejectKind::SettingsFull,
@@ -154,8 +157,8 @@ fn plan(site: &Context, mch: &str, command: &ShopCommand, seen: &Settings) -> Pl
     let unset = || {
         conflict(RejectKind::CheckoutUrl, "the operator must set admin.checkout_url at all sites")
     };
-    let url = &site.checkout_url.as_ref().ok_or_else(unset)?.0;
-    let stores = stores::Stores { kek: &site.kek, url, mch, seen, now_ms: now_ms() };
+    let checkout_url = &site.checkout_url.as_ref().ok_or_else(unset)?.0;
+    let stores = stores::Stores { kek: &site.kek, checkout_url, mch, seen, now_ms: now_ms() };
     let show = |(code, changes): (Code, Vec<Change>)| {
         (serde_json::json!(codes::view(&code, site, mch)), changes)
     };
@@ -176,12 +179,12 @@ fn plan(site: &Context, mch: &str, command: &ShopCommand, seen: &Settings) -> Pl
         ShopCommand::CreateStore { name } => stores.issue(name, None)?,
         ShopCommand::ResetStore { name, issued_ms } => stores.issue(name, Some(*issued_ms))?,
         ShopCommand::RevokeStore { name, issued_ms } => stores.revoke(name, *issued_ms)?,
-        ShopCommand::Agreement(_) => return Err(Refusal::bad_request("not a setting")),
+        ShopCommand::Agreement(_) => return Err(ApiError::bad_request("not a setting")),
     })
 }
 
 /// The code that an earlier copy of the request created.
-fn created_by(seen: &Settings, request: &str) -> Result<Option<Code>, Refusal> {
+fn created_by(seen: &Settings, request: &str) -> Result<Option<Code>, ApiError> {
     let known = seen.of(Kind::Code).find(|setting| request_of(*setting) == request);
     known
         .map(|it| {
@@ -193,11 +196,11 @@ fn created_by(seen: &Settings, request: &str) -> Result<Option<Code>, Refusal> {
 
 fn create_code(seen: &Settings, request_id: &str, terms: &CreateCodeRequest) -> Plan<Code> {
     if OutTradeNo::parse(request_id.as_bytes()).is_err() {
-        return Err(Refusal::bad_request("request_id: expected 1 to 32 of 0-9 A-Z a-z _ - | *"));
+        return Err(ApiError::bad_request("request_id: expected 1 to 32 of 0-9 A-Z a-z _ - | *"));
     }
     let code = Code { request: request_id.to_owned(), ..codes::generate(terms)? };
     match created_by(seen, request_id)? {
-        Some(known) if codes::are_alike(&known, &code) => Ok((known, Vec::new())),
+        Some(known) if codes::same_terms(&known, &code) => Ok((known, Vec::new())),
         Some(known) => Err(reused(&format!(
             "code {} was created with this request_id and different parameters",
             known.id()
@@ -226,6 +229,6 @@ fn revoked(existed: bool) -> Value {
     serde_json::json!({ "existed": existed })
 }
 
-fn reused(message: &str) -> Refusal {
-    Refusal::new(StatusCode::CONFLICT, "idempotency_conflict", message)
+fn reused(message: &str) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "idempotency_conflict", message)
 }

@@ -5,7 +5,7 @@ use crate::auth::session::now_ms;
 use crate::engine::RejectKind;
 use crate::engine::settings::stores::{self, Command, Error};
 use crate::engine::settings::{Owner, Settings};
-use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, wait};
+use crate::shared::request::{ApiError, ApiResult, Json, Query, json, mch_id, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -13,7 +13,7 @@ use protocol::id::ShortText;
 use switch_base::merchants::StoreSecret;
 use switch_base::qr;
 
-pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let settings = settings::read_at_leader(&site, owner).await?;
     let all = Vec::from_iter(stores::list(&settings).map(|store| MerchantStore {
@@ -24,7 +24,7 @@ pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
     Ok(json(&all))
 }
 
-pub(crate) async fn find(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn find(State(site): Site, query: Query) -> ApiResult {
     let text = query.required("q")?.trim().to_owned();
     Ok(json(&wait(site.control.find_stores(text, query.limit()?)).await?))
 }
@@ -33,7 +33,7 @@ pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<StoreRequest>,
-) -> Routed {
+) -> ApiResult {
     let (page, hash) = new_page(&site, &request, "created")?;
     commit(&site, operator, &request.mch, Command::Create { name: &page.name, hash }).await?;
     Ok(json(&page))
@@ -43,7 +43,7 @@ pub(crate) async fn reset(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<StoreRequest>,
-) -> Routed {
+) -> ApiResult {
     let (page, hash) = new_page(&site, &request, "reset")?;
     commit(&site, operator, &request.mch, Command::Reset { name: &page.name, hash }).await?;
     Ok(json(&page))
@@ -53,22 +53,22 @@ pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
     Json(StoreRequest { mch, name }): Json<StoreRequest>,
-) -> Routed {
+) -> ApiResult {
     let name = name.trim();
     commit(&site, operator, &mch, Command::Remove { name }).await?;
     Ok(json(&Done { done: format!("store {name} of merchant {mch} removed") }))
 }
 
-/// A new page and the hash of its secret. It precedes the change, because a secret that could not
-/// be shown would be lost.
+/// Creates a store page's URL and the hash of its secret. This precedes the change, because a
+/// secret that could not be shown would be lost.
 fn new_page(
     site: &Context,
     request: &StoreRequest,
     verb: &str,
-) -> Result<(StorePage, [u8; 32]), Refusal> {
+) -> Result<(StorePage, [u8; 32]), ApiError> {
     let (mch, name) = (mch_id(&request.mch)?, request.name.trim().to_owned());
     let secret = StoreSecret::generate().ok_or_else(|| {
-        Refusal::new(
+        ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal",
             "the random number generator failed",
@@ -77,7 +77,7 @@ fn new_page(
     let url = site.checkout_url.as_ref().map(|origin| secret.url(&origin.0, mch.as_str()));
     let svg = url.as_deref().and_then(card);
     let (url, svg) = url.zip(svg).ok_or_else(|| {
-        Refusal::from(
+        ApiError::from(
             RejectKind::CheckoutUrl.because("stores need admin.checkout_url at all sites"),
         )
     })?;
@@ -85,7 +85,7 @@ fn new_page(
     Ok((StorePage { done, name, url, svg }, secret.hash()))
 }
 
-/// The caption keeps staff from displaying it in place of a collection code.
+/// Renders the URL as a QR code. The caption warns staff not to display it as a collection code.
 fn card(url: &str) -> Option<String> {
     let code = qr::for_screen(url)?;
     Some(format!(
@@ -105,18 +105,18 @@ async fn commit(
     operator: ShortText,
     mch: &str,
     command: Command<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let owner = Owner::Merchant(mch_id(mch)?);
     let change = |settings: &Settings| command.changes(settings, now_ms()).map_err(rejection);
     settings::update(site, [operator, ShortText::EMPTY], owner, change).await
 }
 
-pub(super) fn rejection(error: Error) -> Refusal {
+pub(super) fn rejection(error: Error) -> ApiError {
     let (status, code) = match error {
         Error::InvalidName => (StatusCode::BAD_REQUEST, "bad_request"),
         Error::NotFound => (StatusCode::NOT_FOUND, "not_found"),
         Error::Exists => return RejectKind::StoreExists.because(error.to_string()).into(),
         Error::TooMany => return RejectKind::SettingsFull.because(error.to_string()).into(),
     };
-    Refusal::new(status, code, error.to_string())
+    ApiError::new(status, code, error.to_string())
 }

@@ -3,7 +3,7 @@
 use crate::api::{Done, RevokeRequest, TokenCreated, TokenRequest, TokenView};
 use crate::auth::session::now_ms;
 use crate::engine::settings::{Change, Kind, Owner, Setting, Settings};
-use crate::shared::request::{self, Json, Query, Refusal, Routed, json, mch_id};
+use crate::shared::request::{self, ApiError, ApiResult, Json, Query, json, mch_id};
 use crate::shared::{Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -11,31 +11,31 @@ use protocol::id::ShortText;
 use serde::{Deserialize, Serialize};
 use switch_base::merchants::token::ApiToken;
 
-/// Each request compares its token with all of its merchant's.
+/// The maximum number of tokens per merchant. Each request is compared with all of them.
 const TOKENS_MAX: usize = 8;
 
 /// The value of a token's setting, as JSON. Its name is the ID, and its secret the hash.
 #[derive(Default, Serialize, Deserialize)]
-struct Stored {
+struct TokenInfo {
     label: String,
     created_by: String,
     created_ms: u64,
 }
 
 /// A new token, and the change that makes it valid.
-pub(super) fn generate(operator: ShortText, label: &str) -> Result<(ApiToken, Change), Refusal> {
+pub(super) fn generate(operator: ShortText, label: &str) -> Result<(ApiToken, Change), ApiError> {
     let label = request::label("label", label)?.to_owned();
-    let stored = Stored { label, created_by: operator.to_string(), created_ms: now_ms() };
+    let stored = TokenInfo { label, created_by: operator.to_string(), created_ms: now_ms() };
     let token = ApiToken::generate().map_err(|error| {
-        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string())
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string())
     })?;
-    // Texts and numbers always serialise.
+    // Strings and numbers always serialise.
     let value = serde_json::to_string(&stored).unwrap_or_default();
     let change = Change::set(Kind::Token, &token.id(), &value, &token.sha256());
     Ok((token, change))
 }
 
-pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let settings = settings::read_at_leader(&site, owner).await?;
     let mut tokens: Vec<_> = settings.of(Kind::Token).map(view).collect();
@@ -45,7 +45,7 @@ pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
 
 /// A token whose description is unreadable is still valid, so it must be listed.
 fn view(setting: Setting<'_>) -> TokenView {
-    let Stored { label, created_by, created_ms } =
+    let TokenInfo { label, created_by, created_ms } =
         serde_json::from_str(setting.value).unwrap_or_default();
     TokenView { id: setting.name.to_owned(), label, created_by, created_ms }
 }
@@ -54,13 +54,13 @@ pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(TokenRequest { mch, label }): Json<TokenRequest>,
-) -> Routed {
+) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&mch)?);
     let (token, change) = generate(operator, &label)?;
     let add = |settings: &Settings| {
         if settings.of(Kind::Token).count() >= TOKENS_MAX {
             let message = format!("a merchant has at most {TOKENS_MAX} tokens: revoke one first");
-            return Err(Refusal::new(StatusCode::CONFLICT, "too_many_tokens", message));
+            return Err(ApiError::new(StatusCode::CONFLICT, "too_many_tokens", message));
         }
         Ok(vec![change.clone()])
     };
@@ -73,14 +73,14 @@ pub(crate) async fn revoke(
     State(site): Site,
     Extension(operator): Operator,
     Json(RevokeRequest { mch, id }): Json<RevokeRequest>,
-) -> Routed {
+) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&mch)?);
     // Whoever finds a leaked token does not know its ID.
     let id = ApiToken::parse(&id).map_or(id, |token| token.id());
     let remove = |settings: &Settings| {
         if settings.get(Kind::Token, &id).is_none() {
             let message = format!("merchant {mch} has no such token");
-            return Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", message));
+            return Err(ApiError::new(StatusCode::NOT_FOUND, "not_found", message));
         }
         Ok(vec![Change::remove(Kind::Token, &id)])
     };

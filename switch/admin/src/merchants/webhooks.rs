@@ -9,7 +9,7 @@ use crate::clock;
 use crate::config::webhooks::{SECRET_PREFIX, WebhookUrl};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::secret::Secret;
-use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, wait};
+use crate::shared::request::{ApiError, ApiResult, Json, Query, json, mch_id, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -27,7 +27,7 @@ pub(super) fn first_setting(
     site: &Context,
     mch_id: &MchId,
     url: &str,
-) -> Result<(Change, String), Refusal> {
+) -> Result<(Change, String), ApiError> {
     let (key, secret) = new_key()?;
     let endpoint = Endpoint { url, key, old_key: [0; 32], old_until_ms: 0 };
     Ok((setting(site, mch_id, &endpoint)?, secret))
@@ -37,7 +37,7 @@ pub(crate) async fn show(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     query: Query,
-) -> Routed {
+) -> ApiResult {
     let id = mch_id(&query.required("mch")?)?;
     let stored =
         unwrapped(&site, &id, &settings::read_at_leader(&site, Owner::Merchant(id)).await?)?;
@@ -60,12 +60,12 @@ fn visible_url(url: &str, role: Option<StaffRole>) -> String {
     }
 }
 
-/// A new URL keeps the secrets.
+/// Sets the webhook's URL. An existing webhook keeps its secrets.
 pub(crate) async fn set(
     State(site): Site,
     Extension(operator): Operator,
     Json(WebhookSetRequest { mch, url }): Json<WebhookSetRequest>,
-) -> Routed {
+) -> ApiResult {
     let (id, parsed, mut webhook_secret) = (mch_id(&mch)?, parse_url(&url)?, None);
     update(&site, operator, id, |now| {
         let stored = unwrapped(&site, &id, now)?;
@@ -89,12 +89,12 @@ pub(crate) async fn rotate(
     State(site): Site,
     Extension(operator): Operator,
     Json(WebhookOfRequest { mch }): Json<WebhookOfRequest>,
-) -> Routed {
+) -> ApiResult {
     let (id, (key, secret)) = (mch_id(&mch)?, new_key()?);
     update(&site, operator, id, |now| {
         let stored = unwrapped(&site, &id, now)?;
         let old = endpoint_of(stored.as_ref()).ok_or_else(|| {
-            Refusal::new(StatusCode::NOT_FOUND, "not_found", format!("{id} has no stored webhook"))
+            ApiError::new(StatusCode::NOT_FOUND, "not_found", format!("{id} has no stored webhook"))
         })?;
         let old_until_ms = now_ms() + OVERLAP_MS;
         setting(&site, &id, &Endpoint { url: old.url, key, old_key: old.key, old_until_ms })
@@ -108,7 +108,7 @@ pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
     Json(WebhookOfRequest { mch }): Json<WebhookOfRequest>,
-) -> Routed {
+) -> ApiResult {
     let id = mch_id(&mch)?;
     update(&site, operator, id, |_| Ok(Change::remove(Kind::Webhook, ""))).await?;
     Ok(json(&WebhookChanged {
@@ -121,27 +121,27 @@ async fn update(
     site: &Context,
     operator: ShortText,
     id: MchId,
-    mut change: impl FnMut(&Settings) -> Result<Change, Refusal>,
-) -> Result<(), Refusal> {
+    mut change: impl FnMut(&Settings) -> Result<Change, ApiError>,
+) -> Result<(), ApiError> {
     let (operators, owner) = ([operator, ShortText::EMPTY], Owner::Merchant(id));
     settings::update(site, operators, owner, |now| Ok(vec![change(now)?])).await
 }
 
 /// The errors do not quote the URL.
-fn parse_url(text: &str) -> Result<WebhookUrl, Refusal> {
+fn parse_url(text: &str) -> Result<WebhookUrl, ApiError> {
     if text.len() > Endpoint::URL_MAX || !text.is_ascii() {
         let most = Endpoint::URL_MAX;
-        return Err(Refusal::bad_request(format!("url: at most {most} ASCII characters")));
+        return Err(ApiError::bad_request(format!("url: at most {most} ASCII characters")));
     }
-    let url = text.parse::<WebhookUrl>().map_err(Refusal::bad_request)?;
+    let url = text.parse::<WebhookUrl>().map_err(ApiError::bad_request)?;
     let has_port = Some(url.authority()) != url.0.host();
     if ServerName::try_from(url.host()).is_err() || has_port && url.0.port_u16().unwrap_or(0) == 0 {
-        return Err(Refusal::bad_request("url: invalid host or port"));
+        return Err(ApiError::bad_request("url: invalid host or port"));
     }
     Ok(url)
 }
 
-fn setting(site: &Context, id: &MchId, endpoint: &Endpoint<'_>) -> Result<Change, Refusal> {
+fn setting(site: &Context, id: &MchId, endpoint: &Endpoint<'_>) -> Result<Change, ApiError> {
     let origin = parse_url(endpoint.url)?.origin();
     let mut content = Vec::new();
     endpoint.write_content(&mut content);
@@ -149,7 +149,7 @@ fn setting(site: &Context, id: &MchId, endpoint: &Endpoint<'_>) -> Result<Change
     Ok(Change::set(Kind::Webhook, "", &origin, &wrapped.map_err(internal)?))
 }
 
-fn unwrapped(site: &Context, id: &MchId, settings: &Settings) -> Result<Option<Secret>, Refusal> {
+fn unwrapped(site: &Context, id: &MchId, settings: &Settings) -> Result<Option<Secret>, ApiError> {
     let stored = settings.get(Kind::Webhook, "");
     stored.map(|it| site.kek.unwrap_setting(id, &it)).transpose().map_err(internal)
 }
@@ -159,14 +159,14 @@ fn endpoint_of(stored: Option<&Secret>) -> Option<Endpoint<'_>> {
 }
 
 /// A signing key, and its text for Standard Webhooks libraries.
-fn new_key() -> Result<([u8; 32], String), Refusal> {
+fn new_key() -> Result<([u8; 32], String), ApiError> {
     let mut key = [0; 32];
     aws_lc_rs::rand::fill(&mut key).map_err(internal)?;
     Ok((key, format!("{SECRET_PREFIX}{}", BASE64.encode(&key))))
 }
 
-fn internal(error: impl std::fmt::Display) -> Refusal {
-    Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", format!("webhook secret: {error}"))
+fn internal(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", format!("webhook secret: {error}"))
 }
 
 fn now_ms() -> u64 {

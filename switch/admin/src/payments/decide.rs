@@ -1,18 +1,17 @@
-//! Handlers that take two operators' decision about money to the log, and that list the payments in
-//! doubt.
+//! Handlers that list the payments in doubt, and commit two operators' manual decision on one.
 
-use super::decisions::{DecisionTarget, Objection, Proposals, Verdict};
-use crate::api::{AskRequest, DecideRequest, Done, InDoubt, Proposed, StaffRole};
+use super::decisions::{DecisionTarget, ProposalError, Proposals, Submission};
+use crate::api::{DecideRequest, Done, InDoubt, Proposed, QueryChannelRequest, StaffRole};
 use crate::auth::access::Caller;
 use crate::clock;
 use crate::engine::input::{AdminCommand, Ruling};
 use crate::engine::settings::Owner;
 use crate::engine::text::Note;
-use crate::shared::approvals::{Moment, PROPOSAL_LIFE};
+use crate::shared::approvals::{PROPOSAL_TTL, Validity};
 use crate::shared::command::{command, done};
 use crate::shared::lists::collect;
 use crate::shared::request::{
-    Json, Query, Refusal, Routed, json, mch_id, note, out_refund_no, out_trade_no, wait,
+    ApiError, ApiResult, Json, Query, json, mch_id, note, out_refund_no, out_trade_no, wait,
 };
 use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
@@ -25,82 +24,84 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// Handles one operator's decision. The first decision is validated too, so that no second operator
-/// is asked to confirm a decision that would be refused.
+/// is asked to confirm a decision that would be rejected.
 pub(crate) async fn decide(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<DecideRequest>,
-) -> Routed {
-    let Weighed { matter, word, note, outlook } = weigh(&site, operator, &request).await?;
-    let verdict = proposals(&site).say((matter, word), &outlook, (operator, note), Instant::now());
+) -> ApiResult {
+    let Preview { target, decision, note, effect } = preview(&site, operator, &request).await?;
+    let verdict =
+        proposals(&site).submit((target, decision), &effect, (operator, note), Instant::now());
     match verdict? {
-        Verdict::Agreed { first, note: first_note } => {
-            let decided = decided(matter, word, operator, [first_note, note]);
-            command(&site, first, decided).await
+        Submission::Agreed { first, note: first_note } => {
+            let agreed = decide_command(target, decision, operator, [first_note, note]);
+            command(&site, first, agreed).await
         }
-        Verdict::Proposed => {
-            let minutes = PROPOSAL_LIFE.as_secs() / 60;
+        Submission::Proposed => {
+            let minutes = PROPOSAL_TTL.as_secs() / 60;
             // Consoles up to 0.3.0 recognise a proposal by its first two words.
             let done = format!(
-                "proposed by {operator}: {outlook}. Another operator must send the same decision within {minutes} minutes"
+                "proposed by {operator}: {effect}. Another operator must send the same decision within {minutes} minutes"
             );
             Ok((StatusCode::ACCEPTED, json(&Done { done })).into_response())
         }
     }
 }
 
-/// Refuses what [`decide`] would refuse, and else tells the decision's effect. It proposes and
-/// decides nothing. A session does not learn here whether another operator has chosen otherwise.
+/// Validates a decision as [`decide`] would, and returns its effect without proposing it. A session
+/// does not learn here whether another operator has chosen differently.
 pub(crate) async fn check(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     Extension(operator): Operator,
     Json(request): Json<DecideRequest>,
-) -> Routed {
-    let Weighed { matter, word, outlook, .. } = weigh(&site, operator, &request).await?;
+) -> ApiResult {
+    let Preview { target, decision, effect, .. } = preview(&site, operator, &request).await?;
     if caller.session.is_none() {
-        proposals(&site).check((matter, word), operator, Instant::now())?;
+        proposals(&site).check((target, decision), operator, Instant::now())?;
     }
-    Ok(json(&Done { done: outlook }))
+    Ok(json(&Done { done: effect }))
 }
 
 /// A decision that the shard's leader would accept.
-struct Weighed {
-    matter: DecisionTarget,
-    word: Ruling,
+struct Preview {
+    target: DecisionTarget,
+    decision: Ruling,
     note: Note,
     /// The effect that it would have.
-    outlook: String,
+    effect: String,
 }
 
-async fn weigh(
+async fn preview(
     site: &Context,
     operator: ShortText,
     request: &DecideRequest,
-) -> Result<Weighed, Refusal> {
-    let matter = DecisionTarget {
+) -> Result<Preview, ApiError> {
+    let target = DecisionTarget {
         mch_id: mch_id(&request.mch)?,
         out_trade_no: out_trade_no(&request.out_trade_no)?,
         out_refund_no: request.out_refund_no.as_deref().map(out_refund_no).transpose()?,
     };
-    let (word, note) = (word(request)?, note(&request.note)?);
+    let (decision, note) = (parse_decision(request)?, note(&request.note)?);
     // Proposals are local to a site, so both operators must send theirs to the shard's leader.
-    site.control.check_leads(Owner::Merchant(matter.mch_id))?;
-    let outlook = wait(site.control.command(operator, weighed(matter, word, note))).await?;
-    let moment = Moment::at(site);
-    proposals(site).review(&matter, |first| moment.counts(first.operator, first.expires));
-    Ok(Weighed { matter, word, note, outlook })
+    site.control.check_leads(Owner::Merchant(target.mch_id))?;
+    let effect =
+        wait(site.control.command(operator, preview_command(target, decision, note))).await?;
+    let approval = Validity::current(site);
+    proposals(site).drop_invalid(&target, |first| approval.is_valid(first.operator, first.expires));
+    Ok(Preview { target, decision, note, effect })
 }
 
-impl From<Objection> for Refusal {
-    fn from(objection: Objection) -> Self {
+impl From<ProposalError> for ApiError {
+    fn from(objection: ProposalError) -> Self {
         match objection {
-            Objection::Contradicted { first, word } => Self::new(
+            ProposalError::Contradicted { first, decision } => Self::new(
                 StatusCode::CONFLICT,
                 "contradicted",
-                format!("{first} proposed {word}; {first} can replace that by deciding again"),
+                format!("{first} proposed {decision}; {first} can replace that by deciding again"),
             ),
-            Objection::Full => Self::new(
+            ProposalError::Full => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "busy",
                 "too many open proposals: confirm some, or wait until they expire",
@@ -114,32 +115,32 @@ fn proposals(context: &Context) -> MutexGuard<'_, Proposals> {
     context.proposals.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn weighed(matter: DecisionTarget, word: Ruling, note: Note) -> AdminCommand {
-    let DecisionTarget { mch_id, out_trade_no, out_refund_no } = matter;
-    AdminCommand::PreviewDecision { mch_id, out_trade_no, out_refund_no, ruling: word, note }
+fn preview_command(target: DecisionTarget, decision: Ruling, note: Note) -> AdminCommand {
+    let DecisionTarget { mch_id, out_trade_no, out_refund_no } = target;
+    AdminCommand::PreviewDecision { mch_id, out_trade_no, out_refund_no, ruling: decision, note }
 }
 
-fn decided(
-    matter: DecisionTarget,
-    word: Ruling,
+fn decide_command(
+    target: DecisionTarget,
+    decision: Ruling,
     second: ShortText,
     notes: [Note; 2],
 ) -> AdminCommand {
-    let DecisionTarget { mch_id, out_trade_no, out_refund_no } = matter;
+    let DecisionTarget { mch_id, out_trade_no, out_refund_no } = target;
     AdminCommand::Decide {
         mch_id,
         out_trade_no,
         out_refund_no,
-        ruling: word,
+        ruling: decision,
         second,
         notes: Box::new(notes),
     }
 }
 
-fn word(request: &DecideRequest) -> Result<Ruling, Refusal> {
+fn parse_decision(request: &DecideRequest) -> Result<Ruling, ApiError> {
     let amount = request.amount.map(|minor| {
         Amount::new(minor).ok_or_else(|| {
-            Refusal::bad_request(format!("amount: 1 to {} minor units", Amount::MAX))
+            ApiError::bad_request(format!("amount: 1 to {} minor units", Amount::MAX))
         })
     });
     match (request.success, request.give_back, amount.transpose()?) {
@@ -147,7 +148,7 @@ fn word(request: &DecideRequest) -> Result<Ruling, Refusal> {
         (true, true, amount) => Ok(Ruling::Refund(amount)),
         (false, false, None) => Ok(Ruling::NotMoved),
         (false, ..) => {
-            Err(Refusal::bad_request("success: must be true if amount or give_back is set"))
+            Err(ApiError::bad_request("success: must be true if amount or give_back is set"))
         }
     }
 }
@@ -156,10 +157,10 @@ pub(crate) async fn cluster_in_doubt(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     query: Query,
-) -> Routed {
+) -> ApiResult {
     let own = |shards, limit| with_proposals(&site, Some(shards), limit);
     let mut list = collect(&site, ("/v1/in-doubt", None), query.limit()?, own).await?;
-    veil(&caller, &mut list.items);
+    hide_proposals(&caller, &mut list.items);
     Ok(json(&list))
 }
 
@@ -167,39 +168,39 @@ pub(crate) async fn in_doubt(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     query: Query,
-) -> Routed {
+) -> ApiResult {
     let mut list = with_proposals(&site, query.shards()?, query.limit()?).await?;
-    veil(&caller, &mut list);
+    hide_proposals(&caller, &mut list);
     Ok(json(&list))
 }
 
-pub(crate) async fn ask(
+pub(crate) async fn query_channel(
     State(site): Site,
     Extension(operator): Operator,
-    Json(AskRequest { channel }): Json<AskRequest>,
-) -> Routed {
-    done(site.control.ask_channel(operator, channel)).await
+    Json(QueryChannelRequest { channel }): Json<QueryChannelRequest>,
+) -> ApiResult {
+    done(site.control.query_channel(operator, channel)).await
 }
 
-/// The payments and refunds in doubt, each with its open proposal. An answer needs [`veil`].
+/// Lists what is in doubt, with the open proposals. Apply [`hide_proposals`] before responding.
 async fn with_proposals(
     site: &Context,
     only: Option<BTreeSet<u16>>,
     limit: usize,
-) -> Result<Vec<InDoubt>, Refusal> {
+) -> Result<Vec<InDoubt>, ApiError> {
     let mut list = wait(site.control.in_doubt(only, limit)).await?;
-    let (moment, proposals, now) = (Moment::at(site), proposals(site), Instant::now());
+    let (approval, proposals, now) = (Validity::current(site), proposals(site), Instant::now());
     for item in &mut list {
-        item.proposed = target_of(item).and_then(|matter| {
-            // A proposal without a refund number also decides a refund that undoes the payment.
-            let payment = DecisionTarget { out_refund_no: None, ..matter };
+        item.proposed = target_of(item).and_then(|target| {
+            // A proposal without a refund ID also decides a refund that undoes the payment.
+            let payment = DecisionTarget { out_refund_no: None, ..target };
             let proposal =
-                proposals.about(&matter, now).or_else(|| proposals.about(&payment, now))?;
-            moment.counts(proposal.operator, proposal.expires).then_some(())?;
+                proposals.find(&target, now).or_else(|| proposals.find(&payment, now))?;
+            approval.is_valid(proposal.operator, proposal.expires).then_some(())?;
             let left_ms = proposal.expires.duration_since(now).as_millis() as u64;
             Some(Proposed {
                 operator: proposal.operator.to_string(),
-                word: proposal.word.to_string(),
+                decision: proposal.decision.to_string(),
                 note: proposal.note.to_string(),
                 until_ms: clock::now().wall_us / 1000 + left_ms,
                 disputed_by: proposal.disputed_by.iter().map(ToString::to_string).collect(),
@@ -210,14 +211,14 @@ async fn with_proposals(
 }
 
 /// Hides what others have proposed from a session, until its operator has made a choice too.
-/// Whoever sees the first choice tends to repeat it, and then only two eyes have looked.
-fn veil(caller: &Caller, items: &mut [InDoubt]) {
+/// Whoever sees the first choice tends to repeat it, which defeats the four-eyes rule.
+fn hide_proposals(caller: &Caller, items: &mut [InDoubt]) {
     let (name, is_operator) =
         (&caller.identity.name, caller.rights.role == Some(StaffRole::Operator));
     for proposed in items.iter_mut().filter_map(|item| item.proposed.as_mut()) {
         let has_chosen = proposed.operator == *name || proposed.disputed_by.contains(name);
         if caller.session.is_some() && !(is_operator && has_chosen) {
-            proposed.word.clear();
+            proposed.decision.clear();
             proposed.note.clear();
         }
     }

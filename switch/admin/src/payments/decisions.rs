@@ -6,7 +6,7 @@
 
 use crate::engine::input::Ruling;
 use crate::engine::text::Note;
-use crate::shared::approvals::PROPOSAL_LIFE;
+use crate::shared::approvals::PROPOSAL_TTL;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
 use std::collections::HashMap;
 use std::time::Instant;
@@ -21,7 +21,7 @@ pub(super) struct DecisionTarget {
 
 /// The result of submitting an operator's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Submission {
     /// Stored as a proposal. Another operator must send the same decision.
     Proposed,
     /// The decision confirms another operator's proposal, so the caller executes it.
@@ -33,15 +33,15 @@ pub(super) enum Verdict {
     },
 }
 
-/// Why an operator's decision is not taken.
+/// Why an operator's decision is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Objection {
+pub(super) enum ProposalError {
     /// The other operator proposed something else.
     Contradicted {
         /// The operator who made the proposal.
         first: ShortText,
         /// The proposed decision.
-        word: Ruling,
+        decision: Ruling,
     },
     /// Too many open proposals.
     Full,
@@ -49,9 +49,9 @@ pub(super) enum Objection {
 
 /// A decision that one operator has made.
 pub(super) struct Proposal {
-    pub(super) word: Ruling,
+    pub(super) decision: Ruling,
     /// The predicted effect that the operator was shown.
-    outlook: String,
+    effect: String,
     pub(super) operator: ShortText,
     pub(super) note: Note,
     pub(super) expires: Instant,
@@ -63,75 +63,82 @@ pub(super) struct Proposal {
 #[derive(Default)]
 pub(crate) struct Proposals(HashMap<DecisionTarget, Proposal>);
 
-/// As many as `in-doubt` can list.
+/// The maximum number of proposals: as many as `in-doubt` can list.
 const PROPOSALS_MAX: usize = 10_000;
 const DISPUTED_BY_MAX: usize = 8;
 
 impl Proposals {
     /// The unexpired proposal for a payment or refund.
-    pub(super) fn about(&self, matter: &DecisionTarget, now: Instant) -> Option<&Proposal> {
-        self.0.get(matter).filter(|proposal| proposal.expires > now)
+    pub(super) fn find(&self, target: &DecisionTarget, now: Instant) -> Option<&Proposal> {
+        self.0.get(target).filter(|proposal| proposal.expires > now)
     }
 
-    /// Drops the proposal for a payment or refund unless its author still counts.
-    pub(super) fn review(&mut self, matter: &DecisionTarget, counts: impl Fn(&Proposal) -> bool) {
-        if self.0.get(matter).is_some_and(|proposal| !counts(proposal)) {
-            self.0.remove(matter);
+    /// Drops the proposal for a payment or refund unless it is still valid.
+    pub(super) fn drop_invalid(
+        &mut self,
+        target: &DecisionTarget,
+        is_valid: impl Fn(&Proposal) -> bool,
+    ) {
+        if self.0.get(target).is_some_and(|proposal| !is_valid(proposal)) {
+            self.0.remove(target);
         }
     }
 
-    /// Checks that an operator's decision would be taken.
+    /// Checks that an operator's decision would be accepted.
     pub(super) fn check(
         &mut self,
-        (matter, word): (DecisionTarget, Ruling),
+        (target, decision): (DecisionTarget, Ruling),
         operator: ShortText,
         now: Instant,
-    ) -> Result<(), Objection> {
-        if let Some(known) = self.about(&matter, now)
+    ) -> Result<(), ProposalError> {
+        if let Some(known) = self.find(&target, now)
             && known.operator != operator
-            && known.word != word
+            && known.decision != decision
         {
-            return Err(Objection::Contradicted { first: known.operator, word: known.word });
+            return Err(ProposalError::Contradicted {
+                first: known.operator,
+                decision: known.decision,
+            });
         }
         if self.0.len() >= PROPOSALS_MAX {
             self.0.retain(|_, proposal| proposal.expires > now);
         }
-        if self.0.len() >= PROPOSALS_MAX && !self.0.contains_key(&matter) {
-            return Err(Objection::Full);
+        if self.0.len() >= PROPOSALS_MAX && !self.0.contains_key(&target) {
+            return Err(ProposalError::Full);
         }
         Ok(())
     }
 
     /// Submits an operator's decision. Two decisions agree only if both operators were shown the
     /// same effect. If the channel has since reported another amount, the second is a new proposal.
-    pub(super) fn say(
+    pub(super) fn submit(
         &mut self,
-        (matter, word): (DecisionTarget, Ruling),
-        outlook: &str,
+        (target, decision): (DecisionTarget, Ruling),
+        effect: &str,
         (operator, note): (ShortText, Note),
         now: Instant,
-    ) -> Result<Verdict, Objection> {
-        let checked = self.check((matter, word), operator, now);
-        if let (Err(Objection::Contradicted { .. }), Some(known)) =
-            (checked, self.0.get_mut(&matter))
+    ) -> Result<Submission, ProposalError> {
+        let checked = self.check((target, decision), operator, now);
+        if let (Err(ProposalError::Contradicted { .. }), Some(known)) =
+            (checked, self.0.get_mut(&target))
             && !known.disputed_by.contains(&operator)
             && known.disputed_by.len() < DISPUTED_BY_MAX
         {
             known.disputed_by.push(operator);
         }
         checked?;
-        if let Some(known) = self.about(&matter, now)
+        if let Some(known) = self.find(&target, now)
             && known.operator != operator
-            && known.outlook == outlook
+            && known.effect == effect
         {
             let (first, note) = (known.operator, known.note);
-            self.0.remove(&matter);
-            return Ok(Verdict::Agreed { first, note });
+            self.0.remove(&target);
+            return Ok(Submission::Agreed { first, note });
         }
-        let (outlook, expires) = (outlook.to_owned(), now + PROPOSAL_LIFE);
+        let (effect, expires) = (effect.to_owned(), now + PROPOSAL_TTL);
         let disputed_by = Vec::new();
-        self.0.insert(matter, Proposal { word, outlook, operator, note, expires, disputed_by });
-        Ok(Verdict::Proposed)
+        self.0.insert(target, Proposal { decision, effect, operator, note, expires, disputed_by });
+        Ok(Submission::Proposed)
     }
 }
 
@@ -142,13 +149,13 @@ mod tests {
 
     const MOVED: Ruling = Ruling::Moved(None);
 
-    fn decision(number: &str, word: Ruling) -> (DecisionTarget, Ruling) {
-        let matter = DecisionTarget {
+    fn on_order(id: &str, decision: Ruling) -> (DecisionTarget, Ruling) {
+        let target = DecisionTarget {
             mch_id: MchId::parse(b"M1").unwrap(),
-            out_trade_no: OutTradeNo::parse(number.as_bytes()).unwrap(),
+            out_trade_no: OutTradeNo::parse(id.as_bytes()).unwrap(),
             out_refund_no: None,
         };
-        (matter, word)
+        (target, decision)
     }
 
     fn text(text: &str) -> ShortText {
@@ -156,50 +163,54 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_two_who_say_the_same() {
+    fn two_operators_must_send_the_same_decision() {
         let (mut proposals, now) = (Proposals::default(), Instant::now());
         let (ann, lee) = (text("ann"), text("lee"));
-        let mut say = |number, word, who, note| {
-            proposals.say(decision(number, word), "PAID", (who, Note::parse(note).unwrap()), now)
+        let mut submit = |id, decision, who, note| {
+            proposals.submit(on_order(id, decision), "PAID", (who, Note::parse(note).unwrap()), now)
         };
-        assert_eq!(say("1", MOVED, ann, "a"), Ok(Verdict::Proposed));
-        assert_eq!(say("1", MOVED, ann, "b"), Ok(Verdict::Proposed));
-        assert_eq!(say("2", MOVED, lee, "c"), Ok(Verdict::Proposed));
+        assert_eq!(submit("1", MOVED, ann, "a"), Ok(Submission::Proposed));
+        assert_eq!(submit("1", MOVED, ann, "b"), Ok(Submission::Proposed));
+        assert_eq!(submit("2", MOVED, lee, "c"), Ok(Submission::Proposed));
         let other_amount = Ruling::Moved(Amount::new(60));
         for other in [Ruling::NotMoved, other_amount, Ruling::Refund(None)] {
-            let contradicted = Err(Objection::Contradicted { first: ann, word: MOVED });
-            assert_eq!(say("1", other, lee, "d"), contradicted);
+            let contradicted = Err(ProposalError::Contradicted { first: ann, decision: MOVED });
+            assert_eq!(submit("1", other, lee, "d"), contradicted);
         }
-        let agreed = Ok(Verdict::Agreed { first: ann, note: Note::parse("b").unwrap() });
-        assert_eq!(say("1", MOVED, lee, "e"), agreed);
-        assert_eq!(say("1", MOVED, lee, "f"), Ok(Verdict::Proposed));
+        let agreed = Ok(Submission::Agreed { first: ann, note: Note::parse("b").unwrap() });
+        assert_eq!(submit("1", MOVED, lee, "e"), agreed);
+        assert_eq!(submit("1", MOVED, lee, "f"), Ok(Submission::Proposed));
     }
 
     #[test]
-    fn two_agree_only_on_what_both_were_told() {
+    fn operators_agree_only_if_shown_the_same_effect() {
         let (mut proposals, now) = (Proposals::default(), Instant::now());
         let (ann, lee, note) = (text("ann"), text("lee"), Note::parse("n").unwrap());
-        let mut say = |outlook, who| proposals.say(decision("1", MOVED), outlook, (who, note), now);
-        assert_eq!(say("PAID over 60", ann), Ok(Verdict::Proposed));
-        assert_eq!(say("PAID over 70", lee), Ok(Verdict::Proposed));
-        assert_eq!(say("PAID over 70", ann), Ok(Verdict::Agreed { first: lee, note }));
+        let mut submit =
+            |effect, who| proposals.submit(on_order("1", MOVED), effect, (who, note), now);
+        assert_eq!(submit("PAID over 60", ann), Ok(Submission::Proposed));
+        assert_eq!(submit("PAID over 70", lee), Ok(Submission::Proposed));
+        assert_eq!(submit("PAID over 70", ann), Ok(Submission::Agreed { first: lee, note }));
     }
 
     #[test]
     fn proposals_expire_and_are_bounded() {
         let (mut proposals, now) = (Proposals::default(), Instant::now());
         let (ann, lee, note) = (text("ann"), text("lee"), Note::parse("n").unwrap());
-        for number in 0..PROPOSALS_MAX {
-            let decision = decision(&number.to_string(), MOVED);
-            assert_eq!(proposals.say(decision, "", (ann, note), now), Ok(Verdict::Proposed));
+        for id in 0..PROPOSALS_MAX {
+            let decision = on_order(&id.to_string(), MOVED);
+            assert_eq!(proposals.submit(decision, "", (ann, note), now), Ok(Submission::Proposed));
         }
-        assert_eq!(proposals.say(decision("x", MOVED), "", (ann, note), now), Err(Objection::Full));
-        assert!(proposals.about(&decision("1", MOVED).0, now).is_some());
-        let later = now + PROPOSAL_LIFE;
-        assert!(proposals.about(&decision("1", MOVED).0, later).is_none());
         assert_eq!(
-            proposals.say(decision("1", MOVED), "", (lee, note), later),
-            Ok(Verdict::Proposed)
+            proposals.submit(on_order("x", MOVED), "", (ann, note), now),
+            Err(ProposalError::Full)
+        );
+        assert!(proposals.find(&on_order("1", MOVED).0, now).is_some());
+        let later = now + PROPOSAL_TTL;
+        assert!(proposals.find(&on_order("1", MOVED).0, later).is_none());
+        assert_eq!(
+            proposals.submit(on_order("1", MOVED), "", (lee, note), later),
+            Ok(Submission::Proposed)
         );
     }
 }

@@ -8,7 +8,7 @@ use crate::engine::text::WireReason;
 use crate::engine::{RejectKind, StaffRefund};
 use crate::shared::command::command;
 use crate::shared::request::{
-    Json, Refusal, Routed, currency, mch_id, out_refund_no, out_trade_no,
+    ApiError, ApiResult, Json, currency, mch_id, out_refund_no, out_trade_no,
 };
 use crate::shared::{Operator, Site};
 use axum::extract::{Extension, State};
@@ -22,25 +22,27 @@ pub(crate) async fn refund(
     Extension(caller): Extension<Caller>,
     Extension(operator): Operator,
     Json(request): Json<RefundRequest>,
-) -> Routed {
+) -> ApiResult {
     let refund = parse(&request)?;
     if caller.rights.role != Some(StaffRole::Operator) {
         check_limit(&refund, &caller.rights.refund_limits)?;
     }
-    command(&site, operator, AdminCommand::Refund(Box::new(refund))).await.map_err(|mut refusal| {
-        if refusal.is(RejectKind::RefundsChanged) {
-            refusal.code = "refunds_changed";
-        }
-        refusal
-    })
+    command(&site, operator, AdminCommand::Refund(Box::new(refund))).await.map_err(
+        |mut rejection| {
+            if rejection.has_reason(RejectKind::RefundsChanged) {
+                rejection.code = "refunds_changed";
+            }
+            rejection
+        },
+    )
 }
 
-fn parse(request: &RefundRequest) -> Result<StaffRefund, Refusal> {
-    let range = |start| Refusal::bad_request(format!("{start} to {} minor units", Amount::MAX));
+fn parse(request: &RefundRequest) -> Result<StaffRefund, ApiError> {
+    let range = |start| ApiError::bad_request(format!("{start} to {} minor units", Amount::MAX));
     let seen = Some(request.seen_refunded).filter(|seen| (0..=Amount::MAX).contains(seen));
     let reason = encode(&request.reason, REASON_MAX)
         .and_then(|wire| WireReason::new(wire.as_bytes()))
-        .ok_or_else(|| Refusal::bad_request(format!("reason: at most {REASON_MAX} bytes")))?;
+        .ok_or_else(|| ApiError::bad_request(format!("reason: at most {REASON_MAX} bytes")))?;
     Ok(StaffRefund {
         mch_id: mch_id(&request.mch)?,
         out_trade_no: out_trade_no(&request.out_trade_no)?,
@@ -55,7 +57,7 @@ fn parse(request: &RefundRequest) -> Result<StaffRefund, Refusal> {
 
 /// Earlier refunds count, so that splitting does not help. The engine verifies their sum and the
 /// currency.
-fn check_limit(refund: &StaffRefund, limits: &RefundLimits) -> Result<(), Refusal> {
+fn check_limit(refund: &StaffRefund, limits: &RefundLimits) -> Result<(), ApiError> {
     let limit = limits.get(refund.currency.as_str()).copied().unwrap_or(0);
     if refund.amount.minor() <= limit - refund.seen {
         return Ok(());
@@ -63,5 +65,5 @@ fn check_limit(refund: &StaffRefund, limits: &RefundLimits) -> Result<(), Refusa
     let limit = refund.currency.display(limit);
     let message =
         format!("the payment's refunds would exceed your limit of {limit}: ask an operator");
-    Err(Refusal::new(StatusCode::FORBIDDEN, "refund_limit", message))
+    Err(ApiError::new(StatusCode::FORBIDDEN, "refund_limit", message))
 }

@@ -1,9 +1,9 @@
-//! Changes that take effect when two operators have requested the same.
+//! Two-person approval: a change takes effect once two operators have requested it.
 //!
-//! Proposals live only in the leader's process. After a restart or failover, both send theirs again.
+//! Proposals are kept in the leader's memory, so a restart or failover discards them.
 
 use super::Context;
-use super::request::{Refusal, json};
+use super::request::{ApiError, json};
 use crate::api::Approval;
 use crate::auth::session::now_ms;
 use crate::auth::staff::{self, Person};
@@ -17,7 +17,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a proposal waits for the second operator.
-pub(crate) const PROPOSAL_LIFE: Duration = Duration::from_secs(15 * 60);
+pub(crate) const PROPOSAL_TTL: Duration = Duration::from_secs(15 * 60);
 
 const PROPOSALS_MAX: usize = 10_000;
 
@@ -31,22 +31,22 @@ pub(crate) struct Proposal<V> {
     expires: Instant,
 }
 
-/// Decides which proposals still count: the time, and who is an operator.
-pub(crate) struct Moment {
+/// The current time and staff list, which decide whether a proposal is still valid.
+pub(crate) struct Validity {
     now: Instant,
     settings: Option<Settings>,
 }
 
-impl Moment {
-    pub(crate) fn at(site: &Context) -> Self {
+impl Validity {
+    pub(crate) fn current(site: &Context) -> Self {
         let settings = site.control.cluster_settings().map(|(settings, _)| settings);
         Self { now: Instant::now(), settings }
     }
 
-    /// Whether a proposal's author is an operator, and has not been disabled since making it. It may
-    /// come from a stolen key, so enabling them again must not revive it.
-    pub(crate) fn counts(&self, author: ShortText, expires: Instant) -> bool {
-        let age = PROPOSAL_LIFE.saturating_sub(expires.saturating_duration_since(self.now));
+    /// Whether a proposal's author is an operator and has not been disabled since making it. A
+    /// proposal may come from a stolen key, so re-enabling its author must not revive it.
+    pub(crate) fn is_valid(&self, author: ShortText, expires: Instant) -> bool {
+        let age = PROPOSAL_TTL.saturating_sub(expires.saturating_duration_since(self.now));
         let made_ms = now_ms().saturating_sub(age.as_millis() as u64);
         self.settings.as_ref().is_some_and(|settings| {
             staff::is_operator(settings, author)
@@ -68,9 +68,9 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
         &self,
         request: (K, V),
         operator: ShortText,
-        at: &Moment,
-    ) -> Result<Option<ShortText>, Refusal> {
-        Ok(self.confirm(request, operator, at)?.map(|first| first.operator))
+        validity: &Validity,
+    ) -> Result<Option<ShortText>, ApiError> {
+        Ok(self.confirm(request, operator, validity)?.map(|first| first.operator))
     }
 
     /// As [`Self::submit`], but returns the whole proposal.
@@ -78,9 +78,9 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
         &self,
         (subject, change): (K, V),
         operator: ShortText,
-        at: &Moment,
-    ) -> Result<Option<Proposal<V>>, Refusal> {
-        let mut open = self.open(at);
+        validity: &Validity,
+    ) -> Result<Option<Proposal<V>>, ApiError> {
+        let mut open = self.lock_valid(validity);
         if let Some(first) = open.remove(&subject)
             && first.operator != operator
             && first.change == change
@@ -89,9 +89,9 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
         }
         if open.len() >= PROPOSALS_MAX {
             let message = "too many proposals are open";
-            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message));
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message));
         }
-        open.insert(subject, Proposal { change, operator, expires: at.now + PROPOSAL_LIFE });
+        open.insert(subject, Proposal { change, operator, expires: validity.now + PROPOSAL_TTL });
         Ok(None)
     }
 
@@ -99,17 +99,18 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
     pub(crate) fn list(
         &self,
         is_wanted: impl Fn(&K) -> bool,
-        at: &Moment,
+        validity: &Validity,
     ) -> Vec<(K, Proposal<V>)> {
-        let open = self.open(at);
+        let open = self.lock_valid(validity);
         let wanted = open.iter().filter(|(subject, _)| is_wanted(subject));
         wanted.map(|(subject, proposal)| (subject.clone(), proposal.clone())).collect()
     }
 
-    fn open(&self, at: &Moment) -> MutexGuard<'_, HashMap<K, Proposal<V>>> {
+    fn lock_valid(&self, validity: &Validity) -> MutexGuard<'_, HashMap<K, Proposal<V>>> {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.retain(|_, proposal| {
-            proposal.expires > at.now && at.counts(proposal.operator, proposal.expires)
+            proposal.expires > validity.now
+                && validity.is_valid(proposal.operator, proposal.expires)
         });
         open
     }
@@ -122,7 +123,7 @@ pub(crate) fn pending(change: &str) -> Response {
 }
 
 pub(crate) fn pending_text(change: &str, survives_failover: bool) -> String {
-    let minutes = PROPOSAL_LIFE.as_secs() / 60;
+    let minutes = PROPOSAL_TTL.as_secs() / 60;
     let caveat = if survives_failover { "" } else { "; a failover discards the proposal" };
     format!(
         "proposed: {change}. A second operator must confirm it within {minutes} minutes{caveat}"
@@ -142,12 +143,12 @@ mod tests {
     #[test]
     fn enabling_an_operator_does_not_revive_their_proposals() {
         let mut entry = serde_json::to_value(Person::default()).unwrap();
-        entry["disabled_ms"] = (now_ms() - PROPOSAL_LIFE.as_millis() as u64 / 2).into();
+        entry["disabled_ms"] = (now_ms() - PROPOSAL_TTL.as_millis() as u64 / 2).into();
         let change = Change::set(Kind::Staff, "anna", &entry.to_string(), b"");
         let at =
-            Moment { now: Instant::now(), settings: Some(Settings::default().with(&[change])) };
-        let counts = |left| at.counts(ShortText::new(b"anna").unwrap(), at.now + left);
-        assert_eq!([PROPOSAL_LIFE / 10, PROPOSAL_LIFE].map(counts), [false, true]);
+            Validity { now: Instant::now(), settings: Some(Settings::default().with(&[change])) };
+        let is_valid = |left| at.is_valid(ShortText::new(b"anna").unwrap(), at.now + left);
+        assert_eq!([PROPOSAL_TTL / 10, PROPOSAL_TTL].map(is_valid), [false, true]);
     }
 
     #[test]
@@ -161,9 +162,9 @@ mod tests {
             ((1, 'b'), ben, now, None),
             ((1, 'b'), anna, now, Some(ben)),
             ((1, 'b'), anna, now, None),
-            ((1, 'b'), ben, now + PROPOSAL_LIFE, None),
+            ((1, 'b'), ben, now + PROPOSAL_TTL, None),
         ] {
-            let at = Moment { now: at, settings: Some(Settings::default()) };
+            let at = Validity { now: at, settings: Some(Settings::default()) };
             assert_eq!(approvals.submit(request, operator, &at).unwrap(), first, "{request:?}");
         }
     }

@@ -1,9 +1,9 @@
 //! Executes commands through the log.
 
-use super::request::{Json, Refusal, Routed, json, wait};
+use super::request::{ApiError, ApiResult, Json, json, wait};
 use super::{Context, Operator, Site};
 use crate::api::Done;
-use crate::control::Answer;
+use crate::control::PendingReply;
 use crate::engine::input::AdminCommand;
 use axum::extract::{Extension, State};
 use protocol::id::ShortText;
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 /// A request that is one command for the log.
 pub(crate) trait Command {
-    fn command(self) -> Result<AdminCommand, Refusal>;
+    fn command(self) -> Result<AdminCommand, ApiError>;
 }
 
 /// Handles a request that is a single [`Command`].
@@ -19,24 +19,28 @@ pub(crate) async fn submit<T>(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<T>,
-) -> Routed
+) -> ApiResult
 where
     T: DeserializeOwned + Command,
 {
     command(&site, operator, request.command()?).await
 }
 
-/// Answers with the effect of [`execute`].
-pub(crate) async fn command(site: &Context, operator: ShortText, command: AdminCommand) -> Routed {
+/// Runs [`execute`] and responds with its description of the effect.
+pub(crate) async fn command(
+    site: &Context,
+    operator: ShortText,
+    command: AdminCommand,
+) -> ApiResult {
     Ok(json(&Done { done: execute(site, operator, command).await? }))
 }
 
-/// Executes a command through the log. Changes to merchants appear as events on the page.
+/// Executes a command through the log. Changes to merchants appear as events in the console.
 pub(crate) async fn execute(
     site: &Context,
     operator: ShortText,
     command: AdminCommand,
-) -> Result<String, Refusal> {
+) -> Result<String, ApiError> {
     let event = match &command {
         AdminCommand::PutMerchant { merchant, .. } => {
             Some(format!("put merchant {}", merchant.mch_id))
@@ -57,13 +61,13 @@ pub(crate) async fn execute(
         AdminCommand::PutAccount { kind, .. } => Some(format!("changed an account at {kind}")),
         _ => None,
     };
-    let answer = wait(site.control.command(operator, command)).await?;
+    let response = wait(site.control.command(operator, command)).await?;
     if let Some(event) = event {
-        site.live.note(&event);
+        site.live.add_event(&event);
     }
-    Ok(answer)
+    Ok(response)
 }
 
-pub(crate) async fn done(answer: Answer<String>) -> Routed {
-    Ok(json(&Done { done: wait(answer).await? }))
+pub(crate) async fn done(response: PendingReply<String>) -> ApiResult {
+    Ok(json(&Done { done: wait(response).await? }))
 }

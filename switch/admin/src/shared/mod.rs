@@ -1,6 +1,7 @@
-//! What all features use: request parsing, commands, settings, approvals and calls to other sites.
+//! Code that all features share: request parsing, commands, settings, approvals and calls to other
+//! sites.
 //!
-//! It has no route. `Context` holds the features' state, and each feature changes only its own.
+//! `Context` holds the features' state, and each feature changes only its own.
 
 pub(crate) mod approvals;
 pub(crate) mod command;
@@ -12,14 +13,14 @@ pub(crate) mod settings;
 
 use crate::auth::login::Logins;
 use crate::auth::staff::Staff;
-use crate::cluster::live::Live;
+use crate::cluster::live::Monitor;
 use crate::control::Control;
 use crate::finance::books::Books;
 use crate::finance::statement::ChannelKinds;
 use crate::merchants::accounts::{self, auth_codes, receivers};
 use crate::merchants::shops;
 use crate::payments::decisions::Proposals;
-use crate::payments::returned::ReturnedApprovals;
+use crate::payments::external_refunds::ExternalRefundApprovals;
 use crate::secret::Kek;
 use axum::extract::{Extension, State};
 use neighbours::Neighbours;
@@ -30,10 +31,10 @@ use std::sync::{Arc, Mutex};
 pub(crate) struct Context {
     pub(crate) control: Arc<dyn Control>,
     pub(crate) books: Books,
-    pub(crate) live: Arc<Live>,
+    pub(crate) live: Arc<Monitor>,
     pub(crate) neighbours: Neighbours,
     pub(crate) logins: Logins,
-    pub(crate) returned_approvals: ReturnedApprovals,
+    pub(crate) returned_approvals: ExternalRefundApprovals,
     pub(crate) staff: Staff,
     /// The sites that never lead.
     pub(crate) witnesses: Vec<u64>,
@@ -42,11 +43,11 @@ pub(crate) struct Context {
     pub(crate) channel_kinds: ChannelKinds,
     pub(crate) csv_bills: Vec<crate::config::bills::BillSection>,
     pub(crate) kek: Arc<Kek>,
-    pub(crate) key_rules: crate::merchants::keys::Rules,
+    pub(crate) key_rules: crate::merchants::keys::KeyConfig,
     pub(crate) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
     pub(crate) checkout_appid: Option<String>,
-    pub(crate) shop_rates: shops::Rates,
-    pub(crate) agreement_rates: shops::Rates,
+    pub(crate) shop_rates: shops::RateLimiter,
+    pub(crate) agreement_rates: shops::RateLimiter,
     pub(crate) link_key: Option<std::path::PathBuf>,
     pub(crate) proposals: Mutex<Proposals>,
     pub(crate) account_approvals: accounts::AccountApprovals,

@@ -1,7 +1,7 @@
-//! A site's client of the other sites' admin servers. It shows the site's own certificate, which
-//! may read figures and lists and change nothing.
+//! A client for the admin servers of the other sites, the *neighbours*. It presents this site's
+//! certificate, which may read statistics and lists but change nothing.
 
-use crate::client::{ClientError, Endpoint, Line, read};
+use crate::client::{AdminConnection, ClientError, Endpoint, decode_response};
 use crate::config::{Address, Config, SiteConfig};
 use crate::control::Control;
 use crate::tls::{self, Credentials};
@@ -16,19 +16,19 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The time-out for another site's answer. The page waits for that answer.
-const ANSWER_MAX: Duration = Duration::from_millis(500);
-/// The time-out for a connection, with room for sites far apart.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// Idle connections kept for each site. One of version 0.3 accepts only 64 from everybody.
+/// The time-out for another site's response. The console waits for that response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time-out for connecting, long enough for distant sites.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Idle connections kept for each site. A site on version 0.3 accepts only 64 in total.
 const IDLE_MAX: usize = 8;
 
 /// All other sites whose admin server the configuration names.
 pub(crate) struct Neighbours {
     control: Arc<dyn Control>,
-    own: u16,
-    files: [PathBuf; 3],
-    known: Mutex<Known>,
+    site_id: u16,
+    tls_files: [PathBuf; 3],
+    known: Mutex<KnownSites>,
 }
 
 /// Another site's response.
@@ -48,7 +48,7 @@ pub(crate) struct Other {
 }
 
 /// The neighbours in one version of `[[sites]]`.
-struct Known {
+struct KnownSites {
     sites: Arc<[SiteConfig]>,
     others: Vec<Arc<Neighbour>>,
 }
@@ -56,18 +56,18 @@ struct Known {
 struct Neighbour {
     site: u16,
     endpoint: Endpoint,
-    /// Certificate, key and authorities: read again for each connection.
-    files: [PathBuf; 3],
-    /// A request takes its connection out while using it.
-    idle: Mutex<Vec<Line>>,
+    /// The certificate, key and CAs, which are read again for each connection.
+    tls_files: [PathBuf; 3],
+    /// Idle connections. A request removes one while using it.
+    idle: Mutex<Vec<AdminConnection>>,
 }
 
-impl Known {
-    fn new(sites: Arc<[SiteConfig]>, own: u16, files: &[PathBuf; 3]) -> Self {
-        let others = sites.iter().filter(|site| site.id != own).filter_map(|site| {
+impl KnownSites {
+    fn new(sites: Arc<[SiteConfig]>, own_id: u16, tls_files: &[PathBuf; 3]) -> Self {
+        let others = sites.iter().filter(|site| site.id != own_id).filter_map(|site| {
             let endpoint = Endpoint::new(site.admin.clone()?, &site.server_name).ok()?;
-            let (files, idle) = (files.clone(), Mutex::default());
-            Some(Arc::new(Neighbour { site: site.id, endpoint, files, idle }))
+            let (tls_files, idle) = (tls_files.clone(), Mutex::default());
+            Some(Arc::new(Neighbour { site: site.id, endpoint, tls_files, idle }))
         });
         Self { others: others.collect(), sites }
     }
@@ -76,27 +76,28 @@ impl Known {
 impl Neighbours {
     pub(crate) fn new(config: &Config, control: Arc<dyn Control>) -> Self {
         let (gateway, admin) = (&config.gateway, &config.admin);
-        let files = [gateway.cert.clone(), gateway.key.clone(), admin.ca.clone()];
-        let known = Mutex::new(Known::new(config.sites.as_slice().into(), config.site, &files));
-        Self { control, own: config.site, files, known }
+        let tls_files = [gateway.cert.clone(), gateway.key.clone(), admin.ca.clone()];
+        let known =
+            Mutex::new(KnownSites::new(config.sites.as_slice().into(), config.site, &tls_files));
+        Self { control, site_id: config.site, tls_files, known }
     }
 
     fn all(&self) -> Vec<Arc<Neighbour>> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(sites) = self.control.reloaded_sites().filter(|it| *it != known.sites) {
-            *known = Known::new(sites, self.own, &self.files);
+            *known = KnownSites::new(sites, self.site_id, &self.tls_files);
         }
         known.others.clone()
     }
 
-    /// Sends `GET path` to all other sites and returns their answers, sorted by site number.
-    pub(crate) async fn ask(&self, path: &str) -> Vec<Other> {
-        let mut asked = JoinSet::new();
+    /// Sends `GET path` to all other sites and returns their responses, sorted by site ID.
+    pub(crate) async fn get_all(&self, path: &str) -> Vec<Other> {
+        let mut requests = JoinSet::new();
         for neighbour in self.all() {
             let path = path.to_owned();
-            asked.spawn(async move { neighbour.other(&path).await });
+            requests.spawn(async move { neighbour.sample(&path).await });
         }
-        let mut others = asked.join_all().await;
+        let mut others = requests.join_all().await;
         others.sort_by_key(|other| other.site);
         others
     }
@@ -106,28 +107,28 @@ impl Neighbours {
         &self,
         site: u16,
         path: &str,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<T, ClientError> {
         let neighbour = self.find(site)?;
-        neighbour.within(patience, neighbour.get(path)).await
+        neighbour.with_timeout(time_limit, neighbour.get(path)).await
     }
 
-    /// A new connection, for a request that must not be repeated. On an idle one that the other
-    /// side closes just then, nobody could tell whether the request arrived.
-    pub(crate) async fn connect(&self, site: u16) -> Result<Line, ClientError> {
+    /// Opens a new connection for a request that must not be retried. If the peer closed an idle
+    /// one just as it was reused, it would be unknown whether the request arrived.
+    pub(crate) async fn connect(&self, site: u16) -> Result<AdminConnection, ClientError> {
         let neighbour = self.find(site)?;
-        neighbour.within(CONNECT_MAX, neighbour.connect()).await
+        neighbour.with_timeout(CONNECT_TIMEOUT, neighbour.connect()).await
     }
 
     /// An idle connection, for a request that may be retried.
-    pub(crate) fn take_idle(&self, site: u16) -> Option<Line> {
+    pub(crate) fn take_idle(&self, site: u16) -> Option<AdminConnection> {
         self.find(site).ok()?.take_idle()
     }
 
-    /// Keeps a connection whose response has been read.
-    pub(crate) fn keep(&self, site: u16, line: Line) {
+    /// Returns a connection to the pool once its response has been read.
+    pub(crate) fn put_idle(&self, site: u16, connection: AdminConnection) {
         if let Ok(neighbour) = self.find(site) {
-            neighbour.keep(line);
+            neighbour.put_idle(connection);
         }
     }
 
@@ -142,8 +143,8 @@ impl Neighbours {
 }
 
 impl Neighbour {
-    async fn other(&self, path: &str) -> Other {
-        let (sample, why) = match timeout(ANSWER_MAX, self.get(path)).await {
+    async fn sample(&self, path: &str) -> Other {
+        let (sample, why) = match timeout(RESPONSE_TIMEOUT, self.get(path)).await {
             Ok(Ok(sample)) => (Some(sample), None),
             Ok(Err(error)) => (None, Some(error.to_string())),
             Err(_) => (None, Some("no response".to_owned())),
@@ -152,27 +153,27 @@ impl Neighbour {
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        let kept = self.take_idle();
+        let idle = self.take_idle();
         // The other side closes idle connections, so a failure there is worth a second try.
-        if let Some(mut line) = kept
-            && let Ok(answer) = line.ask(Method::GET, path, Bytes::new()).await
+        if let Some(mut connection) = idle
+            && let Ok(response) = connection.request(Method::GET, path, Bytes::new()).await
         {
-            self.keep(line);
-            return read(answer);
+            self.put_idle(connection);
+            return decode_response(response);
         }
-        let mut line = self.connect().await?;
-        let answer = line.ask(Method::GET, path, Bytes::new()).await?;
-        self.keep(line);
-        read(answer)
+        let mut connection = self.connect().await?;
+        let response = connection.request(Method::GET, path, Bytes::new()).await?;
+        self.put_idle(connection);
+        decode_response(response)
     }
 
-    async fn connect(&self) -> Result<Line, ClientError> {
-        let [cert, key, ca] = &self.files;
+    async fn connect(&self) -> Result<AdminConnection, ClientError> {
+        let [cert, key, ca] = &self.tls_files;
         let tls = Credentials::load(cert, key, ca)?.client(tls::ALPN_ADMIN)?;
-        Line::open(&self.endpoint, Arc::new(tls)).await
+        AdminConnection::open(&self.endpoint, Arc::new(tls)).await
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         waited: Duration,
         work: impl Future<Output = Result<T, ClientError>>,
@@ -181,20 +182,20 @@ impl Neighbour {
         timeout(waited, work).await.map_err(late)?
     }
 
-    fn take_idle(&self) -> Option<Line> {
+    fn take_idle(&self) -> Option<AdminConnection> {
         self.idle().pop()
     }
 
-    fn keep(&self, line: Line) {
+    fn put_idle(&self, connection: AdminConnection) {
         let mut idle = self.idle();
         if idle.len() < IDLE_MAX {
-            idle.push(line);
+            idle.push(connection);
         }
     }
 
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Line>> {
+    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<AdminConnection>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(Line::is_open);
+        idle.retain(AdminConnection::is_open);
         idle
     }
 }

@@ -1,8 +1,8 @@
-//! One address for all sites: a browser's request goes to the site that leads, with its token.
-//! That site verifies the token itself, so this one needs no right to change anything.
+//! Forwards a browser's request, with its session token, to the leader, so that any site's address
+//! works. The leader verifies the token, so this site needs no write permission.
 
 use super::neighbours::Neighbours;
-use super::request::{JSON, LARGE_BODY_MAX, Refusal, Routed, read_body};
+use super::request::{ApiError, ApiResult, JSON, LARGE_BODY_MAX, read_body};
 use crate::api::{ErrorBody, ErrorDetail};
 use crate::client::{ClientError, ELECTION_MAX, ELECTION_POLL};
 use crate::control::ControlError;
@@ -18,32 +18,32 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const STATUS_MAX: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Carries a request out here, or at the site that the handler names as the leader. As the command
-/// line does, it repeats the request while a leader is elected.
-pub(crate) async fn at_leader(neighbours: &Neighbours, request: Request, next: Next) -> Routed {
+/// Executes a request here, or at the site that the handler names as the leader. Like the command
+/// line, it retries during an election.
+pub(crate) async fn at_leader(neighbours: &Neighbours, request: Request, next: Next) -> ApiResult {
     let (head, body) = request.into_parts();
     let body = match head.uri.path() {
         upload::PATH => upload::read(body).await?,
         _ => read_body(body, LARGE_BODY_MAX).await?,
     };
-    let until = Instant::now() + ELECTION_MAX;
+    let deadline = Instant::now() + ELECTION_MAX;
     loop {
-        let here = Request::from_parts(head.clone(), body.clone().into());
-        let mut answer = next.clone().run(here).await;
-        if let Some(leader) = refusal(&answer).and_then(|refusal| refusal.leader) {
-            answer = pass(neighbours, leader, &head, body.clone()).await.into_response();
+        let local = Request::from_parts(head.clone(), body.clone().into());
+        let mut response = next.clone().run(local).await;
+        if let Some(leader) = error_detail(&response).and_then(|rejection| rejection.leader) {
+            response = forward(neighbours, leader, &head, body.clone()).await.into_response();
         }
-        let is_passing = |it: &ErrorDetail| matches!(&*it.code, "no_leader" | "site_unreachable");
-        if !refusal(&answer).is_some_and(is_passing) || Instant::now() >= until {
-            return Ok(answer);
+        let is_transient = |it: &ErrorDetail| matches!(&*it.code, "no_leader" | "site_unreachable");
+        if !error_detail(&response).is_some_and(is_transient) || Instant::now() >= deadline {
+            return Ok(response);
         }
         sleep(ELECTION_POLL).await;
     }
 }
 
-/// Executes a request here. A response that names another site gets the request's URL there.
+/// Executes a request here. If the response names a leader, adds its URL as `Location`.
 pub(crate) async fn with_location(
     neighbours: &Neighbours,
     request: Request,
@@ -51,7 +51,7 @@ pub(crate) async fn with_location(
 ) -> Response {
     let target = request.uri().path_and_query().cloned();
     let mut response = next.run(request).await;
-    let address = refusal(&response).and_then(|it| neighbours.address(it.leader?));
+    let address = error_detail(&response).and_then(|it| neighbours.address(it.leader?));
     if let Some((address, target)) = address.zip(target)
         && let Ok(location) = format!("https://{address}{target}").parse()
     {
@@ -60,8 +60,8 @@ pub(crate) async fn with_location(
     response
 }
 
-fn refusal(answer: &Response) -> Option<&ErrorDetail> {
-    answer.extensions().get()
+fn error_detail(response: &Response) -> Option<&ErrorDetail> {
+    response.extensions().get()
 }
 
 /// Hundreds of consoles refresh their pages, so reads reuse connections. A change never does.
@@ -70,27 +70,28 @@ async fn send(
     site: u16,
     head: &Parts,
     body: Bytes,
-) -> Result<(StatusCode, Bytes), Refusal> {
+) -> Result<(StatusCode, Bytes), ApiError> {
     if head.method.is_safe()
-        && let Some(mut line) = neighbours.take_idle(site)
-        && let Ok(response) = line.pass(head, body.clone()).await
+        && let Some(mut connection) = neighbours.take_idle(site)
+        && let Ok(response) = connection.forward(head, body.clone()).await
     {
-        neighbours.keep(site, line);
+        neighbours.put_idle(site, connection);
         return Ok(response);
     }
-    let mut line = neighbours.connect(site).await.map_err(|error| {
+    let mut connection = neighbours.connect(site).await.map_err(|error| {
         let message = format!("site {site} must handle this request, but is unreachable: {error}");
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "site_unreachable", message)
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "site_unreachable", message)
     })?;
-    let response = line.pass(head, body).await.map_err(|error| lost(site, &error))?;
-    neighbours.keep(site, line);
+    let response =
+        connection.forward(head, body).await.map_err(|error| no_response(site, &error))?;
+    neighbours.put_idle(site, connection);
     Ok(response)
 }
 
-async fn pass(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> Routed {
+async fn forward(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> ApiResult {
     let (status, body) = send(neighbours, site, head, body).await?;
-    let refused = (!status.is_success()).then(|| serde_json::from_slice::<ErrorBody>(&body).ok());
-    match refused.flatten().map(|body| body.error) {
+    let rejected = (!status.is_success()).then(|| serde_json::from_slice::<ErrorBody>(&body).ok());
+    match rejected.flatten().map(|body| body.error) {
         Some(error) if matches!(&*error.code, "not_leader" | "no_leader") => {
             Err(ControlError::NoLeader.into())
         }
@@ -98,7 +99,7 @@ async fn pass(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> 
             let message = format!(
                 "site {site} must handle this request, but its version is too old: upgrade it"
             );
-            Err(Refusal::new(StatusCode::BAD_GATEWAY, "earlier_version", message))
+            Err(ApiError::new(StatusCode::BAD_GATEWAY, "earlier_version", message))
         }
         _ => Ok((status, [(CONTENT_TYPE, JSON)], body).into_response()),
     }
@@ -110,7 +111,7 @@ async fn is_too_old(neighbours: &Neighbours, site: u16, code: &str) -> bool {
         // A version without sessions rejects this site's certificate. A later one rejects the
         // session itself, if it already knows that the person's role was lowered.
         "wrong_role" => {
-            let status = neighbours.get::<Value>(site, "/status", STATUS_MAX).await;
+            let status = neighbours.get::<Value>(site, "/status", STATUS_TIMEOUT).await;
             status.is_ok_and(|it| !has_staff_list(&it))
         }
         _ => false,
@@ -122,13 +123,13 @@ fn has_staff_list(status: &Value) -> bool {
     status["level"]["in_force"].as_u64().is_some_and(|level| level >= 8)
 }
 
-/// The request has left, so it must not be repeated unseen.
-fn lost(site: u16, error: &ClientError) -> Refusal {
+/// The error for a request that was sent, and so must not be retried automatically.
+fn no_response(site: u16, error: &ClientError) -> ApiError {
     let message = format!(
         "site {site} did not respond ({error}). The command may still take effect; check before \
          you retry"
     );
-    Refusal::new(StatusCode::GATEWAY_TIMEOUT, "no_answer", message)
+    ApiError::new(StatusCode::GATEWAY_TIMEOUT, "no_answer", message)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Reads and conditionally writes the settings of merchants and of the cluster.
 
 use super::Context;
-use super::request::{Refusal, wait};
+use super::request::{ApiError, wait};
 use crate::engine::RejectKind;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::{Change, Edit, Owner, Settings};
@@ -10,40 +10,40 @@ use protocol::id::ShortText;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long an edit is retried while others change the same owner.
-pub(crate) const CONFLICTS_MAX: Duration = Duration::from_secs(3);
+/// How long an edit is retried while others change the same owner's settings.
+pub(crate) const CONFLICT_TIMEOUT: Duration = Duration::from_secs(3);
 const CONFLICT_PAUSE: Duration = Duration::from_millis(5);
 
 /// This site's copy of the settings, which may lag behind the leader's.
-pub(crate) async fn read(site: &Context, owner: Owner) -> Result<Settings, Refusal> {
-    wait(site.control.settings(owner)).await.map_err(|mut refusal| {
-        if let (StatusCode::NOT_FOUND, Some(mch_id)) = (refusal.status, owner.mch_id()) {
-            refusal.message = format!("no merchant {mch_id}");
+pub(crate) async fn read(site: &Context, owner: Owner) -> Result<Settings, ApiError> {
+    wait(site.control.settings(owner)).await.map_err(|mut error| {
+        if let (StatusCode::NOT_FOUND, Some(mch_id)) = (error.status, owner.mch_id()) {
+            error.message = format!("no merchant {mch_id}");
         }
-        refusal
+        error
     })
 }
 
 /// As [`read`], but redirects the caller unless this site leads the owner's shard.
-pub(crate) async fn read_at_leader(site: &Context, owner: Owner) -> Result<Settings, Refusal> {
+pub(crate) async fn read_at_leader(site: &Context, owner: Owner) -> Result<Settings, ApiError> {
     site.control.check_leads(owner)?;
     read(site, owner).await
 }
 
-/// Commits the changes that `change` derives from the current settings. It is called again if they
-/// were changed meanwhile. The second operator may be empty.
+/// Commits the changes that `change` derives from the current settings. `change` is called again
+/// after a concurrent edit. The second operator may be empty.
 pub(crate) async fn update(
     site: &Context,
     [operator, second]: [ShortText; 2],
     owner: Owner,
-    mut change: impl FnMut(&Settings) -> Result<Vec<Change>, Refusal>,
-) -> Result<(), Refusal> {
-    let until = Instant::now() + CONFLICTS_MAX;
+    mut change: impl FnMut(&Settings) -> Result<Vec<Change>, ApiError>,
+) -> Result<(), ApiError> {
+    let deadline = Instant::now() + CONFLICT_TIMEOUT;
     loop {
         let seen = read_at_leader(site, owner).await?;
         let changes = change(&seen)?;
         let edit = Edit { second, ..Edit::new(owner, seen, changes) };
-        if try_commit(site, operator, edit, until).await? {
+        if try_commit(site, operator, edit, deadline).await? {
             return Ok(());
         }
     }
@@ -55,14 +55,14 @@ pub(crate) async fn transact<T>(
     site: &Context,
     operator: ShortText,
     owner: Owner,
-    mut change: impl FnMut(&Settings) -> Result<(T, Vec<Change>), Refusal>,
-) -> Result<T, Refusal> {
-    let until = Instant::now() + CONFLICTS_MAX;
+    mut change: impl FnMut(&Settings) -> Result<(T, Vec<Change>), ApiError>,
+) -> Result<T, ApiError> {
+    let deadline = Instant::now() + CONFLICT_TIMEOUT;
     loop {
         let seen = read_at_leader(site, owner).await?;
         let (result, changes) = change(&seen)?;
         if changes.is_empty()
-            || try_commit(site, operator, Edit::new(owner, seen, changes), until).await?
+            || try_commit(site, operator, Edit::new(owner, seen, changes), deadline).await?
         {
             return Ok(result);
         }
@@ -70,18 +70,22 @@ pub(crate) async fn transact<T>(
 }
 
 /// Commits an edit that does not depend on the current settings.
-pub(crate) async fn commit(site: &Context, operator: ShortText, edit: Edit) -> Result<(), Refusal> {
+pub(crate) async fn commit(
+    site: &Context,
+    operator: ShortText,
+    edit: Edit,
+) -> Result<(), ApiError> {
     commit_if(site, operator, edit, |_| true).await
 }
 
-/// Commits an edit, provided that the settings meet a condition at that moment.
+/// Commits an edit if the settings meet `condition` at the time of the commit.
 pub(crate) async fn commit_if(
     site: &Context,
     operator: ShortText,
     mut edit: Edit,
     condition: impl Fn(&Settings) -> bool,
-) -> Result<(), Refusal> {
-    let until = Instant::now() + CONFLICTS_MAX;
+) -> Result<(), ApiError> {
+    let deadline = Instant::now() + CONFLICT_TIMEOUT;
     loop {
         if edit.entry.is_none() {
             edit.seen = read_at_leader(site, edit.owner).await?;
@@ -89,21 +93,21 @@ pub(crate) async fn commit_if(
         if !condition(&edit.seen) {
             return Err(RejectKind::Conflict.into());
         }
-        if try_commit(site, operator, edit.clone(), until).await? {
+        if try_commit(site, operator, edit.clone(), deadline).await? {
             return Ok(());
         }
     }
 }
 
-/// `false`: there was a conflict, and it is time to retry.
+/// Tries to commit an edit. Returns `false` after a conflict, if the caller should retry.
 pub(crate) async fn try_commit(
     site: &Context,
     operator: ShortText,
     edit: Edit,
-    until: Instant,
-) -> Result<bool, Refusal> {
+    deadline: Instant,
+) -> Result<bool, ApiError> {
     match wait(site.control.command(operator, AdminCommand::EditSettings(Box::new(edit)))).await {
-        Err(refusal) if refusal.is(RejectKind::Conflict) && Instant::now() < until => {
+        Err(error) if error.has_reason(RejectKind::Conflict) && Instant::now() < deadline => {
             sleep(CONFLICT_PAUSE).await;
             Ok(false)
         }

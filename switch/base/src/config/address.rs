@@ -32,25 +32,25 @@ impl Address {
     }
 }
 
-/// One of a service's addresses.
+/// The address of a provider or vault, parsed from an `access` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Access {
+pub struct AccessUrl {
     /// The host name, which its certificate must also carry.
     pub host: String,
     /// Port.
     pub port: u16,
-    /// Without TLS; only on this machine.
+    /// Whether to connect without TLS, which is allowed only on loopback.
     pub is_plain: bool,
 }
 
-impl Access {
+impl AccessUrl {
     /// Reads `https://NAME` or `https://NAME:PORT`, and the same with `http://` for loopback.
     pub fn parse(url: &str) -> Option<Self> {
         let (scheme, rest) = url.strip_suffix('/').unwrap_or(url).split_once("://")?;
         let is_plain = scheme == "http";
         let (host, port) = match rest.split_once(':') {
-            Some((host, port)) => (host, read_port(port)?),
-            None => (rest, usual_port(is_plain)),
+            Some((host, port)) => (host, parse_port(port)?),
+            None => (rest, default_port(is_plain)),
         };
         rustls_pki_types::ServerName::try_from(host).ok()?;
         let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -71,14 +71,14 @@ impl Access {
     }
 }
 
-fn usual_port(is_plain: bool) -> u16 {
+fn default_port(is_plain: bool) -> u16 {
     if is_plain { 80 } else { 443 }
 }
 
-/// As the header `Host` has it.
-impl fmt::Display for Access {
+/// Formats the address as in the `Host` header.
+impl fmt::Display for AccessUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.port == usual_port(self.is_plain) {
+        match self.port == default_port(self.is_plain) {
             true => f.write_str(&self.host),
             false => write!(f, "{}:{}", self.host, self.port),
         }
@@ -86,12 +86,12 @@ impl fmt::Display for Access {
 }
 
 /// Parses a non-zero port. Only digits are allowed, because Rust's parser also accepts a sign.
-fn read_port(text: &str) -> Option<u16> {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|port| is_plain && *port != 0)
+fn parse_port(text: &str) -> Option<u16> {
+    let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|port| is_digits && *port != 0)
 }
 
-/// A text that is no address.
+/// The error for a string that is not a valid address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not an address; expected IP:PORT or NAME:PORT, for example 127.0.0.1:7400 or \
@@ -107,9 +107,9 @@ impl FromStr for Address {
             return Ok(Self::Ip(address));
         }
         let named = text.rsplit_once(':').and_then(|(name, port)| {
-            // Refuses malformed IP addresses such as 10.0.0.256.
+            // This rejects malformed IP addresses such as 10.0.0.256.
             DnsName::try_from(name).ok()?;
-            Some(Self::Name { name: name.to_owned(), port: read_port(port)? })
+            Some(Self::Name { name: name.to_owned(), port: parse_port(port)? })
         });
         named.ok_or_else(|| NotAnAddress(text.to_owned()))
     }

@@ -7,28 +7,28 @@ use protocol::money::Currency;
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
 
-/// A run holds the books of so many days in memory.
+/// The limit of `clearing_days`. Reconciliation holds that many days of books in memory.
 const CLEARING_DAYS_MAX: u8 = 14;
 
 /// One provider's daily files.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BillSection {
-    /// With a currency appended, it names the holder of the bills.
+    /// With a currency appended, this is the *holder*: the name that the bills are filed under.
     pub name: String,
-    /// The channels that they cover.
+    /// The channels that the bills cover.
     pub channels: Vec<u16>,
-    /// Only this account and those below it; `None`: all.
+    /// Limits the bills to this account and its sub-accounts. `None` covers all accounts.
     pub account: Option<String>,
-    /// Each has its own files.
+    /// The currencies, each of which has its own files.
     pub currencies: Vec<String>,
     /// The first day that needs a bill.
     pub from: Day,
-    /// The last, once the provider is retired.
+    /// The last day that needs a bill, once the provider is retired.
     pub to: Option<Day>,
     /// How many days later a transaction may be billed.
     pub clearing_days: u8,
-    /// Where the provider's days begin; `None`: unknown, so Beijing's days apply with a margin.
+    /// The time zone of the provider's days. If it is unknown, Beijing's applies with a margin.
     #[serde(default, deserialize_with = "zone")]
     pub time_zone: Option<Zone>,
 }
@@ -39,12 +39,12 @@ fn zone<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Zone>, D::Error> {
 }
 
 impl BillSection {
-    /// The name of its bills in one currency.
+    /// The holder name of the bills in one currency.
     pub fn holder(&self, currency: &str) -> String {
         format!("{}{currency}", self.name)
     }
 
-    /// Those of all its currencies.
+    /// The holder names for all currencies.
     pub fn holders(&self) -> impl Iterator<Item = String> {
         self.currencies.iter().map(|currency| self.holder(currency))
     }
@@ -54,14 +54,14 @@ impl BillSection {
         self.from <= day && self.to.is_none_or(|last| day <= last)
     }
 
-    /// How many days later than a wallet's a file is due. Days west of Beijing end later.
+    /// How many days after a wallet's bill this bill is due. Days west of Beijing end later.
     pub fn due_days(&self) -> u8 {
         let start_ms = self.time_zone.as_ref().map(|it| it.start_ms(self.from));
         self.clearing_days + u8::from(start_ms > Some(self.from.local_start_ms(UTC_OFFSET_MIN)))
     }
 
-    /// The part of a day in Beijing that is before the first bill or after the last, although the
-    /// day has a bill. Unix milliseconds.
+    /// The part of a Beijing day that lies before the first bill begins or after the last one ends,
+    /// in Unix milliseconds.
     pub fn unbilled_hours(&self, day: Day) -> Option<Range<u64>> {
         let (zone, next) = (self.time_zone.as_ref()?, day.plus(1));
         let before = day.local_start_ms(UTC_OFFSET_MIN)..zone.start_ms(day);
@@ -87,7 +87,7 @@ impl BillSection {
 }
 
 pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
-    let kind = |id: &u16| Some(&config.channels.iter().find(|it| it.number == *id)?.kind);
+    let kind = |id: &u16| Some(&config.channels.iter().find(|it| it.id == *id)?.kind);
     let exponent = |it: &String| Currency::new(it.as_bytes().try_into().ok()?)?.exponent();
     for (at, bill) in config.bills.iter().enumerate() {
         let mut require = |holds: bool, key: &str, message: &str| {

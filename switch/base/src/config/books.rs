@@ -1,38 +1,36 @@
-//! `[books]`: the site keeps Parquet files of finished payments and refunds
+//! `[books]`: the site keeps Parquet files of final payments and refunds
 //! (docs/reference/books-format.md).
-//!
-//! Tested with the other sections.
 
 use super::merchants::parse_offset;
 use super::{Config, Problem};
 use serde::{Deserialize, Deserializer};
 use std::path::{Path, PathBuf};
 
-/// The most `keep_days`: a hundred years.
+/// The limit of `keep_days`: a hundred years.
 const KEEP_DAYS_MAX: u32 = 36_500;
 
 /// The `[books]` section.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BooksSection {
-    /// The books' directory; without the key, `books` in `data_dir`.
+    /// The books' directory. The default is `books` in `data_dir`.
     #[serde(default)]
     pub dir: PathBuf,
-    /// UTC days before today whose lines stay. `None`: all stay.
+    /// How many UTC days before today are kept. `None` keeps all.
     #[serde(default)]
     pub keep_days: Option<u32>,
-    /// Days for which the providers' bills stay after their day. `None`: all stay.
+    /// For how many days after its date a provider's bill is kept. `None` keeps all.
     #[serde(default)]
     pub keep_bills_days: Option<u32>,
     /// The Ed25519 key that signs files and receipts, PEM. It is the same at all sites.
     pub receipt_key: PathBuf,
-    /// When the day of totals over all merchants begins, minutes ahead of UTC.
+    /// The UTC offset of the day used for totals over all merchants, in minutes.
     #[serde(default, rename = "utc_offset", deserialize_with = "offset")]
     pub utc_offset_min: i16,
 }
 
 impl BooksSection {
-    /// `directory` is that of the file; `data_dir` is resolved already.
+    /// Resolves paths against the configuration's `directory`. `data_dir` is resolved already.
     pub(super) fn resolve_paths(&mut self, directory: &Path, data_dir: &Path) {
         self.receipt_key = directory.join(&self.receipt_key);
         self.dir = match self.dir.as_os_str().is_empty() {
@@ -51,18 +49,18 @@ fn offset<'de, D: Deserializer<'de>>(from: D) -> Result<i16, D::Error> {
 
 pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     let Some(books) = &config.books else { return };
-    let mut refuse = |key: &str, message| problems.push(Problem { key: key.to_owned(), message });
+    let mut reject = |key: &str, message| problems.push(Problem { key: key.to_owned(), message });
     for (key, days) in
         [("books.keep_days", books.keep_days), ("books.keep_bills_days", books.keep_bills_days)]
     {
         if let Some(days) = days.filter(|days| !(1..=KEEP_DAYS_MAX).contains(days)) {
             let allowed = format!("1 to {KEEP_DAYS_MAX}; omit the key to keep all days");
-            refuse(key, format!("{days}; allowed: {allowed}"));
+            reject(key, format!("{days}; allowed: {allowed}"));
         }
     }
     // The books are copied to other places, and must not take the log or keys with them.
     if !books.dir.as_os_str().is_empty() && config.data_dir.starts_with(&books.dir) {
-        refuse(
+        reject(
             "books.dir",
             format!(
                 "{:?}; allowed: a separate directory that does not contain data_dir",

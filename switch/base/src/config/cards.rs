@@ -1,8 +1,9 @@
 //! The keys that only a card channel's entry has (docs/reference/configuration.md).
 //!
-//! They hold all that the engine relies on. The profile holds the dialect, which only the link reads.
+//! These keys hold all that the engine relies on. The acquirer's message dialect is in the card
+//! profile, which only the channel's link reads.
 
-use super::{Access, ChannelSection, Config, Problem};
+use super::{AccessUrl, ChannelSection, Config, Problem};
 use crate::channel::iso8583;
 use crate::engine::TRACE_MAX;
 use crate::engine::config::{CardConfig, CardRefunds, TracePeriod, TraceRange, covers};
@@ -12,27 +13,27 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use toml::{Table, Value};
 
-/// The keys of native channels that a card channel states too.
-pub(super) const STATED: [&str; 4] = ["cert", "key", "fence_on_cancel", "max_msg_life_ms"];
-pub(super) const OWN: [&str; 6] =
+/// The keys of native channels that a card channel may also set.
+pub(super) const SHARED_KEYS: [&str; 4] = ["cert", "key", "fence_on_cancel", "max_msg_life_ms"];
+pub(super) const CARD_KEYS: [&str; 6] =
     ["terminals", "currencies", "vault", "refunds", "trace_unique", "trace_range"];
 
 /// A card channel's own keys.
 #[derive(Clone, Debug, Deserialize)]
 pub struct CardSection {
-    /// The accounts that it charges, as `MERCHANT/TERMINAL`. A closing `*` stands for any rest.
+    /// The channel's accounts, as `MERCHANT/TERMINAL`. A trailing `*` matches any suffix.
     pub terminals: Vec<String>,
-    /// The currencies that the host takes, with their numbers.
+    /// The currencies that the acquirer accepts, with their ISO 4217 numeric codes.
     pub currencies: BTreeMap<String, u16>,
     /// Where card numbers come from.
     pub vault: VaultSection,
-    /// How the host takes refunds.
+    /// How the acquirer accepts refunds.
     #[serde(deserialize_with = "refunds")]
     pub refunds: CardRefunds,
     /// The period in which no trace number may repeat.
     #[serde(deserialize_with = "period")]
     pub trace_unique: TracePeriod,
-    /// The trace numbers of its purchases and refunds.
+    /// The range of trace numbers for purchases and refunds.
     #[serde(default, deserialize_with = "range")]
     pub trace_range: TraceRange,
 }
@@ -41,9 +42,9 @@ pub struct CardSection {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VaultSection {
-    /// Its address.
+    /// The vault's URL.
     pub access: String,
-    /// Its certificate authorities, PEM.
+    /// The CAs of the vault's certificate, PEM.
     #[serde(default)]
     pub ca: PathBuf,
     /// Our certificate chain, PEM.
@@ -58,7 +59,7 @@ pub struct VaultSection {
 }
 
 impl CardSection {
-    /// The engine's settings in a cluster of so many shards.
+    /// The engine's card settings for a cluster with `shards` shards.
     pub fn engine(&self, shards: u16) -> CardConfig {
         let terminals = self.terminals.clone();
         CardConfig {
@@ -82,8 +83,8 @@ impl CardSection {
     }
 }
 
-/// Takes a card channel's own keys out of its entry, and fills in the times that suit a host.
-pub(super) fn take(entry: &mut Table) -> Result<Option<CardSection>, String> {
+/// Removes the card keys from a channel's entry, and adds default timings for acquirers.
+pub(super) fn extract(entry: &mut Table) -> Result<Option<CardSection>, String> {
     if entry.get("kind").and_then(Value::as_str) != Some(iso8583::KIND) {
         return Ok(None);
     }
@@ -91,14 +92,14 @@ pub(super) fn take(entry: &mut Table) -> Result<Option<CardSection>, String> {
         ("trace_unique", "day".into()),
         ("reply_timeout_ms", 30_000.into()),
         ("first_query_after_ms", 1.into()),
-        // A reversal without a fence takes a minute and a half.
+        // Without `fence_on_cancel`, a reversal takes a minute and a half.
         ("in_doubt_alarm_ms", alarm_ms(entry).into()),
     ];
     for (key, value) in defaults {
         entry.entry(key).or_insert(value);
     }
     let own: Table =
-        OWN.iter().filter_map(|key| Some((key.to_string(), entry.remove(*key)?))).collect();
+        CARD_KEYS.iter().filter_map(|key| Some((key.to_string(), entry.remove(*key)?))).collect();
     own.try_into().map(Some).map_err(|error| error.to_string().trim().replace('\n', " "))
 }
 
@@ -110,14 +111,14 @@ fn alarm_ms(entry: &Table) -> i64 {
 pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     for (at, channel) in config.channels.iter().enumerate() {
         let Some(cards) = &channel.cards else { continue };
-        let mut refuse = |key: &str, message: String| {
+        let mut reject = |key: &str, message: String| {
             problems.push(Problem { key: format!("channels[{at}].{key}"), message });
         };
-        check_ways(channel, &cards.vault, &mut refuse);
+        check_endpoints(channel, &cards.vault, &mut reject);
         if cards.terminals.is_empty() || !cards.terminals.iter().all(|it| is_pattern(it)) {
             let allowed =
                 "MERCHANT/TERMINAL of up to 15 and 16 characters, or a prefix followed by *";
-            refuse(
+            reject(
                 "terminals",
                 format!("{:?}; allowed: one or more of {allowed}", cards.terminals),
             );
@@ -125,7 +126,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         for other in &config.channels[..at] {
             if let Some(shared) = other.cards.as_ref().and_then(|it| cards.shared_with(it)) {
                 let why = "the acquirer would receive duplicate trace numbers";
-                refuse(
+                reject(
                     "terminals",
                     format!("{shared:?} is also used by channel {}: {why}", other.name),
                 );
@@ -136,33 +137,33 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         };
         if cards.currencies.is_empty() || !cards.currencies.iter().all(is_currency) {
             let allowed = "ISO 4217 codes with their numbers, for example { EUR = 978 }";
-            refuse("currencies", format!("{:?}; allowed: {allowed}", cards.currencies));
+            reject("currencies", format!("{:?}; allowed: {allowed}", cards.currencies));
         }
         if channel.max_msg_life_ms == 0 {
-            refuse("max_msg_life_ms", "0; a card channel requires a value above 0".to_owned());
+            reject("max_msg_life_ms", "0; a card channel requires a value above 0".to_owned());
         }
     }
 }
 
-fn check_ways(
+fn check_endpoints(
     channel: &ChannelSection,
     vault: &VaultSection,
-    refuse: &mut impl FnMut(&str, String),
+    reject: &mut impl FnMut(&str, String),
 ) {
     let is_given = |path: &PathBuf| !path.as_os_str().is_empty();
-    for url in channel.access.iter().filter(|url| Access::parse_stream(url).is_none()) {
-        refuse("access", format!("{url:?}; allowed: tls://NAME:PORT; tcp:// on loopback"));
+    for url in channel.access.iter().filter(|url| AccessUrl::parse_stream(url).is_none()) {
+        reject("access", format!("{url:?}; allowed: tls://NAME:PORT; tcp:// on loopback"));
     }
     if is_given(&channel.cert) != is_given(&channel.key) {
-        refuse("cert", "set both cert and key, or neither".to_owned());
+        reject("cert", "set both cert and key, or neither".to_owned());
     }
-    match Access::parse(&vault.access) {
+    match AccessUrl::parse(&vault.access) {
         None => {
             let allowed = "https://NAME or https://NAME:PORT; http:// on loopback";
-            refuse("vault.access", format!("{:?}; allowed: {allowed}", vault.access));
+            reject("vault.access", format!("{:?}; allowed: {allowed}", vault.access));
         }
         Some(access) if access.is_plain || is_given(&vault.cert) && is_given(&vault.key) => {}
-        Some(_) => refuse(
+        Some(_) => reject(
             "vault",
             "needs cert and key, so that the vault can authenticate this site".to_owned(),
         ),

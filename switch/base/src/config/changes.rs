@@ -1,4 +1,4 @@
-//! What a running site makes of its file when it reads it again.
+//! Reloads the configuration file, and finds the changes that need a restart.
 
 use super::{Config, ConfigError, Problem, check};
 use sha2::{Digest, Sha256};
@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::{Table, Value};
 
 /// The top-level keys that need no restart.
-const RELOADED: [&str; 7] =
+const RELOADABLE_KEYS: [&str; 7] =
     ["fees", "sites", "routes", "default_route", "risk", "tokens", "webhooks"];
 
-/// The keys of a file that count only from a start on, each with a hash of its value: some values
-/// are secret.
+/// The keys that take effect only at start-up. Their values are hashed, because some are secret.
 #[derive(Clone, Default)]
 pub struct FixedKeys(BTreeMap<String, [u8; 32]>);
 
@@ -23,7 +22,8 @@ impl std::fmt::Debug for FixedKeys {
 impl FixedKeys {
     pub(super) fn of(file: &Table) -> Self {
         let mut keys = Self::default();
-        for (key, value) in file.iter().filter(|(key, _)| !RELOADED.contains(&key.as_str())) {
+        for (key, value) in file.iter().filter(|(key, _)| !RELOADABLE_KEYS.contains(&key.as_str()))
+        {
             keys.add(key.clone(), value);
         }
         keys
@@ -52,18 +52,18 @@ impl FixedKeys {
 }
 
 impl Config {
-    /// The configuration that its file holds now. One from a pipe stays as it is.
+    /// Reads the file again. A configuration that came from a pipe is returned unchanged.
     ///
     /// # Errors
     /// As [`Config::load`].
-    pub fn load_again(&self) -> Result<Self, ConfigError> {
+    pub fn reload(&self) -> Result<Self, ConfigError> {
         if is_pipe(&self.path) { Ok(self.clone()) } else { Self::load(&self.path) }
     }
 
     /// This configuration with the routes, rates and risk rules of a later version of its file.
     ///
     /// # Errors
-    /// [`ConfigError::Invalid`]: they do not fit the channels that run.
+    /// [`ConfigError::Invalid`] if they do not match the running channels.
     pub fn with_routes_of(&self, fresh: &Self) -> Result<Self, ConfigError> {
         let (routes, default_route) = (fresh.routes.clone(), fresh.default_route.clone());
         let mut config = Self { routes, default_route, risk: fresh.risk.clone(), ..self.clone() };
@@ -72,8 +72,8 @@ impl Config {
         }
         let mut problems = Vec::new();
         if config.routes_digest() != self.routes_digest() {
-            let routed: BTreeSet<u16> = config.routed().collect();
-            problems.extend(routed.into_iter().filter_map(|number| self.lacks(fresh, number)));
+            let routed: BTreeSet<u16> = config.routed_channels().collect();
+            problems.extend(routed.into_iter().filter_map(|id| self.channel_mismatch(fresh, id)));
         }
         if problems.is_empty() {
             check::routes(&config, &mut problems);
@@ -84,21 +84,21 @@ impl Config {
         }
     }
 
-    /// Why the file's channel of this number is not the one that runs.
-    fn lacks(&self, fresh: &Self, number: u16) -> Option<Problem> {
-        let at = usize::from(number).checked_sub(1)?;
+    /// Returns a problem if channel `id` in the new file is not the running one.
+    fn channel_mismatch(&self, fresh: &Self, id: u16) -> Option<Problem> {
+        let at = usize::from(id).checked_sub(1)?;
         let name = &fresh.channels.get(at)?.name;
         self.channels.get(at).is_none_or(|running| running.name != *name).then(|| Problem {
             key: "routes".to_owned(),
             message: format!(
-                "the site was not started with {name} as channel {number}: restart it to use this \
+                "the site was not started with {name} as channel {id}: restart it to use this \
                  route"
             ),
         })
     }
 }
 
-/// A pipe cannot be read twice, and opening one again would hold up the thread for ever.
+/// A pipe cannot be read twice, and opening one again would block the thread for ever.
 pub(super) fn is_pipe(path: &std::path::Path) -> bool {
     std::fs::metadata(path).is_ok_and(|file| !file.is_file())
 }

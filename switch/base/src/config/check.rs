@@ -1,6 +1,6 @@
 //! Validates the configuration's ranges and cross-field rules, and reports all problems at once.
 
-use super::Access;
+use super::AccessUrl;
 use super::STREAMS_MAX;
 use super::{ChannelSection, Config, Problem, RouteSection};
 use crate::engine::routing::ROUTE_MAX;
@@ -12,13 +12,12 @@ use std::collections::HashSet;
 use std::fmt::{Debug, Display};
 use storage::BATCH_BYTES_LIMIT;
 
-/// The most sites, including removed ones, whose numbers are never reused.
-/// Site IDs in a cluster's lifetime.
+/// The maximum number of sites, including removed ones, whose IDs are never reused.
 pub const SITES_MAX: usize = 32;
 
 /// Validates `config` and appends each problem to `problems`.
 pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
-    let mut check = Check { problems };
+    let mut check = Validator { problems };
     check.cluster(config);
     check.gateway(config);
     check.admin(config);
@@ -31,7 +30,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     check.gateways(config);
     check.http(config);
     super::cards::check(config, check.problems);
-    super::notices::check(config, check.problems);
+    super::callbacks::check(config, check.problems);
     super::books::check(config, check.problems);
     super::bills::check(config, check.problems);
     super::fees::check(config, check.problems);
@@ -40,26 +39,26 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
 
 /// As [`check`], for the routes alone.
 pub(super) fn routes(config: &Config, problems: &mut Vec<Problem>) {
-    Check { problems }.routes(config);
+    Validator { problems }.routes(config);
 }
 
-/// Whether a text may be a name in certificates and metrics.
+/// Whether `text` is valid as a name in certificates and metrics.
 pub(super) fn is_name(text: &str) -> bool {
     let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     (1..=32).contains(&text.len()) && text.bytes().all(legal)
 }
 
-/// Whether it can be a channel's `account_set`.
+/// Whether `text` is valid as a channel's `account_set`.
 pub fn is_set_name(text: &str) -> bool {
     is_name(text) && text.len() <= 16
 }
 
-struct Check<'a> {
+struct Validator<'a> {
     problems: &'a mut Vec<Problem>,
 }
 
-impl Check<'_> {
-    fn refuse(&mut self, key: impl Display, value: impl Debug, allowed: impl Display) {
+impl Validator<'_> {
+    fn reject(&mut self, key: impl Display, value: impl Debug, allowed: impl Display) {
         self.problems.push(Problem {
             key: key.to_string(),
             message: format!("{value:?}; allowed: {allowed}"),
@@ -74,36 +73,36 @@ impl Check<'_> {
         max: T,
     ) {
         if value < min || value > max {
-            self.refuse(key, value, format_args!("{min} to {max}"));
+            self.reject(key, value, format_args!("{min} to {max}"));
         }
     }
 
-    /// 0 (off) or a value within the range.
+    /// Requires 0 (off) or a value within the range.
     fn range_or_zero(&mut self, key: impl Display, value: u64, min: u64, max: u64) {
         if value != 0 && (value < min || value > max) {
-            self.refuse(key, value, format_args!("0, or {min} to {max}"));
+            self.reject(key, value, format_args!("0, or {min} to {max}"));
         }
     }
 
     fn name(&mut self, key: impl Display, value: &str) {
         if !is_name(value) {
-            self.refuse(key, value, "1 to 32 characters of a-z, 0-9 and -");
+            self.reject(key, value, "1 to 32 characters of a-z, 0-9 and -");
         }
     }
 
     fn server_name(&mut self, key: impl Display, value: &str) {
         if rustls_pki_types::DnsName::try_from(value).is_err() {
-            self.refuse(key, value, "a DNS name, for example site-1.site.payswitch");
+            self.reject(key, value, "a DNS name, for example site-1.site.payswitch");
         }
     }
 
-    /// Entries are numbered 1, 2, 3, ... in their order: numbers are indices.
-    fn numbered(&mut self, list: &str, key: &str, numbers: impl Iterator<Item = u16>) {
-        for (at, number) in numbers.enumerate() {
-            if usize::from(number) != at + 1 {
-                self.refuse(
+    /// Requires the IDs 1, 2, 3, ... in order, because IDs are used as indices.
+    fn consecutive(&mut self, list: &str, key: &str, ids: impl Iterator<Item = u16>) {
+        for (at, id) in ids.enumerate() {
+            if usize::from(id) != at + 1 {
+                self.reject(
                     format_args!("{list}[{at}].{key}"),
-                    number,
+                    id,
                     format_args!("{}: IDs must be consecutive, starting at 1", at + 1),
                 );
             }
@@ -114,7 +113,7 @@ impl Check<'_> {
         let mut seen = HashSet::new();
         for (at, name) in names.enumerate() {
             if !seen.insert(name) {
-                self.refuse(format_args!("{list}[{at}].{key}"), name, "a unique name");
+                self.reject(format_args!("{list}[{at}].{key}"), name, "a unique name");
             }
         }
     }
@@ -124,20 +123,20 @@ impl Check<'_> {
         self.range("shards", config.shards, 1, shards_max);
         if config.sites.is_empty() || config.sites.len() > SITES_MAX {
             let allowed = format_args!("1 to {SITES_MAX} [[sites]] tables");
-            self.refuse("sites", config.sites.len(), allowed);
+            self.reject("sites", config.sites.len(), allowed);
         } else if config.sites.iter().all(|site| !site.voter || site.witness) {
-            self.refuse(
+            self.reject(
                 "sites",
                 "no site can be leader",
                 "at least one site with voter = true and witness = false",
             );
         }
-        self.numbered("sites", "id", config.sites.iter().map(|site| site.id));
+        self.consecutive("sites", "id", config.sites.iter().map(|site| site.id));
         self.unique("sites", "server_name", config.sites.iter().map(|s| s.server_name.as_str()));
         for (at, site) in config.sites.iter().enumerate() {
             self.server_name(format_args!("sites[{at}].server_name"), &site.server_name);
             if site.gateway == site.peer {
-                self.refuse(
+                self.reject(
                     format_args!("sites[{at}].peer"),
                     &site.peer,
                     "an address other than this site's `gateway`",
@@ -145,7 +144,7 @@ impl Check<'_> {
             }
         }
         if config.site == 0 || usize::from(config.site) > config.sites.len() {
-            self.refuse(
+            self.reject(
                 "site",
                 config.site,
                 format_args!("the id of one of the {} [[sites]]", config.sites.len()),
@@ -203,7 +202,7 @@ impl Check<'_> {
     fn admin(&mut self, config: &Config) {
         let admin = &config.admin;
         if !admin.listen.ip().is_loopback() {
-            self.refuse(
+            self.reject(
                 "admin.listen",
                 admin.listen,
                 "a loopback address, because it is plain HTTP; use admin.tls_listen for remote \
@@ -211,15 +210,15 @@ impl Check<'_> {
             );
         }
         if let Some(tls) = admin.tls_listen.filter(|tls| *tls == admin.listen && tls.port() != 0) {
-            self.refuse("admin.tls_listen", tls, "an address other than admin.listen");
+            self.reject("admin.tls_listen", tls, "an address other than admin.listen");
         }
         if admin.first_staff.is_some() && config.log.first_level < 9 {
             let allowed = "only in a new cluster, whose log.first_level is at least 9; others run \
                            `payswitch admin staff enforce`";
-            self.refuse("admin.first_staff", "present", allowed);
+            self.reject("admin.first_staff", "present", allowed);
         }
         if admin.admin_cert.is_some() != admin.admin_key.is_some() {
-            self.refuse(
+            self.reject(
                 "admin.admin_cert",
                 &admin.admin_cert,
                 "together with admin.admin_key, or neither",
@@ -233,18 +232,18 @@ impl Check<'_> {
         for (key, file) in files {
             if file.is_some() != admin.console_listen.is_some() {
                 let allowed = "together with admin.console_listen, or neither";
-                self.refuse(format_args!("admin.{key}"), file, allowed);
+                self.reject(format_args!("admin.{key}"), file, allowed);
             }
         }
         let is_taken = |at| at == admin.listen || Some(at) == admin.tls_listen;
         if let Some(at) = admin.console_listen.filter(|at| is_taken(*at) && at.port() != 0) {
             let allowed = "an address other than admin.listen and admin.tls_listen";
-            self.refuse("admin.console_listen", at, allowed);
+            self.reject("admin.console_listen", at, allowed);
         }
         for (at, name) in admin.console_names.iter().enumerate() {
             if rustls_pki_types::ServerName::try_from(name.as_str()).is_err() {
                 let allowed = "a host name or an IP address, without a port";
-                self.refuse(format_args!("admin.console_names[{at}]"), name, allowed);
+                self.reject(format_args!("admin.console_names[{at}]"), name, allowed);
             }
         }
         self.passkeys(admin);
@@ -253,7 +252,7 @@ impl Check<'_> {
     fn passkeys(&mut self, admin: &super::AdminConfig) {
         let domain = admin.passkey_domain.as_deref();
         if let Some(domain) = domain.filter(|_| admin.origins_with_passkeys().next().is_none()) {
-            self.refuse(
+            self.reject(
                 "admin.passkey_domain",
                 domain,
                 "only with a host name in admin.console_urls",
@@ -276,31 +275,31 @@ impl Check<'_> {
                              without the default port or a trailing slash"
                     }
                 };
-                self.refuse(format_args!("admin.{key}[{at}]"), origin, allowed);
+                self.reject(format_args!("admin.{key}[{at}]"), origin, allowed);
             }
         }
     }
 
     fn http(&mut self, config: &Config) {
-        let Some(http) = config.http_front() else {
+        let Some(http) = config.api_server() else {
             let without = [("tokens", config.tokens.len()), ("webhooks", config.webhooks.len())];
             for (key, count) in without.into_iter().filter(|(_, count)| *count > 0) {
-                self.refuse(key, count, "only with [http]");
+                self.reject(key, count, "only with [http]");
             }
             if let Some(checkout) = &config.checkout {
-                self.refuse("checkout.listen", checkout.listen, "only with [http]");
+                self.reject("checkout.listen", checkout.listen, "only with [http]");
             }
             return;
         };
         if http.http.gateway_cert.is_none() || http.http.gateway_key.is_none() {
             let allowed = "both gateway_cert and gateway_key, which authenticate the HTTP API \
                 server to the sites";
-            self.refuse("http.gateway_cert", &http.http.gateway_cert, allowed);
+            self.reject("http.gateway_cert", &http.http.gateway_cert, allowed);
         }
-        let most = config.gateway.connections_of(true);
-        if http.http.threads > most.max(1) as usize {
-            let allowed = format_args!("at most gateway.connections_per_identity_max, {most}");
-            self.refuse("http.threads", http.http.threads, allowed);
+        let max = config.gateway.connections_of(true);
+        if http.http.threads > max.max(1) as usize {
+            let allowed = format_args!("at most gateway.connections_per_identity_max, {max}");
+            self.reject("http.threads", http.http.threads, allowed);
         }
         http.check(self.problems);
     }
@@ -310,11 +309,11 @@ impl Check<'_> {
         self.range("log.segment_mib", log.segment_mib, 1, 4_096);
         self.range("log.batch_max_kib", log.batch_max_kib, 64, (BATCH_BYTES_LIMIT >> 10) as u32);
         if log.segment_mib >= 1 && log.batch_max_kib > log.segment_mib.saturating_mul(1024) / 2 {
-            self.refuse("log.batch_max_kib", log.batch_max_kib, "at most half of log.segment_mib");
+            self.reject("log.batch_max_kib", log.batch_max_kib, "at most half of log.segment_mib");
         }
         self.range("log.first_level", log.first_level, 1, Level::NEWEST.number());
         if log.namespace && !Level::known(log.first_level).is_some_and(Level::has_namespace) {
-            self.refuse("log.first_level", log.first_level, "at least 9 with log.namespace");
+            self.reject("log.first_level", log.first_level, "at least 9 with log.namespace");
         }
         self.range("log.reserve_mib", log.reserve_mib, 1, 1 << 20);
         self.range("log.idle_seal_ms", log.idle_seal_ms, 1, 60_000);
@@ -322,25 +321,25 @@ impl Check<'_> {
         self.range("log.checkpoint_mib", log.checkpoint_mib, 0, 1 << 20);
         self.range("log.keep_mib", log.keep_mib, 0, 1 << 30);
         if log.keep_mib > 0 && log.checkpoint_mib == 0 {
-            self.refuse("log.keep_mib", log.keep_mib, "only 0 while log.checkpoint_mib is 0");
+            self.reject("log.keep_mib", log.keep_mib, "only 0 while log.checkpoint_mib is 0");
         }
         if let Some(archive_mib) = log.archive_mib {
             self.range("log.archive_mib", archive_mib, 0, 1 << 30);
             if log.keep_mib == 0 {
-                self.refuse("log.archive_mib", archive_mib, "only with log.keep_mib");
+                self.reject("log.archive_mib", archive_mib, "only with log.keep_mib");
             }
         }
         if let Some(days) = log.archive_days {
             self.range("log.archive_days", days, 1, 36_500);
             if log.keep_mib == 0 {
-                self.refuse("log.archive_days", days, "only with log.keep_mib");
+                self.reject("log.archive_days", days, "only with log.keep_mib");
             }
         }
         self.range("worker.inbox_batches", worker.inbox_batches, 16, 1 << 20);
         self.range("worker.outstanding_max", worker.outstanding_max, 1, 1 << 24);
         self.range("worker.queue_delay_max_ms", worker.queue_delay_max_ms, 1, 60_000);
         if !log.batch_max_kib.is_multiple_of(4) {
-            self.refuse("log.batch_max_kib", log.batch_max_kib, "a multiple of 4");
+            self.reject("log.batch_max_kib", log.batch_max_kib, "a multiple of 4");
         }
         // A block must fit into a batch beside the headers of both.
         let block_max = log.batch_max_kib.saturating_mul(1024).saturating_sub(4096);
@@ -364,15 +363,15 @@ impl Check<'_> {
         if self.problems.len() > before {
             return;
         }
-        let most_ms = config.timing().round_trip_max_us() / 1_000;
-        if round_trip_ms > most_ms {
+        let max_ms = config.timing().round_trip_max_us() / 1_000;
+        if round_trip_ms > max_ms {
             let allowed = format_args!(
                 "0, or at least {}: with less, sites {round_trip_ms} ms apart \
                  (replication.round_trip_ms) cannot finish an election or renew the leader's \
                  lease in time",
                 round_trip_ms * 6
             );
-            self.refuse("replication.election_ms", election_ms, allowed);
+            self.reject("replication.election_ms", election_ms, allowed);
         }
     }
 
@@ -392,7 +391,7 @@ impl Check<'_> {
             (engine.refunds_per_order_max, crate::engine::config::REFUNDS_MAX_WITH_SHARING);
         if refunds > max && config.channels.iter().any(|channel| channel.sharing) {
             let allowed = format_args!("at most {max} while a channel has sharing = true");
-            self.refuse("engine.refunds_per_order_max", refunds, allowed);
+            self.reject("engine.refunds_per_order_max", refunds, allowed);
         }
         self.range("engine.refund_window_h", engine.refund_window_h, 1, 87_600);
         self.range("engine.reverse_window_h", engine.reverse_window_h, 1, 87_600);
@@ -408,9 +407,9 @@ impl Check<'_> {
 
     fn channels(&mut self, config: &Config) {
         if config.channels.is_empty() || config.channels.len() > 1_000 {
-            self.refuse("channels", config.channels.len(), "1 to 1000 [[channels]] tables");
+            self.reject("channels", config.channels.len(), "1 to 1000 [[channels]] tables");
         }
-        self.numbered("channels", "number", config.channels.iter().map(|c| c.number));
+        self.consecutive("channels", "number", config.channels.iter().map(|c| c.id));
         self.unique("channels", "name", config.channels.iter().map(|c| c.name.as_str()));
         for (at, channel) in config.channels.iter().enumerate() {
             self.channel(&format!("channels[{at}]"), channel);
@@ -421,26 +420,26 @@ impl Check<'_> {
     fn channel(&mut self, at: &str, channel: &ChannelSection) {
         self.name(format_args!("{at}.name"), &channel.name);
         if let Some(set) = channel.account_set.as_ref().filter(|it| !is_set_name(it)) {
-            self.refuse(format_args!("{at}.account_set"), set, "1 to 16 of a-z, 0-9 and -");
+            self.reject(format_args!("{at}.account_set"), set, "1 to 16 of a-z, 0-9 and -");
         } else if is_name(&channel.name) && channel.logged_name().len() > 32 {
             let max = 32 + channel.name.len() - channel.logged_name().len();
             let allowed = format_args!("at most {max} characters for this product and account_set");
-            self.refuse(format_args!("{at}.name"), &channel.name, allowed);
+            self.reject(format_args!("{at}.name"), &channel.name, allowed);
         }
-        if channel.service().is_none() {
+        if channel.product().is_none() {
             self.server_name(format_args!("{at}.server_name"), &channel.server_name);
         } else {
             self.range(format_args!("{at}.access (entries)"), channel.access.len(), 1, 8);
             let urls = channel.access.iter().filter(|_| channel.cards.is_none());
-            for url in urls.filter(|url| Access::parse(url).is_none()) {
-                self.refuse(
+            for url in urls.filter(|url| AccessUrl::parse(url).is_none()) {
+                self.reject(
                     format_args!("{at}.access"),
                     url,
                     "https://NAME or https://NAME:PORT; http:// on loopback",
                 );
             }
         }
-        let connections_max = if channel.service().is_some() { 8_192 } else { 64 };
+        let connections_max = if channel.product().is_some() { 8_192 } else { 64 };
         self.range(format_args!("{at}.connections"), channel.connections, 1, connections_max);
         self.range(format_args!("{at}.in_flight_max"), channel.in_flight_max, 1, 1 << 22);
         if let Some(rate) = channel.charges_per_second {
@@ -455,7 +454,7 @@ impl Check<'_> {
                  provider's network",
                 DAY_MS * 7
             );
-            self.refuse(format_args!("{at}.max_msg_life_ms"), life_ms, allowed);
+            self.reject(format_args!("{at}.max_msg_life_ms"), life_ms, allowed);
         }
         self.range(format_args!("{at}.reply_timeout_ms"), channel.reply_timeout_ms, 10, 600_000);
         self.range(
@@ -466,7 +465,7 @@ impl Check<'_> {
         );
         let plans =
             [("query_plan_ms", &channel.query_plan_ms), ("payer_plan_ms", &channel.payer_plan_ms)];
-        let refunds = channel.service().map(|_| ("refund_plan_ms", &channel.refund_plan_ms));
+        let refunds = channel.product().map(|_| ("refund_plan_ms", &channel.refund_plan_ms));
         for (name, plan) in plans.into_iter().chain(refunds) {
             self.range(format_args!("{at}.{name} (entries)"), plan.len(), 1, 16);
             for (step, delay) in plan.iter().enumerate() {
@@ -505,20 +504,20 @@ impl Check<'_> {
     fn sharing(&mut self, at: &str, channel: &ChannelSection) {
         self.range(format_args!("{at}.share_after_ms"), channel.share_after_ms, 0, 3_600_000);
         let can_share =
-            channel.service().is_some_and(|it| matches!(it.kind, "wechatpay" | "alipay"));
+            channel.product().is_some_and(|it| matches!(it.kind, "wechatpay" | "alipay"));
         if channel.sharing && !can_share {
             let allowed = "false, except on a wechatpay or alipay channel";
-            self.refuse(format_args!("{at}.sharing"), true, allowed);
+            self.reject(format_args!("{at}.sharing"), true, allowed);
         }
     }
 
     fn authorisations(&mut self, at: &str, channel: &ChannelSection) {
         let (key, hours) = (format_args!("{at}.authorise_max_h"), channel.authorise_max_h);
         self.range(key, hours, 0, 168);
-        let has_calls = channel.cards.is_some()
-            || channel.service().is_none_or(|it| (it.kind, it.name) == ("http", "charge"));
-        if hours > 0 && !(has_calls && channel.reversible) {
-            self.refuse(
+        let can_authorise = channel.cards.is_some()
+            || channel.product().is_none_or(|it| (it.kind, it.name) == ("http", "charge"));
+        if hours > 0 && !(can_authorise && channel.reversible) {
+            self.reject(
                 key,
                 hours,
                 "0, except on a reversible native, iso8583 or http charge channel",
@@ -526,16 +525,16 @@ impl Check<'_> {
         }
     }
 
-    /// The keys that say whose payers a channel takes.
+    /// Validates the keys that select which payers a channel accepts.
     fn payers(&mut self, at: &str, channel: &ChannelSection) {
-        let hears = channel.details || channel.service().is_some();
-        let deaf = "only with details = true, or a kind other than native";
+        let has_details = channel.details || channel.product().is_some();
+        let needs_details = "only with details = true, or a kind other than native";
         if let Some(wallet) = channel.wallet.as_ref().filter(|wallet| !wallet.is_empty()) {
             let key = format_args!("{at}.wallet");
-            if !hears {
-                self.refuse(key, wallet, deaf);
+            if !has_details {
+                self.reject(key, wallet, needs_details);
             } else if !is_name(wallet) || wallet.starts_with('-') {
-                self.refuse(
+                self.reject(
                     key,
                     wallet,
                     "up to 32 characters of a-z, 0-9 and -, not starting with -",
@@ -546,10 +545,10 @@ impl Check<'_> {
         let is_prefix =
             |it: &String| (1..=32).contains(&it.len()) && it.bytes().all(|b| b.is_ascii_graphic());
         let key = format_args!("{at}.payer_prefixes");
-        if !hears && !prefixes.is_empty() {
-            self.refuse(key, prefixes, deaf);
+        if !has_details && !prefixes.is_empty() {
+            self.reject(key, prefixes, needs_details);
         } else if prefixes.len() > 64 || !prefixes.iter().all(is_prefix) {
-            self.refuse(key, prefixes, "up to 64 strings, each of 1 to 32 ASCII characters");
+            self.reject(key, prefixes, "up to 64 strings, each of 1 to 32 ASCII characters");
         }
     }
 
@@ -559,7 +558,7 @@ impl Check<'_> {
             self.real_channels("default_route", &config.default_route, config);
         } else if config.routes.is_empty() {
             let allowed = "at least one channel ID, unless there are [[routes]]";
-            self.refuse("default_route", &config.default_route, allowed);
+            self.reject("default_route", &config.default_route, allowed);
         }
         self.range("routes (entries)", config.routes.len(), 0, 10_000);
         for (at, route) in config.routes.iter().enumerate() {
@@ -572,10 +571,10 @@ impl Check<'_> {
         }
     }
 
-    /// A route for every merchant must not report payments as paid without money.
-    fn real_channels(&mut self, key: &str, numbers: &[u16], config: &Config) {
-        for it in config.channels.iter().filter(|it| it.simulated && numbers.contains(&it.number)) {
-            self.refuse(key, it.number, "a simulated channel only in a route with `merchants`");
+    /// Rejects simulated channels: a route for all merchants must not report unpaid orders as paid.
+    fn real_channels(&mut self, key: &str, ids: &[u16], config: &Config) {
+        for it in config.channels.iter().filter(|it| it.simulated && ids.contains(&it.id)) {
+            self.reject(key, it.id, "a simulated channel only in a route with `merchants`");
         }
     }
 
@@ -583,19 +582,19 @@ impl Check<'_> {
         for method in &route.methods {
             if super::engine::method(method).is_none() {
                 let names: Vec<_> = Method::ALL.iter().map(|m| m.name()).collect();
-                self.refuse(format_args!("{at}.methods"), method, names.join(", "));
+                self.reject(format_args!("{at}.methods"), method, names.join(", "));
             }
         }
         for scene in route.scenes.iter().filter(|name| super::routes::scene(name).is_none()) {
             let names: Vec<_> = Scene::ALL.iter().map(|scene| scene.name()).collect();
-            self.refuse(format_args!("{at}.scenes"), scene, names.join(", "));
+            self.reject(format_args!("{at}.scenes"), scene, names.join(", "));
         }
         if !route.weights.is_empty() && route.weights.len() != route.channels.len() {
-            self.refuse(format_args!("{at}.weights"), &route.weights, "one for each channel");
+            self.reject(format_args!("{at}.weights"), &route.weights, "one for each channel");
         }
         for currency in &route.currencies {
             if super::engine::currency(currency).is_none() {
-                self.refuse(
+                self.reject(
                     format_args!("{at}.currencies"),
                     currency,
                     "ISO 4217 codes, for example CNY",
@@ -604,7 +603,7 @@ impl Check<'_> {
         }
         for merchant in &route.merchants {
             if MchId::parse(merchant.as_bytes()).is_err() {
-                self.refuse(
+                self.reject(
                     format_args!("{at}.merchants"),
                     merchant,
                     "1 to 32 characters of 0-9 A-Z a-z _ -",
@@ -624,33 +623,33 @@ impl Check<'_> {
 
     /// A channel that supports neither retry, query nor reversal cannot prove that an attempt
     /// failed, so it must be the last channel of a route.
-    fn route_channels(&mut self, key: &str, numbers: &[u16], methods: &[String], config: &Config) {
-        if numbers.is_empty() || numbers.len() > ROUTE_MAX {
-            self.refuse(key, numbers, format_args!("1 to {ROUTE_MAX} channel IDs"));
+    fn route_channels(&mut self, key: &str, ids: &[u16], methods: &[String], config: &Config) {
+        if ids.is_empty() || ids.len() > ROUTE_MAX {
+            self.reject(key, ids, format_args!("1 to {ROUTE_MAX} channel IDs"));
         }
         let mut seen = HashSet::new();
-        for (at, number) in numbers.iter().enumerate() {
-            let channel = config.channels.iter().find(|channel| channel.number == *number);
+        for (at, id) in ids.iter().enumerate() {
+            let channel = config.channels.iter().find(|channel| channel.id == *id);
             let Some(channel) = channel else {
-                self.refuse(key, number, "the `number` of a [[channels]] entry");
+                self.reject(key, id, "the `number` of a [[channels]] entry");
                 continue;
             };
-            if !seen.insert(*number) {
-                self.refuse(key, number, "each channel once");
+            if !seen.insert(*id) {
+                self.reject(key, id, "each channel once");
             }
-            if let Some(product) = channel.service() {
+            if let Some(product) = channel.product() {
                 let names: Vec<_> = product.methods.iter().map(|method| method.name()).collect();
                 if methods.is_empty() || !methods.iter().all(|name| names.contains(&&**name)) {
                     let allowed = format_args!("only in [[routes]] with methods = {names:?}");
-                    self.refuse(key, number, allowed);
+                    self.reject(key, id, allowed);
                 }
             }
-            let repeats = channel.idempotent_pay && !channel.details;
-            let provable = repeats || channel.queryable || channel.reversible;
-            if !provable && at + 1 < numbers.len() {
-                self.refuse(
+            let retryable = channel.idempotent_pay && !channel.details;
+            let provable = retryable || channel.queryable || channel.reversible;
+            if !provable && at + 1 < ids.len() {
+                self.reject(
                     key,
-                    number,
+                    id,
                     "only as the last channel of a route: a channel that is neither idempotent, \
                      queryable nor reversible cannot fail over",
                 );
@@ -660,7 +659,7 @@ impl Check<'_> {
 
     fn gateways(&mut self, config: &Config) {
         self.range("gateways (entries)", config.gateways.len(), 1, 10_000);
-        self.numbered("gateways", "number", config.gateways.iter().map(|g| g.number));
+        self.consecutive("gateways", "number", config.gateways.iter().map(|g| g.id));
         self.unique("gateways", "name", config.gateways.iter().map(|g| g.name.as_str()));
         for (at, gateway) in config.gateways.iter().enumerate() {
             self.name(format_args!("gateways[{at}].name"), &gateway.name);

@@ -15,7 +15,7 @@ pub struct CheckoutSection {
     /// TCP address to listen on. Without `cert` or `plain_from`, a loopback address.
     #[serde(deserialize_with = "address")]
     pub listen: SocketAddr,
-    /// Where payers reach it.
+    /// The URL at which payers reach the checkout.
     pub url: CheckoutUrl,
     /// The file with the key that seals links and cookies, the same at all servers.
     pub link_key: PathBuf,
@@ -31,7 +31,7 @@ pub struct CheckoutSection {
     pub proxies: Vec<AddressRange>,
     /// The WeChat service account that identifies payers inside WeChat.
     pub wechat_appid: Option<String>,
-    /// The file with its secret.
+    /// The file with that account's secret.
     pub wechat_secret: Option<PathBuf>,
     /// Where OAuth codes are exchanged.
     #[serde(default = "wechat_api")]
@@ -45,27 +45,27 @@ pub struct CheckoutSection {
     pub verification_files: Vec<PathBuf>,
     /// The domain's ICP filing number, for the page's footer.
     pub icp: Option<String>,
-    /// New payments of one openid.
-    #[serde(default = "number::<6>")]
+    /// The limit on new payments per openid and minute.
+    #[serde(default = "constant::<6>")]
     pub payments_per_payer_minute: u32,
-    /// New payments without an openid from one address.
-    #[serde(default = "number::<300>")]
+    /// The limit on new payments without an openid, per address and minute.
+    #[serde(default = "constant::<300>")]
     pub payments_per_address_minute: u32,
-    /// New payments in all.
-    #[serde(default = "number::<100>")]
+    /// The overall limit on new payments per second.
+    #[serde(default = "constant::<100>")]
     pub payments_per_second: u32,
-    /// Queries to the sites in all.
-    #[serde(default = "number::<2_000>")]
+    /// The overall limit on queries to the sites per second.
+    #[serde(default = "constant::<2_000>")]
     pub queries_per_second: u32,
-    /// Failed OAuth exchanges and scans of invalid codes from one address.
-    #[serde(default = "number::<60>")]
+    /// The limit on failed OAuth exchanges and scans of invalid codes, per address and minute.
+    #[serde(default = "constant::<60>")]
     pub lookups_per_address_minute: u32,
-    /// Connections at once.
-    #[serde(default = "number::<4_096>")]
+    /// The maximum number of open connections.
+    #[serde(default = "constant::<4_096>")]
     pub connections_max: u32,
 }
 
-fn number<const N: u32>() -> u32 {
+fn constant<const N: u32>() -> u32 {
     N
 }
 
@@ -104,7 +104,6 @@ impl CheckoutSection {
         (uri.scheme_str() == Some("https") && uri.path() == "/").then_some(server)
     }
 
-    /// Every path in it.
     pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let optional =
             [&mut self.cert, &mut self.key, &mut self.wechat_secret, &mut self.wechat_ca];
@@ -165,7 +164,7 @@ impl CheckoutSection {
             "expected names such as MP_verify_AbCd1234.txt; these files are public, so list no \
              key or secret",
         );
-        for (key, value, least, most) in [
+        for (key, value, min, max) in [
             ("payments_per_payer_minute", self.payments_per_payer_minute, 1, 1_000_000),
             ("payments_per_address_minute", self.payments_per_address_minute, 1, 1_000_000),
             ("payments_per_second", self.payments_per_second, 8, 1_000_000),
@@ -173,8 +172,8 @@ impl CheckoutSection {
             ("lookups_per_address_minute", self.lookups_per_address_minute, 1, 1_000_000),
             ("connections_max", self.connections_max, 64, 65_536),
         ] {
-            let message = format!("{value}; allowed: {least} to {most}");
-            require((least..=most).contains(&value), key, &message);
+            let message = format!("{value}; allowed: {min} to {max}");
+            require((min..=max).contains(&value), key, &message);
         }
     }
 }
@@ -185,17 +184,17 @@ mod tests {
 
     #[test]
     fn settings_under_which_payers_would_fail_are_rejected() {
-        let faults = |url: &str, more: &str| {
+        let invalid_keys = |url: &str, more: &str| {
             let text = format!("listen = '127.0.0.1:1'\nlink_key = 'k'\nurl = '{url}'\n{more}");
             let mut problems = Vec::new();
             toml::from_str::<CheckoutSection>(&text).ok()?.check(&mut problems);
             Some(problems.into_iter().map(|it| it.key).collect::<String>())
         };
         for url in ["http://pay.example", "http://192.0.2.1:81", "https://pay.example/pay"] {
-            assert_eq!(faults(url, ""), None, "{url}");
+            assert_eq!(invalid_keys(url, ""), None, "{url}");
         }
-        assert_eq!(faults("https://pay.example/", "proxies = ['127.0.0.1']").unwrap(), "");
-        assert_eq!(faults("https://pay.example", "").unwrap(), "checkout.proxies");
+        assert_eq!(invalid_keys("https://pay.example/", "proxies = ['127.0.0.1']").unwrap(), "");
+        assert_eq!(invalid_keys("https://pay.example", "").unwrap(), "checkout.proxies");
         for (key, value) in [
             ("wechat_appid", "'wx1'"),
             ("wechat_api", "'http://a'"),
@@ -204,7 +203,7 @@ mod tests {
             ("verification_files", "['link.key']"),
             ("verification_files", "['s.txt']\nwechat_appid = 'wx1'\nwechat_secret = 's.txt'"),
         ] {
-            let found = faults("http://127.0.0.1:1", &format!("{key} = {value}"));
+            let found = invalid_keys("http://127.0.0.1:1", &format!("{key} = {value}"));
             assert_eq!(found.unwrap(), format!("checkout.{key}"));
         }
     }

@@ -7,37 +7,38 @@ use protocol::code::Method;
 use protocol::id::ShortText;
 use protocol::money::Currency;
 
-/// Longest time for which a request to a payment service waits for its site's lease,
-/// microseconds. It is added to the time for which a request may be under way.
-pub const HOLD_US: u64 = 500_000;
+/// The longest that a request to a provider waits for its site's lease, in microseconds. It is
+/// added to the time for which a request may be in flight.
+pub const LEASE_WAIT_US: u64 = 500_000;
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600_000_000;
-/// Clients rely on this to bound their retries: an unsigned payment has no timestamp to expire.
+/// The minimum time for which an order ID that was closed before it arrived stays blocked. Clients
+/// bound their retries by it, because an unsigned payment has no timestamp to expire.
 const BLOCKED_MIN_US: u64 = 600 * SECOND;
-/// A client that asks for an old payment often asks again soon.
-const RECALLED_STAYS_US: u64 = 10 * SECOND;
-/// Events of a backlog that all shards together offer at a time.
+/// How long a payment loaded from history stays in memory. Clients often query it again soon.
+const HISTORY_CACHE_US: u64 = 10 * SECOND;
+/// The most backlogged events that all shards together send at a time.
 const EVENT_BATCHES_MAX: usize = 16_384;
 /// The delivery attempts that all shards keep together.
 const WEBHOOK_ATTEMPTS_MAX: usize = 200_000;
-/// All shards may take a slice in the same turn of the worker.
-const TAKEOVER_SLICE: usize = 512;
+/// The open payments that a new leader resumes per step. All shards may step in one turn.
+const LEADER_CHANGE_BATCH: usize = 512;
 const SLOW_POLL_MS: u64 = 300_000;
-/// In flight at one card channel, per shard.
+/// The most refunds in flight on one card channel, per shard.
 const CARD_REFUNDS_MAX: u32 = 128;
 
 impl ChannelSection {
     fn slow_poll_us(&self) -> u64 {
         let is_faster = self.payer_plan_ms.iter().all(|delay| *delay < SLOW_POLL_MS);
-        if is_faster && !self.states_payer_plan { SLOW_POLL_MS * MS } else { 0 }
+        if is_faster && !self.sets_payer_plan { SLOW_POLL_MS * MS } else { 0 }
     }
 
-    /// A native channel's connections are multiplexed, so they limit nothing. A card channel's go
-    /// to its vault.
+    /// A native channel's connections are multiplexed, so they limit nothing. A card channel's
+    /// connections go to its vault.
     fn bulk_in_flight_max(&self) -> u32 {
-        match (&self.cards, self.service()) {
+        match (&self.cards, self.product()) {
             (Some(_), _) => CARD_REFUNDS_MAX,
             (None, Some(_)) => u32::from(self.connections) / 2,
             (None, None) => u32::MAX,
@@ -54,7 +55,7 @@ impl Config {
             cell: self.cell,
             sync_wait_us: engine.sync_wait_ms * MS,
             orders_max: engine.orders_max_per_shard,
-            history_cache_us: RECALLED_STAYS_US,
+            history_cache_us: HISTORY_CACHE_US,
             compares_rows: false,
             waiters_per_order_max: engine.waiters_per_order_max,
             refunds_per_order_max: engine.refunds_per_order_max,
@@ -70,7 +71,7 @@ impl Config {
             event_tries_max: engine.event_tries_max.unwrap_or(0),
             event_batch_max: (EVENT_BATCHES_MAX / usize::from(self.shards)).min(1_024),
             webhook_attempts_max: WEBHOOK_ATTEMPTS_MAX / usize::from(self.shards),
-            leader_change_batch: TAKEOVER_SLICE,
+            leader_change_batch: LEADER_CHANGE_BATCH,
             gateways: self
                 .gateways
                 .iter()
@@ -80,7 +81,7 @@ impl Config {
                 .gateways
                 .iter()
                 .filter(|it| it.checkout_events)
-                .map(|it| it.number)
+                .map(|it| it.id)
                 .collect(),
             channels: self.channels.iter().map(|section| self.channel(section)).collect(),
             routes: self.routes.iter().map(super::routes::rule).collect(),
@@ -89,13 +90,13 @@ impl Config {
     }
 
     fn channel(&self, section: &ChannelSection) -> ChannelConfig {
-        // A deposed leader may keep sending until its lease ends. A request may then wait on its
-        // way to the link, and again for the link's writer.
+        // A deposed leader may keep sending until its lease ends. A request may then wait in the
+        // queue to the channel's link, and again for the link's writer.
         let lease_us = if self.sites.len() > 1 { self.timing().lease_max_us() } else { 0 };
-        let own_us = lease_us + HOLD_US + section.link_idle_ms() * MS;
+        let local_us = lease_us + LEASE_WAIT_US + section.link_idle_ms() * MS;
         let life_us = section.max_msg_life_ms * MS;
         let channel = ChannelConfig {
-            id: section.number,
+            id: section.id,
             name: section.logged_name(),
             // A repeated charge could not carry the payer's details.
             idempotent_pay: section.idempotent_pay && !section.details,
@@ -103,7 +104,7 @@ impl Config {
             queryable: section.queryable,
             reversible: section.reversible,
             fence_on_cancel: section.fence_on_cancel,
-            max_msg_life_us: if life_us == 0 { 0 } else { life_us + own_us },
+            max_msg_life_us: if life_us == 0 { 0 } else { life_us + local_us },
             reply_timeout_us: section.reply_timeout_ms * MS,
             reply_grace_us: section.reply_grace_ms * MS,
             first_query_after_us: section.first_query_after_ms * MS,
@@ -120,11 +121,11 @@ impl Config {
             bulk_in_flight_max: section.bulk_in_flight_max(),
             resolver_per_second: section.resolver_per_second,
             refund_plan_us: section.refund_plan_ms.iter().map(|delay| delay * MS).collect(),
-            rules: Rules { hashed_refund_ids: section.hashed_refund_numbers, ..Rules::NATIVE },
+            rules: Rules { hashed_refund_ids: section.hashed_refund_ids, ..Rules::NATIVE },
             provider: None,
         };
         let keys = section.keys.display().to_string();
-        match (&section.cards, section.service()) {
+        match (&section.cards, section.product()) {
             (Some(cards), _) => channel.for_cards(
                 &section.accounts_key(),
                 &PURCHASE.contract,
@@ -143,7 +144,7 @@ pub(super) fn method(name: &str) -> Option<Method> {
     Method::ALL.iter().copied().find(|method| method.name() == name)
 }
 
-/// A currency of ISO 4217 by its code.
+/// Parses an ISO 4217 currency code.
 pub(super) fn currency(code: &str) -> Option<Currency> {
     let currency = Currency::new(code.as_bytes().try_into().ok()?)?;
     currency.exponent().map(|_| currency)

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// They must fit into one record, together with two policies.
+/// The names must fit into one log record, together with two policies.
 const NAMES_MAX: usize = 30;
 
 /// Valid names and roles, with at least two operators.

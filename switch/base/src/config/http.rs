@@ -1,7 +1,5 @@
-//! The HTTP front's configuration: `http.toml` for a separate process, or the same tables in a
+//! The HTTP API server's configuration: `http.toml` for a separate process, or the same tables in a
 //! site's file.
-//!
-//! Tested from files that `init` writes and from a table of bad values.
 
 use super::check;
 use super::checkout::CheckoutSection;
@@ -20,21 +18,21 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The name of the HTTP front among the gateways, in the files of `init` and in the manual.
-pub const FRONT_NAME: &str = "http";
+/// The HTTP API server's gateway name in the files that `init` writes and in the manual.
+pub const API_SERVER_NAME: &str = "http";
 
-/// The requests that a front puts on one connection to a site. Sites allow 4,096 by default, but
-/// also count those that the front no longer waits for.
+/// The most requests in flight on one connection to a site. Sites allow 4,096 by default, but also
+/// count those that the API server no longer waits for.
 pub const REQUESTS_PER_CLIENT: usize = 3_584;
 
-/// The configuration of a front. Paths are resolved against the file's directory.
+/// An HTTP API server's configuration. Paths are resolved against the file's directory.
 #[derive(Clone, Debug)]
 pub struct HttpConfig {
-    /// The file.
+    /// The path of the configuration file.
     pub path: PathBuf,
-    /// The server that callers see.
+    /// The listener for API callers.
     pub http: HttpSection,
-    /// The credentials that the front presents to the sites.
+    /// The credentials that the API server presents to the sites.
     pub gateway: GatewaySection,
     /// The sites.
     pub sites: Vec<GatewaySite>,
@@ -44,13 +42,13 @@ pub struct HttpConfig {
     pub webhooks: Vec<WebhookSection>,
     /// The listener for payers.
     pub checkout: Option<CheckoutSection>,
-    /// The format of the front's log messages.
+    /// The format of the API server's log messages.
     pub messages: MessagesConfig,
     /// The connections to providers and staff that the same process may have open.
     pub site_connections: u64,
 }
 
-/// `[http]`: the server that callers see.
+/// `[http]`: the listener for API callers.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpSection {
@@ -63,19 +61,19 @@ pub struct HttpSection {
     /// Private key, PEM.
     #[serde(default)]
     pub key: Option<PathBuf>,
-    /// Authorities of callers' certificates, PEM. A caller may show one in place of a token.
+    /// The CAs of callers' certificates, PEM. A caller may present one instead of a token.
     #[serde(default)]
     pub ca: Option<PathBuf>,
-    /// A request without an answer for this long is answered `OUTCOME_UNKNOWN`.
+    /// How long a request waits for a site's response before it gets `OUTCOME_UNKNOWN`.
     #[serde(default = "deadline_ms")]
     pub deadline_ms: u64,
     /// Threads that serve callers.
     #[serde(default = "threads")]
     pub threads: usize,
-    /// Callers' connections at once: one more is closed.
+    /// The maximum number of open connections from callers. Further ones are closed.
     #[serde(default = "connections_max")]
     pub connections_max: usize,
-    /// Addresses or ranges of the proxies in front of it. Their `X-Forwarded-For` names the caller.
+    /// Addresses or ranges of trusted proxies, whose `X-Forwarded-For` names the caller.
     #[serde(default, deserialize_with = "proxies")]
     pub proxies: Vec<AddressRange>,
     /// The ranges that may connect with plain HTTP, besides loopback.
@@ -84,8 +82,8 @@ pub struct HttpSection {
     /// The ranges that may read `/metrics`, besides loopback.
     #[serde(default, deserialize_with = "metrics_from")]
     pub metrics_from: Vec<AddressRange>,
-    /// The sites that are asked for merchants' books, in this order. In a site's file the default is
-    /// that site, then the others.
+    /// The sites that are queried for merchants' books, in this order. In a site's file the default
+    /// is that site, then the others.
     #[serde(default)]
     pub books: Vec<BooksSite>,
     /// The non-public ranges that stored webhooks may point to.
@@ -100,10 +98,10 @@ pub struct HttpSection {
     /// Concurrent requests to one stored webhook.
     #[serde(default = "webhook_requests_max")]
     pub webhook_requests_max: usize,
-    /// Connections of all stored webhooks. A fifth is for idle ones.
+    /// The connection limit for all stored webhooks together. A fifth is for idle connections.
     #[serde(default = "webhook_connections_max")]
     pub webhook_connections_max: usize,
-    /// In a site's file: the certificate chain that the front shows to the sites, PEM.
+    /// In a site's file: the certificate chain that the API server presents to the sites, PEM.
     #[serde(default)]
     pub gateway_cert: Option<PathBuf>,
     /// In a site's file: the private key of `gateway_cert`, PEM.
@@ -176,7 +174,7 @@ fn metrics_from<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Addres
     Vec::<String>::deserialize(deserializer)?.iter().map(read).collect()
 }
 
-/// `[gateway]` of `http.toml`: the front as the sites see it.
+/// `[gateway]` of `http.toml`: the API server's credentials for connecting to the sites.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GatewaySection {
@@ -184,7 +182,7 @@ pub struct GatewaySection {
     pub cert: PathBuf,
     /// Private key, PEM.
     pub key: PathBuf,
-    /// Authorities of the sites' certificates, PEM.
+    /// The CAs of the sites' certificates, PEM.
     pub ca: PathBuf,
 }
 
@@ -192,22 +190,22 @@ pub struct GatewaySection {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GatewaySite {
-    /// Number, from 1.
+    /// The site ID, starting at 1.
     pub id: u16,
     /// Where gateways reach it (QUIC).
     pub address: Address,
     /// Name in its certificate.
     pub server_name: String,
-    /// Its plain admin address. The front does not use it.
+    /// The site's plain admin address, which the API server does not use.
     #[serde(default)]
     pub admin: Option<String>,
 }
 
-/// `[[tokens]]`: a caller and the merchants that it may speak for.
+/// `[[tokens]]`: a caller and the merchants that it may act for.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TokenSection {
-    /// Name for people, and the one in a caller's certificate.
+    /// The display name, which is also the name in the caller's certificate.
     pub name: String,
     /// SHA-256 of the token, hex. Without it the caller can authenticate only by certificate.
     #[serde(default)]
@@ -222,15 +220,15 @@ pub enum Merchants {
     /// `["*"]`.
     All,
     /// The listed merchants.
-    These(Vec<MchId>),
+    Listed(Vec<MchId>),
 }
 
 impl Merchants {
     /// Whether the entry applies to this merchant.
-    pub fn cover(&self, mch_id: &MchId) -> bool {
+    pub fn covers(&self, mch_id: &MchId) -> bool {
         match self {
             Self::All => true,
-            Self::These(these) => these.contains(mch_id),
+            Self::Listed(ids) => ids.contains(mch_id),
         }
     }
 }
@@ -246,12 +244,11 @@ impl<'de> Deserialize<'de> for Merchants {
         if names == ["*"] {
             return Ok(Self::All);
         }
-        let these: Result<Vec<_>, _> =
+        let ids: Result<Vec<_>, _> =
             names.iter().map(|name| MchId::parse(name.as_bytes())).collect();
-        these
-            .ok()
-            .filter(|these| !these.is_empty())
-            .map(Self::These)
+        ids.ok()
+            .filter(|ids| !ids.is_empty())
+            .map(Self::Listed)
             .ok_or_else(|| D::Error::custom(EXPECTED))
     }
 }
@@ -266,8 +263,8 @@ impl<'de> Deserialize<'de> for TokenHash {
 }
 
 impl HttpConfig {
-    /// Whether the file configures a separate front rather than a site.
-    pub fn is_meant(path: &Path) -> bool {
+    /// Whether the file configures a separate HTTP API server rather than a site.
+    pub fn is_standalone(path: &Path) -> bool {
         let table = super::read(path).ok().and_then(|text| text.parse::<toml::Table>().ok());
         table.is_some_and(|table| table.contains_key("http") && !table.contains_key("site"))
     }
@@ -307,14 +304,14 @@ impl HttpConfig {
         };
         config.check(&mut problems);
         if config.http.gateway_cert.is_some() || config.http.gateway_key.is_some() {
-            refuse(
+            reject(
                 &mut problems,
                 "http.gateway_cert",
                 "allowed only in a site's configuration; use [gateway] in this file",
             );
         }
         if config.sites.is_empty() {
-            refuse(&mut problems, "sites", "missing; expected [[sites]] tables as in gateway.toml");
+            reject(&mut problems, "sites", "missing; expected [[sites]] tables as in gateway.toml");
         }
         if !problems.is_empty() {
             return Err(ConfigError::Invalid { path: path.to_owned(), problems });
@@ -327,17 +324,17 @@ impl HttpConfig {
     /// Reads and validates its file again, which is a site's or `http.toml`.
     ///
     /// # Errors
-    /// As [`Config::load`], or the site's file has no front any more.
-    pub fn load_again(&self) -> Result<Self, ConfigError> {
+    /// As [`Config::load`], or the site's file no longer has `[http]`.
+    pub fn reload(&self) -> Result<Self, ConfigError> {
         if super::changes::is_pipe(&self.path) {
             return Ok(self.clone());
         }
         if self.http.gateway_cert.is_none() {
             return Self::load(&self.path);
         }
-        Config::load(&self.path)?.http_front().ok_or_else(|| {
+        Config::load(&self.path)?.api_server().ok_or_else(|| {
             let mut problems = Vec::new();
-            refuse(
+            reject(
                 &mut problems,
                 "http",
                 "missing; removing the HTTP API server requires a restart",
@@ -346,7 +343,7 @@ impl HttpConfig {
         })
     }
 
-    /// The front that a site runs, when its file has `[http]`.
+    /// The configuration of a site's built-in API server, if the site's file has `[http]`.
     pub(super) fn of_site(config: &Config) -> Option<Self> {
         let mut http = config.http.clone()?;
         if http.books.is_empty() {
@@ -392,27 +389,27 @@ impl HttpConfig {
         let HttpSection { listen, cert, key, ca, deadline_ms, threads, connections_max, .. } =
             &self.http;
         if cert.is_some() != key.is_some() {
-            refuse(problems, "http.cert", "set both http.cert and http.key, or neither");
+            reject(problems, "http.cert", "set both http.cert and http.key, or neither");
         }
         problems.extend(self.http.plain_from.check("http", *listen, cert.is_some()));
         if ca.is_some() && cert.is_none() {
-            refuse(problems, "http.ca", "requires http.cert");
+            reject(problems, "http.ca", "requires http.cert");
         }
-        for (key, value, least, most) in [
+        for (key, value, min, max) in [
             ("http.deadline_ms", *deadline_ms, 1_000, 240_000),
             ("http.threads", *threads as u64, 1, 64),
             ("http.connections_max", *connections_max as u64, 16, 65_536),
             ("http.webhook_requests_max", self.http.webhook_requests_max as u64, 1, 8_192),
             ("http.webhook_connections_max", self.http.webhook_connections_max as u64, 16, 65_536),
         ] {
-            if !(least..=most).contains(&value) {
-                refuse(problems, key, format_args!("{value}; allowed: {least} to {most}"));
+            if !(min..=max).contains(&value) {
+                reject(problems, key, format_args!("{value}; allowed: {min} to {max}"));
             }
         }
         for (at, BooksSite { server_name, .. }) in self.http.books.iter().enumerate() {
             if ServerName::try_from(server_name.as_str()).is_err() {
                 let key = format!("http.books[{at}].server_name");
-                refuse(problems, key, format_args!("{server_name:?}; allowed: a DNS name"));
+                reject(problems, key, format_args!("{server_name:?}; allowed: a DNS name"));
             }
         }
         self.check_tokens(problems);
@@ -423,40 +420,44 @@ impl HttpConfig {
     }
 
     fn check_webhooks(&self, problems: &mut Vec<Problem>) {
-        named("webhooks", self.webhooks.iter().map(|webhook| webhook.name.as_str()), problems);
-        let mut told = HashSet::new();
+        check_names(
+            "webhooks",
+            self.webhooks.iter().map(|webhook| webhook.name.as_str()),
+            problems,
+        );
+        let mut covered = HashSet::new();
         for (at, webhook) in self.webhooks.iter().enumerate() {
             for key in webhook.without_https() {
-                refuse(problems, format_args!("webhooks[{at}].{key}"), "requires an https url");
+                reject(problems, format_args!("webhooks[{at}].{key}"), "requires an https url");
             }
             if !(1..=8_192).contains(&webhook.requests_max) {
                 let why = format!("{}; allowed: 1 to 8192", webhook.requests_max);
-                refuse(problems, format_args!("webhooks[{at}].requests_max"), why);
+                reject(problems, format_args!("webhooks[{at}].requests_max"), why);
             }
             let is_new = match &webhook.merchants {
-                Merchants::All => told.insert("*"),
-                Merchants::These(these) => these.iter().all(|mch_id| told.insert(mch_id.as_str())),
+                Merchants::All => covered.insert("*"),
+                Merchants::Listed(ids) => ids.iter().all(|mch_id| covered.insert(mch_id.as_str())),
             };
             if !is_new {
                 let once =
                     "overlaps another webhook; each merchant ID, and \"*\", may appear in only one";
-                refuse(problems, format_args!("webhooks[{at}].merchants"), once);
+                reject(problems, format_args!("webhooks[{at}].merchants"), once);
             }
         }
     }
 
     fn check_tokens(&self, problems: &mut Vec<Problem>) {
-        named("tokens", self.tokens.iter().map(|token| token.name.as_str()), problems);
+        check_names("tokens", self.tokens.iter().map(|token| token.name.as_str()), problems);
         let mut hashes = HashSet::new();
         for (at, token) in self.tokens.iter().enumerate() {
             match token.sha256 {
                 None if self.http.ca.is_none() => {
                     let needed =
                         "missing; required unless clients authenticate with certificates (http.ca)";
-                    refuse(problems, format_args!("tokens[{at}].sha256"), needed);
+                    reject(problems, format_args!("tokens[{at}].sha256"), needed);
                 }
                 Some(hash) if !hashes.insert(hash) => {
-                    refuse(
+                    reject(
                         problems,
                         format_args!("tokens[{at}].sha256"),
                         "duplicate; each token must be unique",
@@ -469,28 +470,27 @@ impl HttpConfig {
 }
 
 impl HttpSection {
-    /// The most gateway clients of the front. Each has one connection to every site.
+    /// The most gateway clients that the API server uses. Each has one connection to every site.
     pub fn clients_max(&self) -> usize {
         self.threads.max(self.connections_max.div_ceil(REQUESTS_PER_CLIENT))
     }
 
-    /// Every path in it.
     pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let own = [&mut self.cert, &mut self.key, &mut self.ca, &mut self.webhook_ca];
         own.into_iter().chain([&mut self.gateway_cert, &mut self.gateway_key]).flatten()
     }
 }
 
-fn refuse(problems: &mut Vec<Problem>, key: impl Display, message: impl Display) {
+fn reject(problems: &mut Vec<Problem>, key: impl Display, message: impl Display) {
     problems.push(Problem { key: key.to_string(), message: message.to_string() });
 }
 
-fn named<'n>(list: &str, names: impl Iterator<Item = &'n str>, problems: &mut Vec<Problem>) {
+fn check_names<'n>(list: &str, names: impl Iterator<Item = &'n str>, problems: &mut Vec<Problem>) {
     let mut seen = HashSet::new();
     for (at, name) in names.enumerate() {
         if !check::is_name(name) || !seen.insert(name) {
             let allowed = "a unique name, 1 to 32 characters of a-z, 0-9 and -";
-            refuse(
+            reject(
                 problems,
                 format_args!("{list}[{at}].name"),
                 format_args!("{name:?}; allowed: {allowed}"),

@@ -1,16 +1,16 @@
-//! When the format level of a log rises.
+//! Settings for the log's format level, which is the version of its records.
 
 use crate::engine::{Level, Namespace};
 
-/// When levels rise.
+/// The initial format level, and when it is raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelSettings {
-    /// A new log begins at this one.
+    /// The level at which a new log begins.
     pub first: Level,
-    /// What a new log takes if this site is the first to lead its shard 0.
+    /// The namespace that a new log gets if this site is the first leader of shard 0.
     pub namespace: Namespace,
-    /// How long all sites must have been able to read a higher one before it rises
-    /// by itself, microseconds; 0: it does not.
+    /// How long all sites must support a higher level before it is raised automatically, in
+    /// microseconds, or 0 for never.
     pub after_us: u64,
 }
 
@@ -22,7 +22,7 @@ impl Default for LevelSettings {
 }
 
 /// A random namespace. A configured one would be copied to other deployments with the file.
-pub(super) fn draw_namespace() -> Namespace {
+pub(super) fn random_namespace() -> Namespace {
     let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes).expect("AWS-LC aborts if the system has no random numbers");
     Namespace::from_bytes(bytes)

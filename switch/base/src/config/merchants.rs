@@ -8,7 +8,7 @@ use crate::engine::merchant::{
     offset_text,
 };
 use crate::hex;
-use crate::secret::{Kek, SECRET_MAX, Secret, is_private};
+use crate::secret::{Kek, SECRET_MAX, Secret, check_private};
 use protocol::id::{MchId, ShortText};
 use protocol::money::{Amount, Currency};
 use schemars::JsonSchema;
@@ -173,7 +173,7 @@ pub fn load(path: &Path, kek: &Kek) -> Result<Vec<Merchant>, ConfigError> {
 /// Reads a merchants file without validating its values.
 ///
 /// # Errors
-/// [`ConfigError`]: unreadable, not TOML, unknown keys, wrong types, an id twice.
+/// [`ConfigError`]: unreadable, not TOML, unknown keys, wrong types, a duplicate ID.
 pub fn specs(path: &Path) -> Result<Vec<MerchantSpec>, ConfigError> {
     let mut problems = Vec::new();
     let specs = read(path, &mut problems)?;
@@ -188,12 +188,12 @@ fn read(path: &Path, problems: &mut Vec<Problem>) -> Result<Vec<MerchantSpec>, C
     let mut file = std::fs::File::open(path).map_err(failed)?;
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(failed)?;
-    let text = super::text(path, bytes)?;
+    let text = super::decode_text(path, bytes)?;
     let mut document = Document::parse(path, &text, Quotes::Nothing)?;
     let specs = document.list::<MerchantSpec>("merchants").unwrap_or_default();
     *problems = document.finish();
     if specs.iter().flat_map(|spec| &spec.keys).any(|key| key.secret.is_some()) {
-        is_private(path, &file)?;
+        check_private(path, &file)?;
     }
     let mut seen = std::collections::HashSet::new();
     for (at, spec) in specs.iter().enumerate() {
@@ -208,13 +208,13 @@ fn problem(key: impl Into<String>, value: impl std::fmt::Debug, allowed: &str) -
     Problem { key: key.into(), message: format!("{value:?}; allowed: {allowed}") }
 }
 
-/// For values that must not be shown.
+/// Like [`problem`], but without the value, which is secret.
 fn secret_problem(key: String, allowed: &str) -> Problem {
     Problem { key, message: format!("(not shown); allowed: {allowed}") }
 }
 
 impl MerchantSpec {
-    /// The engine's form, with keys wrapped by `kek`.
+    /// Converts to the engine's form, with the keys wrapped by `kek`.
     ///
     /// # Errors
     /// Every problem, without any secret in it.
@@ -353,7 +353,7 @@ impl LimitsSpec {
             let allowed = format!("at most {CURRENCIES_MAX}");
             problems.push(problem("limits.currency", self.currency.len(), &allowed));
         }
-        let own = self.currency.iter().filter_map(|(code, amounts)| {
+        let per_currency = self.currency.iter().filter_map(|(code, amounts)| {
             let amounts = amounts.parse(&format!("limits.currency.{code}"), problems);
             parse_currency("limits.currency", code, problems).map(|currency| (currency, amounts))
         });
@@ -365,7 +365,7 @@ impl LimitsSpec {
             daily_cap: self.daily_cap.unwrap_or(0),
             single_max: self.single_max.unwrap_or(0),
             second_signature_from: self.second_signature_from,
-            overrides: own.collect(),
+            overrides: per_currency.collect(),
             utc_offset_min: match self.utc_offset.as_str() {
                 "" => 0,
                 text => parse_offset("limits.utc_offset", text, problems).unwrap_or(0),
@@ -396,7 +396,7 @@ impl AmountsSpec {
     }
 }
 
-/// A currency of ISO 4217.
+/// Parses an ISO 4217 currency code.
 pub fn parse_currency(key: &str, code: &str, problems: &mut Vec<Problem>) -> Option<Currency> {
     let currency = super::engine::currency(code);
     if currency.is_none() {
@@ -405,7 +405,7 @@ pub fn parse_currency(key: &str, code: &str, problems: &mut Vec<Problem>) -> Opt
     currency
 }
 
-/// `+08:00` as minutes ahead of UTC.
+/// Parses an offset such as `+08:00` into minutes ahead of UTC.
 pub fn parse_offset(key: &str, text: &str, problems: &mut Vec<Problem>) -> Option<i16> {
     let number = |digits: &str| {
         let is_number = digits.len() == 2 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -420,24 +420,24 @@ pub fn parse_offset(key: &str, text: &str, problems: &mut Vec<Problem>) -> Optio
             _ => None,
         }
     });
-    let minutes = minutes.filter(|minutes| OFFSETS_MIN.contains(minutes));
+    let minutes = minutes.filter(|minutes| OFFSET_MINUTES.contains(minutes));
     if minutes.is_none() {
         problems.push(problem(key, text, "a UTC offset from -12:00 to +14:00"));
     }
     minutes
 }
 
-/// The offsets of the earth's time zones, minutes.
-const OFFSETS_MIN: std::ops::RangeInclusive<i16> = -12 * 60..=14 * 60;
+/// The range of real time zones' UTC offsets, in minutes.
+const OFFSET_MINUTES: std::ops::RangeInclusive<i16> = -12 * 60..=14 * 60;
 
-/// The offset as [`parse_offset`] reads it; empty for UTC.
+/// Formats an offset for [`parse_offset`]. UTC gives an empty string.
 fn format_offset(minutes: i16) -> String {
     if minutes == 0 { String::new() } else { offset_text(minutes) }
 }
 
 impl From<&Limits> for LimitsSpec {
     fn from(limits: &Limits) -> Self {
-        let own = limits.overrides.iter().map(|(currency, amounts)| {
+        let per_currency = limits.overrides.iter().map(|(currency, amounts)| {
             let amounts = AmountsSpec {
                 daily_cap: amounts.daily_cap,
                 single_max: amounts.single_max,
@@ -454,7 +454,7 @@ impl From<&Limits> for LimitsSpec {
             single_max: Some(limits.single_max),
             second_signature_from: limits.second_signature_from,
             utc_offset: format_offset(limits.utc_offset_min),
-            currency: own.collect(),
+            currency: per_currency.collect(),
         }
     }
 }
@@ -515,12 +515,12 @@ pub fn parse_range(text: &str) -> Option<AddressRange> {
         return None;
     }
     let prefix_len = bits + offset;
-    let behind = u128::MAX.checked_shr(prefix_len.into()).unwrap_or(0);
-    (address.to_bits() & behind == 0)
+    let host_mask = u128::MAX.checked_shr(prefix_len.into()).unwrap_or(0);
+    (address.to_bits() & host_mask == 0)
         .then_some(AddressRange { address: address.octets(), prefix_len })
 }
 
-/// The range as [`parse_range`] reads it.
+/// Formats a range in the form that [`parse_range`] accepts.
 pub fn format_range(range: &AddressRange) -> String {
     let address = std::net::Ipv6Addr::from(range.address);
     match address.to_ipv4_mapped() {
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_that_others_can_read_are_refused() {
+    fn secrets_that_others_can_read_are_rejected() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("merchants.toml");
@@ -573,15 +573,15 @@ mod tests {
             load(&path, &Kek::new(&[3; 32])).map_err(|error| error.to_string())
         };
         let hex = "ab".repeat(32);
-        let refused = load(format!("kind = \"hmac-sha256\"\nsecret = \"{hex}\"")).unwrap_err();
-        assert!(refused.contains("readable by others (mode 644)"), "{refused}");
-        assert!(!refused.contains(&hex));
+        let message = load(format!("kind = \"hmac-sha256\"\nsecret = \"{hex}\"")).unwrap_err();
+        assert!(message.contains("readable by others (mode 644)"), "{message}");
+        assert!(!message.contains(&hex));
         assert!(load(format!("kind = \"ed25519\"\npublic_key = \"{hex}\"")).is_ok());
     }
 
     /// Errors must not show even part of a malformed secret.
     #[test]
-    fn no_secret_is_shown_of_a_file_that_cannot_be_read() {
+    fn parse_errors_show_no_secret() {
         let key = |line: &str| {
             format!(
                 "[[merchants]]\nid = \"M\"\n[[merchants.keys]]\nkey_id = 1\n\
@@ -602,9 +602,9 @@ mod tests {
             (format!("secret = [\"{digits}\"]"), wrong, ""),
             (format!("secret = {digits}.5"), wrong, ""),
         ];
-        for (line, expected, place) in cases {
+        for (line, expected, position) in cases {
             let error = parse(&key(&line)).unwrap_err();
-            assert!(error.contains(expected) && error.contains(place), "{line}: {error}");
+            assert!(error.contains(expected) && error.contains(position), "{line}: {error}");
             assert!(!error.contains("7315") && !error.contains("5ecre7"), "{error}");
         }
         // Errors quote an unknown enum variant, but not a number in its place.
@@ -653,7 +653,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_print_as_they_read() {
+    fn limits_round_trip() {
         let text = "[[merchants]]\nid = \"M\"\nlimits.utc_offset = \"-03:30\"\n\
             limits.currency.KWD = { daily_cap = 0, single_max = 7 }\n";
         let limits = parse(text).unwrap().remove(0).limits;
@@ -669,7 +669,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_range_prints_as_it_reads(address: u128, bits in 0_u8..=128, v4: bool) {
+        fn any_range_round_trips(address: u128, bits in 0_u8..=128, v4: bool) {
             let address = if v4 { 0xffff_0000_0000 | (address & 0xffff_ffff) } else { address };
             let bits = if v4 { 96 + bits / 4 } else { bits };
             let kept = address & !u128::MAX.checked_shr(bits.into()).unwrap_or(0);
@@ -684,7 +684,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_print_as_they_read() {
+    fn ranges_round_trip() {
         for text in ["10.0.0.0/8", "0.0.0.0/0", "192.0.2.7/32", "2001:db8::/32", "::/0"] {
             assert_eq!(format_range(&parse_range(text).unwrap()), text);
         }

@@ -2,12 +2,12 @@
 //! Unknown keys, values out of range and contradictions are errors. Nothing is clamped, and all
 //! problems are listed at once.
 //!
-//! Must never know a socket or a running part: it only turns a file into
-//! values. Tested from files that `init` writes and from a table of bad values.
+//! This module only turns a file into values, and must not use sockets or running components.
 
 mod address;
 pub mod bills;
 pub mod books;
+pub mod callbacks;
 pub mod cards;
 mod changes;
 mod check;
@@ -18,16 +18,15 @@ mod first_staff;
 pub mod http;
 mod levels;
 pub mod merchants;
-pub mod notices;
 mod origin;
 mod per_site;
 mod plain_from;
+mod providers;
 mod proxy;
 mod retired;
 mod risk;
 mod routes;
 mod sections;
-mod services;
 mod shared;
 mod site_changes;
 #[cfg(test)]
@@ -35,11 +34,11 @@ mod tests;
 mod views;
 pub mod webhooks;
 
-pub use address::{Access, Address};
+pub use address::{AccessUrl, Address};
 pub use changes::FixedKeys;
 pub use check::SITES_MAX;
 pub use check::is_set_name;
-pub use engine::HOLD_US;
+pub use engine::LEASE_WAIT_US;
 pub use first_staff::FirstStaff;
 pub use levels::LevelSettings;
 pub use origin::{origin_host, url_host};
@@ -56,11 +55,11 @@ use serde::de::DeserializeOwned;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// Most streams of a gateway's connection.
+/// The maximum number of streams on a gateway's connection.
 pub const STREAMS_MAX: u32 = 1 << 10;
-/// The directory of settled payments in `data_dir`.
+/// The directory of final payments in `data_dir`.
 pub const HISTORY: &str = "history";
-/// The approximate memory that a settled payment takes, bytes.
+/// The approximate memory that a final payment takes, in bytes.
 const PAYMENT_BYTES: u64 = 320;
 /// A payment may wait for the log for at least this many round trips between sites.
 pub const QUEUE_ROUND_TRIPS: u64 = 5;
@@ -68,65 +67,65 @@ pub const QUEUE_ROUND_TRIPS: u64 = 5;
 /// The configuration of one site's process. Paths are resolved against the file's directory.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The file.
+    /// The path of the configuration file.
     pub path: PathBuf,
-    /// Identity of the cluster; a log of another cluster is refused.
+    /// The cluster ID. A log of another cluster is rejected.
     pub cluster: u64,
-    /// This site's number.
+    /// This site's ID.
     pub site: u16,
     /// Where log and state live.
     pub data_dir: PathBuf,
     /// Number of shards; fixed when the cluster is created.
     pub shards: u16,
-    /// The cluster's number among the platform's clusters; fixed likewise.
+    /// The cell: which of the platform's independent clusters this is. Fixed at creation.
     pub cell: Cell,
-    /// All sites, by number.
+    /// All sites, in order of ID.
     pub sites: Vec<SiteConfig>,
-    /// The QUIC front.
+    /// The QUIC listener for gateways.
     pub gateway: GatewayConfig,
     /// The operators' HTTP server.
     pub admin: AdminConfig,
     /// The log.
     pub log: LogConfig,
-    /// How far apart the sites are.
+    /// The round-trip time between sites, and the time-outs that follow from it.
     pub replication: ReplicationConfig,
     /// The worker.
     pub worker: WorkerConfig,
     /// The engine's settings that are not per channel.
     pub engine: EngineSection,
-    /// Settled payments.
+    /// The store of final payments.
     pub history: HistorySection,
-    /// Channels, by number.
+    /// The channels, in order of ID.
     pub channels: Vec<ChannelSection>,
     /// Routing rules in order.
     pub routes: Vec<RouteSection>,
-    /// Channels when no rule matches; empty: such payments are rejected.
+    /// The channels to use when no rule matches. If it is empty, such payments are rejected.
     pub default_route: Vec<u16>,
-    /// Callers, by number.
+    /// The gateways that may connect, in order of ID.
     pub gateways: Vec<GatewayEntry>,
-    /// Secrets.
+    /// The location of the key-encryption key.
     pub keys: KeysConfig,
     /// Data that is loaded into a new log.
     pub bootstrap: BootstrapConfig,
     /// Retired keys that the file contains. They are ignored.
     pub retired: Vec<String>,
-    /// The keys of the file that count only from a start on.
+    /// The keys of the file that take effect only at start-up.
     pub fixed_keys: FixedKeys,
     /// The format of the site's log messages.
     pub messages: MessagesConfig,
-    /// The HTTP front, where the site runs one.
+    /// The HTTP API server, if the site runs one.
     pub http: Option<http::HttpSection>,
-    /// The callers of the HTTP front.
+    /// The callers of the HTTP API.
     pub tokens: Vec<http::TokenSection>,
-    /// The webhooks to which the HTTP front sends outcomes.
+    /// The webhooks to which the HTTP API server sends outcomes.
     pub webhooks: Vec<webhooks::WebhookSection>,
-    /// The HTTP front's listener for payers.
+    /// The HTTP API server's listener for payers.
     pub checkout: Option<checkout::CheckoutSection>,
-    /// The endpoint for payment services' notifications.
-    pub notices: Option<notices::NoticesSection>,
-    /// The books, where the site keeps them.
+    /// The listener for providers' callbacks.
+    pub callbacks: Option<callbacks::CallbacksSection>,
+    /// The books, if the site keeps them.
     pub books: Option<books::BooksSection>,
-    /// The providers' rates, against which reconciliation checks the bills.
+    /// The providers' fee rates, against which reconciliation checks the bills.
     pub fees: Vec<fees::FeeSection>,
     /// The channels that are reconciled from CSV files.
     pub bills: Vec<bills::BillSection>,
@@ -134,7 +133,7 @@ pub struct Config {
     pub risk: Option<crate::risk::Rules>,
 }
 
-/// Why a configuration was refused.
+/// Why a configuration was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
@@ -160,14 +159,14 @@ pub enum ConfigError {
         message: String,
     },
     /// Keys or values are invalid. The error lists all of them.
-    #[error("{}: {}", path.display(), Listed(problems))]
+    #[error("{}: {}", path.display(), ProblemList(problems))]
     Invalid {
         /// The file.
         path: PathBuf,
         /// The problems.
         problems: Vec<Problem>,
     },
-    /// A placeholder of `init` is left.
+    /// A placeholder that `init` wrote has not been filled in.
     #[error("{}: {line}", path.display())]
     Placeholder {
         /// The file.
@@ -195,9 +194,9 @@ impl fmt::Display for Problem {
     }
 }
 
-struct Listed<'a>(&'a [Problem]);
+struct ProblemList<'a>(&'a [Problem]);
 
-impl fmt::Display for Listed<'_> {
+impl fmt::Display for ProblemList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             [one] => write!(f, "{one}"),
@@ -213,8 +212,7 @@ impl Config {
     /// Reads and validates `path`.
     ///
     /// # Errors
-    /// [`ConfigError`]: the file cannot be read, is not TOML, or says something
-    /// that is not allowed; then every problem is in it.
+    /// [`ConfigError`] if the file is unreadable, not TOML or invalid. It lists every problem.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text = read(path)?;
         let config = Self::parse(path, &text)?;
@@ -231,7 +229,7 @@ impl Config {
     /// As [`Config::load`].
     pub fn parse(path: &Path, text: &str) -> Result<Self, ConfigError> {
         let mut document = Document::parse(path, text, Quotes::of_site(text))?;
-        let retired = retired::take(&mut document.table);
+        let retired = retired::remove(&mut document.table);
         let config = Self::from_document(path, &mut document);
         let mut problems = document.finish();
         let Some(mut config) = config else {
@@ -243,8 +241,8 @@ impl Config {
             return Err(ConfigError::Invalid { path: path.to_owned(), problems });
         }
         config.resolve_paths(path.parent().unwrap_or(Path::new("")));
-        notices::spread(&mut config);
-        services::size_pools(&mut config.channels, crate::open_files::hard_limit());
+        callbacks::set_channel_urls(&mut config);
+        providers::size_pools(&mut config.channels, crate::open_files::hard_limit());
         Ok(config)
     }
 
@@ -278,7 +276,7 @@ impl Config {
         let tokens = document.list("tokens");
         let webhooks = document.list("webhooks");
         let checkout = document.optional("checkout", || None);
-        let notices = document.optional("notices", || None);
+        let callbacks = document.optional("notices", || None);
         let (fees, bills) = (document.list("fees"), document.list("bills"));
         let books = document.optional("books", || None);
         let risk = document.optional("risk", || None);
@@ -310,7 +308,7 @@ impl Config {
             tokens: tokens?,
             webhooks: webhooks?,
             checkout: checkout?,
-            notices: notices?,
+            callbacks: callbacks?,
             fees: fees?,
             bills: bills?,
             books: books?,
@@ -340,17 +338,17 @@ impl Config {
         all.extend(self.http.iter_mut().flat_map(http::HttpSection::paths));
         all.extend(self.checkout.iter_mut().flat_map(checkout::CheckoutSection::paths));
         all.extend(self.webhooks.iter_mut().filter_map(|webhook| webhook.ca.as_mut()));
-        all.extend(self.notices.iter_mut().flat_map(notices::NoticesSection::paths));
+        all.extend(self.callbacks.iter_mut().flat_map(callbacks::CallbacksSection::paths));
         for channel in &mut self.channels {
             let paths = [&mut channel.cert, &mut channel.key, &mut channel.ca, &mut channel.keys];
             let vault = channel.cards.iter_mut().flat_map(cards::CardSection::paths);
-            // Native channels have no keys file, payment services no certificate of ours.
+            // Native channels have no keys file, and adapters have no client certificate.
             all.extend(paths.into_iter().chain(vault).filter(|path| !path.as_os_str().is_empty()));
         }
         all
     }
 
-    /// The worker's log.
+    /// The storage settings of the worker's log.
     pub fn worker_log(&self) -> storage::LogConfig {
         storage::LogConfig {
             dir: self.data_dir.join("worker-0"),
@@ -369,7 +367,7 @@ impl Config {
         }
     }
 
-    /// Settled payments that stay in each shard's memory.
+    /// The number of final payments that stay in each shard's memory.
     pub fn recent_payments(&self) -> u64 {
         (u64::from(self.history.recent_mib) << 20) / PAYMENT_BYTES / u64::from(self.shards)
     }
@@ -379,7 +377,7 @@ impl Config {
         let channels: u64 = self.channels.iter().map(|it| u64::from(it.connections)).sum();
         let each = crate::open_files::for_console() as u64;
         let listeners = 1 + u64::from(self.admin.console_listen.is_some());
-        let callbacks = self.notices.as_ref().map_or(0, |it| it.connections_max);
+        let callbacks = self.callbacks.as_ref().map_or(0, |it| it.connections_max);
         let callbacks = crate::open_files::for_callbacks(callbacks) as u64;
         // Half as many again for the requests that sites forward to each other.
         channels + callbacks + listeners * each + each / 2
@@ -392,8 +390,8 @@ impl Config {
         self.http.as_ref().map_or(0, |http| 2 * servers * http.clients_max())
     }
 
-    /// The HTTP front that the site runs, if it does.
-    pub fn http_front(&self) -> Option<http::HttpConfig> {
+    /// The configuration of the site's HTTP API server, if it runs one.
+    pub fn api_server(&self) -> Option<http::HttpConfig> {
         http::HttpConfig::of_site(self)
     }
 
@@ -417,7 +415,7 @@ impl Config {
     }
 
     /// How long a payment may wait for the log. Network delay is not queueing: with less than two
-    /// round trips for each record, load shedding would refuse almost everything at distant sites.
+    /// round trips for each record, load shedding would reject almost everything at distant sites.
     pub fn queue_delay_max_us(&self) -> u64 {
         let distance_ms = if self.sites.len() > 1 {
             QUEUE_ROUND_TRIPS * self.replication.round_trip_ms
@@ -427,17 +425,17 @@ impl Config {
         self.worker.queue_delay_max_ms.max(distance_ms) * 1_000
     }
 
-    /// When format levels rise.
+    /// The settings for the log's format level.
     pub fn levels(&self) -> LevelSettings {
         LevelSettings {
-            // `check` refuses one that this program does not know.
+            // `check` rejects a level that this version does not know.
             first: Level::known(self.log.first_level).unwrap_or(Level::FIRST),
-            namespace: self.log.namespace.then(levels::draw_namespace).unwrap_or_default(),
+            namespace: self.log.namespace.then(levels::random_namespace).unwrap_or_default(),
             after_us: self.replication.level_after_h * 3_600_000_000,
         }
     }
 
-    /// The sites that vote when the cluster is made.
+    /// The sites that vote when the cluster is created.
     pub fn first_voters(&self) -> Vec<u64> {
         self.sites.iter().filter(|site| site.voter).map(|site| u64::from(site.id)).collect()
     }
@@ -449,19 +447,18 @@ impl Config {
 
     /// This site's entry.
     pub fn this_site(&self) -> &SiteConfig {
-        // `check` refuses a `site` that is not in the list.
+        // `check` rejects a `site` that is not in the list.
         &self.sites[usize::from(self.site) - 1]
     }
 }
 
-/// Reads a file's text.
 fn read(path: &Path) -> Result<String, ConfigError> {
     let bytes = std::fs::read(path);
-    text(path, bytes.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?)
+    decode_text(path, bytes.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?)
 }
 
-/// A file's text. UTF-16 is often valid UTF-8, too, but full of zeros.
-fn text(path: &Path, bytes: Vec<u8>) -> Result<String, ConfigError> {
+/// Decodes a file as UTF-8. Zero bytes are rejected, because they indicate UTF-16.
+fn decode_text(path: &Path, bytes: Vec<u8>) -> Result<String, ConfigError> {
     let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     text.ok_or_else(|| ConfigError::Encoding { path: path.to_owned() })
 }
@@ -491,7 +488,7 @@ impl Document {
             path: path.to_owned(),
             message: match quotes {
                 Quotes::Text => error.to_string().trim_end().to_owned(),
-                Quotes::Nothing => placed(&error, text),
+                Quotes::Nothing => with_position(&error, text),
             },
         })?;
         Ok(Self { table, known: Vec::new(), problems: Vec::new(), quotes })
@@ -503,8 +500,8 @@ impl Document {
             Err(error) => {
                 let message = match self.quotes {
                     Quotes::Nothing if quotes_a_value(error.message()) => {
-                        let told = flatten(&error);
-                        let key = told.strip_prefix(error.message()).unwrap_or_default();
+                        let full = flatten(&error);
+                        let key = full.strip_prefix(error.message()).unwrap_or_default();
                         format!("a value of the wrong type{key}")
                     }
                     _ => flatten(&error),
@@ -572,15 +569,16 @@ impl Document {
         value
     }
 
-    /// The key repeats what the cluster's id says: versions without cells refuse such a file.
+    /// Checks `cell` against the cluster ID. The key is redundant, but makes versions without cells
+    /// reject the file.
     fn cell(&mut self, number: u8, cluster: u64) -> Option<Cell> {
         let cell = Cell::of_cluster(cluster);
-        let made = cell.id();
-        if number != made {
+        let actual = cell.id();
+        if number != actual {
             let why = "the cell cannot change after `payswitch init --cell`";
-            self.problem("cell", format!("{number}; this cluster is cell {made}, and {why}"));
+            self.problem("cell", format!("{number}; this cluster is cell {actual}, and {why}"));
         }
-        (number == made).then_some(cell)
+        (number == actual).then_some(cell)
     }
 
     /// Returns the problems found, plus one for each unknown key.
@@ -604,13 +602,13 @@ impl Quotes {
     }
 }
 
-/// The parser's message in one line: it puts the key on a second one.
+/// Joins the parser's message into one line. The parser puts the key on a second one.
 fn flatten(error: &toml::de::Error) -> String {
     error.to_string().lines().map(str::trim).filter(|l| !l.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 /// The parser's message with line and column, but without the quoted line.
-fn placed(error: &toml::de::Error, text: &str) -> String {
+fn with_position(error: &toml::de::Error, text: &str) -> String {
     let at = error.span().map_or(0, |span| span.start);
     let before = text.get(..at).unwrap_or(text);
     let line = before.matches('\n').count() + 1;

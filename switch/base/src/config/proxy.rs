@@ -9,7 +9,7 @@ use std::fmt;
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Proxy {
-    /// Where it listens.
+    /// The proxy's address.
     pub address: Address,
     /// `USER:PASSWORD`, as written.
     credentials: Option<String>,
@@ -23,7 +23,7 @@ impl Proxy {
 }
 
 impl TryFrom<String> for Proxy {
-    /// It does not repeat the text, which may hold a password.
+    /// The error does not quote the URL, which may hold a password.
     type Error = &'static str;
 
     fn try_from(url: String) -> Result<Self, Self::Error> {
@@ -38,7 +38,7 @@ impl TryFrom<String> for Proxy {
     }
 }
 
-/// Without the password.
+/// Omits the credentials.
 impl fmt::Debug for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "http://{}", self.address)
@@ -55,8 +55,8 @@ mod tests {
         assert_eq!(format!("{proxy:?}"), "http://proxy.example:3128");
         assert_eq!(proxy.authorization().unwrap(), "Basic cGF5OnBAc3M=");
         let unclosed = "proxy = \"http://pay:hunter2@proxy.example:3128\n";
-        let refused = crate::config::Config::parse("site.toml".as_ref(), unclosed).err().unwrap();
-        assert!(!refused.to_string().contains("hunter2"), "{refused}");
+        let error = crate::config::Config::parse("site.toml".as_ref(), unclosed).err().unwrap();
+        assert!(!error.to_string().contains("hunter2"), "{error}");
         for wrong in ["proxy:3128", "https://proxy:3128", "http://proxy", "socks5://proxy:1080"] {
             assert!(Proxy::try_from(wrong.to_owned()).is_err(), "{wrong}");
         }

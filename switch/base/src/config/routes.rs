@@ -1,4 +1,4 @@
-//! `[[routes]]` and `default_route` as the engine's routing table.
+//! Converts `[[routes]]` and `default_route` into the engine's routing table.
 
 use super::engine::{currency, method};
 use super::{ChannelSection, Config, RouteSection};
@@ -12,11 +12,11 @@ impl Config {
     /// The routing table.
     pub fn routing(&self) -> Routes {
         let rules = self.routes.iter().map(rule).collect();
-        let takes = self.channels.iter().map(takes).collect();
+        let filters = self.channels.iter().map(channel_filter).collect();
         let logs_addresses = self.risk_rules().is_some_and(|it| it.addresses.mode != Mode::Off);
         let logs_card_addresses = self.risk_rules().is_some_and(|it| it.cards.mode != Mode::Off);
         Routes {
-            filters: takes,
+            filters,
             logs_addresses,
             logs_card_addresses,
             ..Routes::new(rules, self.default_route.clone())
@@ -25,11 +25,11 @@ impl Config {
 
     /// The channels that have `charges_per_second`, with its value.
     pub fn channel_rates(&self) -> Vec<(u16, u32)> {
-        self.channels.iter().filter_map(|it| Some((it.number, it.charges_per_second?))).collect()
+        self.channels.iter().filter_map(|it| Some((it.id, it.charges_per_second?))).collect()
     }
 
     /// The channels that routes name, some more than once.
-    pub fn routed(&self) -> impl Iterator<Item = u16> {
+    pub fn routed_channels(&self) -> impl Iterator<Item = u16> {
         self.routes.iter().flat_map(|route| &route.channels).chain(&self.default_route).copied()
     }
 
@@ -37,7 +37,7 @@ impl Config {
     pub fn routes_digest(&self) -> String {
         let mut hash = Sha256::new_with_prefix(format!("{:?}", self.default_route));
         for route in &self.routes {
-            // Without `..`, so that a new key cannot be forgotten.
+            // The pattern has no `..`, so that a new key cannot be forgotten.
             let RouteSection {
                 methods,
                 scenes,
@@ -56,7 +56,7 @@ impl Config {
     }
 }
 
-/// `check` has refused names that are not in the tables: nothing is dropped here.
+/// Converts one route. `check` has rejected unknown names, so nothing is dropped here.
 pub(super) fn rule(section: &RouteSection) -> RouteRule {
     let merchant = |id: &String| MchId::parse(id.as_bytes()).ok();
     RouteRule {
@@ -72,18 +72,21 @@ pub(super) fn rule(section: &RouteSection) -> RouteRule {
     }
 }
 
-fn takes(section: &ChannelSection) -> ChannelFilter {
-    let product = section.service();
+fn channel_filter(section: &ChannelSection) -> ChannelFilter {
+    let product = section.product();
     let wallet = section.wallet.as_deref().or(product.and_then(|product| product.wallet));
     let prefixes = product.map_or(&[][..], |product| product.payer_prefixes);
     let prefixes = || prefixes.iter().map(ToString::to_string).collect();
     let currencies = product.iter().flat_map(|product| product.currencies).copied();
-    let of_host = section.cards.iter().flat_map(|it| it.currencies.keys().map(String::as_str));
+    let card_codes = section.cards.iter().flat_map(|it| it.currencies.keys().map(String::as_str));
     ChannelFilter {
         wallet: wallet.and_then(|it| ShortText::new(it.as_bytes())).filter(|it| !it.is_empty()),
         payer_prefixes: section.payer_prefixes.clone().unwrap_or_else(prefixes),
         methods: product.map_or(&[], |product| product.methods),
-        currencies: currencies.filter_map(currency).chain(of_host.filter_map(currency)).collect(),
+        currencies: currencies
+            .filter_map(currency)
+            .chain(card_codes.filter_map(currency))
+            .collect(),
         payer_check: product.map(|product| product.check_payer),
         is_simulated: section.simulated,
     }

@@ -25,15 +25,14 @@ fn address_option<'de, D: Deserializer<'de>>(d: D) -> Result<Option<SocketAddr>,
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SiteConfig {
-    /// Number, from 1, without gaps.
+    /// The site ID. IDs are consecutive, starting at 1.
     pub id: u16,
     /// Where gateways reach it (QUIC).
     pub gateway: Address,
     /// Where other sites reach it (QUIC). The site itself listens there, or on all of its
     /// addresses when this is a name.
     pub peer: Address,
-    /// Its `admin.tls_listen`: `payswitch admin` sends commands about a shard
-    /// on to the site that leads it.
+    /// The site's `admin.tls_listen`, which `payswitch admin` uses to reach a shard's leader.
     #[serde(default)]
     pub admin: Option<Address>,
     /// Name in its certificate, for example `site-1.site.payswitch`.
@@ -43,7 +42,7 @@ pub struct SiteConfig {
     /// current members.
     #[serde(default = "defaults::voter")]
     pub voter: bool,
-    /// It votes and keeps the log, but never leads and serves no gateways.
+    /// Whether the site only votes and stores the log. A witness never leads or serves gateways.
     #[serde(default)]
     pub witness: bool,
     /// The healthy sites with the highest priority share the shards. Each site reads only its own
@@ -52,7 +51,7 @@ pub struct SiteConfig {
     pub leader_priority: u8,
 }
 
-/// `[gateway]`: the QUIC front.
+/// `[gateway]`: the QUIC listener for gateways.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GatewayConfig {
@@ -63,25 +62,25 @@ pub struct GatewayConfig {
     pub cert: PathBuf,
     /// Private key, PEM.
     pub key: PathBuf,
-    /// Certificate authorities of gateways, PEM.
+    /// The CAs of gateways' certificates, PEM.
     pub ca: PathBuf,
-    /// Most connections.
+    /// The maximum number of connections.
     #[serde(default = "defaults::connections_max")]
     pub connections_max: u32,
-    /// Most connections of one gateway certificate name. See [`Self::connections_of`].
+    /// The connection limit per certificate name. See [`Self::connections_of`].
     #[serde(default)]
     pub connections_per_identity_max: Option<u32>,
-    /// Most open streams of one connection.
+    /// The maximum number of open streams per connection.
     #[serde(default = "defaults::streams_max")]
     pub streams_max: u32,
-    /// Most unanswered requests of one connection.
+    /// The maximum number of outstanding requests per connection.
     #[serde(default = "defaults::in_flight_max")]
     pub in_flight_max: u32,
-    /// Most handshakes in progress. At the limit, new connections are refused. From half of it,
-    /// addresses must be validated (Retry). One host may use a quarter of it.
+    /// The limit on handshakes in progress, above which new connections are rejected. From half of
+    /// it, addresses must be validated (QUIC Retry). One host may use a quarter of it.
     #[serde(default = "defaults::handshakes_max")]
     pub handshakes_max: u32,
-    /// Longest handshake.
+    /// The time-out of a handshake.
     #[serde(default = "defaults::handshake_timeout_ms")]
     pub handshake_timeout_ms: u64,
     /// Unread bytes allowed per stream, KiB.
@@ -93,14 +92,14 @@ pub struct GatewayConfig {
     /// Unacknowledged bytes sent per connection, KiB.
     #[serde(default = "defaults::send_window_kib")]
     pub send_window_kib: u32,
-    /// A connection without a packet for this long is gone.
+    /// A connection is closed after this long without a packet.
     #[serde(default = "defaults::idle_timeout_ms")]
     pub idle_timeout_ms: u64,
-    /// Interval of keep-alive packets; 0: the other side keeps it alive.
+    /// The interval of keep-alive packets, or 0 to leave them to the peer.
     #[serde(default = "defaults::keep_alive_ms")]
     pub keep_alive_ms: u64,
-    /// Packets the peer may receive before it acknowledges (QUIC ACK
-    /// frequency); 0: the extension stays off.
+    /// Packets the peer may receive before it acknowledges (QUIC ACK frequency), or 0 to turn the
+    /// extension off.
     #[serde(default = "defaults::ack_eliciting_threshold")]
     pub ack_eliciting_threshold: u32,
     /// Longest delay of an acknowledgement when the extension is on.
@@ -115,10 +114,10 @@ pub struct GatewayConfig {
     /// Accepted distance between a request's timestamp and our clock.
     #[serde(default = "defaults::timestamp_window_s")]
     pub timestamp_window_s: u64,
-    /// Longest time an unfinished frame may stay unfinished.
+    /// The time-out for receiving the rest of a partial frame.
     #[serde(default = "defaults::frame_timeout_ms")]
     pub frame_timeout_ms: u64,
-    /// Age at which a connection is asked to reconnect, and soon closed, hours.
+    /// The age in hours at which a gateway is requested to reconnect, before it is disconnected.
     #[serde(default = "defaults::connection_age_h")]
     pub connection_age_h: u64,
     /// Card payments may come with tokens that have the form of a card number, as card
@@ -134,25 +133,25 @@ pub struct GatewayConfig {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdminConfig {
-    /// Plain HTTP on a loopback address: the page, `/ready`, `/status`, `/alarms`, `/metrics`.
+    /// Plain HTTP on a loopback address: the console, `/ready`, `/status`, `/alarms`, `/metrics`.
     #[serde(deserialize_with = "address")]
     pub listen: SocketAddr,
-    /// HTTPS with client certificates of the role admin: everything.
+    /// HTTPS for the whole admin API, with client certificates of the role admin.
     #[serde(default, deserialize_with = "address_option")]
     pub tls_listen: Option<SocketAddr>,
     /// Certificate chain, PEM.
     pub cert: PathBuf,
     /// Private key, PEM.
     pub key: PathBuf,
-    /// Certificate authorities of operators, PEM.
+    /// The CAs of operators' certificates, PEM.
     pub ca: PathBuf,
-    /// Certificate chain `payswitch admin` shows, PEM.
+    /// The certificate chain that `payswitch admin` presents, PEM.
     #[serde(default)]
     pub admin_cert: Option<PathBuf>,
     /// Private key `payswitch admin` uses, PEM.
     #[serde(default)]
     pub admin_key: Option<PathBuf>,
-    /// The staff of a log that lists nobody yet.
+    /// The initial staff list, used while the log lists nobody.
     #[serde(default)]
     pub first_staff: Option<super::FirstStaff>,
     /// HTTPS without client certificates: the console, for browsers on other machines.
@@ -167,7 +166,7 @@ pub struct AdminConfig {
     /// The console's addresses at all sites, for host checks, passkeys and login links.
     #[serde(default)]
     pub console_urls: Vec<String>,
-    /// The reverse proxies in front of the console. Their `X-Forwarded-For` names the client.
+    /// The console's reverse proxies. Their `X-Forwarded-For` names the client.
     #[serde(default, deserialize_with = "super::http::proxies")]
     pub console_proxies: Vec<crate::engine::merchant::AddressRange>,
     /// Older than `console_urls`: further host names and IP addresses, without passkeys.
@@ -176,13 +175,13 @@ pub struct AdminConfig {
     /// Older than `console_urls`: further addresses, which login links do not use.
     #[serde(default)]
     pub passkey_origins: Vec<String>,
-    /// The domain that passkeys belong to (their RP ID); `None`: each origin's host.
+    /// The domain that passkeys belong to (their RP ID); by default each origin's host.
     #[serde(default)]
     pub passkey_domain: Option<String>,
     /// The URL in collection codes; by default `checkout.url`.
     #[serde(default)]
     pub checkout_url: Option<super::checkout::CheckoutUrl>,
-    /// The key for links that staff create; by default `checkout.link_key`.
+    /// The key for payment links that staff create; by default `checkout.link_key`.
     #[serde(default)]
     pub link_key: Option<PathBuf>,
 }
@@ -215,25 +214,26 @@ pub struct LogConfig {
     pub reserve_mib: u32,
     /// Without traffic the last batch is sealed after this time.
     pub idle_seal_ms: u64,
-    /// Minimum average time between two log writes, microseconds; 0: none. While writes are slow it
-    /// grows to 1.5 times their duration, or 4 times with several sites. The first few writes after
-    /// a pause are not delayed.
+    /// Minimum average time between two log writes, in microseconds, or 0 for none. While writes
+    /// are slow it grows to 1.5 times their duration, or 4 times with several sites. The first few
+    /// writes after a pause are not delayed.
     pub commit_interval_us: u64,
-    /// Checkpoints are written so often that a start replays about this much log, MiB; 0: never.
-    /// They are written less often if the state is larger than this.
+    /// Roughly how much log a restart replays, in MiB, which sets the checkpoint interval; 0 turns
+    /// checkpoints off. They are written less often if the state is larger than this.
     pub checkpoint_mib: u32,
-    /// Log that is kept although checkpoints cover it, MiB. Older segments are compressed or
-    /// deleted. 0: all of it is kept.
+    /// How much log is kept although checkpoints cover it, in MiB, or 0 to keep all. Older segments
+    /// are compressed or deleted.
     pub keep_mib: u32,
-    /// Compressed log that is kept, MiB; the oldest goes first, also when the disk is full.
-    /// 0: all of it stays. `None`: older segments are deleted, not compressed.
+    /// How much compressed log is kept, in MiB, or 0 to keep all. The oldest is deleted first, also
+    /// when the disk is full. With `None`, older segments are deleted, not compressed.
     pub archive_mib: Option<u32>,
-    /// Archives are deleted so many days after they were written. `None`: only their size counts.
+    /// The age in days at which archives are deleted. With `None`, only their size counts.
     pub archive_days: Option<u32>,
     /// A new log begins at this format level (`payswitch admin level`), once all its sites
     /// can read it. `init` writes the newest one; nothing changes for a log that has begun.
     pub first_level: u16,
-    /// Whether a new log draws a namespace for its provider IDs. An existing log never changes.
+    /// Whether a new log gets a random namespace for its provider IDs. An existing log never
+    /// changes.
     pub namespace: bool,
     /// Whether `serve` creates a missing log. A new log accepts used order IDs again.
     pub create: bool,
@@ -262,18 +262,18 @@ impl Default for LogConfig {
     }
 }
 
-/// `[replication]`: how far apart the sites are.
+/// `[replication]`: the timing between sites.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ReplicationConfig {
     /// Measured round trip between the two sites that are farthest apart, rounded
     /// up. Heartbeats, election time-outs and the lease for sending follow from it.
     pub round_trip_ms: u64,
-    /// Minimum time without a message from the leader before an election starts; 0: eight round
-    /// trips, at least 80.
+    /// Minimum time without a message from the leader before an election starts, or 0 for eight
+    /// round trips but at least 80 ms.
     pub election_ms: u64,
-    /// The format level rises when all sites have been able to read a higher one for this long
-    /// without a break, hours; 0: only when an operator says so.
+    /// For how many hours all sites must continuously support a higher format level before it is
+    /// raised, or 0 to leave that to an operator.
     pub level_after_h: u64,
 }
 
@@ -287,20 +287,20 @@ impl Default for ReplicationConfig {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerConfig {
-    /// Batches the inbox holds; a full inbox answers OVERLOADED.
+    /// The inbox's capacity in batches. When it is full, requests get OVERLOADED.
     pub inbox_batches: u32,
-    /// A request is refused when it would wait longer than this in the switch itself, its
-    /// channel and its payer left out.
+    /// A request is rejected if it would wait longer than this in the switch itself, not counting
+    /// the time at its provider or payer.
     pub queue_delay_max_ms: u64,
     /// Largest block of one shard, bytes.
     pub block_max_bytes: u32,
-    /// Unanswered requests of all connections before new ones are shed. Where there are
-    /// several gateways, each has half of it at most.
+    /// The limit on outstanding requests over all connections, above which new ones are shed. With
+    /// several gateways, each may use at most half.
     pub outstanding_max: u32,
-    /// Requests per second from which idle cores are kept awake; 0: never. A log write counts as
-    /// eight requests.
+    /// Requests per second from which idle cores are kept awake, or 0 for never. A log write counts
+    /// as eight requests.
     pub awake_from_rate: u32,
-    /// Runs the links to other sites on their own thread instead of the worker's.
+    /// Runs the connections to other sites on their own thread instead of the worker's.
     pub peer_thread: bool,
 }
 
@@ -321,26 +321,26 @@ impl Default for WorkerConfig {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EngineSection {
-    /// Longest wait of a request before the early answer PROCESSING.
+    /// How long a request waits for its outcome before it gets the response PROCESSING.
     pub sync_wait_ms: u64,
-    /// Most payments that one shard has in memory.
+    /// The maximum number of payments in one shard's memory.
     pub orders_max_per_shard: u64,
-    /// Most requests waiting for one payment.
+    /// The maximum number of requests that wait for one payment.
     pub waiters_per_order_max: u8,
-    /// Most refunds of one payment.
+    /// The maximum number of refunds of one payment.
     pub refunds_per_order_max: u8,
     /// How long after payment refunds are accepted, hours.
     pub refund_window_h: u64,
-    /// How long after payment a reverse is accepted, hours.
+    /// How long after payment a reversal is accepted, hours.
     pub reverse_window_h: u64,
-    /// Longest allowed distance of `time_expire`, hours.
+    /// How far in the future `time_expire` may be, in hours.
     pub expire_max_h: u64,
     /// Undelivered events one shard holds.
     pub outbox_max_per_shard: u32,
-    /// An unacknowledged event is delivered again after this time; absent: after 15 s,
-    /// then after pauses that double up to 30 min.
+    /// The delay before an unacknowledged event is delivered again. By default it starts at 15 s
+    /// and doubles up to 30 min.
     pub event_retry_ms: Option<u64>,
-    /// Deliveries before an event is given up; absent: it is given up after 24 h.
+    /// The delivery attempts before an event is given up. By default it is given up after 24 h.
     pub event_tries_max: Option<u8>,
 }
 
@@ -361,96 +361,97 @@ impl Default for EngineSection {
     }
 }
 
-/// `[[channels]]`: a downstream payment service, its link and its contract.
+/// `[[channels]]`: a connection to a provider, and the guarantees that the provider gives.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, remote = "Self")]
 pub struct ChannelSection {
-    /// Number, from 1, without gaps; part of the log, never reused.
-    pub number: u16,
+    /// The channel ID. IDs are consecutive from 1, stored in the log and never reused.
+    #[serde(rename = "number")]
+    pub id: u16,
     /// Name for people and metrics.
     pub name: String,
-    /// `native`, or a payment service.
+    /// `native`, or the name of an adapter: the built-in support for one provider's API.
     pub kind: String,
-    /// Of a payment service: which of its products.
+    /// Adapters only: the provider's product.
     #[serde(default)]
     pub product: String,
-    /// Of a payment service: the file with its accounts and keys.
+    /// Adapters only: the file with the accounts and keys.
     #[serde(default)]
     pub keys: PathBuf,
-    /// Of a payment service: the set of merchants' accounts that it charges; `None`: its kind's.
+    /// Adapters only: the set of merchants' accounts to use, or `None` for the kind's default.
     #[serde(default)]
     pub account_set: Option<String>,
-    /// Of a payment service: its addresses, in order of preference.
+    /// Adapters only: the provider's URLs, in order of preference.
     #[serde(default)]
     pub access: Vec<String>,
-    /// Of a payment service: the HTTP proxy that its connections go through.
+    /// Adapters only: the HTTP proxy that connections go through.
     #[serde(default)]
     pub proxy: Option<super::Proxy>,
-    /// Of a payment service: the URL for its notifications, derived from `[notices]`.
+    /// Adapters only: the callback URL, derived from `[notices]`.
     #[serde(skip)]
-    pub notices: String,
-    /// Of a card channel: its own keys.
+    pub callback_url: String,
+    /// The settings that only a card channel has.
     #[serde(skip)]
     pub cards: Option<super::cards::CardSection>,
-    /// Where it listens.
+    /// The address of a native channel's provider.
     pub address: Address,
-    /// Name in its certificate.
+    /// The name in that provider's certificate.
     pub server_name: String,
     /// Our certificate chain, PEM.
     pub cert: PathBuf,
     /// Our private key, PEM.
     pub key: PathBuf,
-    /// The channel's certificate authorities, PEM.
+    /// The CAs of the provider's certificate, PEM.
     pub ca: PathBuf,
     /// Parallel connections.
     #[serde(default = "defaults::channel_connections")]
     pub connections: u16,
-    /// Of a payment service: `connections` is not in the file.
+    /// Adapters only: whether the file omits `connections`.
     #[serde(skip)]
     pub has_default_pool: bool,
-    /// Most new payments per second, for the whole cluster.
+    /// The limit on new payments per second, for the whole cluster.
     #[serde(default)]
     pub charges_per_second: Option<u32>,
-    /// Most operations without answer, per shard.
+    /// The maximum number of outstanding operations per shard.
     #[serde(default = "defaults::channel_in_flight_max")]
     pub in_flight_max: u32,
-    /// How long the provider keeps an amount reserved, hours; 0: it takes no authorisations.
+    /// For how many hours the provider reserves an amount, or 0 if it has no authorisations.
     #[serde(default)]
     pub authorise_max_h: u64,
-    /// It takes payments with the tag `profit_sharing=true`, and freezes their money.
+    /// Whether the channel accepts payments tagged `profit_sharing=true`, and freezes their money.
     #[serde(default)]
     pub sharing: bool,
     /// How long after a payment the provider takes shares.
     #[serde(default = "defaults::channel_share_after_ms")]
     pub share_after_ms: u64,
-    /// Of a native channel: a charge carries the payer's details, and is sent only once.
+    /// Native only: whether a charge carries the payer's details, and so is sent only once.
     #[serde(default)]
     pub details: bool,
-    /// Of a channel that hears the payer: whose app the payer needs; empty: nobody's. The default
-    /// is the product's.
+    /// The wallet app that the payer needs, or empty for none. The default is the product's. Only
+    /// for channels that receive the payer's details.
     #[serde(default)]
     pub wallet: Option<String>,
-    /// Of a channel that hears the payer: it takes only tokens that begin so; empty: all. The
-    /// default is the product's.
+    /// The prefixes of the payer tokens that the channel accepts, or empty for all. The default is
+    /// the product's. Only for channels that receive the payer's details.
     #[serde(default)]
     pub payer_prefixes: Option<Vec<String>>,
-    /// Of a native channel: it takes refund numbers of 32 characters, which follow from the
-    /// merchant's number and so keep their meaning after a restore.
-    #[serde(default)]
-    pub hashed_refund_numbers: bool,
-    /// Of a native channel: it moves no money, so a restore need not find what it has lost.
+    /// Native only: whether the provider accepts refund IDs of 32 characters. They are derived from
+    /// the merchant's refund ID, and so keep their meaning after a restore.
+    #[serde(rename = "hashed_refund_numbers", default)]
+    pub hashed_refund_ids: bool,
+    /// Native only: whether no money moves, so that a restore need not find lost payments.
     #[serde(default)]
     pub simulated: bool,
-    /// A repeated charge with the same number does not charge twice.
+    /// A repeated charge with the same ID does not charge twice.
     pub idempotent_pay: bool,
     /// Charges can be queried.
     pub queryable: bool,
     /// Charges can be reversed.
     pub reversible: bool,
-    /// After a confirmed reversal the number can never be charged.
+    /// After a confirmed reversal the charge ID can never be charged.
     pub fence_on_cancel: bool,
-    /// Longest time that a request may be in transit, including its wait in the link; 0: the
-    /// channel guarantees nothing.
+    /// The longest that a request may be in transit, including its wait in the channel's link, or 0
+    /// if there is no guarantee.
     #[serde(default)]
     pub max_msg_life_ms: u64,
     /// Time to wait for a reply.
@@ -459,7 +460,7 @@ pub struct ChannelSection {
     /// The last part of a wallet's default timeout, in which a response is overdue but still used.
     #[serde(skip)]
     pub reply_grace_ms: u64,
-    /// First query after the time-out.
+    /// The delay between a time-out and the first query.
     #[serde(default = "defaults::first_query_after_ms")]
     pub first_query_after_ms: u64,
     /// Delays between queries; the last repeats.
@@ -468,22 +469,22 @@ pub struct ChannelSection {
     /// Delays between queries while the payer must act; the last repeats.
     #[serde(default = "defaults::payer_plan_ms")]
     pub payer_plan_ms: Vec<u64>,
-    /// Of a payment service: the file states `payer_plan_ms`.
+    /// Adapters only: whether the file sets `payer_plan_ms`.
     #[serde(skip)]
-    pub states_payer_plan: bool,
-    /// Of a payment service: delays between queries about a refund; the last repeats.
+    pub sets_payer_plan: bool,
+    /// Adapters only: delays between queries about a refund; the last repeats.
     #[serde(default)]
     pub refund_plan_ms: Vec<u64>,
-    /// In-doubt attempts are reversed after this; 0: only at expiry.
+    /// The time after which an in-doubt attempt is reversed, or 0 to wait for its expiry.
     #[serde(default = "defaults::reverse_after_ms")]
     pub reverse_after_ms: u64,
     /// Time between the probes of an idle provider or card vault.
     #[serde(default = "defaults::idle_probe_ms")]
     pub idle_probe_ms: u64,
-    /// Alarm after this time in doubt.
+    /// The time in doubt after which an alarm is raised.
     #[serde(default = "defaults::in_doubt_alarm_ms")]
     pub in_doubt_alarm_ms: u64,
-    /// Handed to an operator after this time in doubt.
+    /// The time in doubt after which an operator must decide.
     #[serde(default = "defaults::manual_after_ms")]
     pub manual_after_ms: u64,
     /// Queries, reversals and re-sends per second and shard.
@@ -494,35 +495,35 @@ pub struct ChannelSection {
 impl<'de> Deserialize<'de> for ChannelSection {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut entry = toml::Table::deserialize(deserializer)?;
-        let is_service = entry.contains_key("product");
-        let states_payer_plan = is_service && entry.contains_key("payer_plan_ms");
-        let cards = super::cards::take(&mut entry).map_err(D::Error::custom)?;
-        let has_default_pool = is_service && !entry.contains_key("connections");
-        super::services::complete(&mut entry).map_err(D::Error::custom)?;
-        let states_timeout = entry.contains_key("reply_timeout_ms");
+        let has_adapter = entry.contains_key("product");
+        let sets_payer_plan = has_adapter && entry.contains_key("payer_plan_ms");
+        let cards = super::cards::extract(&mut entry).map_err(D::Error::custom)?;
+        let has_default_pool = has_adapter && !entry.contains_key("connections");
+        super::providers::complete(&mut entry).map_err(D::Error::custom)?;
+        let sets_timeout = entry.contains_key("reply_timeout_ms");
         let mut section = Self::deserialize(toml::Value::Table(entry))
             .map_err(|error| D::Error::custom(error.message()))?;
-        if !states_timeout && section.service().is_some_and(super::services::is_wallet) {
-            section.reply_grace_ms = super::services::WALLET_GRACE_MS;
+        if !sets_timeout && section.product().is_some_and(super::providers::is_wallet) {
+            section.reply_grace_ms = super::providers::WALLET_GRACE_MS;
             section.reply_timeout_ms += section.reply_grace_ms;
         }
-        Ok(Self { cards, states_payer_plan, has_default_pool, ..section })
+        Ok(Self { cards, sets_payer_plan, has_default_pool, ..section })
     }
 }
 
 impl ChannelSection {
-    /// The product of a payment service; `None`: a native channel.
-    pub fn service(&self) -> Option<&'static Product> {
-        super::services::product_for(&self.kind, &self.product, self.reversible)
+    /// The provider's product, or `None` for a native channel.
+    pub fn product(&self) -> Option<&'static Product> {
+        super::providers::product_for(&self.kind, &self.product, self.reversible)
     }
 
     /// The name by which the log recognises the channel.
     pub fn logged_name(&self) -> String {
-        let is_v2 = self.service() == Some(&crate::channel::wechatpay::BARCODE_V2);
+        let is_v2 = self.product() == Some(&crate::channel::wechatpay::BARCODE_V2);
         self.with_set(&self.name) + if is_v2 { crate::engine::ChannelName::V2_MARKER } else { "" }
     }
 
-    /// The name under which merchants have their accounts for it: `KIND` or `KIND:SET`.
+    /// The key of merchants' accounts for this channel: `KIND` or `KIND:SET`.
     pub fn accounts_key(&self) -> String {
         self.with_set(&self.kind)
     }
@@ -555,15 +556,15 @@ pub struct RouteSection {
     /// Smallest amount, minor units.
     #[serde(default)]
     pub amount_min: i64,
-    /// Largest amount, minor units; 0: no bound.
+    /// The largest amount in minor units, or 0 for no limit.
     #[serde(default)]
     pub amount_max: i64,
     /// Merchants.
     #[serde(default)]
     pub merchants: Vec<String>,
-    /// Channel numbers in order of preference.
+    /// Channel IDs in order of preference.
     pub channels: Vec<u16>,
-    /// The channels' shares, in their order; 0: a stand-by.
+    /// Each channel's share of the traffic, in the same order. A weight of 0 marks a stand-by.
     #[serde(default)]
     pub weights: Vec<u16>,
     /// The callers show the payer which wallet a QR code is for, so any wallet may serve.
@@ -575,34 +576,35 @@ pub struct RouteSection {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GatewayEntry {
-    /// Number, from 1, without gaps.
-    pub number: u16,
+    /// The gateway ID. IDs are consecutive, starting at 1.
+    #[serde(rename = "number")]
+    pub id: u16,
     /// Name: the certificate holds `NAME.gateway.payswitch`.
     pub name: String,
-    /// Requests without a merchant's signature are accepted from it.
+    /// Whether the gateway may send requests without a merchant's signature.
     #[serde(default)]
     pub trust_certificate: bool,
-    /// Merchants' `addresses` judge the caller that it names, instead of its own address.
+    /// Whether merchants' `addresses` apply to the caller that the gateway names, not to itself.
     #[serde(default)]
     pub trust_caller_address: bool,
-    /// It is an HTTP API server, and receives the URLs and secrets of stored webhooks.
-    #[serde(default)]
-    pub front: bool,
-    /// It subscribes to the events of its merchants' links and collection codes.
+    /// Whether this is an HTTP API server, which receives stored webhooks' URLs and secrets.
+    #[serde(rename = "front", default)]
+    pub api_server: bool,
+    /// Whether the gateway subscribes to its merchants' payment link and collection code events.
     #[serde(default)]
     pub checkout_events: bool,
 }
 
 impl GatewayEntry {
-    /// Older generated files give the HTTP API server only its usual name, without `front`.
+    /// Whether this is an HTTP API server. Older generated files mark it only by its name.
     pub fn is_http_server(&self) -> bool {
-        self.front || self.name == super::http::FRONT_NAME
+        self.api_server || self.name == super::http::API_SERVER_NAME
     }
 }
 
 impl GatewayConfig {
-    /// The most connections of one certificate name. HTTP API servers get more by default: all of
-    /// them share a name, and each thread connects, during a reload twice.
+    /// The connection limit per certificate name. HTTP API servers get more by default, because
+    /// they share one name and each thread connects, twice during a reload.
     pub fn connections_of(&self, is_http_server: bool) -> u32 {
         let share = if is_http_server { self.connections_max / 4 } else { 0 };
         self.connections_per_identity_max.unwrap_or(share.max(16))
@@ -686,15 +688,15 @@ mod defaults {
     }
 }
 
-/// `[history]`: settled payments.
+/// `[history]`: final payments.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HistorySection {
-    /// Memory for recently settled payments, MiB. Most queries and refunds concern those.
+    /// Memory for recent final payments, in MiB. Most queries and refunds concern those.
     pub recent_mib: u32,
-    /// The rate at which the history is scrubbed for damage, MiB per second; 0: never.
+    /// The rate at which the history is scrubbed for damage, MiB per second, or 0 for never.
     pub scrub_mib_s: u32,
-    /// Keys at which a generation is full.
+    /// The number of keys at which a generation of the history is full.
     pub generation_keys: u64,
     /// Memory for filters, MiB. Beyond it, old keys stay on disk only. `None`: no limit.
     pub filter_mib: Option<u32>,

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
 impl Config {
-    /// The digest of `[[tokens]]`; `None`: the site serves no HTTP API.
+    /// The digest of `[[tokens]]`, or `None` if the site serves no HTTP API.
     pub fn tokens_digest(&self) -> Option<String> {
         self.http.as_ref().map(|_| digest(self.tokens.iter().map(token)))
     }
@@ -21,12 +21,12 @@ impl Config {
 fn token(TokenSection { name, sha256, merchants }: &TokenSection) -> String {
     let merchants = match merchants {
         Merchants::All => "*".to_owned(),
-        Merchants::These(these) => digest(these.iter().map(ToString::to_string)),
+        Merchants::Listed(these) => digest(these.iter().map(ToString::to_string)),
     };
     format!("{name} {} {merchants}", sha256.map(|it| hex::encode(&it.0)).unwrap_or_default())
 }
 
-/// Sites of different versions compare it, so it must not change.
+/// Sites of different versions compare this digest, so its format must not change.
 fn digest(items: impl Iterator<Item = String>) -> String {
     let sorted = Vec::from_iter(BTreeSet::from_iter(items));
     hex::encode(&Sha256::digest(sorted.join("\n"))[..8])

@@ -1,6 +1,6 @@
 //! Which changes of `[[sites]]` a reload applies, and which wait for a restart.
 //!
-//! A reload only says how to reach other sites. It never changes who votes or may lead.
+//! A reload only changes how to reach other sites. It never changes who votes or may lead.
 
 use super::{Config, SiteConfig};
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ impl Config {
     /// The sites to use instead of `in_use`, once the file has become `file`.
     pub fn reloaded_sites(&self, in_use: &[SiteConfig], file: &Self) -> Vec<SiteConfig> {
         let mut sites = in_use.to_vec();
-        // A lone site has started without anything that connects to peers.
+        // A single site has not started the components that connect to peers.
         if sites.len() < 2 || file.cluster != self.cluster {
             return sites;
         }
@@ -18,7 +18,7 @@ impl Config {
         }
         let appended = file.sites.iter().skip(in_use.len());
         sites.extend(appended.take_while(|site| !site.voter && !site.witness).cloned());
-        // A name in the file may belong to an entry that had to stay.
+        // A new name may duplicate that of an entry which the reload could not change.
         let names: BTreeSet<_> = sites.iter().map(|site| site.server_name.clone()).collect();
         if names.len() == sites.len() { sites } else { in_use.to_vec() }
     }

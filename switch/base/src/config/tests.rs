@@ -9,7 +9,7 @@ use super::*;
 use crate::init::{InitOptions, init};
 
 /// The file `init` writes for site 1 of two.
-fn good() -> String {
+fn valid_file() -> String {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions::for_test(dir.path(), 2);
     init(&options).unwrap();
@@ -20,15 +20,15 @@ fn parse(text: &str) -> Result<Config, String> {
     Config::parse(Path::new("/etc/payswitch/site-1.toml"), text).map_err(|error| error.to_string())
 }
 
-/// Replaces `from` (which must be there) and gives the error.
-fn refused(good: &str, from: &str, to: &str) -> String {
+/// Replaces `from`, which must occur, with `to`, and returns the resulting error.
+fn error_with(good: &str, from: &str, to: &str) -> String {
     assert!(good.contains(from), "{from}");
     parse(&good.replacen(from, to, 1)).expect_err(to)
 }
 
 #[test]
 fn resolves_paths_units_and_defaults() {
-    let config = parse(&good()).unwrap();
+    let config = parse(&valid_file()).unwrap();
     assert_eq!(config.data_dir, Path::new("/etc/payswitch/data/site-1"));
     assert_eq!(config.gateway.in_flight_max, 4096);
     assert_eq!(config.this_site().server_name, "site-1.site.payswitch");
@@ -39,18 +39,18 @@ fn resolves_paths_units_and_defaults() {
     assert_eq!(engine.channels[0].query_plan_us[0], 200_000);
     assert_eq!(engine.default_route, [1]);
     assert_eq!(engine.channels[0].max_msg_life_us, 0, "no guarantee stays none");
-    let bounded =
-        good().replace("fence_on_cancel = true", "fence_on_cancel = true\nmax_msg_life_ms = 1500");
+    let bounded = valid_file()
+        .replace("fence_on_cancel = true", "fence_on_cancel = true\nmax_msg_life_ms = 1500");
     let engine = parse(&bounded).unwrap().engine(7);
-    // The link's writer has a second with this reply_timeout_ms.
-    let own_us = 1_440_000 + HOLD_US + 1_000_000;
+    // With this reply_timeout_ms, a request may wait one second for the link's writer.
+    let own_us = 1_440_000 + LEASE_WAIT_US + 1_000_000;
     assert_eq!(engine.channels[0].max_msg_life_us, 1_500_000 + own_us, "of several sites");
 }
 
 /// Card networks issue tokens that look like card numbers. A file without the key accepts them.
 #[test]
-fn files_without_a_word_on_card_like_tokens_take_them() {
-    let good = good();
+fn card_like_tokens_are_accepted_by_default() {
+    let good = valid_file();
     assert!(!parse(&good).unwrap().gateway.card_like_tokens);
     let silent = good.replacen("card_like_tokens = false", "", 1);
     assert!(parse(&silent).unwrap().gateway.card_like_tokens);
@@ -60,7 +60,7 @@ fn files_without_a_word_on_card_like_tokens_take_them() {
 /// round trip plus one lost heartbeat.
 #[test]
 fn time_outs_follow_from_the_round_trip() {
-    let good = good();
+    let good = valid_file();
     let timing = |text: &str| {
         let text = good.replacen("[replication]", &format!("[replication]\n{text}"), 1);
         parse(&text).unwrap().timing()
@@ -73,8 +73,8 @@ fn time_outs_follow_from_the_round_trip() {
     assert_eq!(timing("round_trip_ms = 3"), near, "pauses do not become shorter");
     assert_eq!(timing("election_ms = 240").election_us(), 240_000);
     for election_ms in [60, 61, 63, 87, 999, 9_999, 10_000] {
-        let told = timing(&format!("election_ms = {election_ms}")).election_us() / 1_000;
-        assert_eq!(told, election_ms, "as it is compared between sites, and printed");
+        let actual = timing(&format!("election_ms = {election_ms}")).election_us() / 1_000;
+        assert_eq!(actual, election_ms, "as it is compared between sites, and printed");
     }
     for round_trip_ms in 1..=200 {
         let own = timing(&format!("round_trip_ms = {round_trip_ms}"));
@@ -89,9 +89,9 @@ fn time_outs_follow_from_the_round_trip() {
 }
 
 #[test]
-fn the_distance_between_sites_is_no_queue() {
+fn network_delay_does_not_count_as_queueing() {
     let waits_ms = |round_trip_ms: u64, sites: usize| {
-        let mut config = parse(&good()).unwrap();
+        let mut config = parse(&valid_file()).unwrap();
         config.replication.round_trip_ms = round_trip_ms;
         config.sites.truncate(sites);
         config.queue_delay_max_us() / 1_000
@@ -101,7 +101,7 @@ fn the_distance_between_sites_is_no_queue() {
 
 #[test]
 fn an_early_close_blocks_its_order_for_ten_minutes_with_any_timestamp_window() {
-    let mut config = parse(&good()).unwrap();
+    let mut config = parse(&valid_file()).unwrap();
     for (window_s, blocked_s) in [(10, 602), (900, 1_802)] {
         config.gateway.timestamp_window_s = window_s;
         assert_eq!(config.engine(0).tombstone_us, blocked_s * 1_000_000);
@@ -109,17 +109,17 @@ fn an_early_close_blocks_its_order_for_ten_minutes_with_any_timestamp_window() {
 }
 
 #[test]
-fn the_lease_that_is_configured_lengthens_the_life_of_a_message() {
-    let text = good().replacen("[replication]", "[replication]\nelection_ms = 2000", 1);
+fn the_lease_is_added_to_the_message_lifetime() {
+    let text = valid_file().replacen("[replication]", "[replication]\nelection_ms = 2000", 1);
     let text =
         text.replace("fence_on_cancel = true", "fence_on_cancel = true\nmax_msg_life_ms = 60000");
     let life_us = parse(&text).unwrap().engine(0).channels[0].max_msg_life_us;
-    assert_eq!(life_us, 60_000_000 + 1_800_000 + HOLD_US + 1_000_000);
+    assert_eq!(life_us, 60_000_000 + 1_800_000 + LEASE_WAIT_US + 1_000_000);
 }
 
 #[test]
 fn every_bad_value_is_named_with_what_is_allowed() {
-    let good = good();
+    let good = valid_file();
     let cases = [
         ("site = 1\n", "site = 3\n", "site: 3; allowed: the id of one of the 2 [[sites]]"),
         ("[books]", "[books]\nkeep_days = 0", "books.keep_days: 0; allowed: 1 to 36500"),
@@ -253,17 +253,17 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         ("[[channels]]", "[channels]", "channels: is a table; expected [[channels]]"),
     ];
     for (from, to, expected) in cases {
-        let error = refused(&good, from, to);
+        let error = error_with(&good, from, to);
         assert!(error.contains(expected), "{to}\n  gave: {error}\n  expected: {expected}");
     }
 }
 
 #[test]
 fn the_cluster_is_a_number_in_hex() {
-    let good = good();
+    let good = valid_file();
     let line = good.lines().find(|line| line.starts_with("cluster")).unwrap();
     for bad in ["\"\"", "\"0\"", "\"xyz\"", "\"+1\"", "\"12345678123456781\"", "7"] {
-        let error = refused(&good, line, &format!("cluster = {bad}"));
+        let error = error_with(&good, line, &format!("cluster = {bad}"));
         assert!(error.contains("cluster: "), "{bad}: {error}");
     }
     let config = parse(&good.replacen(line, "cluster = \"00ff\"", 1)).unwrap();
@@ -272,7 +272,7 @@ fn the_cluster_is_a_number_in_hex() {
 
 #[test]
 fn routes_are_checked() {
-    let good = good();
+    let good = valid_file();
     let with = |route: &str| parse(&format!("{good}\n[[routes]]\n{route}\n"));
     let config = with("methods = [\"QR_CODE\"]\ncurrencies = [\"CNY\"]\nchannels = [1]").unwrap();
     let rule = &config.engine(0).routes[0];
@@ -292,8 +292,8 @@ fn routes_are_checked() {
 }
 
 #[test]
-fn a_channel_that_proves_nothing_cannot_fail_over() {
-    let good = good();
+fn a_channel_that_cannot_prove_failure_cannot_fail_over() {
+    let good = valid_file();
     let start = good.find("[[channels]]").unwrap();
     let end = good.find("[[gateways]]").unwrap();
     let second = good[start..end]
@@ -309,7 +309,7 @@ fn a_channel_that_proves_nothing_cannot_fail_over() {
 }
 
 #[test]
-fn a_payment_service_names_its_product_keys_and_addresses() {
+fn an_adapter_channel_needs_a_product_keys_and_addresses() {
     let entry = r#"
 [[channels]]
 number = 2
@@ -323,7 +323,7 @@ access = ["https://api.mch.weixin.qq.com"]
 methods = ["MICROPAY"]
 channels = [2]
 "#;
-    let text = good() + entry;
+    let text = valid_file() + entry;
     let config = parse(&text).unwrap();
     assert_eq!(config.channels[1].keys, Path::new("/etc/payswitch/channels/wechat.toml"));
     let channel = &config.engine(0).channels[1];
@@ -334,14 +334,15 @@ channels = [2]
     for (open_files, each) in [(1_024, 256), (8_000, 1_000), (u64::MAX, 2_048)] {
         let mut channels =
             [&config.channels[..], &config.channels[1..], &stated.channels[1..]].concat();
-        super::services::size_pools(&mut channels, open_files);
+        super::providers::size_pools(&mut channels, open_files);
         assert_eq!(Vec::from_iter(channels.iter().map(|it| it.connections)), [1, each, each, 7]);
     }
-    let notices = "[notices]\nlisten = \"127.0.0.1:7480\"\npublic = \"https://pay.example.com\"\n";
+    let callbacks =
+        "[notices]\nlisten = \"127.0.0.1:7480\"\npublic = \"https://pay.example.com\"\n";
     let orders = text.replace("\"code\"", "\"order\"").replace("MICROPAY", "QR_CODE");
     let stated = orders.replace("product =", "payer_plan_ms = [10000, 30000]\nproduct =");
-    assert_eq!(parse(&(stated + notices)).unwrap().engine(0).channels[1].slow_poll_us, 0);
-    let channel = &parse(&(orders + notices)).unwrap().engine(0).channels[1];
+    assert_eq!(parse(&(stated + callbacks)).unwrap().engine(0).channels[1].slow_poll_us, 0);
+    let channel = &parse(&(orders + callbacks)).unwrap().engine(0).channels[1];
     assert!(channel.rules.offers);
     assert_eq!(channel.payer_plan_us, [10_000_000, 30_000_000]);
     assert_eq!(channel.slow_poll_us, 300_000_000);
@@ -364,16 +365,16 @@ channels = [2]
     ];
     let sharing = text.replace("\"code\"\n", "\"code\"\nsharing = true\n");
     assert!(parse(&sharing).unwrap().engine(0).channels[1].sharing);
-    let error = refused(&sharing, "\n[engine]\n", "\n[engine]\nrefunds_per_order_max = 75\n");
+    let error = error_with(&sharing, "\n[engine]\n", "\n[engine]\nrefunds_per_order_max = 75\n");
     assert!(error.contains("at most 74"), "{error}");
     for (from, to, expected) in cases {
-        let error = refused(&text, from, to);
+        let error = error_with(&text, from, to);
         assert!(error.contains(expected), "{to}: {error}");
     }
 }
 
 #[test]
-fn notices_have_an_address_that_services_can_reach() {
+fn callbacks_have_an_address_that_providers_can_reach() {
     let section = r#"
 [notices]
 listen = "0.0.0.0:7480"
@@ -381,11 +382,11 @@ cert = "certs/notices.pem"
 key = "certs/notices.key"
 public = "https://pay.example.com/notice/"
 "#;
-    let text = good() + section;
+    let text = valid_file() + section;
     let config = parse(&text).unwrap();
-    assert_eq!(config.channels[0].notices, "https://pay.example.com/notice/native-1");
-    let notices = config.notices.unwrap();
-    assert_eq!(notices.cert.unwrap(), Path::new("/etc/payswitch/certs/notices.pem"));
+    assert_eq!(config.channels[0].callback_url, "https://pay.example.com/notice/native-1");
+    let callbacks = config.callbacks.unwrap();
+    assert_eq!(callbacks.cert.unwrap(), Path::new("/etc/payswitch/certs/notices.pem"));
     let long = format!("notice/{}", "x".repeat(200));
     let cases = [
         (
@@ -398,7 +399,7 @@ public = "https://pay.example.com/notice/"
         ("notice/", &long, "allowed: at most 200 characters"),
     ];
     for (from, to, expected) in cases {
-        let error = refused(&text, from, to);
+        let error = error_with(&text, from, to);
         assert!(error.contains(expected), "{to}: {error}");
     }
     let plain = text.replace("cert = \"certs/notices.pem\"\nkey = \"certs/notices.key\"\n", "");
@@ -409,7 +410,7 @@ public = "https://pay.example.com/notice/"
 
 #[test]
 fn all_problems_are_listed_at_once() {
-    let text = good()
+    let text = valid_file()
         .replace("shards = 12", "shards = 0")
         .replace("[log]", "[log]\nsegment_mib = 0")
         .replace("name = \"gw-1\"", "name = \"\"");
@@ -434,7 +435,7 @@ fn unreadable_files_are_named() {
 #[test]
 fn keys_of_earlier_versions_are_accepted_and_named() {
     let text = "[worker]\nawake_latency_us = 10\ncpu = 1\ndelay_target_ms = \"x\"\n";
-    let config = parse(&good().replace("[worker]\n", text)).unwrap();
+    let config = parse(&valid_file().replace("[worker]\n", text)).unwrap();
     assert_eq!(config.retired, ["worker.awake_latency_us", "worker.cpu", "worker.delay_target_ms"]);
 }
 
@@ -443,7 +444,7 @@ fn a_view_validates_only_its_own_sections() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("site.toml");
     let broken =
-        good().replace("shards = 12", "shards = 0\nunknown = 1") + "[[channels]]\n[http]\n";
+        valid_file().replace("shards = 12", "shards = 0\nunknown = 1") + "[[channels]]\n[http]\n";
     std::fs::write(&path, &broken).unwrap();
     Config::load(&path).unwrap_err();
     assert_eq!(AdminView::load(&path).unwrap().admin.ca, dir.path().join("certs/ca.pem"));
@@ -464,9 +465,9 @@ fn plain_http_beyond_loopback_needs_plain_from() {
         ("http", "gateway_cert = 'a'\ngateway_key = 'b'"),
         ("notices", "public = 'https://pay.example'"),
     ] {
-        let text = good() + &format!("[{section}]\nlisten = '0.0.0.0:1'\n{PLAIN}\n{rest}");
+        let text = valid_file() + &format!("[{section}]\nlisten = '0.0.0.0:1'\n{PLAIN}\n{rest}");
         let config = parse(&text).unwrap();
-        let port = config.http.or(config.notices.map(|notices| notices.port())).unwrap();
+        let port = config.http.or(config.callbacks.map(|callbacks| callbacks.port())).unwrap();
         let peers =
             ["10.0.0.0/8", "127.0.0.0/8", "::1"].map(|it| merchants::parse_range(it).unwrap());
         assert_eq!((port.plain_from.peers(), port.proxies), (Some(peers.to_vec()), Vec::new()));
@@ -475,7 +476,7 @@ fn plain_http_beyond_loopback_needs_plain_from() {
             ("plain_from = ['proxy']", "expected addresses"),
             ("plain_from = ['::1']\ncert = 'c'\nkey = 'k'", ".plain_from: cannot be combined"),
         ] {
-            let error = refused(&text, PLAIN, to);
+            let error = error_with(&text, PLAIN, to);
             assert!(error.contains(named), "{error}");
         }
     }
@@ -489,10 +490,10 @@ fn limits_of_callbacks_and_webhooks_have_ranges() {
          [http]\nlisten = '127.0.0.1:2'\ngateway_cert = 'a'\ngateway_key = 'b'\n\
          [[webhooks]]\nname = 'a'\nurl = 'http://127.0.0.1:3'\nsecret = '{secret}'\n\
          merchants = ['*']\n",
-        good()
+        valid_file()
     );
     let with = parse(&text).unwrap().site_connections();
-    let without = parse(&good()).unwrap().site_connections();
+    let without = parse(&valid_file()).unwrap().site_connections();
     assert_eq!(with - without, crate::open_files::for_callbacks(4_096) as u64);
     for (table, key) in [
         ("[notices]", "threads"),
@@ -503,7 +504,7 @@ fn limits_of_callbacks_and_webhooks_have_ranges() {
     ] {
         for value in [0, 65_537] {
             let (from, to) = (format!("\n{table}\n"), format!("\n{table}\n{key} = {value}\n"));
-            let error = refused(&text, &from, &to);
+            let error = error_with(&text, &from, &to);
             assert!(error.contains(&format!(".{key}: {value}; allowed: ")), "{error}");
         }
     }

@@ -142,7 +142,7 @@ fn cluster(document: &mut Document) -> Option<u64> {
     document.required::<String>("cluster").and_then(|id| document.cluster(&id))
 }
 
-/// `view` also gets the file's directory.
+/// Parses the file and passes it to `view`, together with its directory.
 fn load<T>(
     path: &Path,
     view: impl FnOnce(&mut Document, &Path) -> Option<T>,

@@ -4,7 +4,7 @@ use super::http::Merchants;
 use super::merchants::parse_range;
 use super::{ConfigError, Proxy};
 use crate::engine::merchant::AddressRange;
-use crate::secret::{Secret, is_private};
+use crate::secret::{Secret, check_private};
 use data_encoding::BASE64;
 use hyper::Uri;
 use serde::Deserialize;
@@ -28,7 +28,7 @@ pub struct WebhookSection {
     /// The key that `secret` replaces. It signs the events too, until the receiver has the new one.
     #[serde(default)]
     pub old_secret: Option<WebhookSecret>,
-    /// Authorities of the receiver's certificate, PEM, in place of the default ones.
+    /// The CAs of the receiver's certificate, PEM, in place of the default ones.
     #[serde(default)]
     pub ca: Option<PathBuf>,
     /// The HTTP proxy through which the receiver is reached.
@@ -53,17 +53,17 @@ pub struct WebhookUrl(pub Uri);
 #[derive(Clone)]
 pub struct WebhookSecret(Arc<Secret>);
 
-/// How such a secret begins.
+/// The prefix of a [`WebhookSecret`].
 pub const SECRET_PREFIX: &str = "whsec_";
 
-/// Refuses a file that holds webhooks' secrets and that others may read.
+/// Rejects a file that holds webhooks' secrets and that others may read.
 pub(super) fn require_private(path: &Path, found: &[WebhookSection]) -> Result<(), ConfigError> {
     if found.is_empty() {
         return Ok(());
     }
     let file =
         File::open(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-    Ok(is_private(path, &file)?)
+    Ok(check_private(path, &file)?)
 }
 
 pub(super) fn networks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<AddressRange>, D::Error> {
@@ -78,7 +78,7 @@ impl WebhookSection {
         std::iter::once(&self.secret).chain(&self.old_secret)
     }
 
-    /// Its keys that need an `https` address and have none.
+    /// The keys that are set although they need an `https` URL.
     pub(super) fn without_https(&self) -> impl Iterator<Item = &'static str> {
         let keys = [("ca", self.ca.is_some()), ("proxy", self.proxy.is_some())];
         keys.into_iter().filter(|(_, is_set)| *is_set && !self.url.is_https()).map(|(key, _)| key)

@@ -21,30 +21,30 @@ const RESPONSE_MAX: usize = 16 << 10;
 /// Returns the response's body, whatever its status. It follows no redirect.
 ///
 /// # Errors
-/// What has failed. It never quotes `path`, which may contain a secret.
+/// A description of the failure. It never quotes `path`, which may contain a secret.
 pub async fn get(
     (host, port): (&str, u16),
     proxy: Option<&Proxy>,
     tls: &Arc<ClientConfig>,
     path: String,
 ) -> Result<Bytes, String> {
-    let until = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + TIMEOUT;
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(text)?;
-    let greet = |tcp| {
+    let start_tls = |tcp| {
         let handshake = TlsConnector::from(Arc::clone(tls)).connect(name.clone(), tcp);
         async move { handshake.await.map_err(text) }
     };
-    let stream = TokioIo::new(Egress::new(host, port, proxy).connect(until, greet).await?);
+    let stream = TokioIo::new(Egress::new(host, port, proxy).connect(deadline, start_tls).await?);
     let exchange = async {
         let (mut sender, connection) = http1::handshake(stream).await.map_err(text)?;
-        tokio::spawn(timeout_at(until, connection));
+        tokio::spawn(timeout_at(deadline, connection));
         let host = format!("{host}:{port}");
         let request = Request::get(path).header(HOST, host.trim_end_matches(":443"));
         let request = request.header(CONNECTION, "close").body(Empty::<Bytes>::new());
         let response = sender.send_request(request.map_err(text)?).await.map_err(text)?;
         Limited::new(response.into_body(), RESPONSE_MAX).collect().await.map_err(text)
     };
-    Ok(timeout_at(until, exchange).await.map_err(|_| "no response in time")??.to_bytes())
+    Ok(timeout_at(deadline, exchange).await.map_err(|_| "no response in time")??.to_bytes())
 }
 
 fn text(error: impl ToString) -> String {

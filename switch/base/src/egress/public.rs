@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Whether a stranger's URL may lead there.
+/// Whether the address is public, so that an untrusted URL may point to it.
 pub fn is_public(address: IpAddr) -> bool {
     let v6 = match address.to_canonical() {
         IpAddr::V4(v4) => return is_public_v4(v4),

@@ -1,5 +1,4 @@
-//! Certificates: an authority, and for each party a P-256 certificate whose DNS name tells its
-//! role.
+//! Creates a CA and issues P-256 certificates, whose DNS names encode their owners' roles.
 
 use super::{InitError, NewFile, read};
 use crate::secret::read_private;
@@ -17,15 +16,15 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 const DAY: Duration = Duration::from_secs(86_400);
 const CA_LIFE: Duration = DAY.saturating_mul(3_650);
 const CERTIFICATE_LIFE: Duration = DAY.saturating_mul(730);
-/// A forgotten copy must not keep the power of the CA's key.
+/// Short, so that a forgotten recovery certificate does not keep the power of the CA's key.
 const RECOVERY_LIFE: Duration = Duration::from_secs(3_600);
 
-/// A certificate authority.
-pub(super) type Authority = Issuer<'static, KeyPair>;
+/// A CA that can issue certificates.
+pub(super) type Ca = Issuer<'static, KeyPair>;
 
-/// The authority and the certificates of all parties on one machine, as files.
-pub(super) fn make(sites: u16) -> Result<Vec<NewFile>, InitError> {
-    let (authority, files) = authority("payswitch development CA")?;
+/// Creates the CA and all certificates of a development deployment, as files.
+pub(super) fn for_development(sites: u16) -> Result<Vec<NewFile>, InitError> {
+    let (ca, files) = create_ca("payswitch development CA")?;
     let mut new = Vec::from(files);
     let others = [
         Role::Gateway.of("gw-1"),
@@ -39,14 +38,14 @@ pub(super) fn make(sites: u16) -> Result<Vec<NewFile>, InitError> {
     let sites = (1..=sites).map(|site| Role::Site.of(&format!("site-{site}")));
     for owner in sites.chain(others) {
         let path = format!("certs/{}", owner.name);
-        new.extend(party(&authority, &path, &owner, &["localhost", "127.0.0.1"])?);
+        new.extend(issue(&ca, &path, &owner, &["localhost", "127.0.0.1"])?);
     }
     Ok(new)
 }
 
-/// A new authority, `certs/ca`.
-pub(super) fn authority(name: &str) -> Result<(Authority, [NewFile; 2]), InitError> {
-    let mut params = named(name, CA_LIFE);
+/// Creates a CA with its files, `certs/ca.pem` and `certs/ca.key`.
+pub(super) fn create_ca(name: &str) -> Result<(Ca, [NewFile; 2]), InitError> {
+    let mut params = base_params(name, CA_LIFE);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
@@ -57,22 +56,22 @@ pub(super) fn authority(name: &str) -> Result<(Authority, [NewFile; 2]), InitErr
     Ok((Issuer::new(params, key), files))
 }
 
-/// Loads the authority from `ca.pem` and `ca.key` in a folder. `ca.pem` may hold others too.
-pub(super) fn load(dir: &Path) -> Result<Authority, InitError> {
+/// Loads the CA from `ca.pem` and `ca.key` in `dir`. `ca.pem` may hold other CAs too.
+pub(super) fn load(dir: &Path) -> Result<Ca, InitError> {
     let (path, key) = (dir.join("ca.pem"), read_private(&dir.join("ca.key"))?);
     let key = KeyPair::from_pem(&String::from_utf8_lossy(key.expose()))?;
-    let of_key = |certificate: &CertificateDer<'_>| {
+    let matches_key = |certificate: &CertificateDer<'_>| {
         let parsed = X509Certificate::from_der(certificate);
         parsed.is_ok_and(|(_, of)| *of.public_key().subject_public_key.data == *key.der_bytes())
     };
-    let known = CertificateDer::pem_slice_iter(read(&path)?.as_bytes()).flatten().find(of_key);
-    let known = known.ok_or(InitError::NoAuthority { path })?;
+    let known = CertificateDer::pem_slice_iter(read(&path)?.as_bytes()).flatten().find(matches_key);
+    let known = known.ok_or(InitError::NoCa { path })?;
     Ok(Issuer::from_ca_cert_der(&known, key)?)
 }
 
-/// A certificate and its key, `PATH.pem` and `PATH.key`; `hosts` are further names in it.
-pub(super) fn party(
-    authority: &Authority,
+/// Issues `PATH.pem` and `PATH.key`. `hosts` are additional subject alternative names.
+pub(super) fn issue(
+    ca: &Ca,
     path: &str,
     owner: &Identity,
     hosts: &[&str],
@@ -83,7 +82,7 @@ pub(super) fn party(
     }
     let names = std::iter::once(name.as_str()).chain(hosts.iter().copied());
     let life = if owner.role == Role::Recovery { RECOVERY_LIFE } else { CERTIFICATE_LIFE };
-    let dated = named(&name, life);
+    let dated = base_params(&name, life);
     let mut params = CertificateParams::new(names.map(str::to_owned).collect::<Vec<_>>())?;
     params.distinguished_name = dated.distinguished_name;
     (params.not_before, params.not_after) = (dated.not_before, dated.not_after);
@@ -91,7 +90,7 @@ pub(super) fn party(
     params.extended_key_usages = usages(owner.role);
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let certificate = params.signed_by(&key, authority)?;
+    let certificate = params.signed_by(&key, ca)?;
     Ok([
         NewFile::public(format!("{path}.pem"), certificate.pem()),
         NewFile::private(format!("{path}.key"), key.serialize_pem()),
@@ -103,7 +102,7 @@ pub fn certificate_owner(path: &str) -> Option<Identity> {
     identity(&CertificateDer::from_pem_file(format!("{path}.pem")).ok()?).ok()
 }
 
-/// The further names in `PATH.pem`, if that is a certificate of `owner`.
+/// The host names in `PATH.pem`, if that is a certificate of `owner`.
 pub(super) fn hosts(path: &str, owner: &Identity) -> Option<Vec<String>> {
     let certificate = CertificateDer::from_pem_file(format!("{path}.pem")).ok()?;
     if identity(&certificate).ok()? != *owner {
@@ -135,9 +134,8 @@ fn usages(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
     }
 }
 
-/// Name and dates: valid from yesterday, so that a clock slightly behind ours
-/// accepts it.
-fn named(name: &str, life: Duration) -> CertificateParams {
+/// Sets the name and validity, which starts yesterday to tolerate clocks that are behind.
+fn base_params(name: &str, life: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

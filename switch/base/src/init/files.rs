@@ -1,11 +1,10 @@
-//! The texts of the configuration files. Each documents its own keys; a test
-//! loads them all.
+//! The templates of the configuration files that `init` writes.
 
 use super::Ports;
 use crate::engine::{Cell, Level};
 use std::fmt::Write;
 
-/// Far above what a load test asks for.
+/// The demo merchants' limits, far above what a load test needs.
 pub(super) const DEMO_LIMITS: &str = "{ pay_per_minute = 100_000_000, query_per_minute = 100_000_000, \
      refund_per_minute = 100_000_000, burst = 10_000_000 }";
 
@@ -48,8 +47,8 @@ pub(super) struct Sites {
     pub(super) all: u16,
 }
 
-/// The lines that name a cluster.
-pub(super) fn identity(cluster: u64) -> String {
+/// The `cluster` and `cell` lines of a site's file.
+pub(super) fn cluster_lines(cluster: u64) -> String {
     let id = format!(
         "cluster = \"{cluster:016x}\"        # cluster ID; must match the data in data_dir"
     );
@@ -61,7 +60,7 @@ pub(super) fn identity(cluster: u64) -> String {
 
 /// `site-N.toml`: the keys that an operator must decide. Everything else has a default.
 pub(super) fn site(site: u16, sites: Sites, cluster: u64, ports: Ports) -> String {
-    let identity = identity(cluster);
+    let identity = cluster_lines(cluster);
     let mut text = format!(
         r#"# payswitch, site {site}. Paths are relative to this file.
 # docs/reference/configuration.md has the other keys; `payswitch check` validates them.
@@ -184,7 +183,7 @@ channel_ledger_dir = "data/channel"
     text
 }
 
-/// The sites, as gateways are told of them.
+/// The `[[sites]]` tables of a gateway's file.
 pub(super) fn gateway_sites(sites: u16, ports: Ports) -> String {
     let mut text = String::new();
     for site in 1..=sites {

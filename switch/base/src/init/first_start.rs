@@ -12,9 +12,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
-/// Beside the configuration file.
+/// The permit's file, beside the configuration file.
 pub(super) const FILE: &str = "first-start";
-/// Likewise. Lists the sites that were given a permit.
+/// The file that lists the sites which were given a permit, also beside the configuration.
 pub(super) const REGISTER: &str = "issued-sites";
 const FILE_MAX: u64 = 256;
 /// How long a permit is valid, seconds.
@@ -23,7 +23,7 @@ const VALID_S: u64 = 24 * 3600;
 /// A valid permit.
 #[derive(Debug)]
 pub struct FirstStart {
-    /// Its file.
+    /// The permit's file.
     pub path: PathBuf,
 }
 
@@ -41,7 +41,7 @@ impl FirstStart {
         (now_s.abs_diff(issued_s) < VALID_S).then_some(Self { path })
     }
 
-    /// Empties the file durably. The service's user owns it, but not its directory.
+    /// Empties the file durably. The daemon's user owns it, but not its directory.
     ///
     /// # Errors
     /// The file is not writable.
@@ -62,7 +62,7 @@ pub(super) fn may_have_run(like: &Config, new: &Config) -> bool {
         old.cluster.zip(old.this_site.map(|it| it.id)) == Some((new.cluster, new.site))
     };
     let has_run_in_place = is_used(new) && AdminView::load(&new.path).is_ok_and(is_same);
-    // Only the register that began with the cluster knows which founders are still to come.
+    // Only the cluster's original register shows which founding sites are not set up yet.
     let is_untracked = new.this_site().voter && !register.contains(&heading(like));
     let like_has_run = is_used(like) || like.data_dir.join(HISTORY).exists();
     register.contains(&entry(like, new.site))
@@ -88,7 +88,7 @@ pub(super) fn register(like: &Config, site: u16) -> Result<(), String> {
 }
 
 fn is_used(config: &Config) -> bool {
-    fs::metadata(config.path.with_file_name(FILE)).is_ok_and(|facts| facts.len() == 0)
+    fs::metadata(config.path.with_file_name(FILE)).is_ok_and(|meta| meta.len() == 0)
 }
 
 fn heading(config: &Config) -> String {

@@ -1,5 +1,5 @@
-//! The texts that switch the HTTP front on: in the file of a deployment's only site, or as
-//! `http.toml` beside several.
+//! The templates that configure the HTTP API server: inside the file of a deployment's only site,
+//! or as `http.toml` if there are several sites.
 
 use super::Ports;
 use super::files::gateway_sites;
@@ -22,7 +22,7 @@ gateway_key = "certs/http.key"
 }
 
 /// `http.toml`, for `payswitch http`.
-pub(super) fn alone(sites: u16, ports: Ports, token: &str) -> String {
+pub(super) fn standalone(sites: u16, ports: Ports, token: &str) -> String {
     let listen = listen(ports);
     let books = (1..=sites).map(|site| {
         let (port, name) = (ports.admin_tls(site), format!("site-{site}.site.payswitch"));

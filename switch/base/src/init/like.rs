@@ -3,13 +3,13 @@
 //! The new site gets its own certificates, and a copy of every other file that it needs. Files
 //! that no configuration names, such as the CA's key, are never copied.
 
-use super::certificates::{self, Authority};
+use super::certificates::{self, Ca};
 use super::first_start::{self, FirstStart};
-use super::production::{KEK, SITE, SiteFiles, give_to_service};
+use super::production::{KEK, SITE, SiteFiles, chown_to_daemon};
 use super::{InitError, NewFile, RECEIPT_KEY, SiteOptions, read, write_bytes};
 use crate::clock;
 use crate::config::Config;
-use crate::config::http::FRONT_NAME;
+use crate::config::http::API_SERVER_NAME;
 use crate::secret::{Secret, read_private};
 use crate::tls::{Role, identity};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
@@ -38,21 +38,21 @@ pub fn init_like(
     ca: &Path,
     credentials: Vec<PathBuf>,
 ) -> Result<Derived, InitError> {
-    let text = renumbered(&read(&like.path)?, options.site);
+    let text = with_site_id(&read(&like.path)?, options.site);
     let config = Config::parse(&options.dir.join(SITE), &text)?;
     let certs = like.path.with_file_name("certs");
-    let authority = certificates::load(ca)?;
-    let mut new = SiteFiles::with_certificates(&config, &authority, local_role(like))?;
+    let issuer = certificates::load(ca)?;
+    let mut new = SiteFiles::with_certificates(&config, &issuer, local_role(like))?;
     new.operator.push(NewFile::public("certs/ca.pem", read(&certs.join("ca.pem"))?));
-    new.service.push(NewFile { path: SITE.into(), content: text, private: is_private(&like.path) });
-    new.service.push(key(KEK, &like.keys.kek)?);
+    new.daemon.push(NewFile { path: SITE.into(), content: text, private: is_private(&like.path) });
+    new.daemon.push(key(KEK, &like.keys.kek)?);
     if let Some(books) = &like.books {
-        new.service.push(key(RECEIPT_KEY, &books.receipt_key)?);
+        new.daemon.push(key(RECEIPT_KEY, &books.receipt_key)?);
     }
-    new.service.extend(front_certificate(options, like, &authority)?);
+    new.daemon.extend(api_server_certificate(options, like, &issuer)?);
     let now_s = clock::now().wall_us / 1_000_000;
     let gets_permit = !config.log.create && !first_start::may_have_run(like, &config);
-    new.service.extend(gets_permit.then(|| FirstStart::issue(&config, now_s)));
+    new.daemon.extend(gets_permit.then(|| FirstStart::issue(&config, now_s)));
     new.write(options)?;
 
     let mut warnings = Vec::new();
@@ -88,11 +88,11 @@ fn local_role(like: &Config) -> Role {
     if is_viewer || like.admin.first_staff.is_some() { Role::Viewer } else { Role::Admin }
 }
 
-fn renumbered(text: &str, site: u16) -> String {
-    let number = format!("site = {site}");
-    let is_number = |line: &str| line.split('=').next().is_some_and(|key| key.trim() == "site");
+fn with_site_id(text: &str, site: u16) -> String {
+    let site_line = format!("site = {site}");
+    let is_site = |line: &str| line.split('=').next().is_some_and(|key| key.trim() == "site");
     text.lines()
-        .flat_map(|line| [if is_number(line) { number.as_str() } else { line }, "\n"])
+        .flat_map(|line| [if is_site(line) { site_line.as_str() } else { line }, "\n"])
         .collect()
 }
 
@@ -101,23 +101,23 @@ fn key(name: &str, path: &Path) -> Result<NewFile, InitError> {
 }
 
 /// A certificate for the site's HTTP API server, with the name that `like`'s has.
-fn front_certificate(
+fn api_server_certificate(
     options: &SiteOptions,
     like: &Config,
-    authority: &Authority,
+    ca: &Ca,
 ) -> Result<Vec<NewFile>, InitError> {
-    let Some(front) = like.http_front() else { return Ok(Vec::new()) };
-    let place = |path: &Path| {
+    let Some(server) = like.api_server() else { return Ok(Vec::new()) };
+    let target = |path: &Path| {
         let name = relative(like, path).filter(|name| !is_kept(options, name))?;
         name.into_os_string().into_string().ok()
     };
-    let Some(paths) = place(&front.gateway.cert).zip(place(&front.gateway.key)) else {
+    let Some(paths) = target(&server.gateway.cert).zip(target(&server.gateway.key)) else {
         return Ok(Vec::new());
     };
-    let existing = CertificateDer::from_pem_file(&front.gateway.cert).ok();
+    let existing = CertificateDer::from_pem_file(&server.gateway.cert).ok();
     let owner = existing.and_then(|certificate| identity(&certificate).ok());
-    let name = owner.as_ref().map_or(FRONT_NAME, |owner| owner.name.as_str());
-    let [mut cert, mut key] = certificates::party(authority, "", &Role::Gateway.of(name), &[])?;
+    let name = owner.as_ref().map_or(API_SERVER_NAME, |owner| owner.name.as_str());
+    let [mut cert, mut key] = certificates::issue(ca, "", &Role::Gateway.of(name), &[])?;
     (cert.path, key.path) = paths;
     Ok(vec![cert, key])
 }
@@ -141,14 +141,14 @@ fn copy(from: &Path, to: PathBuf) -> Result<Option<String>, InitError> {
         Ok(bytes) => Secret::new(bytes),
         Err(error) => return Ok(Some(format!("{} was not copied: {error}", from.display()))),
     };
-    give_to_service(write_bytes(to, bytes.expose(), is_private(from))?).map(|()| None)
+    chown_to_daemon(write_bytes(to, bytes.expose(), is_private(from))?).map(|()| None)
 }
 
 fn is_private(path: &Path) -> bool {
-    !fs::metadata(path).is_ok_and(|facts| facts.mode() & 0o004 != 0)
+    !fs::metadata(path).is_ok_and(|meta| meta.mode() & 0o004 != 0)
 }
 
-/// A file's path inside `like`'s directory; `None`: it is elsewhere.
+/// A file's path inside `like`'s directory, or `None` if it is elsewhere.
 fn relative(like: &Config, path: &Path) -> Option<PathBuf> {
     let config = normalised(&like.path)?;
     normalised(path)?.strip_prefix(config.parent()?).ok().map(Path::to_owned)

@@ -3,17 +3,17 @@
 //! The first site creates the cluster's CA and keys, and no merchant. `like` derives the other
 //! sites' files from it.
 
-use super::certificates::{self, Authority};
+use super::certificates::{self, Ca};
 use super::first_start::{self, FirstStart};
-use super::site_file::{NOTICES_PORT, site_toml};
+use super::site_file::{CALLBACKS_PORT, site_toml};
 use super::staff::{BILLS, NewStaff};
 use super::{
-    InitError, NewFile, Providers, files, new_cluster_id, random_hex, range, receipt_key,
-    refuse_data, refuse_existing, write,
+    InitError, NewFile, Providers, check_range, files, new_cluster_id, random_hex, receipt_key,
+    reject_existing, require_no_data, write,
 };
 use crate::clock;
 use crate::config::Config;
-use crate::config::http::FRONT_NAME;
+use crate::config::http::API_SERVER_NAME;
 use crate::engine::Cell;
 use crate::secret::User;
 use crate::tls::Role;
@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 pub(super) const SITE: &str = "site.toml";
 pub(super) const KEK: &str = "kek.key";
 /// The user that a site runs as when the Debian package starts it.
-const SERVICE: &str = "payswitch";
+const DAEMON_USER: &str = "payswitch";
 const MERCHANTS: &str = "\
 # Your merchants, for `payswitch admin merchant put`. Delete this file afterwards: it holds
 # unencrypted secrets.
@@ -39,11 +39,11 @@ const MERCHANTS: &str = "\
 /// The operator's choices for a new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct NewCluster {
-    /// Its cell.
+    /// The cluster's cell.
     pub cell: Cell,
     /// IP addresses or names of its sites' machines, by site.
     pub hosts: Vec<String>,
-    /// First of the ports at each of them.
+    /// The first port that each site uses.
     pub port_base: u16,
     /// A native channel's name and `HOST:PORT`.
     pub native: Option<(String, String)>,
@@ -68,36 +68,36 @@ pub struct NewCluster {
 /// Where the files of a site go.
 #[derive(Clone, Debug)]
 pub struct SiteOptions {
-    /// Its directory.
+    /// The site's configuration directory.
     pub dir: PathBuf,
-    /// Its number.
+    /// The site ID.
     pub site: u16,
-    /// Replace files that are there.
+    /// Whether to replace existing files.
     pub force: bool,
 }
 
-/// Writes the files of a new cluster's first site to start.
+/// Writes the files of a new cluster's first site.
 ///
 /// # Errors
 /// [`InitError`]; nothing is written unless the configuration is valid.
 pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Config, InitError> {
     let last_port =
-        if cluster.providers.is_empty() && cluster.public.is_none() { 3 } else { NOTICES_PORT };
-    range("port-base", cluster.port_base, 1, u16::MAX - last_port)?;
-    refuse_data(&cluster.data_dir)?;
-    let number = new_cluster_id(cluster.cell)?;
+        if cluster.providers.is_empty() && cluster.public.is_none() { 3 } else { CALLBACKS_PORT };
+    check_range("port-base", cluster.port_base, 1, u16::MAX - last_port)?;
+    require_no_data(&cluster.data_dir)?;
+    let cluster_id = new_cluster_id(cluster.cell)?;
     let has_http = !cluster.providers.is_empty();
     let token = (has_http && !cluster.no_token).then(random_hex::<32>).transpose()?;
-    let text = site_toml(options.site, number, cluster, token.as_deref());
+    let text = site_toml(options.site, cluster_id, cluster, token.as_deref());
     let config = Config::parse(&options.dir.join(SITE), &text)?;
-    let (authority, [ca, ca_key]) =
-        certificates::authority(&format!("payswitch CA {number:016x}"))?;
+    let (issuer, [ca, ca_key]) =
+        certificates::create_ca(&format!("payswitch CA {cluster_id:016x}"))?;
     let role = if cluster.staff.is_some() { Role::Viewer } else { Role::Admin };
-    let mut new = SiteFiles::with_certificates(&config, &authority, role)?;
+    let mut new = SiteFiles::with_certificates(&config, &issuer, role)?;
     if let Some(staff) = &cluster.staff {
-        new.staff = (staff.dir.clone(), staff.files(&config, &authority, &ca, ca_key)?);
+        new.staff = (staff.dir.clone(), staff.files(&config, &issuer, &ca, ca_key)?);
         let (path, bills) = (format!("certs/{BILLS}"), Role::Viewer.of(BILLS));
-        new.service.extend(certificates::party(&authority, &path, &bills, &[])?);
+        new.daemon.extend(certificates::issue(&issuer, &path, &bills, &[])?);
     } else {
         new.operator.push(ca_key);
     }
@@ -106,18 +106,18 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
         NewFile::private("merchants.toml", format!("{MERCHANTS}{}", files::MERCHANT_KEYS)),
         first_start::new_register(&config),
     ]);
-    new.service.extend([
+    new.daemon.extend([
         // Webhook secrets will be added to a file with `[http]`.
         NewFile { path: SITE.into(), content: text, private: has_http },
         NewFile::private(KEK, format!("{}\n", random_hex::<32>()?)),
         receipt_key()?,
         FirstStart::issue(&config, clock::now().wall_us / 1_000_000),
     ]);
-    new.service.extend(cluster.providers.templates());
+    new.daemon.extend(cluster.providers.templates());
     new.operator.extend(token.map(|token| NewFile::private("http.token", format!("{token}\n"))));
     if has_http {
-        let front = Role::Gateway.of(FRONT_NAME);
-        new.service.extend(certificates::party(&authority, "certs/http", &front, &[])?);
+        let server = Role::Gateway.of(API_SERVER_NAME);
+        new.daemon.extend(certificates::issue(&issuer, "certs/http", &server, &[])?);
     }
     new.write(options)?;
     Ok(config)
@@ -125,8 +125,8 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
 
 /// A site's new files, by owner.
 pub(super) struct SiteFiles {
-    pub(super) service: Vec<NewFile>,
-    /// The service must not be able to change these, or read the private ones.
+    pub(super) daemon: Vec<NewFile>,
+    /// The operator's files. The daemon must not be able to change them or read the private ones.
     pub(super) operator: Vec<NewFile>,
     /// A directory outside the site's, and its files.
     staff: (PathBuf, Vec<NewFile>),
@@ -136,25 +136,25 @@ impl SiteFiles {
     /// Starts with the site's certificate, and `admin.admin_cert` in this role.
     pub(super) fn with_certificates(
         config: &Config,
-        authority: &Authority,
+        ca: &Ca,
         role: Role,
     ) -> Result<Self, InitError> {
         let site = Role::Site.of(&format!("site-{}", config.site));
         // HTTPS clients reach the site by its address, so the certificate must name that too.
         let host = config.this_site().gateway.host();
-        let [cert, key] = certificates::party(authority, "certs/site", &site, &[&host])?;
-        let mut new = Self { service: vec![key], operator: vec![cert], staff: Default::default() };
+        let [cert, key] = certificates::issue(ca, "certs/site", &site, &[&host])?;
+        let mut new = Self { daemon: vec![key], operator: vec![cert], staff: Default::default() };
         let operator = config.admin.admin_cert.as_ref().and_then(|cert| cert.file_stem()?.to_str());
         if let Some(name) = operator {
             let path = format!("certs/{name}");
-            let files = if role == Role::Admin { &mut new.operator } else { &mut new.service };
-            files.extend(certificates::party(authority, &path, &role.of(name), &[])?);
+            let files = if role == Role::Admin { &mut new.operator } else { &mut new.daemon };
+            files.extend(certificates::issue(ca, &path, &role.of(name), &[])?);
         }
         Ok(new)
     }
 
     pub(super) fn count(&self, path: &Path) -> usize {
-        self.service.iter().chain(&self.operator).filter(|it| Path::new(&it.path) == path).count()
+        self.daemon.iter().chain(&self.operator).filter(|it| Path::new(&it.path) == path).count()
     }
 
     pub(super) fn write(
@@ -164,32 +164,32 @@ impl SiteFiles {
         if let Some(file) = self.operator.iter().find(|it| self.count(Path::new(&it.path)) > 1) {
             return Err(InitError::OperatorName { path: file.path.clone() });
         }
-        refuse_existing(dir, *force, &self.operator)?;
-        refuse_existing(dir, *force, &self.service)?;
+        reject_existing(dir, *force, &self.operator)?;
+        reject_existing(dir, *force, &self.daemon)?;
         let (staff_dir, staff) = &self.staff;
-        refuse_existing(staff_dir, *force, staff)?;
+        reject_existing(staff_dir, *force, staff)?;
         make_dir(dir).map_err(|source| InitError::Write { path: dir.clone(), source })?;
         staff.iter().try_for_each(|file| write(staff_dir, file).map(drop))?;
         self.operator.iter().try_for_each(|file| write(dir, file).map(drop))?;
-        self.service.iter().try_for_each(|file| give_to_service(write(dir, file)?))
+        self.daemon.iter().try_for_each(|file| chown_to_daemon(write(dir, file)?))
     }
 }
 
-/// The service's user, if this process may give files to it.
-fn service() -> Option<User> {
-    User::named(SERVICE).filter(|_| rustix::process::geteuid().is_root())
+/// The daemon's user, if this process may make it the owner of files.
+fn daemon_user() -> Option<User> {
+    User::named(DAEMON_USER).filter(|_| rustix::process::geteuid().is_root())
 }
 
-/// Creates a missing directory, which the service may read.
+/// Creates a missing directory, which the daemon may read.
 fn make_dir(dir: &Path) -> io::Result<()> {
     if dir.exists() {
         return Ok(());
     }
     DirBuilder::new().recursive(true).mode(0o750).create(dir)?;
-    service().map_or(Ok(()), |user| chown(dir, None, Some(user.group)))
+    daemon_user().map_or(Ok(()), |user| chown(dir, None, Some(user.group)))
 }
 
-pub(super) fn give_to_service(path: PathBuf) -> Result<(), InitError> {
-    let given = service().map_or(Ok(()), |user| chown(&path, Some(user.id), Some(user.group)));
+pub(super) fn chown_to_daemon(path: PathBuf) -> Result<(), InitError> {
+    let given = daemon_user().map_or(Ok(()), |user| chown(&path, Some(user.id), Some(user.group)));
     given.map_err(|source| InitError::Write { path, source })
 }

@@ -28,7 +28,7 @@ impl FromStr for Providers {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut all = Vec::new();
         for entry in text.split(',') {
-            for product in named(entry.trim())? {
+            for product in parse_entry(entry.trim())? {
                 if !all.contains(&product) {
                     all.push(product);
                 }
@@ -42,7 +42,7 @@ impl FromStr for Providers {
     }
 }
 
-fn named(entry: &str) -> Result<Vec<&'static Product>, String> {
+fn parse_entry(entry: &str) -> Result<Vec<&'static Product>, String> {
     let (kind, name) = entry.split_once(':').map_or((entry, None), |(kind, it)| (kind, Some(it)));
     let mut products: Vec<_> = products_of(kind).collect();
     products.dedup();
@@ -51,7 +51,8 @@ fn named(entry: &str) -> Result<Vec<&'static Product>, String> {
         return Err(format!("unknown provider {kind:?}; allowed: {kinds}"));
     }
     let names = Vec::from_iter(products.iter().map(|product| product.name)).join(", ");
-    // Agreements need a separate contract, and API v2 another key, so they must be asked for.
+    // Agreements need a separate contract, and API v2 another key, so they must be named
+    // explicitly.
     let is_usual = |product: &Product| ![&AGREEMENT, &BARCODE_V2].contains(&product);
     products.retain(|product| name.map_or(is_usual(product), |name| name == product.name));
     if products.is_empty() {
@@ -61,7 +62,7 @@ fn named(entry: &str) -> Result<Vec<&'static Product>, String> {
 }
 
 impl Providers {
-    /// Whether there is none.
+    /// Whether the list has no products.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -82,41 +83,40 @@ impl Providers {
     /// `[[channels]]`, numbered from `first`, and a route for each method that they take.
     pub(super) fn tables(&self, first: u16) -> String {
         let numbered = || (first..).zip(self.0.iter().copied());
-        let channels = numbered().map(|(number, product)| channel(number, product));
+        let channels = numbered().map(|(id, product)| channel(id, product));
         let routes = Method::ALL.iter().filter_map(|method| {
             let serving = numbered().filter(|(_, product)| self.serves(product, *method));
-            let (name, numbers) = (method.name(), Vec::from_iter(serving.map(|it| it.0)));
-            let route = format!("\n[[routes]]\nmethods = [\"{name}\"]\nchannels = {numbers:?}\n");
-            (!numbers.is_empty()).then_some(route)
+            let (name, ids) = (method.name(), Vec::from_iter(serving.map(|it| it.0)));
+            let route = format!("\n[[routes]]\nmethods = [\"{name}\"]\nchannels = {ids:?}\n");
+            (!ids.is_empty()).then_some(route)
         });
-        let recurring =
-            numbered().filter(|(_, product)| **product == AGREEMENT).map(|(number, _)| {
-                let conditions = "methods = [\"WALLET\"]\nscenes = [\"RECURRING\"]";
-                format!("\n[[routes]]\n{conditions}\nchannels = [{number}]\n")
-            });
+        let recurring = numbered().filter(|(_, product)| **product == AGREEMENT).map(|(id, _)| {
+            let conditions = "methods = [\"WALLET\"]\nscenes = [\"RECURRING\"]";
+            format!("\n[[routes]]\n{conditions}\nchannels = [{id}]\n")
+        });
         channels.chain(recurring).chain(routes).collect()
     }
 
     /// If two products of a provider take a method, cards and barcodes are charged directly, and
     /// the other methods get an offer.
     fn serves(&self, product: &Product, method: Method) -> bool {
-        let takers =
+        let candidates =
             self.0.iter().filter(|it| it.kind == product.kind && it.methods.contains(&method));
         let wants_offer = !matches!(method, Method::Card | Method::Micropay);
         *product != AGREEMENT
             && product.methods.contains(&method)
-            && (takers.count() == 1 || product.contract.rules.offers == wants_offer)
+            && (candidates.count() == 1 || product.contract.rules.offers == wants_offer)
     }
 
     /// One keys file for each provider.
     pub(super) fn templates(&self) -> Vec<NewFile> {
         let by_kind: BTreeMap<_, _> = self.0.iter().map(|it| (it.kind, it.provider())).collect();
-        let files = by_kind.into_iter().map(|(kind, service)| {
-            let text = match service {
-                Some(service) if kind == BARCODE_V2.kind && self.0.contains(&&BARCODE_V2) => {
-                    with_v2_keys(service.setup.keys_file)
+        let files = by_kind.into_iter().map(|(kind, provider)| {
+            let text = match provider {
+                Some(provider) if kind == BARCODE_V2.kind && self.0.contains(&&BARCODE_V2) => {
+                    with_v2_keys(provider.setup.keys_file)
                 }
-                Some(service) => service.setup.keys_file.to_owned(),
+                Some(provider) => provider.setup.keys_file.to_owned(),
                 None => CARD_PROFILE.replacen("12345678", PLACEHOLDER, 1),
             };
             NewFile::private(format!("channels/{kind}.toml"), text)
@@ -131,13 +131,13 @@ fn with_v2_keys(template: &str) -> String {
         .replace(r#"# api_v2_key = "apiv2.key""#, r#"api_v2_key = "apiv2.key"  "#)
 }
 
-fn channel(number: u16, product: &Product) -> String {
+fn channel(id: u16, product: &Product) -> String {
     let Product { kind, name, .. } = product;
-    let entry = product.provider().map_or(CARD_ENTRY, |service| service.setup.entry);
+    let entry = product.provider().map_or(CARD_ENTRY, |provider| provider.setup.entry);
     format!(
         r#"
 [[channels]]
-number = {number:<27}# channel ID: never reuse it for another provider
+number = {id:<27}# channel ID: never reuse it for another provider
 name = "{kind}-{name}"
 kind = "{kind}"
 product = "{name}"

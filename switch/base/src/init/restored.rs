@@ -45,7 +45,7 @@ impl RestoredFiles {
             return Err(InitError::HostCount(saved.sites.len()));
         }
         let changes = Changes { cluster: new_cluster_id(saved.cell)?, founder: saved.site, hosts };
-        // If it is no longer TOML, parsing the result fails below.
+        // If the file is no longer valid TOML, parsing the result fails below.
         let old: Table = read(&saved.path)?.parse().unwrap_or_default();
         let mut new = changes.apply(&old);
         if let Some(dir) = data_dir {
@@ -61,7 +61,7 @@ impl RestoredFiles {
             configurations: Vec::new(),
         };
         files.add_siblings(&saved.path, &old, &changes)?;
-        files.add_named(&Value::Table(old))?;
+        files.add_referenced(&Value::Table(old))?;
         files.configurations.push((saved.path.clone(), path, text));
         Ok(files)
     }
@@ -92,16 +92,16 @@ impl RestoredFiles {
             } else {
                 self.copied.insert(name);
             }
-            self.add_named(&Value::Table(table))?;
+            self.add_referenced(&Value::Table(table))?;
         }
         Ok(())
     }
 
     /// Adds whole subdirectories, because they also hold the CA's key and other sites' certificates.
-    fn add_named(&mut self, value: &Value) -> Result<(), InitError> {
+    fn add_referenced(&mut self, value: &Value) -> Result<(), InitError> {
         match value {
-            Value::Table(table) => table.values().try_for_each(|value| self.add_named(value)),
-            Value::Array(values) => values.iter().try_for_each(|value| self.add_named(value)),
+            Value::Table(table) => table.values().try_for_each(|value| self.add_referenced(value)),
+            Value::Array(values) => values.iter().try_for_each(|value| self.add_referenced(value)),
             Value::String(text) if text.contains('/') && self.from.join(text).is_file() => {
                 match Path::new(text).components().find(|part| *part != Component::CurDir) {
                     Some(Component::Normal(first)) => self.add_tree(Path::new(first)),
@@ -141,7 +141,7 @@ impl RestoredFiles {
     }
 }
 
-/// What differs in every site's file.
+/// The changes that a restore makes to every site's file.
 struct Changes<'a> {
     cluster: u64,
     founder: u16,
@@ -161,7 +161,8 @@ impl Changes<'_> {
             }
             let Some(host) = self.hosts.get(at) else { continue };
             for key in ["gateway", "peer", "admin"] {
-                if let Some(address) = site.get(key).and_then(|old| moved(old.as_str()?, host)) {
+                if let Some(address) = site.get(key).and_then(|old| with_host(old.as_str()?, host))
+                {
                     site.insert(key.into(), address.into());
                 }
             }
@@ -171,7 +172,7 @@ impl Changes<'_> {
 }
 
 /// The same port at another host.
-fn moved(address: &str, host: &str) -> Option<String> {
+fn with_host(address: &str, host: &str) -> Option<String> {
     let port: u16 = address.rsplit_once(':')?.1.parse().ok()?;
     Some(match host.parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),

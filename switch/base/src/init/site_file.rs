@@ -3,24 +3,24 @@
 use super::files::{self, BOOKS};
 use super::staff::{LOCAL, NewStaff};
 use super::{NewCluster, Ports, http};
-use crate::config::http::FRONT_NAME;
+use crate::config::http::API_SERVER_NAME;
 use crate::engine::Level;
 use crate::tls::Role;
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// The callback listener's port, above the first one.
-pub(super) const NOTICES_PORT: u16 = 80;
+/// The offset of the callback listener's port from the base port.
+pub(super) const CALLBACKS_PORT: u16 = 80;
 
 /// The site's file. It is the same at all sites but for `site`. With providers, it enables the
 /// HTTP API.
 pub(super) fn site_toml(
     site: u16,
-    number: u64,
+    cluster_id: u64,
     cluster: &NewCluster,
     token: Option<&str>,
 ) -> String {
-    let identity = files::identity(number);
+    let identity = files::cluster_lines(cluster_id);
     let data_dir = quoted(&cluster.data_dir.to_string_lossy());
     let mut text = format!(
         r#"# payswitch. The same at all sites, except for `site`. Paths are relative to this file.
@@ -100,8 +100,8 @@ kek = "kek.key"                     # encrypts merchants' secrets; the same at a
     );
     let has_http = !cluster.providers.is_empty();
     text += &gateways(&cluster.gateways, has_http);
-    text.extend(cluster.public.as_ref().map(|public| notices(cluster, public)));
-    text.extend(has_http.then(|| front(cluster, token)));
+    text.extend(cluster.public.as_ref().map(|public| callbacks(cluster, public)));
+    text.extend(has_http.then(|| api_server(cluster, token)));
     text
 }
 
@@ -142,16 +142,16 @@ hashed_refund_numbers = true        # 32-character refund IDs, safe after a rest
     )
 }
 
-fn gateways(names: &[String], has_front: bool) -> String {
-    let is_listed = names.iter().any(|name| name == FRONT_NAME);
-    let front = (has_front && !is_listed).then_some(FRONT_NAME);
+fn gateways(names: &[String], has_http: bool) -> String {
+    let is_listed = names.iter().any(|name| name == API_SERVER_NAME);
+    let server = (has_http && !is_listed).then_some(API_SERVER_NAME);
     let mut text = String::new();
-    for (number, name) in (1..).zip(names.iter().map(String::as_str).chain(front)) {
-        let _ = write!(text, "\n[[gateways]]\nnumber = {number}\nname = {}\n", quoted(name));
-        if name == FRONT_NAME {
+    for (id, name) in (1..).zip(names.iter().map(String::as_str).chain(server)) {
+        let _ = write!(text, "\n[[gateways]]\nnumber = {id}\nname = {}\n", quoted(name));
+        if name == API_SERVER_NAME {
             text += "trust_caller_address = true         # apply IP allowlists to HTTP clients\n";
         }
-        if name == FRONT_NAME && has_front {
+        if name == API_SERVER_NAME && has_http {
             text += "trust_certificate = true            # its key can pay for every merchant\n";
             text += "front = true                        # it delivers stored webhooks\n";
         }
@@ -169,8 +169,8 @@ fn listener(cluster: &NewCluster, port: u16) -> String {
     format!("listen = \"{any}:{port}\"\nplain_from = {ranges}")
 }
 
-fn notices(cluster: &NewCluster, public: &str) -> String {
-    let listener = listener(cluster, cluster.port_base + NOTICES_PORT);
+fn callbacks(cluster: &NewCluster, public: &str) -> String {
+    let listener = listener(cluster, cluster.port_base + CALLBACKS_PORT);
     let public = quoted(&format!("{}/notice", public.trim_end_matches('/')));
     format!(
         r#"
@@ -182,7 +182,7 @@ public = {public}
     )
 }
 
-fn front(cluster: &NewCluster, token: Option<&str>) -> String {
+fn api_server(cluster: &NewCluster, token: Option<&str>) -> String {
     let listener = listener(cluster, Ports { base: cluster.port_base }.http());
     let (threads, callers) = (http::threads(), token.map(http::callers).unwrap_or_default());
     format!(

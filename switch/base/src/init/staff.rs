@@ -1,9 +1,9 @@
 //! The credentials that must leave the site: each person's profile, and the CA.
 
-use super::certificates::{self, Authority};
+use super::certificates::{self, Ca};
 use super::like::normalised;
 use super::site_file::quoted;
-use super::{InitError, NewFile, read, refuse_existing, write};
+use super::{InitError, NewFile, read, reject_existing, write};
 use crate::config::{AdminSite, AdminView, Config, FirstStaff};
 use crate::tls::{Identity, Role};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub const LOCAL: &str = "local";
 /// The viewer that the reconciliation timer uses.
 pub(super) const BILLS: &str = "bills";
-const SERVICES: [&str; 2] = [LOCAL, BILLS];
+const SYSTEM_VIEWERS: [&str; 2] = [LOCAL, BILLS];
 const CA: &str = "ca";
 
 /// The staff of a new cluster.
@@ -21,19 +21,20 @@ const CA: &str = "ca";
 pub struct NewStaff {
     /// Their names and roles.
     pub roles: FirstStaff,
-    /// Gets a directory for each of them, and one for the CA.
+    /// The directory that gets a subdirectory for each person, and one for the CA.
     pub dir: PathBuf,
 }
 
-/// Parses `NAME[=ROLE],...`, and adds the sites' own services.
+/// Parses `NAME[=ROLE],...`, and adds the viewers that the sites themselves use.
 ///
 /// # Errors
 /// What is wrong with the list.
 pub fn parse_staff(text: &str) -> Result<FirstStaff, String> {
-    let mut roles = BTreeMap::from(SERVICES.map(|name| (name.to_owned(), "viewer".to_owned())));
+    let mut roles =
+        BTreeMap::from(SYSTEM_VIEWERS.map(|name| (name.to_owned(), "viewer".to_owned())));
     for entry in text.to_ascii_lowercase().split(',').map(str::trim) {
         let (name, role) = entry.split_once('=').unwrap_or((entry, "operator"));
-        if name == CA || SERVICES.contains(&name) {
+        if name == CA || SYSTEM_VIEWERS.contains(&name) {
             return Err(format!("the name {name} is reserved"));
         }
         if roles.insert(name.to_owned(), role.to_owned()).is_some() {
@@ -63,7 +64,7 @@ impl NewStaff {
     pub(super) fn files(
         &self,
         config: &Config,
-        authority: &Authority,
+        issuer: &Ca,
         ca: &NewFile,
         ca_key: NewFile,
     ) -> Result<Vec<NewFile>, InitError> {
@@ -76,9 +77,9 @@ impl NewStaff {
             NewFile::private(format!("{CA}/ca.key"), ca_key.content),
         ];
         let sites = AdminView::from(config).sites;
-        for (name, role) in self.roles.iter().filter(|(name, _)| !SERVICES.contains(name)) {
+        for (name, role) in self.roles.iter().filter(|(name, _)| !SYSTEM_VIEWERS.contains(name)) {
             let role = if role == "viewer" { Role::Viewer } else { Role::Admin };
-            new.extend(profile_files(&role.of(name), authority, &ca.content, name, &sites)?);
+            new.extend(profile_files(&role.of(name), issuer, &ca.content, name, &sites)?);
         }
         Ok(new)
     }
@@ -95,16 +96,16 @@ pub fn profile(
     like: &AdminView,
     force: bool,
 ) -> Result<(), InitError> {
-    let (authority, trusted) = (certificates::load(ca)?, read(&like.admin.ca)?);
-    let new = profile_files(owner, &authority, &trusted, dir, &like.sites)?;
+    let (issuer, trusted) = (certificates::load(ca)?, read(&like.admin.ca)?);
+    let new = profile_files(owner, &issuer, &trusted, dir, &like.sites)?;
     let here = Path::new("");
-    refuse_existing(here, force, &new)?;
+    reject_existing(here, force, &new)?;
     new.iter().try_for_each(|file| write(here, file).map(drop))
 }
 
 fn profile_files(
     owner: &Identity,
-    authority: &Authority,
+    issuer: &Ca,
     trusted: &str,
     dir: &str,
     sites: &[AdminSite],
@@ -113,7 +114,7 @@ fn profile_files(
     if name == CA {
         return Err(InitError::OperatorName { path: format!("{dir}/ca.pem") });
     }
-    let [cert, key] = certificates::party(authority, &format!("{dir}/{name}"), owner, &[])?;
+    let [cert, key] = certificates::issue(issuer, &format!("{dir}/{name}"), owner, &[])?;
     let mut text = format!(
         r#"# For `payswitch admin --config`. Keep this directory off the sites.
 [profile]

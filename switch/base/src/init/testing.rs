@@ -19,35 +19,33 @@ impl InitOptions {
     }
 }
 
-/// A store of settled payments that is empty and ends with the test.
+/// An empty in-memory store of final payments.
 pub fn history() -> Arc<dyn History> {
     Arc::new(MemoryHistory::default())
 }
 
-/// Longest wait for something that happens by itself.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until `what` is true.
+/// Waits until `is_true` holds, and panics with `what` after a time-out.
 pub fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
     let started = Instant::now();
     while !is_true() {
-        assert!(started.elapsed() < PATIENCE, "{what}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// As [`eventually`], on a runtime that goes on meanwhile.
+/// As [`eventually`], without blocking the runtime.
 pub async fn eventually_async(what: &str, mut is_true: impl FnMut() -> bool) {
     let started = Instant::now();
     while !is_true() {
-        assert!(started.elapsed() < PATIENCE, "{what}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
-/// Ports of which `count` from the returned one on are free, below those that
-/// the system hands out and beside those of the system tests, or of the hundred that
-/// `PAYSWITCH_TEST_PORTS` names.
+/// Returns the first of `count` consecutive free ports. They avoid ephemeral ports and those of the
+/// system tests, or come from the hundred that start at `PAYSWITCH_TEST_PORTS`.
 pub fn free_ports(count: u16) -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let start = std::process::id().wrapping_mul(41);
@@ -73,12 +71,12 @@ pub fn free_ports(count: u16) -> u16 {
 pub struct Cluster {
     /// Where its files are.
     pub dir: tempfile::TempDir,
-    /// By site - 1.
+    /// The sites' configurations, indexed by site ID - 1.
     pub configs: Vec<Config>,
 }
 
 impl Cluster {
-    /// Of `sites` sites, with free ports and one gateway.
+    /// Creates a deployment of `sites` sites, with free ports and one gateway.
     pub fn new(sites: u16) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let options = InitOptions { merchants: 4, ..InitOptions::for_test(dir.path(), sites) };
@@ -87,7 +85,7 @@ impl Cluster {
         let mut configs: Vec<Config> = (1..=sites).map(load).collect();
         let base = free_ports(sites);
         for config in &mut configs {
-            // The HTTP front does not run here, and would take a share of the request limit.
+            // The API server does not run here, and would take a share of the request limit.
             config.gateways.truncate(1);
             for (port, site) in (base..).zip(&mut config.sites) {
                 site.peer = SocketAddr::from(([127, 0, 0, 1], port)).into();

@@ -22,7 +22,7 @@ fn certificate(dir: &Path, name: &str) -> CertificateDer<'static> {
 }
 
 #[test]
-fn what_it_writes_loads() {
+fn generated_files_load() {
     for sites in [1, 3] {
         let dir = tempfile::tempdir().unwrap();
         init(&options(dir.path(), sites)).unwrap();
@@ -38,14 +38,14 @@ fn what_it_writes_loads() {
             assert_eq!(merchants.len(), 40);
             assert_eq!(merchants[0].mch_id.as_str(), "M000001");
             let keys = tls::EndpointKeys::load_or_create(&config.data_dir).unwrap();
-            assert!(tls::gateway_server(&config.gateway, &keys).unwrap().fit().is_some());
-            assert!(tls::channel_client(&config.channels[0]).unwrap().fit().is_some());
+            assert!(tls::gateway_server(&config.gateway, &keys).unwrap().usable().is_some());
+            assert!(tls::channel_client(&config.channels[0]).unwrap().usable().is_some());
         }
     }
 }
 
 #[test]
-fn a_witness_is_one_at_every_site_and_no_gateway_goes_there() {
+fn all_sites_know_the_witness_and_gateways_omit_it() {
     let dir = tempfile::tempdir().unwrap();
     init(&InitOptions { witness: true, ..options(dir.path(), 3) }).unwrap();
     for site in 1..=3 {
@@ -151,11 +151,11 @@ fn a_renewed_certificate_keeps_its_hosts_unless_they_or_its_owner_change() {
 }
 
 #[test]
-fn certificates_verify_against_the_authority_and_tell_their_role() {
+fn certificates_verify_against_the_ca_and_carry_their_role() {
     let dir = tempfile::tempdir().unwrap();
     init(&options(dir.path(), 2)).unwrap();
-    let authority = certificate(dir.path(), "ca");
-    let anchor = webpki::anchor_from_trusted_cert(&authority).unwrap();
+    let ca = certificate(dir.path(), "ca");
+    let anchor = webpki::anchor_from_trusted_cert(&ca).unwrap();
     let (server, client) = (true, false);
     let parties = [
         ("site-1", Role::Site, vec![server, client]),
@@ -195,13 +195,13 @@ fn certificates_verify_against_the_authority_and_tell_their_role() {
             parsed.verify_is_valid_for_subject_name(&subject).unwrap();
         }
     }
-    assert_eq!(tls::identity(&authority), Err(tls::IdentityError::NoRole));
+    assert_eq!(tls::identity(&ca), Err(tls::IdentityError::NoRole));
     let garbage = CertificateDer::from(vec![0; 9]);
     assert_eq!(tls::identity(&garbage), Err(tls::IdentityError::Malformed));
 }
 
 #[test]
-fn refuses_an_existing_deployment() {
+fn rejects_an_existing_deployment() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), 1);
     init(&options).unwrap();
@@ -216,7 +216,7 @@ fn refuses_an_existing_deployment() {
 }
 
 #[test]
-fn refuses_numbers_out_of_range() {
+fn rejects_numbers_out_of_range() {
     let dir = tempfile::tempdir().unwrap();
     let good = options(dir.path(), 1);
     let bad = [
@@ -232,16 +232,16 @@ fn refuses_numbers_out_of_range() {
 }
 
 #[test]
-fn early_data_is_refused_wherever_it_comes_from() {
+fn early_data_is_rejected_wherever_it_comes_from() {
     let dir = tempfile::tempdir().unwrap();
     init(&options(dir.path(), 1)).unwrap();
     let file = |name: &str| dir.path().join("certs").join(name);
     let credentials =
         Credentials::load(&file("site-1.pem"), &file("site-1.key"), &file("ca.pem")).unwrap();
     let mut config = credentials.server(tls::ALPN_GATEWAY).unwrap();
-    assert!(tls::refuse_early_data(&config).is_ok());
+    assert!(tls::reject_early_data(&config).is_ok());
     config.max_early_data_size = u32::MAX;
-    assert!(tls::refuse_early_data(&config).is_err());
+    assert!(tls::reject_early_data(&config).is_err());
     assert!(
         Credentials::load(&file("site-1.pem"), &file("gw-1.key"), &file("ca.pem"))
             .unwrap()

@@ -1,4 +1,4 @@
-//! What is known about each host name, shared by all connections and threads.
+//! A DNS cache, shared by all connections and threads.
 //!
 //! A name has at most one lookup at a time. Its result is kept even if nobody waits for it.
 
@@ -13,19 +13,19 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-/// How long a result serves without a new lookup, so that a growing pool does not flood DNS.
-const FRESH: Duration = Duration::from_secs(1);
+/// How long a result is used without a new lookup, so that a growing pool does not flood DNS.
+const TTL: Duration = Duration::from_secs(1);
 /// How long a caller waits while no address is known. glibc tries its second name server after 5 s.
-const FIRST_MAX: Duration = Duration::from_secs(6);
+const FIRST_LOOKUP_WAIT: Duration = Duration::from_secs(6);
 /// How long the addresses of a merchant's host outlive their last successful lookup.
-const MERCHANTS_KEPT: Duration = Duration::from_secs(600);
-const SWEEP: Duration = Duration::from_secs(60);
+const MERCHANT_TTL: Duration = Duration::from_secs(600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A blocking lookup.
 type Resolver = Arc<dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
 /// A cache of host names.
-pub struct Names {
+pub struct DnsCache {
     resolver: Resolver,
     /// Merchants choose these names, so entries expire, and failures are not logged.
     of_merchants: bool,
@@ -33,20 +33,21 @@ pub struct Names {
 }
 
 struct Entries {
-    by_address: HashMap<Address, Arc<Name>>,
+    by_address: HashMap<Address, Arc<DnsEntry>>,
     swept_at: Instant,
 }
 
-impl Names {
+impl DnsCache {
     /// The process's cache for hosts that the operator has configured. It forgets nothing.
     pub fn configured() -> &'static Self {
-        static NAMES: LazyLock<Names> = LazyLock::new(|| Names::new(Arc::new(super::addresses)));
+        static NAMES: LazyLock<DnsCache> =
+            LazyLock::new(|| DnsCache::new(Arc::new(super::resolve)));
         &NAMES
     }
 
     /// A new cache for hosts that merchants choose.
     pub fn of_merchants() -> Self {
-        Self { of_merchants: true, ..Self::new(Arc::new(super::addresses)) }
+        Self { of_merchants: true, ..Self::new(Arc::new(super::resolve)) }
     }
 
     fn new(resolver: Resolver) -> Self {
@@ -63,24 +64,24 @@ impl Names {
             return Ok(vec![*address]);
         }
         let name = self.entry(address);
-        name.refresh(super::PATIENCE).await;
+        name.refresh(super::TCP_DNS_WAIT).await;
         let state = name.state.borrow();
         match state.found.is_empty() {
-            true => Err(io::Error::other(state.why_unknown().to_owned())),
+            true => Err(io::Error::other(state.error_text().to_owned())),
             false => Ok(state.found.clone()),
         }
     }
 
-    pub(super) fn entry(&self, address: &Address) -> Arc<Name> {
+    pub(super) fn entry(&self, address: &Address) -> Arc<DnsEntry> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        if self.of_merchants && now >= entries.swept_at + SWEEP {
+        if self.of_merchants && now >= entries.swept_at + SWEEP_INTERVAL {
             entries.sweep(now);
         }
         let new = || {
             let (address, resolver) = (address.clone(), Arc::clone(&self.resolver));
             let state = watch::Sender::new(State::new(now));
-            Arc::new(Name { address, resolver, is_logged: !self.of_merchants, state })
+            Arc::new(DnsEntry { address, resolver, is_logged: !self.of_merchants, state })
         };
         Arc::clone(entries.by_address.entry(address.clone()).or_insert_with(new))
     }
@@ -89,12 +90,12 @@ impl Names {
 impl Entries {
     fn sweep(&mut self, now: Instant) {
         self.swept_at = now;
-        self.by_address.retain(|_, name| now < name.state.borrow().found_at + MERCHANTS_KEPT);
+        self.by_address.retain(|_, name| now < name.state.borrow().found_at + MERCHANT_TTL);
     }
 }
 
-/// One host name and port.
-pub(super) struct Name {
+/// The cache entry of one host name and port.
+pub(super) struct DnsEntry {
     address: Address,
     resolver: Resolver,
     is_logged: bool,
@@ -106,10 +107,10 @@ pub(super) struct State {
     /// The result of the last successful lookup.
     pub(super) found: Vec<SocketAddr>,
     found_at: Instant,
-    /// Those of them whose last connection failed.
+    /// The addresses in `found` whose last connection failed.
     pub(super) failing: Vec<SocketAddr>,
     /// Why the last lookup found nothing.
-    pub(super) trouble: Option<String>,
+    pub(super) error: Option<String>,
     /// The pending lookup and its start.
     pending: Option<(JoinHandle<()>, Instant)>,
     /// The end of the last lookup, and its duration.
@@ -119,31 +120,31 @@ pub(super) struct State {
 impl State {
     fn new(now: Instant) -> Self {
         let (found, failing) = (Vec::new(), Vec::new());
-        Self { found, found_at: now, failing, trouble: None, pending: None, last: None }
+        Self { found, found_at: now, failing, error: None, pending: None, last: None }
     }
 
-    pub(super) fn why_unknown(&self) -> &str {
-        self.trouble.as_deref().unwrap_or("no DNS response yet")
+    pub(super) fn error_text(&self) -> &str {
+        self.error.as_deref().unwrap_or("no DNS response yet")
     }
 
-    /// Until when to wait for the pending lookup. Known addresses serve at once if DNS was slow or
+    /// The deadline for the pending lookup. Cached addresses are used at once if DNS was slow or
     /// failing last time, and a hanging lookup delays only the connections at its start.
-    fn wait_until(&self, patience: Duration, now: Instant) -> Option<Instant> {
+    fn wait_until(&self, wait: Duration, now: Instant) -> Option<Instant> {
         let (_, started) = self.pending.as_ref()?;
         if self.found.is_empty() {
-            return Some(now + FIRST_MAX);
+            return Some(now + FIRST_LOOKUP_WAIT);
         }
-        let is_prompt = self.trouble.is_none() && self.last.is_some_and(|it| it.1 < patience);
-        Some(*started + patience).filter(|until| is_prompt && now < *until)
+        let is_prompt = self.error.is_none() && self.last.is_some_and(|it| it.1 < wait);
+        Some(*started + wait).filter(|until| is_prompt && now < *until)
     }
 }
 
-impl Name {
-    /// Starts a lookup if one is due. If addresses are known, waits at most `patience` for it.
-    pub(super) async fn refresh(self: &Arc<Self>, patience: Duration) {
+impl DnsEntry {
+    /// Starts a lookup if one is due. If addresses are known, waits at most `wait` for it.
+    pub(super) async fn refresh(self: &Arc<Self>, wait: Duration) {
         let (mut ended, now) = (self.state.subscribe(), Instant::now());
         self.update(|state| self.start_if_due(state, now));
-        let until = self.state.borrow().wait_until(patience, now);
+        let until = self.state.borrow().wait_until(wait, now);
         if let Some(until) = until {
             let _ = timeout_at(until, ended.changed()).await;
         }
@@ -160,7 +161,7 @@ impl Name {
     fn start_if_due(self: &Arc<Self>, state: &mut State, now: Instant) {
         // A runtime that shuts down cancels a lookup that has not begun.
         state.pending.take_if(|(task, _)| task.is_finished());
-        if state.pending.is_none() && state.last.is_none_or(|(ended, _)| now >= ended + FRESH) {
+        if state.pending.is_none() && state.last.is_none_or(|(ended, _)| now >= ended + TTL) {
             let name = Arc::clone(self);
             state.pending = Some((tokio::task::spawn_blocking(move || name.look_up(now)), now));
         }
@@ -172,7 +173,7 @@ impl Name {
         self.state.send_modify(|state| {
             // Without known addresses, the connection's own error names the lookup.
             if self.is_logged && !state.found.is_empty() {
-                match (&result, &state.trouble) {
+                match (&result, &state.error) {
                     (Err(why), None) => {
                         warn!("DNS lookup of {name} failed; using its last addresses: {why}");
                     }
@@ -184,9 +185,9 @@ impl Name {
             match result {
                 Ok(found) => {
                     state.failing.retain(|address| found.contains(address));
-                    (state.found, state.found_at, state.trouble) = (found, now, None);
+                    (state.found, state.found_at, state.error) = (found, now, None);
                 }
-                Err(error) => state.trouble = Some(error.to_string()),
+                Err(error) => state.error = Some(error.to_string()),
             }
         });
     }

@@ -1,5 +1,5 @@
-//! The merchants' unwrapped keys, and the gateways and addresses that each merchant allows. The
-//! engines update it whenever a merchant's record commits.
+//! Authorises requests against the merchants' unwrapped keys, allowed gateways and addresses. The
+//! engines update this directory whenever a merchant's record commits.
 
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
@@ -11,7 +11,7 @@ use protocol::message::{Auth, Caller, Checkout, Endpoint, Parts, kind, part};
 use protocol::sign::MerchantKey;
 use sha2::{Digest, Sha256};
 
-use super::{Keyed, Secrets, token};
+use super::{KekStats, SecretState, token};
 use crate::engine::FoldHasher;
 use crate::engine::merchant::{AddressRange, KeyKind, Merchant};
 use crate::engine::prefetch::prefetch;
@@ -19,9 +19,9 @@ use crate::engine::settings::{Kind, Settings};
 use crate::secret::{Kek, Secret};
 
 struct Entry {
-    secrets: Secrets,
+    secrets: SecretState,
     /// A hash of all that authorises the merchant's requests.
-    authority: u64,
+    auth_hash: u64,
     keys: Vec<(u32, MerchantKey)>,
     gateways: Vec<ShortText>,
     addresses: Vec<AddressRange>,
@@ -40,7 +40,7 @@ impl Entry {
 #[derive(Clone, Copy)]
 pub struct Signed<'a> {
     pub canonical: &'a [u8],
-    /// Its tag under [`Directory::hmac_key`], if a batch has computed that.
+    /// The HMAC under [`Directory::hmac_key`], if it was already computed in a batch.
     pub tag: Option<hashing::Digest>,
 }
 
@@ -55,7 +55,7 @@ pub struct Directory {
     kek: std::sync::Arc<Kek>,
     /// Largest distance of a request's timestamp from the host's clock.
     window_ms: u64,
-    keyed: Keyed,
+    kek_stats: KekStats,
     /// The merchants with a secret that did not unwrap. A reload may bring its key.
     unreadable: HashMap<MchId, Merchant>,
 }
@@ -63,20 +63,20 @@ pub struct Directory {
 /// A gateway connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer {
-    /// As in its certificate.
+    /// The gateway's name in its certificate.
     pub name: ShortText,
-    /// Where it connected from, IPv4 mapped. The handshake has proven that it is there.
+    /// The source address that the handshake validated, with IPv4 mapped into IPv6.
     pub address: [u8; 16],
     /// Unsigned requests are accepted from this gateway.
     pub trusted: bool,
-    /// It is believed when it says from which address it got a request.
+    /// Whether the gateway is trusted to report its callers' addresses.
     pub names_callers: bool,
-    /// It is an HTTP API server.
-    pub is_front: bool,
+    /// Whether the gateway is an HTTP API server.
+    pub is_api_server: bool,
 }
 
 impl Peer {
-    /// The caller that a request's parts name, IPv4 mapped, if this gateway is believed.
+    /// The caller's address in a request's parts, IPv4 mapped, if the gateway may report it.
     pub fn caller(&self, parts: Parts<'_>) -> Option<[u8; 16]> {
         self.names_callers.then(|| Caller::of(parts))?.map(|caller| mapped(caller.0))
     }
@@ -84,23 +84,23 @@ impl Peer {
     /// Whether a request is a payer's at the hosted checkout. A part that cannot apply is an error:
     /// skipping it would turn a payer's close into the merchant's.
     #[inline]
-    pub fn speaks_for_payer(&self, request: u8, parts: Parts<'_>) -> Result<bool, Code> {
+    pub fn acts_for_payer(&self, request: u8, parts: Parts<'_>) -> Result<bool, Code> {
         if request == kind::LINK {
             let is_merchants =
-                self.is_front && Checkout::of(parts).is_some_and(|it| !it.is_payer());
+                self.is_api_server && Checkout::of(parts).is_some_and(|it| !it.is_payer());
             return if is_merchants { Ok(false) } else { Err(Code::GatewayNotAllowed) };
         }
         if parts.find(part::CHECKOUT).is_none() {
             return Ok(false);
         }
-        if !self.is_front || !matches!(request, kind::PAY | kind::QUERY | kind::CLOSE) {
+        if !self.is_api_server || !matches!(request, kind::PAY | kind::QUERY | kind::CLOSE) {
             return Err(Code::GatewayNotAllowed);
         }
         Checkout::of(parts).map(|it| it.is_payer()).ok_or(Code::MalformedBody)
     }
 }
 
-/// IPv4 mapped into IPv6.
+/// Returns an address as 16 bytes, with IPv4 mapped into IPv6.
 pub fn mapped(address: IpAddr) -> [u8; 16] {
     match address {
         IpAddr::V4(v4) => v4.to_ipv6_mapped().octets(),
@@ -111,7 +111,7 @@ pub fn mapped(address: IpAddr) -> [u8; 16] {
 impl Directory {
     pub fn new(kek: std::sync::Arc<Kek>, window_ms: u64) -> Self {
         let (entries, unreadable) = (HashMap::default(), HashMap::new());
-        Self { entries, kek, window_ms, keyed: Keyed::default(), unreadable }
+        Self { entries, kek, window_ms, kek_stats: KekStats::default(), unreadable }
     }
 
     /// Replaces the key-encryption keys for all threads, and retries the unreadable secrets.
@@ -130,8 +130,8 @@ impl Directory {
         self.window_ms
     }
 
-    /// Takes over a committed record. Returns how many keys could not be unwrapped. Their
-    /// signatures are refused.
+    /// Stores a merchant's committed record, and returns how many keys could not be unwrapped.
+    /// Signatures by those keys are rejected.
     pub fn put(&mut self, merchant: &Merchant) -> usize {
         let mut keys = Vec::with_capacity(merchant.keys.len());
         for key in &merchant.keys {
@@ -149,27 +149,27 @@ impl Directory {
             };
             keys.extend(live.map(|live| (key.key_id, live)));
         }
-        let left_out = merchant.keys.len() - keys.len();
-        let secrets = Secrets::of(merchant, &self.kek);
+        let failed = merchant.keys.len() - keys.len();
+        let secrets = SecretState::of(merchant, &self.kek);
         let stored = merchant.settings.get(Kind::Webhook, "");
         let webhook = stored.and_then(|it| self.kek.unwrap_setting(&merchant.mch_id, &it).ok());
-        let left_out = left_out + usize::from(secrets == Secrets::SettingsLost);
+        let failed = failed + usize::from(secrets == SecretState::SettingsLost);
         let entry = Entry {
             webhook,
             secrets,
-            authority: authority(merchant),
+            auth_hash: auth_hash(merchant),
             keys,
             gateways: merchant.gateways.clone(),
             addresses: merchant.addresses.clone(),
             settings: merchant.settings.clone(),
         };
         let before = self.entries.insert(merchant.mch_id, entry);
-        self.keyed.replace(before.map(|entry| entry.secrets).unwrap_or_default(), secrets);
-        match left_out {
+        self.kek_stats.replace(before.map(|entry| entry.secrets).unwrap_or_default(), secrets);
+        match failed {
             0 => self.unreadable.remove(&merchant.mch_id),
             _ => self.unreadable.insert(merchant.mch_id, merchant.clone()),
         };
-        left_out
+        failed
     }
 
     pub fn settings(&self, mch_id: &MchId) -> Option<&Settings> {
@@ -180,12 +180,12 @@ impl Directory {
         Endpoint::from_content(self.entries.get(mch_id)?.webhook.as_ref()?.expose())
     }
 
-    pub fn keyed(&self) -> Keyed {
-        self.keyed
+    pub fn kek_stats(&self) -> KekStats {
+        self.kek_stats
     }
 
     /// Prefetches what [`Self::authorise`] will read, while the canonical form is written.
-    pub fn warm(&self, mch_id: &MchId) {
+    pub fn prefetch(&self, mch_id: &MchId) {
         let Some(entry) = self.entries.get(mch_id) else { return };
         entry.keys.first().into_iter().for_each(prefetch);
         entry.gateways.first().into_iter().for_each(prefetch);
@@ -194,8 +194,8 @@ impl Directory {
 
     /// A hash of the merchant's keys, gateways and addresses: the same at every site that has the
     /// same record. `None`: there is no such merchant.
-    pub fn authority(&self, mch_id: &MchId) -> Option<u64> {
-        self.entries.get(mch_id).map(|entry| entry.authority)
+    pub fn auth_hash(&self, mch_id: &MchId) -> Option<u64> {
+        self.entries.get(mch_id).map(|entry| entry.auth_hash)
     }
 
     pub fn hmac_key(&self, mch_id: &MchId, key_id: u32) -> Option<&hashing::HmacKey> {
@@ -205,8 +205,8 @@ impl Directory {
         }
     }
 
-    /// Checks token, gateway, address, timestamp and signature, in this order.
-    /// Returns [`Self::authority`].
+    /// Checks token, gateway, address, timestamp and signature, in this order. Returns
+    /// [`Self::auth_hash`].
     ///
     /// `newest` is the source address of the connection's newest packets, since a connection may
     /// move. A client can write any address into a packet.
@@ -220,7 +220,7 @@ impl Directory {
         signed: impl Into<Signed<'a>>,
     ) -> Result<u64, Code> {
         let entry = self.entries.get(mch_id).ok_or(Code::UnknownMerchant)?;
-        // First, so that a wrong token reveals nothing about the merchant.
+        // The token comes first, so that a wrong one reveals nothing about the merchant.
         let has_token = token::is_token(auth);
         if has_token && !token::is_valid(&entry.settings, auth.signature) {
             return Err(Code::UnknownKey);
@@ -240,27 +240,27 @@ impl Directory {
             }
         }
         if has_token {
-            return Ok(entry.authority);
+            return Ok(entry.auth_hash);
         }
         if auth.key_id == 0 && auth.signature.is_empty() {
             // Without a key there is no signing time to check.
-            return if peer.trusted { Ok(entry.authority) } else { Err(Code::UnknownKey) };
+            return if peer.trusted { Ok(entry.auth_hash) } else { Err(Code::UnknownKey) };
         }
         if auth.timestamp_ms.abs_diff(now_ms) > self.window_ms {
             return Err(Code::StaleTimestamp);
         }
-        self.verify(entry, auth, signed.into()).map(|()| entry.authority)
+        self.verify(entry, auth, signed.into()).map(|()| entry.auth_hash)
     }
 
     /// As [`Self::authorise`], for a payer, who has no credentials and may be anywhere.
     pub fn authorise_payer(&self, mch_id: &MchId, peer: &Peer) -> Result<u64, Code> {
         let entry = self.entries.get(mch_id).ok_or(Code::UnknownMerchant)?;
         let is_allowed = entry.gateways.is_empty() || entry.gateways.contains(&peer.name);
-        if is_allowed { Ok(entry.authority) } else { Err(Code::GatewayNotAllowed) }
+        if is_allowed { Ok(entry.auth_hash) } else { Err(Code::GatewayNotAllowed) }
     }
 
     /// Checks a second signature, which must be by another key of the merchant.
-    pub fn second(
+    pub fn verify_second(
         &self,
         mch_id: &MchId,
         first: &Auth<'_>,
@@ -285,7 +285,7 @@ impl Directory {
 }
 
 /// Hashes keys, gateways, addresses and tokens. The engine checks limits and status.
-fn authority(merchant: &Merchant) -> u64 {
+fn auth_hash(merchant: &Merchant) -> u64 {
     let mut hash = Sha256::new();
     let mut part = |bytes: &[u8]| {
         // The length keeps neighbouring parts apart.
@@ -354,36 +354,37 @@ mod tests {
     }
 
     #[test]
-    fn only_a_front_speaks_for_payers_and_never_in_a_refund() {
+    fn only_an_api_server_acts_for_payers_and_never_in_a_refund() {
         let (role, mut bytes) = (protocol::message::CheckoutRole::Link, Vec::new());
         Checkout { role, time_ms: 0, code: [0; 16], profile: None }.encode(&mut bytes);
         let (name, address) = (merchant().gateways[0], [0; 16]);
-        let front = Peer { name, address, trusted: true, names_callers: false, is_front: true };
+        let server =
+            Peer { name, address, trusted: true, names_callers: false, is_api_server: true };
         let (parts, rejected) = (Parts::new(&bytes), Err(Code::GatewayNotAllowed));
-        assert_eq!(front.speaks_for_payer(kind::CLOSE, parts), Ok(true));
+        assert_eq!(server.acts_for_payer(kind::CLOSE, parts), Ok(true));
         assert_eq!(
-            Peer { is_front: false, ..front }.speaks_for_payer(kind::CLOSE, parts),
+            Peer { is_api_server: false, ..server }.acts_for_payer(kind::CLOSE, parts),
             rejected
         );
         for request in [kind::REFUND, kind::REVERSE, kind::CAPTURE, kind::AUTHORISE, kind::LINK] {
-            assert_eq!(front.speaks_for_payer(request, parts), rejected);
+            assert_eq!(server.acts_for_payer(request, parts), rejected);
         }
         let empty = Parts::new(&[part::CHECKOUT, 0, 0]);
-        assert_eq!(front.speaks_for_payer(kind::CLOSE, empty), Err(Code::MalformedBody));
+        assert_eq!(server.acts_for_payer(kind::CLOSE, empty), Err(Code::MalformedBody));
 
         let mut directory = Directory::new(Kek::new(&[0; 32]).into(), 0);
         directory.put(&merchant());
         let allows = |peer| directory.authorise_payer(&merchant().mch_id, &peer).is_ok();
-        assert!(allows(front) && !allows(Peer { name: ShortText::EMPTY, ..front }));
+        assert!(allows(server) && !allows(Peer { name: ShortText::EMPTY, ..server }));
     }
 
     #[test]
-    fn whatever_a_judgement_rests_on_is_in_the_authority() {
+    fn the_auth_hash_covers_everything_that_authorisation_uses() {
         let merchant = merchant();
         let other = |change: fn(&mut Merchant)| {
             let mut other = merchant.clone();
             change(&mut other);
-            authority(&other)
+            auth_hash(&other)
         };
         let changes: [fn(&mut Merchant); 12] = [
             |_| {},
@@ -407,11 +408,11 @@ mod tests {
             m.status = MerchantStatus::Limited;
             m.settings = m.settings.with(&[Change::set(Kind::Name, "", "Tea", b"")]);
         };
-        assert_eq!(other(limited), authority(&merchant));
+        assert_eq!(other(limited), auth_hash(&merchant));
         let mut directory = Directory::new(std::sync::Arc::new(Kek::new(&[3; 32])), 1);
-        assert_eq!(directory.authority(&merchant.mch_id), None);
+        assert_eq!(directory.auth_hash(&merchant.mch_id), None);
         directory.put(&merchant);
-        assert_eq!(directory.authority(&merchant.mch_id), Some(authority(&merchant)));
+        assert_eq!(directory.auth_hash(&merchant.mch_id), Some(auth_hash(&merchant)));
     }
 
     #[test]
@@ -424,12 +425,12 @@ mod tests {
                 let wrapped = kek.wrap_setting(&plain.mch_id, kind, "", &secret).unwrap();
                 let settings = plain.settings.with(&[Change::set(kind, "", "", &wrapped)]);
                 assert_eq!(directory.put(&Merchant { settings, ..plain.clone() }), lost);
-                let expected = Keyed { merchants: 1, locked_out: lost, settings_lost: lost };
-                assert_eq!(directory.keyed(), expected);
+                let expected = KekStats { merchants: 1, locked_out: lost, settings_lost: lost };
+                assert_eq!(directory.kek_stats(), expected);
             }
         }
         directory.put(&plain);
-        assert_eq!(directory.keyed(), Keyed::default());
+        assert_eq!(directory.kek_stats(), KekStats::default());
     }
 
     fn with_token(hash: &[u8]) -> Settings {
@@ -465,43 +466,49 @@ mod tests {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[5; 32]), b"form");
         let second = Auth { key_id: 2, signature: tag.as_ref(), ..Auth::NONE };
         let check =
-            |key_id| directory.second(&mch_id, &Auth { key_id, ..second }, &second, b"form");
+            |key_id| directory.verify_second(&mch_id, &Auth { key_id, ..second }, &second, b"form");
         assert_eq!([check(1), check(0)], [Ok(()), Err(Code::UnknownKey)]);
     }
 
     fn peer(address: [u8; 16], trusted: bool) -> Peer {
-        Peer { name: ShortText::EMPTY, address, trusted, names_callers: false, is_front: false }
+        Peer {
+            name: ShortText::EMPTY,
+            address,
+            trusted,
+            names_callers: false,
+            is_api_server: false,
+        }
     }
 
     #[test]
-    fn a_connection_that_moves_is_judged_by_both_ends_of_its_way() {
+    fn a_migrated_connection_is_checked_at_both_addresses() {
         let mut directory = Directory::new(std::sync::Arc::new(Kek::new(&[3; 32])), 1);
         let (inside, outside) = ([7; 16], [8; 16]);
         directory.put(&Merchant { gateways: vec![], ..merchant() });
-        let judge = |from, to| {
+        let check = |from, to| {
             let peer = peer(from, true);
             directory.authorise(&merchant().mch_id, &peer, || to, &Auth::NONE, 0, b"").err()
         };
-        assert_eq!(judge(inside, inside), None);
-        assert_eq!(judge(inside, outside), Some(Code::AddressNotAllowed));
-        assert_eq!(judge(outside, outside), Some(Code::AddressNotAllowed));
-        assert_eq!(judge(outside, inside), Some(Code::Draining), "anybody can pretend that");
+        assert_eq!(check(inside, inside), None);
+        assert_eq!(check(inside, outside), Some(Code::AddressNotAllowed));
+        assert_eq!(check(outside, outside), Some(Code::AddressNotAllowed));
+        assert_eq!(check(outside, inside), Some(Code::Draining), "anybody can pretend that");
     }
 
     #[test]
-    fn who_must_sign_and_does_not_lacks_a_key_whatever_the_time() {
+    fn a_missing_signature_is_an_unknown_key_at_any_time() {
         let mut directory = Directory::new(std::sync::Arc::new(Kek::new(&[3; 32])), 1);
         let merchant = Merchant { gateways: vec![], addresses: vec![], ..merchant() };
         directory.put(&merchant);
-        let judge = |trusted: bool, auth: &Auth<'_>| {
+        let check = |trusted: bool, auth: &Auth<'_>| {
             let peer = peer([0; 16], trusted);
             let (from, now_ms) = (|| peer.address, 1_764_000_000_000);
             directory.authorise(&merchant.mch_id, &peer, from, auth, now_ms, b"").err()
         };
-        assert_eq!(judge(true, &Auth::NONE), None);
-        assert_eq!(judge(false, &Auth::NONE), Some(Code::UnknownKey));
+        assert_eq!(check(true, &Auth::NONE), None);
+        assert_eq!(check(false, &Auth::NONE), Some(Code::UnknownKey));
         let old = Auth { key_id: 1, ..Auth::NONE };
-        assert_eq!(judge(false, &old), Some(Code::StaleTimestamp));
+        assert_eq!(check(false, &old), Some(Code::StaleTimestamp));
     }
 
     #[test]

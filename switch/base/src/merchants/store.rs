@@ -1,4 +1,5 @@
-//! A store's secret, and the messages in which sites report its tally to HTTP API servers.
+//! A merchant's store (shop): its secret, and the messages in which sites report its *tally*, the
+//! day's takings, to HTTP API servers.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,11 +12,11 @@ pub const TALLIES_PATH: &str = "/v1/books/tallies";
 /// The most queries in one [`TallyRequest`].
 pub const QUERIES_MAX: usize = 1_024;
 
-/// Opens a shopkeeper's page. No `Debug`: it must not be logged.
+/// The secret in the URL of a shopkeeper's page. No `Debug`: it must not be logged.
 pub struct StoreSecret([u8; 16]);
 
 impl StoreSecret {
-    /// `None`: the system has no random numbers.
+    /// Returns a random secret, or `None` if the random number generator fails.
     pub fn generate() -> Option<Self> {
         let mut bytes = [0; 16];
         aws_lc_rs::rand::fill(&mut bytes).ok()?;
@@ -27,7 +28,7 @@ impl StoreSecret {
         hex::decode(text)?.try_into().ok().map(Self)
     }
 
-    /// What the log stores.
+    /// The secret's SHA-256, which the log stores.
     pub fn hash(&self) -> [u8; 32] {
         Sha256::digest(self.0).into()
     }

@@ -40,17 +40,18 @@ impl ApiToken {
         format!("{PREFIX}{}", hex::encode(&self.0))
     }
 
-    /// What the log stores.
+    /// The token's SHA-256, which the log stores.
     pub fn sha256(&self) -> [u8; 32] {
         Sha256::digest(self.0)
     }
 
-    /// Its public ID.
+    /// The token's public ID.
     pub fn id(&self) -> String {
         hex::encode(&self.sha256()[..6])
     }
 
-    /// Its signature block. Only earlier versions read the time: a wrong one raises their clock alarm.
+    /// The token's signature block. Only earlier versions read the time: a wrong one raises their
+    /// clock alarm.
     pub fn auth(&self, now_ms: u64) -> Auth<'_> {
         Auth { key_id: 0, timestamp_ms: now_ms, nonce: 0, signature: &self.0 }
     }

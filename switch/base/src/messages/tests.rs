@@ -5,17 +5,17 @@ use std::os::fd::OwnedFd;
 use tracing::subscriber::with_default;
 use tracing::{error, info, warn};
 
-/// Lines to two pipes, and their readers.
-fn piped() -> (Lines, PipeReader, PipeReader) {
+/// A queue that writes to two pipes, and the pipes' readers.
+fn piped() -> (LineQueue, PipeReader, PipeReader) {
     let ((output, to_output), (errors, to_errors)) = (pipe().unwrap(), pipe().unwrap());
     let file = |end| File::from(OwnedFd::from(end));
-    (Lines::start(file(to_output), file(to_errors)), output, errors)
+    (LineQueue::start(file(to_output), file(to_errors)), output, errors)
 }
 
-/// The output of `say` on both streams.
-fn said(format: MessageFormat, say: impl FnOnce()) -> (String, String) {
+/// Captures what `log` writes to both streams.
+fn capture(format: MessageFormat, log: impl FnOnce()) -> (String, String) {
     let (lines, mut output, mut errors) = piped();
-    with_default(subscriber(format, lines.clone()), say);
+    with_default(subscriber(format, lines.clone()), log);
     lines.flush(Duration::from_secs(60));
     assert_eq!(lines.lost(), 0);
     // Closes the pipes: the thread ends with its guard.
@@ -28,7 +28,7 @@ fn said(format: MessageFormat, say: impl FnOnce()) -> (String, String) {
 
 #[test]
 fn a_line_has_time_level_text_and_fields_and_its_level_chooses_the_stream() {
-    let (output, errors) = said(MessageFormat::Text, || {
+    let (output, errors) = capture(MessageFormat::Text, || {
         info!(shard = 3, "shard 3: begins");
         warn!(reason = "a \"b\"", "first");
         error!("second");
@@ -44,7 +44,7 @@ fn a_line_has_time_level_text_and_fields_and_its_level_chooses_the_stream() {
 
 #[test]
 fn json_has_an_object_per_line() {
-    let (output, _) = said(MessageFormat::Json, || info!(shard = 3, "a\nb \u{1b}[31m"));
+    let (output, _) = capture(MessageFormat::Json, || info!(shard = 3, "a\nb \u{1b}[31m"));
     let line: serde_json::Value = serde_json::from_str(output.trim_end()).unwrap();
     assert_eq!(output.lines().count(), 1);
     assert_eq!((&line["level"], &line["shard"]), (&"INFO".into(), &3.into()));
@@ -54,19 +54,19 @@ fn json_has_an_object_per_line() {
 
 /// A peer chooses the text of some reasons.
 #[test]
-fn what_somebody_else_says_cannot_pass_for_a_line() {
+fn a_peers_text_cannot_forge_a_line() {
     let forged = "closed\n2026-01-01T00:00:00Z ERROR alarm\r\u{1b}[2K";
-    let (output, _) = said(MessageFormat::Text, || info!("link down: {forged}"));
+    let (output, _) = capture(MessageFormat::Text, || info!("link down: {forged}"));
     let lines: Vec<_> = output.lines().collect();
     assert_eq!(lines[1..], ["    2026-01-01T00:00:00Z ERROR alarm\\r\\x1b[2K"]);
 }
 
 #[test]
-fn nobody_waits_for_a_reader_that_does_not_read() {
+fn a_stalled_reader_blocks_nobody() {
     let (lines, mut output, _errors) = piped();
-    let told = WAITING_MAX + 5_000;
+    let count = QUEUE_MAX + 5_000;
     with_default(subscriber(MessageFormat::Text, lines.clone()), || {
-        (0..told).for_each(|number| info!("line {number}"));
+        (0..count).for_each(|number| info!("line {number}"));
     });
     let lost = lines.lost();
     assert!(lost > 0, "the reader has to be slower than this");
@@ -74,7 +74,7 @@ fn nobody_waits_for_a_reader_that_does_not_read() {
 
     // Once the reader resumes, it gets every line that was not counted as lost.
     let mut text = Vec::new();
-    while text.iter().filter(|byte| **byte == b'\n').count() < told - lost as usize {
+    while text.iter().filter(|byte| **byte == b'\n').count() < count - lost as usize {
         let mut part = [0; 4096];
         let read = output.read(&mut part).unwrap();
         text.extend_from_slice(&part[..read]);
@@ -99,7 +99,7 @@ fn lines_without_a_reader_are_lost_and_counted() {
 }
 
 #[test]
-fn behind_half_a_line_the_next_one_begins_anew() {
+fn a_torn_line_is_terminated_before_the_next() {
     let mut file = tempfile::tempfile().unwrap();
     let mut stream = Stream { file: file.try_clone().unwrap(), torn: true };
     stream.put(b"next\n").unwrap();

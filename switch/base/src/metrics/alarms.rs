@@ -1,12 +1,12 @@
 //! The table of alarms. It is the single source of the alert rules (`packaging/alerts.yml`), the
-//! runbook, `payswitch admin status`, the log and the page of a site.
+//! runbook, `payswitch admin status`, the log and the console.
 //!
 //! `{site}`, `{peer}`, `{shard}`, `{channel}` and the like in a sentence are labels of the
 //! condition's metric. `switch/src/cli/tests/alarms.rs` checks the files against the table.
 
 use crate::engine::output::AlarmKind;
 
-/// How soon a person must look.
+/// How urgently a person must react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// At once: payments fail, or one more fault would stop them.
@@ -25,12 +25,12 @@ impl Severity {
     }
 }
 
-/// A row of the table.
+/// The definition of one alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     /// Name of the alert rule, without the prefix `Payswitch`.
     pub name: &'static str,
-    /// How soon a person must look.
+    /// How urgently a person must react.
     pub severity: Severity,
     /// For how long the condition must hold, seconds.
     pub for_s: u32,
@@ -51,7 +51,7 @@ macro_rules! alarms {
         pub enum Alarm { $(#[doc = $sentence] $alarm,)* }
 
         impl Alarm {
-            /// All, in their order.
+            /// All alarms, the most urgent first.
             pub const ALL: &[Self] = &[$(Self::$alarm),*];
 
             /// The alarm's row of the table.
@@ -228,7 +228,7 @@ alarms! {
         "sum(max by (shard) (payswitch_events_given_up)) > 0"
         "payment events could not be delivered and are no longer retried"
         "payswitch admin events"
-    // The label makes one more account a new alert, which Alertmanager sends.
+    // With the count as a label, each further account is a new alert for Alertmanager.
     AccountOut Ticket 0
         "count_values(\"accounts\", max(payswitch_channel_accounts_out) > 0)"
         "a provider account cannot take payments"
@@ -359,7 +359,7 @@ impl Alarm {
         )
     }
 
-    /// Its heading in docs/RUNBOOK.md: `Site away`.
+    /// The alarm's heading in docs/RUNBOOK.md, such as `Disk full`.
     pub fn heading(self) -> String {
         heading(self.row().name)
     }
@@ -371,7 +371,7 @@ impl Alarm {
     }
 
     /// The alarm's sentence with `labels` filled in. Labels without a value stay as they are.
-    pub fn say(self, labels: &[(&str, &dyn std::fmt::Display)]) -> String {
+    pub fn describe(self, labels: &[(&str, &dyn std::fmt::Display)]) -> String {
         let fill = |text: String, (label, value): &(&str, &dyn std::fmt::Display)| {
             text.replace(&format!("{{{label}}}"), &value.to_string())
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// The largest tolerated lag of a continuous backup, seconds.
 pub const LAG_MAX_S: u64 = 60;
-/// A longer lag pages, seconds.
+/// The lag above which an alarm pages, in seconds.
 pub const STALLED_S: u64 = 300;
 
 /// Seconds since a site's last backups. `None`: it has none.
@@ -12,14 +12,14 @@ pub const STALLED_S: u64 = 300;
 pub struct Ages {
     /// The full backup.
     pub full_s: Option<u64>,
-    /// The continuous backup.
+    /// The continuous backup, which copies the log's tail.
     pub tail_s: Option<u64>,
 }
 
-/// What the worker, which exchanges the ages, shares with the thread that measures them.
+/// Backup ages, shared by the thread that measures them and the worker that exchanges them.
 #[derive(Debug, Default)]
 pub struct Backups {
-    /// `None` until the first measurement.
+    /// This site's ages, or `None` until the first measurement.
     pub own: Option<Ages>,
     /// Each other site's last report, and the monotonic time of its arrival.
     pub reports: BTreeMap<u8, (Ages, u64)>,

@@ -1,23 +1,23 @@
-//! How the reconciliation of bills stands at this site.
+//! Metrics of the reconciliation of providers' bills at this site.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// The days that need a person.
+/// The days whose bills need an operator's attention.
 #[derive(Default)]
 pub struct BillMetrics {
-    /// Those with differences that nobody has accepted.
+    /// Days with differences that nobody has accepted.
     pub differing: DaysGauge,
-    /// Those whose bill should have been compared by now.
+    /// Days whose bill should have been reconciled by now.
     pub overdue: DaysGauge,
 }
 
 /// A count of days over all accounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Days {
-    /// How many.
+    /// The number of days.
     pub count: u64,
-    /// Names one of them.
+    /// A description of the first day that was added.
     pub first: String,
 }
 

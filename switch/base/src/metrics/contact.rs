@@ -1,27 +1,28 @@
 //! When a provider or a card vault last responded to this site over HTTPS.
 //!
-//! Sites compare this to place their leaders. Counting failures would not do: a busy site would
-//! notice an outage long before an idle one, and hand it shards that it cannot serve either.
+//! Sites compare this to place their leaders. Counting failures would not work: a busy site would
+//! detect an outage long before an idle one, and hand it shards that it cannot serve either.
 
 use super::Gauge;
 
-/// A provider that is in use or in doubt is probed after this long without a response.
-const QUIET_US: u64 = 2_000_000;
-/// It counts as unreachable after this long.
+/// A provider that is in use or suspect is probed after this long without a response.
+const PROBE_AFTER_US: u64 = 2_000_000;
+/// A provider counts as unreachable after this long without a response.
 pub const SILENT_US: u64 = 5_000_000;
-/// Probing and doubt end this long after the worker last asked.
+/// How long a call of `Contact::watch` or `Contact::suspect` stays in effect.
 const WATCH_US: u64 = 1_000_000;
 
-/// Shared by a link's thread and the worker. Times are monotonic microseconds.
+/// Shared by a channel's link thread and the worker. Times are monotonic microseconds.
 #[derive(Default)]
 pub struct Contact {
-    /// 0: never, as on links that keep a connection and report its state instead.
+    /// The last response's time, or 0 if there is none, as on links that report a connection's
+    /// state.
     responded_us: Gauge,
-    /// The first request since the last response; 0: none.
-    asked_us: Gauge,
+    /// The time of the first request since the last response, or 0 if there is none.
+    sent_us: Gauge,
     idle_interval_us: Gauge,
     watched_until_us: Gauge,
-    doubted_until_us: Gauge,
+    suspect_until_us: Gauge,
 }
 
 impl Contact {
@@ -31,9 +32,9 @@ impl Contact {
     }
 
     /// Records a request, so that a long idle interval does not delay a busy site's failover.
-    pub fn asked(&self, now_us: u64) {
-        if self.asked_us.value() == 0 {
-            self.asked_us.set(now_us);
+    pub fn sent(&self, now_us: u64) {
+        if self.sent_us.value() == 0 {
+            self.sent_us.set(now_us);
         }
     }
 
@@ -41,18 +42,20 @@ impl Contact {
     pub fn responded(&self, now_us: u64) {
         // The clock's first reading can be 0.
         self.responded_us.set(now_us.max(1));
-        self.asked_us.set(0);
+        self.sent_us.set(0);
     }
 
-    /// Another site has lost the provider. An old response must not attract that site's shards.
-    pub fn doubt(&self, now_us: u64) {
-        self.doubted_until_us.set(now_us + WATCH_US);
+    /// Marks the provider as suspect because another site has lost it. An old response must not
+    /// attract that site's shards.
+    pub fn suspect(&self, now_us: u64) {
+        self.suspect_until_us.set(now_us + WATCH_US);
     }
 
     /// Keeps the link probing, and returns whether the provider has gone silent.
     pub fn watch(&self, now_us: u64) -> bool {
         self.watched_until_us.set(now_us + WATCH_US);
-        self.responded_us.value() > 0 && now_us > self.probe_due_us(now_us) + SILENT_US - QUIET_US
+        self.responded_us.value() > 0
+            && now_us > self.probe_due_us(now_us) + SILENT_US - PROBE_AFTER_US
     }
 
     /// Whether the link should probe now.
@@ -61,13 +64,16 @@ impl Contact {
     }
 
     fn probe_due_us(&self, now_us: u64) -> u64 {
-        let is_doubted = now_us < self.doubted_until_us.value();
-        let interval_us =
-            if is_doubted { QUIET_US } else { self.idle_interval_us.value().max(QUIET_US) };
+        let is_suspect = now_us < self.suspect_until_us.value();
+        let interval_us = if is_suspect {
+            PROBE_AFTER_US
+        } else {
+            self.idle_interval_us.value().max(PROBE_AFTER_US)
+        };
         let idle_us = self.responded_us.value() + interval_us;
-        match self.asked_us.value() {
+        match self.sent_us.value() {
             0 => idle_us,
-            asked_us => idle_us.min(asked_us + QUIET_US),
+            sent_us => idle_us.min(sent_us + PROBE_AFTER_US),
         }
     }
 }
@@ -88,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn a_long_interval_applies_only_without_traffic_and_doubt() {
+    fn a_long_interval_applies_only_while_idle_and_not_suspect() {
         let mut config = Cluster::new(2).config(1).clone();
         // The seconds of the first probe and of the verdict, after a last response at second 100.
         let mut outage = |interval_ms, from_second_120: fn(&Contact, u64)| {
             config.channels[0].idle_probe_ms = interval_ms;
             let (metrics, mut probed) = (Metrics::new(&config), None);
-            let contact = &metrics.channel(1).unwrap().service.contact;
-            contact.asked(99 * SECOND);
+            let contact = &metrics.channel(1).unwrap().provider.contact;
+            contact.sent(99 * SECOND);
             contact.responded(100 * SECOND);
             let silent = (100_u64..200).find(|&second| {
                 if second >= 120 {
@@ -109,7 +115,7 @@ mod tests {
         };
         assert_eq!(outage(2_000, |_, _| ()), (102, 105));
         assert_eq!(outage(60_000, |_, _| ()), (160, 163));
-        assert_eq!(outage(60_000, Contact::asked), (122, 125));
-        assert_eq!(outage(60_000, Contact::doubt), (120, 120));
+        assert_eq!(outage(60_000, Contact::sent), (122, 125));
+        assert_eq!(outage(60_000, Contact::suspect), (120, 120));
     }
 }

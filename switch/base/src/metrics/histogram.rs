@@ -1,4 +1,4 @@
-//! A log-linear histogram of which recording is a single relaxed add.
+//! A log-linear histogram in which recording a value is a single relaxed add.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -33,7 +33,7 @@ impl Histogram {
         self.buckets[bucket(value)].fetch_add(n, Relaxed);
     }
 
-    /// How many values each group of four buckets holds: enough to know them to 13 %.
+    /// The counts in groups of four buckets, which gives the values a precision of 13 %.
     pub fn counts(&self) -> Vec<u64> {
         let sum = |four: &[AtomicU64]| four.iter().map(|bucket| bucket.load(Relaxed)).sum();
         self.buckets.chunks(4).map(sum).collect()

@@ -1,21 +1,21 @@
-//! What sites know about each other: their disks, their lags, and the faults of their links.
+//! What sites know about each other: their disks, their lags, and faults of peer connections.
 
 /// A site's copy of the log, as this site sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteHealth {
     /// Site ID.
     pub site: u8,
-    /// Its log writes do not return.
+    /// Whether the site's log writes hang.
     pub disk_hung: bool,
     /// The age of the oldest committed change that it lacks, seconds. `None`: unknown.
     pub lag_s: Option<u32>,
 }
 
-/// What is wrong with the direct link to a site that is running. Sites exchange these numbers.
+/// What is wrong with the direct connection to a running peer. Sites exchange these values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum LinkFault {
-    /// Nothing passes, but other sites reach it.
+    /// No traffic passes, although other sites reach the peer.
     Cut = 1,
     /// TCP passes, but QUIC times out.
     UdpBlocked = 2,
@@ -67,7 +67,7 @@ pub enum LatencyCause {
 }
 
 impl LatencyCause {
-    /// All causes, by number.
+    /// All causes, in the order of their discriminants.
     pub const ALL: [Self; 3] = [Self::Unknown, Self::BusySite, Self::SlowLink];
 
     /// The cause and its remedy, for operators.

@@ -1,4 +1,4 @@
-//! Readings of the counters at one moment. The difference of two covers the time between them.
+//! Snapshots of the counters. The difference of two covers the time between them.
 
 use super::{CODES, ChannelMetrics, Metrics, OUTCOMES, Op};
 use crate::channel::Unverified;
@@ -6,18 +6,18 @@ use crate::engine::output::AlarmKind;
 use crate::risk::Rule;
 use protocol::code::Code;
 
-/// Counters that people look at, since the site's start.
+/// A snapshot of the counters that operators see, counted since the site's start.
 #[derive(Clone, Debug)]
 pub struct Reading {
     /// Replies to requests about payments.
-    pub answers: u64,
+    pub responses: u64,
     /// Replies by code, in the order of `Code::ALL`.
-    refusals: Vec<u64>,
+    rejections: Vec<u64>,
     /// Alarms, by kind.
     alarms: [u64; 9],
     /// Findings that raised the alarm, by risk rule.
     pub risks: [u64; Rule::ALL.len()],
-    /// Times that gateways were told to send less.
+    /// Times that gateways were throttled.
     pub throttles: u64,
     /// Checkpoints given up, and merges of the history that failed.
     pub checkpoint_failures: u64,
@@ -25,20 +25,20 @@ pub struct Reading {
     pub payments: u64,
     /// Certificates and keys read again.
     pub reloads: u64,
-    /// Those that were not usable.
-    pub reloads_refused: u64,
-    /// Times until the answer to a pay: see [`super::Histogram::counts`].
-    pub times: Vec<u64>,
-    /// Requests to each channel: answered, and proven not sent.
+    /// Reloads that were rejected because a file was not usable.
+    pub reloads_rejected: u64,
+    /// The latencies of payment requests: see [`super::Histogram::counts`].
+    pub latencies: Vec<u64>,
+    /// Per channel, the requests that got a response, and those proven not sent.
     sends: Vec<(u64, u64)>,
-    /// Notices that proved nothing, by channel and cause.
-    notices_refused: Vec<[u64; Unverified::NAMES.len()]>,
+    /// Callbacks that failed verification, by channel and cause.
+    callbacks_rejected: Vec<[u64; Unverified::NAMES.len()]>,
     /// How attempts ended, by channel: see [`OUTCOMES`].
     pub outcomes: Vec<[u64; OUTCOMES.len()]>,
 }
 
 impl Metrics {
-    /// The counters at this moment.
+    /// Takes a snapshot of the counters.
     pub fn read(&self) -> Reading {
         let payments = [
             Op::Pay,
@@ -53,14 +53,15 @@ impl Metrics {
             Op::QueryShare,
         ];
         // Every reply has a code.
-        let refused = |code: &Code| match code {
+        let rejected = |code: &Code| match code {
             Code::Ok => 0,
-            code => self.refusals.of(*code).value(),
+            code => self.rejections.of(*code).value(),
         };
-        let sends = |channel: &ChannelMetrics| (channel.answered.value(), channel.not_sent.value());
+        let sends =
+            |channel: &ChannelMetrics| (channel.responses.value(), channel.not_sent.value());
         Reading {
-            answers: payments.iter().map(|op| self.replies.of(*op).value()).sum(),
-            refusals: Code::ALL.iter().map(refused).collect(),
+            responses: payments.iter().map(|op| self.replies.of(*op).value()).sum(),
+            rejections: Code::ALL.iter().map(rejected).collect(),
             alarms: self.alarms.values(),
             risks: self.risk.alarmed(),
             throttles: self.throttles.value(),
@@ -68,10 +69,14 @@ impl Metrics {
                 + self.history_merge_failures.value(),
             payments: self.shards.iter().map(|shard| shard.orders.value()).sum(),
             reloads: self.tls_reloads.value(),
-            reloads_refused: self.tls_reloads_refused.value(),
-            times: self.total.counts(),
+            reloads_rejected: self.tls_reloads_rejected.value(),
+            latencies: self.total.counts(),
             sends: self.channels.iter().map(sends).collect(),
-            notices_refused: self.channels.iter().map(|it| it.service.notices_refused()).collect(),
+            callbacks_rejected: self
+                .channels
+                .iter()
+                .map(|it| it.provider.callbacks_rejected())
+                .collect(),
             outcomes: self.channels.iter().map(|channel| channel.outcomes.values()).collect(),
         }
     }
@@ -79,33 +84,33 @@ impl Metrics {
 
 impl Reading {
     /// Replies with this code.
-    pub fn refused(&self, code: Code) -> u64 {
-        Code::ALL.iter().position(|known| *known == code).map_or(0, |at| self.refusals[at])
+    pub fn rejected(&self, code: Code) -> u64 {
+        Code::ALL.iter().position(|known| *known == code).map_or(0, |at| self.rejections[at])
     }
 
     /// Replies with a code other than OK.
-    pub fn refusals(&self) -> u64 {
-        self.refusals.iter().sum()
+    pub fn rejections(&self) -> u64 {
+        self.rejections.iter().sum()
     }
 
-    /// The code that most requests were refused with since an earlier reading.
-    pub fn most_refused(&self, before: &Self) -> Option<Code> {
-        let since = |at: &usize| self.refusals[*at] - before.refusals[*at];
+    /// The most frequent rejection code since `before`.
+    pub fn most_rejected(&self, before: &Self) -> Option<Code> {
+        let since = |at: &usize| self.rejections[*at] - before.rejections[*at];
         let most = (0..CODES).filter(|at| since(at) > 0).max_by_key(since);
         most.map(|at| Code::ALL[at])
     }
 
-    /// Whether most requests to a channel (by its place, from 0) since an earlier reading were
-    /// not sent.
+    /// Whether most requests to a channel (by index) since `before` were not sent.
     pub fn fails_to_send(&self, channel: usize, before: &Self) -> bool {
         let of = |reading: &Self| reading.sends.get(channel).copied().unwrap_or_default();
-        let ((answered, not_sent), then) = (of(self), of(before));
-        not_sent - then.1 > (answered - then.0).max(10)
+        let ((responses, not_sent), then) = (of(self), of(before));
+        not_sent - then.1 > (responses - then.0).max(10)
     }
 
-    /// Why most notices of a channel (by its place, from 0) were refused since an earlier reading.
-    pub fn notices_fail(&self, channel: usize, before: &Self) -> Option<Unverified> {
-        let of = |reading: &Self| reading.notices_refused.get(channel).copied().unwrap_or_default();
+    /// The most frequent cause of a channel's (by index) rejected callbacks since `before`.
+    pub fn callback_failure(&self, channel: usize, before: &Self) -> Option<Unverified> {
+        let of =
+            |reading: &Self| reading.callbacks_rejected.get(channel).copied().unwrap_or_default();
         let counts = of(self).into_iter().zip(of(before)).map(|(now, then)| now - then);
         let most = counts.zip(Unverified::NAMES).filter(|(n, _)| *n > 0).max_by_key(|(n, _)| *n);
         most.map(|(_, (cause, _))| cause)
@@ -116,8 +121,7 @@ impl Reading {
         self.alarms[kind as usize]
     }
 
-    /// Attempts at a channel (by its place, from 0) that ended since an earlier reading: how
-    /// many were approved, and how many there were.
+    /// The approved and the total attempts that ended at a channel (by index) since `before`.
     pub fn approved(&self, channel: usize, before: &Self) -> (u64, u64) {
         let of = |reading: &Self| reading.outcomes.get(channel).copied().unwrap_or_default();
         let (now, then) = (of(self), of(before));

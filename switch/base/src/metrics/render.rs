@@ -1,11 +1,11 @@
-//! Prometheus text (version 0.0.4).
+//! Renders the metrics in Prometheus's text format (version 0.0.4).
 
 use super::bills::BillMetrics;
 use super::reach::LinkFault;
 use super::risk::RiskMetrics;
 use super::{
-    CertificateEnds, ChannelMetrics, Counter, Gauge, Histogram, Metrics, OUTCOMES, Op, PeerMetrics,
-    ShardMetrics,
+    CertificateExpiry, ChannelMetrics, Counter, Gauge, Histogram, Metrics, OUTCOMES, Op,
+    PeerMetrics, ShardMetrics,
 };
 use crate::engine::capacity::Bottleneck;
 use crate::engine::output::AlarmKind;
@@ -137,15 +137,15 @@ impl Metrics {
         self.operations(&mut page);
         self.queues(&mut page);
         self.cpu_times(&mut page);
-        self.certificate_ends(&mut page);
+        self.certificate_expiry(&mut page);
         self.webhooks(&mut page);
         self.log(&mut page);
         self.site_health(&mut page);
-        self.book_figures(&mut page);
+        self.books_metrics(&mut page);
         self.stages(&mut page);
         self.shard_gauges(&mut page);
         self.channel_links(&mut page);
-        self.refused_notices(&mut page);
+        self.rejected_callbacks(&mut page);
         self.peer_links(&mut page);
     }
 
@@ -161,9 +161,9 @@ impl Metrics {
         for (op, n) in by_op(&self.replies) {
             page.sample("replies_total", &format!(",op=\"{op}\""), n);
         }
-        let refusals = Code::ALL.iter().filter(|code| **code != Code::Ok);
-        let refusals = refusals.map(|code| (code.name(), self.refusals.of(*code)));
-        page.family("refusals_total", "Error responses, by code.", "code", refusals);
+        let rejections = Code::ALL.iter().filter(|code| **code != Code::Ok);
+        let rejections = rejections.map(|code| (code.name(), self.rejections.of(*code)));
+        page.family("refusals_total", "Error responses, by code.", "code", rejections);
         let orders = OrderState::ALL.iter().map(|s| (s.name(), self.outcomes.order(*s)));
         page.family("order_states_total", "Payment states sent to gateways.", "state", orders);
         let refunds = RefundState::ALL.iter().map(|s| (s.name(), self.outcomes.refund(*s)));
@@ -187,9 +187,9 @@ impl Metrics {
         }
     }
 
-    fn certificate_ends(&self, page: &mut Page<'_>) {
+    fn certificate_expiry(&self, page: &mut Page<'_>) {
         let Ok(certificates) = self.certificates.lock() else { return };
-        let mut family = |name: &str, help: &str, end: fn(&CertificateEnds) -> Option<i64>| {
+        let mut family = |name: &str, help: &str, end: fn(&CertificateExpiry) -> Option<i64>| {
             page.head(name, "gauge", help);
             for of in certificates.iter() {
                 if let Some(end) = end(of) {
@@ -200,7 +200,7 @@ impl Metrics {
         let help = "Expiry of this site's certificate, as Unix time.";
         family("certificate_end_timestamp_seconds", help, |of| of.certificate);
         let help = "Earliest expiry of a trusted CA, as Unix time.";
-        family("authority_end_timestamp_seconds", help, |of| of.authority);
+        family("authority_end_timestamp_seconds", help, |of| of.ca);
     }
 
     fn webhooks(&self, page: &mut Page<'_>) {
@@ -213,7 +213,7 @@ impl Metrics {
         page.sample("events_without_webhook", "", u8::from(self.stalls.uncovered(now)));
     }
 
-    fn book_figures(&self, page: &mut Page<'_>) {
+    fn books_metrics(&self, page: &mut Page<'_>) {
         let books = &self.books;
         page.head(
             "books_stopped",
@@ -235,7 +235,7 @@ impl Metrics {
         );
         page.head("books_lag_seconds", "gauge", "How far the books lag behind payments.");
         page.sample("books_lag_seconds", "", books.lag_ms() as f64 / 1e3);
-        page.counter("books_lines_total", "Records written to the books.", &books.lines);
+        page.counter("books_lines_total", "Records written to the books.", &books.records);
         let help = "Batches that the books had to reread from the log after falling behind.";
         page.counter("books_dropped_total", help, &books.dropped);
         let help = "Time from logging a record until reports include it.";
@@ -257,7 +257,7 @@ impl Metrics {
         page.gauge("connections_max", "Limit on gateway connections.", &self.connections_max);
         page.gauge("handshakes", "Gateway handshakes in progress.", &self.handshakes);
         let help = "Invalid replication packets received from other sites.";
-        page.counter("replica_packets_refused_total", help, &self.packets_refused);
+        page.counter("replica_packets_refused_total", help, &self.packets_rejected);
         let name = "messages_dropped_total";
         page.head(
             name,
@@ -266,10 +266,10 @@ impl Metrics {
         );
         page.sample(name, "", self.messages_dropped.value());
         let help = "Gateway connections rejected.";
-        page.counter("connections_refused_total", help, &self.connections_refused);
+        page.counter("connections_refused_total", help, &self.connections_rejected);
         let help = "Throttle signals sent to gateways; ten per second during overload.";
         page.counter("throttles_total", help, &self.throttles);
-        let results = [("done", &self.tls_reloads), ("refused", &self.tls_reloads_refused)];
+        let results = [("done", &self.tls_reloads), ("refused", &self.tls_reloads_rejected)];
         let help = "Reloads of certificates and keys, by result.";
         page.family("tls_reloads_total", help, "result", results.into_iter());
         let help =
@@ -394,7 +394,7 @@ impl Metrics {
             ("shard_elections", "Leader elections that this site won.", |s| &s.elections),
             ("shard_transfers", "Leadership transfers that this site started.", |s| &s.transfers),
             ("orders", "Payments recorded in the shard.", |s| &s.orders),
-            ("orders_in_memory", "Payments in memory, plus 1 per 300 tag bytes.", |s| &s.held),
+            ("orders_in_memory", "Payments in memory, plus 1 per 300 tag bytes.", |s| &s.in_memory),
             ("orders_max", "Limit on payments in memory.", |s| &s.orders_max),
             ("orders_open", "Payments without a final state.", |s| &s.open),
             ("orders_in_doubt", "Payments and refunds with no result yet.", |s| &s.in_doubt),
@@ -423,11 +423,11 @@ impl Metrics {
         }
     }
 
-    fn refused_notices(&self, page: &mut Page<'_>) {
+    fn rejected_callbacks(&self, page: &mut Page<'_>) {
         let name = "notices_refused_total";
         page.head(name, "counter", "Provider callbacks that failed verification.");
         for channel in &self.channels {
-            let counts = channel.service.notices_refused();
+            let counts = channel.provider.callbacks_rejected();
             for ((_, cause), n) in crate::channel::Unverified::NAMES.iter().zip(counts) {
                 let labels = format!(",channel=\"{}\",cause=\"{cause}\"", escape(&channel.name));
                 page.sample(name, &labels, n);
@@ -473,10 +473,10 @@ impl Metrics {
                 |c| c.failing_accounts.lock().map_or(0, |all| all.len() as u64),
             ),
             ("channel_misfit", "gauge", "1 if the channel's ID conflicts with stored data.", |c| {
-                c.misfit.value()
+                c.id_conflict.value()
             }),
             ("channel_unknown_codes_total", "counter", "Responses with an unknown code.", |c| {
-                c.service.unknown_codes.value()
+                c.provider.unknown_codes.value()
             }),
             ("channel_in_flight", "gauge", "Requests awaiting the provider's response.", |c| {
                 c.in_flight.value()
@@ -489,7 +489,7 @@ impl Metrics {
             ),
             ("channel_sent_total", "counter", "Requests sent to the provider.", |c| c.sent.value()),
             ("channel_answered_total", "counter", "Responses received from the provider.", |c| {
-                c.answered.value()
+                c.responses.value()
             }),
             ("channel_timeouts_total", "counter", "Provider requests that timed out.", |c| {
                 c.timeouts.value()
@@ -522,16 +522,16 @@ impl Metrics {
                 "channel_accounts_out",
                 "gauge",
                 "Provider accounts that cannot take payments.",
-                |c| c.service.accounts_out().len() as u64,
+                |c| c.provider.accounts_out().len() as u64,
             ),
             (
                 "channel_trace_overlap",
                 "gauge",
                 "1 if another channel may use the same STANs.",
-                |c| c.service.trace_overlap.value(),
+                |c| c.provider.trace_overlap.value(),
             ),
             ("channel_on_standby", "gauge", "1 if the channel is using a standby address.", |c| {
-                c.service.on_standby.value()
+                c.provider.on_standby.value()
             }),
             (
                 "channel_clock_off",
@@ -556,7 +556,7 @@ impl Metrics {
         let name = "route_passed_total";
         page.head(name, "counter", "Payments for which this site's routing skipped the channel.");
         for channel in &self.channels {
-            for (why, n) in SkipReason::NAMES.iter().zip(channel.passed.values()) {
+            for (why, n) in SkipReason::NAMES.iter().zip(channel.skipped.values()) {
                 let labels = format!(",channel=\"{}\",why=\"{why}\"", escape(&channel.name));
                 page.sample(name, &labels, n);
             }
@@ -582,7 +582,7 @@ impl Metrics {
 }
 
 impl Metrics {
-    /// Nothing in a deployment of one site.
+    /// Renders nothing in a deployment of one site.
     fn peer_links(&self, page: &mut Page<'_>) {
         type Field = fn(&PeerMetrics) -> u64;
         let fields: [(&str, &str, &str, Field); 19] = [
@@ -595,7 +595,7 @@ impl Metrics {
                 "peer_watched",
                 "gauge",
                 "1 if the TCP link that detects a peer's crash is up.",
-                |p| p.watched.value(),
+                |p| p.liveness_up.value(),
             ),
             ("peer_flapping", "gauge", "1 if the peer keeps failing and recovering.", |p| {
                 p.flapping.value()
@@ -612,7 +612,9 @@ impl Metrics {
                 "Settings that must match but differ at the peer.",
                 |p| p.differing_settings.value().count_ones().into(),
             ),
-            ("peer_too_far", "gauge", "1 if latency to the peer is too high.", |p| p.far.value()),
+            ("peer_too_far", "gauge", "1 if latency to the peer is too high.", |p| {
+                p.too_far.value()
+            }),
             (
                 "peer_clock_offset_seconds",
                 "gauge",

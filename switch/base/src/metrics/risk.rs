@@ -4,20 +4,20 @@ use super::{Counter, Gauge};
 use crate::risk::{Finding, Mode, Rule};
 use std::sync::{Mutex, PoisonError};
 
-/// The figures of the risk rules. All are zero at a site that keeps no books.
+/// The metrics of the risk rules. All are zero at a site that keeps no books.
 #[derive(Default)]
 pub struct RiskMetrics {
     /// Merchants that a rule has frozen, and no operator has released.
     pub frozen: Gauge,
-    /// Devices that a full table has forgotten within their window.
+    /// Devices that a full table has evicted within their window.
     pub devices_evicted: Counter,
     findings: [[Counter; Mode::ALL.len()]; Rule::ALL.len()],
     /// By rule: the last finding that raised the alarm.
-    alarmed_last: [Text; Rule::ALL.len()],
+    alarmed_last: [SharedText; Rule::ALL.len()],
     /// The newest of the frozen merchants, with its note.
-    pub frozen_last: Text,
+    pub frozen_last: SharedText,
     /// The digest of the rules in use.
-    pub digest: Text,
+    pub digest: SharedText,
 }
 
 impl RiskMetrics {
@@ -40,7 +40,7 @@ impl RiskMetrics {
         Rule::ALL.map(|rule| self.findings(rule, Mode::Alarm) + self.findings(rule, Mode::Freeze))
     }
 
-    /// The [headline](Finding::headline) of the last of them.
+    /// The [headline](Finding::headline) of the rule's last finding that raised the alarm.
     pub fn alarmed_last(&self, rule: Rule) -> String {
         self.alarmed_last[rule as usize].value()
     }
@@ -48,9 +48,9 @@ impl RiskMetrics {
 
 /// A text that one thread sets for others.
 #[derive(Default)]
-pub struct Text(Mutex<String>);
+pub struct SharedText(Mutex<String>);
 
-impl Text {
+impl SharedText {
     /// Replaces the text.
     pub fn set(&self, text: String) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = text;
@@ -68,7 +68,7 @@ mod tests {
     use crate::risk::{CurrencyCode, Figures, Mch, Outcome};
 
     #[test]
-    fn an_alarm_does_not_tell_a_merchants_takings() {
+    fn an_alarm_does_not_reveal_a_merchants_takings() {
         let (metrics, mch_id) = (RiskMetrics::default(), Mch::try_from("M1".to_owned()).unwrap());
         let currency = CurrencyCode::try_from("CNY".to_owned()).unwrap();
         let (today, mean, percent) = (105_000, 50_000, 210);

@@ -1,13 +1,13 @@
-//! What HTTP fronts have lately reported about their webhooks.
+//! The stalled webhooks that HTTP API servers have recently reported.
 //!
-//! No front takes a report back, because another may have made the same one. Reports expire.
+//! Reports expire instead of being withdrawn, because several servers may make the same one.
 
 use protocol::message::Stalled;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// The reports that count.
+/// The reports that have not expired.
 #[derive(Default)]
 pub struct Stalls(Mutex<Expiries>);
 
@@ -18,9 +18,9 @@ struct Expiries {
 }
 
 impl Stalls {
-    /// Takes a report. Names beyond [`Stalled::WEBHOOKS_MAX`] wait until others have expired.
-    pub fn hear(&self, report: &Stalled, now: Instant) {
-        let (mut known, until) = (self.at(now), now + Stalled::LIFE);
+    /// Records a report. Names beyond [`Stalled::WEBHOOKS_MAX`] wait until others have expired.
+    pub fn record(&self, report: &Stalled, now: Instant) {
+        let (mut known, until) = (self.unexpired(now), now + Stalled::LIFE);
         for name in report.webhooks().iter().map(|name| name.as_str()) {
             if known.webhooks.len() < Stalled::WEBHOOKS_MAX || known.webhooks.contains_key(name) {
                 known.webhooks.insert(name.to_owned(), until);
@@ -31,17 +31,17 @@ impl Stalls {
         }
     }
 
-    /// The names of the webhooks that take nothing while events wait.
+    /// The names of the webhooks that accept no delivery while events wait.
     pub fn webhooks(&self, now: Instant) -> Vec<String> {
-        self.at(now).webhooks.keys().cloned().collect()
+        self.unexpired(now).webhooks.keys().cloned().collect()
     }
 
     /// Whether events wait that no webhook is configured for.
     pub fn uncovered(&self, now: Instant) -> bool {
-        self.at(now).uncovered.is_some()
+        self.unexpired(now).uncovered.is_some()
     }
 
-    fn at(&self, now: Instant) -> MutexGuard<'_, Expiries> {
+    fn unexpired(&self, now: Instant) -> MutexGuard<'_, Expiries> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.webhooks.retain(|_, until| now < *until);
         known.uncovered.take_if(|until| now >= *until);
@@ -59,13 +59,13 @@ mod tests {
     }
 
     #[test]
-    fn reports_of_several_fronts_add_up_within_a_bound_and_expire() {
+    fn reports_of_several_servers_add_up_to_a_limit_and_expire() {
         let (stalls, now) = (Stalls::default(), Instant::now());
-        let told = |at| (stalls.webhooks(at).len(), stalls.uncovered(at));
-        stalls.hear(&report(0..200, true), now);
-        stalls.hear(&report(190..400, false), now + Stalled::REPEAT);
-        assert_eq!(told(now + Stalled::REPEAT), (255, true));
-        assert_eq!(told(now + Stalled::LIFE), (65, false));
-        assert_eq!(told(now + Stalled::REPEAT + Stalled::LIFE), (0, false));
+        let state = |at| (stalls.webhooks(at).len(), stalls.uncovered(at));
+        stalls.record(&report(0..200, true), now);
+        stalls.record(&report(190..400, false), now + Stalled::REPEAT);
+        assert_eq!(state(now + Stalled::REPEAT), (255, true));
+        assert_eq!(state(now + Stalled::LIFE), (65, false));
+        assert_eq!(state(now + Stalled::REPEAT + Stalled::LIFE), (0, false));
     }
 }

@@ -49,8 +49,8 @@ fn value(samples: &[Sample], name: &str, label: (&str, &str)) -> f64 {
 fn renders_what_prometheus_reads() {
     let metrics = Metrics::sized(3, 2, ["bank".to_owned()]);
     metrics.requests.of(Op::Pay).add(5);
-    metrics.refusals.of(Code::RateLimited).add(2);
-    metrics.refusals.of(Code::Internal).add(1);
+    metrics.rejections.of(Code::RateLimited).add(2);
+    metrics.rejections.of(Code::Internal).add(1);
     metrics.shard(1).unwrap().in_doubt.set(4);
     metrics.channel(1).unwrap().sent.add(9);
     metrics.total.record_n(1_000, 3);
@@ -100,17 +100,17 @@ fn histograms_are_cumulative_and_end_with_their_count() {
 fn every_code_and_kind_has_its_own_counter() {
     let metrics = Metrics::sized(1, 0, []);
     for (n, code) in Code::ALL.iter().enumerate() {
-        metrics.refusals.of(*code).add(n as u64 + 1);
+        metrics.rejections.of(*code).add(n as u64 + 1);
     }
     for (n, code) in Code::ALL.iter().enumerate() {
-        assert_eq!(metrics.refusals.of(*code).value(), n as u64 + 1, "{}", code.name());
+        assert_eq!(metrics.rejections.of(*code).value(), n as u64 + 1, "{}", code.name());
     }
     assert!(Op::ALL.iter().enumerate().all(|(n, op)| *op as usize == n));
     assert!(metrics.channel(0).is_none() && metrics.shard(0).is_none());
 }
 
 #[test]
-fn other_sites_are_shown_where_there_are_some() {
+fn peers_are_rendered_only_if_there_are_any() {
     let metrics = Metrics::sized(2, 1, []);
     let mut text = String::new();
     metrics.render(&mut text);

@@ -1,9 +1,8 @@
-//! The queue of applied blocks from the worker to the bookkeeper.
+//! The queue of applied blocks from the worker to the bookkeeper, which writes the books.
 //!
-//! The bookkeeper has a low priority, and may stand still at any instruction. So the worker
-//! never waits for the queue's lock, and a full queue drops its oldest: the log has those blocks
-//! too. Blocks travel as copies in buffers that come back. A shared block would keep the worker
-//! from reusing its memory. Tested here.
+//! The bookkeeper has a low priority and may stall at any point. So the worker never waits for the
+//! queue's lock, and a full queue drops its oldest blocks, which the log still has. Blocks are
+//! copied into recycled buffers: sharing them would keep the worker from reusing its memory.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
@@ -11,11 +10,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use crate::engine::Now;
 use crate::replica::Base;
 
-/// The memory of the blocks that wait, bytes.
+/// The memory limit of the queued blocks, in bytes.
 pub const BYTES_MAX: usize = 64 << 20;
-/// With so many deliveries waiting, only a large one is taken.
+/// The queue length from which only large deliveries are accepted.
 const SMALL_MAX: usize = 64;
-/// A delivery of so many bytes is large.
+/// The size in bytes from which a delivery counts as large.
 pub const LARGE_BYTES: usize = 1 << 20;
 /// Used deliveries that are kept for their buffers.
 const SPARE_MAX: usize = 8;
@@ -32,7 +31,7 @@ pub struct Block<'a> {
     pub bytes: &'a [u8],
 }
 
-/// Blocks of one shard, one behind the other.
+/// Consecutive blocks of one shard, serialised into one buffer.
 #[derive(Default)]
 pub struct Blocks(Vec<u8>);
 
@@ -68,7 +67,7 @@ impl Blocks {
     }
 }
 
-/// Where a shard stands at the site.
+/// A shard's log position at this site.
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
     /// The last block that was applied.
@@ -77,23 +76,23 @@ pub struct Position {
     pub last: u64,
 }
 
-/// Where the site stood when it made a delivery.
+/// The site's progress at the time of a delivery.
 #[derive(Clone, Default)]
 pub struct Mark {
     pub now: Now,
     /// All that the cluster had committed by this time is applied. `None`: the site has not known
     /// such a time since its start.
     pub current: Option<Now>,
-    /// Every record with an earlier time is applied, and no more will come; 0: not known yet.
+    /// Every record with an earlier time is applied, and no more will come. 0 if unknown.
     pub watermark_ms: u64,
     /// The segment that the log writes. Blocks after a shard's last are not in earlier ones.
     pub segment: u64,
-    /// The segment with which the log begins; earlier ones are archives at best.
+    /// The segment with which the log begins; earlier ones are archived or deleted.
     pub first_segment: u64,
     pub shards: Vec<Position>,
 }
 
-/// What the site has applied since the delivery before.
+/// The blocks that the site has applied since the previous delivery.
 #[derive(Default)]
 pub struct Delivery {
     pub mark: Mark,
@@ -107,21 +106,21 @@ impl Delivery {
     }
 }
 
-/// The queue.
+/// The queue of deliveries, shared by the worker and the bookkeeper.
 #[derive(Default)]
-pub struct BookQueue(Mutex<Waiting>);
+pub struct BookQueue(Mutex<BookQueueState>);
 
-/// The inside of the queue.
+/// The queue's state behind its lock.
 #[derive(Default)]
-pub struct Waiting {
+pub struct BookQueueState {
     deliveries: VecDeque<Delivery>,
     memory: usize,
     spare: Vec<Delivery>,
 }
 
 impl BookQueue {
-    /// The queue, unless the bookkeeper is at it, or it would not take so few bytes now.
-    pub fn room_for(&self, bytes: usize) -> Option<MutexGuard<'_, Waiting>> {
+    /// Locks the queue, unless the bookkeeper holds it or a delivery of `bytes` is too small now.
+    pub fn try_lock_for(&self, bytes: usize) -> Option<MutexGuard<'_, BookQueueState>> {
         let waiting = match self.0.try_lock() {
             Ok(waiting) => waiting,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
@@ -130,8 +129,8 @@ impl BookQueue {
         (bytes >= LARGE_BYTES || waiting.deliveries.len() < SMALL_MAX).then_some(waiting)
     }
 
-    /// Waits for the queue: not for a worker that serves.
-    pub fn lock(&self) -> MutexGuard<'_, Waiting> {
+    /// Waits for the lock. A worker that serves requests must not call this.
+    pub fn lock(&self) -> MutexGuard<'_, BookQueueState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -142,8 +141,8 @@ impl BookQueue {
         waiting.memory = 0;
     }
 
-    /// Returns a delivery's buffers.
-    pub fn give_back(&self, delivery: Delivery) {
+    /// Returns a delivery's buffers for reuse.
+    pub fn recycle(&self, delivery: Delivery) {
         let mut waiting = self.lock();
         if waiting.spare.len() < SPARE_MAX {
             waiting.spare.push(delivery);
@@ -151,9 +150,8 @@ impl BookQueue {
     }
 }
 
-impl Waiting {
-    /// Adds the delivery that `fill` makes of one without blocks. Returns how many old ones were
-    /// dropped for it.
+impl BookQueueState {
+    /// Queues a delivery that `fill` fills. Returns how many old ones were dropped for it.
     pub fn deliver(&mut self, fill: impl FnOnce(&mut Delivery)) -> u64 {
         let mut delivery = self.spare.pop().unwrap_or_default();
         delivery.blocks.iter_mut().for_each(Blocks::clear);
@@ -179,7 +177,7 @@ mod tests {
     use super::*;
 
     fn deliver(queue: &BookQueue, index: u64, bytes: &[u8]) -> Option<u64> {
-        Some(queue.room_for(bytes.len())?.deliver(|delivery| {
+        Some(queue.try_lock_for(bytes.len())?.deliver(|delivery| {
             delivery.blocks.resize_with(1, Blocks::default);
             delivery.blocks[0].push(&Block {
                 index,
@@ -221,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worker_waits_for_no_bookkeeper() {
+    fn the_worker_never_waits_for_the_bookkeeper() {
         let queue = BookQueue::default();
         let held = queue.lock();
         assert_eq!(deliver(&queue, 1, b"block"), None);

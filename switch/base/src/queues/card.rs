@@ -1,11 +1,11 @@
 //! Recognises card numbers in tokens and texts by their form. Never keeps or prints them.
 
-/// A card number as people and forms write it: 13 to 19 digits that begin with 2 to 6 and end with
-/// their check digit (Luhn), in one piece or in groups with one space or hyphen between them.
-/// Anything else is a token.
+/// Whether `token` is a card number as people and forms write it: 13 to 19 digits that begin with 2
+/// to 6 and end with their check digit (Luhn), in one piece or in groups with one space or hyphen
+/// between them. Anything else is a token.
 pub fn is_card_number(token: &[u8]) -> bool {
-    let starts_as_one = matches!(token.first(), Some(b'2'..=b'6'));
-    starts_as_one
+    let has_card_prefix = matches!(token.first(), Some(b'2'..=b'6'));
+    has_card_prefix
         && token
             .split(|byte| matches!(byte, b' ' | b'-'))
             .all(|group| !group.is_empty() && group.iter().all(u8::is_ascii_digit))
@@ -74,11 +74,11 @@ fn digits(token: &[u8]) -> impl DoubleEndedIterator<Item = u32> {
 
 /// Luhn's sum: from the right, every second digit counts twice, digit by digit.
 fn checksum(token: &[u8]) -> u32 {
-    let weigh = |(at, digit): (usize, u32)| match at % 2 {
+    let luhn_value = |(at, digit): (usize, u32)| match at % 2 {
         0 => digit,
         _ => digit * 2 / 10 + digit * 2 % 10,
     };
-    digits(token).rev().enumerate().map(weigh).sum()
+    digits(token).rev().enumerate().map(luhn_value).sum()
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_has_another_form_is_a_token() {
+    fn other_forms_are_tokens() {
         for token in [
             "",
             "4",

@@ -1,9 +1,9 @@
-//! The threads' common view of the other sites: queues of replica messages, leaders of shards, and
-//! processes that seem to have ended.
+//! What a site's threads share about the cluster: outgoing queues to peers, the shards' leaders,
+//! and the peers whose process seems to have ended. A *link* is a connection to a peer.
 //!
 //! The worker fills the queues and publishes leaders. The peer thread sends the queues' packets and
-//! reports deaths. The network thread looks leaders up. Every queue is bounded: consensus survives
-//! a dropped message, and a slow site must not take memory.
+//! reports exits. The network thread looks leaders up. Every queue is bounded: consensus survives a
+//! dropped message, and a slow site must not take memory.
 
 use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
@@ -19,21 +19,21 @@ use crate::config::PerSite;
 use crate::engine::Level;
 use crate::queues::pings::Pings;
 
-/// Packets of one kind to one site; more are dropped.
+/// The most queued packets of one kind to one site. Further ones are dropped.
 const PACKETS_MAX: usize = 1024;
-/// Bytes of bulk packets to one site; more are dropped.
+/// The most queued bytes of bulk packets to one site.
 const BULK_BYTES_MAX: usize = 16 << 20;
-/// Bytes of the other kinds.
+/// The most queued bytes of each other kind.
 const SMALL_BYTES_MAX: usize = 4 << 20;
 
-/// Bulk must not delay the rest.
+/// A replica message's priority. Bulk data must not delay urgent messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
     Urgent = 0,
     Bulk = 1,
 }
 
-/// Content of a packet of a peer link.
+/// The kind of a packet between sites. Each kind has its own queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Traffic {
@@ -41,7 +41,7 @@ pub enum Traffic {
     Bulk = 2,
     /// Requests for shards that the other site leads.
     Forwards = 3,
-    Answers = 4,
+    Responses = 4,
     /// Snapshots.
     Snapshots = 5,
     /// Datagrams of relayed connections.
@@ -50,9 +50,9 @@ pub enum Traffic {
 
 impl Traffic {
     const ALL: [Self; 6] =
-        [Self::Urgent, Self::Bulk, Self::Forwards, Self::Answers, Self::Snapshots, Self::Relay];
+        [Self::Urgent, Self::Bulk, Self::Forwards, Self::Responses, Self::Snapshots, Self::Relay];
 
-    /// Longest packet. One bulk packet carries blocks of several shards.
+    /// The largest packet, in bytes. One bulk packet carries blocks of several shards.
     pub fn packet_max(self) -> usize {
         match self {
             Self::Bulk => 20 << 20,
@@ -72,7 +72,7 @@ impl From<Urgency> for Traffic {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum EnqueueError {
     /// The link is down, and all that was in flight on it is lost.
     Down,
     /// The link is behind: offer the packet again.
@@ -84,7 +84,7 @@ pub struct Queue {
     packet_max: usize,
     bytes: AtomicUsize,
     bytes_max: usize,
-    /// Told of every packet; the link's writer waits here.
+    /// Notified of every packet. The link's writer waits on it.
     pub wake: Notify,
 }
 
@@ -100,7 +100,7 @@ impl Queue {
         }
     }
 
-    /// There must be one writer: two at a time could pass the bound by a packet.
+    /// There must be one writer: two at a time could exceed the limit by a packet.
     fn push(&self, packet: Vec<u8>) -> Result<(), Vec<u8>> {
         let bytes = packet.len();
         if bytes > self.packet_max || self.bytes.load(Ordering::Relaxed) + bytes > self.bytes_max {
@@ -127,15 +127,15 @@ impl Queue {
 }
 
 /// The queues and link state for one other site. "Our link" is the connection this site dialled.
-pub struct Route {
+pub struct PeerRoute {
     queues: [Queue; 6],
     dropped: AtomicU64,
     up: AtomicBool,
-    /// The site that relays our link; 0: none.
+    /// The site that relays our link, or 0 if it is direct.
     via: AtomicU8,
     losses: AtomicU64,
     snapshot_progress: AtomicU64,
-    /// Unix milliseconds.
+    /// When our link was last lost, in Unix milliseconds.
     lost_ms: AtomicU64,
     /// Connections of the other site that were accepted.
     accepted: AtomicU32,
@@ -144,7 +144,7 @@ pub struct Route {
 
 const NO_CLOCK: i64 = i64::MIN;
 
-impl Route {
+impl PeerRoute {
     fn new() -> Self {
         Self {
             queues: Traffic::ALL.map(Queue::new),
@@ -163,7 +163,7 @@ impl Route {
         &self.queues[traffic as usize - 1]
     }
 
-    /// Dropped when the link is down or behind. Consensus repeats it.
+    /// Queues a replica packet, or drops it if the link is down or behind. Raft sends it again.
     pub fn offer(&self, urgency: Urgency, packet: Vec<u8>) -> bool {
         let taken = self.is_up() && self.queue(urgency.into()).push(packet).is_ok();
         if !taken {
@@ -187,7 +187,7 @@ impl Route {
         self.snapshot_progress.load(Ordering::Relaxed)
     }
 
-    /// Offers a datagram of a relayed connection. Dropped unless the link is direct and has room.
+    /// Offers a datagram of a relayed connection. Dropped unless the link is direct and has space.
     pub fn offer_relayed(&self, packet: Vec<u8>) {
         if self.path() == Path::Direct {
             drop(self.queue(Traffic::Relay).push(packet));
@@ -208,30 +208,30 @@ impl Route {
     }
 
     /// Offers forwarded requests.
-    pub fn offer_forwards(&self, packet: Vec<u8>) -> Result<(), Refused> {
+    pub fn offer_forwards(&self, packet: Vec<u8>) -> Result<(), EnqueueError> {
         if !self.is_up() {
-            return Err(Refused::Down);
+            return Err(EnqueueError::Down);
         }
-        self.queue(Traffic::Forwards).push(packet).map_err(Refused::Full)
+        self.queue(Traffic::Forwards).push(packet).map_err(EnqueueError::Full)
     }
 
-    /// Offers answers, which travel on the other site's link. When that is lost, the other site
-    /// asks again elsewhere.
-    pub fn offer_answers(&self, packet: Vec<u8>) -> Result<(), Vec<u8>> {
-        self.queue(Traffic::Answers).push(packet)
+    /// Queues responses to forwarded requests. They travel on the peer's link, and if that is lost,
+    /// the peer retries elsewhere.
+    pub fn offer_responses(&self, packet: Vec<u8>) -> Result<(), Vec<u8>> {
+        self.queue(Traffic::Responses).push(packet)
     }
 
-    /// Waiting packets are stale when the link goes down, and are dropped.
+    /// Sets the link's state. When it goes down, the queued packets are stale and are dropped.
     pub fn set_up(&self, up: bool) {
         self.up.store(up, Ordering::Release);
         if !up {
-            // Another process may answer next.
+            // The next connection may reach another process.
             self.set_clock(NO_CLOCK);
             self.lost_ms.store(clock::now().wall_us / 1000, Ordering::Relaxed);
-            for traffic in Traffic::ALL.into_iter().filter(|it| *it != Traffic::Answers) {
+            for traffic in Traffic::ALL.into_iter().filter(|it| *it != Traffic::Responses) {
                 while self.queue(traffic).take().is_some() {}
             }
-            // Last: a reader of the new count knows that no earlier packet is left.
+            // This comes last, so a reader of the new count knows that no earlier packet is left.
             self.losses.fetch_add(1, Ordering::Release);
         }
     }
@@ -245,31 +245,30 @@ impl Route {
         self.clock_ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// `None`: the site has not announced its clock.
+    /// How far the peer's clock is ahead, or `None` if it has not announced its clock.
     pub fn clock_ahead_ms(&self) -> Option<i64> {
         let ahead_ms = self.clock_ahead_ms.load(Ordering::Relaxed);
         (ahead_ms != NO_CLOCK && self.is_up()).then_some(ahead_ms)
     }
 
-    /// Since when our link is down, Unix milliseconds. `None`: it is up, or it never was.
-    pub fn away_since_ms(&self) -> Option<u64> {
+    /// When our link went down, in Unix milliseconds. `None` if it is up or never was.
+    pub fn down_since_ms(&self) -> Option<u64> {
         let lost_ms = self.lost_ms.load(Ordering::Relaxed);
         (!self.is_up() && lost_ms > 0).then_some(lost_ms)
     }
 
     /// How often our link was lost. Each time, the requests that were forwarded on it get no
-    /// answer.
+    /// response.
     pub fn losses(&self) -> u64 {
         self.losses.load(Ordering::Acquire)
     }
 
-    /// Numbers a connection that the other site has dialled. Numbers count up while the process
-    /// lives, which tells older ones apart.
+    /// Returns an increasing ID for a connection that the peer has dialled.
     pub fn accept(&self) -> u32 {
         self.accepted.fetch_add(1, Ordering::Relaxed).wrapping_add(1)
     }
 
-    /// The number of the newest connection.
+    /// The ID of the newest connection that the peer has dialled.
     pub fn newest(&self) -> u32 {
         self.accepted.load(Ordering::Relaxed)
     }
@@ -281,14 +280,14 @@ impl Route {
 
 pub struct ClusterView {
     site: u8,
-    routes: PerSite<Route>,
+    routes: PerSite<PeerRoute>,
     /// Per shard: term and leading site.
     leaders: Vec<AtomicU64>,
     /// Per shard: until when this site may send to channels.
     leases: Vec<AtomicU64>,
     /// Per shard: how many requests to channels have left the lease gate.
-    passed: Vec<AtomicU64>,
-    /// Per shard: the term that this site is handing over, or has handed over; 0: none.
+    gate_exits: Vec<AtomicU64>,
+    /// Per shard: the term that this site is handing over, or has handed over, or 0.
     handed_over: Vec<AtomicU64>,
     forwarding: AtomicBool,
     level: AtomicU16,
@@ -308,13 +307,13 @@ impl ClusterView {
     /// `site` is 1-based.
     pub fn new(site: u8, sites: u8, shards: u16) -> Self {
         let routes = PerSite::default();
-        routes.grow(sites, Route::new);
+        routes.grow(sites, PeerRoute::new);
         Self {
             site,
             routes,
             leaders: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             leases: (0..shards).map(|_| AtomicU64::new(0)).collect(),
-            passed: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+            gate_exits: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             handed_over: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             forwarding: AtomicBool::new(false),
             level: AtomicU16::new(Level::FIRST.number()),
@@ -340,10 +339,10 @@ impl ClusterView {
 
     /// Adds the sites that a reload has appended.
     pub fn grow(&self, sites: u8) {
-        self.routes.grow(sites, Route::new);
+        self.routes.grow(sites, PeerRoute::new);
     }
 
-    pub fn route(&self, site: u8) -> Option<&Route> {
+    pub fn route(&self, site: u8) -> Option<&PeerRoute> {
         self.routes.get(site)
     }
 
@@ -351,33 +350,34 @@ impl ClusterView {
         (1..=self.sites()).filter(|site| *site != self.site)
     }
 
-    /// `site` 0: this replica knows no leader. Returns whether the value changed.
+    /// Sets a shard's leader, or 0 if none is known. Returns whether the value changed.
     pub fn publish_leader(&self, shard: u16, term: u64, site: u8) -> bool {
         let Some(slot) = self.leaders.get(usize::from(shard)) else { return false };
         let value = term << 8 | u64::from(site);
-        let news = slot.swap(value, Ordering::AcqRel) != value;
-        if news {
+        let changed = slot.swap(value, Ordering::AcqRel) != value;
+        if changed {
             self.changes.fetch_add(1, Ordering::AcqRel);
             self.leaders_changed.notify_waiters();
         }
-        news
+        changed
     }
 
-    /// Until when this site may send to channels for a shard, by the process's monotonic clock.
+    /// Sets until when this site may send to channels for a shard, by the process's monotonic
+    /// clock.
     pub fn publish_lease(&self, shard: u16, until_us: u64) {
         if let Some(slot) = self.leases.get(usize::from(shard)) {
             slot.store(until_us, Ordering::Release);
         }
     }
 
-    /// Whether this site may send to channels for a shard. Ask at the last moment: the process may
-    /// have been stopped since the worker let the request go.
+    /// Whether this site may send to channels for a shard. Check just before sending: the process
+    /// may have been stopped since the worker released the request.
     pub fn may_send(&self, shard: u16, now_us: u64) -> bool {
         let slot = self.leases.get(usize::from(shard));
         slot.is_some_and(|slot| now_us < slot.load(Ordering::Acquire))
     }
 
-    /// Sets the term whose requests this site has listed for a planned successor; 0: none.
+    /// Sets the term whose requests this site has listed for a planned successor, or 0 for none.
     pub fn publish_handover(&self, shard: u16, term: u64) {
         if let Some(slot) = self.handed_over.get(usize::from(shard)) {
             slot.store(term, Ordering::Release);
@@ -389,15 +389,15 @@ impl ClusterView {
         slot.is_some_and(|slot| slot.load(Ordering::Acquire) == term)
     }
 
-    /// A request has left the lease gate, whether or not it was sent. Only one thread may call this.
-    pub fn count_passed(&self, shard: u16) {
-        if let Some(count) = self.passed.get(usize::from(shard)) {
+    /// Counts a request that left the lease gate, sent or not. Only one thread may call this.
+    pub fn count_gate_exit(&self, shard: u16) {
+        if let Some(count) = self.gate_exits.get(usize::from(shard)) {
             count.store(count.load(Ordering::Relaxed) + 1, Ordering::Release);
         }
     }
 
-    pub fn passed(&self, shard: u16) -> u64 {
-        self.passed.get(usize::from(shard)).map_or(0, |count| count.load(Ordering::Acquire))
+    pub fn gate_exits(&self, shard: u16) -> u64 {
+        self.gate_exits.get(usize::from(shard)).map_or(0, |count| count.load(Ordering::Acquire))
     }
 
     pub fn publish_forwarding(&self, is_forwarding: bool) {
@@ -409,7 +409,7 @@ impl ClusterView {
     /// Whether another site may be waiting for responses that providers will send to this one.
     pub fn is_forwarding(&self) -> bool {
         self.forwarding.load(Ordering::Acquire)
-            && self.others().filter_map(|site| self.route(site)).any(Route::is_up)
+            && self.others().filter_map(|site| self.route(site)).any(PeerRoute::is_up)
     }
 
     pub fn publish_reach(&self, table: Table) {
@@ -433,7 +433,7 @@ impl ClusterView {
         Level::known(self.level.load(Ordering::Relaxed)).unwrap_or(Level::FIRST)
     }
 
-    /// The cluster has reached a format level at which the sites' timeouts may differ.
+    /// Records that the cluster has reached a format level at which the sites' timeouts may differ.
     pub fn allow_mixed_timing(&self) {
         if !self.allows_mixed_timing() {
             self.mixed_timing.store(true, Ordering::Relaxed);
@@ -477,7 +477,7 @@ impl ClusterView {
         self.cut_off.load(Ordering::Acquire)
     }
 
-    /// They get such reports with the leader notices.
+    /// Gateways receive these reports together with changes of leader.
     fn notify_gateways(&self) {
         self.changes.fetch_add(1, Ordering::AcqRel);
         self.leaders_changed.notify_waiters();
@@ -500,21 +500,21 @@ impl ClusterView {
         self.leaders.len()
     }
 
-    /// Term, and the site that leads in it; 0: none is known.
+    /// A shard's term and its leader in that term, or 0 if none is known.
     pub fn leader_of(&self, shard: u16) -> (u64, u8) {
         let slot = self.leaders.get(usize::from(shard));
         let value = slot.map_or(0, |slot| slot.load(Ordering::Acquire));
         (value >> 8, value as u8)
     }
 
-    /// 0: none is known.
+    /// A shard's leader, or 0 if none is known.
     pub fn leader(&self, shard: u16) -> u8 {
         let slot = self.leaders.get(usize::from(shard));
         slot.map_or(0, |slot| slot.load(Ordering::Acquire) as u8)
     }
 
-    /// The process of a site seems to have ended. The hint may start an election sooner, while the
-    /// old leader's lease runs out.
+    /// Reports that a site's process seems to have ended. The hint may start an election sooner,
+    /// while the old leader's lease runs out.
     pub fn report_gone(&self, site: u8) {
         if (1..=self.sites()).contains(&site) && site != self.site {
             self.gone.fetch_or(1 << site, Ordering::AcqRel);
@@ -539,7 +539,7 @@ mod tests {
         let cluster_view = ClusterView::new(1, 3, 12);
         let route = cluster_view.route(2).unwrap();
         assert!(!route.offer(Urgency::Urgent, vec![1]), "down");
-        assert_eq!(route.offer_forwards(vec![1]), Err(Refused::Down));
+        assert_eq!(route.offer_forwards(vec![1]), Err(EnqueueError::Down));
         route.set_up(true);
         assert!(route.offer(Urgency::Bulk, vec![0; BULK_BYTES_MAX]));
         assert!(!route.offer(Urgency::Bulk, vec![0]), "bytes are bounded");
@@ -557,16 +557,16 @@ mod tests {
         assert!(!route.offer(Urgency::Urgent, long), "no packet that the other side refuses");
         assert_eq!(route.dropped(), 4);
         assert_eq!(route.offer_forwards(vec![1]), Ok(()));
-        assert_eq!((route.losses(), route.offer_answers(vec![2])), (0, Ok(())));
+        assert_eq!((route.losses(), route.offer_responses(vec![2])), (0, Ok(())));
         route.set_up(false);
         assert_eq!(route.losses(), 1);
         assert!(route.queue(Traffic::Forwards).take().is_none());
-        assert!(route.queue(Traffic::Answers).take().is_some(), "those are the other link's");
+        assert!(route.queue(Traffic::Responses).take().is_some(), "those are the other link's");
         assert!(route.queue(Traffic::Urgent).take().is_none(), "what waited is stale");
     }
 
     #[test]
-    fn sites_are_known_by_number() {
+    fn sites_are_looked_up_by_id() {
         let cluster_view = ClusterView::new(2, 3, 12);
         assert_eq!(cluster_view.others().collect::<Vec<_>>(), [1, 3]);
         assert!(cluster_view.route(0).is_none() && cluster_view.route(4).is_none());

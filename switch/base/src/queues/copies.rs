@@ -1,8 +1,8 @@
 //! Decides whether the response to one copy of a request is true of all its copies.
 //!
-//! A forwarding site sends a copy to each leader in turn. A rejection tells the caller that no money
-//! moved, so it is passed on only if no other copy has executed or still can. Otherwise the site
-//! retries, and finally reports an unknown outcome. The simulation uses these rules too.
+//! A forwarding site sends a copy to each leader in turn. A rejection assures the caller that no
+//! money moved, so it is passed on only if no other copy has executed or still can. Otherwise the
+//! site retries, and finally reports an unknown outcome. The simulation uses these rules too.
 
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::kind;
@@ -16,14 +16,14 @@ pub struct Copies {
     sent: u32,
     /// The leader's term when the newest copy was sent.
     term: u64,
-    /// The newest copy can execute only in that term.
+    /// Whether the newest copy can execute only in `term`.
     is_fenced: bool,
     /// The last term in which an abandoned copy can execute.
     live_until: Option<u64>,
 }
 
 impl Copies {
-    /// Records a copy for the leader of `term`. Returns the term that it carries; 0: none.
+    /// Records a copy for the leader of `term`. Returns the term that it carries, or 0.
     pub fn send(&mut self, term: u64, level: Level) -> u64 {
         self.sent = self.sent.saturating_add(1);
         (self.term, self.is_fenced) = (term, level.fences_forwards());
@@ -73,7 +73,7 @@ mod tests {
     use crate::engine::input::Waiter;
     use crate::engine::output::Reply;
 
-    fn ends(copies: Copies, kind: u8, code: Code, state: OrderState) -> bool {
+    fn concludes(copies: Copies, kind: u8, code: Code, state: OrderState) -> bool {
         let mut body = Reply::rejection(Waiter { kind, ..Waiter::default() }, code, 0).body;
         if let Fields::Order(fields) = &mut body.fields {
             fields.state = state;
@@ -89,13 +89,13 @@ mod tests {
         two.send(2, Level::FIRST);
         for &code in Code::ALL {
             let leads = !matches!(code, Code::NotLeader | Code::NoLeader);
-            let momentary = matches!(code.wire(), 400..=599) || code == Code::Internal;
+            let transient = matches!(code.wire(), 400..=599) || code == Code::Internal;
             for kind in [kind::PAY, kind::REFUND, kind::CLOSE, kind::REVERSE] {
-                assert_eq!(ends(one, kind, code, nothing), leads, "{code:?}");
-                assert_eq!(ends(two, kind, code, nothing), leads && !momentary, "{code:?}");
+                assert_eq!(concludes(one, kind, code, nothing), leads, "{code:?}");
+                assert_eq!(concludes(two, kind, code, nothing), leads && !transient, "{code:?}");
             }
-            assert_eq!(ends(two, kind::QUERY, code, nothing), leads, "{code:?}");
-            assert_eq!(ends(two, kind::PAY, code, OrderState::Processing), leads, "{code:?}");
+            assert_eq!(concludes(two, kind::QUERY, code, nothing), leads, "{code:?}");
+            assert_eq!(concludes(two, kind::PAY, code, OrderState::Processing), leads, "{code:?}");
         }
     }
 
@@ -113,10 +113,10 @@ mod tests {
                 (kind::REFUND, Code::RefundExceedsPaid, OrderState::None),
                 (kind::REVERSE, Code::RateLimited, OrderState::Paid),
             ] {
-                assert_eq!(ends(copies, kind, code, state), is_final, "{code:?}");
-                assert!(ends(copies, kind, Code::Ok, state));
+                assert_eq!(concludes(copies, kind, code, state), is_final, "{code:?}");
+                assert!(concludes(copies, kind, Code::Ok, state));
             }
-            assert!(ends(copies, kind::PAY, Code::IdempotencyConflict, OrderState::None));
+            assert!(concludes(copies, kind::PAY, Code::IdempotencyConflict, OrderState::None));
         }
     }
 }

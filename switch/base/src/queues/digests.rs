@@ -1,4 +1,4 @@
-//! The hashes that the engine needs of a pay request, computed alone or in a batch.
+//! The hashes of a pay request that the engine needs, computed alone or in a batch.
 
 use hashing::{Batch, Digest, Message, Sha256};
 use protocol::channel::{order_digest, order_digest_input};
@@ -38,7 +38,7 @@ impl PendingDigests {
         }
     }
 
-    /// Call it after the batch has run.
+    /// Returns the digests. The batch must have run.
     pub fn read(&self, batch: &Batch) -> PayDigests {
         let [order, fingerprint] = [self.order, self.fingerprint].map(|it| head(batch.digest(it)));
         let [payer, device] = self.texts.map(|text| short(text.map(|it| batch.digest(it))));

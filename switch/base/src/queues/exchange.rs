@@ -1,5 +1,5 @@
-//! The queues between the network thread and a worker: bounded, of whole batches that are reused.
-//! Only a worker that sleeps is woken.
+//! The bounded queues between the network thread and a worker. They carry whole batches, which are
+//! reused. The worker is woken only if it sleeps.
 
 mod sleeper;
 
@@ -22,26 +22,26 @@ use protocol::message::Event;
 
 /// Something for the worker to do.
 pub enum Item {
-    /// Its content lies in the batch's arena.
+    /// A pay request, with the range of its content in the batch's arena.
     Pay(PayInput<'static>, Range<u32>),
     /// Any other input of the engine.
     Input(Input<'static>),
-    /// What the link of this channel has learnt about its capacity.
-    Link(u16, crate::engine::capacity::LinkReport),
+    /// What a channel's link has learnt about the provider's capacity.
+    LinkReport(u16, crate::engine::capacity::LinkReport),
     /// The reloaded `charges_per_second` of the channels that have one.
     Rates(Vec<(u16, u32)>),
-    /// Leadership transfer: ticket of the answer, and site.
+    /// A leadership transfer: the ticket that identifies its response, and the target site.
     Transfer(u64, u16),
     /// A response that waits in the worker for proof that its shard still leads.
     Held(Reply),
-    /// Ticket of the answer, and operator.
+    /// A request to raise the format level: the response's ticket, and the operator.
     RaiseLevel(u64, ShortText),
-    /// A command to the replica, which answers by itself; taken once.
-    Reach(std::cell::Cell<Option<Reach>>),
+    /// A closure that runs on the replica and sends its own response; taken once.
+    WithReplica(std::cell::Cell<Option<ReplicaFn>>),
     /// A closure that reads the engine for the admin API; taken once.
-    Inspect(std::cell::Cell<Option<Look>>),
-    /// The same, with this payment in memory. It is dropped when the payment cannot be read.
-    InspectPayment(HistoryKey, std::cell::Cell<Option<Look>>),
+    Inspect(std::cell::Cell<Option<InspectFn>>),
+    /// Like `Inspect`, once this payment is in memory. Dropped if the payment cannot be read.
+    InspectPayment(HistoryKey, std::cell::Cell<Option<InspectFn>>),
 }
 
 impl Item {
@@ -62,23 +62,23 @@ impl Item {
     }
 }
 
-pub type Look = Box<dyn FnOnce(&Engine) + std::marker::Send>;
+pub type InspectFn = Box<dyn FnOnce(&Engine) + std::marker::Send>;
 
-pub type Reach = Box<dyn FnOnce(&mut Replica) + std::marker::Send>;
+pub type ReplicaFn = Box<dyn FnOnce(&mut Replica) + std::marker::Send>;
 
 /// Items of one turn of the network thread.
 #[derive(Default)]
 pub struct Batch {
-    /// When its first item came.
+    /// When the first item was added.
     pub opened_us: u64,
     pub items: Vec<(u16, Item)>,
-    /// Contents of the pays.
+    /// The contents of the pay requests.
     pub arena: Vec<u8>,
 }
 
 impl Batch {
-    /// Its items without the answers of channels. The limit on load allows for a payment's outcome
-    /// when it counts the payment.
+    /// The number of items, without providers' responses: the load limit already accounts for a
+    /// payment's outcome when it counts the payment.
     fn load(&self) -> u64 {
         self.items
             .iter()
@@ -86,7 +86,7 @@ impl Batch {
             .count() as u64
     }
 
-    /// Empties it and keeps its memory.
+    /// Empties the batch and keeps its memory.
     pub fn clear(&mut self) {
         self.items.clear();
         self.arena.clear();
@@ -96,7 +96,7 @@ impl Batch {
 /// Results of one turn of the worker.
 #[derive(Default)]
 pub struct OutBatch {
-    /// When it was handed over.
+    /// When the batch was passed to the network thread.
     pub ready_us: u64,
     pub replies: Vec<Reply>,
     pub sends: Vec<Send>,
@@ -105,7 +105,7 @@ pub struct OutBatch {
     pub admin: Vec<(u64, AdminResult)>,
     /// Shards that this site has come to lead, and the terms. This batch or an earlier one holds
     /// all their merchants that were committed before.
-    pub led: Vec<(u16, u64)>,
+    pub newly_led: Vec<(u16, u64)>,
 }
 
 impl OutBatch {
@@ -115,23 +115,23 @@ impl OutBatch {
             && self.events.is_empty()
             && self.merchants.is_empty()
             && self.admin.is_empty()
-            && self.led.is_empty()
+            && self.newly_led.is_empty()
     }
 
-    /// Empties it and keeps its memory.
+    /// Empties the batch and keeps its memory.
     pub fn clear(&mut self) {
         self.replies.clear();
         self.sends.clear();
         self.events.clear();
         self.merchants.clear();
         self.admin.clear();
-        self.led.clear();
+        self.newly_led.clear();
     }
 }
 
 /// Replica messages from another site.
 pub struct Packet {
-    /// As its certificate says.
+    /// The sender's site ID, according to its certificate.
     pub from: u8,
     pub bytes: Bytes,
 }
@@ -143,10 +143,10 @@ const PACKETS_BYTES_MAX: usize = 64 << 20;
 /// Events that wake the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum Listen {
+pub enum WakeOn {
     /// The worker looks at the queues when it wakes by itself.
     Nothing,
-    /// Packets of other sites, which wait for its answer.
+    /// Packets from other sites, which wait for the worker's response.
     Packets,
     All,
 }
@@ -158,8 +158,8 @@ pub struct Exchange {
     packets_bytes: AtomicUsize,
     outbox: ArrayQueue<Box<OutBatch>>,
     outbox_pool: ArrayQueue<Box<OutBatch>>,
-    /// A [`Listen`]; other than `Nothing` only while the worker sleeps.
-    listens: AtomicU8,
+    /// A [`WakeOn`]; other than `Nothing` only while the worker sleeps.
+    wake_on: AtomicU8,
     notify: Notify,
     /// Set once the worker has a [`Sleeper`]. On its own thread, this wake-up is no system call.
     packet_wake: OnceLock<tokio::sync::Notify>,
@@ -168,8 +168,8 @@ pub struct Exchange {
     items: AtomicU64,
     /// Payments whose first record is not durable yet.
     pub begun: AtomicU64,
-    /// How many of these and of the waiting items there may be.
-    pub room: AtomicU64,
+    /// The limit on the sum of `begun` and the queued items.
+    pub load_max: AtomicU64,
 }
 
 impl Exchange {
@@ -182,13 +182,13 @@ impl Exchange {
             packets_bytes: AtomicUsize::new(0),
             outbox: ArrayQueue::new(batches),
             outbox_pool: ArrayQueue::new(batches),
-            listens: AtomicU8::new(Listen::Nothing as u8),
+            wake_on: AtomicU8::new(WakeOn::Nothing as u8),
             notify,
             packet_wake: OnceLock::new(),
             net_wake,
             items: AtomicU64::new(0),
             begun: AtomicU64::new(0),
-            room: AtomicU64::new(u64::MAX),
+            load_max: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -196,7 +196,7 @@ impl Exchange {
         self.inbox_pool.pop().unwrap_or_default()
     }
 
-    /// Hands a batch to the worker, or gives it back when the queue is full.
+    /// Hands a batch to the worker, or returns it when the queue is full.
     pub fn push(&self, batch: Box<Batch>) -> Result<(), Box<Batch>> {
         // Counted first, so that the worker never subtracts items before they were added.
         let items = batch.load();
@@ -205,11 +205,11 @@ impl Exchange {
             self.items.fetch_sub(items, Ordering::Relaxed);
             return Err(batch);
         }
-        self.nudge(Listen::All);
+        self.wake_for(WakeOn::All);
         Ok(())
     }
 
-    /// Hands a packet to the worker, or gives it back when the worker is behind.
+    /// Hands a packet to the worker, or returns it when the worker is behind.
     pub fn push_packet(&self, packet: Packet) -> Result<(), Packet> {
         let bytes = packet.bytes.len();
         if self.packets_bytes.load(Ordering::Relaxed) + bytes > PACKETS_BYTES_MAX {
@@ -223,7 +223,7 @@ impl Exchange {
         }
         match self.packet_wake.get() {
             Some(wake) => wake.notify_one(),
-            None => self.nudge(Listen::Packets),
+            None => self.wake_for(WakeOn::Packets),
         }
         Ok(())
     }
@@ -234,13 +234,13 @@ impl Exchange {
         Some(packet)
     }
 
-    /// Wakes the worker if it sleeps with a listen level of at least `least`.
-    fn nudge(&self, least: Listen) {
+    /// Wakes the worker if it sleeps with a [`WakeOn`] level of at least `level`.
+    fn wake_for(&self, level: WakeOn) {
         // Pairs with the fence in `park`: the worker sees the new item, or this thread sees that it
         // sleeps.
         fence(Ordering::SeqCst);
-        if self.listens.load(Ordering::Relaxed) >= least as u8 {
-            self.listens.store(Listen::Nothing as u8, Ordering::Relaxed);
+        if self.wake_on.load(Ordering::Relaxed) >= level as u8 {
+            self.wake_on.store(WakeOn::Nothing as u8, Ordering::Relaxed);
             self.notify.wake();
         }
     }
@@ -267,25 +267,24 @@ impl Exchange {
         drop(self.inbox_pool.push(batch));
     }
 
-    /// Sleeps until something comes that the worker listens to, the log reports, or the time-out
-    /// ends.
-    pub fn park(&self, timeout_us: u64, listen: Listen) {
-        if self.falls_asleep(listen) {
+    /// Sleeps until input for `wake_on` arrives, the log reports, or the time-out expires.
+    pub fn park(&self, timeout_us: u64, wake_on: WakeOn) {
+        if self.prepare_sleep(wake_on) {
             self.notify.wait(timeout_us);
-            self.listens.store(Listen::Nothing as u8, Ordering::Relaxed);
+            self.wake_on.store(WakeOn::Nothing as u8, Ordering::Relaxed);
         }
     }
 
-    /// `false`: input is already waiting.
-    fn falls_asleep(&self, listen: Listen) -> bool {
-        if listen == Listen::Nothing {
+    /// Announces the worker's sleep. Returns `false` if input is already waiting.
+    fn prepare_sleep(&self, wake_on: WakeOn) -> bool {
+        if wake_on == WakeOn::Nothing {
             return true;
         }
-        self.listens.store(listen as u8, Ordering::Relaxed);
+        self.wake_on.store(wake_on as u8, Ordering::Relaxed);
         fence(Ordering::SeqCst);
-        let batches = listen == Listen::All && !self.inbox.is_empty();
+        let batches = wake_on == WakeOn::All && !self.inbox.is_empty();
         if batches || !self.packets.is_empty() {
-            self.listens.store(Listen::Nothing as u8, Ordering::Relaxed);
+            self.wake_on.store(WakeOn::Nothing as u8, Ordering::Relaxed);
             return false;
         }
         true
@@ -295,7 +294,7 @@ impl Exchange {
         self.outbox_pool.pop().unwrap_or_default()
     }
 
-    /// Hands results to the network thread, or gives them back to be offered again.
+    /// Hands results to the network thread, or returns them if its queue is full.
     pub fn push_out(&self, out: Box<OutBatch>) -> Result<(), Box<OutBatch>> {
         self.outbox.push(out)?;
         self.net_wake.notify_one();
@@ -311,7 +310,7 @@ impl Exchange {
         drop(self.outbox_pool.push(out));
     }
 
-    /// Wakes the worker regardless of its listen level.
+    /// Wakes the worker unconditionally.
     pub fn wake(&self) {
         self.notify.wake();
     }
@@ -329,11 +328,11 @@ mod tests {
             Exchange::new(4, Notify::new().unwrap(), net_wake)
         };
         let packet = || Packet { from: 2, bytes: Bytes::from_static(b"x") };
-        // Whether an item that comes before or during its sleep wakes it.
-        for (listen, for_batch, for_packet) in [
-            (Listen::Nothing, false, false),
-            (Listen::Packets, false, true),
-            (Listen::All, true, true),
+        // Each row shows whether an item that arrives before or during the sleep wakes the worker.
+        for (wake_on, for_batch, for_packet) in [
+            (WakeOn::Nothing, false, false),
+            (WakeOn::Packets, false, true),
+            (WakeOn::All, true, true),
         ] {
             for (is_packet, wakes) in [(false, for_batch), (true, for_packet)] {
                 let hand_in = |exchange: &Exchange| match is_packet {
@@ -342,18 +341,18 @@ mod tests {
                 };
                 let before = exchange();
                 hand_in(&before);
-                assert_eq!(before.falls_asleep(listen), !wakes, "{listen:?} {is_packet}");
+                assert_eq!(before.prepare_sleep(wake_on), !wakes, "{wake_on:?} {is_packet}");
                 let during = exchange();
-                assert!(during.falls_asleep(listen));
+                assert!(during.prepare_sleep(wake_on));
                 hand_in(&during);
-                let left = if wakes { Listen::Nothing } else { listen };
-                assert_eq!(during.listens.load(Ordering::Relaxed), left as u8, "{listen:?}");
+                let left = if wakes { WakeOn::Nothing } else { wake_on };
+                assert_eq!(during.wake_on.load(Ordering::Relaxed), left as u8, "{wake_on:?}");
             }
         }
     }
 
     #[test]
-    fn answers_of_channels_take_no_room_from_new_payments() {
+    fn provider_responses_do_not_count_as_load() {
         let exchange = Exchange::new(4, Notify::new().unwrap(), Arc::default());
         let charge = OperationId {
             shard: 0,

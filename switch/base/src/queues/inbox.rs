@@ -1,6 +1,6 @@
 //! The network thread's end of the queue to the worker.
 //!
-//! Streams and links add to one open batch. It leaves once all ready streams had their turn, so
+//! Streams and links add to one open batch. It is sent once all ready streams had their turn, so
 //! that a busy site passes few large batches.
 
 use std::cell::{Cell, RefCell};
@@ -14,15 +14,15 @@ use crate::clock;
 use crate::engine::input::PayInput;
 use crate::queues::exchange::{Batch, Exchange, Item};
 
-/// Items of an open batch before new requests are shed.
+/// The size of the open batch at which new requests are shed.
 pub const ITEMS_MAX: usize = 4_096;
 /// Pause before a full queue is tried again.
-const AGAIN: Duration = Duration::from_millis(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 pub struct Inbox {
     exchange: Arc<Exchange>,
     open: RefCell<Box<Batch>>,
-    /// The queue had no room for the last batch.
+    /// Whether the worker's queue was full for the last batch.
     stuck: Cell<bool>,
     filled: Notify,
 }
@@ -62,14 +62,14 @@ impl Inbox {
         self.stuck.get() || self.holds(ITEMS_MAX)
     }
 
-    /// Whether the batch should leave before whole packets of requests are added. One packet fills
-    /// three quarters of a batch.
+    /// Whether the batch should be sent before whole packets of requests are added. One packet
+    /// fills three quarters of a batch.
     pub fn is_filling(&self) -> bool {
         self.holds(ITEMS_MAX / 8)
     }
 
-    /// Whether the batch is half full: items that cannot be refused may fill it so far.
-    pub fn is_crowded(&self) -> bool {
+    /// Whether the batch is half full, which is the limit for items that cannot be rejected.
+    pub fn is_half_full(&self) -> bool {
         self.holds(ITEMS_MAX / 2)
     }
 
@@ -83,12 +83,12 @@ impl Inbox {
             self.filled.notified().await;
             // While the worker is behind, requests are shed and evidence waits in the batch.
             while !self.flush() {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
 
-    /// `false`: the worker's queue is full.
+    /// Sends the open batch to the worker. Returns `false` if the worker's queue is full.
     fn flush(&self) -> bool {
         if self.open.borrow().items.is_empty() {
             self.stuck.set(false);

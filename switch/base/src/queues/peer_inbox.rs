@@ -1,5 +1,5 @@
-//! The queue from the peer thread to the network thread: forwarded requests, answers, and ended
-//! links. While it is full the peer thread reads no link.
+//! The queue from the peer thread to the network thread: forwarded requests, responses, and closed
+//! connections. While it is full the peer thread stops reading.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ pub enum Arrival {
     /// Requests for this site to execute.
     Forwards {
         from: u8,
-        /// The sender's connection. Answers for an earlier connection are useless.
+        /// The ID of the sender's connection. Responses for an earlier connection are useless.
         link: u32,
         packet: Bytes,
     },
-    /// Answers to requests of this site.
-    Answers { from: u8, packet: Bytes },
-    /// A site's connection ended, so its requests need no answers.
+    /// Responses to requests of this site.
+    Responses { from: u8, packet: Bytes },
+    /// A site's connection ended, so its requests need no responses.
     Closed { from: u8, link: u32 },
 }
 
@@ -33,7 +33,7 @@ impl PeerInbox {
         Self { arrivals: ArrayQueue::new(ARRIVALS_MAX), net_wake }
     }
 
-    /// Gives the arrival back when there is no room.
+    /// Queues an arrival, or returns it if the queue is full.
     pub fn push(&self, arrival: Arrival) -> Result<(), Arrival> {
         self.arrivals.push(arrival)?;
         self.wake();
@@ -44,7 +44,7 @@ impl PeerInbox {
         self.arrivals.pop()
     }
 
-    /// Lets the network thread look at the routes.
+    /// Wakes the network thread, so that it checks the routes to peers.
     pub fn wake(&self) {
         self.net_wake.notify_one();
     }

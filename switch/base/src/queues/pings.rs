@@ -1,6 +1,6 @@
-//! The worker's requests for pings on the liveness connections. Sets of sites have a bit each.
+//! The worker's requests for pings on peers' liveness connections, as bit sets of site IDs.
 //!
-//! The threads at their ends do no other work, so a ping returns promptly from a busy site, but not
+//! The threads at both ends do no other work, so a ping returns promptly from a busy site, but not
 //! from one that is frozen or cut off. Its round trip is the peer's `probe_us`.
 
 use std::sync::atomic::{AtomicU64, Ordering};

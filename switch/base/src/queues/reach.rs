@@ -1,4 +1,5 @@
-//! The table of who reaches whom. Each site measures its own row and sends it to the others.
+//! The reachability table: which sites and channels each site reaches. Each site measures its own
+//! row and sends it to the others.
 //!
 //! Leader placement, the choice of a relay and the operators' diagnosis all read this table. It is
 //! only advice: a wrong or stale row can cost availability, but never money.
@@ -9,19 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use crate::metrics::reach::LinkFault;
 
-/// How a site's connection to another one runs.
+/// The path of a site's connection to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Path {
     #[default]
     Down,
     Direct,
-    /// Relayed by this site.
+    /// Relayed by the site with this ID.
     Via(u8),
 }
 
-/// A site's link to another one.
+/// The state of a site's connection to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Link {
+pub struct PeerReach {
     pub path: Path,
     pub fault: Option<LinkFault>,
 }
@@ -29,8 +30,8 @@ pub struct Link {
 /// What one site reaches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Row {
-    /// By site - 1.
-    pub links: Vec<Link>,
+    /// The connections to peers, indexed by site ID - 1.
+    pub links: Vec<PeerReach>,
     /// The routed channels that it cannot reach, ascending. Listing these, and not the others,
     /// keeps sites equal while a new channel or route is rolled out.
     pub unreachable: Vec<u16>,
@@ -45,7 +46,7 @@ pub struct Row {
 /// What a site would fail to serve as a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// It hears from a voter that reports no health. Other sites may not hear from that voter.
+    /// Whether the site is in contact with a voter that reports no health. Others may not be.
     pub sees_older_voter: bool,
     /// The shards with an account for which it has no confirmed keys.
     pub shards_without_keys: BTreeSet<u16>,
@@ -62,17 +63,17 @@ impl Health {
 }
 
 impl Row {
-    pub fn link(&self, site: u8) -> Link {
+    pub fn link(&self, site: u8) -> PeerReach {
         self.links.get(usize::from(site).wrapping_sub(1)).copied().unwrap_or_default()
     }
 
-    /// Whether it reaches every channel that `other` reaches.
+    /// Whether this row's site reaches every channel that `other` reaches.
     pub fn covers(&self, other: &Self) -> bool {
         self.unreachable.iter().all(|channel| other.unreachable.binary_search(channel).is_ok())
     }
 }
 
-/// The current rows, by site - 1. A site that has not reported recently has none.
+/// The current rows, indexed by site ID - 1. A site that has not reported recently has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table(pub Vec<Option<Row>>);
 
@@ -117,7 +118,7 @@ mod tests {
     #[test]
     fn a_relay_needs_direct_links_to_both_ends() {
         let row = |paths: [Path; 5]| {
-            let links = paths.map(|path| Link { path, fault: None }).into();
+            let links = paths.map(|path| PeerReach { path, fault: None }).into();
             Some(Row { links, ..Row::default() })
         };
         let mut table = Table(vec![

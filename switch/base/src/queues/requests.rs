@@ -27,19 +27,19 @@ use crate::queues::digests::PayDigests;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 
-/// How a request reaches the engine.
-pub struct Delivery {
+/// Where a request came from, and how long it may wait.
+pub struct RequestContext {
     pub waiter: Waiter,
     pub gateway: u16,
-    /// How long its gateway still waits; 0: the engine's bound.
+    /// How long the gateway still waits, or 0 for the engine's own limit.
     pub wait_us: u64,
     /// A second signature was verified.
-    pub second: bool,
+    pub second_signed: bool,
     /// See [`Origin::term`].
     pub term: u64,
 }
 
-impl Delivery {
+impl RequestContext {
     fn origin(&self, mch_id: MchId) -> Origin {
         let Self { waiter, gateway, wait_us, term, .. } = *self;
         Origin { waiter, mch_id, gateway, wait_us, term, checkout: None }
@@ -80,40 +80,40 @@ impl Requests {
         mch_id.shard(self.shards)
     }
 
-    /// Gives the worker an authorised request, unless its body cannot be read or `admit` refuses
+    /// Gives the worker an authorised request, unless its body cannot be read or `admit` rejects
     /// its shard and merchant.
     pub fn deliver(
         &self,
-        to: &Delivery,
+        cx: &RequestContext,
         body: &[u8],
         admit: impl FnOnce(u16, &MchId) -> Result<(), Code>,
     ) -> Result<(), Code> {
         let admitted = |mch_id: &MchId, order: Option<&OrderRef>| {
             let shard = self.shard(mch_id);
-            order.map_or(Ok(()), |order| belongs(order, shard))?;
+            order.map_or(Ok(()), |order| check_shard(order, shard))?;
             admit(shard, mch_id).map(|()| shard)
         };
-        match to.waiter.kind {
+        match cx.waiter.kind {
             kind::PAY | kind::AUTHORISE | kind::LINK => {
                 let (pay, parts) = Pay::decode_with_parts(body).map_err(|error| error.code())?;
-                self.pay(admitted(&pay.mch_id, None)?, (&pay, parts), PayDigests::of(&pay), to);
+                self.pay(admitted(&pay.mch_id, None)?, (&pay, parts), PayDigests::of(&pay), cx);
             }
             kind::QUERY | kind::CLOSE | kind::REVERSE => {
                 let (request, parts) =
                     OrderRequest::decode_with_parts(body).map_err(|error| error.code())?;
-                self.order(admitted(&request.mch_id, Some(&request.order))?, (&request, parts), to);
+                self.order(admitted(&request.mch_id, Some(&request.order))?, (&request, parts), cx);
             }
             kind::CAPTURE => {
                 let capture = Capture::decode(body).map_err(|error| error.code())?;
-                self.capture(admitted(&capture.mch_id, Some(&capture.order))?, &capture, to);
+                self.capture(admitted(&capture.mch_id, Some(&capture.order))?, &capture, cx);
             }
             kind::REFUND => {
                 let refund = Refund::decode(body).map_err(|error| error.code())?;
-                self.refund(admitted(&refund.mch_id, Some(&refund.order))?, &refund, to);
+                self.refund(admitted(&refund.mch_id, Some(&refund.order))?, &refund, cx);
             }
             kind::SHARE => {
                 let (share, _) = Share::decode_with_parts(body).map_err(|error| error.code())?;
-                self.share(admitted(&share.mch_id, Some(&share.order))?, &share, to);
+                self.share(admitted(&share.mch_id, Some(&share.order))?, &share, cx);
             }
             kind::QUERY_REFUND | kind::QUERY_SHARE => {
                 let (query, parts) =
@@ -121,7 +121,7 @@ impl Requests {
                 self.query_refund(
                     admitted(&query.mch_id, Some(&query.order))?,
                     (&query, parts),
-                    to,
+                    cx,
                 );
             }
             _ => return Err(Code::UnknownKind),
@@ -134,7 +134,7 @@ impl Requests {
         shard: u16,
         (pay, parts): (&Pay<'_>, Parts<'_>),
         digests: PayDigests,
-        to: &Delivery,
+        cx: &RequestContext,
     ) {
         let checkout = Checkout::of(parts);
         let count = &self.metrics.card_like_tokens;
@@ -143,7 +143,7 @@ impl Requests {
         content.clear();
         encode_content(pay, content);
         let input = PayInput {
-            origin: Origin { checkout, ..to.origin(pay.mch_id) },
+            origin: Origin { checkout, ..cx.origin(pay.mch_id) },
             out_trade_no: pay.out_trade_no,
             digest: digests.order,
             fingerprint: digests.fingerprint,
@@ -157,12 +157,12 @@ impl Requests {
             device_hash: digests.device,
             notify: !pay.notify.is_empty(),
             flags: PayFlags::of_tags(pay.tags)
-                | match to.waiter.kind {
+                | match cx.waiter.kind {
                     kind::AUTHORISE => PayFlags::AUTHORISE,
                     kind::LINK => PayFlags::MARKER,
                     _ => PayFlags::of_checkout(checkout),
                 },
-            second_signature: to.second,
+            second_signature: cx.second_signed,
             signed_ms: signed_ms(&pay.auth),
             forbidden_token,
             forbidden_tags: !self.card_like_texts && has_card_in_tags(pay),
@@ -175,10 +175,10 @@ impl Requests {
         &self,
         shard: u16,
         (request, parts): (&OrderRequest<'_>, Parts<'_>),
-        to: &Delivery,
+        cx: &RequestContext,
     ) {
         let input = OrderInput {
-            origin: Origin { checkout: Checkout::of(parts), ..to.origin(request.mch_id) },
+            origin: Origin { checkout: Checkout::of(parts), ..cx.origin(request.mch_id) },
             order: request.order,
             digest: digest(&request.mch_id, &request.order),
             refresh: request.refresh,
@@ -188,7 +188,7 @@ impl Requests {
             signed_ms: signed_ms(&request.auth),
             blocks_order: parts.find(part::BLOCK_ORDER).is_some(),
         };
-        let item = match to.waiter.kind {
+        let item = match cx.waiter.kind {
             kind::CLOSE => Item::Input(Input::Close(input)),
             kind::REVERSE => Item::Input(Input::Reverse(input)),
             _ => Item::Input(Input::Query(input)),
@@ -196,9 +196,9 @@ impl Requests {
         self.inbox.push(shard, item);
     }
 
-    pub fn capture(&self, shard: u16, capture: &Capture<'_>, to: &Delivery) {
+    pub fn capture(&self, shard: u16, capture: &Capture<'_>, cx: &RequestContext) {
         let input = CaptureInput {
-            origin: to.origin(capture.mch_id),
+            origin: cx.origin(capture.mch_id),
             order: capture.order,
             digest: digest(&capture.mch_id, &capture.order),
             amount: capture.amount,
@@ -207,13 +207,13 @@ impl Requests {
         self.inbox.push(shard, Item::Input(Input::Capture(input)));
     }
 
-    pub fn refund(&self, shard: u16, refund: &Refund<'_>, to: &Delivery) {
+    pub fn refund(&self, shard: u16, refund: &Refund<'_>, cx: &RequestContext) {
         let order_id = match &refund.order {
             OrderRef::OutTradeNo(id) => id.as_bytes(),
             OrderRef::TransactionId(_) => &[],
         };
         let input = RefundInput {
-            origin: to.origin(refund.mch_id),
+            origin: cx.origin(refund.mch_id),
             order: refund.order,
             digest: digest(&refund.mch_id, &refund.order),
             out_refund_no: refund.out_refund_no,
@@ -227,9 +227,9 @@ impl Requests {
         self.inbox.push(shard, Item::Input(Input::Refund(input)));
     }
 
-    pub fn share(&self, shard: u16, share: &Share<'_>, to: &Delivery) {
+    pub fn share(&self, shard: u16, share: &Share<'_>, cx: &RequestContext) {
         let input = ShareInput {
-            origin: to.origin(share.mch_id),
+            origin: cx.origin(share.mch_id),
             order: share.order,
             digest: digest(&share.mch_id, &share.order),
             out_share_no: share.out_share_no,
@@ -244,10 +244,10 @@ impl Requests {
         &self,
         shard: u16,
         (query, parts): (&QueryRefund<'_>, Parts<'_>),
-        to: &Delivery,
+        cx: &RequestContext,
     ) {
         let input = QueryRefundInput {
-            origin: to.origin(query.mch_id),
+            origin: cx.origin(query.mch_id),
             order: query.order,
             digest: digest(&query.mch_id, &query.order),
             out_refund_no: query.out_refund_no,
@@ -259,14 +259,14 @@ impl Requests {
     }
 }
 
-/// Whether a card payment's token is a card number and such tokens are not `taken`. Counts them and
-/// reports the first. Other methods are not checked: one in ten of a wallet's codes has the right
-/// check digit.
-fn is_forbidden(pay: &Pay<'_>, taken: bool, count: &Counter) -> bool {
+/// Whether a card payment's token is a card number and such tokens are not `allowed`. Counts them
+/// and reports the first. Other methods are not checked: one in ten of a wallet's barcodes has the
+/// right check digit.
+fn is_forbidden(pay: &Pay<'_>, allowed: bool, count: &Counter) -> bool {
     if pay.method != Method::Card || !is_card_number(pay.payer_token) {
         return false;
     }
-    if taken && count.value() == 0 {
+    if allowed && count.value() == 0 {
         warn!(
             mch_id = %pay.mch_id,
             "merchant {}: a card payment's token looks like a card number, and tokens are stored \
@@ -275,7 +275,7 @@ fn is_forbidden(pay: &Pay<'_>, taken: bool, count: &Counter) -> bool {
         );
     }
     count.add(1);
-    !taken
+    !allowed
 }
 
 fn has_card_in_tags(pay: &Pay<'_>) -> bool {
@@ -284,8 +284,8 @@ fn has_card_in_tags(pay: &Pay<'_>) -> bool {
         && pay.tags.pairs().any(|(name, value)| has_card(name) || has_card(value))
 }
 
-/// The caller's timestamp; 0: the request is unsigned, so its timestamp is not trusted.
-/// A token's timestamp is new on each retry, which would let a pay pass its own cancel.
+/// The caller's timestamp, or 0 if it is unsigned and so not trusted. A token's timestamp is new on
+/// each retry, which would let a payment bypass its own cancellation.
 fn signed_ms(auth: &Auth<'_>) -> u64 {
     if auth.key_id == 0 || auth.signature.is_empty() { 0 } else { auth.timestamp_ms }
 }
@@ -303,8 +303,8 @@ pub fn merchant_of(request: u8, body: &[u8]) -> Option<MchId> {
     .ok()
 }
 
-/// Refuses a transaction of another shard: it cannot be this merchant's.
-pub fn belongs(order: &OrderRef, shard: u16) -> Result<(), Code> {
+/// Rejects a transaction of another shard: it cannot be this merchant's.
+pub fn check_shard(order: &OrderRef, shard: u16) -> Result<(), Code> {
     match order {
         OrderRef::TransactionId(id) if TransactionId::shard(*id) != shard => {
             Err(Code::OrderNotFound)
@@ -329,7 +329,7 @@ mod tests {
     use protocol::money::{Amount, Currency};
 
     #[test]
-    fn card_numbers_are_counted_and_forbidden_where_none_are_taken() {
+    fn card_numbers_are_counted_and_forbidden_unless_allowed() {
         let pay = |method: Method, payer_token: &'static str| Pay {
             mch_id: MchId::parse(b"M000001").unwrap(),
             out_trade_no: OutTradeNo::parse(b"T1").unwrap(),

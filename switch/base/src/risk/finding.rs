@@ -1,4 +1,4 @@
-//! A finding, its figures, and what has come of it.
+//! A finding: a risk rule's match on a merchant, with its measurements and the action taken.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ pub struct Finding {
 pub type Key = (u64, Mch, Rule);
 
 impl Finding {
-    /// What an alarm says of it. Every gateway may read alarms, so this names no takings.
+    /// The summary for an alarm. Every gateway may read alarms, so it reveals no takings.
     pub fn headline(&self) -> String {
         match self.figures {
             Figures::Sum { percent, .. } | Figures::Count { percent, .. } => {
@@ -37,7 +37,7 @@ impl Finding {
         }
     }
 
-    /// Its place among all findings.
+    /// The finding's sort key.
     pub fn key(&self) -> Key {
         (self.at_ms, self.mch_id, self.figures.rule())
     }
@@ -100,7 +100,7 @@ pub enum Figures {
 }
 
 impl Figures {
-    /// The rule that counts this.
+    /// The rule that produces these measurements.
     pub fn rule(&self) -> Rule {
         match self {
             Self::Sum { .. } | Self::Count { .. } => Rule::Takings,

@@ -1,4 +1,4 @@
-//! `[risk]`: each rule's bounds, mode and exceptions. `config` checks the ranges.
+//! `[risk]`: each rule's thresholds, mode and exceptions. `config` checks the ranges.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{CurrencyCode, Mch};
 
-/// The days with takings that a mean covers.
+/// How many days with takings a merchant's daily mean covers.
 pub const MEAN_DAYS: usize = 28;
-/// The most `addresses.networks`.
+/// The limit of `addresses.networks`.
 pub const NETWORKS_MAX: usize = 64;
-/// The most `device.merchants`.
+/// The limit of `device.merchants`.
 pub const MERCHANTS_MAX: usize = 8;
 
-/// One of the rules.
+/// A risk rule: a check for unusual merchant activity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// See [`Takings`].
@@ -32,11 +32,11 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// All, in the order of their numbers.
+    /// All rules, in the order of their discriminants.
     pub const ALL: [Self; 5] =
         [Self::Takings, Self::Night, Self::Addresses, Self::Device, Self::Cards];
 
-    /// Its name in the configuration.
+    /// The rule's name in the configuration.
     pub fn name(self) -> &'static str {
         match self {
             Self::Takings => "takings",
@@ -65,10 +65,10 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// All, in the order of their numbers.
+    /// All modes, in the order of their discriminants.
     pub const ALL: [Self; 4] = [Self::Off, Self::Observe, Self::Alarm, Self::Freeze];
 
-    /// Its name in the configuration.
+    /// The mode's name in the configuration.
     pub fn name(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -83,7 +83,7 @@ impl Mode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rules {
-    /// With so many freezes in the last hour, further findings only raise an alarm.
+    /// The limit on freezes per hour. Beyond it, findings only raise an alarm.
     pub freezes_per_hour_max: u32,
     /// `[risk.takings]`.
     pub takings: Takings,
@@ -106,7 +106,7 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// A rule's mode for one merchant, or else for those that are no exception.
+    /// A rule's mode for a merchant, or its general mode if `merchant` is `None`.
     pub fn mode(&self, rule: Rule, merchant: Option<MchId>) -> Mode {
         let (mode, except) = match rule {
             Rule::Takings => (self.takings.mode, &self.takings.except),
@@ -149,23 +149,23 @@ macro_rules! rule {
 }
 
 rule! {
-    /// A day's sum or count is far above the merchant's mean day.
+    /// Flags a day whose sum or count is far above the merchant's daily mean.
     Takings {
-        /// The most that a day may have of the mean.
+        /// The threshold, as a percentage of the mean.
         percent: u32 = 200,
-        /// The fewest days that make a mean.
+        /// The minimum number of days that the mean needs.
         days_min: u32 = 7,
-        /// The fewest payments of a day that is judged.
+        /// The minimum number of payments before a day is checked.
         count_min: u32 = 20,
     }
 }
 
 rule! {
-    /// A window at night has many small payments.
+    /// Flags many small payments within ten minutes at night.
     Night {
         /// The night's first hour, and the first after it, on the merchant's clock.
         hours: [u8; 2] = [0, 6],
-        /// So many are found.
+        /// The number of small payments that triggers a finding.
         count: u32 = 30,
         /// The largest small amount of each currency, minor units.
         small: BTreeMap<CurrencyCode, u64> =
@@ -174,25 +174,25 @@ rule! {
 }
 
 rule! {
-    /// A window at a till has payers from many networks.
+    /// Flags a point of sale with payers from many networks within ten minutes.
     Addresses {
-        /// So many are found.
+        /// The number of networks that triggers a finding.
         networks: u32 = 30,
     }
 }
 
 rule! {
-    /// One device pays at many merchants in a window.
+    /// Flags a device that pays many merchants within ten minutes.
     Device {
-        /// Those after so many are found.
+        /// The number of merchants that is tolerated. Each further one is flagged.
         merchants: u32 = 5,
     }
 }
 
 rule! {
-    /// Card testing: one payer has many declined cards in a window, and more than approved ones.
+    /// Flags card testing: one payer has many declines in ten minutes, and fewer approvals.
     Cards {
-        /// So many are found.
+        /// The number of declines that triggers a finding.
         declines: u32 = 20,
     }
 }

@@ -10,7 +10,7 @@ use protocol::id::MchId;
 use std::path::Path;
 use std::sync::Arc;
 
-/// So many settings always fit into one record.
+/// The number of settings that always fits into one log record.
 const SETTINGS_PER_EDIT: usize = 16;
 
 /// Whether one [`Kek::check_value`] includes every key of another.
@@ -75,14 +75,14 @@ impl Kek {
         self.0.load().iter().map(|key| Self(ArcSwap::from_pointee(vec![Arc::clone(key)]))).collect()
     }
 
-    /// How many of a merchant's secrets it unwraps.
+    /// How many of a merchant's secrets these keys unwrap.
     pub fn count_secrets(&self, merchant: &Merchant) -> usize {
         let id = &merchant.mch_id;
         merchant.keys.iter().filter(|key| self.unwrap(id, key).is_ok()).count()
             + wrapped_settings(merchant).filter(|it| self.unwrap_setting(id, it).is_ok()).count()
     }
 
-    /// The same setting under the first key.
+    /// Wraps a setting again, with the first key.
     ///
     /// # Errors
     /// [`SecretError::Unwrap`], [`SecretError::Random`].
@@ -91,7 +91,7 @@ impl Kek {
         Ok(Change::set(old.kind, old.name, old.value, &wrapped))
     }
 
-    /// The next edit that moves a merchant's secrets to the first key; `None`: no other key is
+    /// The next edit that moves a merchant's secrets to the first key, or `None` if no other key is
     /// needed. Secrets that no key unwraps stay as they are.
     ///
     /// # Errors

@@ -12,67 +12,70 @@ use std::thread;
 /// A user account of this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// The name, or the number of a user without one.
+    /// The user name, or the UID if the user has none.
     pub name: String,
-    /// The number.
+    /// The UID.
     pub id: u32,
-    /// The first group.
+    /// The primary group's GID.
     pub group: u32,
 }
 
 impl User {
     /// The user of this name.
     pub fn named(name: &str) -> Option<Self> {
-        table("/etc/passwd").lines().filter_map(Self::listed).find(|user| user.name == name)
+        read_database("/etc/passwd")
+            .lines()
+            .filter_map(Self::parse_passwd)
+            .find(|user| user.name == name)
     }
 
-    /// To whom a file or folder belongs; `None` when it is not there.
-    pub fn owning(path: &Path) -> Option<Self> {
-        let facts = fs::metadata(path).ok()?;
-        let (id, group) = (facts.uid(), facts.gid());
-        let users = table("/etc/passwd");
-        let known = users.lines().filter_map(Self::listed).find(|user| user.id == id);
+    /// The owner of a file or folder, or `None` if it does not exist.
+    pub fn owner_of(path: &Path) -> Option<Self> {
+        let meta = fs::metadata(path).ok()?;
+        let (id, group) = (meta.uid(), meta.gid());
+        let users = read_database("/etc/passwd");
+        let known = users.lines().filter_map(Self::parse_passwd).find(|user| user.id == id);
         Some(known.unwrap_or_else(|| Self { name: id.to_string(), id, group }))
     }
 
-    /// Runs `what` with this user's permissions if the process is root. Any other process keeps its
+    /// Runs `task` with this user's permissions if the process is root. Any other process keeps its
     /// own permissions.
     ///
     /// # Errors
     /// Root is not permitted to switch to the user here.
-    pub fn run<T: Send>(&self, what: impl FnOnce() -> T + Send) -> io::Result<T> {
+    pub fn run<T: Send>(&self, task: impl FnOnce() -> T + Send) -> io::Result<T> {
         if !geteuid().is_root() || self.id == 0 {
-            return Ok(what());
+            return Ok(task());
         }
         // Linux keeps credentials per thread, so the other threads stay root.
         let limited = || {
             set_thread_groups(&self.groups())?;
             set_thread_gid(Gid::from_raw(self.group))?;
             set_thread_uid(Uid::from_raw(self.id))?;
-            Ok(what())
+            Ok(task())
         };
         thread::scope(|scope| scope.spawn(limited).join())
             .unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    fn listed(line: &str) -> Option<Self> {
+    fn parse_passwd(line: &str) -> Option<Self> {
         let fields: Vec<_> = line.split(':').collect();
         let [name, _, id, group, ..] = fields[..] else { return None };
         Some(Self { name: name.to_owned(), id: id.parse().ok()?, group: group.parse().ok()? })
     }
 
     fn groups(&self) -> Vec<Gid> {
-        let number = |line: &str| {
+        let gid = |line: &str| {
             let fields: Vec<_> = line.split(':').collect();
-            let [_, _, number, members] = fields[..] else { return None };
+            let [_, _, gid, members] = fields[..] else { return None };
             let is_member = members.split(',').any(|member| member == self.name);
-            number.parse().ok().filter(|_| is_member).map(Gid::from_raw)
+            gid.parse().ok().filter(|_| is_member).map(Gid::from_raw)
         };
-        table("/etc/group").lines().filter_map(number).collect()
+        read_database("/etc/group").lines().filter_map(gid).collect()
     }
 }
 
 /// Reads a user or group database. A missing file counts as empty.
-fn table(path: &str) -> String {
+fn read_database(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }

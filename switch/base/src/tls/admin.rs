@@ -1,9 +1,9 @@
 //! TLS of the admin server, and signatures that operators make with their certificates' keys.
 
-use super::certificate::end;
+use super::certificate::not_after;
 use super::{
-    ALPN_ADMIN, Audience, Certificate, Credentials, Identity, IdentityError, Shown, TlsError,
-    crypto_provider, identity, refuse_early_data,
+    ALPN_ADMIN, Audience, Certificate, CheckedTls, Credentials, Identity, IdentityError, TlsError,
+    crypto_provider, identity, reject_early_data,
 };
 use crate::config::AdminConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -25,21 +25,21 @@ const SCHEMES: [SignatureScheme; 5] = [
 /// The admin server's settings. Those of ports that the configuration does not open are absent.
 pub struct AdminTls {
     /// For `admin.tls_listen`.
-    pub operators: Option<Shown<Arc<ServerConfig>>>,
+    pub operators: Option<CheckedTls<Arc<ServerConfig>>>,
     /// For `admin.console_listen`.
-    pub console: Option<Shown<Arc<ServerConfig>>>,
-    /// Whose signatures count.
+    pub console: Option<CheckedTls<Arc<ServerConfig>>>,
+    /// The verifier of operators' signatures.
     pub signers: Signers,
 }
 
-/// A signature, with the certificates that say whose it is.
+/// A signature, with the certificates that identify the signer.
 #[derive(Clone, Debug)]
 pub struct Signature {
-    /// How it was made.
+    /// The signature scheme.
     pub scheme: SignatureScheme,
     /// The signature itself.
     pub bytes: Vec<u8>,
-    /// The signer's certificate, then those that lead to an authority.
+    /// The signer's certificate, then those that lead to a CA.
     pub chain: Vec<CertificateDer<'static>>,
 }
 
@@ -52,22 +52,22 @@ pub struct Signers(Arc<dyn ClientCertVerifier>);
 pub struct Signer {
     /// The certificate's owner.
     pub identity: Identity,
-    /// The first end of a certificate in the chain, Unix seconds.
-    pub ends: Option<i64>,
+    /// The earliest expiry of a certificate in the chain, in Unix seconds.
+    pub expiry: Option<i64>,
 }
 
-/// Why a signature does not count.
+/// Why a signature was rejected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum SignatureError {
-    /// A handshake would refuse the certificate.
+    /// A handshake would reject the certificate.
     #[error("its certificate was rejected ({0})")]
     Certificate(rustls::Error),
-    /// The certificate names nobody.
+    /// The certificate has no valid identity.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The certificate's key did not sign this message.
     #[error("its signature is invalid")]
-    Wrong,
+    Invalid,
 }
 
 impl AdminTls {
@@ -78,8 +78,8 @@ impl AdminTls {
     pub fn read(admin: &AdminConfig) -> Result<Self, TlsError> {
         let credentials = Credentials::load(&admin.cert, &admin.key, &admin.ca)?;
         let server = credentials.server(ALPN_ADMIN)?;
-        refuse_early_data(&server)?;
-        let operators = credentials.shown(Arc::new(server), Audience::Operators);
+        reject_early_data(&server)?;
+        let operators = credentials.checked(Arc::new(server), Audience::Operators);
         let files = admin.console_cert.as_ref().zip(admin.console_key.as_ref());
         let console = files.map(|(cert, key)| console(cert, key));
         Ok(Self {
@@ -95,17 +95,17 @@ impl AdminTls {
     }
 }
 
-/// Browsers are not asked for a certificate, so this port needs no authority.
-fn console(cert: &Path, key: &Path) -> Result<Shown<Arc<ServerConfig>>, TlsError> {
+/// Browsers present no certificate, so this port needs no CA.
+fn console(cert: &Path, key: &Path) -> Result<CheckedTls<Arc<ServerConfig>>, TlsError> {
     let mut credentials = Credentials::load(cert, key, cert)?;
-    credentials.authorities.clear();
+    credentials.ca_certs.clear();
     let server = credentials.server_with(ALPN_ADMIN, WebPkiClientVerifier::no_client_auth())?;
-    Ok(credentials.shown(Arc::new(server), Audience::Browsers))
+    Ok(credentials.checked(Arc::new(server), Audience::Browsers))
 }
 
 impl Credentials {
-    /// Signs with the certificate's key. The message must begin with a text of its own, so that
-    /// the signature serves in no handshake.
+    /// Signs with the certificate's key. The message must begin with a distinct prefix, so that the
+    /// signature cannot be used in a handshake.
     ///
     /// # Errors
     /// [`TlsError::Certificate`]: the key cannot sign.
@@ -133,16 +133,17 @@ impl Signers {
         now: UnixTime,
     ) -> Result<Signer, SignatureError> {
         let Signature { scheme, bytes, chain } = signature;
-        let (own, behind) = chain.split_first().ok_or(IdentityError::Malformed)?;
-        self.0.verify_client_cert(own, behind, now).map_err(SignatureError::Certificate)?;
+        let (leaf, issuers) = chain.split_first().ok_or(IdentityError::Malformed)?;
+        self.0.verify_client_cert(leaf, issuers, now).map_err(SignatureError::Certificate)?;
         let known = crypto_provider().signature_verification_algorithms.mapping.iter();
         let mut known = known.filter(|(of, _)| of == scheme && SCHEMES.contains(of));
         // As in TLS 1.3, a scheme stands for the first of its algorithms.
         let algorithm = known.next().and_then(|(_, all)| all.first());
-        let algorithm = algorithm.ok_or(SignatureError::Wrong)?;
-        let parsed = webpki::EndEntityCert::try_from(own).map_err(|_| IdentityError::Malformed)?;
-        parsed.verify_signature(*algorithm, message, bytes).map_err(|_| SignatureError::Wrong)?;
-        let ends = chain.iter().filter_map(end).filter(|end| *end >= now.as_secs() as i64).min();
-        Ok(Signer { identity: identity(own)?, ends })
+        let algorithm = algorithm.ok_or(SignatureError::Invalid)?;
+        let parsed = webpki::EndEntityCert::try_from(leaf).map_err(|_| IdentityError::Malformed)?;
+        parsed.verify_signature(*algorithm, message, bytes).map_err(|_| SignatureError::Invalid)?;
+        let expiry =
+            chain.iter().filter_map(not_after).filter(|end| *end >= now.as_secs() as i64).min();
+        Ok(Signer { identity: identity(leaf)?, expiry })
     }
 }

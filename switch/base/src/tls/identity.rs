@@ -15,14 +15,14 @@ pub enum Role {
     Admin,
     /// A read-only client, for monitoring.
     Viewer,
-    /// A payment service, or our client certificate towards one.
+    /// A provider, or our client certificate towards one.
     Channel,
     /// The holder of the CA's key, who can only appoint and disable operators.
     Recovery,
 }
 
 impl Role {
-    /// The part of the DNS name.
+    /// The role's label in the DNS name.
     pub fn label(self) -> &'static str {
         match self {
             Self::Site => "site",
@@ -113,9 +113,8 @@ pub fn peer_identity(connection: &quinn::Connection) -> Result<Identity, Identit
     identity(chain.first().ok_or(IdentityError::NoRole)?)
 }
 
-/// Which of the configured sites is at a connection's other end: the one, from
-/// 1, whose configured name is in the certificate. A certificate for several
-/// sites, a wildcard for example, is no site's.
+/// Returns the ID of the site at a connection's other end: the one whose configured name is in the
+/// certificate. A certificate for several sites, such as a wildcard, is rejected.
 ///
 /// # Errors
 /// [`SiteError`].
@@ -144,13 +143,13 @@ pub fn peer_site<'n>(
     }
 }
 
-/// Why a certificate is no configured site's.
+/// Why a certificate does not identify a configured site.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SiteError {
     /// It has no identity.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Its role is another.
+    /// The certificate has another role.
     #[error("its certificate has the role {0}, not site")]
     Role(&'static str),
     /// Its site is not configured.
@@ -166,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_roles() {
+    fn dns_names_carry_roles() {
         let parsed =
             |name: &str| Identity::parse(name).map(|identity| (identity.role, identity.name));
         assert_eq!(parsed("gw-1.gateway.payswitch"), Some((Role::Gateway, "gw-1".to_owned())));

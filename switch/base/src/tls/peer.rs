@@ -1,27 +1,27 @@
-//! Settings of the links between sites: each site is server and client on one
-//! endpoint, and shows its site certificate in both parts.
+//! Settings of the connections between sites. Each site is server and client on one endpoint, and
+//! presents its site certificate in both roles.
 
 use super::certificates;
 use super::identity;
-use super::refuse_early_data;
+use super::reject_early_data;
 use super::transport::{
     INITIAL_MTU, PAYLOAD_MAX, Port, ack_frequency, base_transport, idle_timeout, kib,
 };
-use super::{ALPN_PEER, Audience, Credentials, EndpointKeys, Role, Shown, TlsError};
+use super::{ALPN_PEER, Audience, CheckedTls, Credentials, EndpointKeys, Role, TlsError};
 use crate::config::{Config, GatewayConfig};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{EndpointConfig, TransportConfig, VarInt};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval of keep-alive packets on an idle link.
+/// Interval of keep-alive packets on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_millis(100);
-/// A link without a packet for this long is gone, milliseconds.
+/// A connection is closed after this many milliseconds without a packet.
 const IDLE_MS: u64 = 1_000;
 /// Handshakes that quinn holds before the site looks at them.
 const INCOMING_MAX: usize = 64;
 
-/// Both parts of a site's peer endpoint.
+/// The server and client settings of a site's peer endpoint.
 #[derive(Clone)]
 pub struct PeerTls {
     /// For connections of other sites.
@@ -31,15 +31,18 @@ pub struct PeerTls {
 }
 
 impl PeerTls {
-    /// Reads the site's certificate, which is its gateway front's.
+    /// Reads the site's certificate, which its listener for gateways also uses.
     ///
     /// # Errors
     /// [`TlsError`]: files, certificate, or early data.
-    pub fn load(gateway: &GatewayConfig, keys: &EndpointKeys) -> Result<Shown<Self>, TlsError> {
+    pub fn load(
+        gateway: &GatewayConfig,
+        keys: &EndpointKeys,
+    ) -> Result<CheckedTls<Self>, TlsError> {
         let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
         let transport = Arc::new(peer_transport());
         let tls = credentials.server(ALPN_PEER)?;
-        refuse_early_data(&tls)?;
+        reject_early_data(&tls)?;
         let crypto = QuicServerConfig::try_from(tls).map_err(|_| TlsError::InitialSuite)?;
         let mut server = quinn::ServerConfig::new(Arc::new(crypto), keys.token_key());
         server
@@ -52,12 +55,11 @@ impl PeerTls {
             .map_err(|_| TlsError::InitialSuite)?;
         let mut client = quinn::ClientConfig::new(Arc::new(crypto));
         client.transport_config(transport);
-        Ok(credentials.shown(Self { server, client }, Audience::Sites))
+        Ok(credentials.checked(Self { server, client }, Audience::Sites))
     }
 }
 
-/// Refuses a certificate with which no other site would take this one for a
-/// site; where there are no others, any will do.
+/// Requires a certificate with the role `site`, unless this is the only site.
 ///
 /// # Errors
 /// [`TlsError::NotASite`], or the file cannot be read.
@@ -67,7 +69,7 @@ pub fn require_site_role(config: &Config) -> Result<(), TlsError> {
     }
     let gateway = &config.gateway;
     let chain = certificates(&gateway.cert)?;
-    // `certificates` refuses an empty chain.
+    // `certificates` rejects an empty chain.
     let is_site = identity(&chain[0]).is_ok_and(|identity| identity.role == Role::Site);
     if is_site { Ok(()) } else { Err(TlsError::NotASite { path: gateway.cert.clone() }) }
 }
@@ -75,13 +77,13 @@ pub fn require_site_role(config: &Config) -> Result<(), TlsError> {
 /// The peer endpoint's own settings.
 pub fn peer_endpoint(keys: &EndpointKeys) -> EndpointConfig {
     let mut config = keys.endpoint(Port::Sites);
-    // Refused only below 1200.
+    // This fails only below 1200.
     let _ = config.max_udp_payload_size(PAYLOAD_MAX);
     config
 }
 
-/// One bidirectional stream for forwarded requests and their answers, three
-/// unidirectional ones for the replicas and one for relaying; windows for 10 Gbit/s over 10 ms.
+/// One bidirectional stream for forwarded requests and their responses, three unidirectional ones
+/// for the replicas and one for relaying; windows for 10 Gbit/s over 10 ms.
 fn peer_transport() -> TransportConfig {
     let mut transport = base_transport(INITIAL_MTU);
     transport

@@ -72,7 +72,7 @@ async fn accepted(server: &Endpoint) -> Result<Identity, ConnectionError> {
 }
 
 #[test]
-fn the_front_sees_who_connects() {
+fn the_server_sees_the_clients_identity() {
     let deployment = deployment();
     runtime().block_on(async {
         let server = deployment.server(any());
@@ -89,13 +89,13 @@ fn the_front_sees_who_connects() {
 }
 
 #[test]
-fn other_versions_and_strangers_do_not_get_in() {
+fn other_versions_and_untrusted_clients_are_rejected() {
     let (ours, theirs) = (deployment(), deployment());
     let no_certificate = {
         let provider = Arc::new(crypto_provider());
         let mut roots = RootCertStore::empty();
-        let authority = CertificateDer::from_pem_file(&ours.config.gateway.ca).unwrap();
-        roots.add(authority).unwrap();
+        let ca_cert = CertificateDer::from_pem_file(&ours.config.gateway.ca).unwrap();
+        roots.add(ca_cert).unwrap();
         let mut tls = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()
@@ -104,14 +104,14 @@ fn other_versions_and_strangers_do_not_get_in() {
         tls.alpn_protocols = vec![ALPN_GATEWAY.to_vec()];
         quic_client(tls)
     };
-    // Signed by another authority, yet trusting ours.
+    // This client's certificate is from another CA, but the client trusts ours.
     let foreign = {
         let file = |name: &str| theirs.dir.path().join("certs").join(name);
         let ca = &ours.config.gateway.ca;
         let credentials = Credentials::load(&file("gw-1.pem"), &file("gw-1.key"), ca).unwrap();
         quic_client(credentials.client(ALPN_GATEWAY).unwrap())
     };
-    // Right authority, but a certificate that is for servers only.
+    // This certificate is from our CA, but only for servers.
     let server_only = ours.client("native-1", ALPN_GATEWAY);
     let old_version = ours.client("gw-1", b"payswitch/0");
     runtime().block_on(async {
@@ -125,7 +125,7 @@ fn other_versions_and_strangers_do_not_get_in() {
         ] {
             let (connection, seen) = tokio::join!(connect(address, client), accepted(&server));
             assert!(seen.is_err(), "{what}: {seen:?}");
-            // A client may believe that it is connected until it reads: TLS 1.3.
+            // In TLS 1.3, a rejected client may appear connected until it reads.
             if let Ok(connection) = connection {
                 let error = connection.closed().await;
                 assert!(matches!(error, ConnectionError::ConnectionClosed(_)), "{what}: {error}");
@@ -138,8 +138,7 @@ fn other_versions_and_strangers_do_not_get_in() {
     });
 }
 
-/// A front on a thread of its own that accepts one connection and is then
-/// killed: its runtime ends before the connection can say goodbye.
+/// Runs a server that accepts one connection and is then killed without closing it.
 fn killed_after_one(deployment: &Arc<Deployment>) -> (SocketAddr, impl FnOnce() + use<>) {
     let (address, known) = std::sync::mpsc::channel();
     let (kill, killed) = tokio::sync::oneshot::channel::<()>();
@@ -164,7 +163,7 @@ fn killed_after_one(deployment: &Arc<Deployment>) -> (SocketAddr, impl FnOnce() 
 }
 
 #[test]
-fn a_restart_is_told_at_once() {
+fn clients_detect_a_restart_at_once() {
     let deployment = Arc::new(deployment());
     let (address, kill) = killed_after_one(&deployment);
     let client = deployment.client("gw-1", ALPN_GATEWAY);
@@ -176,19 +175,20 @@ fn a_restart_is_told_at_once() {
     });
 }
 
-/// The stateless reset token with which a restarted port answers a packet of an earlier connection.
+/// The stateless reset token with which a restarted port responds to a packet of an earlier
+/// connection.
 fn reset_token(port: &mut quinn_proto::Endpoint, now: std::time::Instant) -> Option<[u8; 16]> {
     const SHORT_HEADER: u8 = 0x40;
     let mut packet = [7; 60];
     packet[0] = SHORT_HEADER;
-    let mut answer = Vec::new();
-    port.handle(now, any(), None, None, packet.as_slice().into(), &mut answer)?;
-    answer.last_chunk().copied()
+    let mut response = Vec::new();
+    port.handle(now, any(), None, None, packet.as_slice().into(), &mut response)?;
+    response.last_chunk().copied()
 }
 
 #[test]
-fn clients_of_a_port_hear_of_its_restart_a_millisecond_apart() {
-    let keys = EndpointKeys::passing().unwrap();
+fn stateless_resets_of_a_port_are_a_millisecond_apart() {
+    let keys = EndpointKeys::ephemeral().unwrap();
     let port = |port| quinn_proto::Endpoint::new(Arc::new(keys.endpoint(port)), None, true, None);
     let (mut gateways, mut sites) = (port(Port::Gateways), port(Port::Sites));
     let now = std::time::Instant::now();
@@ -214,7 +214,7 @@ fn endpoint_keys_persist_and_damage_is_named() {
 }
 
 #[test]
-fn only_a_site_s_certificate_serves_towards_other_sites() {
+fn peer_connections_need_a_site_certificate() {
     let deployment = deployment();
     let mut config = deployment.config.clone();
     require_site_role(&config).unwrap();

@@ -1,9 +1,8 @@
-//! QUIC: transport parameters of our links, and the keys of an endpoint that
-//! outlive the process.
+//! QUIC transport parameters, and the endpoint keys that outlive the process.
 
-use super::refuse_early_data;
+use super::reject_early_data;
 use super::require_name;
-use super::{ALPN_CHANNEL, ALPN_GATEWAY, Audience, Credentials, Shown, TlsError};
+use super::{ALPN_CHANNEL, ALPN_GATEWAY, Audience, CheckedTls, Credentials, TlsError};
 use crate::config::{ChannelSection, Config, GatewayConfig};
 use crate::secret::read_private_bytes;
 use aws_lc_rs::{hkdf, hmac, rand};
@@ -18,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Refuses a gateway certificate that is not for this site's name.
+/// Rejects a gateway certificate that is not for this site's name.
 ///
 /// # Errors
 /// [`TlsError::WrongName`], or the file cannot be read.
@@ -28,17 +27,17 @@ pub fn require_site_name(config: &Config) -> Result<(), TlsError> {
     own.map_or(Ok(()), |site| require_name(&config.gateway.cert, &site.server_name))
 }
 
-/// The gateway front's QUIC server settings.
+/// The QUIC server settings of the listener for gateways.
 ///
 /// # Errors
 /// [`TlsError`]: files, certificate, or early data.
 pub fn gateway_server(
     gateway: &GatewayConfig,
     keys: &EndpointKeys,
-) -> Result<Shown<quinn::ServerConfig>, TlsError> {
+) -> Result<CheckedTls<quinn::ServerConfig>, TlsError> {
     let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
     let tls = credentials.server(ALPN_GATEWAY)?;
-    refuse_early_data(&tls)?;
+    reject_early_data(&tls)?;
     let crypto = Arc::new(QuicServerConfig::try_from(tls).map_err(|_| TlsError::InitialSuite)?);
     let mut config = quinn::ServerConfig::new(crypto, keys.token_key());
     config
@@ -47,11 +46,11 @@ pub fn gateway_server(
         .max_incoming(gateway.handshakes_max.saturating_mul(4) as usize)
         .incoming_buffer_size(64 << 10)
         .incoming_buffer_size_total(16 << 20);
-    Ok(credentials.shown(config, Audience::Gateways))
+    Ok(credentials.checked(config, Audience::Gateways))
 }
 
-/// The gateway front's endpoint settings: persistent keys, and packets as large
-/// as the configured MTU accepted (quinn's bound is 1472 bytes).
+/// The endpoint settings of the listener for gateways. It has persistent keys, and accepts packets
+/// up to the configured MTU (quinn's default limit is 1472 bytes).
 pub fn gateway_endpoint(gateway: &GatewayConfig, keys: &EndpointKeys) -> EndpointConfig {
     let mut config = keys.endpoint(Port::Gateways);
     // The configuration bounds the MTU below 65 527: never an error.
@@ -59,23 +58,25 @@ pub fn gateway_endpoint(gateway: &GatewayConfig, keys: &EndpointKeys) -> Endpoin
     config
 }
 
-/// The link's QUIC client settings towards a native channel.
+/// The QUIC client settings of a native channel's link.
 ///
 /// # Errors
 /// [`TlsError`]: files or certificate.
-pub fn channel_client(channel: &ChannelSection) -> Result<Shown<quinn::ClientConfig>, TlsError> {
+pub fn channel_client(
+    channel: &ChannelSection,
+) -> Result<CheckedTls<quinn::ClientConfig>, TlsError> {
     let credentials = Credentials::load(&channel.cert, &channel.key, &channel.ca)?;
     let crypto = QuicClientConfig::try_from(credentials.client(ALPN_CHANNEL)?)
         .map_err(|_| TlsError::InitialSuite)?;
     let mut config = quinn::ClientConfig::new(Arc::new(crypto));
     config.transport_config(Arc::new(channel_transport(channel)));
-    Ok(credentials.shown(config, Audience::Channel(channel.name.clone())))
+    Ok(credentials.checked(config, Audience::Channel(channel.name.clone())))
 }
 
-/// Settings of an endpoint that only dials: a random key, and room for what discovery finds.
+/// Settings of an endpoint that only dials: a random key, and packets up to `PAYLOAD_MAX`.
 pub fn channel_endpoint() -> EndpointConfig {
     let mut config = EndpointConfig::default();
-    // Refused only below 1200.
+    // This fails only below 1200.
     let _ = config.max_udp_payload_size(PAYLOAD_MAX);
     config
 }
@@ -99,9 +100,8 @@ pub fn gateway_transport(gateway: &GatewayConfig) -> TransportConfig {
     transport
 }
 
-/// Transport parameters of a native channel's connections. We are the client:
-/// we keep the connection alive and notice its silence long before the
-/// channel's reply time-out.
+/// Transport parameters of a native channel's connections. We are the client: we keep the
+/// connection alive and detect its silence long before the channel's reply time-out.
 pub fn channel_transport(channel: &ChannelSection) -> TransportConfig {
     let idle_ms = channel.link_idle_ms();
     let mut transport = base_transport(INITIAL_MTU);
@@ -116,8 +116,8 @@ pub fn channel_transport(channel: &ChannelSection) -> TransportConfig {
     transport
 }
 
-/// Largest UDP payload that path discovery tries: what an Ethernet frame carries. Jumbo
-/// frames gained nothing that could be told from noise.
+/// Largest UDP payload that path discovery tries: what an Ethernet frame carries. Jumbo frames
+/// gained nothing measurable.
 pub const PAYLOAD_MAX: u16 = 1_472;
 /// UDP payload before discovery: what every path carries, tunnels included. Larger packets
 /// follow once they have arrived.
@@ -127,9 +127,9 @@ pub(super) const INITIAL_MTU: u16 = 1_200;
 /// grow: each burst would wait for a delayed acknowledgement.
 const INITIAL_WINDOW: u64 = 1 << 20;
 
-/// The settings that all our links share: no unidirectional streams, no datagrams, first come first
-/// sent, and an initial round-trip estimate for a local network (with quinn's 333 ms, one lost
-/// first packet would cost a second).
+/// The settings that all our connections share: no unidirectional streams, no datagrams, first come
+/// first sent, and an initial round-trip estimate for a local network (with quinn's 333 ms, one
+/// lost first packet would cost a second).
 pub(super) fn base_transport(initial_mtu: u16) -> TransportConfig {
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(initial_mtu.max(PAYLOAD_MAX));
@@ -175,7 +175,7 @@ pub enum Port {
     Sites,
 }
 
-/// The least time between two stateless resets of a port. After a restart each client needs one,
+/// The minimum time between two stateless resets of a port. After a restart each client needs one,
 /// and a hundred clients should not have to wait for two seconds.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -208,7 +208,7 @@ impl EndpointKeys {
     ///
     /// # Errors
     /// [`TlsError::Random`].
-    pub fn passing() -> Result<Self, TlsError> {
+    pub fn ephemeral() -> Result<Self, TlsError> {
         Ok(Self { reset: random()?, token: random()? })
     }
 
@@ -258,9 +258,8 @@ fn random<const N: usize>() -> Result<[u8; N], TlsError> {
     Ok(bytes)
 }
 
-/// Random connection ids of which none is ruled out as foreign: quinn's default
-/// generator knows only ids of its own process and drops packets of an earlier
-/// one silently, where we want to answer them with a stateless reset.
+/// Generates random connection IDs and accepts any ID. quinn's default generator silently drops
+/// packets for an earlier process, which should get a stateless reset instead.
 struct RandomCids;
 
 const CID_LEN: usize = 8;

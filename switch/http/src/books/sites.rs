@@ -5,7 +5,7 @@ mod leader;
 use super::super::problem::{BOOKS_UNAVAILABLE, NO_BOOKS, NO_RESPONSE, NOT_IN_BOOKS, Problem};
 use super::{CALLER, RESPONSE_BYTES_MAX};
 use crate::config::http::{BooksSite, HttpConfig};
-use crate::lookup::Names;
+use crate::lookup::DnsCache;
 use axum::http::header::HOST;
 use axum::http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -226,7 +226,7 @@ impl Site {
         tls: Arc<ClientConfig>,
     ) -> Result<http1::SendRequest<Full<Bytes>>, BoxError> {
         let name = ServerName::try_from(self.entry.server_name.clone())?;
-        let addresses = Names::configured().addresses(&self.entry.address).await?;
+        let addresses = DnsCache::configured().addresses(&self.entry.address).await?;
         let stream = TcpStream::connect(&addresses[..]).await?;
         stream.set_nodelay(true)?;
         let stream = TlsConnector::from(tls).connect(name, stream).await?;

@@ -12,7 +12,7 @@ use super::visit::{DEADLINE, Visit};
 use crate::config::Proxy;
 use crate::config::checkout::CheckoutSection;
 use crate::throttle::network;
-use crate::tls::service_client;
+use crate::tls::provider_client;
 use crate::{HttpError, egress, hex};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -49,7 +49,7 @@ impl OAuth {
             return Err(switch_base::secret::SecretError::Empty { path: path.clone() }.into());
         }
         let account = ServiceAccount::new(appid, secret.expose(), &config.wechat_api);
-        let tls = service_client(config.wechat_ca.as_deref())?;
+        let tls = provider_client(config.wechat_ca.as_deref())?;
         Ok(Some(Self { account, host, port, proxy, tls }))
     }
 

@@ -160,7 +160,7 @@ impl Visit {
     async fn send(&self, new: &NewTry) -> Result<Try, Rejection> {
         let (link, mut buffer) = (&self.link, Vec::new());
         let link_tags = self.link_tags().await?;
-        let has_webhook = self.checkout().keys().notified.iter().any(|it| it.cover(&link.mch_id));
+        let has_webhook = self.checkout().keys().notified.iter().any(|it| it.covers(&link.mch_id));
         let pay = Pay {
             mch_id: link.mch_id,
             out_trade_no: tries::order_id(&link.id, new.ordinal)?,

@@ -62,7 +62,7 @@ impl Targets {
 
     /// Finds a merchant's webhook. One that names the merchant overrides one for all merchants.
     fn find(&self, mch_id: &MchId) -> Option<&Webhook> {
-        let covering = self.0.iter().filter(|it| it.merchants.cover(mch_id));
+        let covering = self.0.iter().filter(|it| it.merchants.covers(mch_id));
         covering.min_by_key(|it| it.merchants == Merchants::All)
     }
 }

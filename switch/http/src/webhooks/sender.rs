@@ -12,7 +12,7 @@ use crate::config::webhooks::WebhookSection;
 use crate::config::{Address, Proxy};
 use crate::egress::{Egress, is_public};
 use crate::engine::merchant::AddressRange;
-use crate::lookup::Names;
+use crate::lookup::DnsCache;
 use crate::merchants::directory::{contains, mapped};
 use crate::{HttpError, threads};
 use bytes::Bytes;
@@ -286,7 +286,7 @@ async fn discard(body: Incoming) -> bool {
 }
 
 fn cached_lookup() -> impl Fn(Address) -> Lookup {
-    let names = Arc::new(Names::of_merchants());
+    let names = Arc::new(DnsCache::of_merchants());
     move |name: Address| -> Lookup {
         let names = Arc::clone(&names);
         Box::pin(async move { names.addresses(&name).await })

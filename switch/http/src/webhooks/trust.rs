@@ -1,6 +1,6 @@
 //! The CAs that a webhook's certificate is verified against.
 
-use crate::tls::{TlsError, service_client, system_client};
+use crate::tls::{TlsError, provider_client, system_client};
 use rustls::ClientConfig;
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(super) struct Trust(Option<Arc<ClientConfig>>);
 
 impl Trust {
     pub(super) fn read(ca: Option<&Path>) -> Result<Self, TlsError> {
-        ca.map(|ca| service_client(Some(ca))).transpose().map(Self)
+        ca.map(|ca| provider_client(Some(ca))).transpose().map(Self)
     }
 
     /// Makes the next connection read the system's store again.

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Larger than one message holds.
+/// A block size that exceeds one message.
 const BLOCK: usize = 200_000;
 
 impl Cluster {
@@ -24,8 +24,8 @@ impl Cluster {
 }
 
 #[test]
-fn a_site_whose_disk_hangs_holds_only_so_much_and_catches_up_later() {
-    let mut cluster = Cluster::led(3);
+fn a_site_with_a_hung_disk_buffers_a_bounded_amount_and_catches_up() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.site(3).stuck = true;
     for _ in 0..200 {
         cluster.propose(1, BLOCK);
@@ -35,21 +35,21 @@ fn a_site_whose_disk_hangs_holds_only_so_much_and_catches_up_later() {
     assert_eq!(cluster.blocks(1).len(), 200, "the others go on");
     cluster.site(3).stuck = false;
     cluster.ticks(50);
-    // Below the bound again, the rest comes by itself.
+    // Once the buffer is below its limit, the leader sends the rest.
     cluster.ticks(200);
     assert_eq!(cluster.blocks(3), cluster.blocks(1));
 }
 
 #[test]
-fn a_site_that_does_not_answer_is_not_sent_the_same_blocks_again_and_again() {
-    let mut cluster = Cluster::led(3);
+fn a_silent_site_is_not_sent_the_same_blocks_repeatedly() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.cut = vec![3];
     cluster.propose(3, BLOCK);
     // The next leader does not know what the third site holds.
     cluster.cut.clear();
     cluster.site(3).stuck = true;
     assert!(cluster.site(1).replica.transfer(2));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.leader(), Some(2));
     let mut sent = 0;
     for _ in 0..100 {
@@ -62,7 +62,7 @@ fn a_site_that_does_not_answer_is_not_sent_the_same_blocks_again_and_again() {
                 cluster.queue.push_back(message);
             }
         }
-        cluster.settle();
+        cluster.run_until_idle();
     }
     assert!(sent <= 4 * BLOCK, "{sent} bytes for a disk that hangs");
     cluster.site(3).stuck = false;
@@ -71,18 +71,18 @@ fn a_site_that_does_not_answer_is_not_sent_the_same_blocks_again_and_again() {
 }
 
 #[test]
-fn blocks_that_were_lost_come_with_the_answer_to_the_next_question() {
-    let mut cluster = Cluster::led(3);
+fn lost_blocks_are_resent_after_the_next_probe() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.cut = vec![3];
     cluster.propose(2, BLOCK);
     assert!(cluster.site(1).replica.transfer(2));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.cut.clear();
     // All other messages arrive.
     let has_blocks = |message: &Message| message.to == 3 && !message.entries.is_empty();
     for _ in 0..6 {
         cluster.site(2).replica.tick();
-        cluster.settle_but(has_blocks);
+        cluster.run_dropping(has_blocks);
     }
     assert_eq!(cluster.logged(3), 0);
     cluster.ticks(6);
@@ -91,11 +91,11 @@ fn blocks_that_were_lost_come_with_the_answer_to_the_next_question() {
 
 #[test]
 fn followers_whose_links_were_lost_get_what_they_missed() {
-    for away in [&[3][..], &[2, 3]] {
-        let mut cluster = Cluster::led(3);
+    for cut_off in [&[3][..], &[2, 3]] {
+        let mut cluster = Cluster::with_leader(3);
         cluster.propose(1, 10);
-        cluster.cut = away.to_vec();
-        for site in away {
+        cluster.cut = cut_off.to_vec();
+        for site in cut_off {
             cluster.site(1).replica.unreachable(*site);
         }
         // The first block after that is lost with the link.
@@ -103,14 +103,17 @@ fn followers_whose_links_were_lost_get_what_they_missed() {
         cluster.cut.clear();
         cluster.ticks(12);
         let last = cluster.site(1).replica.last();
-        assert!(away.iter().all(|site| cluster.site(*site).replica.last() == last), "{away:?}");
-        assert_eq!(cluster.blocks(1).len(), 3, "{away:?}");
+        assert!(
+            cut_off.iter().all(|site| cluster.site(*site).replica.last() == last),
+            "{cut_off:?}"
+        );
+        assert_eq!(cluster.blocks(1).len(), 3, "{cut_off:?}");
     }
 }
 
 #[test]
 fn a_window_that_was_lost_as_a_whole_does_not_hold_up_a_site_that_is_back() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1, 10);
     cluster.cut = vec![3];
     cluster.propose(300, 10);
@@ -123,24 +126,24 @@ fn a_window_that_was_lost_as_a_whole_does_not_hold_up_a_site_that_is_back() {
 }
 
 #[test]
-fn a_site_that_was_not_heard_of_yet_is_not_counted_as_behind_the_log() {
-    let mut cluster = Cluster::led(3);
+fn a_site_that_has_not_responded_yet_needs_no_snapshot() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(5, 10);
     cluster.cut = vec![3];
     for site in [1, 2] {
         let index = cluster.site(site).replica.applied();
-        cluster.site(site).replica.released(index);
+        cluster.site(site).replica.compacted(index);
     }
     assert!(cluster.site(1).replica.transfer(2));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.ticks(3);
     assert_eq!(cluster.leader(), Some(2));
     assert_eq!(cluster.site(2).replica.beyond_log(), 0);
 }
 
 #[test]
-fn followers_whose_disks_take_their_time_are_not_dead() {
-    let mut cluster = Cluster::led(3);
+fn followers_with_slow_disks_are_not_dead() {
+    let mut cluster = Cluster::with_leader(3);
     let counters = |cluster: &Cluster| -> Vec<Counters> {
         cluster.sites.iter().map(|site| site.replica.counters()).collect()
     };
@@ -153,11 +156,11 @@ fn followers_whose_disks_take_their_time_are_not_dead() {
     cluster.ticks(3 * election_ticks);
     assert_eq!((cluster.leader(), counters(&cluster)), (Some(1), before));
     assert!(cluster.site(1).replica.read_barrier(5));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.site(1).reads, [5], "what they know of leaders is no matter of their disks");
     assert!(cluster.blocks(1).is_empty(), "what they hold is");
     cluster.site(2).stuck = false;
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.blocks(1), [b"slow"]);
 }
 
@@ -194,18 +197,18 @@ fn a_follower_far_behind_gets_what_memory_no_longer_holds() {
     assert_eq!(cluster.sites[2].applied, cluster.sites[0].applied);
 }
 
-/// The answer to a heartbeat makes the leader ask without entries. The library would add the
-/// entries that a rejection calls for to that question, which names a later index.
+/// A heartbeat response makes the leader send an empty append. After a rejection, the library would
+/// add the missing entries to that message, although it names a later index.
 #[test]
 fn blocks_that_are_sent_again_follow_the_index_of_their_message() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.cut = vec![2];
     cluster.commit(1, b"lost");
     cluster.site(1).replica.propose(b"early".to_vec()).unwrap();
     for sent in cluster.site(1).turn().into_iter().filter(|sent| sent.to == 2) {
         cluster.site(2).replica.receive(sent);
     }
-    let rejection = cluster.site(2).turn().pop().filter(|answer| answer.reject).unwrap();
+    let rejection = cluster.site(2).turn().pop().filter(|response| response.reject).unwrap();
     let leader = cluster.site(1);
     leader.replica.receive(message(MessageType::MsgHeartbeatResponse, 2, 1, rejection.term));
     leader.replica.receive(rejection);

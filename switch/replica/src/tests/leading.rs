@@ -5,7 +5,7 @@ use crate::Fitness;
 
 #[test]
 fn a_dead_leader_is_followed_by_the_next_in_order_with_everything_committed() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.commit(1, b"acknowledged");
     cluster.cut = vec![1];
     cluster.site(1).replica.propose(b"lost".to_vec()).unwrap();
@@ -24,15 +24,15 @@ fn a_dead_leader_is_followed_by_the_next_in_order_with_everything_committed() {
 }
 
 #[test]
-fn a_sign_of_death_starts_the_election_at_once_but_never_against_a_live_leader() {
-    let mut cluster = Cluster::led(3);
+fn a_crash_hint_starts_an_election_but_never_against_a_live_leader() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.cut = vec![1];
     cluster.site(2).replica.peer_gone(1);
     cluster.site(3).replica.peer_gone(1);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.site(2).leads, Some(2), "without a tick");
 
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.cut = vec![1];
     cluster.site(2).replica.peer_gone(1);
     cluster.ticks(2);
@@ -41,9 +41,9 @@ fn a_sign_of_death_starts_the_election_at_once_but_never_against_a_live_leader()
     cluster.ticks(3);
     assert_eq!(cluster.site(2).leads, Some(2), "long before any time-out");
 
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.site(2).replica.peer_gone(1);
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.ticks(10);
     assert_eq!(cluster.leader(), Some(1), "the other follower hears the leader");
     assert_eq!(cluster.site(1).leads, Some(1), "no new term");
@@ -73,16 +73,16 @@ fn a_vote_is_not_given_twice_over_a_restart() {
 
 #[test]
 fn a_drained_site_hands_over_at_once_and_takes_nothing_back() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     for site in 1..=3 {
-        cluster.site(site).replica.set_away(1 << 1);
+        cluster.site(site).replica.set_barred(1 << 1);
     }
     cluster.ticks(2);
     assert_eq!(cluster.leader(), Some(2));
     cluster.ticks(400);
     assert_eq!(cluster.leader(), Some(2));
     for site in 1..=3 {
-        cluster.site(site).replica.set_away(0);
+        cluster.site(site).replica.set_barred(0);
     }
     cluster.ticks(300);
     assert_eq!(cluster.leader(), Some(1));
@@ -90,8 +90,8 @@ fn a_drained_site_hands_over_at_once_and_takes_nothing_back() {
 }
 
 #[test]
-fn votes_under_way_are_not_made_void_by_asking_again() {
-    let mut cluster = Cluster::led(3);
+fn an_election_retry_does_not_void_pending_votes() {
+    let mut cluster = Cluster::with_leader(3);
     let term = cluster.site(1).replica.term();
     cluster.cut = vec![1];
     cluster.site(3).replica.peer_gone(1);
@@ -100,26 +100,26 @@ fn votes_under_way_are_not_made_void_by_asking_again() {
     cluster.site(2).replica.peer_gone(1);
     cluster.ticks(12);
     cluster.site(2).stuck = false;
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.site(2).leads, Some(term + 1), "in the first term that was asked for");
 }
 
 #[test]
 fn a_site_that_is_about_to_stop_is_not_given_its_shards_back() {
-    let mut cluster = Cluster::led(3);
-    // The others have not been told: it leaves by itself.
-    cluster.site(1).replica.set_away(1 << 1);
+    let mut cluster = Cluster::with_leader(3);
+    // Only site 1 knows that it is stopping.
+    cluster.site(1).replica.set_barred(1 << 1);
     cluster.ticks(700);
     assert_eq!(cluster.leader(), Some(2));
     assert_eq!(cluster.site(1).replica.counters().elections, 1, "it led once");
-    cluster.site(1).replica.set_away(0);
+    cluster.site(1).replica.set_barred(0);
     cluster.ticks(400);
     assert_eq!(cluster.leader(), Some(1), "it stayed after all");
 }
 
 #[test]
-fn a_site_that_cannot_do_all_leads_only_while_nobody_else_can() {
-    let mut cluster = Cluster::led(3);
+fn a_partly_fit_site_leads_only_if_no_site_is_fitter() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.site(1).replica.set_fitness(Fitness::Partial);
     cluster.ticks(700);
     assert_eq!(cluster.leader(), Some(2));
@@ -139,8 +139,8 @@ fn a_site_that_cannot_do_all_leads_only_while_nobody_else_can() {
 }
 
 #[test]
-fn a_site_that_can_do_nothing_hands_over_to_one_that_can_do_a_part() {
-    let mut cluster = Cluster::led(3);
+fn an_unfit_site_hands_over_to_a_partly_fit_one() {
+    let mut cluster = Cluster::with_leader(3);
     for (site, fitness) in [(3, Fitness::Partial), (2, Fitness::Unfit)] {
         cluster.site(site).replica.set_fitness(fitness);
     }
@@ -153,12 +153,12 @@ fn a_site_that_can_do_nothing_hands_over_to_one_that_can_do_a_part() {
 
 /// How often each site has led after site 1 was drained. Site 2 is next in order, but unfit.
 fn terms_led_after_a_drain(third: Fitness, before_drain: impl Fn(&mut Cluster)) -> [u64; 3] {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.site(2).replica.set_fitness(Fitness::Unfit);
     cluster.site(3).replica.set_fitness(third);
     cluster.ticks(20);
     before_drain(&mut cluster);
-    (1..=3).for_each(|site| cluster.site(site).replica.set_away(1 << 1));
+    (1..=3).for_each(|site| cluster.site(site).replica.set_barred(1 << 1));
     cluster.ticks(Timing::default().election_ticks + 1);
     [1, 2, 3].map(|site| cluster.site(site).replica.counters().elections)
 }
@@ -170,17 +170,17 @@ fn a_drained_leader_picks_an_unfit_site_last() {
 }
 
 #[test]
-fn a_drained_leader_waits_to_hear_that_a_site_has_recovered() {
+fn a_drained_leader_waits_to_learn_that_a_site_has_recovered() {
     let recover = |cluster: &mut Cluster| cluster.site(3).replica.set_fitness(Fitness::Full);
     assert_eq!(terms_led_after_a_drain(Fitness::Unfit, recover), [1, 0, 1]);
 }
 
 #[test]
-fn a_leader_that_is_drained_as_it_takes_over_waits_to_hear_who_is_fit() {
+fn a_new_leader_that_is_drained_waits_to_learn_who_is_fit() {
     let take_over = |cluster: &mut Cluster| {
         for (from, to) in [(1, 3), (3, 1)] {
             assert!(cluster.site(from).replica.transfer(to));
-            cluster.settle();
+            cluster.run_until_idle();
         }
     };
     assert_eq!(terms_led_after_a_drain(Fitness::Full, take_over), [2, 0, 2]);
@@ -193,14 +193,14 @@ fn a_long_election_timeout_does_not_hold_up_a_stop() {
     (2..=3).for_each(|site| cluster.site(site).replica.set_fitness(Fitness::Unfit));
     cluster.ticks(30);
     assert_eq!(cluster.leader(), Some(1));
-    cluster.site(1).replica.set_away(1 << 1);
+    cluster.site(1).replica.set_barred(1 << 1);
     cluster.ticks(2);
     assert_eq!(cluster.leader(), Some(2));
 }
 
 #[test]
-fn a_leader_whose_disk_does_not_answer_hands_over() {
-    let mut cluster = Cluster::led(3);
+fn a_leader_with_a_hung_disk_hands_over() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.site(1).stuck = true;
     cluster.site(1).replica.propose(b"slow".to_vec()).unwrap();
     cluster.ticks(120);
@@ -209,8 +209,8 @@ fn a_leader_whose_disk_does_not_answer_hands_over() {
 }
 
 #[test]
-fn a_leader_whose_disk_does_not_answer_hands_over_to_a_site_that_would_rather_not() {
-    let mut cluster = Cluster::led(3);
+fn a_leader_with_a_hung_disk_hands_over_even_to_an_unwilling_site() {
+    let mut cluster = Cluster::with_leader(3);
     for site in [2, 3] {
         // Their disks hung a moment ago.
         cluster.site(site).replica.set_stalled(true);
@@ -219,7 +219,7 @@ fn a_leader_whose_disk_does_not_answer_hands_over_to_a_site_that_would_rather_no
     cluster.ticks(5);
     cluster.site(1).stuck = true;
     cluster.site(1).replica.propose(b"slow".to_vec()).unwrap();
-    // Long before it would let another site be elected.
+    // The handover happens long before the leader would step down.
     let stall_ticks = Timing::default().stall_ticks;
     cluster.ticks(stall_ticks + stall_ticks / 2);
     assert_eq!(cluster.leader(), Some(2));
@@ -238,7 +238,7 @@ fn a_leader_whose_disk_hangs_on_the_first_entry_of_its_term_is_replaced() {
         while let Some(message) = cluster.queue.pop_front() {
             let to = message.to;
             cluster.site(to).replica.receive(message);
-            // Elected, and nothing written of its term yet.
+            // Site 1 is elected, but has written nothing in its term yet.
             let elected = cluster.site(1).replica.matched(2).is_some();
             cluster.site(1).stuck |= elected;
             for site in &mut cluster.sites {
@@ -254,19 +254,19 @@ fn a_leader_whose_disk_hangs_on_the_first_entry_of_its_term_is_replaced() {
 
 /// How often site 1 is elected while its disk hangs intermittently. The shard is idle while another
 /// site leads it, so the disk looks healthy to it.
-fn elected_while_the_disk_hangs(told: bool) -> u64 {
-    let mut cluster = Cluster::led(3);
+fn elected_while_the_disk_hangs(reports_stall: bool) -> u64 {
+    let mut cluster = Cluster::with_leader(3);
     for _ in 0..40 {
         cluster.site(1).stuck = true;
         for _ in 0..110 {
             for site in &mut cluster.sites {
                 let stalled = site.replica.is_stalled();
-                site.replica.set_stalled(stalled && told);
+                site.replica.set_stalled(stalled && reports_stall);
             }
             cluster.ticks(1);
         }
         cluster.site(1).stuck = false;
-        cluster.settle();
+        cluster.run_until_idle();
         if cluster.leader() == Some(1) {
             // The next write hangs.
             cluster.site(1).stuck = true;
@@ -286,7 +286,7 @@ fn a_disk_that_hangs_again_and_again_does_not_get_its_shard_back_each_time() {
 
 #[test]
 fn a_follower_without_memory_falls_behind_and_catches_up() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let last = |cluster: &mut Cluster| [1, 2, 3].map(|site| cluster.site(site).replica.last());
     let before = last(&mut cluster)[0];
     cluster.site(3).replica.set_full(true);
@@ -301,10 +301,10 @@ fn a_follower_without_memory_falls_behind_and_catches_up() {
 #[test]
 fn heartbeats_leave_in_the_same_ticks_whenever_the_leader_was_elected() {
     let beats = |elected_after| {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.ticks(elected_after);
         assert!(cluster.site(1).replica.transfer(2));
-        cluster.settle();
+        cluster.run_until_idle();
         cluster.ticks(3 - elected_after);
         let leader = cluster.site(2);
         [(); 6].map(|()| {
@@ -318,7 +318,7 @@ fn heartbeats_leave_in_the_same_ticks_whenever_the_leader_was_elected() {
 #[test]
 fn entries_in_transit_on_slow_links_do_not_prevent_a_handover() {
     let hands_over = |round_trip_us: u32| {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.ticks(6);
         let leader = &mut cluster.site(1).replica;
         let mut distances = Distances::default();
@@ -326,13 +326,13 @@ fn entries_in_transit_on_slow_links_do_not_prevent_a_handover() {
             distances.set(site, Some(round_trip_us));
         }
         leader.set_distances(&distances, true);
-        // What a busy shard proposes in 300 ms.
+        // A busy shard proposes this many blocks in 300 ms.
         for _ in 0..660 {
             leader.propose(b"pay".to_vec()).unwrap();
         }
         leader.set_ranks(&Priorities::default(), 1 << 1);
         leader.tick();
-        leader.hands_over()
+        leader.is_handing_over()
     };
     assert!(hands_over(300_000));
     assert!(!hands_over(2_000), "on fast links these followers are behind");
@@ -340,7 +340,7 @@ fn entries_in_transit_on_slow_links_do_not_prevent_a_handover() {
 
 #[test]
 fn a_wrong_clock_counts_only_while_another_site_can_lead() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let replica = &mut cluster.site(2).replica;
     for (wrong, expected) in [(0b0100, true), (0b0110, true), (0b1110, false), (0b1010, false)] {
         replica.set_clocks(wrong, true);
@@ -353,7 +353,7 @@ fn a_wrong_clock_counts_only_while_another_site_can_lead() {
 #[test]
 fn only_a_transfer_from_a_better_site_delays_the_next_move() {
     for (better, delays) in [(1 << 1, true), (1 << 2, false)] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.site(3).replica.set_reach(better, 0, true);
         cluster.ticks(20);
         assert_eq!(cluster.site(3).replica.keeps_until, 0);

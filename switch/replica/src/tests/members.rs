@@ -1,13 +1,13 @@
-//! Sites that come and go while the others serve, and crashes on the way.
+//! Membership changes in a running cluster, and crashes during them.
 
 use super::super::force::ForceError;
 use super::*;
 use protocol::id::ShortText;
 
-const BY: By = By { operator: ShortText::EMPTY, at_us: 1, forced: false };
+const BY: ChangeOrigin = ChangeOrigin { operator: ShortText::EMPTY, at_us: 1, forced: false };
 
 impl Cluster {
-    /// Sites 1 to 3, led by 1, and `more` that are no members yet.
+    /// Sites 1 to 3, led by 1, and `more` that are not members yet.
     fn with_more(more: u64) -> Self {
         let mut cluster = Self::of((1..=3 + more).map(|site| config(site, 3)));
         cluster.ticks(30);
@@ -19,7 +19,7 @@ impl Cluster {
         self.sites[site as usize - 1].replica.members()
     }
 
-    /// Asks the leader until the site has the requested role.
+    /// Repeats the change at the leader until the site has the requested role.
     fn seek(&mut self, site: u64, member: bool) {
         for _ in 0..400 {
             let stage = match self.leader() {
@@ -52,8 +52,8 @@ impl Cluster {
         *old = old.restarted(config(site, 3));
     }
 
-    /// Every member knows the same members, applied the same, and goes on.
-    fn goes_on(&mut self, voters: &[u64]) {
+    /// Asserts that all members agree on the membership and the log, and make progress.
+    fn assert_healthy(&mut self, voters: &[u64]) {
         self.cut.clear();
         for site in &mut self.sites {
             site.stuck = false;
@@ -87,7 +87,7 @@ fn a_change_that_can_never_finish_is_rejected_at_once() {
     cluster.ticks(20);
     let leader = &mut cluster.site(1).replica;
     leader.set_readers(0);
-    assert_eq!(leader.seek_member(3, true, BY), Err(ChangeError::UsedUp(3)));
+    assert_eq!(leader.seek_member(3, true, BY), Err(ChangeError::IdRetired(3)));
     assert_eq!(leader.seek_member(1, false, BY), Err(ChangeError::NoLeader));
     assert_eq!(leader.seek_voters(1 << 3, BY), Err(ChangeError::NotMember(3)));
 }
@@ -100,7 +100,7 @@ fn a_site_joins_gets_the_whole_log_and_counts() {
     assert_eq!(cluster.site(4).replica.leader(), 0, "it is no member");
     assert_eq!(
         cluster.site(1).replica.change_members(&[1, 2, 3, 4], &[], BY),
-        Err(ChangeError::NotLevel(4)),
+        Err(ChangeError::NotCaughtUp(4)),
         "a learner first"
     );
     cluster.seek(4, true);
@@ -112,7 +112,7 @@ fn a_site_joins_gets_the_whole_log_and_counts() {
     cluster.cut = vec![2, 3];
     cluster.commit(1, b"two");
     assert_eq!(cluster.blocks(1).last(), Some(&&b"three"[..]));
-    cluster.goes_on(&[1, 2, 3, 4]);
+    cluster.assert_healthy(&[1, 2, 3, 4]);
 }
 
 /// Two of three voters are replaced at once. The old ones confirm the end of the change and lose
@@ -143,7 +143,7 @@ fn replaced_voters_that_lost_what_they_did_not_confirm_elect_nobody() {
     cluster.cut = vec![1, 4, 5];
     cluster.ticks(400);
     assert!([2, 3].iter().all(|site| cluster.site(*site).leads.is_none()));
-    cluster.goes_on(&[1, 4, 5]);
+    cluster.assert_healthy(&[1, 4, 5]);
 }
 
 /// This also holds if the site learned of the commit before the change's beginning was durable
@@ -198,14 +198,14 @@ fn a_learner_gets_everything_and_decides_nothing() {
     cluster.cut = vec![1, 2, 3];
     cluster.ticks(400);
     assert_eq!(cluster.site(4).replica.counters().campaigns, 0, "it never stands");
-    cluster.goes_on(&[1, 2, 3]);
+    cluster.assert_healthy(&[1, 2, 3]);
     assert_eq!(cluster.sites[3].applied, cluster.sites[0].applied);
     assert!(!cluster.site(1).replica.transfer(4), "nor does it lead");
 }
 
 #[test]
-fn a_removed_site_is_told_and_disturbs_nobody() {
-    let mut cluster = Cluster::led(3);
+fn a_removed_site_is_notified_and_disturbs_nobody() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.seek(3, false);
     assert!(!cluster.members(3).contains(3), "it was told");
     assert_eq!(cluster.members(1), Members { removed: 1 << 3, ..Members::new(&[1, 2]) });
@@ -214,15 +214,15 @@ fn a_removed_site_is_told_and_disturbs_nobody() {
     assert_eq!((cluster.leader(), cluster.site(1).replica.term()), (Some(1), term));
     assert_eq!(
         cluster.site(1).replica.seek_member(3, true, BY),
-        Err(ChangeError::UsedUp(3)),
+        Err(ChangeError::IdRetired(3)),
         "numbers are never used again"
     );
-    cluster.goes_on(&[1, 2]);
+    cluster.assert_healthy(&[1, 2]);
 }
 
 #[test]
-fn a_site_that_was_away_when_it_was_removed_learns_of_it_when_it_asks() {
-    let mut cluster = Cluster::led(3);
+fn a_site_removed_while_unreachable_learns_of_it_by_its_pre_vote() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.cut = vec![3];
     cluster.ticks(100);
     cluster.seek(3, false);
@@ -237,10 +237,10 @@ fn a_site_that_was_away_when_it_was_removed_learns_of_it_when_it_asks() {
 }
 
 #[test]
-fn the_old_disk_of_a_removed_site_moves_nobody() {
-    let mut cluster = Cluster::led(3);
+fn a_removed_sites_old_disk_starts_no_election() {
+    let mut cluster = Cluster::with_leader(3);
     cluster.seek(3, false);
-    // It comes back as it was before, with a term of its own making.
+    // The site returns with its old state and a higher term.
     let mut vote = message(MessageType::MsgRequestVote, 3, 2, 90);
     (vote.index, vote.log_term) = (900, 90);
     let mut append = vote.clone();
@@ -248,10 +248,10 @@ fn the_old_disk_of_a_removed_site_moves_nobody() {
     let term = cluster.site(2).replica.term();
     for message in [vote, append] {
         cluster.site(2).replica.receive(message);
-        cluster.settle();
+        cluster.run_until_idle();
     }
     assert_eq!(cluster.site(2).replica.term(), term);
-    cluster.goes_on(&[1, 2]);
+    cluster.assert_healthy(&[1, 2]);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn a_site_is_replaced() {
     for site in [1, 2, 4] {
         cluster.restart(site, cluster.sites[site as usize - 1].log.len());
     }
-    cluster.goes_on(&[1, 2, 4]);
+    cluster.assert_healthy(&[1, 2, 4]);
     // The shards are spread over the current members.
     cluster.cut = vec![1];
     cluster.ticks(100);
@@ -274,27 +274,27 @@ fn a_site_is_replaced() {
 
 #[test]
 fn a_leader_hands_over_before_it_is_removed() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     assert_eq!(cluster.site(1).replica.seek_member(1, false, BY), Ok(Stage::TransfersLeadership));
     cluster.seek(1, false);
     assert!(cluster.members(1).removed == 1 << 1, "it knows");
-    cluster.goes_on(&[2, 3]);
+    cluster.assert_healthy(&[2, 3]);
 }
 
 #[test]
 fn a_leader_that_removes_itself_hands_over_afterwards() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.site(1).replica.propose(b"acknowledged".to_vec()).unwrap();
     cluster.site(1).replica.change_members(&[2, 3], &[], BY).unwrap();
     cluster.ticks(8);
     assert_eq!(cluster.site(1).leads, None);
     assert!(cluster.blocks(2).contains(&&b"acknowledged"[..]));
-    cluster.goes_on(&[2, 3]);
+    cluster.assert_healthy(&[2, 3]);
 }
 
 #[test]
-fn a_change_needs_a_majority_that_is_there_and_somebody_to_lead() {
-    let mut cluster = Cluster::led(3);
+fn a_change_needs_a_reachable_majority_and_a_possible_leader() {
+    let mut cluster = Cluster::with_leader(3);
     let replica = |cluster: &mut Cluster| cluster.site(1).replica.change_members(&[1, 3], &[], BY);
     assert_eq!(
         cluster.site(2).replica.change_members(&[1, 2], &[], BY),
@@ -311,7 +311,7 @@ fn a_change_needs_a_majority_that_is_there_and_somebody_to_lead() {
     cluster.ticks(5);
     replica(&mut cluster).unwrap();
     assert_eq!(replica(&mut cluster), Err(ChangeError::Busy), "one at a time");
-    cluster.goes_on(&[1, 3]);
+    cluster.assert_healthy(&[1, 3]);
 }
 
 #[test]
@@ -327,7 +327,7 @@ fn the_next_leader_ends_a_change_that_the_last_one_left_open() {
     cluster.ticks(100);
     let leader = cluster.leader_of(&[2, 3, 4]).expect("both majorities are there");
     assert!(!cluster.members(leader).is_joint(), "it was left");
-    cluster.goes_on(&[1, 2, 4]);
+    cluster.assert_healthy(&[1, 2, 4]);
 }
 
 impl Cluster {
@@ -384,7 +384,7 @@ fn crashed(at: usize, lost: usize, old_leader_returns: bool) -> bool {
     for site in &mut cluster.sites {
         site.stuck = true;
     }
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.queue.clear();
     for site in 1..=4 {
         let (durable, written) = {
@@ -404,7 +404,7 @@ fn crashed(at: usize, lost: usize, old_leader_returns: bool) -> bool {
     cluster.ticks(400);
     let leader = cluster.leader().expect("somebody leads");
     let new = cluster.members(leader).voters == 1 << 1 | 1 << 2 | 1 << 4;
-    cluster.goes_on(if new { &[1, 2, 4] } else { &[1, 2, 3] });
+    cluster.assert_healthy(if new { &[1, 2, 4] } else { &[1, 2, 3] });
     if acknowledged {
         assert!(cluster.blocks(2).contains(&&b"meanwhile"[..]), "at {at}, {lost}: lost");
     }
@@ -415,7 +415,7 @@ fn crashed(at: usize, lost: usize, old_leader_returns: bool) -> bool {
 fn a_lone_site_grows_and_what_it_could_not_decide_alone_waits_after_a_restart() {
     let lone = |site| ReplicaConfig { voters: vec![1], ..config(site, 1) };
     let mut cluster = Cluster::of([1, 2].map(lone).into_iter());
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.site(1).replica.propose(b"alone".to_vec()).unwrap();
     cluster.ticks(3);
     cluster.seek(2, true);
@@ -430,7 +430,7 @@ fn a_lone_site_grows_and_what_it_could_not_decide_alone_waits_after_a_restart() 
     cluster.ticks(100);
     assert_eq!(cluster.leader(), Some(1));
     assert_eq!(cluster.blocks(2), [&b"alone"[..], b"undecided"]);
-    // And back to one, which again decides alone.
+    // The cluster shrinks to one site, which commits alone again.
     cluster.seek(2, false);
     cluster.cut = vec![2];
     cluster.commit(1, b"alone again");
@@ -469,7 +469,7 @@ fn a_witness_votes_keeps_the_log_and_never_leads() {
 }
 
 #[test]
-fn a_survivor_goes_on_alone_by_decree_and_new_sites_come_to_the_same_members() {
+fn a_forced_survivor_leads_alone_and_new_sites_derive_the_same_members() {
     for joint in [false, true] {
         let mut cluster = Cluster::with_more(2);
         cluster.site(1).replica.propose(b"acknowledged".to_vec()).unwrap();
@@ -485,14 +485,14 @@ fn a_survivor_goes_on_alone_by_decree_and_new_sites_come_to_the_same_members() {
         }
         cluster.cut = vec![1, 3, 4];
         cluster.ticks(50);
-        cluster.site(2).decree(config(2, 3));
+        cluster.site(2).force(config(2, 3));
         assert!(cluster.members(2).is_alone(2));
-        cluster.settle();
+        cluster.run_until_idle();
         assert_eq!(cluster.leader_of(&[2]), Some(2));
         assert_eq!(cluster.blocks(2), [b"acknowledged"]);
         cluster.commit(2, b"alone");
         assert_eq!(cluster.blocks(2), [&b"acknowledged"[..], b"alone"]);
-        // A new site; those that were lost come back with their old logs.
+        // A new site joins, and the lost sites return with their old logs.
         cluster.cut.clear();
         for _ in 0..100 {
             let stage = cluster.site(2).replica.seek_member(5, true, BY);
@@ -504,20 +504,20 @@ fn a_survivor_goes_on_alone_by_decree_and_new_sites_come_to_the_same_members() {
         assert_eq!(cluster.sites[4].applied, cluster.sites[1].applied);
         assert_eq!(cluster.leader_of(&[2, 5]), Some(2), "the old logs moved nobody");
         let used_up = cluster.site(2).replica.seek_member(3, true, BY);
-        assert_eq!(used_up, Err(ChangeError::UsedUp(3)));
+        assert_eq!(used_up, Err(ChangeError::IdRetired(3)));
     }
 }
 
 /// The log holds the end of the change, but the other site died before it confirmed that.
 #[test]
 fn a_survivor_whose_uncommitted_blocks_leave_it_alone_is_forced_too() {
-    let mut cluster = Cluster::led(2);
+    let mut cluster = Cluster::with_leader(2);
     let joint = cluster.site(1).replica.last() + 1;
     cluster.site(1).replica.change_members(&[1], &[], BY).unwrap();
-    cluster.settle_but(|message| message.from == 2 && message.index > joint);
+    cluster.run_dropping(|message| message.from == 2 && message.index > joint);
     assert!(cluster.members(1).is_joint() && cluster.site(1).replica.last() == joint + 1);
     cluster.cut = vec![2];
-    cluster.site(1).decree(config(1, 2));
+    cluster.site(1).force(config(1, 2));
     cluster.ticks(100);
     assert_eq!(cluster.leader_of(&[1]), Some(1));
 }
@@ -526,7 +526,7 @@ fn a_survivor_whose_uncommitted_blocks_leave_it_alone_is_forced_too() {
 fn forcing_that_was_cut_short_at_any_frame_is_finished_by_forcing_again() {
     // In a change that removes site 3, and without a change.
     for (survivor, joint) in [(2, false), (2, true), (3, true)] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.commit(1, b"acknowledged");
         if joint {
             cluster.site(1).replica.change_members(&[1, 2], &[], BY).unwrap();
@@ -536,11 +536,11 @@ fn forcing_that_was_cut_short_at_any_frame_is_finished_by_forcing_again() {
         }
         let site = cluster.site(survivor);
         let before = site.durable;
-        site.decree(config(survivor, 3));
+        site.force(config(survivor, 3));
         for durable in before..site.log.len() {
             site.durable = durable;
             let mut again = site.restarted(config(survivor, 3));
-            again.decree(config(survivor, 3));
+            again.force(config(survivor, 3));
             again.turn();
             again.turn();
             assert!(again.leads.is_some(), "site {survivor}, {} frames", durable - before);
@@ -552,10 +552,10 @@ fn forcing_that_was_cut_short_at_any_frame_is_finished_by_forcing_again() {
 /// The block stands for the records that move ids and hold channels.
 #[test]
 fn forcing_that_was_cut_short_lets_no_site_lead_without_its_blocks() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let site = cluster.site(2);
     let before = site.durable;
-    site.decree_after(Some(Bytes::from_static(b"hold")), config(2, 3));
+    site.force_after(Some(Bytes::from_static(b"hold")), config(2, 3));
     for durable in before..=site.log.len() {
         site.durable = durable;
         let mut again = site.restarted(config(2, 3));
@@ -566,10 +566,10 @@ fn forcing_that_was_cut_short_lets_no_site_lead_without_its_blocks() {
     }
 }
 
-/// The library asks nobody when there is one voter, even if that is another site.
+/// The library contacts nobody when there is one voter, even if that is another site.
 #[test]
 fn a_removed_leader_confirms_no_read_beside_the_only_voter() {
-    let mut cluster = Cluster::led(2);
+    let mut cluster = Cluster::with_leader(2);
     cluster.site(1).replica.change_members(&[2], &[], BY).unwrap();
     while cluster.members(1).contains(1) {
         cluster.ticks(1);
@@ -578,7 +578,7 @@ fn a_removed_leader_confirms_no_read_beside_the_only_voter() {
     // Site 1 stands still meanwhile.
     for _ in 0..100 {
         cluster.site(2).replica.tick();
-        cluster.settle();
+        cluster.run_until_idle();
     }
     cluster.commit(2, b"paid");
     assert_eq!(cluster.blocks(2), [b"paid"]);
@@ -590,7 +590,7 @@ fn a_removed_leader_confirms_no_read_beside_the_only_voter() {
 }
 
 #[test]
-fn a_stranger_or_a_witness_is_not_forced() {
+fn a_non_member_or_a_witness_is_not_forced() {
     let learner = Recovering::new(config(4, 3)).force_alone(1, []);
     assert_eq!(learner.unwrap_err(), ForceError::NotMember(0));
     let witness = ReplicaConfig { witnesses: vec![1], ..config(1, 3) };
@@ -599,14 +599,14 @@ fn a_stranger_or_a_witness_is_not_forced() {
 }
 
 impl Site {
-    /// Its process ends, and its log is forced to go on alone.
-    fn decree(&mut self, config: ReplicaConfig) {
-        self.decree_after(None, config);
+    /// Stops the site and forces it to be the only member.
+    fn force(&mut self, config: ReplicaConfig) {
+        self.force_after(None, config);
     }
 
-    fn decree_after(&mut self, block: Option<Bytes>, config: ReplicaConfig) {
+    fn force_after(&mut self, block: Option<Bytes>, config: ReplicaConfig) {
         let log = &self.log[..self.durable];
-        let (_, recovering) = read_back(config.clone(), beginning(&config), log, None).unwrap();
+        let (_, recovering) = replay(config.clone(), beginning(&config), log, None).unwrap();
         self.log.truncate(self.durable);
         self.log.extend(recovering.force_alone(9, block).unwrap());
         self.durable = self.log.len();
@@ -622,7 +622,7 @@ fn a_removed_site_that_was_elected_within_the_change_steps_down() {
     let joint = cluster.site(1).replica.last() + 1;
     cluster.site(1).replica.change_members(&[1, 2], &[], BY).unwrap();
     let is_end = |entry: &raft::eraftpb::Entry| entry.index > joint;
-    cluster.settle_but(|message| message.to == 2 && message.entries.iter().any(is_end));
+    cluster.run_dropping(|message| message.to == 2 && message.entries.iter().any(is_end));
     assert_eq!(cluster.site(3).replica.last(), joint + 1);
     assert_eq!(cluster.site(2).replica.last(), joint);
     let begins = |append: &Append| match append {
@@ -650,13 +650,13 @@ fn a_removed_site_that_was_elected_within_the_change_steps_down() {
     }
     assert!(cluster.site(3).replica.is_elected());
     cluster.site(3).stuck = true;
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(!cluster.members(3).contains(3), "the end of the change is committed");
     // Its first entry becomes durable before a tick can make it step down.
     cluster.site(3).stuck = false;
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(!cluster.site(3).replica.is_elected());
-    cluster.goes_on(&[1, 2]);
+    cluster.assert_healthy(&[1, 2]);
 }
 
 /// Gives the leader what a busy shard proposes in 300 ms, at these round trips to sites 2 to 4.
@@ -702,7 +702,7 @@ fn a_distant_follower_is_not_paced_like_one_that_is_behind() {
 
 #[test]
 fn a_switch_is_not_done_while_its_change_is_proposed_or_joint() {
-    let (mut cluster, wanted) = (Cluster::led(3), 1 << 1 | 1 << 2);
+    let (mut cluster, wanted) = (Cluster::with_leader(3), 1 << 1 | 1 << 2);
     let mut steps = 0;
     while cluster.site(1).replica.seek_voters(wanted, BY).unwrap() == Stage::Changing {
         cluster.step();
@@ -723,12 +723,12 @@ fn no_change_counts_on_a_site_whose_disk_hangs() {
     cluster.seek(2, false);
     cluster.site(1).replica.set_hung_disks(0);
     cluster.seek(4, true);
-    cluster.goes_on(&[1, 3, 4]);
+    cluster.assert_healthy(&[1, 3, 4]);
 }
 
 #[test]
 fn a_switch_hands_only_an_idle_shard_to_a_worse_site_which_keeps_it_for_a_while() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.ticks(20);
     cluster.site(3).replica.set_reach(1 << 1 | 1 << 2, 0, false);
     let leader = &mut cluster.site(1).replica;
@@ -757,20 +757,20 @@ fn a_removal_takes_only_the_named_site() {
 }
 
 #[test]
-fn a_removed_voter_is_told_without_having_to_ask() {
-    let mut cluster = Cluster::led(3);
+fn a_removed_voter_is_notified_without_a_pre_vote() {
+    let mut cluster = Cluster::with_leader(3);
     let end = cluster.site(1).replica.last() + 2;
     cluster.site(1).replica.change_members(&[1, 2], &[], BY).unwrap();
     // A tick ends the joint majority.
     for _ in 0..5 {
         cluster.site(1).replica.tick();
-        cluster.settle_but(|message| message.to == 3 && message.commit < end);
+        cluster.run_dropping(|message| message.to == 3 && message.commit < end);
     }
     assert!(!cluster.members(3).contains(3));
 }
 
 impl Site {
-    /// What it sends back to the sender of a message.
+    /// Delivers a message, and returns what the site sends back.
     fn responses(&mut self, message: Message) -> Vec<Message> {
         let sender = message.from;
         self.replica.receive(message);
@@ -781,7 +781,7 @@ impl Site {
 
 #[test]
 fn only_the_leader_responds_to_a_removed_site_and_only_to_its_pre_vote() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.seek(3, false);
     cluster.ticks(5);
     let (term, last) = (cluster.site(1).replica.term(), cluster.site(1).replica.last());
@@ -794,14 +794,14 @@ fn only_the_leader_responds_to_a_removed_site_and_only_to_its_pre_vote() {
     }
     // Whatever it lacks, the response commits the log up to its removal.
     for index in last - 2..=last {
-        let told = responses(MessageType::MsgRequestPreVote, 1, index);
-        assert_eq!(Vec::from_iter(told.iter().map(|it| (it.index, it.commit))), [(index, last)]);
+        let sent = responses(MessageType::MsgRequestPreVote, 1, index);
+        assert_eq!(Vec::from_iter(sent.iter().map(|it| (it.index, it.commit))), [(index, last)]);
     }
 }
 
 #[test]
-fn a_removed_leader_is_heard_only_in_its_own_term() {
-    let mut cluster = Cluster::led(3);
+fn a_removed_leader_is_followed_only_in_its_own_term() {
+    let mut cluster = Cluster::with_leader(3);
     let term = cluster.site(1).replica.term();
     cluster.site(1).replica.change_members(&[2, 3], &[], BY).unwrap();
     while cluster.members(2).contains(1) {
@@ -810,7 +810,7 @@ fn a_removed_leader_is_heard_only_in_its_own_term() {
     let follower = cluster.site(2);
     follower.turn();
     follower.turn();
-    let mut is_heard =
+    let mut is_followed =
         |term| !follower.responses(message(MessageType::MsgHeartbeat, 1, 2, term)).is_empty();
-    assert!(is_heard(term) && !is_heard(term + 1));
+    assert!(is_followed(term) && !is_followed(term + 1));
 }

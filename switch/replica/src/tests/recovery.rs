@@ -15,8 +15,8 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Each step appends a block, now and then after going back to something
-    /// that is not committed, in a higher term; or commits.
+    /// Each step commits or appends a block. Some first replace an uncommitted suffix in a new
+    /// term.
     fn new(steps: &[(u8, u8)]) -> Self {
         let mut history = Self { frames: Vec::new(), chain: Vec::new(), committed: 0 };
         let mut term = 1;
@@ -38,7 +38,7 @@ impl History {
         history
     }
 
-    /// So many blocks of one term.
+    /// A log of `count` blocks in one term.
     pub(super) fn of(count: u8) -> Self {
         let mut history = Self::new(&[]);
         (0..count).for_each(|number| history.append(1, vec![number]));
@@ -59,8 +59,8 @@ impl History {
         }
     }
 
-    /// Frames that a release up to `index` may have taken from the front: none with a later block,
-    /// and not the newest hard state.
+    /// How many leading frames a compaction up to `index` may remove: none with a later block, and
+    /// not the newest hard state.
     fn releasable(&self, index: u64) -> usize {
         let later = |found: &Append| matches!(found, Append::Block(at, _) if at.index > index);
         let is_state = |found: &Append| matches!(found, Append::HardState(_));
@@ -75,11 +75,11 @@ pub(super) fn recovered(
     log: &[Append],
     end: u64,
 ) -> Result<(Vec<Applied>, Replica), ReplayError> {
-    read_back(config, base, log, Some(end)).map(|(applied, replica)| (applied, replica.start()))
+    replay(config, base, log, Some(end)).map(|(applied, replica)| (applied, replica.start()))
 }
 
 #[test]
-fn a_gap_and_a_term_going_back_are_refused() {
+fn a_gap_and_a_decreasing_term_are_rejected() {
     let mut recovering = Recovering::new(config(1, 3));
     recovering.block(1, 4, [0; 32], b"").unwrap();
     assert_eq!(
@@ -111,7 +111,7 @@ proptest! {
     /// For any checkpoint of any log, compacted or not: replay from the checkpoint applies the same
     /// later blocks as a full replay, and leaves the replica in the same state.
     #[test]
-    fn a_state_and_the_rest_of_the_log_are_as_good_as_the_whole(
+    fn replay_from_a_checkpoint_equals_a_full_replay(
         steps in prop::collection::vec(any::<(u8, u8)>(), 1..60),
         base in any::<prop::sample::Index>(),
         released in any::<prop::sample::Index>(),
@@ -129,7 +129,7 @@ proptest! {
         prop_assert_eq!(replica.applied(), applied);
         prop_assert_eq!(replica.base(), Some(history.base(applied)));
         prop_assert!(replica.committed() >= base.index);
-        for index in replica.first_served()..=replica.last() {
+        for index in replica.first_index()..=replica.last() {
             prop_assert_eq!(replica.term_at(index), whole.term_at(index));
         }
         // The log can serve all blocks that it holds from its beginning, or from behind its first
@@ -140,12 +140,11 @@ proptest! {
         });
         let begins = begins.unwrap_or(end + 1);
         let most = if begins == 1 { 1 } else { begins + 1 };
-        prop_assert!(replica.first_served() <= most);
+        prop_assert!(replica.first_index() <= most);
     }
 
-    /// A state of another history is refused.
     #[test]
-    fn a_state_of_another_history_is_refused(
+    fn a_checkpoint_of_another_log_is_rejected(
         steps in prop::collection::vec(any::<(u8, u8)>(), 1..40),
         index in any::<prop::sample::Index>(),
         is_term in any::<bool>(),
@@ -159,13 +158,13 @@ proptest! {
         } else {
             base.chain[7] ^= 1;
         }
-        let refused = recovered(config(1, 3), base, &history.frames, end as u64);
-        prop_assert!(refused.is_err());
+        let result = recovered(config(1, 3), base, &history.frames, end as u64);
+        prop_assert!(result.is_err());
     }
 }
 
 #[test]
-fn a_log_that_does_not_meet_its_state_is_refused() {
+fn a_log_that_does_not_reach_its_checkpoint_is_rejected() {
     let history = History::of(10);
     let error = |base, frames: &[Append], end| {
         recovered(config(1, 3), base, frames, end).map(|_| ()).unwrap_err()
@@ -199,7 +198,7 @@ fn a_log_that_does_not_meet_its_state_is_refused() {
 }
 
 #[test]
-fn alone_a_replica_goes_on_from_its_state() {
+fn a_lone_replica_continues_from_its_checkpoint() {
     let history = History::of(10);
     let members = Members::new(&[1]);
     let at = |index| Base { members, ..history.base(index) };
@@ -213,7 +212,7 @@ fn alone_a_replica_goes_on_from_its_state() {
 }
 
 #[test]
-fn a_mark_of_an_installed_state_is_passed_over_by_a_later_one_only() {
+fn a_base_frame_needs_a_checkpoint_that_is_not_older() {
     let history = History::of(10);
     // A block from before the installation, of any history.
     let stale = Append::Block(entry(1, 1, Bytes::from_static(b"stale")), [7; 32]);
@@ -228,13 +227,13 @@ fn a_mark_of_an_installed_state_is_passed_over_by_a_later_one_only() {
 /// A hard state, and voters and learners from then on, if they change.
 type Step<'a> = (HardState, Option<(&'a [u64], &'a [u64])>);
 
-/// By the configuration site 1 is alone.
+/// Replays `log` at site 1, which is configured as the only site, and returns its rivals.
 fn rivals(log: &[Step<'_>]) -> Option<u64> {
     let mut recovering = Recovering::new(config(1, 1));
     let (mut members, mut chain, mut index) = (Members::new(&[1]), CHAIN_START, 0);
     for (state, change) in log {
         if let Some((voters, learners)) = change {
-            let change = members.change_to(mask(voters), mask(learners), By::default());
+            let change = members.change_to(mask(voters), mask(learners), ChangeOrigin::default());
             for change in change.into_iter().chain([ConfChangeV2::default()]) {
                 members = members.after(&change);
                 let block = block(&change);

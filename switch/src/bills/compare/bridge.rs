@@ -1,13 +1,13 @@
-//! Explains the gap between the bill's totals and the books'.
+//! The *bridge*: the adjustments that lead from a bill's totals to the books' totals.
 //!
 //! Every entry and record of the day either has an equal counterpart on that day, or is counted
-//! under a cause. No line of the bridge is computed as a remainder.
+//! under a cause. No adjustment is computed as a remainder.
 
 use super::finding::own_tail;
-use super::judge::{Verdict, Why, has_moved, is_of};
-use super::number::{Digest, Tail};
+use super::ids::{Digest, Tail};
+use super::rules::{Issue, Verdict, has_same_id, moved_money};
 use super::sides::{Billed, Booked, Payment};
-use super::{Class, Comparison, Moved, OtherBills};
+use super::{BookTotals, Class, Comparison, OtherBills};
 use crate::bills::days;
 use crate::channel::bill::Kind;
 use books::Day;
@@ -18,11 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// It is in this bill, and became final on another day.
+    /// The transaction is in this bill, and became final on another day.
     BookedOnAnotherDay,
-    /// It became final on this day, and is in another day's bill or is expected in the next.
+    /// The transaction became final on this day, and is in another day's bill or is expected in the
+    /// next.
     BilledOnAnotherDay,
-    /// It became final on this day, and no CSV bill has it so far.
+    /// The transaction became final on this day, and no CSV bill has it so far.
     NotBilledYet,
     /// A charge that never counted as a payment, or its reversal.
     Reversed,
@@ -41,7 +42,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The cause in words.
+    /// A description of the cause.
     pub fn text(self) -> &'static str {
         match self {
             Self::BookedOnAnotherDay => "in the books of another day",
@@ -58,8 +59,8 @@ impl Cause {
     }
 
     fn of(verdict: &Verdict) -> Self {
-        match Class::of(verdict.why) {
-            _ if verdict.why == Why::Unclaimed => Self::Reversed,
+        match Class::of(verdict.issue) {
+            _ if verdict.issue == Issue::Unclaimed => Self::Reversed,
             Class::Open => Self::Open,
             Class::Foreign => Self::Foreign,
             Class::Undecided => Self::Undecided,
@@ -68,10 +69,10 @@ impl Cause {
     }
 }
 
-/// What one cause adds to the bill's totals on the way to the books', in fen.
+/// What one cause adds to the bill's totals to reach the books' totals, in fen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Adjustment {
-    /// Why.
+    /// The reason for the adjustment.
     pub cause: Cause,
     /// Added to the payments.
     pub paid: i128,
@@ -82,7 +83,7 @@ pub struct Adjustment {
 /// The books' totals of a day, and the adjustments that lead to them.
 #[derive(Default)]
 pub(super) struct Bridge {
-    pub(super) books: Moved,
+    pub(super) books: BookTotals,
     adjustments: BTreeMap<Cause, Adjustment>,
     /// The day's records that have neither an entry nor a finding.
     unbilled: BTreeMap<(Digest, Tail), Booked>,
@@ -103,18 +104,22 @@ impl Comparison {
         let all = periods.into_iter().flat_map(|it| days(it.0, it.1));
         for day in BTreeSet::from_iter(all.filter(|it| !searched.contains(it))) {
             bills.read(day, false, &mut |entry| {
-                let Some(mut row) = self.sides.of_entry(&self.scope, day, entry) else { return };
+                let Some(mut row) = self.sides.convert_entry(&self.scope, day, entry) else {
+                    return;
+                };
                 self.sides.index.resolve(&mut row);
                 let key = (row.payment, own_tail(row.charge, row.refund));
-                if row.kind != Kind::Other && unbilled.get(&key).is_some_and(|it| is_of(&row, it)) {
+                if row.kind != Kind::Other
+                    && unbilled.get(&key).is_some_and(|it| has_same_id(&row, it))
+                {
                     unbilled.remove(&key);
                 }
             });
         }
-        for line in unbilled.values() {
-            let is_payment = line.kind == books::Kind::Payment;
-            self.bridge.adjust(Some(Cause::BilledOnAnotherDay), is_payment, -line.moved);
-            self.bridge.adjust(Some(Cause::NotBilledYet), is_payment, line.moved);
+        for record in unbilled.values() {
+            let is_payment = record.kind == books::Kind::Payment;
+            self.bridge.adjust(Some(Cause::BilledOnAnotherDay), is_payment, -record.moved);
+            self.bridge.adjust(Some(Cause::NotBilledYet), is_payment, record.moved);
         }
         self.bridge.unbilled = unbilled;
     }
@@ -139,13 +144,13 @@ impl Bridge {
         }
     }
 
-    /// Call this once for each payment, with its final verdicts in the judge's order.
+    /// Call this once for each payment, with its final verdicts: those of bill entries first.
     pub(super) fn add(&mut self, day: Day, payment: Payment<'_>, verdicts: &[Verdict]) {
-        let (of_entries, of_lines) =
+        let (of_entries, of_records) =
             verdicts.split_at(verdicts.partition_point(|it| it.billed.is_some()));
-        let place = |side: usize, at: usize| Some((payment.starts[side] + at) as u32);
+        let index = |side: usize, at: usize| Some((payment.starts[side] + at) as u32);
         let cause_of =
-            |(at, entry)| match of_entries.binary_search_by_key(&place(0, at), |it| it.billed) {
+            |(at, entry)| match of_entries.binary_search_by_key(&index(0, at), |it| it.billed) {
                 Ok(found) => Some(Cause::of(&of_entries[found])),
                 Err(_) => cause_of_correct(entry, payment),
             };
@@ -153,25 +158,27 @@ impl Bridge {
         for (at, entry) in entries() {
             self.adjust(cause_of((at, entry)), entry.kind == Kind::Charge, -entry.fen);
         }
-        let lines = payment.booked.iter().enumerate();
-        for (at, line) in lines.filter(|(_, it)| has_moved(it) && it.day() == Some(day)) {
-            let entry = entries().find(|(_, it)| it.kind != Kind::RefundFailed && is_of(it, line));
-            let listed = of_lines.iter().find(|it| it.booked == place(1, at));
-            let elsewhere = match line.refund.is_external() {
+        let records = payment.booked.iter().enumerate();
+        for (at, record) in records.filter(|(_, it)| moved_money(it) && it.day() == Some(day)) {
+            let entry =
+                entries().find(|(_, it)| it.kind != Kind::RefundFailed && has_same_id(it, record));
+            let listed = of_records.iter().find(|it| it.booked == index(1, at));
+            let elsewhere = match record.refund.is_external() {
                 true => Cause::ExternalRefunds,
                 false => Cause::BilledOnAnotherDay,
             };
             let unbilled = listed.map_or(elsewhere, Cause::of);
             if unbilled == Cause::BilledOnAnotherDay
-                && !payment.billed.iter().any(|it| is_of(it, line))
+                && !payment.billed.iter().any(|it| has_same_id(it, record))
             {
-                self.unbilled.insert((line.payment, own_tail(line.charge, line.refund)), *line);
+                self.unbilled
+                    .insert((record.payment, own_tail(record.charge, record.refund)), *record);
             }
-            let is_payment = line.kind == books::Kind::Payment;
-            self.adjust(entry.map_or(Some(unbilled), cause_of), is_payment, line.moved);
-            let Moved { payments, paid, refunds, refunded } = &mut self.books;
+            let is_payment = record.kind == books::Kind::Payment;
+            self.adjust(entry.map_or(Some(unbilled), cause_of), is_payment, record.moved);
+            let BookTotals { payments, paid, refunds, refunded } = &mut self.books;
             let (count, sum) = if is_payment { (payments, paid) } else { (refunds, refunded) };
-            (*count, *sum) = (*count + 1, *sum + i128::from(line.moved));
+            (*count, *sum) = (*count + 1, *sum + i128::from(record.moved));
         }
     }
 
@@ -185,9 +192,9 @@ impl Bridge {
 
 /// The cause for an entry without a finding. `None`: the books count it on the same day.
 fn cause_of_correct(entry: &Billed, payment: Payment<'_>) -> Option<Cause> {
-    match payment.booked.iter().find(|line| has_moved(line) && is_of(entry, line)) {
+    match payment.booked.iter().find(|record| moved_money(record) && has_same_id(entry, record)) {
         _ if entry.kind == Kind::RefundFailed => Some(Cause::FailedRefunds),
-        Some(line) => (line.day() != Some(entry.day)).then_some(Cause::BookedOnAnotherDay),
+        Some(record) => (record.day() != Some(entry.day)).then_some(Cause::BookedOnAnotherDay),
         None if payment.is_external(entry) => Some(Cause::ExternalRefunds),
         None if entry.refund == Tail::NONE => Some(Cause::Reversed),
         None => Some(Cause::FailedRefunds),

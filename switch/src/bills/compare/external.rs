@@ -1,8 +1,9 @@
-//! Refunds that were made at the provider. Bills and books share no ID for them, and operators may
-//! record several at once, days later. So their running totals are compared.
+//! Compares external refunds, which were made at the provider. Bills and books share no ID for
+//! them, and operators may record several at once, days later. So their running totals are
+//! compared.
 
-use super::judge::{is_of, undone};
-use super::number::{Digest, Tail};
+use super::ids::{Digest, Tail};
+use super::rules::{has_same_id, total_returned};
 use super::sides::{Billed, Booked, Payment, Sides};
 use crate::channel::bill::Kind;
 use books::{Day, Line, State};
@@ -14,37 +15,37 @@ use std::collections::HashMap;
 impl Payment<'_> {
     /// The recorded total, up to and including the refund `last`.
     pub(super) fn recorded_externally(&self, last: Tail) -> i64 {
-        let lines = self.booked.iter().filter(|it| it.refund.is_external() && it.refund <= last);
-        lines.map(|it| it.moved).sum()
+        let records = self.booked.iter().filter(|it| it.refund.is_external() && it.refund <= last);
+        records.map(|it| it.moved).sum()
     }
 
-    /// Whether the entry returns money of the counted charge under no ID of ours.
+    /// Whether the entry refunds the payment's charge without a refund ID of ours.
     pub(super) fn is_external(&self, entry: &Billed) -> bool {
         entry.refund == Tail::NONE
             && entry.kind != Kind::Charge
-            && self.counting(entry.charge).is_some()
+            && self.paid_by(entry.charge).is_some()
     }
 
     /// The day of the charge, if the totals need all bills since then.
     pub(super) fn totals_since(&self) -> Option<Day> {
-        let own = self.booked[self.own_line()?];
+        let own = self.booked[self.own_record()?];
         let has_any = self.recorded_externally(Tail::NONE) > 0
             || self.billed.iter().any(|it| self.is_external(it));
         has_any.then_some(own.first)
     }
 
     /// Whether the bills up to its day cover an external refund and those before it.
-    pub(super) fn is_billed(&self, line: &Booked) -> bool {
-        let charge = self.counting(line.charge).map_or(line, |at| &self.booked[at]);
-        let entries = &self.billed[..self.billed.partition_point(|it| it.day <= line.last)];
-        billed_total(entries, charge) >= self.recorded_externally(line.refund)
+    pub(super) fn is_billed(&self, record: &Booked) -> bool {
+        let charge = self.paid_by(record.charge).map_or(record, |at| &self.booked[at]);
+        let entries = &self.billed[..self.billed.partition_point(|it| it.day <= record.last)];
+        billed_total(entries, charge) >= self.recorded_externally(record.refund)
     }
 }
 
-/// What one payment's entries return of a charge under no ID of ours.
+/// The total that a payment's entries refund of a charge without a refund ID of ours.
 pub(super) fn billed_total(entries: &[Billed], charge: &Booked) -> i64 {
     let whole = |any: &Billed| Billed { charge: charge.charge, fen: charge.moved, ..*any };
-    entries.first().map_or(0, |any| undone(entries, &whole(any)))
+    entries.first().map_or(0, |any| total_returned(entries, &whole(any)))
 }
 
 /// The merchants and order IDs of the payments that were looked up. `None`: a billed refund may
@@ -53,10 +54,10 @@ pub(super) fn billed_total(entries: &[Billed], charge: &Booked) -> i64 {
 pub(super) struct Orders(HashMap<Digest, Option<(MchId, OutTradeNo)>>);
 
 impl Orders {
-    pub(super) fn note(&mut self, payment: Digest, line: &Line) {
-        let known = self.0.entry(payment).or_insert(Some((line.mch_id, line.out_trade_no)));
-        let is_decided = (line.state, line.reason) == (State::Success, Reason::Operator);
-        if is_decided && matches!(line.origin, None | Some(RefundOrigin::Chargeback)) {
+    pub(super) fn note(&mut self, payment: Digest, record: &Line) {
+        let known = self.0.entry(payment).or_insert(Some((record.mch_id, record.out_trade_no)));
+        let is_decided = (record.state, record.reason) == (State::Success, Reason::Operator);
+        if is_decided && matches!(record.origin, None | Some(RefundOrigin::Chargeback)) {
             *known = None;
         }
     }
@@ -67,9 +68,9 @@ pub(super) fn may_be_ours(sides: &Sides, entry: &Billed) -> bool {
     let billed = &sides.billed[sides.billed.partition_point(|it| it.payment < entry.payment)..];
     let booked = &sides.booked[sides.booked.partition_point(|it| it.payment < entry.payment)..];
     let rows = || billed.iter().take_while(|it| it.payment == entry.payment);
-    booked.iter().take_while(|it| it.payment == entry.payment).any(|line| {
-        let is_ours = line.refund != Tail::NONE && !line.refund.is_external();
-        is_ours && line.state != State::Failed && !rows().any(|it| is_of(it, line))
+    booked.iter().take_while(|it| it.payment == entry.payment).any(|record| {
+        let is_ours = record.refund != Tail::NONE && !record.refund.is_external();
+        is_ours && record.state != State::Failed && !rows().any(|it| has_same_id(it, record))
     })
 }
 

@@ -1,17 +1,17 @@
-//! Finds the merchants of the CSV rows of which only the fee counts.
+//! Finds the merchants of *fee rows*: rows of a CSV bill of which only the fee counts.
 //!
 //! Such a row belongs to the merchant whose records have its ID or reference, in any state. Records
 //! that are read only for this stay out of the comparison.
 
-use super::number::{self, Digest};
+use super::ids::{self, Digest};
 use super::{Comparison, CsvScope, LOOKUPS_MAX, Ledger, span};
-use crate::bills::DAYS_BACK;
+use crate::bills::LOOKBACK_DAYS;
 use crate::channel::bill::{Entry, Kind, printable};
 use books::{Filter, Line};
 use protocol::id::MchId;
 use std::collections::BTreeMap;
 
-/// Most earlier days that are read whole. Some providers bill a month's fees at once.
+/// How many earlier days may be read in full. Some providers bill a month's fees at once.
 const DAYS_READ_MAX: i32 = 35;
 
 pub(super) fn is_fee_row(entry: &Entry<'_>) -> bool {
@@ -20,13 +20,13 @@ pub(super) fn is_fee_row(entry: &Entry<'_>) -> bool {
 
 #[derive(Default)]
 pub(super) struct FeeRows {
-    /// By line.
+    /// Each row's lookup key, by its line number in the bill.
     keys: BTreeMap<u32, Digest>,
     merchants: BTreeMap<Digest, Merchant>,
 }
 
 enum Merchant {
-    /// With the ID or reference to search for.
+    /// Not found yet. Holds the ID or reference to search for.
     Unknown(String),
     One(MchId),
     Several,
@@ -34,7 +34,7 @@ enum Merchant {
 
 impl FeeRows {
     pub(super) fn add(&mut self, entry: &Entry<'_>, key: Digest) {
-        let text = number::parse(entry.charge_no).map_or(entry.reference, |_| entry.charge_no);
+        let text = ids::parse(entry.charge_no).map_or(entry.reference, |_| entry.charge_no);
         self.keys.insert(entry.line, key);
         self.merchants.insert(key, Merchant::Unknown(printable(text)));
     }
@@ -43,7 +43,7 @@ impl FeeRows {
         if self.keys.is_empty() {
             return;
         }
-        let id = record.charge_no.and_then(|it| Some(number::parse(it.as_bytes())?.0));
+        let id = record.charge_no.and_then(|it| Some(ids::parse(it.as_bytes())?.0));
         for key in csv.keys(record).into_iter().flatten().chain(id) {
             self.merchants.entry(key).and_modify(|known| match known {
                 Merchant::Unknown(_) => *known = Merchant::One(record.mch_id),
@@ -73,14 +73,14 @@ impl Comparison {
         let Some(csv) = &scope.csv else { return Ok(()) };
         let mut read = |rows: &mut FeeRows, filter: Filter| {
             let mut filters = scope.filters(&filter).into_iter();
-            filters.try_for_each(|it| ledger.lines(&it, &mut |record| rows.note(csv, record)))
+            filters.try_for_each(|it| ledger.records(&it, &mut |record| rows.note(csv, record)))
         };
-        for day in (scope.delay() + 1..=DAYS_READ_MAX).map(|back| self.day.plus(-back)) {
+        for day in (scope.clearing_days() + 1..=DAYS_READ_MAX).map(|back| self.day.plus(-back)) {
             if rows.unknown().nth(LOOKUPS_MAX).is_some() {
                 read(rows, span(scope.start_ms(day), scope.end_ms(day)))?;
             }
         }
-        let from = scope.start_ms(self.day.plus(-DAYS_BACK));
+        let from = scope.start_ms(self.day.plus(-LOOKBACK_DAYS));
         let searches = rows.unknown().take(LOOKUPS_MAX).flat_map(|it| csv.searches(it, from));
         Vec::from_iter(searches).into_iter().try_for_each(|filter| read(rows, filter))
     }

@@ -2,7 +2,7 @@
 
 use super::fee_rows::{FeeRows, is_fee_row};
 use super::finding::own_tail;
-use super::number::{Digest, Tail, spell};
+use super::ids::{Digest, Tail, format_id};
 use super::references::Index;
 use super::sides::{Billed, Booked};
 use super::{Class, Finding, Scope};
@@ -15,7 +15,8 @@ use protocol::money::Currency;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Exact fees are counted in these units of a part and of a fen, so that no line is rounded.
+/// Exact fees use a finer unit, so that no line is rounded. `PART` is one of a bill's fee parts
+/// (fractions of a fen) in that unit, and `FEN` is one fen.
 const PART: i128 = Rate::WHOLE as i128;
 const FEN: i128 = PART * PARTS as i128;
 /// The precision of the rate that a bill states: 0.01 %.
@@ -24,7 +25,7 @@ const EXAMPLES_MAX: usize = 3;
 const MERCHANTS_LISTED: usize = 20;
 const NO_PARTY: u32 = u32::MAX;
 
-/// The lines of the day's own bill, until the books have said whose they are.
+/// The lines of the day's bill, kept until the books have identified their merchants.
 #[derive(Default)]
 pub(super) struct FeeLines {
     lines: Vec<FeeLine>,
@@ -32,7 +33,7 @@ pub(super) struct FeeLines {
     parties: HashMap<Party, u32>,
     /// The lines that belong to no merchant.
     unmatched: Row,
-    /// Each merchant's payments less refunds of the day, by the books.
+    /// Each merchant's payments less refunds of the day, according to the books.
     booked: HashMap<MchId, i64>,
     /// The records of days without a bill: the ID, whether it is a charge, and the amount.
     excluded: BTreeSet<(Digest, Tail, bool, i64)>,
@@ -57,10 +58,11 @@ struct Party {
     channel: Option<u16>,
 }
 
-/// The result for one bill.
+/// The result of checking one bill's fees.
 #[derive(Default)]
 pub(super) struct Fees {
-    /// By merchant; an empty ID: unmatched lines. They equal the bill, less excluded amounts.
+    /// Sums by merchant, with unmatched lines under an empty ID. They equal the bill, less excluded
+    /// amounts.
     pub(super) sums: BTreeMap<String, ExactSums>,
     /// One for each rate that some charges deviate from, and one for negative fees.
     pub(super) findings: Vec<Finding>,
@@ -153,7 +155,7 @@ impl FeeLines {
     }
 
     /// Counts only the fees of releases. Returns the number and the sum of the other voids.
-    pub(super) fn settle_voids(&mut self, is_release: impl Fn(u32) -> bool) -> (u64, i64) {
+    pub(super) fn resolve_voids(&mut self, is_release: impl Fn(u32) -> bool) -> (u64, i64) {
         let (mut count, mut sum) = (0, 0);
         for void in self.lines.iter_mut().filter(|it| it.step == Some(Step::Void)) {
             if is_release(void.line) {
@@ -186,9 +188,10 @@ impl FeeLines {
         let parties =
             self.parties.iter().map(|(it, at)| (*at, (it.mch_id, it.rate(rates, scope, day))));
         let parties: HashMap<_, _> = parties.collect();
-        let (mut rows, mut wrong) = (HashMap::<MchId, Row>::new(), BTreeMap::<usize, Wrong>::new());
+        let (mut rows, mut wrong) =
+            (HashMap::<MchId, Row>::new(), BTreeMap::<usize, Deviations>::new());
         self.lines.sort_unstable_by_key(|it| it.line);
-        let (mut negative, mut unattributed) = (Wrong::default(), Vec::new());
+        let (mut negative, mut unattributed) = (Deviations::default(), Vec::new());
         for line in &self.lines {
             if line.kind == Kind::Other {
                 let mch_id = self.fee_rows.merchant(line.line).filter(|_| line.fee.parts != 0);
@@ -246,7 +249,7 @@ impl Party {
             let is_own = account == rate.account || is_prefix && rate.account.contains('/');
             let (is_holders, is_narrowed) = (rate.account == scope.name, !rate.channels.is_empty());
             let applies = (is_own || is_holders || is_prefix)
-                && rate.service == scope.layout.kind
+                && rate.provider == scope.layout.kind
                 && rate.from <= day
                 && (!is_narrowed || self.channel.is_some_and(|it| rate.channels.contains(&it)));
             applies.then_some((is_own, is_holders, is_narrowed, rate.from))
@@ -309,7 +312,7 @@ impl Row {
 
 /// The charges that deviate from one rate, or whose fees are negative.
 #[derive(Default)]
-struct Wrong {
+struct Deviations {
     total: Row,
     examples: Vec<String>,
     /// The examples' IDs.
@@ -317,7 +320,7 @@ struct Wrong {
     merchants: BTreeSet<String>,
 }
 
-impl Wrong {
+impl Deviations {
     fn add(
         &mut self,
         &FeeLine { payment, tail, fen, fee, line, kind, .. }: &FeeLine,
@@ -331,7 +334,7 @@ impl Wrong {
             let [billed, base] = [fee.parts, fee.base]
                 .map(|parts| currency.decimal(rounded_fen(parts.into()) as i64));
             let stated = fee.rate.map(|rate| format!(" at {rate}")).unwrap_or_default();
-            self.ids.extend((!tail.is_unmatched()).then(|| spell(payment, tail)));
+            self.ids.extend((!tail.is_unmatched()).then(|| format_id(payment, tail)));
             self.examples.push(format!("line {line} has {billed} on {base}{stated}"));
         }
     }
@@ -359,10 +362,10 @@ impl Wrong {
         (count > 0).then(|| self.with_examples("negative fees".to_owned(), None, &text))
     }
 
-    fn with_examples(&self, number: String, booked: Option<i64>, text: &str) -> Finding {
+    fn with_examples(&self, id: String, booked: Option<i64>, text: &str) -> Finding {
         Finding {
             class: Class::Fee,
-            number,
+            id,
             line: None,
             billed: Some(rounded_fen(self.total.sums.fee_parts.into()) as i64),
             booked,

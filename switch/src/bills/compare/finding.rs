@@ -1,7 +1,7 @@
-//! Findings in words, each with the command to give next.
+//! The findings of a reconciliation, each with a description and the command to run next.
 
-use super::judge::{Verdict, Why};
-use super::number::{Tail, spell};
+use super::ids::{Tail, format_id};
+use super::rules::{Issue, Verdict};
 use super::sides::{Billed, Booked, Sides};
 use super::{Scope, external};
 use crate::channel::bill::Kind;
@@ -13,15 +13,15 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Class {
-    /// Money moved there, and not here.
+    /// The bill has a movement of money that the books lack.
     OnlyThere,
-    /// Money moved here, and no bill has it.
+    /// The books have a movement of money that no bill has.
     OnlyHere,
     /// The amounts differ.
     Amount,
-    /// One side says that the money stands, and the other that it does not.
+    /// One side has it as successful, and the other as failed or reversed.
     State,
-    /// A number is billed twice.
+    /// A charge or refund ID is billed twice.
     Twice,
     /// Another account got the money.
     Account,
@@ -29,7 +29,7 @@ pub enum Class {
     Ambiguous,
     /// Fees deviate from a configured rate.
     Fee,
-    /// It is not final here.
+    /// The payment or refund is not final in the books.
     Open,
     /// Another day's bill is missing.
     Undecided,
@@ -38,12 +38,12 @@ pub enum Class {
 }
 
 impl Class {
-    /// Whether a person must look.
+    /// Whether an operator must investigate it.
     pub fn is_difference(self) -> bool {
         self < Self::Open
     }
 
-    /// Its name, as in JSON.
+    /// The class's name in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::OnlyThere => "only_there",
@@ -60,37 +60,38 @@ impl Class {
         }
     }
 
-    pub(super) fn of(why: Why) -> Self {
+    pub(super) fn of(why: Issue) -> Self {
         match why {
-            Why::ChargeUnknown | Why::RefundUnknown => Self::OnlyThere,
-            Why::Unbilled => Self::OnlyHere,
-            Why::Amount | Why::Excess => Self::Amount,
-            Why::FailedHere | Why::UndoneThere | Why::ReversedLate => Self::State,
-            Why::Twice => Self::Twice,
-            Why::Account => Self::Account,
-            Why::Ambiguous => Self::Ambiguous,
-            Why::Open => Self::Open,
-            Why::Foreign => Self::Foreign,
-            Why::Lacks(_) | Why::Unclaimed => Self::Undecided,
+            Issue::ChargeUnknown | Issue::RefundUnknown => Self::OnlyThere,
+            Issue::Unbilled => Self::OnlyHere,
+            Issue::Amount | Issue::Excess => Self::Amount,
+            Issue::FailedInBooks | Issue::UndoneInBill | Issue::ReversedLate => Self::State,
+            Issue::Duplicate => Self::Twice,
+            Issue::Account => Self::Account,
+            Issue::Ambiguous => Self::Ambiguous,
+            Issue::Open => Self::Open,
+            Issue::Foreign => Self::Foreign,
+            Issue::NeedsBill(_) | Issue::Unclaimed => Self::Undecided,
         }
     }
 }
 
-/// A line of the bill or of the books that is listed.
+/// A line of the bill or a record of the books that the report lists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Its kind.
+    /// The kind of finding.
     #[serde(rename = "finding")]
     pub class: Class,
-    /// The merchant's number of the charge or refund, as the service knows it.
-    pub number: String,
+    /// The charge or refund ID that the provider knows.
+    #[serde(rename = "number")]
+    pub id: String,
     /// The line of the bill.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<u32>,
     /// The amount of that line, fen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub billed: Option<i64>,
-    /// What moved under this number by the books, fen.
+    /// The amount that the books have under this ID, in fen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub booked: Option<i64>,
     /// The payment, if the books know it.
@@ -107,16 +108,16 @@ pub struct Finding {
     pub examples: Vec<String>,
     /// What was found.
     pub text: String,
-    /// The command to give next.
+    /// The command to run next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
 impl Finding {
-    pub(super) fn foreign(line: u32, kind: Kind, number: &str, fen: i64, scope: &Scope) -> Self {
+    pub(super) fn foreign(line: u32, kind: Kind, id: &str, fen: i64, scope: &Scope) -> Self {
         Self {
             class: Class::Foreign,
-            number: number.to_owned(),
+            id: id.to_owned(),
             line: Some(line),
             billed: Some(fen),
             booked: None,
@@ -126,7 +127,7 @@ impl Finding {
             examples: Vec::new(),
             text: format!(
                 "The bill has {}, which payswitch did not create.",
-                entry_words(kind, fen, scope.currency())
+                describe_entry(kind, fen, scope.currency())
             ),
             next: None,
         }
@@ -134,46 +135,48 @@ impl Finding {
 
     pub(super) fn new(verdict: &Verdict, sides: &Sides, scope: &Scope, day: Day) -> Self {
         let entry = verdict.billed.map(|at| &sides.billed[at as usize]);
-        let line = verdict.booked.map(|at| &sides.booked[at as usize]);
+        let booked = verdict.booked.map(|at| &sides.booked[at as usize]);
         let of_entry = entry.map(|it| (it.payment, own_tail(it.charge, it.refund)));
-        let of_line = line.map(|it| (it.payment, own_tail(it.charge, it.refund)));
-        let number = match of_entry.or(of_line) {
+        let of_record = booked.map(|it| (it.payment, own_tail(it.charge, it.refund)));
+        let id = match of_entry.or(of_record) {
             Some((key, tail)) if tail.is_unmatched() => {
                 sides.references.get(key).map(str::to_owned)
             }
-            ours => ours.map(|it| spell(it.0, it.1)),
+            ours => ours.map(|it| format_id(it.0, it.1)),
         };
-        let number = number.unwrap_or_default();
-        let is_same = of_entry.is_none() || of_entry == of_line;
-        let transaction_id = line.map(|line| line.transaction_id.to_string());
-        let record = entry
-            .zip(line)
+        let id = id.unwrap_or_default();
+        let is_same = of_entry.is_none() || of_entry == of_record;
+        let transaction_id = booked.map(|booked| booked.transaction_id.to_string());
+        let command = entry
+            .zip(booked)
             .filter(|(entry, _)| scope.csv.is_none() || !external::may_be_ours(sides, entry))
-            .and_then(|(entry, line)| external::command(sides, entry, line));
-        let next = match (verdict.why, record) {
-            (Why::Lacks(lacking), _) if scope.csv.is_some() => {
+            .and_then(|(entry, booked)| external::command(sides, entry, booked));
+        let next = match (verdict.issue, command) {
+            (Issue::NeedsBill(lacking), _) if scope.csv.is_some() => {
                 scope.command(lacking) + " --bill FILE"
             }
-            (Why::Lacks(lacking), _) => scope.command(lacking),
-            (Why::RefundUnknown | Why::UndoneThere, Some(record)) => record,
+            (Issue::NeedsBill(lacking), _) => scope.command(lacking),
+            (Issue::RefundUnknown | Issue::UndoneInBill, Some(command)) => command,
             // A reference is the provider's text, and the command gets pasted into a shell.
-            _ if !number.bytes().all(|it| it.is_ascii_alphanumeric()) => {
-                format!("payswitch admin explain '{}'", number.replace('\'', r"'\''"))
+            _ if !id.bytes().all(|it| it.is_ascii_alphanumeric()) => {
+                format!("payswitch admin explain '{}'", id.replace('\'', r"'\''"))
             }
-            _ => format!("payswitch admin explain {}", transaction_id.as_ref().unwrap_or(&number)),
+            _ => format!("payswitch admin explain {}", transaction_id.as_ref().unwrap_or(&id)),
         };
         Self {
-            class: Class::of(verdict.why),
-            number,
+            class: Class::of(verdict.issue),
+            id,
             line: entry.map(|entry| entry.line),
             billed: entry.map(|entry| entry.fen),
-            booked: line.filter(|line| is_same && line.state.is_final()).map(|line| line.moved),
+            booked: booked
+                .filter(|booked| is_same && booked.state.is_final())
+                .map(|booked| booked.moved),
             transaction_id,
-            mch: of_line.or(of_entry).and_then(|it| sides.merchants.get(it.0)).map(str::to_owned),
+            mch: of_record.or(of_entry).and_then(|it| sides.merchants.get(it.0)).map(str::to_owned),
             order: entry.and_then(|it| sides.labels.get(it.payment)).map(str::to_owned),
             examples: Vec::new(),
-            text: text(verdict.why, (entry, line), sides, day, scope),
-            next: (verdict.why != Why::Foreign).then_some(next),
+            text: text(verdict.issue, (entry, booked), sides, day, scope),
+            next: (verdict.issue != Issue::Foreign).then_some(next),
         }
     }
 }
@@ -183,80 +186,83 @@ pub(super) fn own_tail(charge: Tail, refund: Tail) -> Tail {
 }
 
 fn text(
-    why: Why,
-    (entry, line): (Option<&Billed>, Option<&Booked>),
+    why: Issue,
+    (entry, record): (Option<&Billed>, Option<&Booked>),
     sides: &Sides,
     day: Day,
     scope: &Scope,
 ) -> String {
     let currency = scope.currency();
-    let here = line.map_or_else(|| "no such payment".to_owned(), |it| line_words(it, currency));
+    let in_books =
+        record.map_or_else(|| "no such payment".to_owned(), |it| describe_record(it, currency));
     let Some(entry) = entry else {
         return match why {
-            Why::Lacks(lacking) if lacking == day => {
-                format!("The books have {here}. It is not billed yet.")
+            Issue::NeedsBill(lacking) if lacking == day => {
+                format!("The books have {in_books}. It is not billed yet.")
             }
-            Why::Lacks(lacking) => {
-                format!("The books have {here}. It may be in the missing bill of {lacking}.")
+            Issue::NeedsBill(lacking) => {
+                format!("The books have {in_books}. It may be in the missing bill of {lacking}.")
             }
-            Why::UndoneThere => format!("The books have {here}. A bill reports it as failed."),
-            _ if scope.zone().is_none() && line.is_some_and(|it| !scope.has_bill(it.first)) => {
+            Issue::UndoneInBill => {
+                format!("The books have {in_books}. A bill reports it as failed.")
+            }
+            _ if scope.zone().is_none() && record.is_some_and(|it| !scope.has_bill(it.first)) => {
                 format!(
-                    "The books have {here}. No bill has it. A provider west of Beijing may have billed \
+                    "The books have {in_books}. No bill has it. A provider west of Beijing may have billed \
                  it before the first day: set time_zone in [[bills]]."
                 )
             }
-            _ => format!("The books have {here}. No bill has it."),
+            _ => format!("The books have {in_books}. No bill has it."),
         };
     };
-    let mut there = match entry.is_void() {
+    let mut in_bill = match entry.is_void() {
         true => format!("a void of {}", currency.display(entry.fen)),
-        false => entry_words(entry.kind, entry.fen, currency),
+        false => describe_entry(entry.kind, entry.fen, currency),
     };
-    if let (None, Some(order)) = (line, sides.labels.get(entry.payment)) {
-        there = format!("{there} for \"{order}\"");
+    if let (None, Some(order)) = (record, sides.labels.get(entry.payment)) {
+        in_bill = format!("{in_bill} for \"{order}\"");
     }
-    match (why, line) {
-        (Why::ChargeUnknown, Some(_)) => {
-            format!("The bill has {there}. The books have {here}, by another attempt.")
+    match (why, record) {
+        (Issue::ChargeUnknown, Some(_)) => {
+            format!("The bill has {in_bill}. The books have {in_books}, by another attempt.")
         }
-        (Why::Ambiguous, _) => format!(
-            "The bill has {there}. Several records have its reference: fill in the row's id."
+        (Issue::Ambiguous, _) => format!(
+            "The bill has {in_bill}. Several records have its reference: fill in the row's id."
         ),
-        (Why::ChargeUnknown, None) if entry.charge == Tail::UNKNOWN => format!(
-            "The bill has {there}. No record has its reference. A reversal may have failed, or \
+        (Issue::ChargeUnknown, None) if entry.charge == Tail::UNKNOWN => format!(
+            "The bill has {in_bill}. No record has its reference. A reversal may have failed, or \
              the row is of another channel or account."
         ),
-        (Why::ChargeUnknown, None) => format!(
-            "The bill has {there}. The books have {here}. Another deployment may use this account, \
+        (Issue::ChargeUnknown, None) => format!(
+            "The bill has {in_bill}. The books have {in_books}. Another deployment may use this account, \
              or a restore has lost the payment."
         ),
-        (Why::RefundUnknown, Some(_)) => {
-            format!("The bill has {there}. The books have {here}, and no such refund.")
+        (Issue::RefundUnknown, Some(_)) => {
+            format!("The bill has {in_bill}. The books have {in_books}, and no such refund.")
         }
-        (Why::Foreign, _) => format!(
-            "The bill has {there}. This cell has no record of its sub-merchant, {}.",
+        (Issue::Foreign, _) => format!(
+            "The bill has {in_bill}. This cell has no record of its sub-merchant, {}.",
             sides.name(entry.owner)
         ),
-        (Why::ReversedLate, _) => format!(
-            "The bill has {there}. It is the late reversal of a charge in an earlier bill. Do not \
+        (Issue::ReversedLate, _) => format!(
+            "The bill has {in_bill}. It is the late reversal of a charge in an earlier bill. Do not \
              repay that amount again."
         ),
-        (Why::Excess, _) => format!("The bill has {there}. Refunds exceed the charge."),
-        (Why::Twice, _) => format!("The bill has {there}. It duplicates an earlier entry."),
-        (Why::Account, Some(line)) => {
-            let (theirs, ours) = (sides.name(entry.owner), sides.name(line.owner));
-            format!("The bill has {there} for {theirs}. The books have it for {ours}.")
+        (Issue::Excess, _) => format!("The bill has {in_bill}. Refunds exceed the charge."),
+        (Issue::Duplicate, _) => format!("The bill has {in_bill}. It duplicates an earlier entry."),
+        (Issue::Account, Some(record)) => {
+            let (theirs, ours) = (sides.name(entry.owner), sides.name(record.owner));
+            format!("The bill has {in_bill} for {theirs}. The books have it for {ours}.")
         }
-        (Why::Lacks(lacking), _) => format!(
-            "The bill has {there}. The books have {here}. Deciding requires the missing bill of \
+        (Issue::NeedsBill(lacking), _) => format!(
+            "The bill has {in_bill}. The books have {in_books}. Deciding requires the missing bill of \
              {lacking}."
         ),
-        _ => format!("The bill has {there}. The books have {here}."),
+        _ => format!("The bill has {in_bill}. The books have {in_books}."),
     }
 }
 
-fn entry_words(kind: Kind, fen: i64, currency: Currency) -> String {
+fn describe_entry(kind: Kind, fen: i64, currency: Currency) -> String {
     let what = match kind {
         Kind::Charge => "a charge",
         Kind::Refund | Kind::RefundAccepted => "a refund",
@@ -267,19 +273,19 @@ fn entry_words(kind: Kind, fen: i64, currency: Currency) -> String {
     format!("{what} of {}", currency.display(fen))
 }
 
-fn line_words(line: &Booked, currency: Currency) -> String {
-    let what = match line.kind {
+fn describe_record(record: &Booked, currency: Currency) -> String {
+    let what = match record.kind {
         books::Kind::Payment => "a payment",
-        books::Kind::Refund if line.refund.is_external() => "an external refund",
+        books::Kind::Refund if record.refund.is_external() => "an external refund",
         books::Kind::Refund => "a refund",
         books::Kind::Reversal => "a reversal",
         books::Kind::Orphan => "the refund of a late charge",
         books::Kind::Share | books::Kind::Finish => "profit sharing",
     };
-    let state = line.state.name();
-    match line.moved {
+    let state = record.state.name();
+    match record.moved {
         0 => format!("{what} that is {state}"),
-        moved if line.is_in_currency => {
+        moved if record.is_in_currency => {
             format!("{what} of {} that is {state}", currency.display(moved))
         }
         _ => format!("{what} in another currency that is {state}"),

@@ -1,11 +1,11 @@
-//! A WeChat Pay partner's bill has the sales of every cell that uses the partner. Their IDs look
-//! like ours, so only the sub-merchant tells them apart.
+//! Recognises other cells' sales in a WeChat Pay partner's bill, which covers every cell that uses
+//! the partner. Their IDs look like ours, so only the sub-merchant tells them apart.
 
 use super::Ledger;
 use super::sides::{Owner, Payment, Sides};
 use std::collections::HashSet;
 
-/// `PARTNER/SUB_MERCHANT` of an account that has both, without the application that may follow.
+/// Returns an account's `PARTNER/SUB_MERCHANT`, if it has both, without any application ID.
 pub fn sub_merchant(account: &str) -> Option<&str> {
     let mut slashes = account.match_indices('/').map(|(at, _)| at);
     slashes.next().map(|_| &account[..slashes.next().unwrap_or(account.len())])
@@ -16,11 +16,11 @@ pub fn sub_merchant(account: &str) -> Option<&str> {
 pub(super) struct ForeignOwners(HashSet<Owner>);
 
 impl ForeignOwners {
-    /// The day's records count too, because a restore can leave a gap in the audit trail.
+    /// Checks the day's records too, because a restore can leave a gap in the audit trail.
     pub(super) fn find(sides: &Sides, ledger: &mut dyn Ledger) -> Result<Self, String> {
         let mut owners = sides.sub_merchants();
-        for line in &sides.booked {
-            owners.remove(&line.owner);
+        for record in &sides.booked {
+            owners.remove(&record.owner);
         }
         let known = if owners.is_empty() { None } else { ledger.accounts()? };
         let Some(known) = known else { return Ok(Self::default()) };
@@ -29,8 +29,8 @@ impl ForeignOwners {
         Ok(Self(owners))
     }
 
-    /// Whether all its entries are theirs, and no record of ours has been found for it.
-    pub(super) fn have(&self, payment: Payment<'_>) -> bool {
+    /// Whether all of a payment's rows are of these owners, and no record was found for it.
+    pub(super) fn own(&self, payment: Payment<'_>) -> bool {
         payment.booked.is_empty() && payment.billed.iter().all(|it| self.0.contains(&it.owner))
     }
 }

@@ -1,7 +1,7 @@
-//! What the bill says about each order. The books cannot name a payment that they lack, and its ID
-//! at the provider is a hash.
+//! Short texts by payment, such as the bill's description of each order. They identify a payment
+//! that the books lack, because its ID at the provider is a hash.
 
-use super::number::Digest;
+use super::ids::Digest;
 use crate::channel::bill::printable;
 use std::collections::{HashMap, HashSet};
 

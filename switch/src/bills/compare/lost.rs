@@ -1,7 +1,7 @@
 //! The bill's charges and refunds that a restore may have lost, for `admin restore import`.
 
-use super::judge::Why;
-use super::number::{Tail, spell};
+use super::ids::{Tail, format_id};
+use super::rules::Issue;
 use super::sides::Billed;
 use super::{Comparison, Kind, Scope};
 use crate::channel::bill::{CURRENCY, UTC_OFFSET_MIN};
@@ -39,7 +39,7 @@ pub struct LostFile {
 }
 
 impl LostFile {
-    /// Opens or creates it.
+    /// Opens or creates the file.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -91,32 +91,32 @@ impl LostFile {
 }
 
 /// Whether the books may have a retry of the charge instead, which went to another account.
-fn is_repeated(why: Why) -> bool {
-    matches!(why, Why::FailedHere | Why::Account | Why::Twice)
+fn is_repeated(issue: Issue) -> bool {
+    matches!(issue, Issue::FailedInBooks | Issue::Account | Issue::Duplicate)
 }
 
 impl Comparison {
-    /// Appends them to a list.
+    /// Appends the charges and refunds that the books may have lost to `file`.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn append_lost(&self, scope: &Scope, file: &mut LostFile) -> io::Result<()> {
         // Undecided entries count too: a needless row is harmless, and a missing one is not.
         let unbooked = self.verdicts.iter().filter(|it| {
-            matches!(it.why, Why::ChargeUnknown | Why::RefundUnknown | Why::Open | Why::Lacks(_))
+            matches!(it.issue, Issue::ChargeUnknown | Issue::RefundUnknown | Issue::Open | Issue::NeedsBill(_))
                 // The restore may have lost the sub-merchant's onboarding.
-                || it.why == Why::Foreign
-                || is_repeated(it.why)
+                || it.issue == Issue::Foreign
+                || is_repeated(it.issue)
         });
-        for (why, at) in unbooked.filter_map(|it| Some((it.why, it.billed?))) {
+        for (issue, at) in unbooked.filter_map(|it| Some((it.issue, it.billed?))) {
             let entry = &self.sides.billed[at as usize];
             let account = self.account(scope, entry);
             let (kind, tail, reference) = match entry.kind {
                 Kind::Charge => ("charge", entry.charge, self.reference(entry)),
-                _ if entry.refund == Tail::NONE || is_repeated(why) => continue,
+                _ if entry.refund == Tail::NONE || is_repeated(issue) => continue,
                 _ => ("refund", entry.refund, ""),
             };
-            let (id, amount) = (spell(entry.payment, tail), entry.fen);
+            let (id, amount) = (format_id(entry.payment, tail), entry.fen);
             let label = self.sides.labels.get(entry.payment).filter(|_| entry.kind == Kind::Charge);
             let order = label.and_then(|it| order_id_in(it.as_bytes()));
             let order = order.as_ref().map_or("", |it| it.as_str());
@@ -130,7 +130,7 @@ impl Comparison {
         Ok(())
     }
 
-    /// The start of the entry's account as payswitch has it; empty if the bill does not tell.
+    /// The prefix of the entry's account in payswitch's form, or "" if the bill does not show it.
     fn account<'a>(&'a self, scope: &'a Scope, entry: &Billed) -> &'a str {
         match &scope.signers[..] {
             _ if scope.csv.is_some() => "",
@@ -143,7 +143,7 @@ impl Comparison {
         }
     }
 
-    /// Only a payment's first charge of the day has its reference kept.
+    /// Returns the provider's ID of a charge. It is kept only for a payment's first of the day.
     fn reference(&self, charge: &Billed) -> &str {
         let billed = &self.sides.billed;
         let start =

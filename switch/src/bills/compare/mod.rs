@@ -1,7 +1,7 @@
-//! Compares one day's bill with the books. It knows no file, socket or clock.
+//! Compares one day's bill with the books, without using files, sockets or the clock.
 //!
-//! The bill and the books' lines of that day explain nearly every payment, and those are dropped.
-//! Only for the rest does it look further: in the books of other days, and in other days' bills.
+//! That day's bill and records explain nearly every payment, and those payments are dropped. Only
+//! the rest are searched for in the books and bills of other days.
 
 mod bridge;
 mod external;
@@ -9,11 +9,11 @@ mod fee_rows;
 mod fees;
 mod finding;
 mod foreign;
-mod judge;
+mod ids;
 mod labels;
 mod lost;
-mod number;
 mod references;
+mod rules;
 mod sides;
 #[cfg(test)]
 pub(super) mod tests;
@@ -22,8 +22,8 @@ mod voids;
 pub use bridge::{Adjustment, Cause};
 pub use finding::{Class, Finding};
 pub use foreign::sub_merchant;
+pub use ids::namespace_of;
 pub use lost::{ListedRows, LostFile};
-pub use number::namespace_of;
 pub use references::CsvScope;
 
 use crate::admin::api::ExactSums;
@@ -34,22 +34,22 @@ use books::{Day, Filter, Line, States, Zone};
 use bridge::Bridge;
 use fees::Fees;
 use foreign::ForeignOwners;
-use judge::{Judge, Verdict, Why};
-use number::{Digest, Tail};
+use ids::{Digest, Tail};
 use protocol::id::ShortText;
 use protocol::money::Currency;
+use rules::{Checker, Issue, Verdict};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use sides::{Billed, Payment, Sides};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// The service's clock and ours may differ so much.
-pub(super) const SLACK_MS: u64 = 5 * 60_000;
-/// Most payments that are looked up one by one. More are cheaper to find by reading whole days.
+/// The largest tolerated difference between the provider's clock and ours.
+pub(super) const MAX_SKEW_MS: u64 = 5 * 60_000;
+/// The most payments to look up one by one. Beyond that, reading whole days is cheaper.
 const LOOKUPS_MAX: usize = 100;
-/// So many more are looked up if they were charged before the bill's day, which may be any day.
+/// The most additional lookups for payments charged on some unknown day before the bill's.
 const OLDER_LOOKUPS_MAX: usize = 1_000;
-/// Most foreign lines that are listed. All are counted.
+/// The most foreign rows (sales that this cell did not make) to list. All are counted.
 const FOREIGN_MAX: usize = 10_000;
 
 /// The books, at a site or in a directory. Errors are sentences for people.
@@ -57,7 +57,7 @@ pub trait Ledger {
     /// The time up to which everything is booked or listed as open, Unix milliseconds.
     ///
     /// # Errors
-    /// The books cannot say.
+    /// The time is not available.
     fn as_of(&mut self) -> Result<u64, String>;
 
     /// The namespace of the log behind the books.
@@ -66,7 +66,7 @@ pub trait Ledger {
     /// It cannot be read.
     fn namespace(&mut self) -> Result<Namespace, String>;
 
-    /// The cluster's acceptances of a day.
+    /// Returns the cluster's records of staff accepting a day's differences.
     ///
     /// # Errors
     /// They cannot be read.
@@ -103,30 +103,30 @@ pub trait Ledger {
         None
     }
 
-    /// Hands out every line that matches, in any order.
+    /// Calls `each` for every record that matches, in any order.
     ///
     /// # Errors
-    /// Some may be missing.
-    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String>;
+    /// Not all records could be read.
+    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String>;
 }
 
 /// The account's bills of other days.
 pub trait OtherBills {
-    /// Hands out a day's entries. `false`: there is no such bill, and they do not count. Only a
-    /// bill that `is_needed` is worth a download.
+    /// Calls `each` for a day's entries. Returns `false` if the bill is unavailable; the caller
+    /// then discards them. The bill is downloaded only if it `is_needed`.
     fn read(&mut self, day: Day, is_needed: bool, each: &mut dyn FnMut(&Entry<'_>)) -> bool;
 }
 
-/// Which lines of the books belong in an account's bills.
+/// Selects the records that belong in an account's bills.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    /// The service.
+    /// The provider's bill format.
     pub layout: &'static Layout,
-    /// The bill's holder.
+    /// The account to which the bill is issued: its holder.
     pub name: String,
-    /// The accounts as lines name them, without a WeChat Pay partner's merchants.
+    /// The accounts as records name them, without a WeChat Pay partner's sub-merchants.
     pub signers: Vec<String>,
-    /// If there are any: only the lines of these channels, also those that name no account.
+    /// If not empty, selects only these channels' records, including those without an account.
     pub channels: Vec<u16>,
     /// Set for a configured CSV bill.
     pub csv: Option<CsvScope>,
@@ -164,49 +164,50 @@ impl Scope {
 
     /// Whether statements take a record from the bills. They take it from the books if its day has
     /// no bill, in Beijing or at the provider.
-    fn is_stated_from_bills(&self, line: &Line) -> bool {
-        self.has_bill(self.day_of(line.at)) && self.has_bill(self.layout.day_of(line.at))
+    fn is_stated_from_bills(&self, record: &Line) -> bool {
+        self.has_bill(self.day_of(record.at)) && self.has_bill(self.layout.day_of(record.at))
     }
 
     /// How many days late a record may be billed.
-    pub(super) fn delay(&self) -> i32 {
+    pub(super) fn clearing_days(&self) -> i32 {
         self.csv.as_ref().map_or(0, |it| it.section.clearing_days.into())
     }
 
-    /// How early it may be billed: a CSV bill follows its provider's time zone, which may be unknown.
+    /// How early a record may be billed: a CSV bill follows its provider's time zone, which may be
+    /// unknown.
     fn lead_ms(&self) -> u64 {
-        if self.csv.is_some() && self.zone().is_none() { 20 * super::HOUR_MS } else { SLACK_MS }
+        if self.csv.is_some() && self.zone().is_none() { 20 * super::HOUR_MS } else { MAX_SKEW_MS }
     }
 
     /// The first and the last day whose bill may have a record.
-    fn bill_days(&self, line: &Line) -> (Day, Day) {
-        let first = self.day_of(line.created_at.saturating_sub(self.lead_ms()));
-        let last = self.day_of(line.at + SLACK_MS).plus(self.delay());
+    fn bill_days(&self, record: &Line) -> (Day, Day) {
+        let first = self.day_of(record.created_at.saturating_sub(self.lead_ms()));
+        let last = self.day_of(record.at + MAX_SKEW_MS).plus(self.clearing_days());
         let end = self.csv.as_ref().and_then(|it| it.section.to);
-        (first, end.map_or(last, |end| end.clamp(self.day_of(line.at), last)))
+        (first, end.map_or(last, |end| end.clamp(self.day_of(record.at), last)))
     }
 
-    /// The first bill that can have a usual record of this day's bill.
+    /// The earliest day whose bill can normally list a record that `day`'s bill lists.
     fn earliest_related(&self, day: Day) -> Day {
-        day.plus(-self.delay() - i32::from(self.csv.is_some()))
+        day.plus(-self.clearing_days() - i32::from(self.csv.is_some()))
     }
 
-    fn covers(&self, line: &Line) -> bool {
+    fn covers(&self, record: &Line) -> bool {
         if let Some(CsvScope { section, .. }) = &self.csv {
-            return line.channel.is_some_and(|it| section.channels.contains(&it))
-                && section.covers(line.account.as_deref());
+            return record.channel.is_some_and(|it| section.channels.contains(&it))
+                && section.covers(record.account.as_deref());
         }
-        let is_signer = line.account.as_deref().map(|account| {
+        let is_signer = record.account.as_deref().map(|account| {
             let signer = account.split('/').next().unwrap_or(account);
             self.signers.iter().any(|known| known == signer || known == account)
         });
         match &self.channels[..] {
             [] => is_signer == Some(true),
-            some => is_signer != Some(false) && line.channel.is_some_and(|it| some.contains(&it)),
+            some => is_signer != Some(false) && record.channel.is_some_and(|it| some.contains(&it)),
         }
     }
 
-    /// Filters that together let those lines pass, each once.
+    /// Returns filters that together match each record in scope exactly once.
     fn filters(&self, base: &Filter) -> Vec<Filter> {
         let of_signer = |it: &String| Filter { account: Some(it.clone()), ..base.clone() };
         let account = || self.csv.as_ref()?.section.account.clone();
@@ -225,16 +226,16 @@ impl Scope {
     }
 }
 
-/// What moved on a day by the books, in fen. Lines near midnight may stand in another bill.
+/// A day's totals in the books, in fen. Records near midnight may be in another day's bill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Moved {
+pub struct BookTotals {
     /// How many payments moved money.
     pub payments: u64,
-    /// How much.
+    /// The sum of those payments.
     pub paid: i128,
-    /// How many refunds of any kind did.
+    /// How many refunds of any kind moved money.
     pub refunds: u64,
-    /// How much.
+    /// The sum of those refunds.
     pub refunded: i128,
 }
 
@@ -243,43 +244,43 @@ pub struct Comparison {
     scope: Scope,
     day: Day,
     sides: Sides,
-    /// Line, kind, number and amount.
+    /// The rows without an ID of ours: line number, kind, ID and amount.
     foreign: Vec<(u32, Kind, String, i64)>,
     foreign_owners: ForeignOwners,
     counts: BTreeMap<Class, u64>,
-    /// The latest entry's seconds since the day began.
+    /// The time of the latest entry, in seconds since the start of the day.
     last_second: u32,
     bridge: Bridge,
     /// The days whose whole bills have been read.
-    read: BTreeSet<Day>,
+    days_read: BTreeSet<Day>,
     verdicts: Vec<Verdict>,
-    /// The unknown payments that were too many to be looked up.
-    unsought: usize,
+    /// How many unknown payments were not looked up because of the limits.
+    skipped_lookups: usize,
     fees: Fees,
     /// The number and the sum of the bill's voids that returned money.
     voided: (u64, i64),
-    /// The lines of the dropped voids that match nothing, or have the captured amount.
+    /// The line numbers of the dropped voids that match nothing, or have the captured amount.
     doubtful_voids: BTreeSet<u32>,
     /// Whether [`CsvScope::checks_all_rows`] might change the result.
     has_unchecked_rows: bool,
 }
 
 /// A payment with entries that the books of another day may explain.
-struct Puzzle {
+struct Unresolved {
     payment: Digest,
-    /// The numbers of those entries, charges first; never empty.
+    /// The ID suffixes of those entries, charges first; never empty.
     tails: Vec<Tail>,
-    /// Whether the payment's own line has been found.
+    /// Whether the payment's own record has been found.
     is_known: bool,
     /// Whether all its charges were undone. Such a payment is the last to be looked up.
     is_undone: bool,
     /// Whether the bill has none of its charges.
     is_older: bool,
-    /// Whether it seems to be another cell's. These get only the lookups that ours leave.
+    /// Whether it seems to be another cell's. Such payments are looked up after all of ours.
     is_foreign: bool,
 }
 
-impl Puzzle {
+impl Unresolved {
     /// Whether a finding would say that the books have no such payment.
     fn is_unknown(&self) -> bool {
         !self.is_known && !self.is_undone
@@ -287,7 +288,7 @@ impl Puzzle {
 }
 
 impl Comparison {
-    /// A comparison with an empty bill.
+    /// Creates a comparison with an empty bill.
     pub fn new(scope: Scope, day: Day) -> Self {
         Self {
             scope,
@@ -298,9 +299,9 @@ impl Comparison {
             counts: BTreeMap::new(),
             last_second: 0,
             bridge: Bridge::default(),
-            read: BTreeSet::new(),
+            days_read: BTreeSet::new(),
             verdicts: Vec::new(),
-            unsought: 0,
+            skipped_lookups: 0,
             fees: Fees::default(),
             voided: (0, 0),
             doubtful_voids: BTreeSet::new(),
@@ -308,14 +309,14 @@ impl Comparison {
         }
     }
 
-    /// Takes an entry of the bill.
+    /// Adds an entry of the bill.
     pub fn add(&mut self, entry: &Entry<'_>) {
         self.last_second = self.last_second.max(entry.second);
         if self.scope.csv.as_ref().is_some_and(|it| !it.checks_all_rows) {
             self.has_unchecked_rows |=
                 entry.kind == Kind::Other || entry.kind == Kind::Charge && entry.fee.parts < 0;
         }
-        let billed = self.sides.of_entry(&self.scope, self.day, entry);
+        let billed = self.sides.convert_entry(&self.scope, self.day, entry);
         self.sides.fees.add(entry, billed);
         if let Some(billed) = billed.filter(|it| it.kind != Kind::Other) {
             self.sides.labels.add(billed.payment, entry.order);
@@ -331,8 +332,8 @@ impl Comparison {
         self.bridge.add_foreign(entry.kind, entry.fen);
         *self.counts.entry(Class::Foreign).or_default() += 1;
         if self.foreign.len() < FOREIGN_MAX {
-            let number = if entry.refund_no.is_empty() { entry.charge_no } else { entry.refund_no };
-            self.foreign.push((entry.line, entry.kind, printable(number), entry.fen));
+            let id = if entry.refund_no.is_empty() { entry.charge_no } else { entry.refund_no };
+            self.foreign.push((entry.line, entry.kind, printable(id), entry.fen));
         }
     }
 
@@ -341,8 +342,8 @@ impl Comparison {
         self.scope.start_ms(self.day) + u64::from(self.last_second) * 1_000
     }
 
-    /// Reads the books, which reach up to `as_of`, and judges. The bill of a day that is not over
-    /// proves nothing by what it lacks.
+    /// Compares the bill with the books, which are complete up to `as_of`. Unless the day
+    /// `is_over`, a row that is missing from the bill proves nothing.
     ///
     /// # Errors
     /// The books cannot be read.
@@ -352,31 +353,34 @@ impl Comparison {
         (as_of, is_over): (u64, bool),
         bills: &mut dyn OtherBills,
     ) -> Result<(), String> {
-        self.read.extend(is_over.then_some(self.day));
+        self.days_read.extend(is_over.then_some(self.day));
         self.sides.fees.sort();
-        // What is not open now is among the final lines afterwards.
-        self.book(ledger, &Filter { state: Some(States::Open), ..Filter::default() }, None)?;
-        let from = self.scope.start_ms(self.day.plus(-self.scope.delay())).saturating_sub(SLACK_MS);
+        // Open records come first, so that one that becomes final meanwhile is not missed.
+        self.load(ledger, &Filter { state: Some(States::Open), ..Filter::default() }, None)?;
+        let from = self
+            .scope
+            .start_ms(self.day.plus(-self.scope.clearing_days()))
+            .saturating_sub(MAX_SKEW_MS);
         let mut to = self.scope.end_ms(self.day) + self.scope.lead_ms();
-        self.book(ledger, &span(from, to), None)?;
+        self.load(ledger, &span(from, to), None)?;
         self.match_references(ledger, bills)?;
         self.foreign_owners = ForeignOwners::find(&self.sides, ledger)?;
-        let kept = self.drop_settled();
-        let mut puzzles = self.puzzles();
-        if !puzzles.is_empty() {
+        let kept = self.drop_matched();
+        let mut unresolved = self.unresolved();
+        if !unresolved.is_empty() {
             self.sides.namespace = ledger.namespace()?;
         }
-        while puzzles.iter().filter(|it| !it.is_foreign).count() > LOOKUPS_MAX && to <= as_of {
+        while unresolved.iter().filter(|it| !it.is_foreign).count() > LOOKUPS_MAX && to <= as_of {
             let next = span(to, to + 24 * super::HOUR_MS);
-            self.book(ledger, &next, Some(&kept))?;
-            (to, puzzles) = (next.to.unwrap_or(u64::MAX), self.puzzles());
+            self.load(ledger, &next, Some(&kept))?;
+            (to, unresolved) = (next.to.unwrap_or(u64::MAX), self.unresolved());
         }
-        if puzzles.iter().filter(|it| it.is_unknown()).count() > LOOKUPS_MAX {
+        if unresolved.iter().filter(|it| it.is_unknown()).count() > LOOKUPS_MAX {
             let near = span(from, self.scope.end_ms(self.day.plus(1)));
-            self.book_of_all_accounts(ledger, near, &kept)?;
-            puzzles = self.puzzles();
+            self.load_from_all_accounts(ledger, near, &kept)?;
+            unresolved = self.unresolved();
         }
-        self.look_up_some(ledger, &puzzles)?;
+        self.look_up_some(ledger, &unresolved)?;
         self.sides.merchants.keep(&kept);
         self.read_other_bills(bills, &kept);
         if self.drop_releases() {
@@ -399,80 +403,80 @@ impl Comparison {
         self.fees.unchecked
     }
 
-    /// The bill's and the books' sums by merchant. Those of unmatched lines have an empty ID.
+    /// The bill's and the books' sums by merchant. Those of unmatched rows have an empty ID.
     pub fn sums(&self) -> &BTreeMap<String, ExactSums> {
         &self.fees.sums
     }
 
-    /// Takes the account's lines that match: all, or `only` those of some payments.
-    fn book(
+    /// Loads the account's records that match: all, or `only` those of some payments.
+    fn load(
         &mut self,
         ledger: &mut dyn Ledger,
         filter: &Filter,
         only: Option<&HashSet<Digest>>,
     ) -> Result<(), String> {
         for filter in self.scope.filters(filter) {
-            ledger.lines(&filter, &mut |line| {
-                let Some(booked) = self.sides.of_line(&self.scope, line) else { return };
+            ledger.records(&filter, &mut |record| {
+                let Some(booked) = self.sides.convert_record(&self.scope, record) else { return };
                 if only.is_none_or(|only| only.contains(&booked.payment)) {
-                    self.sides.book(booked, line);
+                    self.sides.add_record(booked, record);
                 }
                 // The first pass has each final record of the day exactly once.
                 let counts = booked.day() == Some(self.day)
                     && booked.is_in_currency
-                    && self.scope.is_stated_from_bills(line);
-                if only.is_none() && counts && line.state.is_final() {
-                    self.sides.fees.add_booked(line);
+                    && self.scope.is_stated_from_bills(record);
+                if only.is_none() && counts && record.state.is_final() {
+                    self.sides.fees.add_booked(record);
                 }
             })?;
         }
         Ok(())
     }
 
-    /// Takes the lines of some payments that are open or match, whichever account has them.
-    fn book_of_all_accounts(
+    /// Loads the open and the matching records of some payments, whichever account has them.
+    fn load_from_all_accounts(
         &mut self,
         ledger: &mut dyn Ledger,
         filter: Filter,
         only: &HashSet<Digest>,
     ) -> Result<(), String> {
         for filter in [Filter { state: Some(States::Open), ..Filter::default() }, filter] {
-            ledger.lines(&filter, &mut |line| {
-                let booked = self.sides.of_line(&self.scope, line);
+            ledger.records(&filter, &mut |record| {
+                let booked = self.sides.convert_record(&self.scope, record);
                 if let Some(booked) = booked.filter(|it| only.contains(&it.payment)) {
-                    self.sides.book(booked, line);
+                    self.sides.add_record(booked, record);
                 }
             })?;
         }
         Ok(())
     }
 
-    fn judge(&self) -> Judge<'_> {
-        Judge { scope: &self.scope, day: self.day, read: &self.read }
+    fn checker(&self) -> Checker<'_> {
+        Checker { scope: &self.scope, day: self.day, days_read: &self.days_read }
     }
 
     /// Calls `each` for every payment with its verdicts.
-    fn each_payment(&mut self, mut each: impl FnMut(&Judge<'_>, Payment<'_>, &[Verdict])) {
+    fn each_payment(&mut self, mut each: impl FnMut(&Checker<'_>, Payment<'_>, &[Verdict])) {
         self.sides.sort();
-        let (judge, mut verdicts) = (self.judge(), Vec::new());
+        let (checker, mut verdicts) = (self.checker(), Vec::new());
         for payment in self.sides.payments() {
             verdicts.clear();
-            judge.judge(payment, &mut verdicts);
-            if self.foreign_owners.have(payment) {
-                let listed = verdicts.iter_mut().filter(|it| it.why != Why::Unclaimed);
-                listed.for_each(|it| it.why = Why::Foreign);
+            checker.check(payment, &mut verdicts);
+            if self.foreign_owners.own(payment) {
+                let listed = verdicts.iter_mut().filter(|it| it.issue != Issue::Unclaimed);
+                listed.for_each(|it| it.issue = Issue::Foreign);
             }
-            each(&judge, payment, &verdicts);
+            each(&checker, payment, &verdicts);
         }
     }
 
-    /// Forgets the payments that are in order and that no earlier bill can have. Returns the rest.
-    fn drop_settled(&mut self) -> HashSet<Digest> {
+    /// Drops the payments that match and that no earlier bill can list. Returns the rest.
+    fn drop_matched(&mut self) -> HashSet<Digest> {
         let (mut kept, day) = (HashSet::new(), self.day);
         let earliest = self.scope.earliest_related(day);
         let mut bridge = std::mem::take(&mut self.bridge);
         self.each_payment(|_, payment, verdicts| {
-            let began_earlier = payment.booked.iter().any(|line| line.first < earliest);
+            let began_earlier = payment.booked.iter().any(|record| record.first < earliest);
             let has_void = payment.billed.iter().any(Billed::is_void);
             if !verdicts.is_empty() || has_void || began_earlier && !payment.billed.is_empty() {
                 kept.insert(payment.digest);
@@ -485,77 +489,93 @@ impl Comparison {
         self.sides.references.keep(&kept);
         self.sides.merchants.keep(&kept);
         // Other days' bills are read again for the payments that are left.
-        self.read.retain(|it| *it == day);
+        self.days_read.retain(|it| *it == day);
         self.sides.billed.retain(|it| it.day == day && kept.contains(&it.payment));
         self.sides.booked.retain(|it| kept.contains(&it.payment));
         kept
     }
 
-    fn puzzles(&mut self) -> Vec<Puzzle> {
-        let (mut puzzles, foreign) = (Vec::new(), self.foreign_owners.clone());
+    fn unresolved(&mut self) -> Vec<Unresolved> {
+        let (mut unresolved, foreign) = (Vec::new(), self.foreign_owners.clone());
         let captures = std::mem::take(&mut self.sides.index.captures);
         self.each_payment(|_, payment, verdicts| {
             let unexplained = verdicts.iter().filter(|it| {
-                use Why::{ChargeUnknown, FailedHere, Lacks, RefundUnknown, Unclaimed};
-                matches!(it.why, ChargeUnknown | RefundUnknown | FailedHere | Lacks(_) | Unclaimed)
-                    || matches!(it.why, Why::UndoneThere | Why::Foreign)
+                use Issue::{ChargeUnknown, FailedInBooks, NeedsBill, RefundUnknown, Unclaimed};
+                matches!(
+                    it.issue,
+                    ChargeUnknown | RefundUnknown | FailedInBooks | NeedsBill(_) | Unclaimed
+                ) || matches!(it.issue, Issue::UndoneInBill | Issue::Foreign)
             });
             let entries = unexplained.filter_map(|it| it.billed);
             let entries = entries.map(|at| &payment.billed[at as usize - payment.starts[0]]);
-            // Releases are many, and no lookup would tell more than their record.
+            // Releases of authorisations are common, and a lookup would add nothing to their
+            // record.
             let is_released =
-                |it: &Billed| payment.own_line().is_some() && captures.is_release(payment, it);
+                |it: &Billed| payment.own_record().is_some() && captures.is_release(payment, it);
             let entries = entries.filter(|it| !is_released(it));
             let mut tails: Vec<_> = entries.flat_map(|it| [it.charge, it.refund]).collect();
             // The totals of external refunds begin with the charge, which may be of any day.
-            let lines = verdicts.iter().filter_map(|it| it.booked);
-            let lines = lines.map(|at| &payment.booked[at as usize - payment.starts[1]]);
-            tails.extend(lines.filter(|it| it.refund.is_external()).map(|it| it.charge));
+            let records = verdicts.iter().filter_map(|it| it.booked);
+            let records = records.map(|at| &payment.booked[at as usize - payment.starts[1]]);
+            tails.extend(records.filter(|it| it.refund.is_external()).map(|it| it.charge));
             tails.sort_unstable();
             tails.dedup();
             tails.retain(|tail| *tail != Tail::NONE && !tail.is_unmatched());
             if !tails.is_empty() {
-                let is_known = payment.own_line().is_some();
-                let is_undone = verdicts.iter().all(|it| it.why == Why::Unclaimed);
+                let is_known = payment.own_record().is_some();
+                let is_undone = verdicts.iter().all(|it| it.issue == Issue::Unclaimed);
                 let is_older = payment.billed.iter().all(|it| it.kind != Kind::Charge);
-                let (is_foreign, payment) = (foreign.have(payment), payment.digest);
-                puzzles.push(Puzzle { payment, tails, is_known, is_undone, is_older, is_foreign });
+                let (is_foreign, payment) = (foreign.own(payment), payment.digest);
+                unresolved.push(Unresolved {
+                    payment,
+                    tails,
+                    is_known,
+                    is_undone,
+                    is_older,
+                    is_foreign,
+                });
             }
         });
         self.sides.index.captures = captures;
-        puzzles.sort_by_key(|puzzle| (puzzle.is_foreign, puzzle.is_undone, puzzle.is_known));
-        puzzles
+        unresolved.sort_by_key(|item| (item.is_foreign, item.is_undone, item.is_known));
+        unresolved
     }
 
     /// Looks up as many payments as the limits allow.
-    fn look_up_some(&mut self, ledger: &mut dyn Ledger, puzzles: &[Puzzle]) -> Result<(), String> {
-        let (first, rest) = puzzles.split_at(puzzles.len().min(LOOKUPS_MAX));
+    fn look_up_some(
+        &mut self,
+        ledger: &mut dyn Ledger,
+        unresolved: &[Unresolved],
+    ) -> Result<(), String> {
+        let (first, rest) = unresolved.split_at(unresolved.len().min(LOOKUPS_MAX));
         let unknown = rest.iter().filter(|it| it.is_unknown());
         let older = unknown.clone().filter(|it| it.is_older).take(OLDER_LOOKUPS_MAX);
-        let is_own = |it: &&Puzzle| !it.is_foreign;
-        self.unsought += unknown.filter(is_own).count() - older.clone().filter(is_own).count();
-        first.iter().chain(older).try_for_each(|puzzle| self.look_up(ledger, puzzle))
+        let is_own = |it: &&Unresolved| !it.is_foreign;
+        self.skipped_lookups +=
+            unknown.filter(is_own).count() - older.clone().filter(is_own).count();
+        first.iter().chain(older).try_for_each(|item| self.look_up(ledger, item))
     }
 
-    /// Takes the lines with these numbers, of any day and account.
-    fn look_up(&mut self, ledger: &mut dyn Ledger, puzzle: &Puzzle) -> Result<(), String> {
-        let Puzzle { payment, mut is_known, .. } = *puzzle;
-        for tail in &puzzle.tails {
-            is_known |= self.find(ledger, payment, (payment, *tail), None)?;
+    /// Loads the records with the payment's unexplained IDs, of any day and account.
+    fn look_up(&mut self, ledger: &mut dyn Ledger, item: &Unresolved) -> Result<(), String> {
+        let Unresolved { payment, mut is_known, .. } = *item;
+        for tail in &item.tails {
+            is_known |= self.load_by_id(ledger, payment, (payment, *tail), None)?;
         }
-        // A payment's line has only its last attempt, which another account may have made.
-        let since = self.scope.start_ms(self.day).saturating_sub(SLACK_MS);
+        // A payment's record has only its last attempt, which another account may have made.
+        let since = self.scope.start_ms(self.day).saturating_sub(MAX_SKEW_MS);
         let native = Some(payment.masked(self.sides.namespace)).filter(|it| *it != payment);
-        for tail in puzzle.tails[0].later_charges().filter(|_| !puzzle.is_foreign) {
+        for tail in item.tails[0].later_charges().filter(|_| !item.is_foreign) {
             for digest in std::iter::once(payment).chain(native) {
-                is_known = is_known || self.find(ledger, payment, (digest, tail), Some(since))?;
+                is_known =
+                    is_known || self.load_by_id(ledger, payment, (digest, tail), Some(since))?;
             }
         }
         Ok(())
     }
 
-    /// Takes the lines with one number. Returns whether the payment's own is among them.
-    fn find(
+    /// Loads the records with one ID. Returns whether the payment's own is among them.
+    fn load_by_id(
         &mut self,
         ledger: &mut dyn Ledger,
         payment: Digest,
@@ -563,39 +583,42 @@ impl Comparison {
         from: Option<u64>,
     ) -> Result<bool, String> {
         let (reference, mut is_known) =
-            (ShortText::new(number::spell(digest, tail).as_bytes()), false);
+            (ShortText::new(ids::format_id(digest, tail).as_bytes()), false);
         let open = Filter { reference, state: Some(States::Open), ..Filter::default() };
         for filter in [open, Filter { reference, from, ..Filter::default() }] {
-            ledger.lines(&filter, &mut |line| {
-                let booked =
-                    self.sides.of_line(&self.scope, line).filter(|it| it.payment == payment);
+            ledger.records(&filter, &mut |record| {
+                let booked = self
+                    .sides
+                    .convert_record(&self.scope, record)
+                    .filter(|it| it.payment == payment);
                 if tail.is_charge()
-                    && line.charge_no.is_some_and(|it| ShortText::new(it.as_bytes()) == reference)
+                    && record.charge_no.is_some_and(|it| ShortText::new(it.as_bytes()) == reference)
                 {
-                    self.sides.orders.note(payment, line);
+                    self.sides.orders.note(payment, record);
                 }
                 is_known |= booked.is_some_and(|it| it.refund == Tail::NONE);
                 if let Some(booked) = booked {
-                    self.sides.book(booked, line);
+                    self.sides.add_record(booked, record);
                 }
             })?;
         }
         Ok(is_known)
     }
 
-    /// Takes the entries that other days' bills have of the `kept` payments.
+    /// Loads the rows of the `kept` payments from other days' bills.
     fn read_other_bills(&mut self, bills: &mut dyn OtherBills, kept: &HashSet<Digest>) {
         let (mut wanted, today) = (BTreeMap::<_, bool>::new(), self.day);
-        self.each_payment(|judge, payment, verdicts| {
-            let is_needed = verdicts.iter().any(|it| matches!(it.why, Why::Lacks(_)));
-            // A later bill judges by itself whether it doubles a line.
-            for day in
-                judge.days_of(payment).filter(|day| *day < today || *day > today && is_needed)
+        self.each_payment(|checker, payment, verdicts| {
+            let is_needed = verdicts.iter().any(|it| matches!(it.issue, Issue::NeedsBill(_)));
+            // A duplicate in a later bill is reported when that bill is compared.
+            for day in checker
+                .related_days(payment)
+                .filter(|day| *day < today || *day > today && is_needed)
             {
                 *wanted.entry(day).or_default() |= is_needed;
             }
         });
-        wanted.retain(|day, _| !self.read.contains(day));
+        wanted.retain(|day, _| !self.days_read.contains(day));
         for bill in wanted {
             self.read_other_bill(bills, bill, |payment| kept.contains(payment));
         }
@@ -609,49 +632,52 @@ impl Comparison {
     ) {
         let before = self.sides.billed.len();
         let is_read = bills.read(day, is_needed, &mut |entry| {
-            let Some(mut billed) = self.sides.of_entry(&self.scope, day, entry) else { return };
+            let Some(mut billed) = self.sides.convert_entry(&self.scope, day, entry) else {
+                return;
+            };
             self.sides.index.resolve(&mut billed);
             let counts = billed.kind != Kind::Other && is_wanted(&billed.payment);
             self.sides.billed.extend(counts.then_some(billed));
         });
         match is_read {
-            true => drop(self.read.insert(day)),
+            true => drop(self.days_read.insert(day)),
             false => self.sides.billed.truncate(before),
         }
     }
 
     fn conclude(&mut self) {
         let (mut all, mut bridge) = (Vec::new(), std::mem::take(&mut self.bridge));
-        self.each_payment(|judge, payment, verdicts| {
-            bridge.add(judge.day, payment, verdicts);
+        self.each_payment(|checker, payment, verdicts| {
+            bridge.add(checker.day, payment, verdicts);
             all.extend_from_slice(verdicts);
         });
         self.bridge = bridge;
-        all.retain(|verdict| verdict.why != Why::Unclaimed);
+        all.retain(|verdict| verdict.issue != Issue::Unclaimed);
         let Sides { billed, booked, .. } = &self.sides;
         all.sort_unstable_by_key(|it| {
             let line = it.billed.map(|at| billed[at as usize].line);
-            (Class::of(it.why), line, it.booked.map(|at| booked[at as usize].transaction_id))
+            (Class::of(it.issue), line, it.booked.map(|at| booked[at as usize].transaction_id))
         });
         for verdict in &all {
-            *self.counts.entry(Class::of(verdict.why)).or_default() += 1;
+            *self.counts.entry(Class::of(verdict.issue)).or_default() += 1;
         }
         self.verdicts = all;
     }
 
-    /// The findings by their kind, and then by their line.
+    /// Returns the findings, sorted by class and then by line number.
     pub fn findings(&self) -> impl Iterator<Item = Finding> {
         let finding = |it: &Verdict| Finding::new(it, &self.sides, &self.scope, self.day);
-        let fees_at = self.verdicts.partition_point(|it| Class::of(it.why) < Class::Fee);
-        let foreign_at = self.verdicts.partition_point(|it| it.why != Why::Foreign);
+        let fees_at = self.verdicts.partition_point(|it| Class::of(it.issue) < Class::Fee);
+        let foreign_at = self.verdicts.partition_point(|it| it.issue != Issue::Foreign);
         let end = self.verdicts.len().min(foreign_at + FOREIGN_MAX - self.foreign.len());
         let (before, after) = self.verdicts[..end].split_at(fees_at);
         let fees = self.fees.findings.iter().cloned();
         let own = before.iter().map(finding).chain(fees).chain(after.iter().map(finding));
         let foreign = self.foreign.iter();
-        own.chain(foreign.map(|(line, kind, number, fen)| {
-            Finding::foreign(*line, *kind, number, *fen, &self.scope)
-        }))
+        own.chain(
+            foreign
+                .map(|(line, kind, id, fen)| Finding::foreign(*line, *kind, id, *fen, &self.scope)),
+        )
     }
 
     /// How many findings there are of each kind.
@@ -659,7 +685,7 @@ impl Comparison {
         &self.counts
     }
 
-    /// How many of them are differences.
+    /// How many findings are differences.
     pub fn differences(&self) -> u64 {
         self.counts.iter().filter(|(class, _)| class.is_difference()).map(|(_, count)| count).sum()
     }
@@ -674,7 +700,7 @@ impl Comparison {
         self.scope.checks_all_rows()
     }
 
-    /// Adds what the bill's reader could not know.
+    /// Adds the voids and remarks that the bill's parser could not know.
     pub fn complete(&self, totals: &mut Totals) {
         totals.refunds += self.voided.0;
         totals.refunded += self.voided.1;
@@ -694,39 +720,40 @@ impl Comparison {
         }
     }
 
-    /// What people should know about the findings.
+    /// Returns a warning if some unknown payments were not looked up.
     pub fn remark(&self) -> Option<String> {
-        (self.unsought > 0 && self.counts.contains_key(&Class::OnlyThere)).then(|| {
+        (self.skipped_lookups > 0 && self.counts.contains_key(&Class::OnlyThere)).then(|| {
             format!(
                 "Too many unknown payments: {} of them were not searched for in earlier days. \
                  Check each finding with its suggested command before you act on it.",
-                self.unsought
+                self.skipped_lookups
             )
         })
     }
 
-    /// What moved on this day by the books.
-    pub fn moved(&self) -> Moved {
+    /// The day's totals according to the books.
+    pub fn book_totals(&self) -> BookTotals {
         self.bridge.books
     }
 
-    /// Added to the bill's totals, these give [`Self::moved`].
+    /// The adjustments that lead from the bill's totals to [`Self::book_totals`].
     pub fn bridge(&self) -> impl Iterator<Item = Adjustment> {
         self.bridge.adjustments()
     }
 
     /// The earliest day whose missing bill leaves a finding undecided.
     pub fn missing_bill(&self) -> Option<Day> {
-        let missing = |it: &Verdict| if let Why::Lacks(day) = it.why { Some(day) } else { None };
+        let missing =
+            |it: &Verdict| if let Issue::NeedsBill(day) = it.issue { Some(day) } else { None };
         self.verdicts.iter().filter_map(missing).min()
     }
 
-    /// Names the differences, whatever the order of the bill's lines. Once the day `is_overdue`,
+    /// Hashes the differences, whatever the order of the bill's rows. Once the day `is_overdue`,
     /// undecided findings count too, so that an earlier acceptance does not cover them.
     pub fn fingerprint(&self, is_overdue: bool) -> String {
         let hash = |it: Finding| {
-            let said = format!("{} {} {:?} {:?}", it.class.name(), it.number, it.billed, it.booked);
-            let hash = Sha256::digest(said);
+            let text = format!("{} {} {:?} {:?}", it.class.name(), it.id, it.billed, it.booked);
+            let hash = Sha256::digest(text);
             u128::from_be_bytes(std::array::from_fn(|at| hash[at]))
         };
         let counts =

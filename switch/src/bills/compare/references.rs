@@ -3,12 +3,12 @@
 //! Such a row enters the comparison under a hash of its reference, and gets our ID once exactly one
 //! record has that reference. The rest keep the hash, so a charge and its reversal still cancel out.
 
-use super::judge::Why;
-use super::number::{self, Digest, Tail};
+use super::ids::{self, Digest, Tail};
+use super::rules::Issue;
 use super::sides::{Billed, Booked};
 use super::voids::Captures;
-use super::{Comparison, LOOKUPS_MAX, Ledger, OLDER_LOOKUPS_MAX, OtherBills, SLACK_MS, span};
-use crate::bills::{DAYS_BACK, HOUR_MS, days};
+use super::{Comparison, LOOKUPS_MAX, Ledger, MAX_SKEW_MS, OLDER_LOOKUPS_MAX, OtherBills, span};
+use crate::bills::{HOUR_MS, LOOKBACK_DAYS, days};
 use crate::channel::bill::{Kind, printable};
 use crate::channel::iso8583::Stamp;
 use crate::config::bills::BillSection;
@@ -16,45 +16,46 @@ use books::{Filter, Line};
 use protocol::id::ShortText;
 use std::collections::{BTreeMap, HashSet};
 
-/// Most failed card records without a reference that are held in memory.
-const UNANSWERED_MAX: usize = 100_000;
+/// The most failed card records without a reference that are held in memory.
+const UNREFERENCED_MAX: usize = 100_000;
 /// Records that stay open for longer are only looked up one by one.
 const OPEN_DAYS_MAX: i32 = 7;
 
 /// What a `[[bills]]` entry adds to a scope.
 #[derive(Clone, Debug)]
 pub struct CsvScope {
-    /// The entry.
+    /// The `[[bills]]` entry.
     pub section: BillSection,
     /// Whether its channels speak ISO 8583, whose records have `APPROVAL/REFERENCE`.
     pub is_cards: bool,
-    /// `false`: as in version 0.6.0, voids, fee rows and negative fees are not checked.
+    /// Whether voids, fee rows and negative fees are checked. Version 0.6.0 skipped them.
     pub checks_all_rows: bool,
 }
 
 impl CsvScope {
-    /// Spreadsheets drop the leading zeros of numbers, so they do not count.
+    /// Hashes a reference. A number's leading zeros are ignored, as spreadsheets drop them.
     pub(super) fn key(&self, reference: &[u8]) -> Digest {
         let slash = reference.iter().position(|it| *it == b'/').filter(|_| self.is_cards);
         let stored = &reference[..reference.len().min(ShortText::MAX)];
         let text = slash.map_or(stored, |at| &reference[at + 1..]).trim_ascii();
         let is_number = text.iter().all(u8::is_ascii_digit);
-        Digest::of(&text[text.iter().take_while(|it| is_number && **it == b'0').count()..])
+        Digest::of_reference(
+            &text[text.iter().take_while(|it| is_number && **it == b'0').count()..],
+        )
     }
 
     /// The keys of a record. A declined card has a response code instead of a reference.
-    pub(super) fn keys(&self, line: &Line) -> [Option<Digest>; 2] {
+    pub(super) fn keys(&self, record: &Line) -> [Option<Digest>; 2] {
         let is_reference = |it: &ShortText| {
             !self.is_cards || it.as_str().split_once('/').is_some_and(|it| !it.1.is_empty())
         };
-        let both = [line.channel_ref, line.capture_ref];
+        let both = [record.channel_ref, record.capture_ref];
         both.map(|it| it.filter(is_reference).map(|it| self.key(it.as_bytes())))
     }
 
     /// The filters that find the records with a row's reference or ID.
     pub(super) fn searches(&self, text: &str, from: u64) -> Vec<Filter> {
-        let is_part =
-            self.is_cards && !text.contains('/') && number::parse(text.as_bytes()).is_none();
+        let is_part = self.is_cards && !text.contains('/') && ids::parse(text.as_bytes()).is_none();
         let filter = |text| match is_part {
             true => Filter { card_ref: Some(text), from: Some(from), ..Filter::default() },
             false => Filter { reference: Some(text), from: Some(from), ..Filter::default() },
@@ -65,17 +66,17 @@ impl CsvScope {
     }
 }
 
-/// A payment, a charge and a refund.
+/// A payment's digest, and the tails of a charge ID and a refund ID.
 type Ids = (Digest, Tail, Tail);
 
 /// Our IDs by the keys of their references.
 #[derive(Default)]
 pub(super) struct Index {
     sorted: Vec<(Digest, Ids)>,
-    /// Takes effect with [`Self::sort`].
+    /// New entries, which are searchable after [`Self::sort`].
     added: Vec<(Digest, Ids)>,
     /// Card records that got no reference, because they failed or operators decided them.
-    unanswered: Vec<Line>,
+    unreferenced: Vec<Line>,
     pub(super) captures: Captures,
 }
 
@@ -85,12 +86,13 @@ impl Index {
         self.added.push((key, (record.payment, record.charge, refund)));
     }
 
-    pub(super) fn add_unanswered(&mut self, line: &Line) {
-        // A purchase that was reversed after an inconclusive code looks like a decline. Declines are
-        // many, so they must leave room for the timeouts.
-        let most = if line.channel_ref.is_some() { UNANSWERED_MAX / 2 } else { UNANSWERED_MAX };
-        if line.moved > 0 || self.unanswered.len() < most {
-            self.unanswered.push(line.clone());
+    pub(super) fn add_unreferenced(&mut self, record: &Line) {
+        // A purchase that was reversed after an inconclusive code looks like a decline. Declines
+        // are common, so they must leave space for the timeouts.
+        let limit =
+            if record.channel_ref.is_some() { UNREFERENCED_MAX / 2 } else { UNREFERENCED_MAX };
+        if record.moved > 0 || self.unreferenced.len() < limit {
+            self.unreferenced.push(record.clone());
         }
     }
 
@@ -124,7 +126,7 @@ impl Index {
 }
 
 impl Comparison {
-    /// Gives rows our IDs. It adds the bills within the clearing delay, which most records need.
+    /// Gives rows our IDs. Also loads the bills within the clearing delay, which most records need.
     pub(super) fn match_references(
         &mut self,
         ledger: &mut dyn Ledger,
@@ -135,19 +137,20 @@ impl Comparison {
             self.read_other_bill(bills, (day, false), |_| true);
         }
         self.resolve();
-        self.book_reversed_later(ledger, &csv)?;
-        // Also for rows that cancel out: operators may have decided that the purchase was paid.
+        self.load_reversed_later(ledger, &csv)?;
+        // This includes rows that cancel out: operators may have decided that the purchase was
+        // paid.
         if self.sides.billed.iter().any(|it| it.day == self.day && it.charge == Tail::UNKNOWN) {
-            self.book_ended_later(ledger)?;
+            self.load_ended_later(ledger)?;
         }
         let mut unknown = self.unknown_references();
-        self.ask_for_sent_references(ledger, &csv, &mut unknown)?;
-        // For rows that cleared late, and the payments of external refunds.
-        let from = self.scope.start_ms(self.day.plus(-DAYS_BACK));
+        self.fetch_sent_rrns(ledger, &csv, &mut unknown)?;
+        // These lookups find rows that cleared late, and the payments of external refunds.
+        let from = self.scope.start_ms(self.day.plus(-LOOKBACK_DAYS));
         for filter in unknown.values().take(LOOKUPS_MAX).flat_map(|it| csv.searches(it, from)) {
-            self.book_if(ledger, &filter, |_| true)?;
+            self.load_if(ledger, &filter, |_| true)?;
         }
-        self.unsought = unknown.len().saturating_sub(LOOKUPS_MAX);
+        self.skipped_lookups = unknown.len().saturating_sub(LOOKUPS_MAX);
         self.resolve();
         self.sides.fees.resolve(&self.sides.index);
         Ok(())
@@ -158,13 +161,13 @@ impl Comparison {
             return;
         }
         self.sides.index.sort();
-        // In the order of the index, which keeps the searches in the cache.
+        // Searching in the order of the index is cache-friendly.
         self.sides.billed.sort_unstable_by_key(|it| it.payment);
         self.sides.billed.iter_mut().for_each(|entry| self.sides.index.resolve(entry));
     }
 
     /// A reversal cancels an earlier bill's charge only if the books of that bill do not count it.
-    fn book_reversed_later(
+    fn load_reversed_later(
         &mut self,
         ledger: &mut dyn Ledger,
         csv: &CsvScope,
@@ -174,45 +177,45 @@ impl Comparison {
         let pairs = self.sides.payments().filter(|it| {
             it.billed.iter().any(|it| it.day == self.day && is_reversal(it))
                 && it.billed[0].day < self.day
-                && it.own_line().is_none()
+                && it.own_record().is_none()
         });
         let wanted: HashSet<_> = pairs.map(|it| it.digest).collect();
         if wanted.is_empty() {
             return Ok(());
         }
         let [from, to] = [self.scope.earliest_related(self.day), self.day]
-            .map(|day| self.scope.start_ms(day.plus(-self.scope.delay())));
-        self.book_if(ledger, &span(from.saturating_sub(SLACK_MS), to), |line| {
-            let id = line.charge_no.and_then(|it| Some(number::parse(it.as_bytes())?.0));
-            let keys = csv.keys(line);
-            csv.is_cards && keys == [None; 2] && line.moved > 0
+            .map(|day| self.scope.start_ms(day.plus(-self.scope.clearing_days())));
+        self.load_if(ledger, &span(from.saturating_sub(MAX_SKEW_MS), to), |record| {
+            let id = record.charge_no.and_then(|it| Some(ids::parse(it.as_bytes())?.0));
+            let keys = csv.keys(record);
+            csv.is_cards && keys == [None; 2] && record.moved > 0
                 || keys.into_iter().flatten().chain(id).any(|it| wanted.contains(&it))
         })?;
         self.resolve();
         Ok(())
     }
 
-    /// Takes the records that were still open when the day ended, such as slow refunds.
-    fn book_ended_later(&mut self, ledger: &mut dyn Ledger) -> Result<(), String> {
+    /// Loads the records that were still open when the day ended, such as slow refunds.
+    fn load_ended_later(&mut self, ledger: &mut dyn Ledger) -> Result<(), String> {
         let from = self.scope.end_ms(self.day) + self.scope.lead_ms();
         let to = self.scope.end_ms(self.day.plus(OPEN_DAYS_MAX));
-        self.book_if(ledger, &span(from, to), |line| line.created_at < from)?;
+        self.load_if(ledger, &span(from, to), |record| record.created_at < from)?;
         self.resolve();
         Ok(())
     }
 
-    fn book_if(
+    fn load_if(
         &mut self,
         ledger: &mut dyn Ledger,
         filter: &Filter,
         is_wanted: impl Fn(&Line) -> bool,
     ) -> Result<(), String> {
         self.scope.filters(filter).iter().try_for_each(|filter| {
-            ledger.lines(filter, &mut |line| {
-                if is_wanted(line)
-                    && let Some(booked) = self.sides.of_line(&self.scope, line)
+            ledger.records(filter, &mut |record| {
+                if is_wanted(record)
+                    && let Some(booked) = self.sides.convert_record(&self.scope, record)
                 {
-                    self.sides.book(booked, line);
+                    self.sides.add_record(booked, record);
                 }
             })
         })
@@ -221,13 +224,13 @@ impl Comparison {
     /// The references under which money moved on this day, and that no record has.
     fn unknown_references(&mut self) -> BTreeMap<Digest, String> {
         let mut keys = HashSet::new();
-        self.each_payment(|judge, payment, verdicts| {
+        self.each_payment(|checker, payment, verdicts| {
             // Only the record tells whether the reversal of an earlier bill's charge is late.
             let spans_bills =
-                matches!(payment.billed, [a, .., z] if a.day < z.day && z.day == judge.day);
-            // And whether a void returns money.
+                matches!(payment.billed, [a, .., z] if a.day < z.day && z.day == checker.day);
+            // The same goes for whether a void returns money.
             let has_void = payment.billed.iter().any(Billed::is_void);
-            if (spans_bills || has_void || verdicts.iter().any(|it| it.why != Why::Unclaimed))
+            if (spans_bills || has_void || verdicts.iter().any(|it| it.issue != Issue::Unclaimed))
                 && payment.billed.iter().any(|it| it.charge == Tail::UNKNOWN)
             {
                 keys.insert(payment.digest);
@@ -237,9 +240,10 @@ impl Comparison {
         found.map(|(key, text)| (key, printable(text))).collect()
     }
 
-    /// The acquirer knows an unanswered request by the RRN that we sent, which only the site has.
-    /// Each takes a request, so a failed record is tried only if an unknown RRN is of its hour.
-    fn ask_for_sent_references(
+    /// Fetches the RRNs that we sent in requests without a response; the acquirer bills by them.
+    /// Each costs a request to the site, so a failed record is tried only if its hour has an
+    /// unknown RRN.
+    fn fetch_sent_rrns(
         &mut self,
         ledger: &mut dyn Ledger,
         csv: &CsvScope,
@@ -249,29 +253,30 @@ impl Comparison {
         let hours: HashSet<_> = unknown.values().map(|it| hour(it)).collect();
         let is_suspect = |unix_ms| hours.contains(&hour(&Stamp { trace: 0, unix_ms }.rrn()));
         // A row that cleared late is of an hour whose records have not been read.
-        let start = self.scope.start_ms(self.day.plus(-self.scope.delay()));
-        let older = (1..=24 * DAYS_BACK as u64).map(|back| start.saturating_sub(back * HOUR_MS));
+        let start = self.scope.start_ms(self.day.plus(-self.scope.clearing_days()));
+        let older =
+            (1..=24 * LOOKBACK_DAYS as u64).map(|back| start.saturating_sub(back * HOUR_MS));
         for from in older.filter(|it| csv.is_cards && is_suspect(*it)).take(LOOKUPS_MAX) {
-            self.book_if(ledger, &span(from, from + 2 * HOUR_MS), |line| line.moved == 0)?;
+            self.load_if(ledger, &span(from, from + 2 * HOUR_MS), |record| record.moved == 0)?;
         }
         let rows = self.sides.billed.iter().filter(|it| unknown.contains_key(&it.payment));
         let amounts: HashSet<_> = rows.map(|it| it.fen).collect();
-        let mut lines = std::mem::take(&mut self.sides.index.unanswered);
+        let mut records = std::mem::take(&mut self.sides.index.unreferenced);
         let end = self.scope.end_ms(self.day) + self.scope.lead_ms();
         let may_count = |it: &Line| it.moved > 0 || !it.state.is_final() && it.created_at < end;
-        lines.retain(|it| may_count(it) || is_suspect(it.created_at) || is_suspect(it.at));
-        lines.sort_by_key(|it| {
+        records.retain(|it| may_count(it) || is_suspect(it.created_at) || is_suspect(it.at));
+        records.sort_by_key(|it| {
             (it.moved == 0, !may_count(it), !amounts.contains(&it.amount), it.channel_ref.is_some())
         });
-        for mut line in lines.into_iter().take(OLDER_LOOKUPS_MAX) {
-            if !may_count(&line) && unknown.is_empty() {
+        for mut record in records.into_iter().take(OLDER_LOOKUPS_MAX) {
+            if !may_count(&record) && unknown.is_empty() {
                 break;
             }
-            let Some(rrn) = ledger.sent_rrn(&line)? else { continue };
+            let Some(rrn) = ledger.sent_rrn(&record)? else { continue };
             unknown.remove(&csv.key(rrn.as_bytes()));
-            line.channel_ref = ShortText::new(format!("/{rrn}").as_bytes());
-            // This indexes it. It is booked already.
-            self.sides.of_line(&self.scope, &line);
+            record.channel_ref = ShortText::new(format!("/{rrn}").as_bytes());
+            // The record is loaded already. This call only indexes it.
+            self.sides.convert_record(&self.scope, &record);
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! The two sides of a comparison, in 56 bytes a line.
+//! The two sides of a comparison: the bills' rows and the books' records, in 56 bytes each.
 
 use super::Scope;
 use super::external::Orders;
 use super::fee_rows::is_fee_row;
 use super::fees::FeeLines;
+use super::ids::{self, Digest, Tail};
 use super::labels::Labels;
-use super::number::{self, Digest, Tail};
 use super::references::Index;
 use crate::channel::bill::{Entry, Kind, Step};
 use crate::engine::Namespace;
@@ -14,12 +14,12 @@ use protocol::id::TransactionId;
 use protocol::message::RefundOrigin;
 use std::collections::{HashMap, HashSet};
 
-/// A line of a bill that has one of our numbers.
+/// A bill's row that has one of our IDs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Billed {
     pub(super) payment: Digest,
     pub(super) charge: Tail,
-    /// [`Tail::NONE`] also for money that went back without a refund of ours.
+    /// [`Tail::NONE`] for a charge, and for money returned without a refund of ours.
     pub(super) refund: Tail,
     pub(super) fen: i64,
     pub(super) day: Day,
@@ -30,7 +30,7 @@ pub(super) struct Billed {
     pub(super) step: Option<Step>,
 }
 
-/// A line of the books that has reached a channel.
+/// A record in the books that has reached a channel.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Booked {
     pub(super) payment: Digest,
@@ -46,15 +46,15 @@ pub(super) struct Booked {
     pub(super) kind: books::Kind,
     pub(super) state: State,
     pub(super) is_in_currency: bool,
-    /// How many days before `last` it ended, or [`NOT_COVERED`]. A `Day` has no room.
+    /// Days from becoming final until `last`, or [`NOT_COVERED`]. A `Day` would not fit.
     days_before: u8,
 }
 
-/// The line does not belong in the bills of this account.
+/// Marks a record that does not belong in this account's bills.
 const NOT_COVERED: u8 = u8::MAX;
 
 impl Booked {
-    /// The day on which the books count it. `None`: it belongs to another account.
+    /// The day on which the books count the record, or `None` if it is another account's.
     pub(super) fn day(&self) -> Option<Day> {
         (self.days_before != NOT_COVERED).then(|| self.last.plus(-i32::from(self.days_before)))
     }
@@ -73,7 +73,7 @@ pub(super) struct Sides {
     pub(super) booked: Vec<Booked>,
     pub(super) fees: FeeLines,
     pub(super) index: Index,
-    /// Known once lines of other accounts are read.
+    /// The log's namespace, which is set before records of other accounts are read.
     pub(super) namespace: Namespace,
     pub(super) orders: Orders,
     pub(super) labels: Labels,
@@ -86,21 +86,21 @@ pub(super) struct Sides {
 }
 
 impl Sides {
-    /// `None` if the entry has none of our numbers.
-    pub(super) fn of_entry(
+    /// Converts a bill's entry. Returns `None` if it has none of our IDs.
+    pub(super) fn convert_entry(
         &mut self,
         scope: &Scope,
         day: Day,
         entry: &Entry<'_>,
     ) -> Option<Billed> {
-        let charge = number::parse(entry.charge_no).filter(|(_, tail)| tail.is_charge());
+        let charge = ids::parse(entry.charge_no).filter(|(_, tail)| tail.is_charge());
         let is_void = scope.checks_all_rows() && entry.step == Some(Step::Void);
         let kind = if is_void { Kind::Refund } else { entry.kind };
         let has_fee = scope.checks_all_rows() && is_fee_row(entry);
         let refund = match kind {
             Kind::Other if !has_fee => return None,
             Kind::Charge | Kind::Reversal => None,
-            _ => number::parse(entry.refund_no).filter(|(_, tail)| !tail.is_charge()),
+            _ => ids::parse(entry.refund_no).filter(|(_, tail)| !tail.is_charge()),
         };
         let csv = scope.csv.as_ref().filter(|_| refund.is_none());
         let charge = charge.or_else(|| Some((csv?.key(entry.reference), Tail::UNKNOWN)));
@@ -110,103 +110,104 @@ impl Sides {
         };
         let &Entry { line, second, step, fen, .. } = entry;
         let (charge, refund) = (tail(charge), tail(refund));
-        let owner = self.own(scope, entry.sub_merchant);
+        let owner = self.bill_owner(scope, entry.sub_merchant);
         Some(Billed { payment, charge, refund, fen, day, line, second, owner, kind, step })
     }
 
-    /// `None` if the line has no number at a channel, or belongs in the separate bill of shares.
-    pub(super) fn of_line(&mut self, scope: &Scope, line: &Line) -> Option<Booked> {
-        if line.kind.is_sharing() {
+    /// Converts a record, unless it has no ID at a channel or belongs in the bill of shares.
+    pub(super) fn convert_record(&mut self, scope: &Scope, record: &Line) -> Option<Booked> {
+        if record.kind.is_sharing() {
             return None;
         }
         let [charge, refund] =
-            [line.charge_no, line.refund_no].map(|it| number::parse(it?.as_bytes()));
+            [record.charge_no, record.refund_no].map(|it| ids::parse(it?.as_bytes()));
         // Chargebacks have no ID either, but they are not in these bills.
-        let external = charge.filter(|_| line.origin == Some(RefundOrigin::Provider));
+        let external = charge.filter(|_| record.origin == Some(RefundOrigin::Provider));
         let refund =
-            refund.or(external.map(|(payment, _)| (payment, Tail::external(line.ordinal))));
-        let (payment, _) = if line.kind == books::Kind::Payment { charge? } else { refund? };
+            refund.or(external.map(|(payment, _)| (payment, Tail::external(record.ordinal))));
+        let (payment, _) = if record.kind == books::Kind::Payment { charge? } else { refund? };
         let tail = |it: Option<(Digest, Tail)>| it.map_or(Tail::NONE, |(_, tail)| tail);
-        let (account, is_covered) = (line.account.as_deref().unwrap_or(""), scope.covers(line));
+        let (account, is_covered) = (record.account.as_deref().unwrap_or(""), scope.covers(record));
         // After a failover to a native channel, the bill knows the payment by another digest.
         let is_native = account.is_empty() && !is_covered;
         let payment = if is_native { payment.masked(self.namespace) } else { payment };
         if is_covered && scope.csv.is_none() {
-            self.fees.attribute(payment, line, false);
+            self.fees.attribute(payment, record, false);
         }
         let owner = match is_covered {
-            true if scope.csv.is_some() => self.own(scope, b""),
+            true if scope.csv.is_some() => self.bill_owner(scope, b""),
             // An Alipay seller holds a bill of its own.
-            true if scope.signers.iter().any(|it| it == account) => self.own(scope, b""),
-            true => self.own(scope, account.split('/').nth(1).unwrap_or("").as_bytes()),
+            true if scope.signers.iter().any(|it| it == account) => self.bill_owner(scope, b""),
+            true => self.bill_owner(scope, account.split('/').nth(1).unwrap_or("").as_bytes()),
             false => {
-                let channel = line.channel.unwrap_or(0);
+                let channel = record.channel.unwrap_or(0);
                 let account = if account.is_empty() { "no account" } else { account };
                 let name = format!("{account} at channel {channel}");
-                self.owner(name.as_bytes(), || name.clone())
+                self.intern_owner(name.as_bytes(), || name.clone())
             }
         };
-        let (first, last) = scope.bill_days(line);
-        let is_in_currency = line.currency == scope.currency();
+        let (first, last) = scope.bill_days(record);
+        let is_in_currency = record.currency == scope.currency();
         let days_before = match is_covered && (is_in_currency || scope.csv.is_none()) {
-            true => (last.0 - scope.day_of(line.at).0) as u8,
+            true => (last.0 - scope.day_of(record.at).0) as u8,
             false => NOT_COVERED,
         };
         let booked = Booked {
             payment,
             charge: tail(charge),
-            refund: if line.kind == books::Kind::Payment { Tail::NONE } else { tail(refund) },
-            transaction_id: line.transaction_id,
-            moved: line.moved,
+            refund: if record.kind == books::Kind::Payment { Tail::NONE } else { tail(refund) },
+            transaction_id: record.transaction_id,
+            moved: record.moved,
             first,
             last,
             owner,
-            kind: line.kind,
-            state: line.state,
+            kind: record.kind,
+            state: record.state,
             is_in_currency,
             days_before,
         };
         if is_covered {
-            self.index_record(scope, &booked, line);
+            self.index_record(scope, &booked, record);
         }
         Some(booked)
     }
 
     /// Lets the rows of a CSV bill find a record, and its merchant.
-    fn index_record(&mut self, scope: &Scope, booked: &Booked, line: &Line) {
+    fn index_record(&mut self, scope: &Scope, booked: &Booked, record: &Line) {
         let Some(csv) = &scope.csv else { return };
-        let keys = csv.keys(line);
-        self.index.captures.note(booked.payment, line, keys);
-        self.fees.fee_rows.note(csv, line);
+        let keys = csv.keys(record);
+        self.index.captures.add(booked.payment, record, keys);
+        self.fees.fee_rows.note(csv, record);
         let keys = keys.into_iter().flatten();
         keys.clone().for_each(|key| self.index.add(key, booked));
         if csv.is_cards && keys.clone().next().is_none() {
-            self.index.add_unanswered(line);
+            self.index.add_unreferenced(record);
         }
-        // Statements take the days without a bill from the books. A refund's charge may be of one.
-        if line.net != 0 && booked.day().is_some() && scope.is_stated_from_bills(line) {
+        // Statements use the books for days without a bill; a refund's charge may be on such a day.
+        if record.net != 0 && booked.day().is_some() && scope.is_stated_from_bills(record) {
             let is_refund = booked.refund != Tail::NONE;
-            keys.chain([booked.payment]).for_each(|key| self.fees.attribute(key, line, is_refund));
-        } else if line.net != 0 && booked.day().is_some() {
+            keys.chain([booked.payment])
+                .for_each(|key| self.fees.attribute(key, record, is_refund));
+        } else if record.net != 0 && booked.day().is_some() {
             self.fees.exclude(booked);
         }
     }
 
-    /// Adds the result of [`Self::of_line`].
-    pub(super) fn book(&mut self, booked: Booked, line: &Line) {
-        self.merchants.add(booked.payment, line.mch_id.as_str().as_bytes());
+    /// Adds the result of [`Self::convert_record`].
+    pub(super) fn add_record(&mut self, booked: Booked, record: &Line) {
+        self.merchants.add(booked.payment, record.mch_id.as_str().as_bytes());
         self.booked.push(booked);
     }
 
-    /// The holder, or its merchant of this number.
-    fn own(&mut self, scope: &Scope, sub_merchant: &[u8]) -> Owner {
-        self.owner(sub_merchant, || match sub_merchant {
+    /// Returns the bill's holder, or its sub-merchant with this ID.
+    fn bill_owner(&mut self, scope: &Scope, sub_merchant: &[u8]) -> Owner {
+        self.intern_owner(sub_merchant, || match sub_merchant {
             [] => scope.name.clone(),
             _ => format!("{}/{}", scope.name, crate::channel::bill::printable(sub_merchant)),
         })
     }
 
-    fn owner(&mut self, key: &[u8], name: impl FnOnce() -> String) -> Owner {
+    fn intern_owner(&mut self, key: &[u8], name: impl FnOnce() -> String) -> Owner {
         if let Some(known) = self.owners.get(key) {
             return *known;
         }
@@ -226,8 +227,7 @@ impl Sides {
         &self.names[at as usize]
     }
 
-    /// Puts each payment's lines together. A line of the books that came twice stays once, and a
-    /// final one replaces the open one.
+    /// Groups both sides by payment and removes duplicate records, preferring final to open.
     pub(super) fn sort(&mut self) {
         self.billed.sort_unstable_by_key(|it| (it.payment, it.day, it.line));
         let key = |it: &Booked| (it.payment, it.transaction_id, it.refund);
@@ -241,10 +241,10 @@ impl Sides {
         std::iter::from_fn(move || {
             let heads = [billed.first().map(|it| it.payment), booked.first().map(|it| it.payment)];
             let digest = heads.into_iter().flatten().min()?;
-            let there = billed.iter().take_while(|it| it.payment == digest).count();
-            let here = booked.iter().take_while(|it| it.payment == digest).count();
+            let rows = billed.iter().take_while(|it| it.payment == digest).count();
+            let records = booked.iter().take_while(|it| it.payment == digest).count();
             let starts = [self.billed.len() - billed.len(), self.booked.len() - booked.len()];
-            let (billed, booked) = (billed.split_off(..there)?, booked.split_off(..here)?);
+            let (billed, booked) = (billed.split_off(..rows)?, booked.split_off(..records)?);
             Some(Payment { digest, billed, booked, starts })
         })
     }
@@ -254,9 +254,9 @@ impl Sides {
 #[derive(Clone, Copy)]
 pub(super) struct Payment<'a> {
     pub(super) digest: Digest,
-    /// By day and line.
+    /// Sorted by day and line number.
     pub(super) billed: &'a [Billed],
     pub(super) booked: &'a [Booked],
-    /// Where the two begin in their [`Sides`].
+    /// The indexes at which `billed` and `booked` begin in [`Sides`].
     pub(super) starts: [usize; 2],
 }

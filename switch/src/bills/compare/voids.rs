@@ -1,12 +1,12 @@
 //! A CSV bill's `void` either cancels a purchase, which returns money, or releases an authorisation.
 //!
-//! Each enters the comparison as a reversal, so that its record and its charge are searched for.
-//! It stays one if the books or a `charge` row show a purchase, or if it names a capture by that
-//! capture's own reference and amount. The others are dropped before the final verdicts.
+//! Each void enters the comparison as a reversal, so that its record and its charge are searched
+//! for. It stays one if the books or a `charge` row show a purchase, or if it names a capture by
+//! that capture's own reference and amount. The others are dropped before the final verdicts.
 
 use super::Comparison;
-use super::judge::ENTRIES_MAX;
-use super::number::{Digest, Tail};
+use super::ids::{Digest, Tail};
+use super::rules::ENTRIES_MAX;
 use super::sides::{Billed, Payment};
 use crate::channel::bill::{Kind, Step};
 use books::Line;
@@ -15,19 +15,20 @@ use std::collections::{HashMap, HashSet};
 /// The payments that were authorised and then captured.
 #[derive(Default)]
 pub(super) struct Captures {
-    /// With the amount whose void shows that it was a purchase after all.
+    /// By payment: the amount, if any, whose void would show that it was a purchase after all.
     payments: HashMap<Digest, Option<i64>>,
-    /// The keys and amounts of those with a reference of their own.
+    /// The keys and amounts of the captures that have a reference of their own.
     own: HashSet<(Digest, i64)>,
 }
 
 impl Captures {
-    pub(super) fn note(&mut self, payment: Digest, line: &Line, keys: [Option<Digest>; 2]) {
+    pub(super) fn add(&mut self, payment: Digest, record: &Line, keys: [Option<Digest>; 2]) {
         // Without its reference, a partial capture looks like a purchase that operators reduced.
-        if line.capture_ref.is_some() || (1..line.amount).contains(&line.moved) {
-            let is_telling = line.capture_ref.is_none() && line.amount - line.moved != line.moved;
-            self.payments.insert(payment, is_telling.then_some(line.moved));
-            self.own.extend(keys[1].filter(|_| keys[0] != keys[1]).map(|key| (key, line.moved)));
+        if record.capture_ref.is_some() || (1..record.amount).contains(&record.moved) {
+            let is_distinct =
+                record.capture_ref.is_none() && record.amount - record.moved != record.moved;
+            self.payments.insert(payment, is_distinct.then_some(record.moved));
+            self.own.extend(keys[1].filter(|_| keys[0] != keys[1]).map(|key| (key, record.moved)));
         }
     }
 
@@ -38,14 +39,14 @@ impl Captures {
         }
     }
 
-    /// Whether an entry is a void that returns no money, by what is known so far.
+    /// Whether an entry is a void that returns no money, as far as is known.
     pub(super) fn is_release(&self, payment: Payment<'_>, entry: &Billed) -> bool {
         let is_charge =
             |it: &Billed| (it.kind, it.step, it.charge) == (Kind::Charge, None, entry.charge);
         let may_return_money = || {
             entry.refund != Tail::NONE
                 || entry.charge == Tail::AMBIGUOUS
-                || payment.counting(entry.charge).is_some()
+                || payment.paid_by(entry.charge).is_some()
                 || payment.billed.iter().take(ENTRIES_MAX).any(is_charge)
         };
         let is_captured =
@@ -61,7 +62,7 @@ impl Billed {
 }
 
 impl Comparison {
-    /// Leaves only the fees of the voids that return no money. Returns whether there were any.
+    /// Drops the voids that return no money, keeping their fees. Returns whether there were any.
     pub(super) fn drop_releases(&mut self) -> bool {
         self.sides.sort();
         let (captures, mut releases) = (&self.sides.index.captures, HashSet::new());
@@ -69,7 +70,7 @@ impl Comparison {
             for entry in payment.billed.iter().filter(|it| captures.is_release(payment, it)) {
                 releases.insert((entry.day, entry.line));
                 let equals_capture = payment
-                    .counting(entry.charge)
+                    .paid_by(entry.charge)
                     .is_some_and(|at| payment.booked[at].moved == entry.fen);
                 if entry.day == self.day && (payment.booked.is_empty() || equals_capture) {
                     self.doubtful_voids.insert(entry.line);
@@ -77,7 +78,7 @@ impl Comparison {
             }
         }
         self.sides.billed.retain(|it| !releases.contains(&(it.day, it.line)));
-        self.voided = self.sides.fees.settle_voids(|line| releases.contains(&(self.day, line)));
+        self.voided = self.sides.fees.resolve_voids(|line| releases.contains(&(self.day, line)));
         !releases.is_empty()
     }
 }

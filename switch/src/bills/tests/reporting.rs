@@ -14,7 +14,7 @@ use results::{Outcome, Results};
 use std::sync::Arc;
 
 /// Books whose cluster has logged an acceptance.
-struct Accepting(Lines, AcceptedDay);
+struct Accepting(MemoryBooks, AcceptedDay);
 
 impl Ledger for Accepting {
     fn as_of(&mut self) -> Result<u64, String> {
@@ -29,39 +29,42 @@ impl Ledger for Accepting {
         Ok(vec![self.1.clone()])
     }
 
-    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
-        self.0.lines(filter, each)
+    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+        self.0.records(filter, each)
     }
 }
 
 #[test]
 fn a_run_adopts_only_a_logged_acceptance_of_its_own_differences() {
-    let (mut office, now) = (Office::new(), hours(36));
-    office.compare(now).unwrap();
+    let (mut fixture, now) = (Fixture::new(), hours(36));
+    fixture.compare(now).unwrap();
     let own = AcceptedDay {
-        service: "alipay".into(),
+        provider: "alipay".into(),
         account: SELLER.into(),
         day: DAY.to_string(),
-        fingerprint: office.desk(now).fingerprint(DAY).into(),
+        fingerprint: fixture.reconciler(now).fingerprint(DAY).into(),
         accepted: BillAcceptance { at_ms: now, by: "anna".into(), note: "T-7".into() },
     };
     for (logged, applies) in [
-        (AcceptedDay { service: "wechatpay".into(), ..own.clone() }, false),
+        (AcceptedDay { provider: "wechatpay".into(), ..own.clone() }, false),
         (AcceptedDay { account: "2021".into(), ..own.clone() }, false),
         (AcceptedDay { day: DAY.plus(-1).to_string(), ..own.clone() }, false),
         (AcceptedDay { fingerprint: "other".into(), ..own.clone() }, false),
         (own, true),
     ] {
-        let mut books = Accepting(office.books.clone(), logged);
-        assert_eq!(office.desk(now).resume(DAY, &mut books).unwrap().accepted.is_some(), applies);
-        assert_eq!(office.gaps(false).contains(&GapCause::Differs), !applies);
+        let mut books = Accepting(fixture.books.clone(), logged);
+        assert_eq!(
+            fixture.reconciler(now).resume(DAY, &mut books).unwrap().accepted.is_some(),
+            applies
+        );
+        assert_eq!(fixture.gaps(false).contains(&GapCause::Differs), !applies);
     }
 }
 
 #[test]
 fn charges_without_a_rate_are_mentioned_only_if_rates_are_configured() {
-    let mut office = Office::new();
-    office.compare(hours(36)).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.compare(hours(36)).unwrap();
     let rate = |from: Day| {
         let text = format!("service='alipay'\naccount='{SELLER}'\nfrom='{from}'\npercent='0.6'");
         toml::from_str::<FeeSection>(&text).unwrap()
@@ -69,17 +72,17 @@ fn charges_without_a_rate_are_mentioned_only_if_rates_are_configured() {
     for (from, is_mentioned) in [(None, false), (Some(DAY), false), (Some(DAY.plus(1)), true)] {
         let mut account = Accounts::default().named(Layout::of("alipay").unwrap(), SELLER).unwrap();
         account.rates = from.into_iter().map(rate).collect();
-        let mut desk = Desk::open(&folder(office.dir.path()), account, hours(36)).unwrap();
-        let remarks = desk.resume(DAY, &mut office.books).unwrap().totals.remarks;
+        let mut desk = Reconciler::open(&folder(fixture.dir.path()), account, hours(36)).unwrap();
+        let remarks = desk.resume(DAY, &mut fixture.books).unwrap().totals.remarks;
         assert_eq!(remarks.iter().any(|it| it.starts_with("No [[fees]]")), is_mentioned);
     }
 }
 
 #[test]
 fn bills_are_expected_from_the_first_day_until_the_account_is_closed() {
-    let mut office = Office::new();
-    office.compare(hours(36)).unwrap();
-    let bills = folder(office.dir.path());
+    let mut fixture = Fixture::new();
+    fixture.compare(hours(36)).unwrap();
+    let bills = folder(fixture.dir.path());
     let query = SumsQuery { days: [DAY.plus(5)].into(), holder: None };
     let expected_from = || sums::of_all(&bills, &query).unwrap().remove(0).expected_from;
     assert_eq!(expected_from(), Some(DAY.to_string()));
@@ -90,7 +93,7 @@ fn bills_are_expected_from_the_first_day_until_the_account_is_closed() {
 #[test]
 fn any_payment_or_refund_shows_that_a_day_had_a_bill() {
     let dir = tempfile::tempdir().unwrap();
-    let folder = sums::Folder(dir.path().into());
+    let folder = sums::SumsFolder(dir.path().into());
     assert!(!folder.has_entries(DAY).unwrap());
     let header: sums::Header = serde_json::from_str(r#"{"compared_ms":1}"#).unwrap();
     for (payments, refunds, expected) in [(0, 0, false), (1, 0, true), (0, 1, true), (1, 1, true)] {

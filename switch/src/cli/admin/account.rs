@@ -1,13 +1,13 @@
-//! `payswitch admin account`: sets the account that a payment service charges for a merchant.
+//! `payswitch admin account`: sets the provider account that receives a merchant's payments.
 
 use super::lists;
 use super::show::{Screen, table, time};
 use crate::admin::api::{
-    AccountChanged, AccountEffect, AccountProposal, AccountRequest, ClusterList, Done, LINES_MAX,
-    RejectAccountRequest, Status,
+    AccountChanged, AccountEffect, AccountProposal, AccountRequest, ClusterList, Done,
+    LIST_ITEMS_MAX, RejectAccountRequest, Status,
 };
 use crate::admin::client::{Client, ClientError};
-use crate::cli::{Exit, Failure, tell};
+use crate::cli::{Exit, Failure, print_err};
 use clap::Args;
 use std::io::Write;
 use std::path::PathBuf;
@@ -55,7 +55,7 @@ impl AlipayToken {
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
-    AccountArgs { mch, service, account, token, app_auth_code, propose, reject }: AccountArgs,
+    AccountArgs { mch, service: provider, account, token, app_auth_code, propose, reject }: AccountArgs,
 ) -> Result<(), Failure> {
     let mut shards = vec![None];
     if mch == "*" {
@@ -66,7 +66,7 @@ pub(super) fn run<W: Write>(
     let request = |shard: Option<u16>| AccountRequest {
         mch: shard.is_none().then(|| mch.clone()),
         shard,
-        service: service.clone(),
+        provider: provider.clone(),
         account: account.clone(),
         old: None,
         app_auth_token: app_auth_token.clone(),
@@ -79,7 +79,7 @@ pub(super) fn run<W: Write>(
     let mut unknown = 0;
     let put = |shard| match client.post::<AccountChanged>(path, &request(shard)) {
         // After an interrupted command, only some shards have an account to remove.
-        Err(ClientError::Refused { code, .. })
+        Err(ClientError::Rejected { code, .. })
             if code == "unknown_set" && unknown + 1 < shards.len() =>
         {
             unknown += 1;
@@ -87,21 +87,21 @@ pub(super) fn run<W: Write>(
         }
         response => Ok(Some(response?)),
     };
-    let approvals = in_turn(&shards, put, |it| it.as_ref().is_some_and(|it| !it.pending))?;
+    let approvals = for_each_shard(&shards, put, |it| it.as_ref().is_some_and(|it| !it.pending))?;
     let approvals = approvals.into_iter().flatten().collect();
     summary(approvals).map_or(Ok(()), |it| screen.show(&it, |it| format!("{}\n", it.done)))
 }
 
-/// Goes on after a failure, so that an interrupted approval leaves no shard's proposal behind.
+/// Continues after a failure, so that an interrupted approval leaves no shard's proposal behind.
 fn reject_all<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
     requests: impl Iterator<Item = AccountRequest>,
 ) -> Result<(), Failure> {
-    let reject = |AccountRequest { mch, shard, service, account, .. }| {
+    let reject = |AccountRequest { mch, shard, provider, account, .. }| {
         client.post::<Done>(
             "/v1/account/reject",
-            &RejectAccountRequest { mch, shard, service, account },
+            &RejectAccountRequest { mch, shard, provider, account },
         )
     };
     let shown = requests.map(reject).min_by_key(Result::is_ok).transpose()?;
@@ -109,13 +109,13 @@ fn reject_all<W: Write>(
 }
 
 pub(super) fn list<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Result<(), Failure> {
-    let path = format!("/v1/cluster/proposed-accounts?limit={LINES_MAX}");
+    let path = format!("/v1/cluster/proposed-accounts?limit={LIST_ITEMS_MAX}");
     let ClusterList::<AccountProposal> { items, more, silent } = client.get(&path)?;
     for leader in &silent {
-        tell(format_args!("payswitch: {}", lists::remark(leader, "proposals may be missing")));
+        print_err(format_args!("payswitch: {}", lists::remark(leader, "proposals may be missing")));
     }
     if more {
-        tell(format_args!("payswitch: showing only the newest {LINES_MAX}"));
+        print_err(format_args!("payswitch: showing only the newest {LIST_ITEMS_MAX}"));
     }
     let account = |it: &str| if it.is_empty() { "none".to_owned() } else { it.to_owned() };
     let row = |it: &AccountProposal| {
@@ -123,7 +123,7 @@ pub(super) fn list<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Res
         let until = if it.expired { "expired".to_owned() } else { time(it.until_ms) };
         vec![
             owner,
-            it.service.clone(),
+            it.provider.clone(),
             account(&it.old),
             account(&it.account),
             it.operator.clone(),
@@ -134,7 +134,7 @@ pub(super) fn list<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Res
     let mut effects = Vec::from_iter(items.iter().filter(|it| !it.effects.is_empty()).map(|it| {
         let text = AccountEffect::describe_all(&it.effects, it.mch.as_deref());
         let whose = it.mch.as_deref().unwrap_or("*");
-        format!("{whose} {}, once approved: {text}\n", it.service)
+        format!("{whose} {}, once approved: {text}\n", it.provider)
     }));
     effects.dedup();
     screen.show(&items, |items| match items.is_empty() {
@@ -153,8 +153,8 @@ fn summary(approvals: Vec<AccountChanged>) -> Option<AccountChanged> {
     Some(shown)
 }
 
-/// Stops at the first failure, and says how far it came: those shards charge the new account.
-fn in_turn<T>(
+/// Calls `put` for each shard until one fails. The error says how many have the new account.
+fn for_each_shard<T>(
     shards: &[Option<u16>],
     mut put: impl FnMut(Option<u16>) -> Result<T, Failure>,
     is_changed: impl Fn(&T) -> bool,
@@ -190,15 +190,15 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_some_shards_is_no_plain_refusal() {
-        let refused_at = |refusing| {
-            let put = |shard| match shard == Some(refusing) {
-                true => Err(Failure::new(Exit::Missed, "no keys")),
+    fn a_partial_change_is_reported() {
+        let rejected_at = |rejecting| {
+            let put = |shard| match shard == Some(rejecting) {
+                true => Err(Failure::new(Exit::Failed, "no keys")),
                 false => Ok(Done { done: String::new() }),
             };
-            in_turn(&[Some(0), Some(1), Some(2)], put, |_| true).unwrap_err().message
+            for_each_shard(&[Some(0), Some(1), Some(2)], put, |_| true).unwrap_err().message
         };
-        assert_eq!(refused_at(0), "no keys");
-        assert!(refused_at(2).starts_with("no keys; 2 of 3 shards have the new account already"));
+        assert_eq!(rejected_at(0), "no keys");
+        assert!(rejected_at(2).starts_with("no keys; 2 of 3 shards have the new account already"));
     }
 }

@@ -1,11 +1,11 @@
-//! `payswitch admin console`: signs a session, and prints the link that takes it into a browser.
+//! `payswitch admin console`: signs a session, and prints a login link for the browser.
 
 use super::show::{Screen, time};
 use crate::admin::api::{LinkRequest, LoginLink, SessionRole, Status};
-use crate::admin::auth::session::{HOURS_MAX, Statement, now_ms};
+use crate::admin::auth::session::{HOURS_MAX, SessionStatement, now_ms};
 use crate::admin::client::{Client, ClientError};
 use crate::cli::duration::{HOURS, whole};
-use crate::cli::{Exit, Failure, tell};
+use crate::cli::{Exit, Failure, print_err};
 use crate::config::AdminView;
 use crate::tls::{Role, identity};
 use clap::Args;
@@ -29,11 +29,11 @@ pub(super) fn run<W: Write>(
 ) -> Result<(), Failure> {
     let request = LinkRequest { token: token(client, config, args)? };
     let link: LoginLink = match client.post("/v1/session/link", &request) {
-        Err(ClientError::Refused { code, .. }) if code == "no_such_path" => {
+        Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => {
             let text = "the site runs a version without the console: upgrade and restart it";
             return Err(Failure::new(Exit::Environment, text));
         }
-        answer => answer?,
+        response => response?,
     };
     let is_remote = config.this_site.is_none();
     screen.show(&link, |link| {
@@ -43,7 +43,7 @@ pub(super) fn run<W: Write>(
     if !screen.json {
         let (name, until) = (&link.session.name, time(link.session.ends_ms));
         let role = link.session.role.name();
-        tell(format_args!(
+        print_err(format_args!(
             "The link works once, for two minutes. It logs {name} in as {role} until {until}."
         ));
         if is_remote && link.console_url.is_none() {
@@ -57,13 +57,13 @@ pub(super) fn run<W: Write>(
 fn explain_tunnel(link: &LoginLink) {
     let address = link.url.split('/').nth(2).unwrap_or_default();
     let (site, port) = (link.session.site, address.rsplit(':').next().unwrap_or_default());
-    tell(format_args!(
+    print_err(format_args!(
         "First open a tunnel to site {site}: `ssh -NL {port}:{address} HOST`. To avoid this, see \
          docs/back-office/console.md#remote-access."
     ));
 }
 
-/// The cluster ID, for a profile.
+/// Fetches the cluster ID, which a profile does not contain.
 fn cluster_of(client: &Client) -> Result<u64, Failure> {
     let status: Status = client.get("/status")?;
     let cluster = status.cluster.and_then(|hex| u64::from_str_radix(&hex, 16).ok());
@@ -79,6 +79,6 @@ fn token(client: &Client, config: &AdminView, args: &ConsoleArgs) -> Result<Stri
     let is_operator = owner.role == Role::Admin && !args.viewer;
     let role = if is_operator { SessionRole::Operator } else { SessionRole::Viewer };
     let cluster = config.cluster.map_or_else(|| cluster_of(client), Ok)?;
-    let statement = Statement::new((&owner.name, role), cluster, now_ms(), args.hours);
+    let statement = SessionStatement::new((&owner.name, role), cluster, now_ms(), args.hours);
     Ok(statement.and_then(|it| it.sign(&credentials)).map_err(ClientError::Tls)?)
 }

@@ -27,7 +27,7 @@ pub(super) struct DecideArgs {
     #[arg(long, value_name = "OUT_REFUND_NO")]
     refund: Option<String>,
     #[command(flatten)]
-    word: Word,
+    word: DecisionFlags,
     /// The amount charged, in minor units. Default: the amount that the provider reported, or else
     /// the amount requested.
     #[arg(long, value_name = "AMOUNT", conflicts_with = "not_moved", value_parser = minor_units)]
@@ -43,7 +43,7 @@ pub(super) struct DecideArgs {
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
-struct Word {
+struct DecisionFlags {
     /// The money moved, and the merchant keeps it. For a refund: it succeeded.
     #[arg(long)]
     moved: bool,
@@ -83,30 +83,30 @@ pub(super) fn run<W: Write>(
     let Some(path) = &args.word.file else {
         return screen.done(&client.post("/v1/decide", &args.request())?);
     };
-    let wrong = |what: &dyn std::fmt::Display| {
+    let invalid = |what: &dyn std::fmt::Display| {
         Failure::new(Exit::Usage, format_args!("{}: {what}", path.display()))
     };
-    let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
-    let requests = sheet::read(&bytes, args.note.as_deref()).map_err(|what| wrong(&what))?;
+    let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
+    let requests = sheet::read(&bytes, args.note.as_deref()).map_err(|what| invalid(&what))?;
     check::table(client, &requests, args.override_amounts)?;
-    // A line can still be refused: the channel may settle its payment after the check.
-    let (all, mut refused) = (requests.len(), Vec::new());
+    // A row can still be rejected, because its payment may become final after the check.
+    let (all, mut rejected) = (requests.len(), Vec::new());
     for request in requests {
         let about = format!("{} {}", request.mch, request.out_trade_no);
         match client.post::<Done>("/v1/decide", &request) {
             Ok(done) => screen.show(&done, |done| format!("{about}: {}\n", done.done))?,
-            Err(error @ ClientError::Refused { .. }) => refused.push(format!("{about}: {error}")),
+            Err(error @ ClientError::Rejected { .. }) => rejected.push(format!("{about}: {error}")),
             Err(error) => return Err(error.into()),
         }
     }
-    match refused.len() {
+    match rejected.len() {
         0 => Ok(()),
-        some => {
+        count => {
             let text = format_args!(
-                "{some} of {all} decisions were rejected:\n  {}",
-                refused.join("\n  ")
+                "{count} of {all} decisions were rejected:\n  {}",
+                rejected.join("\n  ")
             );
-            Err(Failure::new(Exit::Missed, text))
+            Err(Failure::new(Exit::Failed, text))
         }
     }
 }

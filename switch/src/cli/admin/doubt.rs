@@ -1,11 +1,11 @@
-//! `payswitch admin in-doubt`: lists the payments, at all sites, that wait for an answer, for the
+//! `payswitch admin in-doubt`: lists the payments, at all sites, that wait for a response, for the
 //! payer or for an operator.
 
 use super::show::{Screen, amount, now_ms, table, time};
 use super::{Failure, lists};
-use crate::admin::api::{ClusterList, InDoubt, LINES_MAX, Said};
+use crate::admin::api::{ClusterList, InDoubt, LIST_ITEMS_MAX, LatestEvidence};
 use crate::admin::client::Client;
-use crate::cli::tell;
+use crate::cli::print_err;
 use std::io::Write;
 
 pub(super) fn run<W: Write>(
@@ -21,14 +21,14 @@ pub(super) fn run<W: Write>(
     }
     screen.show(&items, |items| text(items, &remarks, now_ms()))?;
     if screen.json {
-        remarks.iter().for_each(|remark| tell(format_args!("payswitch: {remark}")));
+        remarks.iter().for_each(|remark| print_err(format_args!("payswitch: {remark}")));
     }
     Ok(())
 }
 
 /// The oldest payments in doubt, as many as a site lists.
 pub(super) fn oldest(client: &Client) -> Result<Vec<InDoubt>, Failure> {
-    Ok(lists::fetch(client, ("in-doubt", ""), LINES_MAX)?.items)
+    Ok(lists::fetch(client, ("in-doubt", ""), LIST_ITEMS_MAX)?.items)
 }
 
 fn text(items: &[InDoubt], remarks: &[String], now_ms: u64) -> String {
@@ -43,7 +43,7 @@ fn text(items: &[InDoubt], remarks: &[String], now_ms: u64) -> String {
             item.mch_id,
             item.out_trade_no,
             proposed.operator,
-            proposed.word,
+            proposed.decision,
             proposed.note,
             time(proposed.until_ms)
         );
@@ -90,8 +90,11 @@ fn rows(items: &[InDoubt], now_ms: u64) -> String {
             item.currency.clone(),
             time(now_ms.saturating_sub(item.age_s * 1000)),
             channel.clone(),
-            item.said.as_ref().map(|said| said.statement.clone()).unwrap_or_default(),
-            item.said.as_ref().map(|said| moved(said, &item.currency)).unwrap_or_default(),
+            item.evidence.as_ref().map(|reported| reported.statement.clone()).unwrap_or_default(),
+            item.evidence
+                .as_ref()
+                .map(|reported| moved(reported, &item.currency))
+                .unwrap_or_default(),
             item.why.clone(),
         ]
     };
@@ -99,8 +102,8 @@ fn rows(items: &[InDoubt], now_ms: u64) -> String {
 }
 
 /// The amount that moved, or a dash if nothing moved or the log does not have the amount.
-pub(super) fn moved(said: &Said, currency: &str) -> String {
-    said.moved.map_or("-".to_owned(), |moved| amount(moved, currency))
+pub(super) fn moved(reported: &LatestEvidence, currency: &str) -> String {
+    reported.moved.map_or("-".to_owned(), |moved| amount(moved, currency))
 }
 
 #[cfg(test)]
@@ -109,7 +112,7 @@ mod tests {
     use crate::admin::api::{Explain, Proposed};
 
     #[test]
-    fn staff_are_told_to_decide_a_manual_refund_before_they_pay_it() {
+    fn staff_are_warned_to_decide_a_manual_refund_before_paying_it() {
         for (state, kind, warns) in [
             ("MANUAL", Some("MERCHANT"), true),
             ("MANUAL", Some("SHARE"), true),
@@ -124,7 +127,7 @@ mod tests {
                 out_refund_no: kind.map(|_| "r-1".into()),
                 ..InDoubt::default()
             });
-            let story = crate::cli::admin::story::text(&explain, false);
+            let story = crate::cli::admin::timeline::text(&explain, false);
             for shown in [story, text(&explain.story.waits, &[], 0)] {
                 assert_eq!(shown.contains("Before you pay it by hand"), warns, "{shown}");
             }
@@ -132,10 +135,10 @@ mod tests {
     }
 
     #[test]
-    fn a_payment_says_why_it_waits_and_who_proposed_what() {
+    fn a_payment_shows_why_it_waits_and_who_proposed_what() {
         let proposed = Proposed {
             operator: "anna".into(),
-            word: "--moved".into(),
+            decision: "--moved".into(),
             note: "OPS-7".into(),
             until_ms: 900_000,
             disputed_by: Vec::new(),

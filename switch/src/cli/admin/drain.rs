@@ -19,7 +19,7 @@ pub(super) struct DrainArgs {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Wish {
+pub(super) enum DrainAction {
     Drain { force: bool },
     Undrain { wait: bool },
 }
@@ -28,33 +28,33 @@ pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
     DrainArgs { site, dry_run }: DrainArgs,
-    wish: Wish,
+    action: DrainAction,
 ) -> Result<(), Failure> {
-    let (drained, waits, force) = match wish {
-        Wish::Drain { force } => (true, true, force),
-        Wish::Undrain { wait } => (false, wait, false),
+    let (drained, waits, force) = match action {
+        DrainAction::Drain { force } => (true, true, force),
+        DrainAction::Undrain { wait } => (false, wait, false),
     };
     if dry_run {
         let force = if force { "&force=true" } else { "" };
         let path = format!("/v1/drain?site={site}&drained={drained}{force}");
         let plan: DrainPlan = client.get(&path)?;
-        return match &plan.refused {
-            Some(why) => Err(Failure::new(Exit::Missed, why)),
+        return match &plan.rejected {
+            Some(why) => Err(Failure::new(Exit::Failed, why)),
             None => screen.show(&plan, |plan| lines([&plan.text], plan.warning.as_deref())),
         };
     }
     let before: Status = client.get("/status")?;
     let path = format!("/v1/drain?wait={waits}");
-    let mut answer: DrainDone = client.post(&path, &DrainRequest { site, drained, force })?;
-    if drained && answer.outcome.is_none() {
-        answer.outcome = Some(wait_here(client, site, &before)?);
+    let mut response: DrainDone = client.post(&path, &DrainRequest { site, drained, force })?;
+    if drained && response.outcome.is_none() {
+        response.outcome = Some(poll_until_moved(client, site, &before)?);
     }
-    screen.show(&answer, |DrainDone { done, outcome, warning }| {
-        let whole = outcome.iter().filter(|it| it.left == 0).map(|it| &it.text);
-        lines([done].into_iter().chain(whole), warning.as_deref())
+    screen.show(&response, |DrainDone { done, outcome, warning }| {
+        let finished = outcome.iter().filter(|it| it.left == 0).map(|it| &it.text);
+        lines([done].into_iter().chain(finished), warning.as_deref())
     })?;
-    let unfinished = answer.outcome.filter(|outcome| outcome.left > 0);
-    unfinished.map_or(Ok(()), |outcome| Err(Failure::new(Exit::Missed, outcome.text)))
+    let unfinished = response.outcome.filter(|outcome| outcome.left > 0);
+    unfinished.map_or(Ok(()), |outcome| Err(Failure::new(Exit::Failed, outcome.text)))
 }
 
 fn lines<'a>(lines: impl IntoIterator<Item = &'a String>, warning: Option<&str>) -> String {
@@ -62,8 +62,8 @@ fn lines<'a>(lines: impl IntoIterator<Item = &'a String>, warning: Option<&str>)
     lines.chain(warning.map(|text| format!("warning: {text}\n"))).collect()
 }
 
-/// A site before version 0.2.0 answers before the shards have moved.
-fn wait_here(client: &Client, site: u16, before: &Status) -> Result<DrainOutcome, Failure> {
+/// Polls until the shards have moved, because a site before version 0.2.0 responds at once.
+fn poll_until_moved(client: &Client, site: u16, before: &Status) -> Result<DrainOutcome, Failure> {
     let plan = DrainPlan { site, drained: true, ..DrainPlan::default() };
     let started = Instant::now();
     loop {

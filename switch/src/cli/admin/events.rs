@@ -1,10 +1,10 @@
-//! `payswitch admin events`: outcome events that were given up, and sending them again.
+//! `payswitch admin events`: lists and resends webhook events whose delivery was abandoned.
 
 use super::lists;
 use super::show::{Screen, amount, percent_encode, table, time};
-use crate::admin::api::{ClusterList, Done, GivenUpEvent, LINES_MAX, ResendRequest, Status};
+use crate::admin::api::{ClusterList, Done, GivenUpEvent, LIST_ITEMS_MAX, ResendRequest, Status};
 use crate::admin::client::Client;
-use crate::cli::{Exit, Failure, tell};
+use crate::cli::{Exit, Failure, print_err};
 use crate::engine::GIVEN_UP_MAX;
 use clap::{Args, Subcommand};
 use std::io::Write;
@@ -25,12 +25,12 @@ pub(super) struct EventsArgs {
 #[derive(Subcommand, Debug)]
 enum EventsCommand {
     /// Retry waiting and abandoned events now. For a delivered event, use `admin payment resend`.
-    Resend(Which),
+    Resend(ResendArgs),
 }
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
-struct Which {
+struct ResendArgs {
     /// The event with this ID.
     #[arg(long, value_name = "ID")]
     event: Option<String>,
@@ -50,20 +50,23 @@ pub(super) fn run<W: Write>(
     if let Some(EventsCommand::Resend(which)) = args.command {
         return resend(screen, client, which);
     }
-    let of = args.mch.map_or_else(String::new, |mch| format!("mch={}", percent_encode(&mch)));
-    if !(1..=LINES_MAX).contains(&args.limit) {
-        return Err(Failure::new(Exit::Missed, format!("limit: expected 1 to {LINES_MAX}")));
+    let filter = args.mch.map_or_else(String::new, |mch| format!("mch={}", percent_encode(&mch)));
+    if !(1..=LIST_ITEMS_MAX).contains(&args.limit) {
+        return Err(Failure::new(Exit::Failed, format!("limit: expected 1 to {LIST_ITEMS_MAX}")));
     }
     let ClusterList { items: list, more, silent } =
-        lists::fetch(client, ("events", &of), args.limit)?;
+        lists::fetch(client, ("events", &filter), args.limit)?;
     for silent in &silent {
-        tell(format_args!(
+        print_err(format_args!(
             "payswitch: {}",
             lists::remark(silent, "its newest events may be missing")
         ));
     }
     if more {
-        tell(format_args!("payswitch: showing only the last {}; use --limit for more", args.limit));
+        print_err(format_args!(
+            "payswitch: showing only the last {}; use --limit for more",
+            args.limit
+        ));
     }
     warn_of_full_lists(&client.get("/status")?);
     screen.show(&list, |list: &Vec<GivenUpEvent>| events_table(list))
@@ -73,7 +76,7 @@ fn warn_of_full_lists(status: &Status) {
     let full = status.shards.iter().filter(|shard| shard.events_given_up >= GIVEN_UP_MAX as u64);
     let full: Vec<_> = full.map(|shard| shard.shard.to_string()).collect();
     if !full.is_empty() {
-        tell(format_args!(
+        print_err(format_args!(
             "payswitch: shards {} keep only their last {GIVEN_UP_MAX} abandoned events: \
              merchants must query older payments",
             full.join(", ")
@@ -85,25 +88,26 @@ fn warn_of_full_lists(status: &Status) {
 fn resend<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
-    Which { event, mch, all }: Which,
+    ResendArgs { event, mch, all }: ResendArgs,
 ) -> Result<(), Failure> {
     let mut requests = vec![ResendRequest { event_id: event, mch, shard: None }];
     let status: Status = client.get("/status")?;
     warn_of_full_lists(&status);
     if all {
-        let of = |shard: u16| ResendRequest { shard: Some(shard), ..ResendRequest::default() };
+        let for_shard =
+            |shard: u16| ResendRequest { shard: Some(shard), ..ResendRequest::default() };
         let listing = status.shards.iter().filter(|shard| shard.events_given_up + shard.events > 0);
-        requests = listing.map(|shard| of(shard.shard)).collect();
+        requests = listing.map(|shard| for_shard(shard.shard)).collect();
     }
-    let mut said = Vec::new();
+    let mut messages = Vec::new();
     for request in requests {
         let Done { done } = client.post("/v1/events/resend", &request)?;
-        said.push(done);
+        messages.push(done);
     }
-    if said.is_empty() {
-        said.push("no undelivered events".to_owned());
+    if messages.is_empty() {
+        messages.push("no undelivered events".to_owned());
     }
-    screen.done(&Done { done: said.join("; ") })
+    screen.done(&Done { done: messages.join("; ") })
 }
 
 fn events_table(list: &[GivenUpEvent]) -> String {

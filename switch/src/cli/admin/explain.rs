@@ -1,8 +1,8 @@
-//! `payswitch admin explain`: finds a payment by any of its numbers, and tells its story.
+//! `payswitch admin explain`: finds a payment by any of its IDs, and shows its timeline.
 
 use super::lists::{is_earlier_version, remark};
 use super::show::{Screen, amount, percent_encode, table, time};
-use super::{Exit, Failure, story};
+use super::{Exit, Failure, timeline};
 use crate::admin::api::{Explain, Hit, Lookup, UnusedLink};
 use crate::admin::client::{Client, ClientError};
 use crate::engine::text::Printable;
@@ -22,12 +22,12 @@ pub(super) struct ExplainArgs {
     records: bool,
 }
 
-/// What a number leads to.
+/// The result of searching for an ID.
 #[derive(Serialize)]
 struct Found {
     #[serde(flatten)]
     lookup: Lookup,
-    /// Of the payment, if there is exactly one.
+    /// The payment's timeline, if exactly one payment matches.
     #[serde(skip_serializing_if = "Option::is_none")]
     story: Option<Explain>,
 }
@@ -35,55 +35,55 @@ struct Found {
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
-    ExplainArgs { words, records }: ExplainArgs,
+    ExplainArgs { words: terms, records }: ExplainArgs,
 ) -> Result<(), Failure> {
-    let mut missed = None;
-    if let [mch, number] = &words[..]
+    let mut not_found = None;
+    if let [mch, order_id] = &terms[..]
         && MchId::parse(mch.as_bytes()).is_ok()
-        && OutTradeNo::parse(number.as_bytes()).is_ok()
+        && OutTradeNo::parse(order_id.as_bytes()).is_ok()
     {
-        match fetch(client, mch, number) {
-            // A script that asks about an order must not get another one that has such a refund.
-            Err(error @ ClientError::Refused { status: 404, .. }) if !screen.json => {
-                missed = Some(error);
+        match fetch(client, mch, order_id) {
+            // A script that queries an order must not get another order with a refund of that ID.
+            Err(error @ ClientError::Rejected { status: 404, .. }) if !screen.json => {
+                not_found = Some(error);
             }
-            told => return screen.show(&told?, |told| story::text(told, records)),
+            result => return screen.show(&result?, |result| timeline::text(result, records)),
         }
     }
-    let lookup = match client.get(&format!("/v1/lookup?q={}", percent_encode(&words.join(" ")))) {
+    let lookup = match client.get(&format!("/v1/lookup?q={}", percent_encode(&terms.join(" ")))) {
         Ok(lookup) => lookup,
-        Err(error) => return Err(not_looked_up(error, missed)),
+        Err(error) => return Err(lookup_failure(error, not_found)),
     };
-    let found = with_story(client, lookup)?;
+    let found = with_timeline(client, lookup)?;
     screen.show(&found, |found| text(found, records))
 }
 
-/// The story of a merchant's order.
-pub(super) fn fetch(client: &Client, mch: &str, number: &str) -> Result<Explain, ClientError> {
-    let query = format!("mch={}&out_trade_no={}", percent_encode(mch), percent_encode(number));
+/// Fetches the timeline of a merchant's order.
+pub(super) fn fetch(client: &Client, mch: &str, order_id: &str) -> Result<Explain, ClientError> {
+    let query = format!("mch={}&out_trade_no={}", percent_encode(mch), percent_encode(order_id));
     match client.get(&format!("/v1/story?{query}")) {
         Err(error) if is_earlier_version(&error) => client.get(&format!("/v1/explain?{query}")),
-        told => told,
+        result => result,
     }
 }
 
-/// `missed`: the answer to the words as merchant and order number.
-fn not_looked_up(error: ClientError, missed: Option<ClientError>) -> Failure {
-    match (error, missed) {
-        (ClientError::Refused { status: 400 | 404, .. }, Some(missed)) => missed.into(),
+/// Chooses the error of a failed search. `not_found` is from the lookup by merchant and order ID.
+fn lookup_failure(error: ClientError, not_found: Option<ClientError>) -> Failure {
+    match (error, not_found) {
+        (ClientError::Rejected { status: 400 | 404, .. }, Some(not_found)) => not_found.into(),
         (error, None) if is_earlier_version(&error) => Failure::new(
-            Exit::Missed,
+            Exit::Failed,
             "this site runs an older version: give both the merchant ID and the order ID",
         ),
         (error, _) => error.into(),
     }
 }
 
-fn with_story(client: &Client, lookup: Lookup) -> Result<Found, Failure> {
+fn with_timeline(client: &Client, lookup: Lookup) -> Result<Found, Failure> {
     let story = match &lookup.hits[..] {
         [] if lookup.merchant.is_none() && lookup.links.is_empty() => {
             let message = format!("not found. {}\n{}", lookup.understood, searched(&lookup));
-            return Err(Failure::new(Exit::Missed, message.trim_end()));
+            return Err(Failure::new(Exit::Failed, message.trim_end()));
         }
         [hit] => Some(fetch(client, &hit.mch_id, &hit.out_trade_no)?),
         _ => None,
@@ -111,7 +111,7 @@ fn text(Found { lookup, story }: &Found, records: bool) -> String {
         text += &format!("\n{}", link_rows(&lookup.links));
     }
     match (story, &lookup.hits[..]) {
-        (Some(story), _) => text + "\n" + &story::text(story, records),
+        (Some(story), _) => text + "\n" + &timeline::text(story, records),
         (None, []) => text,
         (None, hits) => {
             text + "\n"
@@ -151,7 +151,7 @@ fn rows(hits: &[Hit]) -> String {
             amount(hit.moved.unwrap_or(hit.amount), &hit.currency),
             hit.currency.clone(),
             time(hit.created_at_ms),
-            hit.what().to_owned(),
+            hit.describe().to_owned(),
         ]
     };
     table(&head, &hits.iter().map(row).collect::<Vec<_>>())

@@ -38,8 +38,8 @@ fn usage(client: &Client, status: &Status) -> Result<BySite, ClientError> {
     let mut all = BySite::from([(status.site, client.get("/v1/kek")?)]);
     for other in &status.sites {
         if other.site != status.site && other.state != SiteState::NoMember {
-            let there = client.at(other.site).ok_or(ClientError::NotConfigured("sites.admin"))?;
-            all.insert(other.site, there.get("/v1/kek")?);
+            let peer = client.at(other.site).ok_or(ClientError::NotConfigured("sites.admin"))?;
+            all.insert(other.site, peer.get("/v1/kek")?);
         }
     }
     Ok(all)

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 const PATH: &str = "/v1/account/keys";
 /// How long a command waits for the provider to accept new keys.
-const VERDICT_MAX: Duration = Duration::from_secs(20);
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
@@ -101,16 +101,16 @@ pub(super) fn run<W: Write>(
         }
     };
     if changed.pending {
-        let Account { service, account } = account;
+        let Account { service: provider, account } = account;
         let command =
-            format!("payswitch admin keys approve {service} {account} {}", changed.version);
+            format!("payswitch admin keys approve {provider} {account} {}", changed.version);
         return screen.show(&changed, |it| format!("{}:\n  {command}\n", it.done));
     }
     if changed.version.is_empty() {
         return screen.show(&changed, |it| format!("{}\n", it.done));
     }
     let keys = await_verdict(screen, client, &account, &changed)?;
-    let client = Client::of_view(config)?.with_timeout(BUDGET + TIMEOUT);
+    let client = Client::from_view(config)?.with_timeout(BUDGET + TIMEOUT);
     note(screen, &try_account(&client, keys)?)
 }
 
@@ -122,9 +122,9 @@ fn note<W: Write>(screen: &mut Screen<'_, W>, line: &str) -> Result<(), Failure>
 fn try_account(client: &Client, keys: AccountKeys) -> Result<String, Failure> {
     let untested = |why: &str| format!("not tested: {why}; use `payswitch try` on a site");
     let failure = |why: String| {
-        Failure::new(Exit::Missed, format!("this version is in use, but {}", Printable(&why)))
+        Failure::new(Exit::Failed, format!("this version is in use, but {}", Printable(&why)))
     };
-    let AccountKeys { service, account, in_file, current, .. } = keys;
+    let AccountKeys { provider, account, in_file, current, .. } = keys;
     let Some(current) = current.filter(|_| !in_file) else {
         return Ok(untested("a keys file has the account"));
     };
@@ -132,7 +132,7 @@ fn try_account(client: &Client, keys: AccountKeys) -> Result<String, Failure> {
         return Ok(untested("a service provider needs a seller's token"));
     }
     let request = TrialRequest {
-        service,
+        provider,
         account,
         channel: None,
         app_auth_token: String::new(),
@@ -141,7 +141,7 @@ fn try_account(client: &Client, keys: AccountKeys) -> Result<String, Failure> {
     let trials: Vec<ChannelTrial> = match client.post("/v1/account/try", &request) {
         Ok(trials) => trials,
         // All of the provider's channels use named sets of accounts.
-        Err(ClientError::Refused { status: 400, message, .. }) => return Ok(untested(&message)),
+        Err(ClientError::Rejected { status: 400, message, .. }) => return Ok(untested(&message)),
         Err(error) => return Err(failure(format!("it could not be tested: {error}"))),
     };
     let mut result = "the test found no problem; only a payment proves every setting".to_owned();
@@ -161,22 +161,23 @@ fn await_verdict<W: Write>(
     account: &Account,
     changed: &KeysChanged,
 ) -> Result<AccountKeys, Failure> {
-    let is_it =
+    let is_new =
         |it: &Option<KeysVersion>| it.as_ref().is_some_and(|it| it.version == changed.version);
-    let until = Instant::now() + VERDICT_MAX;
+    let until = Instant::now() + VERDICT_TIMEOUT;
     loop {
         let keys = account.get(client)?;
         // This site may be behind the leader.
-        let has_arrived = is_it(&keys.current) || is_it(&keys.pending);
+        let has_arrived = is_new(&keys.current) || is_new(&keys.pending);
         let is_rejected = has_arrived && !keys.problems.is_empty();
-        let is_done = is_it(&keys.current) && keys.state == "active" || has_arrived && keys.in_file;
+        let is_done =
+            is_new(&keys.current) && keys.state == "active" || has_arrived && keys.in_file;
         if is_rejected || is_done || Instant::now() > until {
             screen.show(&keys, text)?;
             let why = "the keys are stored, but the provider has not accepted them yet";
             return if is_done && !is_rejected {
                 Ok(keys)
             } else {
-                Err(Failure::new(Exit::Missed, why))
+                Err(Failure::new(Exit::Failed, why))
             };
         }
         std::thread::sleep(POLL);
@@ -193,20 +194,21 @@ impl Account {
     }
 
     fn request(&self, version: String) -> KeysRequest {
-        let (service, account) = (self.service.clone(), self.account.clone());
-        KeysRequest { service, account, version, abandon_refunds: false }
+        let (provider, account) = (self.service.clone(), self.account.clone());
+        KeysRequest { provider, account, version, abandon_refunds: false }
     }
 
     fn put(&self, client: &Client, fields: &[String]) -> Result<KeysChanged, Failure> {
         let fields =
             fields.iter().map(|it| read_field(&self.service, it)).collect::<Result<_, _>>();
         let fields = fields.map_err(|why| Failure::new(Exit::Usage, why))?;
-        let (service, account) = (self.service.clone(), self.account.clone());
-        Ok(client.post(PATH, &PutKeysRequest { service, account, fields })?)
+        let (provider, account) = (self.service.clone(), self.account.clone());
+        Ok(client.post(PATH, &PutKeysRequest { provider, account, fields })?)
     }
 }
 
-/// An error never repeats the value, which may be a key in place of its file's name.
+/// Parses `FIELD=VALUE`. An error never repeats the value, which may be a key in place of its
+/// file's name.
 fn read_field(kind: &str, argument: &str) -> Result<(String, String), String> {
     let (name, value) = argument.split_once('=').ok_or("expected FIELD=VALUE")?;
     if stored::field(kind, name)? == Field::Setting || value.is_empty() {
@@ -226,9 +228,9 @@ fn read_field(kind: &str, argument: &str) -> Result<(String, String), String> {
 fn text(keys: &AccountKeys) -> String {
     let expiry =
         |ms: Option<u64>| ms.map(|it| format!(", expires {}", time(it))).unwrap_or_default();
-    let AccountKeys { service, account, state, current, pending, proposed, .. } = keys;
+    let AccountKeys { provider, account, state, current, pending, proposed, .. } = keys;
     let mut lines =
-        vec![format!("{service} account {account}: {state}{}", expiry(keys.expires_ms))];
+        vec![format!("{provider} account {account}: {state}{}", expiry(keys.expires_ms))];
     let owner = pending.as_ref().filter(|_| !keys.in_file);
     let owner =
         owner.map(|it| format!("pending version {} fails at ", it.version)).unwrap_or_default();

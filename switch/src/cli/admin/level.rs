@@ -1,5 +1,4 @@
-//! `payswitch admin level`: asks for the next format level and waits until all shards
-//! have it.
+//! `payswitch admin level`: requests the next format level and waits until all shards have it.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -9,7 +8,7 @@ use crate::admin::api::{Done, RaiseRequest, Status};
 use crate::admin::client::Client;
 
 /// How long the other shards may take to follow.
-const FOLLOW_MAX: Duration = Duration::from_secs(10);
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 
 /// Raises the level of all shards.
@@ -18,7 +17,7 @@ pub(super) fn raise<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Re
     let started = Instant::now();
     loop {
         let status: Status = client.get("/status")?;
-        // The status may be older than the answer, and show no shard at the new level yet.
+        // The status may be older than the response, and show no shard at the new level yet.
         let levels = status.shards.iter().map(|shard| shard.level);
         let level = levels.fold(status.level.possible, u16::max);
         let behind = status.shards.iter().filter(|shard| shard.level < level);
@@ -26,14 +25,14 @@ pub(super) fn raise<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Re
         if behind.is_empty() {
             return screen.done(&done);
         }
-        if started.elapsed() > FOLLOW_MAX {
+        if started.elapsed() > FOLLOW_TIMEOUT {
             let text = format!(
                 "{}; shards {} are still at the old level, and will be raised once they have a \
                  leader",
                 done.done,
                 behind.join(", ")
             );
-            return Err(Failure::new(Exit::Missed, text));
+            return Err(Failure::new(Exit::Failed, text));
         }
         std::thread::sleep(POLL);
     }

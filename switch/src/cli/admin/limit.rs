@@ -1,11 +1,11 @@
-//! `payswitch admin limit set`: changes a merchant's limits, for good or for a while.
+//! `payswitch admin limit set`: changes a merchant's limits, permanently or temporarily.
 
 use super::Failure;
 use super::show::{Screen, now_ms};
 use crate::admin::api::{LimitDone, LimitRequest};
 use crate::admin::client::Client;
 use crate::cli::duration::duration_ms;
-use crate::cli::tell;
+use crate::cli::print_err;
 use clap::Args;
 use std::io::Write;
 
@@ -64,10 +64,10 @@ pub(super) fn run<W: Write>(
     client: &Client,
     args: LimitArgs,
 ) -> Result<(), Failure> {
-    let answer: LimitDone = client.post("/v1/limit", &args.request(now_ms()))?;
-    screen.show(&answer, |answer| format!("{}\n", answer.done))?;
-    if let Some(warning) = answer.warning {
-        tell(format_args!("warning: {warning}"));
+    let response: LimitDone = client.post("/v1/limit", &args.request(now_ms()))?;
+    screen.show(&response, |response| format!("{}\n", response.done))?;
+    if let Some(warning) = response.warning {
+        print_err(format_args!("warning: {warning}"));
     }
     Ok(())
 }
@@ -110,12 +110,12 @@ mod tests {
     }
 
     fn request(options: &str) -> Option<LimitRequest> {
-        let words = ["set", "M1"].into_iter().chain(options.split(' '));
-        Command::try_parse_from(words).ok().map(|command| command.args.request(1_000))
+        let args = ["set", "M1"].into_iter().chain(options.split(' '));
+        Command::try_parse_from(args).ok().map(|command| command.args.request(1_000))
     }
 
     #[test]
-    fn a_change_ends_after_a_duration_or_at_a_moment() {
+    fn a_change_ends_after_a_duration_or_at_a_time() {
         let cases = [
             ("", Some(0)),
             (" --until-ms 7", Some(7)),
@@ -149,10 +149,13 @@ mod tests {
             ("--pay-per-minute 0", None),
             ("--daily-cap 5", None),
         ];
-        for (options, says) in cases {
+        for (options, expected) in cases {
             let warning = request(options).unwrap().burst_warning(&known);
-            assert_eq!(warning.is_some(), says.is_some(), "{options}: {warning:?}");
-            assert!(warning.unwrap_or_default().contains(says.unwrap_or_default()), "{options}");
+            assert_eq!(warning.is_some(), expected.is_some(), "{options}: {warning:?}");
+            assert!(
+                warning.unwrap_or_default().contains(expected.unwrap_or_default()),
+                "{options}"
+            );
         }
     }
 }

@@ -1,17 +1,17 @@
 //! Fetches a list of the whole cluster.
 
-use crate::admin::api::{ClusterList, Listed, Part, SilentLeader, Status};
+use crate::admin::api::{ClusterList, ListEntry, ListPart, SilentLeader, Status};
 use crate::admin::client::{Client, ClientError};
 
-/// The list `name`, with one request. `filter` is empty, or parameters of a query.
-pub(super) fn fetch<T: Listed>(
+/// Fetches the list `name`, with one request if possible. `filter` is a query string, or empty.
+pub(super) fn fetch<T: ListEntry>(
     client: &Client,
     (name, filter): (&str, &str),
     limit: usize,
 ) -> Result<ClusterList<T>, ClientError> {
-    let joint = if filter.is_empty() { "" } else { "&" };
+    let sep = if filter.is_empty() { "" } else { "&" };
     let list =
-        client.get::<ClusterList<T>>(&format!("/v1/cluster/{name}?limit={limit}{joint}{filter}"));
+        client.get::<ClusterList<T>>(&format!("/v1/cluster/{name}?limit={limit}{sep}{filter}"));
     let is_mixed = match &list {
         Ok(list) => list.silent.iter().any(|silent| silent.earlier_version),
         Err(error) => is_earlier_version(error),
@@ -19,25 +19,25 @@ pub(super) fn fetch<T: Listed>(
     if !is_mixed {
         return list;
     }
-    let joint = if filter.is_empty() { "" } else { "?" };
-    gather(client, &format!("/v1/{name}{joint}{filter}"), limit)
+    let sep = if filter.is_empty() { "" } else { "?" };
+    gather(client, &format!("/v1/{name}{sep}{filter}"), limit)
 }
 
 /// Whether the site's version does not know the route.
 pub(super) fn is_earlier_version(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { code, .. } if ["no_such_path", "method_not_allowed"].contains(&&**code))
+    matches!(error, ClientError::Rejected { code, .. } if ["no_such_path", "method_not_allowed"].contains(&&**code))
 }
 
-/// Asks each leader itself: a site of an earlier version neither collects a list nor gives its part
-/// to another site.
-fn gather<T: Listed>(
+/// Queries each leader directly: a site of an earlier version neither collects a list nor gives its
+/// part to another site.
+fn gather<T: ListEntry>(
     client: &Client,
     path: &str,
     limit: usize,
 ) -> Result<ClusterList<T>, ClientError> {
     let status: Status = client.get("/status")?;
     let mut list = ClusterList::default();
-    for part in Part::all(&status, None, limit) {
+    for part in ListPart::by_leader(&status, None, limit) {
         let (site, path) = (part.leader, part.path(path));
         let is_other = ![0, status.site].contains(&site);
         let theirs = is_other.then(|| client.at(site)?.get(&path).ok()).flatten();
@@ -50,10 +50,10 @@ fn gather<T: Listed>(
     Ok(list)
 }
 
-/// Says that a leader did not answer, and what follows from that.
-pub(super) fn remark(silent: &SilentLeader, so: &str) -> String {
+/// A message that a leader did not respond, followed by the `effect` of that.
+pub(super) fn remark(silent: &SilentLeader, effect: &str) -> String {
     match silent.site {
-        0 => format!("{}: {so}", silent.why),
-        site => format!("cannot query site {site} ({}): {so}", silent.why),
+        0 => format!("{}: {effect}", silent.why),
+        site => format!("cannot query site {site} ({}): {effect}", silent.why),
     }
 }

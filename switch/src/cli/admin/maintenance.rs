@@ -29,7 +29,7 @@ pub(super) struct WindowArgs {
 }
 
 impl WindowArgs {
-    /// `None`: the drain has no end.
+    /// Returns the maintenance windows, or `None` for an indefinite drain.
     pub(super) fn windows(&self, now_ms: u64) -> Result<Option<Vec<MaintenanceWindow>>, Failure> {
         if self.from.len() != self.until.len() {
             return Err(Failure::new(Exit::Usage, "each --from needs one --until"));
@@ -97,7 +97,7 @@ pub(super) fn find(
     if found.is_empty() {
         let text =
             format!("channel {channel} has no such window; see `payswitch admin status --all`");
-        return Err(Failure::new(Exit::Missed, text));
+        return Err(Failure::new(Exit::Failed, text));
     }
     Ok(found)
 }
@@ -115,12 +115,12 @@ pub(super) fn send<W: Write>(
     screen.show(&done, |done| format!("{lines}{}\n", done.done))
 }
 
-/// The windows' lines in the status.
+/// Formats the maintenance windows for `admin status`.
 pub(super) fn windows(status: &Status) -> String {
     let all = status.channels.iter().flat_map(|of| of.maintenance.iter().map(|it| (of.number, it)));
-    let lines = all.filter_map(|(number, it)| {
+    let lines = all.filter_map(|(id, it)| {
         let period = describe(&it.window()?, now_ms());
-        Some(format!("channel {number} has maintenance {period}, by {}\n", it.operator))
+        Some(format!("channel {id} has maintenance {period}, by {}\n", it.operator))
     });
     lines.collect()
 }

@@ -14,7 +14,7 @@ use crate::admin::api::{Done, MemberProgress, MemberRequest, MemberStep, Status}
 use crate::admin::client::{Client, ClientError};
 
 /// How long the command waits without progress before it gives up.
-pub(super) const STUCK_MAX: Duration = Duration::from_secs(60);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const POLL: Duration = Duration::from_millis(50);
 
 /// Makes `site` a member of all shards, or of none.
@@ -29,7 +29,7 @@ pub(super) fn change<W: Write>(
     let mut open: BTreeMap<u16, String> =
         status.shards.iter().map(|shard| (shard.shard, "not started".to_owned())).collect();
     let all = open.len();
-    let mut moved = Instant::now();
+    let mut progress_at = Instant::now();
     while !open.is_empty() {
         for shard in open.keys().copied().collect::<Vec<_>>() {
             // Shard 0 holds the channel drains. A site that led without it would ignore them.
@@ -38,18 +38,18 @@ pub(super) fn change<W: Write>(
             }
             let progress =
                 step(client, "/v1/member/step", shard, &MemberStep { shard, site, member })?;
-            if open.get(&shard).is_none_or(|said| *said == progress.text) {
+            if open.get(&shard).is_none_or(|last| *last == progress.text) {
                 continue;
             }
-            moved = Instant::now();
-            say(screen, &progress)?;
+            progress_at = Instant::now();
+            print_progress(screen, &progress)?;
             if progress.done {
                 open.remove(&shard);
             } else {
                 open.insert(shard, progress.text);
             }
         }
-        if moved.elapsed() > STUCK_MAX {
+        if progress_at.elapsed() > STALL_TIMEOUT {
             return Err(stuck(&open, all));
         }
         if !open.is_empty() {
@@ -69,7 +69,7 @@ pub(super) fn step(
 ) -> Result<MemberProgress, Failure> {
     match client.post(path, step) {
         Ok(progress) => Ok(progress),
-        Err(error) if passes(&error) => {
+        Err(error) if is_transient(&error) => {
             Ok(MemberProgress { shard, done: false, text: error.to_string() })
         }
         Err(error) => {
@@ -81,9 +81,9 @@ pub(super) fn step(
 }
 
 /// Whether the error is transient: an election, a leadership transfer, or a restarting site.
-fn passes(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     match error {
-        ClientError::Refused { code, leader, .. } => {
+        ClientError::Rejected { code, leader, .. } => {
             leader.is_some() || code == "no_leader" || code == "busy"
         }
         ClientError::Unreachable { .. }
@@ -91,12 +91,12 @@ fn passes(error: &ClientError) -> bool {
         | ClientError::Timeout { .. } => true,
         ClientError::NotConfigured(_)
         | ClientError::Tls(_)
-        | ClientError::Unfit(_)
-        | ClientError::Answer(_) => false,
+        | ClientError::InvalidCertificate(_)
+        | ClientError::BadResponse(_) => false,
     }
 }
 
-pub(super) fn say<W: Write>(
+pub(super) fn print_progress<W: Write>(
     screen: &mut Screen<'_, W>,
     progress: &MemberProgress,
 ) -> Result<(), Failure> {
@@ -108,11 +108,11 @@ pub(super) fn say<W: Write>(
 }
 
 fn stuck(open: &BTreeMap<u16, String>, all: usize) -> Failure {
-    let left: Vec<_> = open.iter().map(|(shard, said)| format!("shard {shard}: {said}")).collect();
+    let left: Vec<_> = open.iter().map(|(shard, last)| format!("shard {shard}: {last}")).collect();
     let text = format!(
         "{} of {all} shards are making no progress; rerun the command to continue\n  {}",
         open.len(),
         left.join("\n  ")
     );
-    Failure::new(Exit::Missed, text)
+    Failure::new(Exit::Failed, text)
 }

@@ -1,4 +1,4 @@
-//! `payswitch admin merchant`: entries of merchants, and suspended merchants.
+//! `payswitch admin merchant`: creates, shows, changes and suspends merchants.
 
 mod code;
 mod create;
@@ -183,9 +183,9 @@ fn text(MerchantInUse { merchant, accounts, today, day_ends_ms }: &MerchantInUse
     }
     rows.extend(accounts.iter().map(|it| {
         let whose = if it.own { "" } else { " (default account)" };
-        (format!("account {}", it.service), format!("{}{whose}", it.account))
+        (format!("account {}", it.provider), format!("{}{whose}", it.account))
     }));
-    // A site of an earlier version does not tell.
+    // A site of an earlier version does not report today's usage.
     if *day_ends_ms > 0 {
         let sums: Vec<_> = today.iter().map(list::day_use).collect();
         let value = format!("{}; the day ends {}", list(&sums, "nothing"), time(*day_ends_ms));

@@ -1,4 +1,4 @@
-//! `payswitch admin payment`: acts on a payment or link for its merchant.
+//! `payswitch admin payment`: acts on a payment or payment link for its merchant.
 
 use super::Failure;
 use super::limit::minor_units;
@@ -61,10 +61,10 @@ pub(super) fn run<W: Write>(
     client: &Client,
     command: PaymentCommand,
 ) -> Result<(), Failure> {
-    let named = |Order { mch, out_trade_no }| PaymentActionRequest { mch, out_trade_no };
+    let action = |Order { mch, out_trade_no }| PaymentActionRequest { mch, out_trade_no };
     let response = match command {
-        PaymentCommand::Close(order) => client.post("/v1/payment/close", &named(order)),
-        PaymentCommand::Finish(order) => client.post("/v1/payment/finish", &named(order)),
+        PaymentCommand::Close(order) => client.post("/v1/payment/close", &action(order)),
+        PaymentCommand::Finish(order) => client.post("/v1/payment/finish", &action(order)),
         PaymentCommand::Capture { order: Order { mch, out_trade_no }, amount, currency } => {
             let request = StaffCaptureRequest { mch, out_trade_no, amount, currency };
             client.post("/v1/payment/capture", &request)

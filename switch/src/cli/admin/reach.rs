@@ -1,9 +1,9 @@
-//! The table of who reaches whom, in `payswitch admin status`.
+//! The table in `payswitch admin status` of which sites and channels each site can reach.
 
 use super::show::table;
 use crate::admin::api::{ReachStatus, SiteState, Status};
 
-/// Empty for a single site.
+/// Returns the table, or "" for a single site.
 pub(super) fn text(status: &Status) -> String {
     if status.reach.is_empty() {
         return String::new();

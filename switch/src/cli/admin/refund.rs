@@ -42,10 +42,10 @@ pub(super) fn run<W: Write>(
     let request =
         RefundRequest { mch, out_trade_no, out_refund_no, amount, currency, seen_refunded, reason };
     match client.post("/v1/refund", &request) {
-        Err(ClientError::Refused { code, message, .. }) if code == "refunds_changed" => {
+        Err(ClientError::Rejected { code, message, .. }) if code == "refunds_changed" => {
             let hint = "To refund more, pass the amount already refunded, in minor units, as \
                  --seen-refunded";
-            Err(Failure::new(Exit::Missed, format!("{message}. {hint}")))
+            Err(Failure::new(Exit::Failed, format!("{message}. {hint}")))
         }
         response => screen.done(&response?),
     }

@@ -1,4 +1,4 @@
-//! `payswitch admin restore`: the steps from a restored site to normal service.
+//! `payswitch admin restore`: the steps from a restored site to normal operation.
 
 mod bills;
 mod list;
@@ -12,7 +12,7 @@ use crate::admin::api::{
 };
 use crate::admin::client::Client;
 use crate::channel::bill::{CURRENCY, yuan};
-use crate::cli::{ask, is_interactive, tell};
+use crate::cli::{is_interactive, print_err, prompt_yes_no};
 use crate::engine::exact_account;
 use clap::Subcommand;
 use std::fs::File;
@@ -71,9 +71,9 @@ pub(super) fn run<W: Write>(
             let invalid = |why| Failure::new(Exit::Usage, format!("{}: {why}", file.display()));
             let list =
                 File::open(&file).map_err(Box::from).and_then(list::read).map_err(invalid)?;
-            tell(format_args!("{}: {}", file.display(), list.summary()));
+            print_err(format_args!("{}: {}", file.display(), list.summary()));
             if list.is_empty() {
-                tell(format_args!(
+                print_err(format_args!(
                     "Before `restore finish`, check at the provider that no rows are missing."
                 ));
             }
@@ -96,7 +96,8 @@ pub(super) fn run<W: Write>(
     })
 }
 
-/// Covers one former account until the last lost offer has expired, at every channel that queries it.
+/// Declares the list complete for a former account up to the expiry of the last lost offer, at
+/// every channel that queries that account.
 fn import_period(client: &Client, account: &str) -> Result<Done, Failure> {
     let RestorePlan { mut channels, offers_end_ms: to_ms, .. } = client.get("/v1/restore/plan")?;
     channels.retain(|it| it.former_accounts.iter().any(|it| it == account));
@@ -105,7 +106,7 @@ fn import_period(client: &Client, account: &str) -> Result<Done, Failure> {
             "no restore window reports {account} as a former account: check its spelling, and \
              that every site is upgraded"
         );
-        return Err(Failure::new(Exit::Missed, why));
+        return Err(Failure::new(Exit::Failed, why));
     }
     // A period is the last batch of an import, so it would complete any that has begun.
     if let Some(channel) = channels.iter().find(|it| it.importing).map(|it| it.channel) {
@@ -113,7 +114,7 @@ fn import_period(client: &Client, account: &str) -> Result<Done, Failure> {
             "the last import of channel {channel} is incomplete: wait for it, or run `payswitch \
              admin restore import {channel} FILE` or `restore bills` again"
         );
-        return Err(Failure::new(Exit::Missed, why));
+        return Err(Failure::new(Exit::Failed, why));
     }
     for channel in channels.iter().map(|it| it.channel) {
         let (provider, account) = (format!("channel {channel}"), exact_account(account));
@@ -125,12 +126,12 @@ fn import_period(client: &Client, account: &str) -> Result<Done, Failure> {
     Ok(Done { done: format!("the list now replaces failed queries of account {account}") })
 }
 
-/// Lets a person back out of `channel release`.
+/// Prompts for confirmation of `channel release`, if there is a terminal.
 pub(super) fn confirm_release() -> Result<(), Failure> {
-    let question = "After a release, a retry of a lost payment or refund can move money twice.\n\
+    let prompt = "After a release, a retry of a lost payment or refund can move money twice.\n\
         In a restore window, use `payswitch admin restore resume` and `restore finish` instead.\n\
         Release all channels? [y/N]";
-    if is_interactive() && ask(&mut std::io::stdin().lock(), question) != Some(true) {
+    if is_interactive() && prompt_yes_no(&mut std::io::stdin().lock(), prompt) != Some(true) {
         return Err(Failure::new(Exit::Usage, "not confirmed: no channel was released"));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `payswitch admin risk`: frozen merchants, findings, and a merchant's means.
+//! `payswitch admin risk`: frozen merchants, findings, and a merchant's daily averages.
 
 use super::Failure;
 use super::show::{Screen, amount, percent_encode, table, time};
@@ -26,7 +26,7 @@ pub(super) fn run<W: Write>(
     screen.show(&client.get(&format!("/v1/risk?cards=true&limit={limit}{only}"))?, text)
 }
 
-/// The line of `payswitch admin status`.
+/// The risk rules' line in `payswitch admin status`.
 pub(super) fn status_line(RiskStatus { digest, differs_at }: &RiskStatus) -> String {
     let mut text = format!("risk rules: {digest}");
     text.extend(differs_at.iter().map(|site| format!("; site {site} has other rules, or none")));

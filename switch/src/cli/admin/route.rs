@@ -59,14 +59,14 @@ fn text(route: &Route) -> String {
     let rule = route.rule.map_or("default_route".to_owned(), |at| format!("routes[{at}]"));
     let rows: Vec<_> = route.channels.iter().map(row).collect();
     let channels = table(&["channel", "name", "wallet", "percent", "why"], &rows);
-    let refused = match (&route.refused, &route.field) {
+    let rejected = match (&route.rejected, &route.field) {
         (None, _) => String::new(),
         (Some(code), None) => format!("rejected: {code}\n"),
         (Some(code), Some(field)) => format!("rejected: {code}, field {field}\n"),
     };
     let needs_payer = route.channels.iter().any(|it| it.field.as_deref() == Some("payer_token"));
     let hint = if needs_payer { "Specify a valid payer_token with --payer.\n" } else { "" };
-    format!("{rule} of site {}\n{channels}{refused}{hint}", route.site)
+    format!("{rule} of site {}\n{channels}{rejected}{hint}", route.site)
 }
 
 fn row(channel: &RouteChannel) -> Vec<String> {

@@ -34,7 +34,7 @@ fn rule(rule: &RuleOverview) -> Vec<String> {
     let lists = [&rule.methods, &rule.scenes, &rule.currencies, &rule.merchants];
     let lists = lists.into_iter().filter(|list| !list.is_empty()).map(|list| list.join(" or "));
     let bounds = [("from", rule.amount_min), ("up to", rule.amount_max)].into_iter();
-    let bounds = bounds.filter(|(_, it)| *it > 0).map(|(word, it)| format!("{word} {it}"));
+    let bounds = bounds.filter(|(_, it)| *it > 0).map(|(label, it)| format!("{label} {it}"));
     let matches = lists.chain(bounds).collect::<Vec<_>>().join(", ");
     let shares = rule.channels.iter().map(|it| {
         let why = it.why.as_ref().map(|why| format!(", {why}")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Prints answers as JSON or as tables. Tables show amounts with their currency's decimals, and
+//! Prints responses as JSON or as tables. Tables show amounts with their currency's decimals, and
 //! times in the local time zone.
 
 use super::Failure;
@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::io::Write;
 
-/// Where answers go, and in which form.
+/// A command's output, and whether it is JSON.
 pub(in crate::cli) struct Screen<'a, W> {
     pub(in crate::cli) out: &'a mut W,
     pub(in crate::cli) json: bool,
@@ -23,14 +23,14 @@ pub(in crate::cli) struct Screen<'a, W> {
 impl<W: Write> Screen<'_, W> {
     pub(in crate::cli) fn show<T: Serialize>(
         &mut self,
-        answer: &T,
+        response: &T,
         table: impl FnOnce(&T) -> String,
     ) -> Result<(), Failure> {
         if !self.json {
-            return print(self.out, format_args!("{}", table(answer)));
+            return print(self.out, format_args!("{}", table(response)));
         }
-        let text = serde_json::to_string_pretty(answer).map_err(ClientError::Answer)?;
-        // JSON escapes only some of the characters that command a terminal.
+        let text = serde_json::to_string_pretty(response).map_err(ClientError::BadResponse)?;
+        // JSON escapes only some of the terminal control characters.
         let lines: Vec<_> = text.lines().map(|line| Printable(line).to_string()).collect();
         print(self.out, format_args!("{}\n", lines.join("\n")))
     }
@@ -40,7 +40,7 @@ impl<W: Write> Screen<'_, W> {
     }
 }
 
-/// Columns as wide as their widest cell; numbers to the right.
+/// Formats a table with columns as wide as their widest cell. Numbers are right-aligned.
 pub(in crate::cli) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let numeric = |at: usize| {
         rows.iter().all(|row| row[at].bytes().all(|b| b.is_ascii_digit() || b == b'-' || b == b'.'))
@@ -78,16 +78,16 @@ pub(in crate::cli) fn time(unix_ms: u64) -> String {
 }
 
 pub(in crate::cli) fn time_in(unix_ms: u64, zone: TimeZone) -> String {
-    let moment = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    match moment {
-        Some(moment) => {
-            moment.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S %:z").to_string()
+    let timestamp = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    match timestamp {
+        Some(timestamp) => {
+            timestamp.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S %:z").to_string()
         }
         None => format!("{unix_ms} ms"),
     }
 }
 
-/// Now, Unix milliseconds.
+/// The current time in Unix milliseconds.
 pub(in crate::cli) fn now_ms() -> u64 {
     Timestamp::now().as_millisecond().unsigned_abs()
 }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_and_times_are_those_of_people() {
+    fn amounts_and_times_are_human_readable() {
         assert_eq!(amount(123_456, "CNY"), "1234.56");
         assert_eq!([amount(70, "JPY"), amount(70, "KWD"), amount(70, "")], ["70", "0.070", "70"]);
         let beijing = TimeZone::fixed(jiff::tz::offset(8));

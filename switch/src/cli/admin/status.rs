@@ -23,7 +23,7 @@ pub(super) fn text(status: &Status) -> String {
         + &figures(status)
 }
 
-/// Empty for a single site, and for one of an older version.
+/// Formats the replication lags. Empty for a single site, or one of an older version.
 fn lags(status: &Status) -> String {
     if status.sites.iter().all(|site| site.lag_s.is_none()) {
         return String::new();
@@ -50,14 +50,14 @@ fn limited_merchants(status: &Status) -> String {
 }
 
 fn site_line(site: &SiteStatus, shards: &[ShardStatus]) -> String {
-    let state = match (site.state, site.away_since_ms) {
+    let state = match (site.state, site.unreachable_since_ms) {
         _ if site.disk_hung => "disk hangs".to_owned(),
         (SiteState::Serves, _) => "up".to_owned(),
         (SiteState::Drained, _) => "drained".to_owned(),
         (SiteState::Witness, _) => "up, witness (votes but never leads)".to_owned(),
         (SiteState::NoMember, _) => "not a cluster member".to_owned(),
-        (SiteState::Away, Some(since_ms)) => format!("unreachable since {}", time(since_ms)),
-        (SiteState::Away, None) => "unreachable since this site started".to_owned(),
+        (SiteState::Unreachable, Some(since_ms)) => format!("unreachable since {}", time(since_ms)),
+        (SiteState::Unreachable, None) => "unreachable since this site started".to_owned(),
     };
     let leads = match site.leads {
         0 => String::new(),
@@ -78,7 +78,7 @@ fn alarms(status: &Status) -> String {
         Some([]) => "No active alarms.\n".to_owned(),
         Some(alarms) => {
             let mut alarms = Vec::from_iter(alarms);
-            // They arrive site by site.
+            // Alarms arrive grouped by site. Show the urgent ones first.
             alarms.sort_by_key(|alarm| alarm.severity != Severity::Page.name());
             let head = "Active alarms (page: act now; ticket: next working day):\n";
             alarms.into_iter().fold(head.to_owned(), |text, it| text + &alarm(it))
@@ -170,7 +170,7 @@ fn figures(status: &Status) -> String {
         .iter()
         .map(|channel| {
             let up = if channel.up { "up" } else { "down" };
-            let counts = [channel.in_flight, channel.sent, channel.answered, channel.unanswered];
+            let counts = [channel.in_flight, channel.sent, channel.responses, channel.no_response];
             let mut row = vec![channel.number.to_string(), channel.name.clone(), up.to_owned()];
             row.extend(counts.map(|count| count.to_string()));
             row
@@ -207,16 +207,12 @@ fn lost_messages(&Status { messages_lost: lost, .. }: &Status) -> Option<String>
 }
 
 /// How full a channel in use is, what limits it, and who uses it.
-fn load(ChannelStatus { number, load, .. }: &ChannelStatus) -> Option<String> {
+fn load(ChannelStatus { number: id, load, .. }: &ChannelStatus) -> Option<String> {
     let load = load.as_ref().filter(|it| it.full || it.percent > 0 || it.is_throttled())?;
     let mut text = match load.full {
-        true => format!("channel {number} is full, limited by {}\n", load.limit_text()),
+        true => format!("channel {id} is full, limited by {}\n", load.limit_text()),
         false => {
-            format!(
-                "channel {number} uses {}% of its limit on {}\n",
-                load.percent,
-                load.limit_text()
-            )
+            format!("channel {id} uses {}% of its limit on {}\n", load.percent, load.limit_text())
         }
     };
     for quota in &load.quotas {
@@ -246,10 +242,10 @@ fn routes(status: &Status) -> String {
     let mut text = String::new();
     for channel in &status.channels {
         if let Some(drain) = channel.drained.as_ref().filter(|it| it.until_ms.is_none()) {
-            let (number, operator, since) = (channel.number, &drain.operator, time(drain.since_ms));
+            let (id, operator, since) = (channel.number, &drain.operator, time(drain.since_ms));
             let state =
                 if operator == RECOVERY { "held (no charges, no refunds)" } else { "drained" };
-            let _ = writeln!(text, "channel {number} is {state}, by {operator} since {since}");
+            let _ = writeln!(text, "channel {id} is {state}, by {operator} since {since}");
         }
     }
     if let Some(routes) = &status.routes {
@@ -286,8 +282,13 @@ mod tests {
     use super::*;
     use crate::admin::api::DrainStatus;
 
-    fn site(site: u16, state: SiteState, away_since_ms: Option<u64>, leads: u64) -> SiteStatus {
-        SiteStatus { site, state, away_since_ms, leads, ..SiteStatus::default() }
+    fn site(
+        site: u16,
+        state: SiteState,
+        unreachable_since_ms: Option<u64>,
+        leads: u64,
+    ) -> SiteStatus {
+        SiteStatus { site, state, unreachable_since_ms, leads, ..SiteStatus::default() }
     }
 
     #[test]
@@ -318,7 +319,7 @@ mod tests {
             sites: vec![
                 site(1, SiteState::Serves, None, 12),
                 site(2, SiteState::Drained, None, 0),
-                site(3, SiteState::Away, Some(1_766_437_200_000), 0),
+                site(3, SiteState::Unreachable, Some(1_766_437_200_000), 0),
             ],
             shards: vec![ShardStatus { shard: 7, ..shard }],
             alarms: Some(vec![raised("Manual", "ticket"), raised("DiskFull", "page")]),

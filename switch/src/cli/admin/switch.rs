@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 
-use super::member::{self, POLL, STUCK_MAX};
+use super::member::{self, POLL, STALL_TIMEOUT};
 use super::{Exit, Failure, Screen, print};
 use crate::admin::api::{Done, ShardStatus, SiteState, SiteStatus, Status, SwitchStep};
 use crate::admin::client::Client;
@@ -17,9 +17,9 @@ use crate::engine::Level;
 /// A shard that takes longer than this reports its progress.
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// How long the command waits for the shards to return to the voters with the highest priority.
-const PLACEMENT_MAX: Duration = Duration::from_secs(20);
-/// How long it waits for a site that has just recovered to become fit to lead.
-const RECOVERY_MAX: Duration = Duration::from_secs(15);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long to wait for a site that has just recovered to become fit to lead.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args, Debug)]
 pub(super) struct SwitchArgs {
@@ -55,7 +55,7 @@ pub(super) fn run<W: Write>(
         Direction::To { sites } => Vec::from_iter(BTreeSet::from_iter(sites)),
         Direction::Back => members(&status),
     };
-    check(&status, &voters).map_err(|why| Failure::new(Exit::Missed, why))?;
+    check(&status, &voters).map_err(|why| Failure::new(Exit::Failed, why))?;
     check_successors(client, &status, &voters)?;
     let preview = preview(&status, &voters);
     if args.dry_run {
@@ -109,8 +109,9 @@ fn check(status: &Status, voters: &[u16]) -> Result<(), String> {
              read docs/operate/cities.md#the-first-city-is-lost"
         ));
     }
-    let is_away = |it: &&SiteStatus| it.state == SiteState::Away && voters.contains(&it.site);
-    if let Some(SiteStatus { site, .. }) = status.sites.iter().find(is_away) {
+    let is_down =
+        |it: &&SiteStatus| it.state == SiteState::Unreachable && voters.contains(&it.site);
+    if let Some(SiteStatus { site, .. }) = status.sites.iter().find(is_down) {
         return Err(format!(
             "site {} cannot reach site {site}: reconnect it, or name the voters with `switch to`",
             status.site
@@ -133,21 +134,21 @@ fn check(status: &Status, voters: &[u16]) -> Result<(), String> {
     })
 }
 
-/// Asks the sites that must hand over shards, because only a leader knows what its shard needs.
+/// Queries the sites that must hand over shards, because only a leader knows what its shard needs.
 fn check_successors(client: &Client, status: &Status, voters: &[u16]) -> Result<(), Failure> {
     let (next, started) = (leaders(status, voters), Instant::now());
     let is_stuck = |it: &&ShardStatus| next.iter().all(|to| it.unfit_successors.contains(&to.site));
     let leaving = status.sites.iter().filter(|it| it.leads > 0 && !voters.contains(&it.site));
     for (site, leader) in leaving.filter_map(|it| Some((it.site, client.at(it.site)?))) {
         while let Some(stuck) = leader.get::<Status>("/status")?.shards.iter().find(is_stuck) {
-            if started.elapsed() > RECOVERY_MAX {
+            if started.elapsed() > RECOVERY_TIMEOUT {
                 let text = format!(
                     "none of these sites is fit to lead shard {}: look for their alarms in \
                      `payswitch admin status`. A wrong clock must be corrected. To switch despite \
                      another fault, first move the shards with `payswitch admin drain {site} --force`",
                     stuck.shard
                 );
-                return Err(Failure::new(Exit::Missed, text));
+                return Err(Failure::new(Exit::Failed, text));
             }
             sleep(POLL);
         }
@@ -155,7 +156,7 @@ fn check_successors(client: &Client, status: &Status, voters: &[u16]) -> Result<
     Ok(())
 }
 
-/// A channel in use that a current leader reaches, and none of the next ones.
+/// Finds a channel in use that a current leader reaches, but no future leader does.
 fn lost_channel<'s>(status: &'s Status, voters: &[u16]) -> Option<(&'s str, u16)> {
     let lacks = |site: u16, channel: &String| {
         status.reach.iter().any(|it| it.site == site && it.unreachable_channels.contains(channel))
@@ -206,17 +207,17 @@ fn switch_shard<W: Write>(
         }
         if reported.elapsed() > REPORT_EVERY {
             reported = Instant::now();
-            member::say(screen, &progress)?;
+            member::print_progress(screen, &progress)?;
         }
         if seen.insert(progress.text.clone()) {
             advanced = Instant::now();
-        } else if advanced.elapsed() > STUCK_MAX {
+        } else if advanced.elapsed() > STALL_TIMEOUT {
             let text = format!(
                 "shard {} is making no progress ({}); rerun the command to continue, or undo it \
                  with `payswitch admin switch back`",
                 step.shard, progress.text
             );
-            return Err(Failure::new(Exit::Missed, text));
+            return Err(Failure::new(Exit::Failed, text));
         }
         sleep(POLL);
     }
@@ -232,7 +233,7 @@ fn placed_leaders(client: &Client, voters: &[u16]) -> Option<Vec<u16>> {
         let best = able.iter().map(|it| it.leader_priority).max();
         let preferred = able.iter().filter(|it| Some(it.leader_priority) == best);
         let is_placed = preferred.map(|it| it.leads).sum::<u64>() == status.shards.len() as u64;
-        if is_placed || started.elapsed() > PLACEMENT_MAX {
+        if is_placed || started.elapsed() > PLACEMENT_TIMEOUT {
             let sites = status.sites.iter().filter(|it| it.leads > 0).map(|it| it.site);
             return Some(Vec::from_iter(sites)).filter(|sites| !sites.is_empty());
         }
@@ -240,7 +241,7 @@ fn placed_leaders(client: &Client, voters: &[u16]) -> Option<Vec<u16>> {
     }
 }
 
-/// For example "sites 1, 2".
+/// Formats site IDs, for example as "sites 1, 2".
 fn names(sites: &[u16]) -> String {
     let ids = Vec::from_iter(sites.iter().map(u16::to_string)).join(", ");
     format!("site{} {ids}", if sites.len() == 1 { "" } else { "s" })

@@ -1,4 +1,4 @@
-//! `payswitch backup --follow`. Tested by `tests/it/backup/offsite.rs`.
+//! `payswitch backup --follow`: saves a *tail*, the log's newest changes, every second.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use super::program::Program;
 use super::site::RunningSite;
 use crate::backup::{Error, TailWriter, is_shipped};
-use crate::cli::{Failure, print, tell};
+use crate::cli::{Failure, print, print_err};
 use crate::config::Config;
 use crate::serve::backup::tail_stamp_path;
 
@@ -29,7 +29,7 @@ pub(super) fn run(
         for _ in 0..RELOAD_ROUNDS {
             let started = Instant::now();
             let written = follower.write(&config, &site);
-            // Also after an error: the last tails matter most when the site has just failed.
+            // Upload even after an error: the last tails matter most when the site has just failed.
             let shipped = match remote {
                 Some(remote) => follower.ship(remote),
                 None if is_shipped(dir) => Err(Error::unavailable(super::NOT_SHIPPED)),
@@ -49,7 +49,7 @@ pub(super) fn run(
         }
         match reload(&config.path) {
             Ok(new) => (site, config) = new,
-            Err(failure) => tell(format_args!("warning: reload failed: {}", failure.message)),
+            Err(failure) => print_err(format_args!("warning: reload failed: {}", failure.message)),
         }
     }
 }
@@ -62,12 +62,12 @@ fn reload(path: &Path) -> Result<(RunningSite, Config), Failure> {
 fn report(state: &Result<(), String>, site: u16) -> Result<(), Failure> {
     match state {
         Ok(()) => print(&mut io::stdout(), format_args!("following site {site}\n"))?,
-        Err(why) => tell(format_args!("warning: {why}")),
+        Err(why) => print_err(format_args!("warning: {why}")),
     }
     Ok(())
 }
 
-/// Replaces the file, whoever owns it. A flush would compete with the log's.
+/// Replaces the stamp file, whoever owns it. It skips fsync, which would compete with the log's.
 fn touch(dir: &Path, stamp: &Path, time_ms: u64) -> io::Result<()> {
     let file = tempfile::NamedTempFile::new_in(dir)?;
     file.as_file().set_modified(UNIX_EPOCH + Duration::from_millis(time_ms))?;

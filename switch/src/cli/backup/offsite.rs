@@ -1,4 +1,4 @@
-//! Downloading and pruning the off-site copy. Tested by `tests/it/backup/offsite.rs`.
+//! Downloads and prunes the off-site backup.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use super::program::Program;
 use crate::backup::{self, Error, Pruned, Selection};
 use crate::cli::duration::{DAYS, whole};
 use crate::cli::restore::timestamp;
-use crate::cli::{Exit, Failure, finish, print, tell};
+use crate::cli::{Exit, Failure, finish, print, print_err};
 use crate::clock;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -62,8 +62,8 @@ impl RemoteArgs {
             self.program(Some(saved.with_file_name("rclone.conf")).filter(|it| it.exists()));
         let wanted = Selection { folder: self.folder.as_deref(), ..wanted };
         let folder =
-            backup::fetch(&program, dir, wanted, &mut |line| tell(format_args!("{line}")))?;
-        tell(format_args!("fetched from {folder}"));
+            backup::fetch(&program, dir, wanted, &mut |line| print_err(format_args!("{line}")))?;
+        print_err(format_args!("fetched from {folder}"));
         Ok(())
     }
 }
@@ -92,7 +92,7 @@ pub(super) fn prune(out: &mut impl Write, args: &PruneArgs) -> Result<(), Failur
     }
     let advice = "see docs/operate/offsite-backup.md#prune";
     Err(Failure::new(
-        Exit::Missed,
+        Exit::Failed,
         format_args!("objects are missing in {}: {advice}", damaged.join(", ")),
     ))
 }

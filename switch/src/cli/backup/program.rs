@@ -17,8 +17,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 const LIST_TIMEOUT: Duration = Duration::from_secs(1200);
 const POLL: Duration = Duration::from_millis(10);
-/// Stands in when all folders are listed. A program that only uploads must never get an empty name,
-/// which it could take for the whole bucket.
+/// The placeholder folder name when all folders are listed. A program that only uploads must never
+/// get an empty name, which it could take for the whole bucket.
 const NO_FOLDER: &str = "none";
 
 pub(super) struct Program<'a> {

@@ -11,11 +11,11 @@ use crate::config::Config;
 use crate::engine::Level;
 
 /// How long a backup waits for elections, and for its site to catch up.
-const WAIT_MAX: Duration = Duration::from_secs(15);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 const LEADER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
 const RETRIES: u32 = 4;
-/// Checks after the deadline: one to hear from the leaders, and one to see the site catch up.
+/// Checks after the deadline: one to query the leaders, and one to see the site catch up.
 const RECHECKS: u32 = 2;
 
 pub(super) struct RunningSite {
@@ -39,7 +39,7 @@ impl RunningSite {
             let no_address = || format!("the [[sites]] entry of site {site} has no `admin`");
             // Payments continue soon after a leader is lost, so tails must too. A leader that is
             // only slow gets longer with each attempt.
-            let timeout = waited.clamp(LEADER_TIMEOUT_MIN, WAIT_MAX);
+            let timeout = waited.clamp(LEADER_TIMEOUT_MIN, CATCH_UP_TIMEOUT);
             self.client.at(site).ok_or_else(no_address)?.with_timeout(timeout).get(POSITIONS)
         };
         let positions: Positions = response.map_err(|error| format!("site {site}: {error}"))?;
@@ -53,8 +53,9 @@ impl RunningSite {
 impl Site for RunningSite {
     fn snapshot(&self) -> Result<Snapshot, Error> {
         let (time_ms, started) = (clock::host().wall_us / 1000, Instant::now());
-        let own = catch_up(self.site, WAIT_MAX, |site| self.positions(site, started.elapsed()))
-            .map_err(Error::Unavailable)?;
+        let own =
+            catch_up(self.site, CATCH_UP_TIMEOUT, |site| self.positions(site, started.elapsed()))
+                .map_err(Error::Unavailable)?;
         let wrong_key = || Error::unavailable("the site runs with the wrong key-encryption key");
         Ok(Snapshot {
             time_ms,
@@ -100,7 +101,7 @@ fn catch_up(
 fn with_retries<T>(mut read: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
     for retry in 1..=RETRIES {
         match read() {
-            Err(error) if error.is_silence() => std::thread::sleep(POLL * retry),
+            Err(error) if error.is_no_response() => std::thread::sleep(POLL * retry),
             result => return result,
         }
     }
@@ -113,23 +114,23 @@ fn with_retries<T>(mut read: impl FnMut() -> Result<T, ClientError>) -> Result<T
 struct Barrier(Vec<Option<u64>>);
 
 impl Barrier {
-    /// Checks that the site has applied that much.
+    /// Checks that the site has applied each shard's log up to that index.
     fn check(
         &mut self,
         own: &Positions,
-        ask: impl Fn(u16) -> Result<Positions, String>,
+        query: impl Fn(u16) -> Result<Positions, String>,
     ) -> Result<(), String> {
         self.0.resize(own.shards.len(), None);
         self.learn(own);
         let unknown = own.shards.iter().zip(&self.0).filter(|(_, goal)| goal.is_none());
         let leaders: BTreeSet<u16> = unknown.map(|(shard, _)| shard.leader).collect();
         for leader in leaders.into_iter().filter(|leader| *leader != 0) {
-            self.learn(&ask(leader)?);
+            self.learn(&query(leader)?);
         }
-        for (number, (shard, goal)) in own.shards.iter().zip(&self.0).enumerate() {
-            let goal = goal.ok_or_else(|| format!("shard {number} has no leader"))?;
+        for (id, (shard, goal)) in own.shards.iter().zip(&self.0).enumerate() {
+            let goal = goal.ok_or_else(|| format!("shard {id} has no leader"))?;
             if shard.applied.index < goal {
-                return Err(format!("this site is behind the leader of shard {number}"));
+                return Err(format!("this site is behind the leader of shard {id}"));
             }
         }
         Ok(())

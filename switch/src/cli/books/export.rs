@@ -1,8 +1,8 @@
-//! `payswitch books export`. A file gets its name only when it is whole.
+//! `payswitch books export`. The output file appears only once it is complete.
 
 use super::filter::{FilterArgs, Pairs};
 use super::source::Source;
-use crate::cli::{Exit, Failure, written};
+use crate::cli::{Exit, Failure, check_write};
 use clap::Args;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -32,9 +32,10 @@ pub(super) fn run(
     args: ExportArgs,
     json: bool,
 ) -> Result<(), Failure> {
-    let ending = args.out.as_deref().and_then(Path::extension).unwrap_or_default();
-    let named = FORMATS.into_iter().find(|format| ending.eq_ignore_ascii_case(format));
-    if args.format.is_none() && ["xlsx", "xls"].iter().any(|it| ending.eq_ignore_ascii_case(it)) {
+    let extension = args.out.as_deref().and_then(Path::extension).unwrap_or_default();
+    let named = FORMATS.into_iter().find(|format| extension.eq_ignore_ascii_case(format));
+    if args.format.is_none() && ["xlsx", "xls"].iter().any(|it| extension.eq_ignore_ascii_case(it))
+    {
         let text = "--out: workbooks are not supported; specify a .csv file and add --excel";
         return Err(Failure::new(Exit::Usage, text));
     }
@@ -44,12 +45,12 @@ pub(super) fn run(
     pairs.extend(args.excel.then(|| ("excel".into(), "true".into())));
     match args.out {
         Some(path) => to_file(&path, |to| copy(source, &pairs, to)),
-        // An export holds merchants' text as it is, which could command a terminal.
+        // An export has merchants' text unescaped, which may contain terminal control characters.
         None if io::stdout().is_terminal() => {
             let text = "an export is not shown in a terminal: add --out FILE, or use `books list`";
             Err(Failure::new(Exit::Usage, text))
         }
-        None => written(copy(source, &pairs, out)?),
+        None => check_write(copy(source, &pairs, out)?),
     }
 }
 
@@ -62,7 +63,7 @@ pub(in crate::cli) fn to_file(
         Failure::new(Exit::Environment, format_args!("cannot write {}: {error}", path.display()))
     };
     // A pipe, a device or a link must be written to, and not replaced.
-    if fs::symlink_metadata(path).is_ok_and(|there| !there.is_file()) {
+    if fs::symlink_metadata(path).is_ok_and(|meta| !meta.is_file()) {
         return write(&mut File::create(path).map_err(failed)?)?.map_err(failed);
     }
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
@@ -79,7 +80,7 @@ fn copy(source: &Source, pairs: &Pairs, to: &mut dyn Write) -> Result<io::Result
     sink.error.map_or_else(|| exported.map(Ok), |error| Ok(Err(error)))
 }
 
-/// Keeps a writer's error, so that a full disk is not told as a broken connection.
+/// Keeps a writer's error, so that a full disk is not reported as a broken connection.
 struct Sink<'a> {
     to: &'a mut dyn Write,
     error: Option<io::Error>,

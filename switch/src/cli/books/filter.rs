@@ -1,10 +1,9 @@
-//! The options that choose lines. Their values stay text: the books read them, as they do a
-//! request's.
+//! The options that select records. Values stay text, which the books parse as query parameters.
 
 use crate::cli::{Exit, Failure};
 use clap::Args;
 
-/// Parameters of a question.
+/// A query's parameters, as names and values.
 pub(in crate::cli) type Pairs = Vec<(String, String)>;
 
 #[derive(Args, Debug)]
@@ -115,8 +114,8 @@ fn tag(text: &str) -> Result<(String, String), &'static str> {
     Ok((format!("tag.{name}"), value.into()))
 }
 
-/// A refusal that begins with a parameter's name, with the option's name in its place.
-pub(super) fn refusal(message: &str) -> Failure {
+/// Converts a query error into a usage error that names the option instead of the parameter.
+pub(super) fn option_error(message: &str) -> Failure {
     let option = match message.split_once(": ") {
         Some((name, cause)) if name.starts_with("tag.") => format!("--tag {}: {cause}", &name[4..]),
         Some((name, cause)) if !name.contains(' ') => {

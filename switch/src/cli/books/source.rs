@@ -1,6 +1,6 @@
-//! Who answers: a site, or a directory that is read without one.
+//! The source of the books: a running site, or a directory that is read directly.
 
-use super::filter::{Pairs, refusal};
+use super::filter::{Pairs, option_error};
 use crate::admin::client::{Client, ClientError};
 use crate::cli::admin::show::{now_ms, percent_encode};
 use crate::cli::{Exit, Failure};
@@ -41,14 +41,14 @@ impl SourceArgs {
         if self.cert.is_some() {
             (config.admin.admin_cert, config.admin.admin_key) = (self.cert, self.key);
         }
-        Ok(Source::Site(Client::of_view(&config)?))
+        Ok(Source::Site(Client::from_view(&config)?))
     }
 }
 
 impl Source {
     pub(super) fn page(&self, pairs: &Pairs) -> Result<Page, Failure> {
         match self {
-            Self::Site(site) => ask_json(site, "/v1/books/lines", pairs),
+            Self::Site(site) => query_json(site, "/v1/books/lines", pairs),
             Self::Dir(books) => {
                 let query = ListQuery::parse(pairs.clone(), defaults())?;
                 Ok(view(books, &query.filter)?.page(&query, None)?)
@@ -58,7 +58,7 @@ impl Source {
 
     pub(super) fn totals(&self, pairs: &Pairs) -> Result<Totals, Failure> {
         match self {
-            Self::Site(site) => ask_json(site, "/v1/books/totals", pairs),
+            Self::Site(site) => query_json(site, "/v1/books/totals", pairs),
             Self::Dir(books) => {
                 let query = TotalsQuery::parse(pairs.clone(), defaults())?;
                 Ok(view(books, &query.filter)?.totals(&query).finish()?)
@@ -66,7 +66,7 @@ impl Source {
         }
     }
 
-    /// After a failure the sink holds a part of the file.
+    /// Writes an export to `sink`, which holds a partial file after a failure.
     pub(super) fn export(&self, pairs: &Pairs, sink: &mut dyn Write) -> Result<(), Failure> {
         match self {
             Self::Site(site) => download(site, "/v1/books/export", pairs, sink),
@@ -80,28 +80,32 @@ impl Source {
     }
 }
 
-/// A site's whole answer. It may take longer than other requests do.
-pub(in crate::cli) fn ask(site: &Client, path: &str, pairs: &Pairs) -> Result<Vec<u8>, Failure> {
-    let mut answer = Vec::new();
-    download(site, path, pairs, &mut answer).map(|()| answer)
+/// Downloads a site's whole response, which may take longer than other requests.
+pub(in crate::cli) fn query_site(
+    site: &Client,
+    path: &str,
+    pairs: &Pairs,
+) -> Result<Vec<u8>, Failure> {
+    let mut response = Vec::new();
+    download(site, path, pairs, &mut response).map(|()| response)
 }
 
-fn ask_json<T: serde::de::DeserializeOwned>(
+fn query_json<T: serde::de::DeserializeOwned>(
     site: &Client,
     path: &str,
     pairs: &Pairs,
 ) -> Result<T, Failure> {
-    Ok(serde_json::from_slice(&ask(site, path, pairs)?).map_err(ClientError::Answer)?)
+    Ok(serde_json::from_slice(&query_site(site, path, pairs)?).map_err(ClientError::BadResponse)?)
 }
 
 fn download(site: &Client, path: &str, pairs: &Pairs, sink: &mut dyn Write) -> Result<(), Failure> {
     let mut path = path.to_owned();
-    for (place, (name, value)) in pairs.iter().enumerate() {
-        let mark = if place == 0 { "?" } else { "&" };
+    for (index, (name, value)) in pairs.iter().enumerate() {
+        let mark = if index == 0 { "?" } else { "&" };
         path.extend([mark, &percent_encode(name), "=", &percent_encode(value)]);
     }
     site.download(&path, sink).map_err(|error| match error {
-        ClientError::Refused { status: 400, message, .. } => refusal(&message),
+        ClientError::Rejected { status: 400, message, .. } => option_error(&message),
         error => error.into(),
     })
 }
@@ -125,25 +129,27 @@ pub(in crate::cli) fn read_keys(path: &Path) -> Result<KeySet, Failure> {
         .map_err(|error| Failure::new(Exit::Usage, format_args!("{}: {error}", path.display())))
 }
 
-/// A receipt, or a set of keys.
+/// Reads a small text file: a receipt, or a set of keys.
 pub(in crate::cli) fn read_short(path: &Path) -> Result<String, Failure> {
     const BYTES_MAX: u64 = 1 << 20;
-    let refuse = |cause: &dyn std::fmt::Display| {
+    let reject = |cause: &dyn std::fmt::Display| {
         Failure::new(Exit::Usage, format_args!("cannot read {}: {cause}", path.display()))
     };
     let mut bytes = Vec::new();
     std::fs::File::open(path)
         .and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| refuse(&error))?;
+        .map_err(|error| reject(&error))?;
     if bytes.len() as u64 > BYTES_MAX {
-        return Err(refuse(&"larger than 1 MiB"));
+        return Err(reject(&"larger than 1 MiB"));
     }
-    String::from_utf8(bytes).map_err(|_| refuse(&"not valid UTF-8"))
+    String::from_utf8(bytes).map_err(|_| reject(&"not valid UTF-8"))
 }
 
 fn view(books: &Books, filter: &Filter) -> Result<View, Failure> {
     match filter.wants_open() {
-        true => Err(refusal("state: files contain only final records; omit --dir to query a site")),
+        true => {
+            Err(option_error("state: files contain only final records; omit --dir to query a site"))
+        }
         false => Ok(books.view(Live::default())),
     }
 }
@@ -154,14 +160,14 @@ fn defaults() -> Defaults {
 
 impl From<QueryError> for Failure {
     fn from(error: QueryError) -> Self {
-        refusal(&error.to_string())
+        option_error(&error.to_string())
     }
 }
 
 impl From<books::Error> for Failure {
     fn from(error: books::Error) -> Self {
         match error {
-            books::Error::TooManyGroups => refusal(&error.to_string()),
+            books::Error::TooManyGroups => option_error(&error.to_string()),
             error => Self::new(Exit::Environment, error),
         }
     }

@@ -1,5 +1,5 @@
-//! The books' answers for people. Merchants' text stands in the last column, because a terminal
-//! shows some scripts twice as wide.
+//! Formats the results of `payswitch books` as tables. Merchants' text is in the last column,
+//! because a terminal shows some scripts twice as wide.
 
 use super::Report;
 use crate::cli::admin::show::{amount, table, time, time_in};
@@ -44,19 +44,19 @@ pub(super) fn page(page: &Page) -> String {
     text
 }
 
-fn row(line: &Line) -> Vec<String> {
+fn row(record: &Line) -> Vec<String> {
     vec![
-        time(line.at),
-        line.kind.name().into(),
-        line.state.name().into(),
-        line.mch_id.to_string(),
-        line.out_trade_no.to_string(),
-        line.out_refund_no.map_or("-".into(), |number| number.to_string()),
-        amount(line.amount, line.currency.as_str()),
-        amount(line.moved, line.currency.as_str()),
-        line.currency.to_string(),
-        line.channel.map_or("-".into(), |number| number.to_string()),
-        match line.tags.as_ref().map(|tags| tags.as_json()) {
+        time(record.at),
+        record.kind.name().into(),
+        record.state.name().into(),
+        record.mch_id.to_string(),
+        record.out_trade_no.to_string(),
+        record.out_refund_no.map_or("-".into(), |id| id.to_string()),
+        amount(record.amount, record.currency.as_str()),
+        amount(record.moved, record.currency.as_str()),
+        record.currency.to_string(),
+        record.channel.map_or("-".into(), |id| id.to_string()),
+        match record.tags.as_ref().map(|tags| tags.as_json()) {
             None => "(unknown)".into(),
             Some("{}") => String::new(),
             Some(json) => Printable(json).to_string(),
@@ -70,8 +70,8 @@ pub(super) fn totals(totals: &Totals) -> String {
     head.extend(["gross", "refunded", "net_of_refunds", "returned"]);
     let has_shares = totals.groups.iter().any(|group| group.shared != 0);
     head.extend(has_shares.then_some("shared"));
-    let place = if matches!(totals.by, Some(By::Tag(_))) { head.len() } else { 2 };
-    head.splice(place..place, by.as_deref());
+    let column = if matches!(totals.by, Some(By::Tag(_))) { head.len() } else { 2 };
+    head.splice(column..column, by.as_deref());
     let row = |day: String, group: &Group, name: String| {
         let counts = [group.paid_count, group.failed_count, group.closed_count, group.refund_count];
         let sums = [group.paid, group.refunded, group.net, group.returned];
@@ -82,7 +82,7 @@ pub(super) fn totals(totals: &Totals) -> String {
             Ok(sum) => amount(sum, &group.currency),
             Err(_) => format!("{sum} minor units"),
         }));
-        row.splice(place..place, by.is_some().then_some(name));
+        row.splice(column..column, by.is_some().then_some(name));
         row
     };
     let mut rows: Vec<_> =
@@ -142,9 +142,9 @@ fn notes(
     tags_missing: bool,
 ) -> impl Iterator<Item = String> {
     let deleted = deleted_before.map(|ms| format!("Records before {} were deleted.\n", time(ms)));
-    let word = if deleted.is_some() || tags_missing { "Recorded" } else { "Complete" };
+    let label = if deleted.is_some() || tags_missing { "Recorded" } else { "Complete" };
     let end = match as_of {
-        Some(as_of) => format!("{word} up to {}.\n", time(as_of)),
+        Some(as_of) => format!("{label} up to {}.\n", time(as_of)),
         None => "These books may lack recent records.\n".into(),
     };
     [Some(end), deleted, tags_missing.then(|| format!("{TAGS_MISSING}\n"))].into_iter().flatten()

@@ -1,4 +1,4 @@
-//! `payswitch books` and `payswitch receipt` on a directory. `tests/it` has them ask a site.
+//! Tests of `payswitch books` and `payswitch receipt` on a directory, without a site.
 
 use crate::cli::tests::{deployment, run};
 use crate::cli::{Exit, Failure};
@@ -11,21 +11,21 @@ use tempfile::TempDir;
 const FIRST_MS: u64 = 1_797_523_199_000;
 
 /// A deployment, and books of 1,200 payments of 12.50 CNY, one each millisecond.
-struct Kept {
+struct Fixture {
     root: TempDir,
     config: String,
     books: Books,
     file: Growing,
 }
 
-impl Kept {
+impl Fixture {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let config = deployment(&root.path().join("ps"));
         let section = super::source::own_books(config.as_ref()).unwrap().0;
         let day = books::Day::of(FIRST_MS);
         let mut file = Growing::new(FileName { day, shard: 5, part: Part::Block(1) });
-        (0..1_200).for_each(|n| file.push(line(n)));
+        (0..1_200).for_each(|n| file.push(record(n)));
         let books = Books::create(root.path().join("copy")).unwrap();
         let copy = Self { root, config, books, file };
         copy.seal(&crate::bookkeeper::read_key(&section.receipt_key).unwrap());
@@ -37,14 +37,14 @@ impl Kept {
         self.books.seal(&self.file, Chain { last_block: 1, value: [0; 32] }, key).unwrap();
     }
 
-    /// `@` stands for the temporary directory.
+    /// Runs a command, in which `@` stands for the temporary directory.
     fn run(&self, command: &str) -> Result<String, Failure> {
         let command = command.replace('@', self.root.path().to_str().unwrap());
         run(&Vec::from_iter(command.split(' ').chain(["--config", &self.config])))
     }
 }
 
-fn line(n: u64) -> Line {
+fn record(n: u64) -> Line {
     let tags = match n {
         0 => Value::Null,
         1 => json!({"store": "南京\u{1b}[2J\u{9b}\u{202e}"}),
@@ -64,7 +64,7 @@ fn line(n: u64) -> Line {
 
 #[test]
 fn lists_follow_pages_and_totals_follow_the_local_day() {
-    let copy = Kept::new();
+    let copy = Fixture::new();
     let list = |more: &str| {
         let text = copy.run(&format!("books list --dir @/copy --day 2026-12-17 --json {more}"));
         serde_json::from_str::<books::Page>(&text.unwrap()).unwrap()
@@ -72,7 +72,7 @@ fn lists_follow_pages_and_totals_follow_the_local_day() {
     let first = list("--limit 1100");
     let rest = list(&format!("--limit 1100 --after {}", first.next.unwrap()));
     assert_eq!((rest.next, first.tags_missing, rest.tags_missing), (None, false, true));
-    assert!([first.lines, rest.lines].concat().into_iter().eq((0..1_200).rev().map(line)));
+    assert!([first.lines, rest.lines].concat().into_iter().eq((0..1_200).rev().map(record)));
 
     let totals = copy.run("books totals --dir @/copy --day 2026-12 --utc-offset +08:00").unwrap();
     let expected = "\
@@ -91,7 +91,7 @@ Days begin at 00:00 +08:00. Counted since 2026-12-01 00:00:00 +08:00.";
 
 #[test]
 fn a_partial_capture_is_shown_found_and_exported() {
-    let copy = Kept::new();
+    let copy = Fixture::new();
     let books = |line: &str| copy.run(&format!("books {line} --dir @/copy --day 2026-12")).unwrap();
     for (filter, is_found) in [
         ("--amount-min 100000", true),
@@ -108,8 +108,8 @@ fn a_partial_capture_is_shown_found_and_exported() {
 }
 
 #[test]
-fn a_merchants_text_commands_no_terminal() {
-    let copy = Kept::new();
+fn control_characters_in_merchant_text_are_escaped() {
+    let copy = Fixture::new();
     let receipt = copy.run("receipt make M1 order-1 --dir @/copy").unwrap();
     fs::write(copy.root.path().join("receipt"), receipt).unwrap();
     for command in [
@@ -125,8 +125,8 @@ fn a_merchants_text_commands_no_terminal() {
 }
 
 #[test]
-fn a_refusal_names_the_option_and_the_cause() {
-    let copy = Kept::new();
+fn a_rejection_names_the_option_and_the_cause() {
+    let copy = Fixture::new();
     for (command, message) in [
         ("list --dir @/copy --from 17.12.2026", "--from: \"17.12.2026\": write the year first"),
         ("totals --dir @/copy --amount-min 1.5", "--amount-min: \"1.5\": expected a whole number"),
@@ -144,7 +144,7 @@ fn a_refusal_names_the_option_and_the_cause() {
 
 #[test]
 fn a_missing_file_fails_every_command_and_leaves_an_earlier_export_as_it_was() {
-    let copy = Kept::new();
+    let copy = Fixture::new();
     let export = "books export --dir @/copy --day 2026-12-17 --out @/day.csv";
     let exported = || fs::read_to_string(copy.root.path().join("day.csv")).unwrap().lines().count();
     copy.run(export).unwrap();
@@ -160,31 +160,31 @@ fn a_missing_file_fails_every_command_and_leaves_an_earlier_export_as_it_was() {
         assert_eq!(failure.exit, Exit::Environment);
         assert!(failure.message.contains("s005-000000000001.parquet is missing"), "{command}");
     }
-    assert_eq!(copy.run("books verify @/copy").unwrap_err().exit, Exit::Missed);
+    assert_eq!(copy.run("books verify @/copy").unwrap_err().exit, Exit::Failed);
     assert_eq!((exported(), fs::read_dir(&copy.root).unwrap().count()), (1_201, 3));
 }
 
 #[test]
-fn a_receipt_needs_a_trusted_seal_and_a_changed_one_is_refused() {
-    let copy = Kept::new();
+fn a_receipt_needs_a_trusted_seal_and_a_changed_one_is_rejected() {
+    let copy = Fixture::new();
     let write = |name: &str, text: &str| fs::write(copy.root.path().join(name), text).unwrap();
     write("keys", &copy.run("receipt keys --dir @/copy").unwrap());
-    let make = |number: &str| copy.run(&format!("receipt make M1 {number} --dir @/copy"));
+    let make = |order_id: &str| copy.run(&format!("receipt make M1 {order_id} --dir @/copy"));
     let (receipt, other) = (make("order-2").unwrap(), make("order-3").unwrap());
     write("receipt", &receipt);
     let shown = copy.run("receipt verify @/receipt --keys @/keys").unwrap();
     assert!(shown.contains("out_trade_no    order-2\n") && shown.contains("12.50 CNY"), "{shown}");
-    assert_eq!(make("order-2 r-1").unwrap_err().exit, Exit::Missed);
+    assert_eq!(make("order-2 r-1").unwrap_err().exit, Exit::Failed);
 
     let (signed, signature) =
         (other.rsplit_once('.').unwrap().0, receipt.rsplit('.').next().unwrap());
     write("receipt", &format!("{signed}.{signature}"));
     let failure = copy.run("receipt verify @/receipt --keys @/keys").unwrap_err();
-    assert_eq!(failure.exit, Exit::Missed);
+    assert_eq!(failure.exit, Exit::Failed);
     assert!(failure.message.ends_with("the signature does not match the content"));
 
     copy.seal(&ReceiptKey::from_seed([9; 32]));
     assert!(make("order-2").unwrap_err().message.ends_with("is not in the key set"));
-    assert_eq!(copy.run("books verify @/copy --keys @/keys").unwrap_err().exit, Exit::Missed);
+    assert_eq!(copy.run("books verify @/copy --keys @/keys").unwrap_err().exit, Exit::Failed);
     assert_eq!(make("order-2 --keys @/copy/receipt-keys.json").unwrap(), receipt);
 }

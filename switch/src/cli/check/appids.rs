@@ -7,7 +7,7 @@ use crate::link::https::accounts;
 pub(super) fn warnings(config: &Config) -> impl Iterator<Item = String> {
     config.channels.iter().filter_map(|channel| {
         let appid = config.checkout.as_ref()?.wechat_appid.as_ref()?;
-        let product = channel.service().filter(|it| **it == ORDER)?;
+        let product = channel.product().filter(|it| **it == ORDER)?;
         let adapter = accounts::load(channel, product).ok()?.adapter;
         let mut lacking = adapter.accounts();
         lacking.retain(|account| lacks_page_appid(&*adapter, account, appid));

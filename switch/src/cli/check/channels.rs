@@ -1,8 +1,8 @@
 //! Compares a configuration with the payments that a site already has. It reports whether a start
-//! would be refused, whether a number in `[[channels]]` would come to mean another service, and
-//! which payments would be left without a service.
+//! would fail, whether an ID in `[[channels]]` would come to mean another provider, and which
+//! payments would be left without a provider.
 //!
-//! If the site runs, the check asks it, because its log may be larger than the free memory.
+//! If the site runs, the check queries it, because its log may be larger than the free memory.
 //! Otherwise the check reads the log as a start would, and writes nothing.
 
 use super::{Exit, Failure};
@@ -10,8 +10,8 @@ use crate::admin::api::{KekUsage, KnownChannel, Status};
 use crate::admin::client::{Client, ClientError};
 use crate::config::Config;
 use crate::engine::{ChannelMismatch, ChannelNames};
-use crate::inspect::known::{FromLog, NotRead, has_log, read_log};
-use crate::merchants::{Keyed, Secrets};
+use crate::inspect::offline::{LogContents, ReadLogError, has_log, read_log};
+use crate::merchants::{KekStats, SecretState};
 use crate::metrics::alarms::Alarm;
 use crate::secret::{Kek, has_keys};
 use crate::serve::LogMismatch;
@@ -20,34 +20,34 @@ use protocol::id::ShortText;
 /// The warnings about `config`, one line each.
 ///
 /// # Errors
-/// The reason why a start would be refused.
+/// The site would fail to start.
 pub(super) fn warnings(config: &Config, kek: &Kek) -> Result<Vec<String>, Failure> {
-    // Without a log there is nothing to compare, and no running site to ask.
+    // Without a log there is nothing to compare, and no running site to query.
     if !has_log(config) {
         return Ok(Vec::new());
     }
-    let asked = Client::new(config)
+    let response = Client::new(config)
         .and_then(|client| Ok((client.get("/status")?, client.get::<Vec<_>>("/v1/channel")?)));
-    let warnings = match asked {
+    let warnings = match response {
         Ok((status, channels)) => of_running_site(config, kek, &status, &channels),
         Err(ClientError::Unreachable { .. } | ClientError::NotConfigured(_)) => of_log(config, kek),
-        Err(error) => Err(NotRead::Unreadable(error.to_string())),
+        Err(error) => Err(ReadLogError::Unreadable(error.to_string())),
     };
     match warnings {
         Ok(warnings) => Ok(warnings),
-        Err(NotRead::Unfit(reason)) => Err(Failure::new(Exit::Usage, reason)),
-        Err(NotRead::Unreadable(error)) => {
+        Err(ReadLogError::Mismatch(reason)) => Err(Failure::new(Exit::Usage, reason)),
+        Err(ReadLogError::Unreadable(error)) => {
             Ok(vec![format!("channels were not compared with the log: {error}")])
         }
     }
 }
 
-fn of_log(config: &Config, kek: &Kek) -> Result<Vec<String>, NotRead> {
-    let FromLog { channels, merchants } = read_log(config)?;
+fn of_log(config: &Config, kek: &Kek) -> Result<Vec<String>, ReadLogError> {
+    let LogContents { channels, merchants } = read_log(config)?;
     let mut warnings = compare(config, &channels);
-    let mut keyed = Keyed::default();
+    let mut keyed = KekStats::default();
     for merchant in &merchants {
-        keyed.replace(Secrets::Absent, Secrets::of(merchant, kek));
+        keyed.replace(SecretState::Absent, SecretState::of(merchant, kek));
     }
     if keyed.locked_out > 0 {
         warnings.push(keyed.describe(&config.keys.kek));
@@ -60,15 +60,15 @@ fn of_running_site(
     kek: &Kek,
     status: &Status,
     channels: &[KnownChannel],
-) -> Result<Vec<String>, NotRead> {
+) -> Result<Vec<String>, ReadLogError> {
     let (configured, made) = (config.shards, status.shards.len() as u16);
     if made > 0 && made != configured {
-        return Err(NotRead::Unfit(LogMismatch::Shards { configured, made }.to_string()));
+        return Err(ReadLogError::Mismatch(LogMismatch::Shards { configured, made }.to_string()));
     }
     let found = status.cluster.as_deref().and_then(|hex| u64::from_str_radix(hex, 16).ok());
     if let Some(found) = found.filter(|found| *found != config.cluster) {
         let cause = storage::DamageCause::Cluster { found, configured: config.cluster };
-        return Err(NotRead::Unfit(format!("the running site {cause}")));
+        return Err(ReadLogError::Mismatch(format!("the running site {cause}")));
     }
     let mut warnings = compare(config, channels);
     warnings.extend(key_warning(config, kek, status));
@@ -113,14 +113,14 @@ fn compare(config: &Config, known: &[KnownChannel]) -> Vec<String> {
     let names = known.iter().filter_map(named).collect::<ChannelNames>();
     let mut warnings = Vec::new();
     for channel in &config.channels {
-        if let Some(misfit) = names.mismatch(channel.number, &channel.logged_name()) {
+        if let Some(misfit) = names.mismatch(channel.id, &channel.logged_name()) {
             let open = match misfit {
                 ChannelMismatch::OtherName(_)
                 | ChannelMismatch::Api
-                | ChannelMismatch::AccountSet(_) => open_at(known, channel.number),
-                ChannelMismatch::OtherId(number) => open_at(known, number),
+                | ChannelMismatch::AccountSet(_) => open_at(known, channel.id),
+                ChannelMismatch::OtherId(id) => open_at(known, id),
             };
-            let what = misfit.describe(channel.number, &channel.name);
+            let what = misfit.describe(channel.id, &channel.name);
             warnings.push(format!("{what}. Open operations: {open}"));
         }
     }
@@ -135,8 +135,8 @@ fn compare(config: &Config, known: &[KnownChannel]) -> Vec<String> {
     warnings
 }
 
-fn open_at(known: &[KnownChannel], number: u16) -> u64 {
-    known.iter().find(|of| of.channel == number).map_or(0, |of| of.open)
+fn open_at(known: &[KnownChannel], id: u16) -> u64 {
+    known.iter().find(|of| of.channel == id).map_or(0, |of| of.open)
 }
 
 fn named(known: &KnownChannel) -> Option<(u16, ShortText)> {
@@ -156,9 +156,9 @@ mod tests {
         let table = config.channels[0].clone();
         config.channels = (1..)
             .zip(channels)
-            .map(|(number, name)| {
+            .map(|(id, name)| {
                 let mut channel = table.clone();
-                (channel.number, channel.name) = (number, (*name).to_owned());
+                (channel.id, channel.name) = (id, (*name).to_owned());
                 channel
             })
             .collect();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_orphaned_or_renamed_is_said() {
+    fn removed_and_renamed_channels_are_reported() {
         let log = [known(1, "wallet", 0), known(2, "cards", 7)];
         let warnings = |channels: &[&str]| compare(&config(channels), &log);
         assert_eq!(warnings(&["wallet", "cards"]), [""; 0]);

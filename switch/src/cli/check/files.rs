@@ -1,5 +1,5 @@
-//! Validates the files that a site or an HTTP front reads, with the permissions of the service's
-//! user. Root can read files that this user cannot.
+//! Validates the files that a site or an HTTP API server reads, with the permissions of the user
+//! that runs it. Root can read files that this user cannot.
 
 use super::{Exit, Failure};
 use crate::bookkeeper::{KeyFileError, read_key};
@@ -10,7 +10,7 @@ use crate::engine::merchant::Merchant;
 use crate::http::{HttpError, ReloadedSettings};
 use crate::secret::{Kek, SecretError, User};
 use crate::serve;
-use crate::tls::{Certificate, EndpointKeys, FrontTls, SiteTls, TlsError};
+use crate::tls::{ApiServerTls, Certificate, EndpointKeys, SiteTls, TlsError};
 use rustls::pki_types::pem;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -23,11 +23,11 @@ pub(super) struct SiteFiles {
     pub(super) certificates: Vec<Certificate>,
 }
 
-/// The result of reading, and a warning if the service's permissions could not be used.
-type Judged<T> = (T, Option<String>);
+/// The result of reading, and a warning if that user's permissions could not be used.
+type Checked<T> = (T, Option<String>);
 
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum ReadError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]
@@ -43,58 +43,58 @@ enum Refused {
 }
 
 /// Reads a site's configuration and all that it names.
-pub(super) fn site(path: &Path) -> Result<Judged<SiteFiles>, Failure> {
+pub(super) fn site(path: &Path) -> Result<Checked<SiteFiles>, Failure> {
     // The owner of the data directory is taken as the user that runs the site.
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let config = Config::parse(path, &text).ok();
-    let service = config.and_then(|config| User::owning(&config.data_dir));
-    as_service(service.or_else(|| User::owning(path)), || read_site(path))
+    let user = config.and_then(|config| User::owner_of(&config.data_dir));
+    as_user(user.or_else(|| User::owner_of(path)), || read_site(path))
 }
 
 /// As [`site`], with this process's permissions.
 pub(super) fn site_as_is(path: &Path) -> Result<SiteFiles, Failure> {
-    read_site(path).map_err(|refused| Failure::new(Exit::Usage, refused))
+    read_site(path).map_err(|cause| Failure::new(Exit::Usage, cause))
 }
 
-fn read_site(path: &Path) -> Result<SiteFiles, Refused> {
+fn read_site(path: &Path) -> Result<SiteFiles, ReadError> {
     let config = Config::load(path)?;
     let kek = Kek::load(&config.keys.kek)?;
     let merchants = match &config.bootstrap.merchants {
         Some(path) => merchants::load(path, &kek)?,
         None => Vec::new(),
     };
-    let mut certificates = SiteTls::read(&config, &EndpointKeys::passing()?)?.certificates();
+    let mut certificates = SiteTls::read(&config, &EndpointKeys::ephemeral()?)?.certificates();
     certificates.extend(serve::check_keys(&config.channels)?);
-    config.http_front().as_ref().map(ReloadedSettings::read).transpose()?;
+    config.api_server().as_ref().map(ReloadedSettings::read).transpose()?;
     config.books.as_ref().map(|books| read_key(&books.receipt_key)).transpose()?;
     Ok(SiteFiles { config, kek, merchants, certificates })
 }
 
-/// Reads the file of an HTTP front and its certificates.
-pub(super) fn front(path: &Path) -> Result<Judged<(HttpConfig, Vec<Certificate>)>, Failure> {
-    as_service(User::owning(path), || {
+/// Reads the file of an HTTP API server and its certificates.
+pub(super) fn api_server(path: &Path) -> Result<Checked<(HttpConfig, Vec<Certificate>)>, Failure> {
+    as_user(User::owner_of(path), || {
         let config = HttpConfig::load(path)?;
-        let tls = FrontTls::read(&config)?;
+        let tls = ApiServerTls::read(&config)?;
         ReloadedSettings::read(&config)?;
         let certificates = tls.certificates().cloned().collect();
         Ok((config, certificates))
     })
 }
 
-fn as_service<T: Send>(
-    service: Option<User>,
-    read: impl Fn() -> Result<T, Refused> + Sync,
-) -> Result<Judged<T>, Failure> {
-    let Some(service) = service else {
-        let read = read().map_err(|refused| Failure::new(Exit::Usage, refused))?;
+fn as_user<T: Send>(
+    user: Option<User>,
+    read: impl Fn() -> Result<T, ReadError> + Sync,
+) -> Result<Checked<T>, Failure> {
+    let Some(user) = user else {
+        let read = read().map_err(|cause| Failure::new(Exit::Usage, cause))?;
         return Ok((read, None));
     };
-    let read = || read().map_err(|refused| Failure::new(Exit::Usage, refused.told_to(&service)));
-    match service.run(read) {
+    let read = || read().map_err(|cause| Failure::new(Exit::Usage, cause.message_for(&user)));
+    match user.run(read) {
         Ok(read) => Ok((read?, None)),
         // Containers often withhold the right to become another user.
         Err(error) => {
-            let name = &service.name;
+            let name = &user.name;
             let warning = format!(
                 "cannot switch to user {name} ({error}), so file permissions were not checked. \
                  Make sure that {name} can read these files"
@@ -104,12 +104,12 @@ fn as_service<T: Send>(
     }
 }
 
-impl Refused {
+impl ReadError {
     /// The error's text, with a remedy if the site's user lacks permission to read a file.
-    fn told_to(&self, service: &User) -> String {
-        let is_service = rustix::process::geteuid().as_raw() == service.id;
-        let name = &service.name;
-        match self.denied().filter(|_| is_service) {
+    fn message_for(&self, user: &User) -> String {
+        let is_user = rustix::process::geteuid().as_raw() == user.id;
+        let name = &user.name;
+        match self.denied().filter(|_| is_user) {
             // If the folder is not searchable, even the file's metadata cannot be read.
             Some(path) if path.metadata().is_err() => {
                 format!("{self}. The site runs as {name}, which cannot access the directory")
@@ -155,12 +155,12 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{PermissionsExt, chown};
 
-    const SERVICE: u32 = 54_321;
+    const SITE_UID: u32 = 54_321;
 
-    /// Needs root, which alone can act both as the service and as the user who renews its keys.
+    /// Needs root, which alone can act both as the site's user and as the user who renews its keys.
     #[test]
     #[ignore = "needs root: .ci/run tests"]
-    fn keys_are_checked_with_the_rights_of_the_service_as_root() {
+    fn keys_are_checked_with_the_rights_of_the_site_user_as_root() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let (site, data_dir) = (dir.path().join("site"), dir.path().join("data"));
@@ -178,7 +178,7 @@ mod tests {
         let (path, certs) = (site.join("site.toml"), site.join("certs"));
         let (key, receipts) = (certs.join("site.key"), site.join("receipt.key"));
         for file in [&data_dir, &site, &path, &site.join("kek.key"), &receipts, &key] {
-            chown(file, Some(SERVICE), Some(SERVICE)).unwrap();
+            chown(file, Some(SITE_UID), Some(SITE_UID)).unwrap();
         }
         let checked = || {
             let mut out = Vec::new();
@@ -190,12 +190,12 @@ mod tests {
         certificate(&Role::Site.of("site-1"), &certs, renewed.to_str().unwrap(), &[], true)
             .unwrap();
         checked().unwrap();
-        let as_service = User::owning(&data_dir).unwrap().run(checked).unwrap().unwrap();
-        assert!(as_service.ends_with("valid\n") && !as_service.contains("anna.pem"));
+        let output = User::owner_of(&data_dir).unwrap().run(checked).unwrap().unwrap();
+        assert!(output.ends_with("valid\n") && !output.contains("anna.pem"));
 
         chown(&key, Some(0), Some(0)).unwrap();
-        let refused = checked().unwrap_err().message;
-        let cure = format!("chown {SERVICE} {}", key.display());
-        assert!(refused.contains(&cure), "{refused}");
+        let cause = checked().unwrap_err().message;
+        let remedy = format!("chown {SITE_UID} {}", key.display());
+        assert!(cause.contains(&remedy), "{cause}");
     }
 }

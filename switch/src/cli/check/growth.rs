@@ -4,7 +4,7 @@ use storage::disk::available_bytes;
 use storage::{VerifyError, WholeLog};
 
 use crate::config::Config;
-use crate::inspect::log_time::stamp_from;
+use crate::inspect::log_time::first_timestamp;
 use crate::serve::backup::stamp_path;
 
 const HOUR_US: u64 = 3_600_000_000;
@@ -12,29 +12,29 @@ const HOUR_US: u64 = 3_600_000_000;
 /// The daily growth of the log and its archives. `None` if too little was written to estimate it.
 pub(super) fn growth(config: &Config) -> Result<Option<String>, VerifyError> {
     let mut log = WholeLog::open(config.worker_log().dir)?;
-    let (begins, segments) = (log.first_segment()?, log.segments()?);
+    let (first, segments) = (log.first_segment()?, log.segments()?);
     let mut newest = None;
     // The last segments may be empty.
-    for segment in segments.into_iter().rev().take_while(|segment| *segment > begins) {
-        newest = stamp_from(&mut log, segment)?.map(|at_us| (segment, at_us));
+    for segment in segments.into_iter().rev().take_while(|segment| *segment > first) {
+        newest = first_timestamp(&mut log, segment)?.map(|at_us| (segment, at_us));
         if newest.is_some() {
             break;
         }
     }
-    let first_us = stamp_from(&mut log, begins)?;
+    let first_us = first_timestamp(&mut log, first)?;
     let (Some((last, last_us)), Some(first_us)) = (newest, first_us) else { return Ok(None) };
-    let bytes = (last - begins) * config.worker_log().segment_bytes;
-    let Some(a_day) = a_day(bytes, first_us, last_us) else { return Ok(None) };
-    let took = match (last_us - first_us) / HOUR_US {
+    let bytes = (last - first) * config.worker_log().segment_bytes;
+    let Some(per_day) = per_day(bytes, first_us, last_us) else { return Ok(None) };
+    let period = match (last_us - first_us) / HOUR_US {
         0 => format!("{} minutes", (last_us - first_us) / (HOUR_US / 60)),
         hours => format!("{hours} hours"),
     };
-    let mut text = format!("grows by {} a day, based on the last {took}", gigabytes(a_day));
-    let oldest_us = stamp_from(&mut log, 1)?.unwrap_or(first_us);
-    if let Some(a_day) = self::a_day(log.archive_bytes()?, oldest_us, first_us) {
-        text += &format!("; compressed archives grow by {}", gigabytes(a_day));
+    let mut text = format!("grows by {} a day, based on the last {period}", gigabytes(per_day));
+    let oldest_us = first_timestamp(&mut log, 1)?.unwrap_or(first_us);
+    if let Some(per_day) = self::per_day(log.archive_bytes()?, oldest_us, first_us) {
+        text += &format!("; compressed archives grow by {}", gigabytes(per_day));
         if let Some(max) = config.log.archive_mib.filter(|max| *max > 0) {
-            let days = (f64::from(max) * f64::from(1 << 20)) / a_day.max(1) as f64;
+            let days = (f64::from(max) * f64::from(1 << 20)) / per_day.max(1) as f64;
             text += &format!(", so that archive_mib = {max} holds {days:.1} days");
         }
     }
@@ -85,10 +85,10 @@ pub(super) fn disk_too_small(config: &Config) -> Option<String> {
 }
 
 /// Scales the bytes written between two timestamps to bytes per day.
-fn a_day(bytes: u64, from_us: u64, to_us: u64) -> Option<u64> {
-    let took_us = to_us.checked_sub(from_us).filter(|took| *took > 0)?;
-    let a_day = u128::from(bytes) * u128::from(24 * HOUR_US) / u128::from(took_us);
-    Some(a_day as u64).filter(|bytes| *bytes > 0)
+fn per_day(bytes: u64, from_us: u64, to_us: u64) -> Option<u64> {
+    let span_us = to_us.checked_sub(from_us).filter(|span| *span > 0)?;
+    let per_day = u128::from(bytes) * u128::from(24 * HOUR_US) / u128::from(span_us);
+    Some(per_day as u64).filter(|bytes| *bytes > 0)
 }
 
 fn gigabytes(bytes: u64) -> String {

@@ -1,4 +1,4 @@
-//! Lists all placeholders of `init` at once. Loading a file reports only its first.
+//! Lists all of `init`'s unfilled placeholders at once. Loading a file reports only its first.
 
 use super::{Exit, Failure};
 use crate::channel::setup::unfilled;

@@ -12,19 +12,21 @@ pub(super) fn warnings(config: &Config) -> Result<Vec<String>, Failure> {
     let text = std::fs::read_to_string(&config.path).map_err(|it| Failure::new(Exit::Usage, it))?;
     let file =
         text.parse().map_err(|it: toml::de::Error| Failure::new(Exit::Usage, it.message()))?;
-    let agreements = config.channels.iter().filter(|it| it.service() == Some(&AGREEMENT));
-    let agreements: Vec<_> = agreements.map(|channel| channel.number).collect();
+    let agreements = config.channels.iter().filter(|it| it.product() == Some(&AGREEMENT));
+    let agreements: Vec<_> = agreements.map(|channel| channel.id).collect();
     let rules = config.routing().rules;
     let cards = config.channels.iter().filter(|it| it.cards.is_some());
-    let cards: Vec<_> = cards.map(|it| (it.number, it.accounts_key())).collect();
-    let unsplit = unsplit(&rules, &cards);
-    Ok([empty_lists(&file), hidden(&rules), without_scene(&rules, &agreements), unsplit].concat())
+    let cards: Vec<_> = cards.map(|it| (it.id, it.accounts_key())).collect();
+    let same_set = same_account_set(&rules, &cards);
+    Ok([empty_lists(&file), shadowed(&rules), without_scene(&rules, &agreements), same_set]
+        .concat())
 }
 
-/// Rules with two card channels of one set. They share no terminal, so no merchant can use both.
-fn unsplit(rules: &[RouteRule], cards: &[(u16, String)]) -> Vec<String> {
+/// Warns of rules with two card channels of one account set. They share no terminal, so no merchant
+/// can use both.
+fn same_account_set(rules: &[RouteRule], cards: &[(u16, String)]) -> Vec<String> {
     let warning = |(at, rule): (usize, &RouteRule)| {
-        let routed = || cards.iter().filter(|(number, _)| rule.channels.contains(number));
+        let routed = || cards.iter().filter(|(id, _)| rule.channels.contains(id));
         let mut pairs = routed().flat_map(|a| routed().map(move |b| (a, b)));
         let ((a, _), (b, _)) = pairs.find(|(a, b)| a.0 < b.0 && a.1 == b.1)?;
         Some(format!(
@@ -64,7 +66,7 @@ fn empty_lists(file: &toml::Table) -> Vec<String> {
         .collect()
 }
 
-fn hidden(rules: &[RouteRule]) -> Vec<String> {
+fn shadowed(rules: &[RouteRule]) -> Vec<String> {
     let warning = |(at, rule)| {
         let earlier = rules[..at].iter().position(|earlier| covers(earlier, rule))?;
         Some(format!("routes[{at}] can never match: routes[{earlier}] takes all its payments"))
@@ -95,7 +97,7 @@ mod tests {
             [vec![1, 3], vec![2, 1]].map(|channels| RouteRule { channels, ..Default::default() });
         let cards =
             [(1, "iso8583"), (2, "iso8583"), (3, "iso8583:b")].map(|(at, it)| (at, it.into()));
-        let [warning] = &unsplit(&rules, &cards)[..] else { panic!() };
+        let [warning] = &same_account_set(&rules, &cards)[..] else { panic!() };
         assert!(warning.starts_with("routes[1]") && warning.contains("1 and 2"), "{warning}");
     }
 
@@ -120,7 +122,7 @@ mod tests {
         let cards = RouteRule { methods: vec![Method::Card], ..RouteRule::default() };
         let large = RouteRule { amount_min: 10_000, ..cards.clone() };
         let small = RouteRule { amount_max: 99, ..cards.clone() };
-        assert_eq!(hidden(&[large.clone(), small, cards.clone(), RouteRule::default()]), [""; 0]);
-        assert!(hidden(&[cards, large])[0].starts_with("routes[1] can never match: routes[0]"));
+        assert_eq!(shadowed(&[large.clone(), small, cards.clone(), RouteRule::default()]), [""; 0]);
+        assert!(shadowed(&[cards, large])[0].starts_with("routes[1] can never match: routes[0]"));
     }
 }

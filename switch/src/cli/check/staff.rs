@@ -1,17 +1,17 @@
-//! Whether two approvals need two people: the staff list, and the keys on this machine.
+//! Checks that two approvals really need two people, from the staff list and this machine's keys.
 
 use crate::admin::api::{StaffList, StaffRole};
 use crate::admin::client::Client;
 use crate::config::Config;
-use crate::inspect::known::has_log;
+use crate::inspect::offline::has_log;
 use crate::tls::{Role, identity};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const RESPONSE_MAX: Duration = Duration::from_secs(2);
-const ADOPT: &str = "List everybody with `payswitch admin staff set`, then let two operators run \
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const ENFORCE_HINT: &str = "List everybody with `payswitch admin staff set`, then let two operators run \
                      `payswitch admin staff enforce NAME NAME...` \
                      (docs/back-office/staff.md#enforce-the-list)";
 const TOO_FEW: &str = "fewer than two operators are enabled, so nothing can be approved \
@@ -19,7 +19,7 @@ const TOO_FEW: &str = "fewer than two operators are enabled, so nothing can be a
 
 pub(super) struct Review {
     pub(super) notes: Vec<String>,
-    /// Only for clusters that enforce the list: the scripts of others may fail on a new warning.
+    /// Set only if the list is enforced, because other clusters' scripts may fail on a new warning.
     pub(super) warnings: Vec<String>,
 }
 
@@ -32,21 +32,24 @@ pub(super) fn review(config: &Config) -> Review {
             warnings: findings,
         };
     }
-    let doubt = if list.is_some() { "" } else { "unless the list is already enforced, " };
-    findings.insert(0, format!("{doubt}every unlisted admin certificate is an operator. {ADOPT}"));
+    let caveat = if list.is_some() { "" } else { "unless the list is already enforced, " };
+    findings.insert(
+        0,
+        format!("{caveat}every unlisted admin certificate is an operator. {ENFORCE_HINT}"),
+    );
     Review { notes: findings, warnings: Vec::new() }
 }
 
 fn running_list(config: &Config) -> Option<StaffList> {
     let client = Client::new(config).ok().filter(|_| has_log(config))?;
-    client.with_timeout(RESPONSE_MAX).get("/v1/staff").ok()
+    client.with_timeout(RESPONSE_TIMEOUT).get("/v1/staff").ok()
 }
 
 fn lacks_operators(list: &StaffList) -> bool {
     list.people.iter().filter(|it| !it.disabled && it.role == Some(StaffRole::Operator)).count() < 2
 }
 
-/// Searches the directories of the configuration and of its CA file.
+/// Warns of people's and the CA's keys beside the configuration or its CA file.
 fn misplaced_keys(config: &Config) -> Vec<String> {
     let admin = &config.admin;
     let mut pairs = BTreeSet::from_iter(admin.admin_cert.clone().zip(admin.admin_key.clone()));
@@ -65,7 +68,7 @@ fn keys_beside(file: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|it| it == "key")).collect()
 }
 
-/// As whom a certificate's key can make changes.
+/// Returns the person as whom a certificate's key can make changes.
 fn person(cert: &Path) -> Option<String> {
     if cert.ends_with("ca.pem") {
         return Some("any operator".into());

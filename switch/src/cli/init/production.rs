@@ -2,7 +2,7 @@
 
 use crate::cli::check::{check_files, require_filled};
 use crate::cli::{Exit, Failure, finish, print};
-use crate::config::http::FRONT_NAME;
+use crate::config::http::API_SERVER_NAME;
 use crate::config::{Config, FirstStaff};
 use crate::engine::Cell;
 use crate::init::{
@@ -14,8 +14,8 @@ use clap::Args;
 use std::io::{BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// Longest answer that is read, bytes.
-const ANSWER_MAX: u64 = 4_096;
+/// The longest reply to a prompt that is read, in bytes.
+const REPLY_MAX: u64 = 4_096;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "With --production")]
@@ -147,7 +147,7 @@ pub(super) fn derive(
     warnings.iter().try_for_each(|warning| print(out, format_args!("warning: {warning}\n")))
 }
 
-/// Completes the options by prompting. Scripts pipe in their answers, so the order is fixed.
+/// Completes the options by prompting. Scripts pipe in their replies, so the order is fixed.
 fn choices(
     out: &mut impl Write,
     input: &mut impl BufRead,
@@ -155,22 +155,23 @@ fn choices(
 ) -> Result<NewCluster, Failure> {
     let SiteArgs { mut channel, mut public, mut gateways, .. } = args;
     let mut providers = args.provider.unwrap_or_default();
-    let mut ask = |option, given, question| ask(out, input, option, given, question);
-    let hosts = ask(
+    let mut prompt = |option, given, label| prompt_for(out, input, option, given, label);
+    let hosts = prompt(
         "hosts",
         args.hosts,
         "IP addresses or names of all sites, comma-separated, in order of site ID",
     )?;
     if providers.is_empty() && channel.is_none() {
-        let question = "Providers, such as wechatpay,alipay; or a native channel, NAME=HOST:PORT";
-        let answer = ask("provider or --channel", None, question)?;
-        match answer.contains('=') {
-            true => channel = Some(answer),
-            false => providers = answer.parse::<Providers>().map_err(usage)?,
+        let label = "Providers, such as wechatpay,alipay; or a native channel, NAME=HOST:PORT";
+        let reply = prompt("provider or --channel", None, label)?;
+        match reply.contains('=') {
+            true => channel = Some(reply),
+            false => providers = reply.parse::<Providers>().map_err(usage)?,
         }
     }
     if providers.need_callbacks() {
-        public = Some(ask("public", public, "The URL at which providers reach you, https://HOST")?);
+        public =
+            Some(prompt("public", public, "The URL at which providers reach you, https://HOST")?);
     }
     if public.as_ref().is_some_and(|url| !is_base_url(url)) {
         return Err(usage(
@@ -181,12 +182,12 @@ fn choices(
         if public.is_some() || !args.plain_from.is_empty() {
             return Err(usage("--public and --plain-from need --provider"));
         }
-        gateways = Some(ask("gateways", gateways, "Names of the gateways, comma-separated")?);
+        gateways = Some(prompt("gateways", gateways, "Names of the gateways, comma-separated")?);
     }
     let staff = args.staff.map(|roles| NewStaff { roles, dir: args.staff_dir });
     let operator = match staff {
         Some(_) => String::new(),
-        None => ask("operator", args.operator, "Your name as an operator")?,
+        None => prompt("operator", args.operator, "Your name as an operator")?,
     };
     Ok(NewCluster {
         staff,
@@ -221,34 +222,34 @@ fn native(text: &str) -> Result<(String, String), Failure> {
 }
 
 /// Returns the option's value, or else prompts for it on the terminal.
-fn ask(
+fn prompt_for(
     out: &mut impl Write,
     input: &mut impl BufRead,
     option: &str,
     given: Option<String>,
-    question: &str,
+    label: &str,
 ) -> Result<String, Failure> {
     if let Some(given) = given {
         return Ok(given);
     }
-    print(out, format_args!("{question}: "))?;
+    print(out, format_args!("{label}: "))?;
     finish(out)?;
     let mut line = String::new();
-    let read = input.take(ANSWER_MAX).read_line(&mut line);
+    let read = input.take(REPLY_MAX).read_line(&mut line);
     read.map_err(|error| Failure::new(Exit::Environment, error))?;
     match line.trim() {
         "" => Err(Failure::new(
             Exit::Usage,
             format_args!("missing value: answer the prompt, or pass --{option}"),
         )),
-        answer => Ok(answer.to_owned()),
+        reply => Ok(reply.to_owned()),
     }
 }
 
 fn next_steps(dir: &str, config: &Config, staff: Option<&NewStaff>) -> Vec<String> {
     let ca = staff.map_or_else(|| format!("{dir}/certs"), |it| it.ca().display().to_string());
-    let native = config.channels.iter().find(|channel| channel.service().is_none());
-    let provider = config.channels.iter().find(|channel| channel.service().is_some());
+    let native = config.channels.iter().find(|channel| channel.product().is_none());
+    let provider = config.channels.iter().find(|channel| channel.product().is_some());
     let mut steps = vec![format!("export PAYSWITCH_CONFIG={dir}/site.toml")];
     if native.is_some() {
         steps.push("In site.toml, set the guarantees that your native channel confirms.".into());
@@ -265,7 +266,8 @@ fn next_steps(dir: &str, config: &Config, staff: Option<&NewStaff>) -> Vec<Strin
             "payswitch init --production --site {id} --like {dir} --dir site-{id} --ca {ca}"
         ));
     }
-    let others = config.gateways.iter().filter(|it| config.http.is_none() || it.name != FRONT_NAME);
+    let others =
+        config.gateways.iter().filter(|it| config.http.is_none() || it.name != API_SERVER_NAME);
     let gateways = others.map(|gateway| Role::Gateway.of(&gateway.name));
     for owner in gateways.chain(native.map(|channel| Role::Channel.of(&channel.name))) {
         steps.push(format!("payswitch certificate {owner} --ca {ca}"));

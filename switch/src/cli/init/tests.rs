@@ -6,39 +6,39 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 #[derive(Parser)]
-struct Only {
+struct Command {
     #[command(flatten)]
     args: InitArgs,
 }
 
-fn asked(rest: &[&str], typed: &str) -> Result<String, Failure> {
+fn run_init(rest: &[&str], typed: &str) -> Result<String, Failure> {
     let start = ["init", "--production", "--dir"];
-    let args = Only::try_parse_from([&start[..], rest].concat()).unwrap().args;
+    let args = Command::try_parse_from([&start[..], rest].concat()).unwrap().args;
     let mut out = Vec::new();
     run(&mut out, &mut typed.as_bytes(), args)?;
     Ok(String::from_utf8(out).unwrap())
 }
 
 #[test]
-fn a_production_site_asks_for_what_no_option_says_and_the_others_are_made_like_it() {
+fn init_prompts_for_missing_options_and_like_derives_other_sites() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (first, second) = (path("1"), path("2"));
     let data_dir = path("data");
     let given = [&first, "--site", "1", "--data-dir", &data_dir, "--hosts", "10.0.0.1,pay-2"];
-    let missing = asked(&given, "bank=10.0.9.1:7490\n").unwrap_err();
+    let missing = run_init(&given, "bank=10.0.9.1:7490\n").unwrap_err();
     assert_eq!(missing.message, "missing value: answer the prompt, or pass --gateways");
     assert!(!dir.path().join("1").exists());
-    let wrong = asked(&given, "bank=10.0.9.1\nshop\nalice\n").unwrap_err();
+    let wrong = run_init(&given, "bank=10.0.9.1\nshop\nalice\n").unwrap_err();
     assert!(wrong.message.contains("expected IP:PORT"), "{}", wrong.message);
     assert!(!dir.path().join("1").exists());
 
-    let said = asked(&given, "bank=10.0.9.1:7490\nshop, till\nalice\n").unwrap();
+    let output = run_init(&given, "bank=10.0.9.1:7490\nshop, till\nalice\n").unwrap();
     for part in ["--site 2 --like", "till.gateway.payswitch", "bank.channel.payswitch"] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(output.contains(part), "{part}: {output}");
     }
-    asked(&[&second, "--site", "2", "--like", &first], "").unwrap();
-    let none = asked(&[&path("3"), "--site", "3", "--like", &first], "").unwrap_err();
+    run_init(&[&second, "--site", "2", "--like", &first], "").unwrap();
+    let none = run_init(&[&path("3"), "--site", "3", "--like", &first], "").unwrap_err();
     assert!(none.message.contains("the id of one of the 2 [[sites]]"), "{}", none.message);
 
     let read =
@@ -81,7 +81,7 @@ impl Root {
 
     fn init(&self, line: &str, typed: &str) -> Result<String, String> {
         let line = line.replace('@', self.0.path().to_str().unwrap());
-        asked(&Vec::from_iter(line.split_whitespace()), typed).map_err(|failure| failure.message)
+        run_init(&Vec::from_iter(line.split_whitespace()), typed).map_err(|failure| failure.message)
     }
 
     fn first(&self, more: &str, typed: &str) -> Result<String, String> {
@@ -104,8 +104,8 @@ impl Root {
 
     /// Derives a site from site 1. Returns whether it may create a log.
     fn is_permitted(&self, site: u16, dir: &str) -> bool {
-        let said = self.init(&format!("@/{dir} --site {site} --like @/1 --force"), "").unwrap();
-        assert_eq!(said.contains("was set up before"), self.permit(dir).is_none(), "{said}");
+        let output = self.init(&format!("@/{dir} --site {site} --like @/1 --force"), "").unwrap();
+        assert_eq!(output.contains("was set up before"), self.permit(dir).is_none(), "{output}");
         self.permit(dir).is_some()
     }
 }
@@ -119,13 +119,13 @@ fn providers_get_channels_routes_and_templates_whose_placeholders_check_lists() 
     let config = Config::parse(&path, &root.read("1/site.toml")).unwrap();
     let route = |method: &str| {
         let route = config.routes.iter().find(|route| route.methods == [method]).unwrap();
-        let name = |number: &u16| config.channels[usize::from(*number) - 1].name.clone();
+        let name = |id: &u16| config.channels[usize::from(*id) - 1].name.clone();
         Vec::from_iter(route.channels.iter().map(name)).join(" ")
     };
     assert_eq!(route("MICROPAY"), "wechatpay-code unionpay-code http-charge");
     assert_eq!(route("QR_CODE"), "wechatpay-order alipay-order unionpay-order http-order");
     assert_eq!(route("CARD"), "iso8583-purchase http-charge");
-    assert_eq!(config.channels[2].notices, "https://pay.example/notice/alipay-order");
+    assert_eq!(config.channels[2].callback_url, "https://pay.example/notice/alipay-order");
     assert!(config.default_route.is_empty() && config.http.unwrap().listen.ip().is_loopback());
 
     let listed = crate::cli::check::check(&mut Vec::new(), &path).unwrap_err().message;
@@ -191,8 +191,8 @@ fn hosts_that_tolerate_no_failure_by_mistake_get_a_warning() {
     let cases = [("a", None), ("a,b,c", None), ("a,b", Some("either")), ("a,b,a", Some("a twice"))];
     for (hosts, warning) in cases {
         let line = format!("@/1 --site 1 --data-dir @/data --hosts {hosts} {}", Root::NATIVE);
-        let said = Root::new().init(&line, "al\n").unwrap();
-        assert_eq!(said.contains(warning.unwrap_or("warning")), warning.is_some(), "{said}");
+        let output = Root::new().init(&line, "al\n").unwrap();
+        assert_eq!(output.contains(warning.unwrap_or("warning")), warning.is_some(), "{output}");
     }
 }
 
@@ -227,17 +227,17 @@ fn like_copies_the_credentials_that_are_in_use_and_checks_the_result() {
     root.first("--provider http:charge", "al\n").unwrap();
     root.edit("1/site.toml", "FILL_IN", "127.0.0.1");
     root.edit("1/channels/http.toml", "FILL_IN", "shop");
-    let said = root.init("@/2 --site 2 --like @/1", "").unwrap();
+    let output = root.init("@/2 --site 2 --like @/1", "").unwrap();
     assert!(
-        said.contains("service.token was not copied") && said.contains("check` fails"),
-        "{said}"
+        output.contains("service.token was not copied") && output.contains("check` fails"),
+        "{output}"
     );
 
     for name in ["1/channels/service.token", "1/channels/unused.token", "outside.token"] {
         crate::secret::replace(&root.path(name), b"0123456789abcdef", true).unwrap();
     }
-    let said = root.init("@/2 --site 2 --like @/1 --force", "").unwrap();
-    assert!(said.contains("are valid") && !said.contains("warning"), "{said}");
+    let output = root.init("@/2 --site 2 --like @/1 --force", "").unwrap();
+    assert!(output.contains("are valid") && !output.contains("warning"), "{output}");
     assert_ne!(root.read("1/certs/http.key"), root.read("2/certs/http.key"));
     for name in ["certs/ca.key", "http.token", "merchants.toml", "channels/unused.token"] {
         assert!(
@@ -247,10 +247,10 @@ fn like_copies_the_credentials_that_are_in_use_and_checks_the_result() {
     }
 
     root.edit("1/channels/http.toml", "service.token", "../../outside.token");
-    let said = root.init("@/far/3 --site 3 --like @/1", "").unwrap();
+    let output = root.init("@/far/3 --site 3 --like @/1", "").unwrap();
     assert!(
-        said.contains("copy it yourself") && !root.path("far/outside.token").exists(),
-        "{said}"
+        output.contains("copy it yourself") && !root.path("far/outside.token").exists(),
+        "{output}"
     );
 }
 

@@ -13,32 +13,32 @@ use crate::cli::{Exit, Failure};
 use crate::replica::{Base, Members};
 
 /// The checkpoints that a start would begin from.
-pub(super) struct Start {
+pub(super) struct StartCheck {
     shards: BTreeMap<u16, Shard>,
     /// The checkpoints at load time, to detect whether a running site has written others since.
     listed: Vec<(u16, u64)>,
     /// The number of intact checkpoints.
-    pub(super) sound: u64,
+    pub(super) intact: u64,
     /// One error message for each of the other checkpoints.
-    pub(super) unsound: Vec<String>,
+    pub(super) damaged: Vec<String>,
 }
 
 struct Shard {
     /// The base of the shard's newest intact checkpoint. Its index is 0 if there is none.
     base: Base,
-    /// The last block found.
-    seen: Option<u64>,
+    /// The index of the last block that was read.
+    last_index: Option<u64>,
     /// Whether the log's block at the base has the checkpoint's term and chain value.
-    meets: bool,
+    matches_base: bool,
     /// Whether the block after the base continues the checkpoint's term and hash chain.
-    follows: bool,
+    follows_base: bool,
     /// The index after which the log begins, if that leaves a gap after the base.
-    late: Option<u64>,
+    gap_end: Option<u64>,
 }
 
 impl Shard {
     fn new(base: Base) -> Self {
-        Self { base, seen: None, meets: true, follows: true, late: None }
+        Self { base, last_index: None, matches_base: true, follows_base: true, gap_end: None }
     }
 
     fn none() -> Self {
@@ -46,79 +46,78 @@ impl Shard {
         Self::new(Base { index: 0, term: 0, chain, members: Members::new(&[]), received: false })
     }
 
-    fn found(&mut self, frame: &Frame<'_>) {
+    fn observe(&mut self, frame: &Frame<'_>) {
         let (base, index) = (self.base.index, frame.index);
-        let begins = self.seen.is_none() || frame.kind == FrameKind::Base;
-        let behind = if frame.kind == FrameKind::Base { index } else { index.saturating_sub(1) };
-        if begins && behind > base {
-            self.late.get_or_insert(behind);
+        let begins = self.last_index.is_none() || frame.kind == FrameKind::Base;
+        let previous = if frame.kind == FrameKind::Base { index } else { index.saturating_sub(1) };
+        if begins && previous > base {
+            self.gap_end.get_or_insert(previous);
         }
-        self.seen = Some(index);
+        self.last_index = Some(index);
         if index <= base {
-            let is_it = (frame.term, frame.chain) == (self.base.term, self.base.chain);
-            self.meets = index < base || is_it;
-            self.follows = true;
+            let is_base = (frame.term, frame.chain) == (self.base.term, self.base.chain);
+            self.matches_base = index < base || is_base;
+            self.follows_base = true;
         } else if index == base + 1 && frame.kind == FrameKind::Block {
             let chain = chain_next(&self.base.chain, frame.payload);
-            self.follows = frame.term >= self.base.term && chain == frame.chain;
+            self.follows_base = frame.term >= self.base.term && chain == frame.chain;
         }
     }
 
-    /// The reason why a start would refuse this shard, if any.
-    fn refused(&self, number: u16, end: Option<u64>) -> Option<String> {
+    /// The reason why a start would reject this shard, if any.
+    fn start_error(&self, id: u16, end: Option<u64>) -> Option<String> {
         let base = self.base.index;
-        let last = self.seen.or(end).unwrap_or(0);
-        let late = self.late.or(end.filter(|end| self.seen.is_none() && *end > base));
-        if let Some(behind) = late {
-            let first = behind + 1;
+        let last = self.last_index.or(end).unwrap_or(0);
+        let late = self.gap_end.or(end.filter(|end| self.last_index.is_none() && *end > base));
+        if let Some(previous) = late {
+            let first = previous + 1;
             return Some(format!(
-                "the log of shard {number} begins with block {first}, but its newest intact \
+                "the log of shard {id} begins with block {first}, but its newest intact \
                  checkpoint is of block {base}"
             ));
         }
-        let leads_there = last >= base && self.meets;
-        if self.base.received && !leads_there {
+        let reaches_base = last >= base && self.matches_base;
+        if self.base.received && !reaches_base {
             // The log restarts after a checkpoint that was received from another site.
             return None;
         }
         if last < base {
             return Some(format!(
-                "the log of shard {number} ends with block {last}, before its checkpoint of \
+                "the log of shard {id} ends with block {last}, before its checkpoint of \
                  block {base}"
             ));
         }
-        (!(self.meets && self.follows)).then(|| {
-            format!("the log of shard {number} does not match its checkpoint of block {base}")
-        })
+        (!(self.matches_base && self.follows_base))
+            .then(|| format!("the log of shard {id} does not match its checkpoint of block {base}"))
     }
 }
 
-impl Start {
+impl StartCheck {
     /// Reads the checkpoints of the log in `dir`.
     pub(super) fn load(dir: &Path) -> Result<Self, Failure> {
         let unreadable = |error| Failure::new(Exit::Environment, error);
         let mut checkpoints = storage::checkpoints(dir)?;
         let listed = checkpoints.list_all().map_err(unreadable)?;
-        let (mut shards, mut sound, mut unsound) = (BTreeMap::new(), 0, Vec::new());
+        let (mut shards, mut intact, mut damaged) = (BTreeMap::new(), 0, Vec::new());
         for &(shard, index) in &listed {
             match checkpoints.read(shard, index, &mut |_| {}) {
                 Ok((of, note)) => match Base::of(of, note, &[]) {
                     Some(base) => {
-                        sound += 1;
+                        intact += 1;
                         // The newest of each shard comes first.
                         shards.entry(shard).or_insert_with(|| Shard::new(base));
                     }
-                    None => unsound.push(format!(
+                    None => damaged.push(format!(
                         "checkpoint of shard {shard} at block {index}: its metadata cannot be read"
                     )),
                 },
-                // An older one, removed by the running site.
+                // The running site has removed this older checkpoint.
                 Err(CheckpointError::Missing { .. }) => {}
                 Err(CheckpointError::Disk(error)) => return Err(unreadable(error)),
-                Err(error) => unsound.push(error.to_string()),
+                Err(error) => damaged.push(error.to_string()),
             }
         }
-        Ok(Self { shards, listed, sound, unsound })
+        Ok(Self { shards, listed, intact, damaged })
     }
 
     /// Whether the checkpoints are still the same.
@@ -128,21 +127,21 @@ impl Start {
         Ok(listed == self.listed)
     }
 
-    /// Takes the log's frames, in order.
+    /// Processes the log's next frame.
     pub(super) fn frame(&mut self, frame: &Frame<'_>) {
         if matches!(frame.kind, FrameKind::Block | FrameKind::Base) {
-            self.shards.entry(frame.shard).or_insert_with(Shard::none).found(frame);
+            self.shards.entry(frame.shard).or_insert_with(Shard::none).observe(frame);
         }
     }
 
-    /// The reason why a start would be refused, if any. Call it after the last frame.
-    pub(super) fn refused(&mut self, ends: &[ShardEnd]) -> Option<String> {
+    /// The reason why a start would fail, if any. Call it after the last frame.
+    pub(super) fn start_error(&mut self, ends: &[ShardEnd]) -> Option<String> {
         for end in ends {
             self.shards.entry(end.shard).or_insert_with(Shard::none);
         }
-        self.shards.iter().find_map(|(number, shard)| {
-            let end = ends.iter().find(|end| end.shard == *number);
-            shard.refused(*number, end.map(|end| end.index))
+        self.shards.iter().find_map(|(id, shard)| {
+            let end = ends.iter().find(|end| end.shard == *id);
+            shard.start_error(*id, end.map(|end| end.index))
         })
     }
 }

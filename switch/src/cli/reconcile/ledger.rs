@@ -1,4 +1,4 @@
-//! Where a comparison gets the books' lines: from a site, or from a copy of its directory.
+//! Where a comparison gets the books' records: from a site, or from a copy of its directory.
 
 use crate::admin::api::{AcceptedDay, BooksStart, Explain, Status, percent_encode};
 use crate::admin::client::{Client, ClientError};
@@ -36,26 +36,27 @@ impl Ledger for Directory {
         Ok(Some(accounts).filter(|it| !it.is_empty()))
     }
 
-    /// Files do not say how far they reach.
+    /// Returns the current time, because the files do not say up to when they are complete.
     fn as_of(&mut self) -> Result<u64, String> {
         Ok(self.now_ms)
     }
 
     fn namespace(&mut self) -> Result<Namespace, String> {
-        for lines in self.view.scan(&Filter::default()) {
-            if let Some(found) = lines.map_err(|it| it.to_string())?.iter().find_map(namespace_of) {
+        for records in self.view.scan(&Filter::default()) {
+            if let Some(found) = records.map_err(|it| it.to_string())?.iter().find_map(namespace_of)
+            {
                 return Ok(found);
             }
         }
         Ok(Namespace::NONE)
     }
 
-    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
         if filter.wants_open() {
             return Ok(());
         }
-        for lines in self.view.scan(filter) {
-            lines.map_err(|error| error.to_string())?.iter().for_each(&mut *each);
+        for records in self.view.scan(filter) {
+            records.map_err(|error| error.to_string())?.iter().for_each(&mut *each);
         }
         Ok(())
     }
@@ -68,10 +69,10 @@ impl Site {
         Client::new(config).map(Self).map_err(|error| Failure::new(Exit::Usage, error))
     }
 
-    /// `None`: the site still runs an earlier version.
+    /// Returns `None` if the site runs an earlier version that lacks the path.
     fn get_if_supported<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
         match self.0.get(path) {
-            Err(ClientError::Refused { code, .. }) if code == "no_such_path" => Ok(None),
+            Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => Ok(None),
             response => response.map(Some).map_err(|error| error.to_string()),
         }
     }
@@ -95,16 +96,16 @@ impl Ledger for Site {
         Ok(status.shards.iter().map(|it| it.level).max())
     }
 
-    fn sent_rrn(&mut self, line: &Line) -> Result<Option<String>, String> {
-        let (mch, order) = (line.mch_id, percent_encode(line.out_trade_no.as_str()));
+    fn sent_rrn(&mut self, record: &Line) -> Result<Option<String>, String> {
+        let (mch, order) = (record.mch_id, percent_encode(record.out_trade_no.as_str()));
         let story =
             match self.0.get::<Explain>(&format!("/v1/story?mch={mch}&out_trade_no={order}")) {
-                Err(ClientError::Refused { code, .. }) if code == "not_found" => return Ok(None),
+                Err(ClientError::Rejected { code, .. }) if code == "not_found" => return Ok(None),
                 response => response.map_err(|error| error.to_string())?.story,
             };
         let charges = story.attempts.into_iter().map(|it| (it.charge_no, it.card));
         let mut all = charges.chain(story.refunds.into_iter().map(|it| (it.refund_no, it.card)));
-        let own = line.refund_no.or(line.charge_no);
+        let own = record.refund_no.or(record.charge_no);
         let found = all.find(|(id, _)| own.is_some_and(|own| own.as_str() == id));
         Ok(found.and_then(|(_, card)| Some(card?.rrn)))
     }
@@ -124,13 +125,13 @@ impl Ledger for Site {
         hex.parse().map_err(|error| format!("the site reported an invalid namespace: {error}"))
     }
 
-    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
         let query = query(filter);
         if !filter.wants_open() && !filter.has_number() {
-            let mut lines = JsonLines { rest: Vec::new(), each };
+            let mut records = JsonLines { rest: Vec::new(), each };
             let path = format!("/v1/books/export?format=jsonl{query}");
-            self.0.download(&path, &mut lines).map_err(|error| error.to_string())?;
-            return if lines.rest.is_empty() {
+            self.0.download(&path, &mut records).map_err(|error| error.to_string())?;
+            return if records.rest.is_empty() {
                 Ok(())
             } else {
                 Err("the site sent a truncated export of the books".into())
@@ -146,7 +147,7 @@ impl Ledger for Site {
     }
 }
 
-/// The parameters that a comparison uses, each behind `&`.
+/// The parameters that a comparison uses, each preceded by `&`.
 fn query(filter: &Filter) -> String {
     let parameters = [
         ("state", filter.wants_open().then(|| "open".to_owned())),
@@ -165,9 +166,9 @@ fn query(filter: &Filter) -> String {
     given.collect()
 }
 
-/// Takes an export in pieces of any size, and hands out its lines.
+/// Receives an export in pieces of any size, and calls `each` for every record.
 struct JsonLines<'a> {
-    /// The beginning of a line whose end has not come.
+    /// The start of an incomplete line.
     rest: Vec<u8>,
     each: &'a mut dyn FnMut(&Line),
 }
@@ -176,8 +177,8 @@ impl Write for JsonLines<'_> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
         self.rest.extend_from_slice(piece);
         let whole = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-        for line in serde_json::Deserializer::from_slice(&self.rest[..whole]).into_iter() {
-            (self.each)(&line?);
+        for record in serde_json::Deserializer::from_slice(&self.rest[..whole]).into_iter() {
+            (self.each)(&record?);
         }
         self.rest.drain(..whole);
         Ok(piece.len())

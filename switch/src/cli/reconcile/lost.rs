@@ -1,10 +1,10 @@
 //! `reconcile --lost`: lists what a restore has lost, from one bill or from all that it needs.
 
-use super::{Job, most_urgent, now_ms, told_about};
+use super::{Job, most_urgent, now_ms, report_day_error};
 use crate::admin::api::RestorePlan;
 use crate::admin::client::Client;
 use crate::bills::compare::{Ledger, LostFile, Scope};
-use crate::bills::{Account, Desk, Report, Trouble};
+use crate::bills::{Account, ReconcileError, Reconciler, Report};
 use crate::cli::{Exit, Failure};
 use books::Day;
 use std::io;
@@ -25,16 +25,16 @@ impl<'a> List<'a> {
         if lacks_bill && report.comparison.differences() > 0 {
             let why = "the provider has no bill, but the books have records: pass its file with \
                        --bill, or import a list from the portal";
-            return Err(Trouble::NotReady(why.to_owned()).into());
+            return Err(ReconcileError::NotReady(why.to_owned()).into());
         }
         report.comparison.append_lost(scope, &mut self.file).map_err(unwritable(self.path))?;
-        // Last, so that an interrupted run covers nothing.
+        // The period is written last, so that an interrupted run covers nothing.
         let remark = if lacks_bill { "no bill" } else { "" };
         self.file.add_period(scope, &report.period, remark).map_err(unwritable(self.path))
     }
 
     /// A service provider moves money only at its sellers, which need their own periods.
-    pub(super) fn add_provider(&mut self, scope: &Scope, day: Day) -> Result<(), Failure> {
+    pub(super) fn add_partner(&mut self, scope: &Scope, day: Day) -> Result<(), Failure> {
         let period = scope.layout.start_ms(day)..scope.layout.end_ms(day);
         self.file.add_period(scope, &period, "").map_err(unwritable(self.path))
     }
@@ -47,8 +47,8 @@ fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> Failure {
 }
 
 impl Job<'_> {
-    /// Reads the bills that a wallet's open windows lack, up to the expiry of the lost offers. The
-    /// books cannot tell whose bills these are, because they lack the lost records.
+    /// Reads the bills that a wallet's open restore windows lack, up to the expiry of the lost
+    /// offers. The books cannot tell whose bills these are, because they lack the lost records.
     pub(super) fn all_lost(&self, named: Option<Account>) -> Result<(), Failure> {
         let (Some(layout), Some(path), Some(config), None) =
             (self.args.service, &self.args.lost, self.config, named)
@@ -57,7 +57,7 @@ impl Job<'_> {
             return Err(Failure::new(Exit::Usage, why));
         };
         let plan: RestorePlan = Client::new(config)?.get("/v1/restore/plan")?;
-        let windows = || plan.channels.iter().filter(|it| it.service == layout.kind);
+        let windows = || plan.channels.iter().filter(|it| it.provider == layout.kind);
         let from_ms = windows().map(|it| it.covered_ms).min().ok_or_else(|| {
             Failure::new(Exit::Usage, format!("{} has no open restore window", layout.title))
         })?;
@@ -69,7 +69,7 @@ impl Job<'_> {
             // After a gap, later bills cover nothing.
             exits.extend((first.0..=last.0).map(Day).find_map(|day| {
                 let failure = self.add_day(&mut list, &account, day, &mut *ledger).err()?;
-                Some(told_about(&account.scope, day, failure))
+                Some(report_day_error(&account.scope, day, failure))
             }));
         }
         most_urgent(exits)
@@ -82,15 +82,17 @@ impl Job<'_> {
         day: Day,
         ledger: &mut dyn Ledger,
     ) -> Result<(), Failure> {
-        if account.is_provider() {
-            return list.add_provider(&account.scope, day);
+        if account.is_partner() {
+            return list.add_partner(&account.scope, day);
         }
-        let report = Desk::open(self.folder, account.clone(), now_ms())?.resume(day, ledger)?;
+        let report =
+            Reconciler::open(self.folder, account.clone(), now_ms())?.resume(day, ledger)?;
         if report.period.is_empty() {
             let why = format!("there is no bill, but it may still come before {}", day.plus(2));
-            return Err(Trouble::NotReady(why).into());
+            return Err(ReconcileError::NotReady(why).into());
         }
-        // Unlike the desk's scope, this has no remembered channels, so it covers the whole wallet.
+        // Unlike the reconciler's scope, this has no remembered channels, so it spans the whole
+        // wallet.
         list.add(&account.scope, &report)
     }
 }

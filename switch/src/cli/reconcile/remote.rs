@@ -7,7 +7,7 @@ use crate::admin::api::{
 };
 use crate::admin::client::{Client, ClientError};
 use crate::bills::Accounts;
-use crate::cli::{Exit, Failure, print, tell, written};
+use crate::cli::{Exit, Failure, check_write, print, print_err};
 use crate::config::{AdminView, Config};
 use std::io::Write;
 use std::path::Path;
@@ -28,8 +28,8 @@ pub(super) fn run(
         (view.admin.admin_cert, view.admin.admin_key) = (args.cert.clone(), args.key.clone());
     }
     let is_at_site = args.site.is_none() && view.this_site.is_some();
-    let client = match Client::of_view(&view) {
-        Err(error) if is_at_site => return accept_here(out, config, args, &error),
+    let client = match Client::from_view(&view) {
+        Err(error) if is_at_site => return accept_locally(out, config, args, &error),
         client => client?,
     };
     // Only a site's host has the keys files, which map an app_id to its seller.
@@ -39,7 +39,7 @@ pub(super) fn run(
         Failure::new(Exit::Usage, "with a profile, --site must name the site that reconciles")
     })?;
     let account = scope.name.clone();
-    let id = BillId { site, service: layout.kind.to_owned(), account, day: day.to_string() };
+    let id = BillId { site, provider: layout.kind.to_owned(), account, day: day.to_string() };
     let Some(note) = args.note.clone() else {
         reconcile(&client, &id)?;
         return report(out, &client, &id, args.json);
@@ -47,7 +47,7 @@ pub(super) fn run(
     match accept(&client, id, note) {
         Ok(differences) => show::acceptance(out, &scope, day, differences, args.json),
         Err(error) if is_at_site && allows_local(&client, &error) => {
-            accept_here(out, config, args, &error)
+            accept_locally(out, config, args, &error)
         }
         Err(error) => Err(failure(error)),
     }
@@ -63,21 +63,21 @@ fn accept(client: &Client, id: BillId, note: String) -> Result<u64, ClientError>
 /// Scripts for 0.3.0 accept without a person's certificate, or while the site is down.
 fn allows_local(client: &Client, error: &ClientError) -> bool {
     match error {
-        ClientError::Refused { code, .. } if code == "wrong_role" => {
+        ClientError::Rejected { code, .. } if code == "wrong_role" => {
             client.get::<StaffList>("/v1/staff").is_ok_and(|list| !list.enforced)
         }
         error => matches!(error, ClientError::Unreachable { .. }),
     }
 }
 
-fn accept_here(
+fn accept_locally(
     out: &mut impl Write,
     config: &Path,
     args: &ReconcileArgs,
     cause: &ClientError,
 ) -> Result<(), Failure> {
-    super::run_here(out, Ok(config.to_owned()), args)?;
-    tell(format_args!(
+    super::run_local(out, Ok(config.to_owned()), args)?;
+    print_err(format_args!(
         "payswitch: accepted at this site only: {cause}. To replicate it, repeat the command with \
          the role finance or operator."
     ));
@@ -87,7 +87,7 @@ fn accept_here(
 /// Exit code 1 is reserved for differences.
 fn failure(error: ClientError) -> Failure {
     let exit = match &error {
-        ClientError::Refused { status: ..500, code, .. } if code != "reconciling" => Exit::Usage,
+        ClientError::Rejected { status: ..500, code, .. } if code != "reconciling" => Exit::Usage,
         _ => Exit::Environment,
     };
     Failure::new(exit, error)
@@ -115,27 +115,27 @@ fn report(
     is_json: bool,
 ) -> Result<(), Failure> {
     let details: BillDetails = client.get(&id.report_path()).map_err(|error| match error {
-        ClientError::Refused { status: 404, .. } => {
+        ClientError::Rejected { status: 404, .. } => {
             let why = "the run saved no result for this account: at Alipay, specify the seller ID";
             Failure::new(Exit::Usage, why)
         }
         error => failure(error),
     })?;
     let (verdict, exit) = match details.result.state {
-        BillState::Differs => ("Not accepted.", Some(Exit::Missed)),
+        BillState::Differs => ("Not accepted.", Some(Exit::Failed)),
         BillState::Overdue => ("A required bill is overdue.", Some(Exit::Environment)),
         BillState::Accepted => ("Accepted.", None),
         BillState::Unfinished => ("Reconcile this day again later.", None),
         BillState::Matched => ("The bill matches the books.", None),
     };
     if is_json {
-        written(serde_json::to_writer(&mut *out, &details).map_err(Into::into))?;
+        check_write(serde_json::to_writer(&mut *out, &details).map_err(Into::into))?;
     } else {
-        for BillFinding { finding, number, mch, text, .. } in
+        for BillFinding { finding, number: row_id, mch, text, .. } in
             details.report.iter().flat_map(|it| &it.findings)
         {
             let mch = show::merchant(mch.as_deref());
-            print(out, format_args!("{finding:<10}  {number}{mch}\n{:12}{text}\n\n", ""))?;
+            print(out, format_args!("{finding:<10}  {row_id}{mch}\n{:12}{text}\n\n", ""))?;
         }
         let differences = show::counted(details.result.differences, "difference");
         print(out, format_args!("{differences}. {verdict}"))?;

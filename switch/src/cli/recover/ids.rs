@@ -1,6 +1,6 @@
-//! Moves the ids of later payments and events past those that a lost part of the log has issued,
-//! and holds the channels that cannot recognise what it has sent (docs/internals/state-machine.md,
-//! C18). Tested in `tests/it/restore.rs` and `tests/it/unionpay.rs`.
+//! Advances new payment and event IDs past those that a lost part of the log has issued. Also
+//! *holds* (pauses) the channels that cannot recognise a retry of a lost request
+//! (docs/internals/state-machine.md, C18).
 
 use bytes::Bytes;
 use protocol::id::ShortText;
@@ -12,20 +12,20 @@ use crate::engine::record::{ChannelDrain, Record, SITES_END, SiteDrain};
 use crate::engine::{Engine, Level, Namespace, RECOVERY, RestoreRecord, RestoreStep, first_id};
 use crate::replica::{self, Append};
 
-/// The blocks that move the ids.
+/// Builds the log blocks that advance the IDs and hold the channels.
 pub(crate) struct NewIds {
     at_us: u64,
     /// The start of the lost period, Unix milliseconds.
     lost_from_ms: u64,
     first: u64,
-    /// The shards' levels.
+    /// Each shard's format level.
     levels: Vec<Level>,
     held: Vec<ChannelConfig>,
-    /// With a hold: the number of channels, each of which gets a window.
+    /// With a hold: the number of channels, each of which gets a restore window.
     windows: Option<u16>,
     /// The channels whose window is finished as it opens.
     simulated: Vec<u16>,
-    /// Shard 0's, which a shard may not have copied yet.
+    /// Shard 0's namespace, which another shard may not have copied yet.
     namespace: Namespace,
     new_cluster: Option<NewCluster>,
     removes_sites: bool,
@@ -35,7 +35,7 @@ pub(crate) struct NewIds {
 struct NewCluster {
     /// The channels that are not held. They are drained until the release.
     channels: Vec<u16>,
-    /// Held channels whose drain by an operator the hold replaces, below level 11.
+    /// Below level 11: the channels whose hold replaces an operator's drain.
     replaced_drains: Vec<u16>,
     /// The old cluster's drained sites, a bit each. Their IDs now name other sites.
     drained_sites: u64,
@@ -52,9 +52,9 @@ impl NewCluster {
 }
 
 impl NewIds {
-    /// Fails if the clock, which the ids follow, is behind the log, or if an account set could not
-    /// be searched.
-    pub(super) fn at<'e>(
+    /// Fails if the clock, from which IDs are derived, is behind the log, or if an account set
+    /// could not be searched.
+    pub(super) fn new<'e>(
         at_us: u64,
         lost_from_ms: u64,
         config: &Config,
@@ -87,7 +87,7 @@ impl NewIds {
             lost_from_ms,
             first,
             windows: hold.then_some(config.channels.len() as u16),
-            simulated: simulated.map(|channel| channel.number).collect(),
+            simulated: simulated.map(|channel| channel.id).collect(),
             namespace: engines.clone().next().map_or(Namespace::NONE, Engine::namespace),
             levels: engines.map(|engine| engine.level()).collect(),
             held,
@@ -102,21 +102,21 @@ impl NewIds {
         Self { removes_sites, ..self }
     }
 
-    /// As [`Self::at`], for `payswitch restore`.
+    /// As [`Self::new`], for `payswitch restore`.
     pub(crate) fn for_new_cluster<'e>(
         at_us: u64,
         lost_from_ms: u64,
         config: &Config,
         mut engines: impl Iterator<Item = &'e Engine> + Clone,
     ) -> Result<Self, Failure> {
-        let ids = Self::at(at_us, lost_from_ms, config, engines.clone(), true)?;
+        let ids = Self::new(at_us, lost_from_ms, config, engines.clone(), true)?;
         let first = engines.next();
-        let numbers = config.channels.iter().map(|channel| channel.number);
+        let channel_ids = config.channels.iter().map(|channel| channel.id);
         let (mut replaced_drains, channels): (Vec<u16>, _) =
-            numbers.partition(|number| ids.held.iter().any(|held| held.id == *number));
-        replaced_drains.retain(|number| {
+            channel_ids.partition(|id| ids.held.iter().any(|held| held.id == *id));
+        replaced_drains.retain(|id| {
             let older = first.filter(|engine| !engine.level().separates_drains());
-            let drain = older.and_then(|engine| engine.drains().of(*number));
+            let drain = older.and_then(|engine| engine.drains().of(*id));
             drain.is_some_and(|drain| drain.operator.as_str() != RECOVERY)
         });
         let drained_sites = first.map_or(0, Engine::drained);
@@ -162,17 +162,17 @@ impl NewIds {
                 again.\nRepeat those changes: `payswitch admin merchant token revoke`, \
                 `payswitch admin staff disable`.\n";
         }
-        for ChannelConfig { id: number, name, .. } in &self.held {
+        for ChannelConfig { id, name, .. } in &self.held {
             text += &format!(
-                "channel {number} ({name}) is held: retries of lost payments and refunds would \
+                "channel {id} ({name}) is held: retries of lost payments and refunds would \
                  move money twice.\n"
             );
             match &self.new_cluster {
                 None if self.windows.is_none() => {
-                    let command = format!("payswitch admin channel undrain {number}");
+                    let command = format!("payswitch admin channel undrain {id}");
                     text += &format!("  Reconcile, then release it: {command}\n");
                 }
-                Some(new) if new.replaced_drains.contains(number) => {
+                Some(new) if new.replaced_drains.contains(id) => {
                     text += "  It was drained before. Drain it again after `restore finish`.\n";
                 }
                 _ => {}
@@ -192,8 +192,7 @@ impl NewIds {
         &self,
         shards: Vec<replica::Recovering>,
     ) -> Result<Vec<Vec<Append>>, Failure> {
-        let frames =
-            (0..).zip(shards).map(|(number, shard)| shard.commit_alone(self.blocks(number)));
+        let frames = (0..).zip(shards).map(|(id, shard)| shard.commit_alone(self.blocks(id)));
         frames.collect::<Option<_>>().ok_or_else(|| {
             let text = "the cluster has other sites, so this copy must not run: replace \
                         the site, or force a quorum if most sites are lost \
@@ -202,12 +201,12 @@ impl NewIds {
         })
     }
 
-    /// A shard's blocks. A level is alone in its block.
+    /// Returns a shard's blocks. A format level record must be alone in its block.
     pub(crate) fn blocks(&self, shard: u16) -> impl Iterator<Item = Bytes> {
         let rises = self.levels[usize::from(shard)] < self.level();
         let namespace = if self.level().has_namespace() { self.namespace } else { Namespace::NONE };
         let level = rises.then_some(Record::Level(self.level().number(), namespace));
-        // They come before the ids, by which other shards see that shard 0 has them.
+        // The holds precede the new IDs, which show other shards that shard 0 has the holds.
         let held = self.held.iter().filter(move |_| shard == 0);
         let holds = held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain);
         let new_cluster = self.new_cluster.iter().filter(move |_| shard == 0);
@@ -248,7 +247,7 @@ pub(super) fn is_of_recovery(record: &Record<'_>) -> bool {
     match record {
         Record::ChannelDrain(drain) => drain.operator.as_str() == RECOVERY,
         Record::Restore(it) => it.operator.as_str() == RECOVERY,
-        // One without changes ends a joint configuration, and has no time.
+        // A record without changes ends a joint configuration, and has no time.
         Record::Members(it) => it.forced || it.changes.is_empty(),
         _ => matches!(record, Record::Level(..) | Record::FirstId(_)),
     }

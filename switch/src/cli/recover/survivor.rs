@@ -12,11 +12,10 @@ use crate::config::{Config, HISTORY};
 use crate::engine::digest_of;
 use crate::worker::Recovering;
 
-/// Rows that are written at once.
-const ROWS: usize = 200_000;
+const BATCH_ROWS: usize = 200_000;
 
 /// Opens the history. Fails on a gap: no other site could fill it, so this one would never lead.
-pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHistory, Failure> {
+pub(super) fn open_history(config: &Config, log: &Recovering) -> Result<DiskHistory, Failure> {
     let opening =
         Opening::start(&config.data_dir.join(HISTORY)).with_filter_mib(config.history.filter_mib);
     let opened = opening.finish(config.cluster, config.history.generation_keys);
@@ -30,20 +29,20 @@ pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHis
     Err(Failure::new(Exit::Usage, format_args!("this site cannot continue alone: {why}. {next}")))
 }
 
-/// Takes the payments that the log does not know out of the history.
-pub(super) fn fit_history(
+/// Removes the payments that the log does not know from the history.
+pub(super) fn trim_history(
     history: DiskHistory,
     config: &Config,
     log: &Recovering,
 ) -> Result<(), Failure> {
     let begun: Vec<u64> = log.engines().map(|engine| engine.stats().orders).collect();
-    let cut = cut(history, &config.data_dir.join(HISTORY), &begun);
+    let cut = truncate(history, &config.data_dir.join(HISTORY), &begun);
     cut.map_err(|error| Failure::new(Exit::Environment, error))
 }
 
 /// Removes rows that a transfer brought beyond the payments that have `begun` in each shard. New
 /// payments reuse those sequences, so a resent payment would be found at the wrong sequence.
-fn cut(old: DiskHistory, dir: &Path, begun: &[u64]) -> Result<(), HistoryError> {
+fn truncate(old: DiskHistory, dir: &Path, begun: &[u64]) -> Result<(), HistoryError> {
     let mut is_ahead = false;
     for (shard, last) in (0..).zip(begun) {
         is_ahead |= !read(&old, shard, last + 1, u64::MAX)?.is_empty();
@@ -51,11 +50,11 @@ fn cut(old: DiskHistory, dir: &Path, begun: &[u64]) -> Result<(), HistoryError> 
     if !is_ahead {
         return Ok(());
     }
-    let beside = dir.with_extension("new");
-    if beside.try_exists()? {
-        fs::remove_dir_all(&beside)?;
+    let new_dir = dir.with_extension("new");
+    if new_dir.try_exists()? {
+        fs::remove_dir_all(&new_dir)?;
     }
-    let new = old.open_alike(&beside)?;
+    let new = old.open_alike(&new_dir)?;
     for (shard, &last) in (0..).zip(begun) {
         let (extent, mut rows) = (old.extent(shard), read(&old, shard, 0, last)?);
         while let Some(next) = rows.last().map(|row| row.sequence + 1) {
@@ -66,12 +65,12 @@ fn cut(old: DiskHistory, dir: &Path, begun: &[u64]) -> Result<(), HistoryError> 
         new.cover(shard, extent.covered)?;
     }
     drop((old, new));
-    renameat_with(CWD, &beside, CWD, dir, RenameFlags::EXCHANGE).map_err(std::io::Error::from)?;
+    renameat_with(CWD, &new_dir, CWD, dir, RenameFlags::EXCHANGE).map_err(std::io::Error::from)?;
     fs::File::open(dir.join(".."))?.sync_all()?;
-    Ok(fs::remove_dir_all(beside)?)
+    Ok(fs::remove_dir_all(new_dir)?)
 }
 
-/// Reads up to `ROWS` rows from sequence `first` to `last`.
+/// Reads up to `BATCH_ROWS` rows from sequence `first` to `last`.
 fn read(
     history: &DiskHistory,
     shard: u16,
@@ -82,7 +81,7 @@ fn read(
     history.rows(shard, 0, first, &mut |sequence, state| {
         let digest = digest_of(state).filter(|_| sequence <= last);
         rows.extend(digest.map(|digest| Row { sequence, digest, state: state.to_vec() }));
-        sequence < last && rows.len() < ROWS
+        sequence < last && rows.len() < BATCH_ROWS
     })?;
     Ok(rows)
 }
@@ -101,7 +100,7 @@ mod tests {
         history.cover(0, 4).unwrap();
         history.allow_generations();
         while history.merge_step().unwrap() {}
-        cut(history, &dir, &[3, 0]).unwrap();
+        truncate(history, &dir, &[3, 0]).unwrap();
         let history = DiskHistory::open(&dir, 7).unwrap();
         assert_eq!(read(&history, 0, 0, u64::MAX).unwrap(), [1, 2, 3].map(row));
         assert_eq!([3, 4].map(|n| history.find(&[n; 16]).unwrap()), [Some((0, 3)), None]);

@@ -54,8 +54,8 @@ fn alert_rules_are_the_table_of_alarms() {
 fn every_label_of_a_sentence_is_filled() {
     for alarm in Alarm::ALL {
         let row = alarm.row();
-        let said = template(row.sentence).replace("{{ $", "").replace(" }}", "");
-        assert!(!said.contains(['{', '}']), "{said}");
+        let text = template(row.sentence).replace("{{ $", "").replace(" }}", "");
+        assert!(!text.contains(['{', '}']), "{text}");
     }
 }
 
@@ -123,11 +123,11 @@ fn every_command_parses_and_searches_for_something_that_exists() {
             }
             ["curl", "-sS", "127.0.0.1:7402/metrics"] => terms.all(|term| metrics.contains(term)),
             ["systemctl", "status", unit] => is_unit(unit),
-            // It prints the alarm, so it would send the reader in a circle.
+            // This command prints the alarm, so it would send the reader in a circle.
             ["payswitch", "admin", "status", ..] => false,
-            // It sees only what is wrong in the files.
+            // This command sees only what is wrong in the files.
             ["payswitch", "check"] => ["ChannelMisfit", "TraceOverlap"].contains(&row.name),
-            words @ ["payswitch", ..] => Cli::try_parse_from(words).is_ok(),
+            args @ ["payswitch", ..] => Cli::try_parse_from(args).is_ok(),
             ["df", "-h"] | ["dmesg", "-T"] | ["vmstat", "1", "5"] | ["timedatectl"] => true,
             _ => false,
         };

@@ -4,7 +4,7 @@ use super::transcript::Transcript;
 use super::{TIMEOUT, Trial, sites, text};
 use crate::admin::api::Status;
 use crate::admin::client::ClientError;
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::config::cards::CardSection;
 use crate::link::iso8583::trial::CardTrial;
 use std::io::ErrorKind;
@@ -49,19 +49,18 @@ fn check_vault(link: &CardTrial, url: &str, transcript: &mut Transcript<'_>) {
     }
 }
 
-/// `false` for a sandbox.
+/// Whether the sites connect to this acquirer's address too, so that it is no sandbox.
 fn is_used_by_sites(trial: &Trial<'_>, link: &CardTrial) -> bool {
     let urls = trial.config.channels.iter().flat_map(|channel| &channel.access);
-    urls.filter_map(|url| Access::parse_stream(url)).any(|it| link.addresses().contains(&it))
+    urls.filter_map(|url| AccessUrl::parse_stream(url)).any(|it| link.addresses().contains(&it))
 }
 
-/// Reports the links of running sites. Returns `false` only if every site is known to have none.
+/// Reports the sites' links to the acquirer. Returns `false` only if none can be connected.
 fn report_sites(trial: &Trial<'_>, transcript: &mut Transcript<'_>) -> bool {
     let mut may_be_connected = false;
-    for (site, status) in sites::ask_all::<Status>(trial.config, "/status") {
+    for (site, status) in sites::query_all::<Status>(trial.config, "/status") {
         let link = match status {
-            Ok(status) => match status.channels.iter().find(|it| it.number == trial.channel.number)
-            {
+            Ok(status) => match status.channels.iter().find(|it| it.number == trial.channel.id) {
                 Some(channel) if channel.up => Ok(()),
                 Some(_) => Err(format!("site {site} is not connected; its log messages say why")),
                 None => Err(format!("site {site} runs without this channel; restart it")),

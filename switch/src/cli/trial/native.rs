@@ -10,7 +10,7 @@ pub(super) fn check(trial: &Trial<'_>, transcript: &mut Transcript<'_>) {
     let load = || {
         let shown = tls::channel_client(&trial.channel).map_err(text)?;
         let cause = shown.certificate.to_string();
-        shown.fit().ok_or(cause)
+        shown.usable().ok_or(cause)
     };
     let certificate = trial.channel.cert.display().to_string();
     if let Some(client) = trial.load_keys(transcript, &certificate, load) {

@@ -1,17 +1,17 @@
 //! `--pay`: pays and refunds one minor unit through the running cluster, so that the payment
 //! survives a crash of this command and appears in the books.
 
-use super::front::{Front, FrontArgs, Resource};
+use super::api_client::{ApiArgs, ApiClient, Resource};
 use super::transcript::Transcript;
 use super::{ORDER_PREFIX, Trial, sites, text, usage};
 use crate::admin::api::{
-    Explain, MerchantInUse, Route, RouteRequest, ServiceAnswer, percent_encode,
+    Explain, MerchantInUse, ProviderResponse, Route, RouteRequest, percent_encode,
 };
 use crate::admin::client::Client;
-use crate::cli::{Failure, tell};
+use crate::cli::{Failure, print_err};
 use crate::engine::config::CardRefunds;
 use crate::link::https::host_time;
-use crate::metrics::service::CALLBACK_REMARK;
+use crate::metrics::provider::CALLBACK_REMARK;
 use clap::Args;
 use protocol::code::Method;
 use protocol::id::{MchId, OutTradeNo};
@@ -48,7 +48,7 @@ pub(super) struct PayArgs {
     #[arg(long, requires = "pay")]
     scene: Option<String>,
     #[command(flatten)]
-    front: FrontArgs,
+    front: ApiArgs,
 }
 
 impl PayArgs {
@@ -61,7 +61,7 @@ pub(super) struct Payment<'a> {
     trial: &'a Trial<'a>,
     args: &'a PayArgs,
     admin: Client,
-    front: Front,
+    api: ApiClient,
     merchant: MchId,
     order_id: OutTradeNo,
 }
@@ -92,7 +92,7 @@ impl<'a> Payment<'a> {
             order_id: order_id
                 .ok_or_else(|| usage("--number: not an order ID that --pay has printed"))?,
             admin: Client::new(trial.config)?,
-            front: Front::new(trial.config, config_path, &args.front)?,
+            api: ApiClient::new(trial.config, config_path, &args.front)?,
         }))
     }
 
@@ -115,12 +115,12 @@ impl<'a> Payment<'a> {
         let (id, path) = (self.order_id, self.path());
         let first = if self.args.resumes() {
             transcript.skip("route", "the payment is resumed");
-            self.front.send("GET", &path, String::new())
+            self.api.send("GET", &path, String::new())
         } else {
             let request =
                 transcript.report("route", self.route(), "routing selects this account")?;
             transcript.line(&format!("Order ID {id}. If interrupted, repeat with --number {id}"));
-            self.front.send("PUT", &path, body(&request))
+            self.api.send("PUT", &path, body(&request))
         };
         let paid = first.and_then(|first| match first.amount {
             1 => self.wait_for("PAID", &path, first),
@@ -132,11 +132,11 @@ impl<'a> Payment<'a> {
     /// Returns a payment that can only go to this channel and account first.
     fn route(&self) -> Result<RouteRequest, String> {
         self.check_merchant()?;
-        let (mut request, number) = (self.request()?, self.trial.channel.number);
+        let (mut request, id) = (self.request()?, self.trial.channel.id);
         let candidate = |request: &RouteRequest| {
             let route: Route = self.admin.post("/v1/route", request).map_err(text)?;
             let (method, scene) = (&request.method, &request.scene);
-            let own = route.channels.into_iter().find(|it| it.number == number);
+            let own = route.channels.into_iter().find(|it| it.number == id);
             own.ok_or_else(|| format!("the route of {method} in scene {scene} lacks this channel"))
         };
         request.wallets = candidate(&request)?.wallet.unwrap_or_default();
@@ -158,15 +158,15 @@ impl<'a> Payment<'a> {
         let entry: MerchantInUse =
             self.admin.get(&format!("/v1/merchant?mch={merchant}")).map_err(text)?;
         let is_assigned =
-            entry.accounts.iter().any(|it| it.service == *kind && it.account == account);
+            entry.accounts.iter().any(|it| it.provider == *kind && it.account == account);
         (is_assigned || account.is_empty()).then_some(()).ok_or_else(|| {
             format!("{merchant} does not use this account; see `payswitch admin account`")
         })
     }
 
     fn request(&self) -> Result<RouteRequest, String> {
-        let is_recurring = self.trial.channel.service() == Some(&crate::channel::alipay::AGREEMENT);
-        let method = self.args.method.as_deref().unwrap_or(match self.trial.channel.service() {
+        let is_recurring = self.trial.channel.product() == Some(&crate::channel::alipay::AGREEMENT);
+        let method = self.args.method.as_deref().unwrap_or(match self.trial.channel.product() {
             _ if is_recurring => "WALLET",
             Some(product) if product.contract.rules.offers => "QR_CODE",
             Some(product) if product.methods == [Method::Micropay] => "MICROPAY",
@@ -192,7 +192,7 @@ impl<'a> Payment<'a> {
     fn refund(&self, paid: &Resource) -> Result<Resource, String> {
         let path = format!("{}/refunds/{}", self.path(), percent_encode(self.order_id.as_str()));
         let body = json!({ "amount": 1, "currency": paid.currency }).to_string();
-        self.wait_for("SUCCESS", &path, self.front.send("PUT", &path, body)?)
+        self.wait_for("SUCCESS", &path, self.api.send("PUT", &path, body)?)
     }
 
     fn wait_for(&self, state: &str, path: &str, mut current: Resource) -> Result<Resource, String> {
@@ -200,11 +200,14 @@ impl<'a> Payment<'a> {
         while !current.is_final && current.state != "MANUAL" && Instant::now() < until {
             if let Some(offer) = current.offer.take().filter(|_| !is_shown) {
                 // Not in the transcript, because anyone who has the offer can pay.
-                tell(format_args!("Pay this offer: {}", offer.data.replace(char::is_control, " ")));
+                print_err(format_args!(
+                    "Pay this offer: {}",
+                    offer.data.replace(char::is_control, " ")
+                ));
                 is_shown = true;
             }
             sleep(POLL);
-            current = self.front.send("GET", path, String::new())?;
+            current = self.api.send("GET", path, String::new())?;
         }
         if current.state == state {
             return Ok(current);
@@ -216,30 +219,29 @@ impl<'a> Payment<'a> {
         ))
     }
 
-    /// The payment may have failed over.
+    /// Checks the channel and account, because the payment may have failed over.
     fn was_charged_here(&self) -> Result<(), String> {
         let explain: Explain = self.admin.get(&self.admin_path("story")).map_err(text)?;
         let last = explain.story.attempts.last().ok_or("the site reports no attempt")?;
-        let is_here =
-            last.channel == self.trial.channel.number && last.account == self.trial.account;
+        let is_here = last.channel == self.trial.channel.id && last.account == self.trial.account;
         is_here.then_some(()).ok_or_else(|| {
             format!("the payment went to channel {} {}", last.channel_name, last.account)
         })
     }
 
     fn check_callback(&self, transcript: &mut Transcript<'_>) {
-        let contract = self.trial.channel.service().map(|product| product.contract);
+        let contract = self.trial.channel.product().map(|product| product.contract);
         if !contract.is_some_and(|it| it.rules.offers || it.defers_outcomes) {
             return transcript.skip("callback", "this product does not use callbacks");
         }
         let until = Instant::now() + CALLBACK_WAIT;
         let sites = loop {
-            let sites = sites::ask_all::<Vec<ServiceAnswer>>(
+            let sites = sites::query_all::<Vec<ProviderResponse>>(
                 self.trial.config,
                 &self.admin_path("answers"),
             );
-            for (site, answers) in &sites {
-                if answers.iter().flatten().any(|it| it.text == CALLBACK_REMARK) {
+            for (site, responses) in &sites {
+                if responses.iter().flatten().any(|it| it.text == CALLBACK_REMARK) {
                     return transcript.pass("callback", &format!("verified at site {site}"));
                 }
             }
@@ -284,9 +286,9 @@ fn body(request: &RouteRequest) -> String {
     body.to_string()
 }
 
-/// It is not an argument, because those end up in process lists and shell histories.
+/// Reads the token from stdin, because arguments end up in process lists and shell histories.
 fn read_payer_token() -> Result<String, String> {
-    tell(format_args!("Enter the payer's barcode or token (never a card number):"));
+    print_err(format_args!("Enter the payer's barcode or token (never a card number):"));
     let mut line = String::new();
     std::io::stdin().lock().take(LINE_MAX).read_line(&mut line).map_err(text)?;
     Ok(line.trim().to_owned())

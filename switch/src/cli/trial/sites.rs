@@ -1,16 +1,16 @@
-//! Asks every site that has links to providers.
+//! Queries every site that connects to providers.
 
 use crate::admin::client::{Client, ClientError};
 use crate::config::Config;
 use serde::de::DeserializeOwned;
 use std::thread;
 
-/// Each site's ID and response. They are asked in parallel, so their timeouts do not add up.
-pub(super) fn ask_all<T: DeserializeOwned + Send>(
+/// Returns each site's ID and response. Queries run in parallel, so timeouts do not add up.
+pub(super) fn query_all<T: DeserializeOwned + Send>(
     config: &Config,
     path: &str,
 ) -> Vec<(u16, Result<T, ClientError>)> {
-    let ask = |site: u16| -> Result<T, ClientError> {
+    let query = |site: u16| -> Result<T, ClientError> {
         let own = Client::new(config)?;
         match site == config.site {
             true => own.get(path),
@@ -19,7 +19,7 @@ pub(super) fn ask_all<T: DeserializeOwned + Send>(
     };
     thread::scope(|scope| {
         let sites = config.sites.iter().filter(|site| !site.witness).map(|site| site.id);
-        let threads: Vec<_> = sites.map(|site| scope.spawn(move || (site, ask(site)))).collect();
+        let threads: Vec<_> = sites.map(|site| scope.spawn(move || (site, query(site)))).collect();
         threads.into_iter().map(|it| it.join().expect("a request does not panic")).collect()
     })
 }

@@ -1,5 +1,5 @@
-//! Unanswered requests of gateways with their frames, so that another site can get a request when
-//! the one that had it fails. Slots and their memory are reused.
+//! Stores gateways' pending requests with their frames, so that a request can be resent to another
+//! site if the first one fails. Slots and their buffers are reused.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -11,37 +11,37 @@ use crate::engine::output::ReplyBody;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::copies::Copies;
 
-/// Bytes of all held frames; more requests are shed.
+/// The most bytes of stored frames. Further requests are shed.
 const BYTES_MAX: usize = 256 << 20;
-/// A slot keeps memory of this size for its next request.
-const ROOM_KEPT: usize = 1 << 10;
+/// The largest buffer that a slot keeps for its next request, in bytes.
+const BUFFER_KEPT_MAX: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// No reachable leader has accepted the request.
     Waiting {
-        /// The site that refused it; 0: none was asked.
-        refused_by: u8,
-        /// When to ask that site again.
-        again_us: u64,
+        /// The site that rejected it, or 0 if none did.
+        rejected_by: u8,
+        /// When to retry at that site.
+        retry_us: u64,
     },
-    Here,
+    Local,
     At(u8),
 }
 
-impl Place {
-    pub const NOWHERE: Self = Self::Waiting { refused_by: 0, again_us: 0 };
+impl Location {
+    pub const NOWHERE: Self = Self::Waiting { rejected_by: 0, retry_us: 0 };
 }
 
-/// An unanswered request.
+/// A request that has no response yet.
 pub struct PendingRequest {
     pub incoming: Incoming,
     pub copies: Copies,
     /// When its gateway stops waiting.
     pub until_us: u64,
-    /// When to stop looking for a leader; 0: one was always known.
-    pub patience_us: u64,
-    pub place: Place,
+    /// When to stop waiting for a leader, or 0 if the request has never had to wait.
+    pub give_up_us: u64,
+    pub location: Location,
     pub body: Vec<u8>,
 }
 
@@ -70,12 +70,12 @@ impl PendingRequest {
 
 struct Slot {
     attempt: u32,
-    held: Option<PendingRequest>,
-    room: Vec<u8>,
+    request: Option<PendingRequest>,
+    buffer: Vec<u8>,
 }
 
-/// The requests by ticket: slot, and attempt in the upper half. Each site that gets a request gets
-/// a new attempt, so that an earlier site's late answer finds nothing.
+/// The pending requests by *ticket*: a slot index, and an attempt counter in the upper 32 bits.
+/// Each resend gets a new ticket, so that an earlier site's late response finds nothing.
 pub struct Pending {
     slots: Vec<Slot>,
     free: Vec<u32>,
@@ -84,8 +84,8 @@ pub struct Pending {
 }
 
 impl Default for Pending {
-    /// Attempts count from a random number, because answers for the site's last process may still
-    /// arrive.
+    /// Attempts count from a random number, because responses for the site's previous process may
+    /// still arrive.
     fn default() -> Self {
         let attempts = RandomState::new().hash_one(0) as u32;
         Self { slots: Vec::new(), free: Vec::new(), attempts, bytes: 0 }
@@ -93,21 +93,21 @@ impl Default for Pending {
 }
 
 impl Pending {
-    pub fn full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
     pub fn insert(&mut self, mut held: PendingRequest, body: &[u8]) -> u64 {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { attempt: 0, held: None, room: Vec::new() });
+            self.slots.push(Slot { attempt: 0, request: None, buffer: Vec::new() });
             (self.slots.len() - 1) as u32
         });
         let attempt = self.next_attempt();
         let slot = &mut self.slots[index as usize];
-        held.body = std::mem::take(&mut slot.room);
+        held.body = std::mem::take(&mut slot.buffer);
         held.body.extend_from_slice(body);
         self.bytes += body.len();
-        (slot.attempt, slot.held) = (attempt, Some(held));
+        (slot.attempt, slot.request) = (attempt, Some(held));
         ticket(attempt, index)
     }
 
@@ -118,11 +118,11 @@ impl Pending {
 
     fn slot(&mut self, ticket: u64) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(ticket as u32 as usize)?;
-        (slot.attempt == (ticket >> 32) as u32 && slot.held.is_some()).then_some(slot)
+        (slot.attempt == (ticket >> 32) as u32 && slot.request.is_some()).then_some(slot)
     }
 
     pub fn get(&mut self, ticket: u64) -> Option<&mut PendingRequest> {
-        self.slot(ticket)?.held.as_mut()
+        self.slot(ticket)?.request.as_mut()
     }
 
     /// Gives a request a new ticket. The old one finds nothing.
@@ -135,12 +135,12 @@ impl Pending {
     /// Ends a request. The slot keeps the memory of its body.
     pub fn remove(&mut self, ticket: u64) -> Option<PendingRequest> {
         let slot = self.slot(ticket)?;
-        let mut held = slot.held.take()?;
-        let mut room = std::mem::take(&mut held.body);
-        let bytes = room.len();
-        if room.capacity() <= ROOM_KEPT {
-            room.clear();
-            slot.room = room;
+        let mut held = slot.request.take()?;
+        let mut buffer = std::mem::take(&mut held.body);
+        let bytes = buffer.len();
+        if buffer.capacity() <= BUFFER_KEPT_MAX {
+            buffer.clear();
+            slot.buffer = buffer;
         }
         self.bytes -= bytes;
         self.free.push(ticket as u32);
@@ -150,7 +150,7 @@ impl Pending {
     pub fn tickets(&self, wanted: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         let slots = (0_u32..).zip(&self.slots);
         slots
-            .filter(|(_, slot)| slot.held.as_ref().is_some_and(&wanted))
+            .filter(|(_, slot)| slot.request.as_ref().is_some_and(&wanted))
             .map(|(index, slot)| ticket(slot.attempt, index))
             .collect()
     }
@@ -169,11 +169,11 @@ mod tests {
     fn held(shard: u16) -> PendingRequest {
         let (waiter, mch_id) = (Waiter::default(), MchId::parse(b"M").unwrap());
         PendingRequest {
-            incoming: Incoming { waiter, mch_id, authority: 0, gateway: 1, shard, second: false },
+            incoming: Incoming { waiter, mch_id, auth_hash: 0, gateway: 1, shard, second: false },
             copies: Copies::default(),
             until_us: 0,
-            patience_us: 0,
-            place: Place::Here,
+            give_up_us: 0,
+            location: Location::Local,
             body: Vec::new(),
         }
     }
@@ -203,11 +203,11 @@ mod tests {
         let large = vec![0; 16 << 10];
         let tickets: Vec<u64> =
             (0..BYTES_MAX / large.len()).map(|_| holder.insert(held(0), &large)).collect();
-        assert!(holder.full());
+        assert!(holder.is_full());
         for ticket in tickets {
             holder.remove(ticket);
         }
-        assert!(!holder.full() && holder.bytes == 0);
-        assert!(holder.slots.iter().all(|slot| slot.room.capacity() == 0));
+        assert!(!holder.is_full() && holder.bytes == 0);
+        assert!(holder.slots.iter().all(|slot| slot.buffer.capacity() == 0));
     }
 }

@@ -1,4 +1,4 @@
-//! Connections that other sites dial.
+//! Accepts and authenticates the connections that other sites dial.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,25 +7,25 @@ use protocol::code::CloseCode;
 use quinn::{RecvStream, SendStream};
 use tracing::warn;
 
-use super::dial::ended;
+use super::dial::end_reason;
 use super::hello::HELLO_LEN;
 use super::relay::was_probe;
-use super::{Core, Whose};
+use super::{Core, Direction};
 use crate::queues::cluster_view::Traffic;
 use crate::queues::peer_inbox::Arrival;
 
-/// One per site, plus room for connections that are being replaced.
+/// The most concurrent handshakes: one per site, plus spares for replaced connections.
 const HANDSHAKES_MAX: usize = 32;
 /// Time limit for a connection to identify itself.
-pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Accepted {
     site: u8,
     forwards: RecvStream,
-    answers: SendStream,
+    responses: SendStream,
     urgent: RecvStream,
     bulk: RecvStream,
-    states: RecvStream,
+    snapshots: RecvStream,
 }
 
 impl Core {
@@ -45,78 +45,91 @@ impl Core {
             self.handshakes.set(self.handshakes.get() + 1);
             let core = Rc::clone(&self);
             tokio::task::spawn_local(async move {
-                let judged = tokio::time::timeout(HANDSHAKE_MAX, core.judge(incoming)).await;
+                let result =
+                    tokio::time::timeout(HANDSHAKE_TIMEOUT, core.authenticate(incoming)).await;
                 core.handshakes.set(core.handshakes.get() - 1);
-                if let Ok(Some((quic, accepted))) = judged {
+                if let Ok(Some((quic, accepted))) = result {
                     core.serve_accepted(quic, accepted, is_direct).await;
                 }
             });
         }
     }
 
-    /// Authenticates a caller. `None`: it is not another site, and was refused.
-    async fn judge(&self, incoming: quinn::Incoming) -> Option<(quinn::Connection, Accepted)> {
+    /// Authenticates a caller. Returns `None` if it was rejected.
+    async fn authenticate(
+        &self,
+        incoming: quinn::Incoming,
+    ) -> Option<(quinn::Connection, Accepted)> {
         // Any host can cause a failed handshake, so it is not logged.
         let quic = incoming.await.ok()?;
         let site = match self.identify(&quic) {
             Ok(site) if site != self.settings.hello.site => site,
             Ok(_) => {
                 let reason = "the peer claims to be this site itself";
-                return self.turn_away(&quic, CloseCode::WrongSite, reason);
+                return self.reject_unknown(&quic, CloseCode::WrongSite, reason);
             }
             Err(error) => {
-                return self.turn_away(&quic, CloseCode::NotAuthorised, &error);
+                return self.reject_unknown(&quic, CloseCode::NotAuthorised, &error);
             }
         };
-        match self.streams(site, &quic).await {
+        match self.accept_streams(site, &quic).await {
             Ok(accepted) => Some((quic, accepted)),
             Err(_) if was_probe(&quic) => None,
             Err((code, reason)) => {
-                self.was_closed(site, &quic);
-                self.say(Whose::Theirs, site, format!("rejected: {reason}"));
+                self.on_closed(site, &quic);
+                self.log_once(Direction::Inbound, site, format!("rejected: {reason}"));
                 quic.close(code.into(), reason.as_bytes());
                 None
             }
         }
     }
 
-    /// Refuses a caller whose certificate is ours but no site's. Does not log repeats.
-    fn turn_away<T>(&self, quic: &quinn::Connection, code: CloseCode, reason: &str) -> Option<T> {
+    /// Rejects a caller with a certificate from our CA that is no peer's. Repeats are not logged.
+    fn reject_unknown<T>(
+        &self,
+        quic: &quinn::Connection,
+        code: CloseCode,
+        reason: &str,
+    ) -> Option<T> {
         let what = format!("{} is rejected: {reason}", quic.remote_address().ip());
-        let mut said = self.stranger.borrow_mut();
-        if *said != what {
+        let mut last = self.last_unknown.borrow_mut();
+        if *last != what {
             warn!(from = %quic.remote_address(), "peer port: {what}");
-            *said = what;
+            *last = what;
         }
-        refuse(quic, code, reason)
+        reject(quic, code, reason)
     }
 
-    async fn streams(&self, site: u8, quic: &quinn::Connection) -> Result<Accepted, (u32, String)> {
+    async fn accept_streams(
+        &self,
+        site: u8,
+        quic: &quinn::Connection,
+    ) -> Result<Accepted, (u32, String)> {
         let accepted = self.greetings(site, quic).await;
         let (log, mut accepted) =
             accepted.map_err(|reason| (CloseCode::WrongSite.wire(), reason))?;
-        self.meet(site, log).await?;
-        let greeting = self.settings.hello.encode(Traffic::Answers);
-        let greeted = accepted.answers.write_all(&greeting).await;
+        self.check_log(site, log).await?;
+        let greeting = self.settings.hello.encode(Traffic::Responses);
+        let greeted = accepted.responses.write_all(&greeting).await;
         greeted.map_err(|error| (CloseCode::Normal.wire(), error.to_string()))?;
         Ok(accepted)
     }
 
-    /// Accepts the streams, and returns them with the log number from their greetings.
+    /// Accepts the streams, and returns them with the log ID from their greetings.
     async fn greetings(
         &self,
         site: u8,
         quic: &quinn::Connection,
     ) -> Result<(u64, Accepted), String> {
-        let (answers, mut forwards) = quic.accept_bi().await.map_err(|e| e.to_string())?;
-        let (_, log) = self.greeted(site, &mut forwards, &[Traffic::Forwards]).await?;
-        // They come in any order, each once.
+        let (responses, mut forwards) = quic.accept_bi().await.map_err(|e| e.to_string())?;
+        let (_, log) = self.read_greeting(site, &mut forwards, &[Traffic::Forwards]).await?;
+        // The streams arrive in any order, each once.
         let mut missing = vec![Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots];
         let mut streams = Vec::new();
         while !missing.is_empty() {
             let mut stream = quic.accept_uni().await.map_err(|error| error.to_string())?;
-            let (kind, of) = self.greeted(site, &mut stream, &missing).await?;
-            if of != log {
+            let (kind, their_log) = self.read_greeting(site, &mut stream, &missing).await?;
+            if their_log != log {
                 return Err("protocol error: the peer sent conflicting log IDs".into());
             }
             missing.retain(|traffic| *traffic != kind);
@@ -124,15 +137,15 @@ impl Core {
         }
         streams.sort_by_key(|(kind, _)| *kind as u8);
         let mut streams = streams.into_iter().map(|(_, stream)| stream);
-        let (Some(urgent), Some(bulk), Some(states)) =
+        let (Some(urgent), Some(bulk), Some(snapshots)) =
             (streams.next(), streams.next(), streams.next())
         else {
             return Err("the peer did not open all required streams".into());
         };
-        Ok((log, Accepted { site, forwards, answers, urgent, bulk, states }))
+        Ok((log, Accepted { site, forwards, responses, urgent, bulk, snapshots }))
     }
 
-    async fn greeted(
+    async fn read_greeting(
         &self,
         site: u8,
         stream: &mut RecvStream,
@@ -144,20 +157,20 @@ impl Core {
         if self.shared.cluster_view.allows_mixed_timing() {
             expected = expected.tolerating(&greeting);
         }
-        expected.judge(&greeting, kinds).map_err(|error| error.to_string())
+        expected.check(&greeting, kinds).map_err(|error| error.to_string())
     }
 
-    /// Reads and answers the connection until it ends or a newer one replaces it.
+    /// Serves the connection until it ends or a newer one replaces it.
     async fn serve_accepted(&self, quic: quinn::Connection, accepted: Accepted, is_direct: bool) {
-        let Accepted { site, forwards, answers, urgent, bulk, states } = accepted;
+        let Accepted { site, forwards, responses, urgent, bulk, snapshots } = accepted;
         let Some(route) = self.shared.cluster_view.route(site) else { return };
         let peer = self.peer(site);
         let link = route.accept();
         if let Some(older) = peer.inbound.replace(Some(quic.clone())) {
             older.close(CloseCode::Normal.wire().into(), b"replaced by a newer connection");
         }
-        // Answers queued for an earlier connection are no longer awaited.
-        while route.queue(Traffic::Answers).take().is_some() {}
+        // Responses queued for an earlier connection are no longer awaited.
+        while route.queue(Traffic::Responses).take().is_some() {}
         if let Some(metrics) = self.metrics(site) {
             metrics.inbound.set(1);
         }
@@ -167,19 +180,19 @@ impl Core {
         }
         let (code, reason) = tokio::select! {
             _ = quic.closed() => (CloseCode::Normal, "ended".into()),
-            () = self.write(site, route.queue(Traffic::Answers), answers, false) => {
-                (CloseCode::ProtocolError, ended(&quic))
+            () = self.write(site, route.queue(Traffic::Responses), responses, false) => {
+                (CloseCode::ProtocolError, end_reason(&quic))
             }
-            read = self.read(site, link, Traffic::Forwards, forwards) => overlong(&quic, read),
-            read = self.read(site, link, Traffic::Urgent, urgent) => overlong(&quic, read),
-            read = self.read(site, link, Traffic::Bulk, bulk) => overlong(&quic, read),
-            read = self.read(site, link, Traffic::Snapshots, states) => overlong(&quic, read),
-            read = self.read_tunnel(site, &quic), if is_direct => overlong(&quic, read),
+            read = self.read(site, link, Traffic::Forwards, forwards) => close_cause(&quic, read),
+            read = self.read(site, link, Traffic::Urgent, urgent) => close_cause(&quic, read),
+            read = self.read(site, link, Traffic::Bulk, bulk) => close_cause(&quic, read),
+            read = self.read(site, link, Traffic::Snapshots, snapshots) => close_cause(&quic, read),
+            read = self.read_tunnel(site, &quic), if is_direct => close_cause(&quic, read),
         };
         // A stream may have ended first.
-        self.was_closed(site, &quic);
+        self.on_closed(site, &quic);
         if quic.close_reason().is_none() {
-            self.say(Whose::Theirs, site, format!("closed: {reason}"));
+            self.log_once(Direction::Inbound, site, format!("closed: {reason}"));
             quic.close(code.wire().into(), reason.as_bytes());
         }
         if route.newest() == link {
@@ -192,17 +205,17 @@ impl Core {
     }
 }
 
-fn refuse<T>(quic: &quinn::Connection, code: CloseCode, reason: &str) -> Option<T> {
+fn reject<T>(quic: &quinn::Connection, code: CloseCode, reason: &str) -> Option<T> {
     quic.close(code.wire().into(), reason.as_bytes());
     None
 }
 
-fn overlong(
+fn close_cause(
     quic: &quinn::Connection,
     read: Result<(), super::packets::TooLong>,
 ) -> (CloseCode, String) {
     match read {
-        Ok(()) => (CloseCode::ProtocolError, ended(quic)),
+        Ok(()) => (CloseCode::ProtocolError, end_reason(quic)),
         Err(super::packets::TooLong(bytes)) => {
             (CloseCode::FrameTooLarge, format!("oversized packet of {bytes} bytes"))
         }

@@ -1,7 +1,7 @@
-//! Our connection to another site: dialled, kept up, and dialled anew.
+//! Dials this site's connection to each other site, keeps it up, and redials it.
 //!
 //! QUIC doubles the time between its probes while a path is dead. A connection that outlives a
-//! blackout may need as long again to notice that it is over. So a silent link is dropped after
+//! blackout may need as long again to detect the recovery. So a silent link is dropped after
 //! [`SILENT_TICKS`], and attempts to connect are short.
 
 use std::future::pending;
@@ -18,7 +18,7 @@ use tracing::info;
 use super::hello::HELLO_LEN;
 use super::latency::Episode;
 use super::packets::LENGTH_LEN;
-use super::{Core, Whose};
+use super::{Core, Direction};
 use crate::lookup::Target;
 use crate::queues::cluster_view::{Queue, Traffic};
 use crate::tls::channel_endpoint;
@@ -26,9 +26,9 @@ use crate::udp::dialling_endpoint;
 
 const REDIAL_MIN: Duration = Duration::from_millis(20);
 const REDIAL_MAX: Duration = Duration::from_millis(500);
-/// How long attempts may take, in turn. Short ones soon find a site that has just come back; long
-/// ones reach a distant one.
-const ATTEMPTS: [Duration; 3] =
+/// The timeouts of successive attempts to connect. Short ones soon find a site that has just come
+/// back; long ones reach a distant one.
+const TIMEOUTS: [Duration; 3] =
     [Duration::from_millis(300), Duration::from_millis(600), Duration::from_millis(1_500)];
 /// If an attempt takes longer than this and four round trips, although the site is known to be
 /// there, its first packets are lost.
@@ -36,9 +36,9 @@ const STUCK: Duration = Duration::from_millis(50);
 /// How long the listening port tries alone, before a new source port tries too.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-/// Interval of heartbeats, and of checks whether anything came.
+/// The interval between heartbeats, and between checks for received packets.
 const TICK: Duration = Duration::from_millis(100);
-/// Ticks without a packet before a link is dropped. A process that stood still itself finds the
+/// Ticks without a packet before a link is dropped. A process that was itself paused reads the
 /// packets of that time before its second tick.
 const SILENT_TICKS: u32 = 6;
 
@@ -62,20 +62,20 @@ pub(super) struct Dialled {
     quic: quinn::Connection,
     urgent: SendStream,
     bulk: SendStream,
-    states: SendStream,
+    snapshots: SendStream,
     forwards: SendStream,
-    answers: RecvStream,
+    responses: RecvStream,
 }
 
 impl Core {
     /// Keeps our connection to `site` up until the thread ends.
-    pub(super) async fn keep_up(self: Rc<Self>, site: u8) {
+    pub(super) async fn keep_connected(self: Rc<Self>, site: u8) {
         let mut pause = REDIAL_MIN;
         let mut target = Target::new(self.entry(site).peer);
         // Failures since the link was last up.
         let mut attempt = 0;
         loop {
-            let outcome = self.attempt(site, &mut target, ATTEMPTS[attempt % ATTEMPTS.len()]).await;
+            let outcome = self.attempt(site, &mut target, TIMEOUTS[attempt % TIMEOUTS.len()]).await;
             if let Some(metrics) = self.metrics(site) {
                 metrics.second_cluster.set(self.is_running_rival(site).into());
                 metrics.rejected.set(matches!(outcome, Err(Failure::Rejected(_))).into());
@@ -83,16 +83,16 @@ impl Core {
             match outcome {
                 Ok(dialled) => {
                     (pause, attempt) = (REDIAL_MIN, 0);
-                    target.arrived();
+                    target.mark_connected();
                     self.serve(site, dialled, None, pending()).await;
                 }
                 Err(error) => {
                     let address = self.entry(site).peer;
-                    self.say(Whose::Ours, site, format!("{error} (at {address})"));
+                    self.log_once(Direction::Outbound, site, format!("{error} (at {address})"));
                     attempt += 1;
                     if self.relay(site, &mut target, attempt).await {
                         // A short attempt would miss a distant site, and return to the relay.
-                        (pause, attempt) = (REDIAL_MIN, ATTEMPTS.len() - 1);
+                        (pause, attempt) = (REDIAL_MIN, TIMEOUTS.len() - 1);
                         continue;
                     }
                 }
@@ -104,7 +104,8 @@ impl Core {
         }
     }
 
-    /// One attempt. It ends early if it is stuck while the other site's own connection arrives.
+    /// Tries to connect once. Ends early if it is stuck while the other site's own connection
+    /// arrives.
     async fn attempt(
         &self,
         site: u8,
@@ -141,9 +142,9 @@ impl Core {
         site: u8,
         target: &mut Target,
     ) -> Result<quinn::Connection, Failure> {
-        target.move_to(&self.entry(site).peer);
+        target.set_address(&self.entry(site).peer);
         let address = target.next().await.map_err(Failure::Unresolved)?;
-        self.found.set(usize::from(site) - 1, address);
+        self.addresses.set(usize::from(site) - 1, address);
         // A firewall may allow only the listening port, but a NAT's entry for that port stays dead
         // for as long as we retry from it. Whichever connects first is used.
         let from_new_port = async {
@@ -160,7 +161,7 @@ impl Core {
         outcome
     }
 
-    /// It must not share the listening port's key, or it would reveal that port's reset tokens.
+    /// A new endpoint must not share the listening port's key, which would reveal its reset tokens.
     fn new_endpoint(&self) -> Option<quinn::Endpoint> {
         let from = self.endpoint.local_addr().ok()?.ip();
         dialling_endpoint(channel_endpoint(), from, self.settings.udp_buffer_kib).ok()
@@ -173,8 +174,8 @@ impl Core {
         address: SocketAddr,
     ) -> Result<quinn::Connection, Failure> {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let shut = "disabled: this site has no valid certificate for the link";
-        let client = client.ok_or_else(|| Failure::Rejected(shut.into()))?;
+        let reason = "disabled: this site has no valid certificate for the link";
+        let client = client.ok_or_else(|| Failure::Rejected(reason.into()))?;
         let name = &self.entry(site).server_name;
         let connecting = endpoint
             .connect_with(client, address, name)
@@ -189,7 +190,7 @@ impl Core {
         match self.greet(site, quic.clone()).await {
             Ok(dialled) => Ok(dialled),
             Err((code, reason)) => {
-                self.was_closed(site, &quic);
+                self.on_closed(site, &quic);
                 quic.close(code.into(), reason.as_bytes());
                 Err(Failure::Rejected(reason))
             }
@@ -200,27 +201,27 @@ impl Core {
     /// other side accepted this site.
     async fn greet(&self, site: u8, quic: quinn::Connection) -> Result<Dialled, (u32, String)> {
         match self.identify(&quic) {
-            Ok(number) if number == site => {}
-            Ok(number) => {
-                let reason = format!("the address belongs to site {number}");
+            Ok(id) if id == site => {}
+            Ok(id) => {
+                let reason = format!("the address belongs to site {id}");
                 return Err((CloseCode::WrongSite.wire(), reason));
             }
             Err(error) => return Err((CloseCode::NotAuthorised.wire(), error)),
         }
-        // It rejects a site that joined after its removal before any greeting, and cannot be told.
+        // Note this now: a removed site rejects newer sites before the greeting that would stop it.
         self.note_if_forced_out(site);
         let lost = |reason: String| (CloseCode::Normal.wire(), reason);
         let hello = self.settings.hello;
-        let (mut forwards, mut answers) =
+        let (mut forwards, mut responses) =
             quic.open_bi().await.map_err(|error| lost(error.to_string()))?;
         let mut urgent = quic.open_uni().await.map_err(|error| lost(error.to_string()))?;
         let mut bulk = quic.open_uni().await.map_err(|error| lost(error.to_string()))?;
-        let mut states = quic.open_uni().await.map_err(|error| lost(error.to_string()))?;
+        let mut snapshots = quic.open_uni().await.map_err(|error| lost(error.to_string()))?;
         for (stream, traffic) in [
             (&mut forwards, Traffic::Forwards),
             (&mut urgent, Traffic::Urgent),
             (&mut bulk, Traffic::Bulk),
-            (&mut states, Traffic::Snapshots),
+            (&mut snapshots, Traffic::Snapshots),
         ] {
             let greeting = hello.encode(traffic);
             stream.write_all(&greeting).await.map_err(|error| lost(error.to_string()))?;
@@ -228,24 +229,24 @@ impl Core {
         // Blocks must not hold up small urgent packets. Fails only when the connection is gone.
         drop(urgent.set_priority(2));
         drop(forwards.set_priority(1));
-        drop(states.set_priority(-1));
+        drop(snapshots.set_priority(-1));
         let mut greeting = [0; HELLO_LEN];
-        if let Err(error) = answers.read_exact(&mut greeting).await {
+        if let Err(error) = responses.read_exact(&mut greeting).await {
             // The connection's close reason is more informative than the stream's error.
             let reason = quic.close_reason().map_or(error.to_string(), |end| end.to_string());
             return Err(lost(reason));
         }
         let expected = self.hello_of(site).tolerating(&greeting);
         let (_, log) = expected
-            .judge(&greeting, &[Traffic::Answers])
+            .check(&greeting, &[Traffic::Responses])
             .map_err(|error| (CloseCode::WrongSite.wire(), error.to_string()))?;
-        self.meet(site, log).await?;
+        self.check_log(site, log).await?;
         if expected.election_us != hello.election_us {
             // The peer has accepted our different timeout, so the format level allows that. This
             // site's log may be too far behind to show it.
             self.shared.cluster_view.allow_mixed_timing();
         }
-        Ok(Dialled { quic, urgent, bulk, states, forwards, answers })
+        Ok(Dialled { quic, urgent, bulk, snapshots, forwards, responses })
     }
 
     /// Uses a connection until it fails or is `obsolete`. `via`: the site that relays it.
@@ -256,36 +257,36 @@ impl Core {
         via: Option<u8>,
         obsolete: impl Future<Output = ()>,
     ) {
-        let Dialled { quic, urgent, bulk, states, forwards, answers } = dialled;
+        let Dialled { quic, urgent, bulk, snapshots, forwards, responses } = dialled;
         let Some(route) = self.shared.cluster_view.route(site) else { return };
         route.set_via(via);
         route.set_up(true);
         self.watch_at_once(site);
         let relayed = via.map(|via| format!(", relayed by site {via}")).unwrap_or_default();
         info!(peer = site, "peer site {site}: link up{relayed}");
-        self.peer(site).said[Whose::Ours as usize].take();
+        self.peer(site).last_logged[Direction::Outbound as usize].take();
         if let Some(metrics) = self.metrics(site) {
             metrics.up.set(1);
         }
         let reason = tokio::select! {
             end = quic.closed() => end.to_string(),
             () = self.write(site, route.queue(Traffic::Urgent), urgent, true) => {
-                ended(&quic)
+                end_reason(&quic)
             }
-            () = self.write(site, route.queue(Traffic::Bulk), bulk, false) => ended(&quic),
-            _ = self.write_paced(site, route, &quic, states) => ended(&quic),
+            () = self.write(site, route.queue(Traffic::Bulk), bulk, false) => end_reason(&quic),
+            _ = self.write_paced(site, route, &quic, snapshots) => end_reason(&quic),
             () = self.write(site, route.queue(Traffic::Forwards), forwards, false) => {
-                ended(&quic)
+                end_reason(&quic)
             }
-            read = self.read(site, 0, Traffic::Answers, answers) => match read {
-                Ok(()) => ended(&quic),
+            read = self.read(site, 0, Traffic::Responses, responses) => match read {
+                Ok(()) => end_reason(&quic),
                 Err(_) => {
                     quic.close(CloseCode::FrameTooLarge.wire().into(), b"oversized packet");
                     "it sent an oversized packet".into()
                 }
             },
-            () = self.write_tunnel(site, route, &quic), if via.is_none() => ended(&quic),
-            () = self.measure_loss(site, &quic) => ended(&quic),
+            () = self.write_tunnel(site, route, &quic), if via.is_none() => end_reason(&quic),
+            () = self.measure_loss(site, &quic) => end_reason(&quic),
             () = obsolete => "switching back to the direct link".into(),
             () = self.watch(site, &quic) => "timed out waiting for data".into(),
         };
@@ -296,12 +297,12 @@ impl Core {
         if let Some(metrics) = self.metrics(site) {
             metrics.up.set(0);
             metrics.loss_percent.set(0);
-            metrics.far.set(0);
+            metrics.too_far.set(0);
         }
-        self.say(Whose::Ours, site, format!("link down: {reason}"));
+        self.log_once(Direction::Outbound, site, format!("link down: {reason}"));
     }
 
-    /// Writes the queue's packets. With `beats`, sends a heartbeat after each idle tick.
+    /// Writes the queue's packets. If `beats` is set, sends a heartbeat after each idle tick.
     pub(super) async fn write(&self, site: u8, queue: &Queue, mut send: SendStream, beats: bool) {
         let mut chunks = Vec::new();
         loop {
@@ -349,7 +350,7 @@ impl Core {
         }
     }
 
-    /// Ends when nothing has come for too long, and publishes the link's figures meanwhile.
+    /// Publishes the connection's metrics, and returns once it has been silent for too long.
     async fn watch(&self, site: u8, quic: &quinn::Connection) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -371,6 +372,6 @@ impl Core {
     }
 }
 
-pub(super) fn ended(quic: &quinn::Connection) -> String {
+pub(super) fn end_reason(quic: &quinn::Connection) -> String {
     quic.close_reason().map_or("a stream ended".into(), |end| end.to_string())
 }

@@ -1,4 +1,4 @@
-//! Keeps the two sides of a forced quorum apart.
+//! Keeps the survivors of a forced quorum apart from the sites that it removed.
 //!
 //! A survivor closes every connection with a removed site before any packet passes. The close code
 //! tells that site to stop. Released versions reject a changed greeting, and ignore the code.
@@ -12,7 +12,7 @@ use super::Core;
 /// Only peer links use this close code. Its reason is [`REASON`] and the removed sites' IDs.
 const FORCED_OUT: u32 = 66;
 const REASON: &str = "a forced quorum has removed these sites:";
-/// Longer than the time between two attempts to connect.
+/// How long a removed site counts as running after a contact. It exceeds the redial interval.
 const RUNNING_FOR: Duration = Duration::from_secs(4);
 
 impl Core {
@@ -35,7 +35,7 @@ impl Core {
     }
 
     /// Stops this site if `site` has closed a connection because it was forced out.
-    pub(super) fn heed_forced_out(&self, site: u8, close: &ApplicationClose) {
+    pub(super) fn stop_if_forced_out(&self, site: u8, close: &ApplicationClose) {
         let reason = String::from_utf8_lossy(&close.reason);
         let ids = reason.strip_prefix(REASON).filter(|_| close.error_code == FORCED_OUT.into());
         let Some(ids) = ids else { return };

@@ -1,5 +1,4 @@
-//! The greeting that begins every stream of a peer link. One that does not fit closes the
-//! connection.
+//! The greeting that begins every stream of a peer link. A mismatch closes the connection.
 //!
 //! | offset | field | type |
 //! |---|---|---|
@@ -10,9 +9,9 @@
 //! | 16 | site | u8 |
 //! | 17 | traffic | u8 |
 //! | 18 | reserved, zero | u16 |
-//! | 20 | sites that the cluster was made of, a bit per number | u64 |
+//! | 20 | initial voters, a bit per site ID | u64 |
 //! | 28 | shortest election time-out, microseconds | u32 |
-//! | 32 | random number of the speaker's log | u64 |
+//! | 32 | random ID of the sender's log | u64 |
 //!
 //! All integers are little endian.
 
@@ -28,12 +27,12 @@ pub struct Hello {
     pub cluster: u64,
     pub shards: u16,
     pub site: u8,
-    /// The sites that voted when the cluster was made, a bit each. Sites must agree on them, or
-    /// they would disagree about majorities.
+    /// The cluster's initial voters, one bit per site ID. Sites must agree on them, or they would
+    /// disagree about majorities.
     pub voters: u64,
     /// The election time-out. Heartbeats and leases follow from it.
     pub election_us: u32,
-    /// The speaker's log; [`super::logs`] checks it.
+    /// The ID of the sender's log; [`super::logs`] checks it.
     pub log: u64,
 }
 
@@ -82,9 +81,9 @@ impl Hello {
         if is_compatible { Self { election_us, ..self } } else { self }
     }
 
-    /// Compares a greeting with this one, for any of `kinds` and any log. Returns both, or the
-    /// first difference.
-    pub fn judge(
+    /// Checks a received greeting against this one, allowing any of `kinds` and any log ID. Returns
+    /// those two, or the first mismatch.
+    pub fn check(
         &self,
         bytes: &[u8; HELLO_LEN],
         kinds: &[Traffic],
@@ -134,10 +133,10 @@ mod tests {
     #[test]
     fn every_difference_is_named() {
         let kinds = [Traffic::Urgent, Traffic::Bulk];
-        let judge = |other: Hello, traffic| OURS.judge(&other.encode(traffic), &kinds);
-        assert_eq!(judge(OURS, Traffic::Bulk), Ok((Traffic::Bulk, 5)));
-        assert_eq!(judge(Hello { log: 9, ..OURS }, Traffic::Urgent), Ok((Traffic::Urgent, 9)));
-        assert_eq!(judge(OURS, Traffic::Answers), Err(HelloError::Traffic(4)));
+        let check = |other: Hello, traffic| OURS.check(&other.encode(traffic), &kinds);
+        assert_eq!(check(OURS, Traffic::Bulk), Ok((Traffic::Bulk, 5)));
+        assert_eq!(check(Hello { log: 9, ..OURS }, Traffic::Urgent), Ok((Traffic::Urgent, 9)));
+        assert_eq!(check(OURS, Traffic::Responses), Err(HelloError::Traffic(4)));
         let table = [
             (Hello { cluster: 8, ..OURS }, HelloError::Cluster(8)),
             (Hello { shards: 24, ..OURS }, HelloError::Shards(24)),
@@ -146,13 +145,13 @@ mod tests {
             (Hello { election_us: 240_000, ..OURS }, HelloError::Timing(240_000)),
         ];
         for (other, error) in table {
-            assert_eq!(judge(other, Traffic::Urgent), Err(error));
+            assert_eq!(check(other, Traffic::Urgent), Err(error));
         }
         let mut bytes = OURS.encode(Traffic::Urgent);
         bytes[4] = 9;
-        assert_eq!(OURS.judge(&bytes, &kinds), Err(HelloError::Version(9)));
+        assert_eq!(OURS.check(&bytes, &kinds), Err(HelloError::Version(9)));
         bytes[0] = 0;
-        assert_eq!(OURS.judge(&bytes, &kinds), Err(HelloError::Magic));
+        assert_eq!(OURS.check(&bytes, &kinds), Err(HelloError::Magic));
     }
 
     #[test]
@@ -161,7 +160,7 @@ mod tests {
             let [ours, theirs] =
                 [ours_ms, theirs_ms].map(|ms| Hello { election_us: ms * 1_000, ..OURS });
             let bytes = theirs.encode(Traffic::Urgent);
-            ours.tolerating(&bytes).judge(&bytes, &[Traffic::Urgent]).is_ok()
+            ours.tolerating(&bytes).check(&bytes, &[Traffic::Urgent]).is_ok()
         };
         assert_eq!([(80, 160), (160, 80), (800, 1_600), (5_000, 5_000)].map(fits), [true; 4]);
         assert_eq!([(80, 161), (161, 80), (1_600, 1_601), (80, 0)].map(fits), [false; 4]);
@@ -173,17 +172,17 @@ mod tests {
             let kinds = [Traffic::Urgent, Traffic::Bulk, Traffic::Forwards];
             let head = |kind: &Traffic| OURS.encode(*kind)[..LOG_AT] == bytes[..LOG_AT];
             let valid = kinds.iter().any(head);
-            prop_assert_eq!(OURS.judge(&bytes, &kinds).is_ok(), valid);
+            prop_assert_eq!(OURS.check(&bytes, &kinds).is_ok(), valid);
         }
 
         #[test]
         fn one_changed_byte_is_seen(at in 0..HELLO_LEN, xor in 1_u8..) {
             let mut bytes = OURS.encode(Traffic::Forwards);
             bytes[at] ^= xor;
-            let judged = OURS.judge(&bytes, &[Traffic::Forwards]);
+            let result = OURS.check(&bytes, &[Traffic::Forwards]);
             match at < LOG_AT {
-                true => prop_assert!(judged.is_err()),
-                false => prop_assert_ne!(judged, Ok((Traffic::Forwards, OURS.log))),
+                true => prop_assert!(result.is_err()),
+                false => prop_assert_ne!(result, Ok((Traffic::Forwards, OURS.log))),
             }
         }
     }

@@ -12,7 +12,8 @@ use crate::queues::reach::Path;
 /// Ticks in a row with too long a round trip before payswitch reports it. One lost packet does not
 /// make a site distant.
 const FAR_TICKS: u32 = 10;
-/// Spans three probes. The first may predate the delay, and a busy host may delay one.
+/// Ticks before a cause is named. They span three probes: the first may predate the delay, and a
+/// busy host may delay one.
 const CAUSE_TICKS: u32 = 25;
 
 /// An unbroken run of ticks with too long a round trip.
@@ -41,7 +42,7 @@ impl Episode {
 }
 
 impl Core {
-    /// Takes a tick's round trip. Logs each cause once.
+    /// Records a tick's round trip. Logs each cause once.
     pub(super) fn check_latency(&self, site: u8, episode: &mut Episode, round_trip_us: u64) {
         let Some(metrics) = self.metrics(site) else { return };
         let Settings { round_trip_max_us, hello, .. } = &self.settings;
@@ -52,10 +53,10 @@ impl Core {
         } else {
             *episode = Episode::default();
         }
-        metrics.far_cause.set(episode.cause.unwrap_or(LatencyCause::Unknown) as u64);
-        metrics.far.set((episode.ticks >= FAR_TICKS).into());
+        metrics.latency_cause.set(episode.cause.unwrap_or(LatencyCause::Unknown) as u64);
+        metrics.too_far.set((episode.ticks >= FAR_TICKS).into());
         if let Some(cause) = episode.cause
-            && !self.peer(site).said_far[cause as usize].replace(true)
+            && !self.peer(site).logged_causes[cause as usize].replace(true)
         {
             error!(
                 peer = site,

@@ -1,10 +1,10 @@
-//! Remembers each site's log, to detect a wiped or replaced disk.
+//! Remembers each site's log ID, to detect a wiped or replaced disk.
 //!
 //! A site's votes and acknowledgements are in its log. If its disk is wiped or exchanged, it has
-//! forgotten them, and could vote twice under its old number. So every log has a random number
+//! forgotten them, and could vote twice under its old site ID. So every log has a random ID
 //! (docs/internals/log.md), and greetings carry it. A site durably records every other site's log
-//! number at their first contact, before it accepts any message. Another log under a known site
-//! number is refused permanently: the site must come back under a new number.
+//! ID at their first contact, before it accepts any message. Another log under a known site ID is
+//! rejected permanently: the site must come back under a new ID.
 //!
 //! The file is text with a checksum in its last line, and is always rewritten as a whole.
 
@@ -19,25 +19,25 @@ use std::sync::atomic::AtomicBool;
 use crate::config::Config;
 use crate::failure::{ServeError, environment};
 
-/// In the site's `data_dir`.
+/// The file's name in the site's `data_dir`.
 const FILE: &str = "peers";
-/// Far above what the most sites need.
+/// The file's maximum size in bytes, far more than the largest cluster needs.
 const FILE_MAX: u64 = 64 << 10;
 
 pub struct OwnLog {
     pub id: u64,
-    /// The log is empty, so this site has promised nothing by it.
+    /// Whether the log is empty, and so holds no votes or acknowledgements.
     pub is_empty: Arc<AtomicBool>,
     /// Called once, on the peer thread, when another site knows a different log of this site and
     /// this one is empty: the site has lost its data.
-    pub disowned: Box<dyn Fn(u8) + Send>,
+    pub on_data_lost: Box<dyn Fn(u8) + Send>,
     /// Called on the peer thread whenever a site says that a forced quorum has removed this one.
     pub forced_out: Box<dyn Fn(u8) + Send>,
 }
 
-/// The sites that this one has met, a bit each. Start-up calls this before it writes anything,
-/// because the file also shows which site owns the data.
-pub fn met(config: &Config) -> Result<u64, ServeError> {
+/// Returns the sites whose log IDs are recorded, one bit per site ID. Start-up calls this before it
+/// writes anything, because the file also shows which site owns the data.
+pub fn known_peers(config: &Config) -> Result<u64, ServeError> {
     if config.sites.len() < 2 {
         return Ok(0);
     }
@@ -68,12 +68,12 @@ pub(super) enum LogError {
          `payswitch admin member remove {site}` if it is still a member, then add it under a new \
          ID with `member add` (docs/operate/sites.md#replace-a-site)"
     )]
-    Other { site: u8, known: u64, found: u64 },
+    Mismatch { site: u8, known: u64, found: u64 },
     #[error("cannot save its log ID in {}: {error}", path.display())]
     Write { path: PathBuf, error: io::Error },
 }
 
-/// The logs of the other sites, as at their first meeting.
+/// The other sites' log IDs, as recorded at the first contact.
 pub(super) struct KnownLogs {
     path: PathBuf,
     cluster: u64,
@@ -102,12 +102,12 @@ impl KnownLogs {
         Ok(Self { path, cluster, logs })
     }
 
-    /// Records a site's first log and refuses any other. After an error the site's messages must be
-    /// ignored.
-    pub(super) fn meet(&mut self, site: u8, found: u64) -> Result<(), LogError> {
+    /// Records a site's first log ID and rejects any other. After an error the site's messages must
+    /// be ignored.
+    pub(super) fn check(&mut self, site: u8, found: u64) -> Result<(), LogError> {
         match self.logs.get(&site).copied() {
             Some(known) if known == found => return Ok(()),
-            Some(known) => return Err(LogError::Other { site, known, found }),
+            Some(known) => return Err(LogError::Mismatch { site, known, found }),
             None => {}
         }
         self.logs.insert(site, found);
@@ -142,7 +142,7 @@ fn render(logs: &BTreeMap<u8, u64>, cluster: u64) -> String {
     text
 }
 
-/// `None` unless [`render`] makes exactly this text of them.
+/// Parses the file. Returns `None` unless [`render`] reproduces exactly this text.
 fn parse(text: &str) -> Option<(u64, BTreeMap<u8, u64>)> {
     let (_, cluster) = text.lines().next()?.rsplit_once(' ')?;
     let cluster = u64::from_str_radix(cluster, 16).ok()?;
@@ -163,32 +163,32 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let load = || KnownLogs::load(dir.path(), 7).unwrap();
         let mut known = load();
-        known.meet(2, 0xfeed).unwrap();
-        known.meet(2, 0xfeed).unwrap();
-        known.meet(3, 1).unwrap();
-        assert!(matches!(known.meet(2, 1), Err(LogError::Other { known: 0xfeed, .. })));
+        known.check(2, 0xfeed).unwrap();
+        known.check(2, 0xfeed).unwrap();
+        known.check(3, 1).unwrap();
+        assert!(matches!(known.check(2, 1), Err(LogError::Mismatch { known: 0xfeed, .. })));
         let mut again = load();
         assert_eq!(again.logs, BTreeMap::from([(2, 0xfeed), (3, 1)]));
-        let error = again.meet(3, 2).unwrap_err().to_string();
+        let error = again.check(3, 2).unwrap_err().to_string();
         assert!(error.contains("member remove 3") && error.contains("member add"), "{error}");
     }
 
     #[test]
-    fn what_is_not_written_down_does_not_count() {
+    fn a_log_id_that_could_not_be_saved_does_not_count() {
         let dir = tempfile::tempdir().unwrap();
         let mut known = KnownLogs::load(dir.path(), 7).unwrap();
         fs::create_dir(dir.path().join("peers.new")).unwrap();
-        assert!(matches!(known.meet(2, 5), Err(LogError::Write { .. })));
+        assert!(matches!(known.check(2, 5), Err(LogError::Write { .. })));
         fs::remove_dir(dir.path().join("peers.new")).unwrap();
-        known.meet(2, 6).unwrap();
+        known.check(2, 6).unwrap();
     }
 
     #[test]
-    fn a_file_that_is_not_whole_is_refused() {
+    fn a_damaged_file_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let mut known = KnownLogs::load(dir.path(), 7).unwrap();
-        known.meet(2, 5).unwrap();
-        known.meet(3, 6).unwrap();
+        known.check(2, 5).unwrap();
+        known.check(3, 6).unwrap();
         let path = dir.path().join(FILE);
         let text = fs::read_to_string(&path).unwrap();
         let is_damaged = || match KnownLogs::load(dir.path(), 7) {

@@ -1,5 +1,6 @@
-//! Links between the sites. One thread has a QUIC endpoint, server and client at once. Another has
-//! a TCP listener on the same port, which only tells whether this process lives.
+//! The peer connections (*links*) between sites. One thread has a QUIC endpoint, server and client
+//! at once. Another has a TCP listener on the same port, which only tells whether this process is
+//! alive.
 //!
 //! Each site dials every other one and sends its own traffic on that connection. So a pair has two
 //! connections and no tie to break. Every link has its own tasks and bounded queues, so that a slow
@@ -50,17 +51,17 @@ use crate::udp::{any_address, bind_udp};
 use hello::Hello;
 use liveness::Liveness;
 use logs::{KnownLogs, LogError};
-pub use logs::{OwnLog, met};
+pub use logs::{OwnLog, known_peers};
 use packets::{Packets, TooLong};
 use tunnel::Tunnel;
 
-/// How long a stopping site waits until the others have heard its goodbye.
-const GOODBYE_MAX: Duration = Duration::from_millis(200);
-/// How long it waits for blocking calls.
-const BLOCKED_MAX: Duration = Duration::from_secs(1);
+/// How long a stopping site waits until the others have received its goodbye.
+const GOODBYE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a stopping site waits for blocking calls.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 
-/// Closes the connection of a site with another log. Only peer links use this code.
+/// The close code for a site whose log ID has changed. Only peer links use it.
 const OTHER_LOG: u32 = 64;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -74,14 +75,14 @@ pub struct PeerShared {
 }
 
 pub struct Peers {
-    /// For direct and for relayed connections.
+    /// The endpoints for direct and for relayed connections.
     endpoints: [quinn::Endpoint; 2],
     client: Arc<Mutex<Option<quinn::ClientConfig>>>,
     sites: watch::Sender<Vec<SiteConfig>>,
     shared: PeerShared,
     stop: watch::Sender<bool>,
     tasks: UnboundedSender<Task>,
-    /// Of the links and of the liveness connections.
+    /// The peer thread and the liveness thread.
     threads: Mutex<Vec<thread::JoinHandle<()>>>,
 }
 
@@ -104,10 +105,10 @@ impl Peers {
             ServeError::Environment(format!("peer address {address}: {error}"))
         };
         let socket = bind_udp("peer address", address, config.gateway.udp_buffer_kib)?;
-        let found = Arc::new(Found::new(&config.sites));
+        let addresses = Arc::new(Addresses::new(&config.sites));
         let liveness = Liveness {
             listen: address,
-            sites: Arc::clone(&found),
+            sites: Arc::clone(&addresses),
             site: config.site as u8,
             cluster: config.cluster,
             cluster_view: Arc::clone(&shared.cluster_view),
@@ -119,7 +120,7 @@ impl Peers {
         let client = Arc::new(Mutex::new(client));
         let (sites, configured) = watch::channel(config.sites.clone());
         let (tasks, spawned) = unbounded_channel();
-        let start = Start {
+        let start = PeerThread {
             spawned,
             settings: Settings::new(config, log.id),
             sites: configured,
@@ -129,7 +130,7 @@ impl Peers {
             liveness,
             endpoint: peer_endpoint(keys),
             server,
-            found,
+            addresses,
             client: Arc::clone(&client),
             shared: shared.clone(),
             stopped,
@@ -155,15 +156,15 @@ impl Peers {
         drop(self.tasks.send(Box::pin(task)));
     }
 
-    /// New connections use these settings.
-    pub fn replace(&self, tls: Option<PeerTls>) {
+    /// Replaces the TLS settings for new connections.
+    pub fn set_tls(&self, tls: Option<PeerTls>) {
         let (server, client) = tls.map(|tls| (tls.server, tls.client)).unzip();
         self.endpoints.iter().for_each(|endpoint| endpoint.set_server_config(server.clone()));
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = client;
     }
 
-    /// Says goodbye to the other sites and ends the threads. Without a goodbye the end looks like a
-    /// death, as it should.
+    /// Says goodbye to the other sites and ends the threads. Without a goodbye an exit looks like a
+    /// crash, as it should.
     pub fn stop(&self) {
         self.stop.send_replace(true);
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
@@ -173,7 +174,7 @@ impl Peers {
         }
     }
 
-    /// Ends the threads as the death of the process would.
+    /// Ends the threads as a crash would.
     #[cfg(test)]
     pub fn kill(self) {
         drop(self.stop);
@@ -183,11 +184,11 @@ impl Peers {
     }
 }
 
-/// Where each site was dialled last, by number - 1; `None`: its name was never found. The liveness
-/// thread uses this, because it must not wait for a name server.
-struct Found(Mutex<Vec<Option<SocketAddr>>>);
+/// Each site's last dialled address by site ID - 1, or `None` if its name never resolved. The
+/// liveness thread uses this, because it must not wait for a name server.
+struct Addresses(Mutex<Vec<Option<SocketAddr>>>);
 
-impl Found {
+impl Addresses {
     fn new(sites: &[SiteConfig]) -> Self {
         let fixed = |site: &SiteConfig| match &site.peer {
             Address::Ip(address) => Some(*address),
@@ -238,7 +239,7 @@ impl Settings {
             shards: config.shards,
             site: config.site as u8,
             voters: config.first_voters().iter().fold(0, |set, site| set | 1 << site),
-            // `check` bounds it far below.
+            // Configuration checks keep this far below `u32::MAX`.
             election_us: config.timing().election_us() as u32,
             log,
         };
@@ -247,7 +248,7 @@ impl Settings {
     }
 }
 
-struct Start {
+struct PeerThread {
     spawned: UnboundedReceiver<Task>,
     settings: Settings,
     sites: watch::Receiver<Vec<SiteConfig>>,
@@ -258,12 +259,12 @@ struct Start {
     endpoint: quinn::EndpointConfig,
     server: Option<quinn::ServerConfig>,
     client: Arc<Mutex<Option<quinn::ClientConfig>>>,
-    found: Arc<Found>,
+    addresses: Arc<Addresses>,
     shared: PeerShared,
     stopped: watch::Receiver<bool>,
 }
 
-impl Start {
+impl PeerThread {
     fn run(self, started: &mpsc::Sender<std::io::Result<[quinn::Endpoint; 2]>>) {
         let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
@@ -301,20 +302,20 @@ impl Start {
                 tunnel,
                 liveness,
                 client: self.client,
-                found: self.found,
+                addresses: self.addresses,
                 shared: self.shared,
                 log: self.log,
                 known: Arc::new(Mutex::new(self.known)),
-                is_disowned: Cell::new(false),
-                stranger: RefCell::default(),
+                has_lost_data: Cell::new(false),
+                last_unknown: RefCell::default(),
                 handshakes: Cell::new(0),
                 stopped: self.stopped,
             });
             tokio::task::spawn_local(run_tasks(self.spawned));
             core.run().await;
         });
-        // Pending writes may finish. A name server that does not answer is not waited for.
-        runtime.shutdown_timeout(BLOCKED_MAX);
+        // Pending writes may finish. A name server that does not respond is not waited for.
+        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     }
 }
 
@@ -333,24 +334,24 @@ struct Peer {
     dialled_from: RefCell<Option<quinn::Endpoint>>,
     /// Its connection to us.
     inbound: RefCell<Option<quinn::Connection>>,
-    /// The last message about our connection and about its own, so that each is told once.
-    said: [RefCell<String>; 2],
+    /// The last log message about each direction's connection, to suppress repeats.
+    last_logged: [RefCell<String>; 2],
     /// The causes of too long a round trip that were logged.
-    said_far: [Cell<bool>; LatencyCause::ALL.len()],
+    logged_causes: [Cell<bool>; LatencyCause::ALL.len()],
     /// When it last showed that it runs on the other side of a forced quorum.
     rival_seen: Cell<Option<Instant>>,
 }
 
 #[derive(Clone, Copy)]
 #[repr(usize)]
-enum Whose {
-    Ours,
-    Theirs,
+enum Direction {
+    Outbound,
+    Inbound,
 }
 
 struct Core {
     settings: Settings,
-    /// By site - 1, as last reloaded. Never borrowed across an await.
+    /// The configured sites, by site ID - 1. Never borrowed across an await.
     sites: watch::Receiver<Vec<SiteConfig>>,
     endpoint: quinn::Endpoint,
     /// The endpoint of relayed connections, and its socket.
@@ -359,17 +360,17 @@ struct Core {
     /// The socket pair with the liveness thread.
     liveness: tokio::net::UnixStream,
     client: Arc<Mutex<Option<quinn::ClientConfig>>>,
-    found: Arc<Found>,
+    addresses: Arc<Addresses>,
     shared: PeerShared,
-    /// By site - 1; this site's own entry stays idle.
+    /// Indexed by site ID - 1. This site's own entry is unused.
     peers: Vec<Peer>,
     log: OwnLog,
     known: Arc<Mutex<KnownLogs>>,
-    /// Another site has reported that this site's log was replaced.
-    is_disowned: Cell<bool>,
-    /// The last message about a caller that is no other site.
-    stranger: RefCell<String>,
-    /// Connections of others that are not accepted yet.
+    /// Whether another site has reported that this site's log was replaced.
+    has_lost_data: Cell<bool>,
+    /// The last log message about a caller that is not a peer.
+    last_unknown: RefCell<String>,
+    /// The number of inbound handshakes in progress.
     handshakes: Cell<usize>,
     stopped: watch::Receiver<bool>,
 }
@@ -378,32 +379,32 @@ impl Core {
     async fn run(self: Rc<Self>) {
         tokio::task::spawn_local(Rc::clone(&self).accept(true));
         tokio::task::spawn_local(Rc::clone(&self).accept(false));
-        tokio::task::spawn_local(Rc::clone(&self).heed_ends());
+        tokio::task::spawn_local(Rc::clone(&self).forward_crashes());
         tokio::task::spawn_local(Rc::clone(&self).forward_pings());
         tokio::task::spawn_local(Rc::clone(&self).dial_sites());
         if !self.stopped().await {
             return;
         }
-        self.say_goodbye();
+        self.send_goodbye();
         if self.relayed.open_connections() > 0 {
             // Their goodbye needs the direct connections.
             self.relayed.close(CloseCode::Draining.wire().into(), b"the site is stopping");
-            drop(tokio::time::timeout(GOODBYE_MAX, self.relayed.wait_idle()).await);
+            drop(tokio::time::timeout(GOODBYE_TIMEOUT, self.relayed.wait_idle()).await);
         }
         let others = self.peers.iter().filter_map(|peer| peer.dialled_from.take());
         let endpoints: Vec<_> = others.chain([self.endpoint.clone()]).collect();
         for endpoint in &endpoints {
             endpoint.close(CloseCode::Draining.wire().into(), b"the site is stopping");
         }
-        let heard = async {
+        let closed = async {
             for endpoint in &endpoints {
                 endpoint.wait_idle().await;
             }
         };
-        drop(tokio::time::timeout(GOODBYE_MAX, heard).await);
+        drop(tokio::time::timeout(GOODBYE_TIMEOUT, closed).await);
     }
 
-    /// `true`: the site stops in order. `false`: the handle was dropped.
+    /// Waits for a stop. Returns `true` if it is graceful, or `false` if the handle was dropped.
     async fn stopped(&self) -> bool {
         let mut stopped = self.stopped.clone();
         stopped.wait_for(|stopped| *stopped).await.is_ok()
@@ -417,16 +418,16 @@ impl Core {
         self.shared.metrics.peer(site)
     }
 
-    /// Checks a site's log. The error holds the code that closes its connection. A first meeting is
+    /// Checks a site's log ID. The error holds the code that closes its connection. A new ID is
     /// written to disk on another thread, or heartbeats would wait for the disk.
-    async fn meet(&self, site: u8, log: u64) -> Result<(), (u32, String)> {
+    async fn check_log(&self, site: u8, log: u64) -> Result<(), (u32, String)> {
         let known = Arc::clone(&self.known);
-        let meet = move || known.lock().unwrap_or_else(PoisonError::into_inner).meet(site, log);
+        let meet = move || known.lock().unwrap_or_else(PoisonError::into_inner).check(site, log);
         let met = tokio::task::spawn_blocking(meet).await;
         let met = met.map_err(|error| (CloseCode::Internal.wire(), error.to_string()))?;
         met.map_err(|error| {
             let code = match error {
-                LogError::Other { .. } => OTHER_LOG,
+                LogError::Mismatch { .. } => OTHER_LOG,
                 LogError::Write { .. } => CloseCode::Internal.wire(),
             };
             (code, error.to_string())
@@ -434,18 +435,18 @@ impl Core {
         self.reject_forced_out(site)
     }
 
-    /// Another site has closed a connection, perhaps because it knows another log of this site. If
-    /// this log is empty, the site has lost its past and must stop. Otherwise it stays, and the
+    /// Handles a close by another site, which may have recorded a different log ID for this one. If
+    /// this log is empty, the site has lost its data and must stop. Otherwise it stays, and the
     /// operator finds out which of the two is wrong.
-    fn was_closed(&self, site: u8, quic: &quinn::Connection) {
+    fn on_closed(&self, site: u8, quic: &quinn::Connection) {
         let Some(quinn::ConnectionError::ApplicationClosed(close)) = quic.close_reason() else {
             return;
         };
-        self.heed_forced_out(site, &close);
-        let disowned = close.error_code == quinn::VarInt::from_u32(OTHER_LOG);
+        self.stop_if_forced_out(site, &close);
+        let is_other_log = close.error_code == quinn::VarInt::from_u32(OTHER_LOG);
         let is_empty = self.log.is_empty.load(Ordering::Acquire);
-        if disowned && is_empty && !self.is_disowned.replace(true) {
-            (self.log.disowned)(site);
+        if is_other_log && is_empty && !self.has_lost_data.replace(true) {
+            (self.log.on_data_lost)(site);
         }
     }
 
@@ -455,17 +456,17 @@ impl Core {
     }
 
     /// Logs a message about a site's link, unless it repeats the last one.
-    fn say(&self, whose: Whose, site: u8, what: String) {
-        let mut said = self.peer(site).said[whose as usize].borrow_mut();
+    fn log_once(&self, direction: Direction, site: u8, what: String) {
+        let mut last = self.peer(site).last_logged[direction as usize].borrow_mut();
         // Links always end when this site stops, so that is not logged.
-        if *said != what && !*self.stopped.borrow() {
-            match whose {
-                Whose::Ours => warn!(peer = site, "peer site {site}: {what}"),
-                Whose::Theirs => {
+        if *last != what && !*self.stopped.borrow() {
+            match direction {
+                Direction::Outbound => warn!(peer = site, "peer site {site}: {what}"),
+                Direction::Inbound => {
                     warn!(peer = site, "peer site {site}: incoming connection: {what}")
                 }
             }
-            *said = what;
+            *last = what;
         }
     }
 
@@ -512,12 +513,12 @@ impl Core {
             }
             Traffic::Relay => return self.tunnel.receive(from, bytes),
             Traffic::Forwards => Arrival::Forwards { from, link, packet: bytes },
-            Traffic::Answers => Arrival::Answers { from, packet: bytes },
+            Traffic::Responses => Arrival::Responses { from, packet: bytes },
         };
         self.push_arrival(arrival).await;
     }
 
-    /// Waits for room: requests are not dropped, their sender is slowed down.
+    /// Waits for queue capacity, so that the sender slows down and no request is dropped.
     async fn push_arrival(&self, mut arrival: Arrival) {
         while let Err(back) = self.shared.peer_inbox.push(arrival) {
             arrival = back;

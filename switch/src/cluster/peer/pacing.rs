@@ -1,4 +1,4 @@
-//! Sends snapshots no faster than the line carries them.
+//! Sends snapshots no faster than the network carries them.
 //!
 //! Stream priorities order only what has not left yet. QUIC's congestion control fills the queue of
 //! the slowest router, where heartbeats would then wait for longer than a lease lasts. So snapshots
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use quinn::SendStream;
 
 use super::Core;
-use crate::queues::cluster_view::{Route, Traffic};
+use crate::queues::cluster_view::{PeerRoute, Traffic};
 
 /// A window is sent once per round trip plus this time, in [`SLICES`] parts.
 const ROUND_EXTRA: Duration = Duration::from_millis(10);
@@ -18,13 +18,13 @@ const SLICE_MIN: usize = 2 << 10;
 const SLICE_MAX: usize = 4 << 20;
 /// A queue that snapshots caused has drained after this many of the smallest slices.
 const THROTTLED_MAX: u32 = 64;
-/// After such a pause, the line is measured again.
+/// After a pause this long, the path is measured again.
 const IDLE: Duration = Duration::from_secs(2);
 
 struct Pacer {
     /// The most that snapshots should add to the round trip.
     delay_max: Duration,
-    /// The round trip without them.
+    /// The round trip without snapshots.
     base: Duration,
     slice: usize,
     /// Bytes left of the current slice.
@@ -63,7 +63,7 @@ impl Core {
     pub(super) async fn write_paced(
         &self,
         site: u8,
-        route: &Route,
+        route: &PeerRoute,
         quic: &quinn::Connection,
         mut send: SendStream,
     ) -> Result<(), quinn::WriteError> {
@@ -96,7 +96,7 @@ impl Core {
 mod tests {
     use super::*;
 
-    /// Sends for a minute into a line with an unbounded queue. Returns the share of the line that
+    /// Sends for a minute into a link with an unbounded queue. Returns the share of the link that
     /// was used and the longest wait in the queue. Times are in seconds.
     fn send(mbit: f64, distance: impl Fn(f64) -> f64) -> (f64, f64) {
         let mut pacer = Pacer::new(Duration::from_micros(6_666));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_used_without_filling_its_queue() {
+    fn a_link_is_used_without_filling_its_queue() {
         for mbit in [5.0, 10.0, 100.0, 1_000.0] {
             for distance in [0.000_2, 0.010] {
                 let (used, worst) = send(mbit, |_| distance);

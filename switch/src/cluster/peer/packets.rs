@@ -7,10 +7,10 @@ use bytes::{Bytes, BytesMut};
 
 pub const LENGTH_LEN: usize = 4;
 /// Memory for a long packet starts at this size and grows as its bytes arrive.
-const FIRST_ROOM: usize = 64 << 10;
+const INITIAL_CAPACITY: usize = 64 << 10;
 /// Shorter packets are copied: a shared one keeps its whole datagram buffer alive, many times its
 /// size.
-const LENT_MIN: usize = 2 << 10;
+const SHARED_MIN: usize = 2 << 10;
 
 /// A packet is longer than its stream allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,13 +21,13 @@ pub struct Packets {
     chunk: Bytes,
     length: [u8; LENGTH_LEN],
     /// Bytes of `length` that have arrived.
-    known: usize,
+    filled: usize,
     partial: Option<(BytesMut, usize)>,
 }
 
 impl Packets {
     pub fn new(max: usize) -> Self {
-        Self { max, chunk: Bytes::new(), length: [0; LENGTH_LEN], known: 0, partial: None }
+        Self { max, chunk: Bytes::new(), length: [0; LENGTH_LEN], filled: 0, partial: None }
     }
 
     /// Takes the stream's next bytes; [`Self::next`] must have returned `None` before.
@@ -53,13 +53,14 @@ impl Packets {
                 self.partial = Some((partial, length));
                 return Ok(None);
             }
-            let more = (LENGTH_LEN - self.known).min(self.chunk.len());
-            self.length[self.known..self.known + more].copy_from_slice(&self.chunk.split_to(more));
-            self.known += more;
-            if self.known < LENGTH_LEN {
+            let more = (LENGTH_LEN - self.filled).min(self.chunk.len());
+            self.length[self.filled..self.filled + more]
+                .copy_from_slice(&self.chunk.split_to(more));
+            self.filled += more;
+            if self.filled < LENGTH_LEN {
                 return Ok(None);
             }
-            self.known = 0;
+            self.filled = 0;
             let announced = u32::from_le_bytes(self.length);
             let length = announced as usize;
             if length > self.max {
@@ -70,10 +71,10 @@ impl Packets {
             }
             if length <= self.chunk.len() {
                 let packet = self.chunk.split_to(length);
-                let copied = length < LENT_MIN;
+                let copied = length < SHARED_MIN;
                 return Ok(Some(if copied { Bytes::copy_from_slice(&packet) } else { packet }));
             }
-            self.partial = Some((BytesMut::with_capacity(length.min(FIRST_ROOM)), length));
+            self.partial = Some((BytesMut::with_capacity(length.min(INITIAL_CAPACITY)), length));
         }
     }
 }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_over_the_bound_is_refused_before_it_is_held() {
+    fn an_oversized_packet_is_rejected_before_it_is_buffered() {
         let mut stream = 9_u32.to_le_bytes().to_vec();
         assert_eq!(split(&[stream.clone()], 8), Err(TooLong(9)));
         stream.extend_from_slice(&[1; 9]);

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::accept::HANDSHAKE_MAX;
+use super::accept::HANDSHAKE_TIMEOUT;
 use super::packets::TooLong;
 use super::{Core, tunnel};
 use crate::lookup::Target;
-use crate::queues::cluster_view::{Route, Traffic};
+use crate::queues::cluster_view::{PeerRoute, Traffic};
 
-/// Closes a connection that only tested the direct link.
+/// The close code for a connection that only tested the direct link.
 const PROBE: u32 = 65;
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
-/// Handshakes in a row that end the relaying. Each change of path interrupts forwarded requests.
+/// Direct handshakes in a row that end relaying. Each path change interrupts forwarded requests.
 const PROBES: u32 = 3;
 
 impl Core {
-    /// Uses a relay until it fails or the direct link is back. `false`: none could be used.
+    /// Uses a relay until it fails or the direct link is back. Returns whether one was used.
     pub(super) async fn relay(&self, site: u8, target: &mut Target, attempt: usize) -> bool {
         let view = &self.shared.cluster_view;
         let Some(via) = view.reach().relay(view.site(), site, attempt) else { return false };
@@ -36,31 +36,32 @@ impl Core {
                 redial.notify_one();
                 return false;
             }
-            dialled = timeout(HANDSHAKE_MAX, connect) => dialled,
+            dialled = timeout(HANDSHAKE_TIMEOUT, connect) => dialled,
         };
         let Ok(Ok(dialled)) = dialled else { return false };
         self.serve(site, dialled, Some(via), self.direct_link_is_back(site, target)).await;
         true
     }
 
-    /// Sends no greeting, which would make the site drop the relayed connection.
+    /// Probes the direct link. It sends no greeting, which would end the relayed connection.
     async fn direct_link_is_back(&self, site: u8, target: &mut Target) {
         let mut successes = 0;
         while successes < PROBES {
             sleep(PROBE_PAUSE).await;
-            successes = match timeout(HANDSHAKE_MAX, self.handshake_directly(site, target)).await {
-                Ok(Ok(quic)) => {
-                    target.arrived();
-                    quic.close(PROBE.into(), b"probe");
-                    successes + 1
-                }
-                _ => 0,
-            };
+            successes =
+                match timeout(HANDSHAKE_TIMEOUT, self.handshake_directly(site, target)).await {
+                    Ok(Ok(quic)) => {
+                        target.mark_connected();
+                        quic.close(PROBE.into(), b"probe");
+                        successes + 1
+                    }
+                    _ => 0,
+                };
         }
     }
 
     /// Writes the tunnel's packets to a neighbour. Earlier versions grant no stream for them.
-    pub(super) async fn write_tunnel(&self, site: u8, route: &Route, quic: &quinn::Connection) {
+    pub(super) async fn write_tunnel(&self, site: u8, route: &PeerRoute, quic: &quinn::Connection) {
         let Ok(stream) = quic.open_uni().await else { return };
         // It carries heartbeats, which must not wait for blocks. Fails only if the link is gone.
         drop(stream.set_priority(1));

@@ -10,7 +10,7 @@ impl Peers {
     /// Connects to appended sites; `sites` must not be shorter than before. A changed address
     /// applies from the next attempt on, so a mistake breaks no link that works.
     pub fn set_sites(&self, sites: &[SiteConfig]) {
-        // First, so that an accepted site always has its queues.
+        // Grow these first, so that an accepted site always has its queues.
         self.shared.metrics.grow_peers(sites.len() as u8);
         self.shared.cluster_view.grow(sites.len() as u8);
         self.sites.send_replace(sites.to_vec());
@@ -23,9 +23,9 @@ impl Core {
         let (mut sites, mut started) = (self.sites.clone(), 0);
         loop {
             let count = sites.borrow_and_update().len() as u8;
-            self.found.grow(count);
+            self.addresses.grow(count);
             for site in (started + 1..=count).filter(|site| *site != self.settings.hello.site) {
-                tokio::task::spawn_local(Rc::clone(&self).keep_up(site));
+                tokio::task::spawn_local(Rc::clone(&self).keep_connected(site));
             }
             started = count;
             if sites.changed().await.is_err() {

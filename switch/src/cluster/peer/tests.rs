@@ -42,10 +42,10 @@ fn send(node: &Node, to: u8, urgency: Urgency, packet: Vec<u8>) {
 }
 
 #[test]
-fn links_come_up_and_carry_packets_both_ways() {
+fn links_carry_packets_in_both_directions() {
     let cluster = Cluster::new(3);
     let nodes: Vec<Node> = (1..=3).map(|site| Node::start(cluster.config(site))).collect();
-    nodes.iter().for_each(Node::linked);
+    nodes.iter().for_each(Node::wait_connected);
     let large: Vec<u8> = (0..5 << 20).map(|at: u32| at as u8).collect();
     for (from, to) in [(1, 2), (2, 1), (3, 1), (1, 3)] {
         let (sender, receiver) = (&nodes[from - 1], &nodes[to - 1]);
@@ -64,21 +64,21 @@ fn links_come_up_and_carry_packets_both_ways() {
 }
 
 #[test]
-fn forwards_and_answers_reach_the_network_thread() {
+fn forwards_and_responses_reach_the_network_thread() {
     let cluster = Cluster::new(2);
     let nodes = [Node::start(cluster.config(1)), Node::start(cluster.config(2))];
-    nodes.iter().for_each(Node::linked);
-    // Sent until it arrives: a machine that stands still for long enough loses the link.
-    let asks =
+    nodes.iter().for_each(Node::wait_connected);
+    // Resend until it arrives, because a long stall of the machine drops the link.
+    let requests =
         || drop(nodes[0].shared.cluster_view.route(2).unwrap().offer_forwards(vec![1, 2, 3]));
-    until_arrived(&nodes[1], asks, |arrival| match arrival {
+    until_arrived(&nodes[1], requests, |arrival| match arrival {
         Arrival::Forwards { from: 1, packet, .. } => packet == [1, 2, 3][..],
         _ => false,
     });
-    let answers =
-        || drop(nodes[1].shared.cluster_view.route(1).unwrap().offer_answers(vec![4; 5000]));
-    until_arrived(&nodes[0], answers, |arrival| match arrival {
-        Arrival::Answers { from: 2, packet } => packet == [4; 5000][..],
+    let responses =
+        || drop(nodes[1].shared.cluster_view.route(1).unwrap().offer_responses(vec![4; 5000]));
+    until_arrived(&nodes[0], responses, |arrival| match arrival {
+        Arrival::Responses { from: 2, packet } => packet == [4; 5000][..],
         _ => false,
     });
 }
@@ -87,9 +87,9 @@ fn forwards_and_answers_reach_the_network_thread() {
 fn a_killed_site_is_reported_and_its_return_carries_packets() {
     let cluster = Cluster::new(2);
     let (one, two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
-    one.linked();
-    two.linked();
-    let watched = || one.shared.metrics.peer(2).unwrap().watched.value() == 1;
+    one.wait_connected();
+    two.wait_connected();
+    let watched = || one.shared.metrics.peer(2).unwrap().liveness_up.value() == 1;
     eventually("its process is watched", watched);
     two.peers.kill();
     let shared = two.shared;
@@ -97,7 +97,7 @@ fn a_killed_site_is_reported_and_its_return_carries_packets() {
     eventually("the link is lost", || !one.is_up(2));
     assert!(one.shared.cluster_view.route(2).unwrap().losses() > 0);
     let two = Node::peers(cluster.config(2), &shared);
-    one.linked();
+    one.wait_connected();
     eventually("both ways", || shared.cluster_view.route(1).unwrap().is_up());
     send(&one, 2, Urgency::Urgent, vec![9]);
     eventually("a packet arrives", || shared.exchange.pop_packet().is_some());
@@ -130,7 +130,7 @@ fn liveness_connections_are_in_a_table_that_no_other_thread_shares() {
     let tasks: Vec<PathBuf> = tasks.filter(watches).collect();
     assert!(tasks.len() >= 2, "{tasks:?}");
     for task in tasks {
-        // Of another test's thread it may just be starting.
+        // The thread may belong to another test, and may just be starting.
         eventually("nothing but the standard descriptors is in both tables", || {
             let ours = descriptors(own);
             let theirs = descriptors(&task);
@@ -140,7 +140,7 @@ fn liveness_connections_are_in_a_table_that_no_other_thread_shares() {
     }
 }
 
-/// Plays the process at site 2's liveness port: one connection of site 1.
+/// A mock process at site 2's liveness port, with one connection from site 1.
 struct Process {
     stream: TcpStream,
 }
@@ -155,7 +155,7 @@ impl Process {
     }
 
     /// Sends a greeting and more, and ends.
-    fn say(mut self, site: u8, cluster: u64, more: &[u8]) {
+    fn greet_and_exit(mut self, site: u8, cluster: u64, more: &[u8]) {
         let mut greeting = [0; 16];
         greeting[..4].copy_from_slice(b"PSLV");
         greeting[4] = site;
@@ -178,8 +178,8 @@ fn only_a_greeted_process_that_ends_without_goodbye_is_reported() {
         (1, id, b"", 0),
         (2, id, b"", 1 << 2),
     ] {
-        Process::accept(&listener).say(site, cluster, more);
-        // It dials again once it has judged the end.
+        Process::accept(&listener).greet_and_exit(site, cluster, more);
+        // Site 1 redials once it has classified the close.
         let next = Process::accept(&listener);
         assert_eq!(one.shared.cluster_view.take_gone(), gone, "{site} {cluster} {more:?}");
         drop(next);
@@ -188,7 +188,7 @@ fn only_a_greeted_process_that_ends_without_goodbye_is_reported() {
 }
 
 #[test]
-fn a_stopping_site_says_goodbye_and_strangers_are_not_held() {
+fn a_stopping_site_sends_a_goodbye_and_unknown_callers_are_closed() {
     let cluster = Cluster::new(2);
     let two = Node::start(cluster.config(2));
     let connect = || TcpStream::connect(cluster.peer(2)).unwrap();
@@ -196,7 +196,7 @@ fn a_stopping_site_says_goodbye_and_strangers_are_not_held() {
     for bad in [&b"GET / HTTP/1.1\r\n"[..], &[0; 16], b"PSLV\x02"] {
         let mut stranger = connect();
         stranger.write_all(bad).unwrap();
-        // Closed with or without a reset, but nothing is told.
+        // The connection closes, perhaps with a reset, and nothing is sent.
         drop(stranger.read_to_end(&mut end));
         assert!(end.is_empty());
     }
@@ -217,7 +217,7 @@ fn a_stopping_site_says_goodbye_and_strangers_are_not_held() {
     assert_eq!(end, b"G");
 }
 
-/// These must live while a client's connection is looked at.
+/// Handles that must stay alive while a test inspects a client's connection.
 type Dialler = (Endpoint, Option<RecvStream>);
 
 /// A client of the peer port, with a certificate and greetings of its own.
@@ -230,7 +230,7 @@ async fn dial(
     let connecting = endpoint.connect_with(tls.client, address, "site-1.site.payswitch").unwrap();
     let quic = connecting.await.unwrap();
     // The site may have rejected the certificate already.
-    let (first, answers) = quic.open_bi().await.ok().unzip();
+    let (first, responses) = quic.open_bi().await.ok().unzip();
     let mut streams = Vec::from_iter(first);
     for _ in 1..greetings.len() {
         streams.extend(quic.open_uni().await);
@@ -239,7 +239,7 @@ async fn dial(
         // Fails only when the connection has been closed meanwhile.
         drop(stream.write_all(&hello.encode(traffic)).await);
     }
-    ((endpoint, answers), quic, streams)
+    ((endpoint, responses), quic, streams)
 }
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -262,8 +262,8 @@ fn closed_with(error: &ConnectionError) -> Option<(u64, String)> {
 }
 
 #[test]
-fn who_is_not_the_site_that_it_claims_is_refused_with_a_code() {
-    use Traffic::{Answers, Bulk, Forwards, Snapshots, Urgent};
+fn an_impostor_is_rejected_with_a_close_code() {
+    use Traffic::{Bulk, Forwards, Responses, Snapshots, Urgent};
     let cluster = Cluster::new(3);
     let one = Node::start(cluster.config(1));
     let address = cluster.peer(1);
@@ -294,7 +294,7 @@ fn who_is_not_the_site_that_it_claims_is_refused_with_a_code() {
         ),
         (
             "site-2",
-            [Forwards, Answers, Bulk, Snapshots].map(|it| (right, it)),
+            [Forwards, Responses, Bulk, Snapshots].map(|it| (right, it)),
             wrong_site,
             "kind 4",
         ),
@@ -306,13 +306,13 @@ fn who_is_not_the_site_that_it_claims_is_refused_with_a_code() {
         ),
     ];
     runtime().block_on(async {
-        for (name, greetings, code, word) in table {
+        for (name, greetings, code, expected) in table {
             let (_dialler, quic, _streams) = dial(tls_of(&cluster, name), address, greetings).await;
             let (got, reason) = closed_with(&quic.closed().await).unwrap();
             assert_eq!(got, u64::from(code.wire()), "{name}: {reason}");
-            assert!(reason.contains(word), "{name}: {reason}");
+            assert!(reason.contains(expected), "{name}: {reason}");
         }
-        // Of another authority: not even the handshake succeeds.
+        // With another CA's certificate, even the handshake fails.
         let theirs = Cluster::new(2);
         let mut config = theirs.config(2).clone();
         config.gateway.ca = cluster.config(2).gateway.ca.clone();
@@ -325,24 +325,24 @@ fn who_is_not_the_site_that_it_claims_is_refused_with_a_code() {
     assert_eq!(one.shared.metrics.peer(2).unwrap().inbound.value(), 0);
 }
 
-/// A site that lost its disk comes back under its old number with another log.
+/// A site that lost its disk comes back under its old ID with another log.
 #[test]
-fn another_log_under_a_known_number_is_refused_for_good() {
+fn a_new_log_under_a_known_site_id_is_rejected_permanently() {
     let cluster = Cluster::new(3);
     let mut nodes: Vec<Node> = (1..=3).map(|site| Node::start(cluster.config(site))).collect();
-    nodes.iter().for_each(Node::linked);
+    nodes.iter().for_each(Node::wait_connected);
     let wiped = |id, is_empty: &Arc<AtomicBool>| {
-        let (config, told) = (cluster.config(3), Arc::new(Mutex::new(Vec::new())));
+        let (config, reported) = (cluster.config(3), Arc::new(Mutex::new(Vec::new())));
         // Its record of the other sites' logs was wiped too.
         std::fs::remove_file(config.data_dir.join("peers")).unwrap();
         let keys = EndpointKeys::load_or_create(&config.data_dir).unwrap();
-        let tls = PeerTls::load(&config.gateway, &keys).unwrap().fit();
-        let by = Arc::clone(&told);
+        let tls = PeerTls::load(&config.gateway, &keys).unwrap().usable();
+        let by = Arc::clone(&reported);
         let disowned = Box::new(move |site| by.lock().unwrap().push(site));
         let is_empty = Arc::clone(is_empty);
         let log = OwnLog { id, is_empty, ..Node::log(config, disowned) };
         let shared = Node::shared(config);
-        (Peers::start(config, &keys, tls, shared.clone(), log).unwrap(), shared, told)
+        (Peers::start(config, &keys, tls, shared.clone(), log).unwrap(), shared, reported)
     };
     nodes.pop().unwrap().peers.kill();
     let inbound = |node: &Node| node.shared.metrics.peer(3).unwrap().inbound.value();
@@ -350,8 +350,8 @@ fn another_log_under_a_known_number_is_refused_for_good() {
         nodes.iter().all(|node| !node.is_up(3) && inbound(node) == 0)
     });
     let is_empty = Arc::new(AtomicBool::new(true));
-    let (peers, shared, told) = wiped(77, &is_empty);
-    eventually("it is told", || !told.lock().unwrap().is_empty());
+    let (peers, shared, reported) = wiped(77, &is_empty);
+    eventually("it is told", || !reported.lock().unwrap().is_empty());
     // The sites that knew the old log still know it after a restart.
     nodes.pop().unwrap().peers.kill();
     nodes.push(Node::start(cluster.config(2)));
@@ -364,18 +364,18 @@ fn another_log_under_a_known_number_is_refused_for_good() {
     }
     assert!(!shared.cluster_view.route(1).unwrap().is_up());
     assert!(shared.exchange.pop_packet().is_none());
-    assert_eq!(told.lock().unwrap().len(), 1, "told once");
+    assert_eq!(reported.lock().unwrap().len(), 1, "told once");
     peers.kill();
-    // A site with a non-empty log is refused as well, but is not told to stop.
+    // A site with a non-empty log is rejected as well, but is not told to stop.
     is_empty.store(false, Ordering::Release);
-    let (peers, shared, told) = wiped(78, &is_empty);
+    let (peers, shared, reported) = wiped(78, &is_empty);
     eventually("its process was reached", || {
-        nodes[0].shared.metrics.peer(3).unwrap().watched.value() == 1
+        nodes[0].shared.metrics.peer(3).unwrap().liveness_up.value() == 1
     });
     assert!((1..3).all(|site| !shared.cluster_view.route(site).unwrap().is_up()));
-    assert!(told.lock().unwrap().is_empty());
+    assert!(reported.lock().unwrap().is_empty());
     peers.kill();
-    // And with its own log it is back.
+    // With its original log, the site is accepted again.
     let shared = Node::shared(cluster.config(3));
     let _peers = Node::peers(cluster.config(3), &shared);
     eventually("the links come up", || nodes.iter().all(|node| node.is_up(3)));
@@ -388,28 +388,30 @@ fn after_forcing(
     removed: u64,
 ) -> (Peers, PeerShared, Arc<AtomicBool>) {
     let keys = EndpointKeys::load_or_create(&config.data_dir).unwrap();
-    let tls = PeerTls::load(&config.gateway, &keys).unwrap().fit();
-    let (shared, is_told) = (Node::shared(config), Arc::new(AtomicBool::new(false)));
+    let tls = PeerTls::load(&config.gateway, &keys).unwrap().usable();
+    let (shared, is_stopped) = (Node::shared(config), Arc::new(AtomicBool::new(false)));
     shared.cluster_view.publish_forced_out(forced_out);
     shared.cluster_view.publish_removed(forced_out | removed);
-    let told = Arc::clone(&is_told);
-    let forced_out = Box::new(move |_| told.store(true, Ordering::Release));
+    let flag = Arc::clone(&is_stopped);
+    let forced_out = Box::new(move |_| flag.store(true, Ordering::Release));
     let log = OwnLog { forced_out, ..Node::log(config, Box::new(|_| panic!("disowned"))) };
-    (Peers::start(config, &keys, tls, shared.clone(), log).unwrap(), shared, is_told)
+    (Peers::start(config, &keys, tls, shared.clone(), log).unwrap(), shared, is_stopped)
 }
 
 #[test]
-fn an_earlier_survivor_is_told_to_stop_but_a_rival_is_not() {
+fn an_earlier_survivor_is_stopped_but_a_rival_is_not() {
     let cases = [(0, 0, true), (0b0100, 0, true), (0b1100, 0, false), (0, 0b1000, false)];
     for (forced_out, removed, must_stop) in cases {
         let cluster = Cluster::new(3);
-        let (_third, survivor, survivor_is_told) = after_forcing(cluster.config(3), 0b0110, 0);
-        let (_first, first, is_told) = after_forcing(cluster.config(1), forced_out, removed);
+        let (_third, survivor, survivor_stopped) = after_forcing(cluster.config(3), 0b0110, 0);
+        let (_first, first, is_stopped) = after_forcing(cluster.config(1), forced_out, removed);
         let pages = |at: &PeerShared, peer| at.metrics.peer(peer).unwrap().second_cluster.value();
         eventually("the survivor pages", || pages(&survivor, 1) == 1);
-        eventually("the other learns", || is_told.load(Ordering::Acquire) || pages(&first, 3) == 1);
-        assert_eq!(is_told.load(Ordering::Acquire), must_stop, "{forced_out:b} {removed:b}");
-        assert!(!survivor_is_told.load(Ordering::Acquire));
+        eventually("the other learns", || {
+            is_stopped.load(Ordering::Acquire) || pages(&first, 3) == 1
+        });
+        assert_eq!(is_stopped.load(Ordering::Acquire), must_stop, "{forced_out:b} {removed:b}");
+        assert!(!survivor_stopped.load(Ordering::Acquire));
         for (at, peer) in [(&survivor, 1), (&first, 3)] {
             let route = at.cluster_view.route(peer).unwrap();
             assert!(!route.is_up() && route.losses() == 0, "a link was up");
@@ -450,24 +452,24 @@ impl Relay {
         Self::slow(to, Duration::ZERO)
     }
 
-    /// Each datagram is held for so long.
+    /// Delays each datagram by `hold`.
     fn slow(to: SocketAddr, hold: Duration) -> Self {
-        let front = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let back = UdpSocket::bind("127.0.0.1:0").unwrap();
-        back.connect(to).unwrap();
-        let (address, open) = (front.local_addr().unwrap(), Arc::new(AtomicBool::new(true)));
+        let outer = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let inner = UdpSocket::bind("127.0.0.1:0").unwrap();
+        inner.connect(to).unwrap();
+        let (address, open) = (outer.local_addr().unwrap(), Arc::new(AtomicBool::new(true)));
         let client = Arc::new(Mutex::new(None));
-        let (front_2, back_2) = (front.try_clone().unwrap(), back.try_clone().unwrap());
+        let (outer_2, inner_2) = (outer.try_clone().unwrap(), inner.try_clone().unwrap());
         let (client_2, open_2, open_3) =
             (Arc::clone(&client), Arc::clone(&open), Arc::clone(&open));
         // Both threads end with the test's process.
         thread::spawn(move || {
             let mut buffer = [0; 65_536];
-            while let Ok((length, from)) = front.recv_from(&mut buffer) {
+            while let Ok((length, from)) = outer.recv_from(&mut buffer) {
                 *client.lock().unwrap() = Some(from);
                 thread::sleep(hold);
                 if open_2.load(Ordering::Relaxed) {
-                    drop(back.send(&buffer[..length]));
+                    drop(inner.send(&buffer[..length]));
                 }
             }
         });
@@ -475,11 +477,11 @@ impl Relay {
             let mut buffer = [0; 65_536];
             loop {
                 // Fails while no process listens there.
-                let Ok(length) = back_2.recv(&mut buffer) else { continue };
+                let Ok(length) = inner_2.recv(&mut buffer) else { continue };
                 thread::sleep(hold);
                 let client = *client_2.lock().unwrap();
                 if let (Some(client), true) = (client, open_3.load(Ordering::Relaxed)) {
-                    drop(front_2.send_to(&buffer[..length], client));
+                    drop(outer_2.send_to(&buffer[..length], client));
                 }
             }
         });
@@ -487,21 +489,21 @@ impl Relay {
     }
 }
 
-/// A NAT or firewall in front of `to`. Each source address has its own flow, and drops packets
-/// unless `passes` accepts it. Its threads end with the test's process.
+/// A NAT or firewall before `to`. Each source address has its own flow, and drops packets unless
+/// `passes` accepts it. Its threads end with the test's process.
 fn middlebox(to: SocketAddr, passes: impl Fn(SocketAddr) -> bool + Send + 'static) -> SocketAddr {
-    let front = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let address = front.local_addr().unwrap();
+    let outer = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = outer.local_addr().unwrap();
     thread::spawn(move || {
         let (mut flows, mut buffer) = (std::collections::HashMap::new(), [0; 2_048]);
-        while let Ok((length, from)) = front.recv_from(&mut buffer) {
+        while let Ok((length, from)) = outer.recv_from(&mut buffer) {
             let open = || {
                 let flow = UdpSocket::bind("127.0.0.1:0").unwrap();
-                let (back, front) = (flow.try_clone().unwrap(), front.try_clone().unwrap());
+                let (back, outer) = (flow.try_clone().unwrap(), outer.try_clone().unwrap());
                 thread::spawn(move || {
                     let mut buffer = [0; 2_048];
                     while let Ok(length) = back.recv(&mut buffer) {
-                        drop(front.send_to(&buffer[..length], from));
+                        drop(outer.send_to(&buffer[..length], from));
                     }
                 });
                 flow
@@ -522,7 +524,7 @@ fn a_link_passes_a_dead_nat_entry_and_a_firewall_that_allows_only_the_peer_port(
     let passes = move |from| (from == own) == rule.load(Ordering::Relaxed);
     cluster.configs[0].sites[1].peer = middlebox(cluster.peer(2), passes).into();
     let (one, two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
-    one.linked();
+    one.wait_connected();
     let route = one.shared.cluster_view.route(2).unwrap();
     for is_firewall in [false, true, false] {
         let losses = route.losses();
@@ -539,10 +541,10 @@ fn a_dead_path_is_given_up_alone_and_found_again() {
     let relay = Relay::start(cluster.peer(2));
     cluster.configs[0].sites[1].peer = relay.address.into();
     let nodes: Vec<Node> = (1..=3).map(|site| Node::start(cluster.config(site))).collect();
-    nodes.iter().for_each(Node::linked);
+    nodes.iter().for_each(Node::wait_connected);
     relay.open.store(false, Ordering::Relaxed);
     eventually("the link is given up", || !nodes[0].is_up(2));
-    // The others do not suffer.
+    // The other links are unaffected.
     for (from, to) in [(1, 3), (2, 1)] {
         let (sender, receiver) = (&nodes[from - 1], &nodes[to - 1]);
         eventually("the link stands", || sender.is_up(to as u8));
@@ -550,23 +552,23 @@ fn a_dead_path_is_given_up_alone_and_found_again() {
         assert_eq!(received(receiver).from as usize, from);
     }
     relay.open.store(true, Ordering::Relaxed);
-    nodes[0].linked();
+    nodes[0].wait_connected();
     send(&nodes[0], 2, Urgency::Urgent, vec![2]);
     assert_eq!(received(&nodes[1]).bytes, [2][..]);
 }
 
 #[test]
 fn a_cut_link_is_relayed_until_it_is_back() {
-    use crate::queues::reach::{Link, Path, Row, Table};
+    use crate::queues::reach::{Path, PeerReach, Row, Table};
     let mut cluster = Cluster::new(3);
     let wire = Relay::start(cluster.peer(2));
     cluster.configs[0].sites[1].peer = wire.address.into();
     let nodes: Vec<Node> = (1..=3).map(|site| Node::start(cluster.config(site))).collect();
-    nodes.iter().for_each(Node::linked);
+    nodes.iter().for_each(Node::wait_connected);
     let view = &nodes[0].shared.cluster_view;
     let row = |node: &Node| {
         let path = |to| node.shared.cluster_view.route(to).unwrap().path();
-        let links = (1..=3).map(|to| Link { path: path(to), fault: None }).collect();
+        let links = (1..=3).map(|to| PeerReach { path: path(to), fault: None }).collect();
         Some(Row { links, ..Row::default() })
     };
     let large: Vec<u8> = (0..3 << 20).map(|at: u32| at as u8).collect();
@@ -589,12 +591,12 @@ fn different_timeouts_are_accepted_once_one_site_knows_the_format_level() {
     cluster.configs[1].replication.round_trip_ms = 20;
     let (one, two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
     one.shared.cluster_view.allow_mixed_timing();
-    one.linked();
-    two.linked();
+    one.wait_connected();
+    two.wait_connected();
 }
 
 #[test]
-fn the_worker_gets_a_ping_whenever_it_asks() {
+fn the_worker_gets_a_ping_on_request() {
     let cluster = Cluster::new(2);
     let (one, _two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
     let (pings, mut count) = (&one.shared.cluster_view.pings, 0);
@@ -606,13 +608,13 @@ fn the_worker_gets_a_ping_whenever_it_asks() {
 }
 
 #[test]
-fn a_site_too_far_away_for_the_time_outs_is_said() {
+fn a_site_too_distant_for_the_timeouts_is_reported() {
     let mut cluster = Cluster::new(2);
     let relay = Relay::slow(cluster.peer(2), Duration::from_millis(10));
     cluster.configs[0].sites[1].peer = relay.address.into();
     let (one, two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
-    one.linked();
-    let far = |node: &Node, of: u8| node.shared.metrics.peer(of).unwrap().far.value();
+    one.wait_connected();
+    let far = |node: &Node, of: u8| node.shared.metrics.peer(of).unwrap().too_far.value();
     eventually("site 2 is too far away", || far(&one, 2) == 1);
     eventually("its figures are there", || {
         two.shared.metrics.peer(1).unwrap().round_trip_us.value() > 0
@@ -625,20 +627,20 @@ fn a_site_too_far_away_for_the_time_outs_is_said() {
 }
 
 #[test]
-fn certificates_can_be_replaced_while_links_stand() {
+fn certificates_can_be_replaced_while_links_stay_up() {
     let cluster = Cluster::new(2);
     let (one, two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
-    one.linked();
-    two.linked();
+    one.wait_connected();
+    two.wait_connected();
     // A gateway's certificate is useless for a site, but only new connections see it.
-    one.peers.replace(Some(tls_of(&cluster, "gw-1")));
+    one.peers.set_tls(Some(tls_of(&cluster, "gw-1")));
     let tls = tls_of(&cluster, "site-2");
     let address = cluster.peer(1);
     runtime().block_on(async {
         let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
         let name = "site-1.site.payswitch";
-        let refused = endpoint.connect_with(tls.client, address, name).unwrap().await;
-        assert!(matches!(refused, Err(ConnectionError::TransportError(_))), "{refused:?}");
+        let rejected = endpoint.connect_with(tls.client, address, name).unwrap().await;
+        assert!(matches!(rejected, Err(ConnectionError::TransportError(_))), "{rejected:?}");
     });
     // Established connections survive, although site 2 could not redial.
     assert!(two.is_up(1));
@@ -661,7 +663,8 @@ fn a_reload_links_an_appended_site_and_one_that_has_moved() {
     assert!(!one.is_up(2) && !others[1].is_up(1));
 
     one.peers.set_sites(&cluster.config(1).sites);
-    let watches = |node: &Node, site| node.shared.metrics.peer(site).unwrap().watched.value() == 1;
+    let watches =
+        |node: &Node, site| node.shared.metrics.peer(site).unwrap().liveness_up.value() == 1;
     for (site, other) in (2..).zip(&others) {
         eventually("both links are up", || one.is_up(site) && other.is_up(1));
         eventually("a crash would be noticed", || watches(&one, site) && watches(other, 1));

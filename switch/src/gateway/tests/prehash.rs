@@ -44,13 +44,13 @@ async fn outcome(
 ) -> (Vec<Code>, Vec<String>) {
     let (stream, mut splitters) = (connection.streams.open().unwrap(), Default::default());
     for piece in Vec::from_iter((0..FRAMES).flat_map(frame)).chunks(piece) {
-        site.front.take(connection, &stream, &mut splitters, piece).unwrap();
+        site.server.handle_bytes(connection, &stream, &mut splitters, piece).unwrap();
     }
     eventually_async("the batch has left", || site.exchange.waiting() > 0).await;
     let mut codes = Vec::new();
     let read = |_, body: &[u8]| codes.push(OrderReply::decode_with_parts(body).unwrap().0.code);
     Splitter::new().push(&stream.buffer.take(), read).unwrap();
-    let hashes = site.handed_in().into_iter().filter_map(|item| {
+    let hashes = site.worker_items().into_iter().filter_map(|item| {
         let Item::Pay(pay, _) = item else { return None };
         assert_eq!(pay.device_hash == 0, pay.origin.waiter.correlation % 3 == 0);
         Some(format!("{:?}", (pay.digest, pay.fingerprint, pay.payer_hash, pay.device_hash)))
@@ -60,8 +60,8 @@ async fn outcome(
 
 #[test]
 fn a_stream_has_the_same_outcome_however_it_is_cut() {
-    with_room(10_000, 1, async |site| {
-        let directory = &site.front.merchants.directory;
+    with_capacity(10_000, 1, async |site| {
+        let directory = &site.server.merchants.directory;
         let keys = [1, 2].map(|key: u8| {
             let secret = Secret::new(vec![key; 32]);
             directory
@@ -71,18 +71,18 @@ fn a_stream_has_the_same_outcome_however_it_is_cut() {
                 .unwrap()
         });
         directory.borrow_mut().put(&Merchant { keys: keys.into(), ..merchant() });
-        let shard = site.front.requests.shard(&mch_id());
-        site.front.cluster_view.publish_leader(shard, 1, 1);
-        site.front.merchants.has_heard(shard, 1);
+        let shard = site.server.requests.shard(&mch_id());
+        site.server.cluster_view.publish_leader(shard, 1, 1);
+        site.server.merchants.mark_synced(shard, 1);
         let connection = site.registered(&[1]).await.remove(0);
-        site.front.prehasher.replace(None);
+        site.server.prehasher.replace(None);
         let expected = outcome(&site, &connection, 1_400).await;
         assert_eq!((&expected.0, expected.1.len()), (&REJECTED.repeat(FRAMES / 10), FRAMES / 2));
-        site.front.prehasher.replace(Some(Default::default()));
+        site.server.prehasher.replace(Some(Default::default()));
         for piece in [1, 17, 333, 1_400, usize::MAX] {
             assert_eq!(outcome(&site, &connection, piece).await, expected, "pieces of {piece}");
         }
-        let prehasher = site.front.prehasher.take().unwrap();
+        let prehasher = site.server.prehasher.take().unwrap();
         assert!(prehasher.get(0).unwrap().signed.is_some(), "the batch was used");
     });
 }

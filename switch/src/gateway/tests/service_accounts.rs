@@ -1,4 +1,4 @@
-//! Who may ask about service accounts. `tests/it/checkout/service_accounts.rs` has real links.
+//! Tests of which gateways may send requests about WeChat service accounts.
 
 use super::*;
 use crate::engine::Level;
@@ -19,33 +19,33 @@ fn requests() -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn only_an_http_server_may_ask_and_only_from_level_13() {
+fn only_an_http_server_is_served_and_only_from_level_13() {
     with_site(async |site| {
         let other = site.registered(&[1]).await.remove(0);
-        let [plain, server] = [false, true].map(|is_front| {
-            let peer = Peer { is_front, ..other.peer };
-            site.front.connections.register(|id| site.front.connection(id, peer, 1, &other.quic))
+        let [plain, server] = [false, true].map(|is_api_server| {
+            let peer = Peer { is_api_server, ..other.peer };
+            site.server.connections.register(|id| site.server.connection(id, peer, 1, &other.quic))
         });
         let rejection = |connection: &Rc<Connection>, request: &[u8]| {
             let stream = connection.streams.open().unwrap();
-            assert!(site.take(connection, &stream, request));
-            told(&stream).code
+            assert!(site.handle(connection, &stream, request));
+            take_reply(&stream).code
         };
-        site.front.cluster_view.publish_level(Level::known(12).unwrap());
+        site.server.cluster_view.publish_level(Level::known(12).unwrap());
         assert_eq!(requests().map(|it| rejection(&server, &it)), [Code::NoRoute; 2]);
-        site.front.cluster_view.publish_level(Level::known(13).unwrap());
+        site.server.cluster_view.publish_level(Level::known(13).unwrap());
         assert_eq!(requests().map(|it| rejection(&plain, &it)), [Code::GatewayNotAllowed; 2]);
 
         let [exchange, lookup] = requests();
         assert_eq!(rejection(&server, &lookup), Code::OrderNotFound);
         let stream = server.streams.open().unwrap();
-        assert!(!site.take(&server, &stream, &exchange));
+        assert!(!site.handle(&server, &stream, &exchange));
         while server.in_flight.get() > 0 {
             tokio::task::yield_now().await;
         }
         let response = stream.buffer.take();
         let (_, parts) = OrderReply::decode_with_parts(&response[HEADER_LEN..]).unwrap();
         assert!(Detail::of(parts).unwrap().0.contains("no app_secret"));
-        assert!(site.handed_in().is_empty());
+        assert!(site.worker_items().is_empty());
     });
 }

@@ -2,11 +2,11 @@ use std::fs;
 
 use super::*;
 use crate::bills::folder;
-use crate::bills::tests::{Office, hours};
+use crate::bills::tests::{Fixture, hours};
 
-/// One reconciled day with two differences.
-fn reconciled() -> (Office, BillFiles, AcceptBillRequest) {
-    let mut office = Office::new();
+/// Returns one reconciled day with two differences.
+fn reconciled() -> (Fixture, BillFiles, AcceptBillRequest) {
+    let mut office = Fixture::new();
     office.compare(hours(36)).unwrap();
     let (settings, runner, copies) = Default::default();
     let files = BillFiles { site: 2, folder: folder(office.dir.path()), settings, runner, copies };
@@ -40,7 +40,7 @@ fn only_the_differences_that_were_shown_are_accepted() {
 #[test]
 fn an_account_that_is_being_reconciled_is_not_accepted() {
     let (office, files, request) = reconciled();
-    let _running = office.desk(hours(36));
+    let _running = office.reconciler(hours(36));
     assert!(matches!(files.accept(&request, "anna"), Err(BillError::Unavailable(_))));
 }
 
@@ -61,15 +61,15 @@ fn a_replicated_acceptance_applies_only_to_its_differences_and_waits_for_a_run()
     let (office, files, AcceptBillRequest { id, fingerprint, note }) = reconciled();
     let accepted = BillAcceptance { at_ms: 1, by: "anna".into(), note };
     let copy = |fingerprint: &str| {
-        let BillId { service, account, day, .. } = id.clone();
+        let BillId { provider, account, day, .. } = id.clone();
         let (fingerprint, accepted) = (fingerprint.to_owned(), accepted.clone());
         let logged =
-            crate::admin::api::AcceptedDay { service, account, day, fingerprint, accepted };
-        Desk::copy_acceptance(&files.folder, &logged, hours(36))?;
-        Ok::<_, Trouble>(files.details(&id).unwrap().result.accepted)
+            crate::admin::api::AcceptedDay { provider, account, day, fingerprint, accepted };
+        Reconciler::copy_acceptance(&files.folder, &logged, hours(36))?;
+        Ok::<_, ReconcileError>(files.details(&id).unwrap().result.accepted)
     };
     assert_eq!([copy(""), copy("0123")], [Ok(None), Ok(None)]);
-    let running = office.desk(hours(36));
+    let running = office.reconciler(hours(36));
     assert!(copy(&fingerprint).is_err());
     drop(running);
     assert_eq!(copy(&fingerprint), Ok(Some(accepted.clone())));
@@ -79,7 +79,7 @@ fn a_replicated_acceptance_applies_only_to_its_differences_and_waits_for_a_run()
 fn an_invalid_bill_starts_no_process() {
     let (_office, files, AcceptBillRequest { id, .. }) = reconciled();
     for bill in [
-        BillId { service: "unknown".into(), ..id.clone() },
+        BillId { provider: "unknown".into(), ..id.clone() },
         BillId { account: "--json".into(), ..id.clone() },
         BillId { day: "yesterday".into(), ..id.clone() },
         BillId { day: "2999-01-01".into(), ..id },
@@ -108,9 +108,9 @@ fn an_unknown_account_creates_no_folder() {
 fn a_list_puts_overdue_days_first_and_reports_what_it_lacks() {
     let (_office, files, request) = reconciled();
     files.accept(&request, "anna").unwrap();
-    let (service, account) = ("alipay".into(), "2021".into());
+    let (provider, account) = ("alipay".into(), "2021".into());
     let expected_from = Some(Day::of(now_ms()).plus(-400));
-    let stopped = Results { service, account, expected_from, ..Results::default() };
+    let stopped = Results { provider, account, expected_from, ..Results::default() };
     let write =
         |name: &str, bytes: &[u8]| fs::write(files.folder.join("results").join(name), bytes);
     write("alipay-2021.json", &serde_json::to_vec(&stopped).unwrap()).unwrap();

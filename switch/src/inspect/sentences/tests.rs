@@ -5,7 +5,7 @@ use protocol::money::Currency;
 
 use super::*;
 
-/// Payment 7 of shard 3 over 12.50 CNY, paid at channel 1.
+/// Returns payment 7 of shard 3, for 12.50 CNY, paid on channel 1.
 pub(in crate::inspect) fn order() -> OrderView {
     OrderView {
         transaction_id: TransactionId::new(3, 7),
@@ -30,7 +30,7 @@ pub(in crate::inspect) fn order() -> OrderView {
     }
 }
 
-fn attempt((state, class, reason): Standing<AttemptState>, charged: i64) -> AttemptView {
+fn attempt((state, class, reason): Status<AttemptState>, charged: i64) -> AttemptView {
     let (charge_no, channel_ref) = (charge_number(&[0; 16], 1), ShortText::EMPTY);
     let account = "".into();
     AttemptView {
@@ -68,39 +68,39 @@ fn orphan(state: RefundState, class: Class) -> RefundView {
     }
 }
 
-fn teller(order: OrderView) -> Teller {
-    Teller::named(order, |_| "wallet".to_owned())
+fn narrator(order: OrderView) -> Narrator {
+    Narrator::with_names(order, |_| "wallet".to_owned())
 }
 
 #[test]
-fn a_paid_payment_tells_what_moved_and_what_went_back() {
-    let told = |order| teller(order).payment();
+fn a_paid_payment_shows_what_was_charged_and_refunded() {
+    let describe = |order| narrator(order).payment();
     assert_eq!(
-        told(OrderView { refunded: 250, reserved: 100, ..order() }),
+        describe(OrderView { refunded: 250, reserved: 100, ..order() }),
         "The payer paid 12.50 CNY through wallet. Refunded 2.50 CNY. Refunds of 1.00 CNY are \
          pending."
     );
     let decided = attempt((AttemptState::Succeeded, Class::Success, Reason::Operator), 1200);
     assert_eq!(
-        told(OrderView { reason: Reason::Operator, attempts: vec![decided], ..order() }),
+        describe(OrderView { reason: Reason::Operator, attempts: vec![decided], ..order() }),
         "The payer paid 12.00 CNY through wallet, although 12.50 CNY was requested. Operators \
          confirmed this manually."
     );
     assert_eq!(
-        told(OrderView { payer_amount: Some(1000), ..order() }),
+        describe(OrderView { payer_amount: Some(1000), ..order() }),
         "The payer paid 10.00 CNY through wallet, and discounts covered the rest of 12.50 CNY."
     );
-    assert_eq!(told(OrderView { payer_amount: Some(1250), ..order() }), told(order()));
+    assert_eq!(describe(OrderView { payer_amount: Some(1250), ..order() }), describe(order()));
     let of_an_old_log = attempt((AttemptState::Succeeded, Class::Success, Reason::None), 0);
-    assert_eq!(told(OrderView { attempts: vec![of_an_old_log], ..order() }), told(order()));
+    assert_eq!(describe(OrderView { attempts: vec![of_an_old_log], ..order() }), describe(order()));
 }
 
-/// Support repeats that sentence to the payer.
+/// Support staff repeat "No charge remains" to the payer.
 #[test]
-fn nothing_is_said_to_stand_charged_only_when_a_late_charge_has_gone_back() {
+fn no_charge_remains_only_once_an_orphan_charge_is_refunded() {
     let is_clear = |state, refunds| {
         let order = OrderView { state, reason: Reason::Expired, refunds, ..order() };
-        teller(order).payment().contains("No charge remains")
+        narrator(order).payment().contains("No charge remains")
     };
     assert!(is_clear(OrderState::Closed, vec![]));
     assert!(is_clear(OrderState::Failed, vec![orphan(RefundState::Success, Class::Success)]));
@@ -115,7 +115,7 @@ fn nothing_is_said_to_stand_charged_only_when_a_late_charge_has_gone_back() {
 }
 
 #[test]
-fn an_attempt_tells_who_said_what() {
+fn an_attempt_shows_its_result_and_who_reported_it() {
     use AttemptState as S;
     let cases = [
         (
@@ -145,32 +145,32 @@ fn an_attempt_tells_who_said_what() {
         ),
         ((S::Manual, Class::Integrity, Reason::Integrity), "wallet reported a different amount"),
     ];
-    for (standing, begins) in cases {
-        let said = teller(order()).attempt(&attempt(standing, 0));
-        assert!(said.starts_with(begins), "{standing:?}: {said}");
+    for (status, prefix) in cases {
+        let text = narrator(order()).attempt(&attempt(status, 0));
+        assert!(text.starts_with(prefix), "{status:?}: {text}");
     }
 }
 
 #[test]
 fn an_adopted_charge_is_not_described_as_a_timeout() {
-    let teller = teller(OrderView { flags: PayFlags::ADOPTED, ..order() });
+    let narrator = narrator(OrderView { flags: PayFlags::ADOPTED, ..order() });
     for (class, reason, expected) in [
         (Class::Silent, Reason::BudgetSpent, "lost in a restore"),
         (Class::BudgetSpent, Reason::BudgetSpent, "lost in a restore"),
         (Class::Silent, Reason::Integrity, "charged more than once"),
         (Class::Integrity, Reason::Integrity, "a different amount"),
     ] {
-        let text = teller.attempt(&attempt((AttemptState::Manual, class, reason), 0));
+        let text = narrator.attempt(&attempt((AttemptState::Manual, class, reason), 0));
         assert!(text.contains(expected), "{text}");
     }
 }
 
 #[test]
-fn a_reversed_card_purchase_is_told_apart_from_one_that_was_never_sent() {
+fn a_reversed_card_purchase_differs_from_an_unsent_one() {
     for (class, was_sent) in [(Class::Reversed, true), (Class::NotSent, false)] {
         let (state, reason, method) = (OrderState::Failed, Reason::NotSent, Method::Card);
         let attempts = vec![attempt((AttemptState::Void, class, reason), 0)];
-        let text = teller(OrderView { state, reason, method, attempts, ..order() }).payment();
+        let text = narrator(OrderView { state, reason, method, attempts, ..order() }).payment();
         assert_eq!(text.contains("it was sent to wallet, and reversed"), was_sent, "{text}");
     }
 }

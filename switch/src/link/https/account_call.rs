@@ -3,7 +3,7 @@
 use super::http::{LinkThread, host_time, nonce};
 use crate::channel::wechatpay::oauth::ServiceAccount;
 use crate::channel::{AccountCall, Adapter, HttpMessage};
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::egress;
 use crate::engine::output::Priority;
 use crate::engine::signer;
@@ -29,8 +29,8 @@ impl LinkThread {
     /// connections, and a failure puts no keys in doubt.
     async fn sign_in(&self, account: &str, call: AccountCall) -> Result<String, String> {
         let (adapter, settings) = (self.adapter(), &self.settings);
-        let api = ServiceAccount::of(&*adapter, account).and_then(|it| Access::parse(&it.api));
-        let Access { host, port, .. } = api.ok_or("oauth_api is not a valid address")?;
+        let api = ServiceAccount::of(&*adapter, account).and_then(|it| AccessUrl::parse(&it.api));
+        let AccessUrl { host, port, .. } = api.ok_or("oauth_api is not a valid address")?;
         let path = call.request(&*adapter, account, host_time(), &[0; 16], encrypt)?.path;
         let body = egress::get((&host, port), settings.proxy.as_ref(), &settings.tls, path).await?;
         let response = HttpMessage { status: 200, headers: &[], body: &body };

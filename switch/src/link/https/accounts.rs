@@ -21,7 +21,7 @@ pub fn load(channel: &ChannelSection, product: &'static Product) -> Result<Loade
 /// Lists the files that the channels' adapters read. An error hides those that would follow.
 pub fn credential_files(channels: &[ChannelSection]) -> Vec<PathBuf> {
     let recorder = Recorder::default();
-    for (channel, product) in channels.iter().filter_map(|it| Some((it, it.service()?))) {
+    for (channel, product) in channels.iter().filter_map(|it| Some((it, it.product()?))) {
         drop(load_from(channel, product, &recorder));
     }
     recorder.0.into_inner()
@@ -40,7 +40,7 @@ impl Files for Recorder {
 pub(super) fn keys_file<'a>(channel: &'a ChannelSection, files: &'a dyn Files) -> KeysFile<'a> {
     KeysFile {
         path: &channel.keys,
-        callbacks: &channel.notices,
+        callbacks: &channel.callback_url,
         access: channel.access.first().map_or("", |url| url.trim_end_matches('/')),
         now_s: (clock::now().wall_us / 1_000_000) as i64,
         files,

@@ -3,7 +3,7 @@
 use super::{Client, HttpResponse, host_time, nonce};
 use crate::channel::bill::{Delivery, NoBill, Ticket, printable};
 use crate::channel::{Adapter, HttpRequest};
-use crate::config::{Access, ChannelSection};
+use crate::config::{AccessUrl, ChannelSection};
 use books::Day;
 use std::fmt::Display;
 use std::io::Write;
@@ -28,7 +28,7 @@ pub fn download(
     day: Day,
     sink: &mut dyn Write,
 ) -> Result<Option<Vec<u8>>, NoBill> {
-    let own: Vec<_> = channel.access.iter().filter_map(|url| Access::parse(url)).collect();
+    let own: Vec<_> = channel.access.iter().filter_map(|url| AccessUrl::parse(url)).collect();
     let send = |request: &HttpRequest| {
         send_to_any(client, &own, request).map_err(|why| {
             rejected(format_args!("channel {} cannot reach its provider: {why}", channel.name))
@@ -54,7 +54,7 @@ pub fn download(
             let (url, mut response) = (enclosures.url(), Vec::new());
             let invalid =
                 || rejected(format_args!("{url}: expected https://NAME or https://NAME:PORT"));
-            let access = Access::parse(url).ok_or_else(invalid)?;
+            let access = AccessUrl::parse(url).ok_or_else(invalid)?;
             client.download(&access, &request, ENCLOSING_MAX, &mut response).map_err(rejected)?;
             sink.write_all(&enclosures.file(signer, &response, host_time())?).map_err(rejected)?;
             Ok(None)
@@ -89,7 +89,7 @@ fn rejected(why: impl Display) -> NoBill {
 /// Sends a request to the first address that responds. These requests change nothing.
 fn send_to_any(
     client: &Client,
-    addresses: &[Access],
+    addresses: &[AccessUrl],
     request: &HttpRequest,
 ) -> Result<HttpResponse, String> {
     let mut why = String::new();
@@ -105,13 +105,13 @@ fn send_to_any(
 
 /// Returns a ticket's address and path. The address must be one of the channel's, or a host in one
 /// of the provider's domains. Such a host is contacted over TLS, whatever the ticket says.
-fn destination<'a>(ticket: &'a Ticket, own: &[Access]) -> Result<(Access, &'a str), String> {
+fn destination<'a>(ticket: &'a Ticket, own: &[AccessUrl]) -> Result<(AccessUrl, &'a str), String> {
     let rest = ["https://", "http://"].iter().find_map(|scheme| ticket.url.strip_prefix(scheme));
     let parts = rest.and_then(|rest| Some(rest.split_at(rest.find('/')?)));
     let (host_port, path) = parts.ok_or("the bill's download URL is invalid")?;
-    let named = Access::parse(&format!("https://{host_port}"));
+    let named = AccessUrl::parse(&format!("https://{host_port}"));
     let is_in_domain =
-        |it: &Access| it.port == 443 && ticket.domains.iter().any(|end| it.host.ends_with(end));
+        |it: &AccessUrl| it.port == 443 && ticket.domains.iter().any(|end| it.host.ends_with(end));
     let listed = own.iter().find(|it| it.to_string() == host_port || Some(*it) == named.as_ref());
     match listed.cloned().or(named.filter(is_in_domain)) {
         Some(access) => Ok((access, path)),
@@ -128,8 +128,8 @@ mod tests {
 
     #[test]
     fn a_ticket_leads_only_to_the_provider() {
-        let own =
-            ["https://api.pay.invalid", "http://127.0.0.1:81"].map(|it| Access::parse(it).unwrap());
+        let own = ["https://api.pay.invalid", "http://127.0.0.1:81"]
+            .map(|it| AccessUrl::parse(it).unwrap());
         let leads = |url: &str| {
             let ticket = Ticket { url: url.to_owned(), sha1: None, domains: &[".bills.invalid"] };
             let (access, path) = destination(&ticket, &own).ok()?;

@@ -4,7 +4,7 @@ use super::connection::{Connection, Exchange, HttpResponse};
 use crate::channel::HttpRequest;
 use crate::channel::keys::ClientCertificate;
 use crate::channel::redact::Redactor;
-use crate::config::{Access, ChannelSection, Proxy};
+use crate::config::{AccessUrl, ChannelSection, Proxy};
 use crate::egress::Egress;
 use crate::link::blocking::block_on;
 use crate::link::send_by::SendBy;
@@ -34,7 +34,7 @@ impl Client {
     /// Creates a client with a channel's CAs and proxy.
     pub(crate) fn of(channel: &ChannelSection, timeout: Duration) -> Result<Self, String> {
         let ca = Some(&*channel.ca).filter(|path| !path.as_os_str().is_empty());
-        let tls = tls::service_client(ca).map_err(|error| error.to_string())?;
+        let tls = tls::provider_client(ca).map_err(|error| error.to_string())?;
         Ok(Self { proxy: channel.proxy.clone(), ..Self::new(tls, timeout) })
     }
 
@@ -51,7 +51,7 @@ impl Client {
     /// Sends a request once, and returns a response of any status.
     pub(crate) fn exchange(
         &self,
-        access: &Access,
+        access: &AccessUrl,
         request: &HttpRequest,
     ) -> Result<HttpResponse, String> {
         self.exchange_as(None, access, request)
@@ -61,7 +61,7 @@ impl Client {
     pub(crate) fn exchange_as(
         &self,
         certificate: Option<&ClientCertificate>,
-        access: &Access,
+        access: &AccessUrl,
         request: &HttpRequest,
     ) -> Result<HttpResponse, String> {
         let tls = certificate.map_or(Arc::clone(&self.tls), |it| it.added_to(&self.tls));
@@ -79,7 +79,7 @@ impl Client {
     /// Writes the body of the response into `sink`.
     pub(super) fn download(
         &self,
-        access: &Access,
+        access: &AccessUrl,
         request: &HttpRequest,
         bytes_max: u64,
         sink: &mut dyn Write,
@@ -94,7 +94,7 @@ impl Client {
 
     async fn connect(
         &self,
-        access: &Access,
+        access: &AccessUrl,
         tls: &Arc<ClientConfig>,
     ) -> Result<Connection, String> {
         let handshake = |tcp| async move {

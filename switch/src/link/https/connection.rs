@@ -3,7 +3,7 @@
 use super::deadline::{Deadline, DeadlineStream};
 use super::http::Settings;
 use crate::channel::{HttpMessage, HttpRequest};
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::link::send_by::SendBy;
 use crate::link::stream::{self, Stream};
 use http_body_util::{BodyExt, Full, Limited};
@@ -80,7 +80,7 @@ impl Connection {
     /// Performs the TLS and HTTP handshakes with one of the provider's addresses.
     pub(super) async fn open(
         settings: &Settings,
-        access: &Access,
+        access: &AccessUrl,
         tcp: TcpStream,
     ) -> Result<Self, String> {
         let stream = stream::open(tcp, access, settings.tls.clone(), settings.write_timeout);
@@ -91,7 +91,7 @@ impl Connection {
 
     pub(in crate::link) async fn over(
         stream: Box<dyn Stream>,
-        access: &Access,
+        access: &AccessUrl,
     ) -> Result<Self, String> {
         let deadline = Rc::new(Cell::new(Deadline::None));
         let stream = DeadlineStream::new(stream, Rc::clone(&deadline));

@@ -23,7 +23,7 @@ use crate::channel::{
     Unverified,
 };
 use crate::clock;
-use crate::config::{Access, Proxy};
+use crate::config::{AccessUrl, Proxy};
 use crate::engine::capacity::{LinkReport, Throttling};
 use crate::engine::input::{Evidence, Obstacle, Operation, OperationId};
 use crate::engine::output::{Priority, ProviderRequest, Send};
@@ -31,7 +31,7 @@ use crate::engine::payer::PayerDetails;
 use crate::engine::{KeyVerdicts, LinkHealth, signer};
 use crate::link::health::REPORT_EVERY;
 use crate::link::send_by::SendBy;
-use crate::metrics::service::{CALLBACK_REMARK, KeptRemark, ServiceState};
+use crate::metrics::provider::{CALLBACK_REMARK, KeptRemark, ProviderState};
 use crate::secret::Kek;
 use hyper::body::Bytes;
 use protocol::channel::{ChannelStatus, kind};
@@ -50,7 +50,7 @@ pub struct Settings {
     /// The channel's name, for messages.
     pub name: String,
     /// The provider's addresses, in order of preference; never empty.
-    pub access: Vec<Access>,
+    pub access: Vec<AccessUrl>,
     /// The proxy that connections go through.
     pub proxy: Option<Proxy>,
     /// The maximum number of parallel connections.
@@ -64,7 +64,7 @@ pub struct Settings {
     /// The TLS settings that authenticate the provider.
     pub tls: Arc<rustls::ClientConfig>,
     /// The state that the link publishes for operators.
-    pub state: Arc<ServiceState>,
+    pub state: Arc<ProviderState>,
     /// The key-encryption key, which decrypts sellers' authorisations.
     pub kek: Arc<Kek>,
 }
@@ -91,7 +91,7 @@ pub enum LinkEvent {
 #[derive(Clone)]
 pub struct HttpLink {
     commands: mpsc::UnboundedSender<Command>,
-    state: Arc<ServiceState>,
+    state: Arc<ProviderState>,
 }
 
 enum Command {
@@ -175,14 +175,14 @@ impl HttpLink {
     }
 
     /// Returns the state that the link publishes for operators.
-    pub fn state(&self) -> &ServiceState {
+    pub fn state(&self) -> &ProviderState {
         &self.state
     }
 
     /// Notes for operators that a verified callback has reported a payment as paid.
     pub fn record_callback(&self, mch_id: MchId, out_trade_no: OutTradeNo) {
         let (at_ms, text) = (host_time().0, CALLBACK_REMARK.to_owned());
-        self.state.keep(KeptRemark { mch_id, out_trade_no, at_ms, text }, false);
+        self.state.add_remark(KeptRemark { mch_id, out_trade_no, at_ms, text }, false);
     }
 
     /// Verifies and parses a callback. Returns `None` if the link has stopped.
@@ -328,7 +328,7 @@ impl LinkThread {
         let verify = move || callback.view(|it| adapter.callback(it, host_time()));
         let read = self.threads.run_callback(verify).await;
         if let Err(why) = read {
-            self.settings.state.refused_notice(why);
+            self.settings.state.count_bad_callback(why);
         }
         if read == Err(Unverified::UnknownKey) {
             self.unknown_key.notify_one();
@@ -491,7 +491,8 @@ impl LinkThread {
             return None;
         }
         let (adapter, send) = (Arc::clone(adapter), job.send.clone());
-        let (kek, waiting) = (Arc::clone(&self.settings.kek), &self.settings.state.signing);
+        let (kek, waiting) =
+            (Arc::clone(&self.settings.kek), &self.settings.state.awaiting_signature);
         let counted = u64::from(send.priority != Priority::Bulk);
         waiting.add(counted);
         let signed = self.threads.sign(send.priority, job.sign_by, move || {
@@ -617,7 +618,7 @@ impl LinkThread {
             info!(mch_id, out_trade_no, "channel {}: {text}", self.settings.name);
         }
         let kept = KeptRemark { mch_id, out_trade_no, at_ms: host_time().0, text };
-        self.settings.state.keep(kept, is_error);
+        self.settings.state.add_remark(kept, is_error);
     }
 
     /// Logs a response's problems for operators, and watches for unknown keys and clock skew.

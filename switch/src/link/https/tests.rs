@@ -16,14 +16,14 @@ use crate::channel::{
     Unsent, Unverified,
 };
 use crate::channel::{Call, Loaded, ProbeError, Remark};
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::engine::KeyVerdicts;
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::output::{Payer, Priority, ProviderRequest, Send};
 use crate::engine::payer::PayerDetails;
 use crate::link::send_by::SendBy;
 use crate::link::send_by::testing::{Machine, set_virtual_time};
-use crate::metrics::service::ServiceState;
+use crate::metrics::provider::ProviderState;
 use protocol::channel::{ChannelRequest, ChannelStatus, charge_number, kind};
 use protocol::code::{Method, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo};
@@ -186,14 +186,14 @@ pub(crate) fn loaded(adapter: Box<dyn Adapter>) -> Loaded {
     Loaded { adapter, broken: Vec::new(), certificates: Vec::new(), digests: Default::default() }
 }
 
-pub(crate) fn local(port: u16) -> Access {
-    Access { host: "localhost".into(), port, is_plain: false }
+pub(crate) fn local(port: u16) -> AccessUrl {
+    AccessUrl { host: "localhost".into(), port, is_plain: false }
 }
 
 struct MockProvider {
     /// The status of every response, unless 0. A value below 100 makes that many requests hang.
     status: Arc<AtomicU16>,
-    access: Access,
+    access: AccessUrl,
     ca: rustls::RootCertStore,
     connections: Arc<AtomicUsize>,
     /// A lock that makes handshakes hang while it is held.
@@ -342,12 +342,12 @@ fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &s
 
 struct World {
     link: HttpLink,
-    state: Arc<ServiceState>,
+    state: Arc<ProviderState>,
     events: mpsc::UnboundedReceiver<LinkEvent>,
 }
 
 impl World {
-    async fn new(mock: &MockProvider, access: Vec<Access>, connections: u16) -> Self {
+    async fn new(mock: &MockProvider, access: Vec<AccessUrl>, connections: u16) -> Self {
         let mut world = Self::unconfirmed(mock, access, connections);
         while world.verdicts().await.confirmed.is_empty() {}
         world
@@ -361,14 +361,14 @@ impl World {
         }
     }
 
-    fn unconfirmed(mock: &MockProvider, access: Vec<Access>, connections: u16) -> Self {
+    fn unconfirmed(mock: &MockProvider, access: Vec<AccessUrl>, connections: u16) -> Self {
         Self::with(Box::new(StubAdapter), mock, access, connections)
     }
 
     fn with(
         keys: Box<dyn Adapter>,
         mock: &MockProvider,
-        access: Vec<Access>,
+        access: Vec<AccessUrl>,
         connections: u16,
     ) -> Self {
         let tls = rustls::ClientConfig::builder_with_provider(crypto_provider())
@@ -376,7 +376,7 @@ impl World {
             .unwrap()
             .with_root_certificates(mock.ca.clone())
             .with_no_client_auth();
-        let state = Arc::<ServiceState>::default();
+        let state = Arc::<ProviderState>::default();
         let settings = Settings {
             kek: crate::secret::Kek::new(&[1; 32]).into(),
             proxy: None,
@@ -663,7 +663,7 @@ fn an_unwritten_request_counts_as_not_sent_and_another_address_is_tried() {
 
 #[test]
 fn addresses_are_names_with_https_or_loopback() {
-    let access = |url: &str| Access::parse(url).map(|access| (access.host, access.port));
+    let access = |url: &str| AccessUrl::parse(url).map(|access| (access.host, access.port));
     assert_eq!(access("https://api.example.com"), Some(("api.example.com".into(), 443)));
     assert_eq!(access("https://localhost:18600"), Some(("localhost".into(), 18_600)));
     assert_eq!(access("http://127.0.0.1:8080/"), Some(("127.0.0.1".into(), 8080)));

@@ -10,7 +10,7 @@ use super::queue::Job;
 use crate::channel::keys::ClientCertificate;
 use crate::channel::{HttpRequest, ProbeError};
 use crate::clock;
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::egress::Egress;
 use crate::engine::signer;
 use crate::link::provider_limit::Outcome;
@@ -59,7 +59,7 @@ pub(super) struct ConnectionSlot {
 
 impl ConnectionSlot {
     pub(super) fn new(settings: &Settings) -> Self {
-        let to_egress = |to: &Access| Egress::new(&to.host, to.port, settings.proxy.as_ref());
+        let to_egress = |to: &AccessUrl| Egress::new(&to.host, to.port, settings.proxy.as_ref());
         Self {
             egress: settings.access.iter().map(to_egress).collect(),
             connection: None,
@@ -90,7 +90,7 @@ impl ConnectionSlot {
     /// Closes the connection; the next one to this address goes to another IP address.
     pub(super) fn abandon(&mut self, at: usize) {
         self.close();
-        self.egress[at].pass_over();
+        self.egress[at].skip_address();
     }
 }
 
@@ -99,7 +99,7 @@ impl LinkThread {
     pub(super) async fn send(self: &Rc<Self>, request: &HttpRequest, job: &Job) -> Sent {
         let (first, count) = (self.addresses.borrow().current(), self.connections.len());
         let queued = job.age();
-        self.settings.state.contact.asked(clock::mono_us());
+        self.settings.state.contact.sent(clock::mono_us());
         for step in 0..count {
             let at = (first + step) % count;
             let until = if step + 1 == count { job.until } else { job.until.reserving(2) };
@@ -127,7 +127,7 @@ impl LinkThread {
         until: SendBy,
         slot: &mut ConnectionSlot,
     ) -> Sent {
-        self.settings.state.contact.asked(clock::mono_us());
+        self.settings.state.contact.sent(clock::mono_us());
         while !until.has_passed() {
             slot.connection.take_if(|(open, to)| *to != at || !open.is_open());
             if slot.connection.is_none()
@@ -202,7 +202,7 @@ impl LinkThread {
         if !is_overdue {
             return timely;
         }
-        egress.pass_over();
+        egress.skip_address();
         timeout(*reply_timeout - *overdue, exchange).await
     }
 

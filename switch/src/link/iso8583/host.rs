@@ -8,7 +8,7 @@ use super::vault::Vault;
 use crate::channel::iso8583::{Acquirer, Call, Card, MatchKey, Message, Wire, declined};
 use crate::clock;
 use crate::config::cards::CardSection;
-use crate::config::{Access, ChannelSection, Proxy};
+use crate::config::{AccessUrl, ChannelSection, Proxy};
 use crate::egress::Egress;
 use crate::engine::LinkHealth;
 use crate::engine::input::{Evidence, Operation, OperationId};
@@ -16,9 +16,9 @@ use crate::engine::output::Send;
 use crate::link::health::REPORT_EVERY;
 use crate::link::health::addresses::Addresses;
 use crate::link::send_by::SendBy;
-use crate::metrics::service::{KeptRemark, ServiceState};
+use crate::metrics::provider::{KeptRemark, ProviderState};
 use crate::queues::cluster_view::ClusterView;
-use crate::queues::lease_gate::{Fate, fate_after_vault};
+use crate::queues::lease_gate::{GateDecision, decide_after_vault};
 use protocol::channel::kind;
 use protocol::code::Reason;
 use protocol::id::ShortText;
@@ -46,9 +46,9 @@ const WARNINGS: (u64, usize) = (30, 32);
 
 pub(super) struct Settings {
     name: String,
-    pub(super) access: Vec<Access>,
+    pub(super) access: Vec<AccessUrl>,
     proxy: Option<Proxy>,
-    pub(super) vault: Access,
+    pub(super) vault: AccessUrl,
     vault_connections: u16,
     vault_details: bool,
     network_traces: Range<u32>,
@@ -60,7 +60,7 @@ pub(super) struct Settings {
     message_life: Duration,
     /// This site's ID, counted from 1, and the number of sites.
     site_slot: (u32, u32),
-    state: Arc<ServiceState>,
+    state: Arc<ProviderState>,
     cluster_view: Arc<ClusterView>,
 }
 
@@ -69,13 +69,13 @@ impl Settings {
         channel: &ChannelSection,
         cards: &CardSection,
         site_slot: (u32, u32),
-        state: Arc<ServiceState>,
+        state: Arc<ProviderState>,
         cluster_view: Arc<ClusterView>,
     ) -> Self {
-        let vault = Access::parse(&cards.vault.access);
+        let vault = AccessUrl::parse(&cards.vault.access);
         Self {
             name: channel.name.clone(),
-            access: channel.access.iter().filter_map(|url| Access::parse_stream(url)).collect(),
+            access: channel.access.iter().filter_map(|url| AccessUrl::parse_stream(url)).collect(),
             proxy: channel.proxy.clone(),
             vault: vault.unwrap_or_else(|| unreachable!("the configuration is validated")),
             vault_connections: channel.connections,
@@ -251,7 +251,7 @@ impl HostLink {
                 }
             }
             state.on_standby.set(0);
-            egresses[at].pass_over();
+            egresses[at].skip_address();
             addresses.give_up(Instant::now());
             sleep(pause).await;
             pause = (pause * 2).min(RECONNECT.1);
@@ -304,10 +304,10 @@ impl HostLink {
     }
 
     /// Decides whether a request may be written now, or `None` if it must wait for the lease.
-    pub(super) fn check_gate(&self, send: &Send, until: SendBy) -> Option<Fate> {
+    pub(super) fn check_gate(&self, send: &Send, until: SendBy) -> Option<GateDecision> {
         match until.has_passed() {
-            true => Some(Fate::TooLate),
-            false => fate_after_vault(send, &self.settings.cluster_view, clock::mono_us()),
+            true => Some(GateDecision::TooLate),
+            false => decide_after_vault(send, &self.settings.cluster_view, clock::mono_us()),
         }
     }
 
@@ -471,7 +471,7 @@ impl HostLink {
         let (mch_id, out_trade_no) = (provider.mch_id, provider.out_trade_no);
         let (at_ms, text) =
             (clock::now().wall_us / 1_000, format!("{}: {note}", request_name(send)));
-        self.settings.state.keep(KeptRemark { mch_id, out_trade_no, at_ms, text }, true);
+        self.settings.state.add_remark(KeptRemark { mch_id, out_trade_no, at_ms, text }, true);
     }
 }
 

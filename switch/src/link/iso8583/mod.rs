@@ -39,7 +39,7 @@ use crate::engine::input::{Operation, OperationId};
 use crate::engine::output::{AlarmKind, Send};
 use crate::failure::ServeError;
 use crate::metrics::Metrics;
-use crate::metrics::service::ServiceState;
+use crate::metrics::provider::ProviderState;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
@@ -55,7 +55,7 @@ pub struct CardLink {
     contract: CardConfig,
     terminal_max: usize,
     timeouts: SendTimeouts,
-    state: Arc<ServiceState>,
+    state: Arc<ProviderState>,
     commands: mpsc::UnboundedSender<Command>,
     up: Cell<bool>,
     attempted: Notify,
@@ -83,7 +83,7 @@ impl CardLink {
         }
         let terminal_max = acquirer.terminal_max();
         let tls = CardTls::read(channel, cards).map_err(invalid)?;
-        let state = metrics.channel(channel.number).map(|it| Arc::clone(&it.service));
+        let state = metrics.channel(channel.id).map(|it| Arc::clone(&it.provider));
         let state = state.unwrap_or_default();
         state.trace_overlap.set(warnings::has_trace_overlap(config, (channel, cards)).into());
         let site_slot = (config.site.into(), config.sites.len() as u32);
@@ -186,7 +186,7 @@ impl CardLink {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
             if let Some(report) = self.requests.borrow_mut().report(clock::mono_us()) {
-                inbox.push(0, Item::Link(self.channel.number, report));
+                inbox.push(0, Item::LinkReport(self.channel.id, report));
             }
         }
     }
@@ -198,7 +198,7 @@ impl CardLink {
         mut receiver: mpsc::UnboundedReceiver<Event>,
     ) {
         let conflicts = metrics.alarm(AlarmKind::Conflict);
-        let (channel, metrics) = (self.channel.number, metrics.channel(self.channel.number));
+        let (channel, metrics) = (self.channel.id, metrics.channel(self.channel.id));
         let mut has_vault = true;
         while let Some(event) = receiver.recv().await {
             match event {

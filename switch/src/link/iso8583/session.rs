@@ -11,7 +11,7 @@ use crate::engine::input::Evidence;
 use crate::engine::output::Send;
 use crate::link::send_by::SendBy;
 use crate::link::stream::{self, Stream};
-use crate::queues::lease_gate::Fate;
+use crate::queues::lease_gate::GateDecision;
 use protocol::id::ShortText;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -118,8 +118,8 @@ impl Session {
                     Some(Job::Request { send, key, frame, until }) => {
                         // The site may have frozen, and lost the shard, during the vault call.
                         match self.link.check_gate(&send, until) {
-                            Some(Fate::Sent) => self.write_request(session_id, *send, key, &frame).await?,
-                            Some(Fate::TooLate | Fate::Forgotten) => {
+                            Some(GateDecision::Pass) => self.write_request(session_id, *send, key, &frame).await?,
+                            Some(GateDecision::TooLate | GateDecision::StaleTerm) => {
                                 self.link.emit(Event::Evidence(send.operation, Evidence::NotSent));
                             }
                             None => {

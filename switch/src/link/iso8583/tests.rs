@@ -24,7 +24,7 @@ async fn soon<T>(awaited: impl Future<Output = T>) -> T {
 struct Rig {
     hosts: [TcpListener; 2],
     vault: TcpListener,
-    state: Arc<ServiceState>,
+    state: Arc<ProviderState>,
     view: Arc<ClusterView>,
     commands: mpsc::UnboundedSender<Command>,
     events: mpsc::UnboundedReceiver<Event>,
@@ -55,7 +55,7 @@ impl Rig {
         );
         let channel: ChannelSection = toml::from_str(&entry).unwrap();
         let cards = channel.cards.as_ref().unwrap();
-        let state = Arc::<ServiceState>::default();
+        let state = Arc::<ProviderState>::default();
         let view = Arc::new(ClusterView::new(2, 3, 2));
         for shard in 0..2 {
             view.publish_leader(shard, 1, 2);
@@ -265,7 +265,7 @@ async fn only_a_purchase_that_was_handed_over_outlasts_its_term() {
 fn the_gate_reports_a_refund_of_an_ended_term_for_the_successor() {
     let (mut gate, mut reported) = (crate::queues::lease_gate::LeaseGate::default(), Vec::new());
     [Refund, Reverse].into_iter().for_each(|it| gate.push(&send(it, 1, false)));
-    gate.settle(&ClusterView::new(1, 3, 1), 0, |send, _| reported.push(send.operation.operation));
+    gate.release(&ClusterView::new(1, 3, 1), 0, |send, _| reported.push(send.operation.operation));
     assert_eq!(reported, [Refund]);
 }
 

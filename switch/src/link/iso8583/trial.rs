@@ -6,7 +6,7 @@ use super::session::Session;
 use crate::channel::iso8583::Function;
 use crate::channel::{FileError, HttpRequest};
 use crate::config::cards::CardSection;
-use crate::config::{Access, ChannelSection, Config, Proxy};
+use crate::config::{AccessUrl, ChannelSection, Config, Proxy};
 use crate::egress::Egress;
 use crate::link::blocking::block_on;
 use crate::link::https::Client;
@@ -38,7 +38,7 @@ impl CardTrial {
         Ok(Self { link, proxy: channel.proxy.clone() })
     }
 
-    pub(crate) fn addresses(&self) -> &[Access] {
+    pub(crate) fn addresses(&self) -> &[AccessUrl] {
         &self.link.settings.access
     }
 

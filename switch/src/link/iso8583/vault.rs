@@ -3,12 +3,12 @@
 use crate::channel::HttpRequest;
 use crate::channel::iso8583::Card;
 use crate::clock;
-use crate::config::Access;
+use crate::config::AccessUrl;
 use crate::egress::Egress;
 use crate::link::https::connection::{Connection, Exchange, HttpResponse};
 use crate::link::send_by::SendBy;
 use crate::link::stream;
-use crate::metrics::service::ServiceState;
+use crate::metrics::provider::ProviderState;
 use rustls::ClientConfig;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ const FAILURES_MAX: u32 = 3;
 const ERROR_PROBES_MAX: u32 = 5;
 
 pub(super) struct Vault {
-    state: Arc<ServiceState>,
-    access: Access,
+    state: Arc<ProviderState>,
+    access: AccessUrl,
     write_timeout: Duration,
     /// One permit for each connection that may be open.
     permits: Semaphore,
@@ -43,10 +43,10 @@ pub(super) struct Vault {
 
 impl Vault {
     pub(super) fn new(
-        access: Access,
+        access: AccessUrl,
         connections: u16,
         write_timeout: Duration,
-        state: Arc<ServiceState>,
+        state: Arc<ProviderState>,
     ) -> Self {
         // Silence counts from the start, also if the vault never responds.
         state.contact.responded(clock::mono_us());
@@ -122,7 +122,7 @@ impl Vault {
         tls: &Arc<ClientConfig>,
         until: SendBy,
     ) -> Result<HttpResponse, String> {
-        self.state.contact.asked(clock::mono_us());
+        self.state.contact.sent(clock::mono_us());
         let _permit = timeout_at(until.timer(), self.permits.acquire())
             .await
             .map_err(|_| "all connections are busy")?;
@@ -136,7 +136,7 @@ impl Vault {
             match exchanged.unwrap_or_else(|_| Err("no response in time".to_owned())) {
                 Ok((response, connection)) => (Ok(response), Some(connection)),
                 Err(why) => {
-                    egress.pass_over();
+                    egress.skip_address();
                     (Err(why), None)
                 }
             };

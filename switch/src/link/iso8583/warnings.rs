@@ -52,7 +52,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
 /// Whether another channel or cell may use this channel's trace numbers at its acquirer.
 pub(super) fn has_trace_overlap(config: &Config, own: Channel<'_>) -> bool {
     overlaps_other_cells(config, own.1)
-        || card_channels(config).any(|it| it.0.number != own.0.number && may_collide(it, own))
+        || card_channels(config).any(|it| it.0.id != own.0.id && may_collide(it, own))
 }
 
 fn card_channels(config: &Config) -> impl Iterator<Item = Channel<'_>> {

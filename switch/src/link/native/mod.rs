@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use crate::clock;
-use crate::config::{ChannelSection, HOLD_US};
+use crate::config::{ChannelSection, LEASE_WAIT_US};
 use crate::engine::Input;
 use crate::engine::input::OperationId;
 use crate::engine::output::Send;
@@ -112,7 +112,7 @@ impl NativeLink {
                 .collect(),
         };
         Rc::new(Self {
-            id: settings.number,
+            id: settings.id,
             slots: (0..settings.connections.max(1)).map(slot).collect(),
             open: OpenRequests::new(Duration::from_millis(settings.reply_timeout_ms)).into(),
             settings,
@@ -152,7 +152,7 @@ impl NativeLink {
         let idle = Duration::from_millis(self.settings.link_idle_ms());
         let until = if buffer.is_empty() { SendBy::after(idle) } else { stream.until.get() };
         // The process may have been paused since the lease was checked.
-        stream.until.set(until.min(SendBy::of(send, Duration::from_micros(HOLD_US) + idle)));
+        stream.until.set(until.min(SendBy::of(send, Duration::from_micros(LEASE_WAIT_US) + idle)));
         frames::encode(send, &mut buffer);
         stream.dirty.set(true);
         self.open.borrow_mut().begin(send.operation, clock::mono_us());
@@ -185,7 +185,7 @@ impl NativeLink {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
             if let Some(report) = self.open.borrow_mut().report(clock::mono_us()) {
-                self.inbox.push(0, Item::Link(self.id, report));
+                self.inbox.push(0, Item::LinkReport(self.id, report));
             }
         }
     }
@@ -197,7 +197,7 @@ impl NativeLink {
             match self.connect(udp_buffer_kib, &mut target).await {
                 Ok((quic, streams)) => {
                     pause = RECONNECT_MIN;
-                    target.arrived();
+                    target.mark_connected();
                     self.serve(index, quic, streams).await;
                 }
                 Err(error) => {
@@ -339,7 +339,7 @@ impl NativeLink {
             self.count(|channel| channel.unmatched.add(1));
             return;
         }
-        self.count(|channel| channel.answered.add(1));
+        self.count(|channel| channel.responses.add(1));
         let evidence = frames::evidence(kind, body, self.settings.details);
         let elapsed_us = self.open.borrow_mut().end(operation, &evidence, now_us);
         if let Some(elapsed_us) =

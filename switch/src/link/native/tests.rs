@@ -87,7 +87,8 @@ fn link_to(
     let inbox = Inbox::new(Arc::clone(&site.exchange));
     let client = tls::channel_client(&settings).unwrap();
     let metrics = Arc::clone(&site.metrics);
-    let link = NativeLink::new(settings, client.fit(), Rc::clone(&inbox), metrics, config.shards);
+    let link =
+        NativeLink::new(settings, client.usable(), Rc::clone(&inbox), metrics, config.shards);
     link.run(config.gateway.udp_buffer_kib);
     (link, inbox)
 }

@@ -13,23 +13,23 @@ use crate::metrics::backups::Ages;
 /// How long a starting site waits for the others' reports before it assumes that none has a backup.
 const REPORTS_WAIT: Duration = Duration::from_secs(60);
 
-pub(super) struct Watch {
-    full: PathBuf,
-    tail: PathBuf,
-    loss: PathBuf,
-    /// Written when the log was created.
+pub(super) struct AgeMonitor {
+    full_stamp: PathBuf,
+    tail_stamp: PathBuf,
+    loss_marker: PathBuf,
+    /// A file that was written when the log was created, and so gives its age.
     identity: PathBuf,
     expects_backups: bool,
     sites: usize,
     started: Instant,
 }
 
-impl Watch {
+impl AgeMonitor {
     pub(super) fn new(config: &Config) -> Self {
         Self {
-            full: stamp_path(config),
-            tail: tail_stamp_path(config),
-            loss: loss_path(config),
+            full_stamp: stamp_path(config),
+            tail_stamp: tail_stamp_path(config),
+            loss_marker: loss_path(config),
             identity: config.worker_log().dir.join("identity"),
             expects_backups: config.log.expect_backups,
             sites: config.sites.len(),
@@ -38,15 +38,15 @@ impl Watch {
     }
 
     pub(super) fn update(&self, metrics: &Metrics) {
-        metrics.backup_lost.set(self.loss.exists().into());
-        let [full, tail, log] =
-            [&self.full, &self.tail, &self.identity].map(|path| fs::metadata(path).ok());
+        metrics.backup_lost.set(self.loss_marker.exists().into());
+        let [full, tail, log] = [&self.full_stamp, &self.tail_stamp, &self.identity]
+            .map(|path| fs::metadata(path).ok());
         let Ok(mut backups) = metrics.backups.lock() else { return };
         let succeeded = full.as_ref().filter(|stamp| stamp.len() > 0);
         backups.own = Some(Ages { full_s: succeeded.map(age_s), tail_s: tail.as_ref().map(age_s) });
-        let is_informed = backups.is_exchanged
+        let has_reports = backups.is_exchanged
             && (backups.reports.len() + 1 >= self.sites || self.started.elapsed() > REPORTS_WAIT);
-        let log = log.filter(|_| self.expects_backups && is_informed);
+        let log = log.filter(|_| self.expects_backups && has_reports);
         let without_backup_s = full.iter().chain(&log).map(age_s).max();
         let newest = backups.newest(clock::mono_us());
         metrics.backup_age_s.set(newest.full_s.or(without_backup_s).unwrap_or(0));

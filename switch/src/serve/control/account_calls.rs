@@ -1,7 +1,7 @@
-//! Sends operators' requests about accounts over the site's links.
+//! Sends operators' requests about accounts to providers, over the channels' links.
 
-use super::{NodeControl, later};
-use crate::admin::control::{Answer, ControlError};
+use super::{NodeControl, spawn_reply};
+use crate::admin::control::{ControlError, PendingReply};
 use crate::channel::AccountCall;
 use crate::engine::RejectKind;
 use crate::engine::signer;
@@ -23,7 +23,7 @@ impl NodeControl {
         self.http_links.get_or_init(|| http.collect());
     }
 
-    pub(super) fn call_provider(&self, account: String, call: AccountCall) -> Answer<String> {
+    pub(super) fn call_provider(&self, account: String, call: AccountCall) -> PendingReply<String> {
         let links = self.http_links.get().cloned().unwrap_or_default();
         let metrics = Arc::clone(self.metrics());
         let field = match call {
@@ -33,7 +33,7 @@ impl NodeControl {
             AccountCall::Receiver(_) | AccountCall::AlipayReceiver(..) => "receiver",
             AccountCall::SignIn { .. } => "code",
         };
-        later(async move {
+        spawn_reply(async move {
             let result = tokio::time::timeout(TIMEOUT, send(&links, &account, &call))
                 .await
                 .unwrap_or_else(|_| Err("the outcome is unknown: no response in time".to_owned()))
@@ -43,8 +43,8 @@ impl NodeControl {
                     )
                 })?;
             if matches!(call, AccountCall::VerifyToken(_)) {
-                let channels = (1..=u16::MAX).map_while(|number| metrics.channel(number));
-                channels.for_each(|channel| channel.service.accept_grant(&account));
+                let channels = (1..=u16::MAX).map_while(|id| metrics.channel(id));
+                channels.for_each(|channel| channel.provider.accept_grant(&account));
             }
             Ok(result)
         })

@@ -1,8 +1,8 @@
-//! Asks Alipay about the agreements of a payment's attempts.
+//! Queries or cancels, at Alipay, the agreements that a payment's attempts have signed.
 
 use super::account_calls::TIMEOUT;
-use super::{NodeControl, later};
-use crate::admin::control::{Answer, ControlError};
+use super::{NodeControl, spawn_reply};
+use crate::admin::control::{ControlError, PendingReply};
 use crate::admin::merchants::agreements::{AgreementRequest, AgreementResult};
 use crate::channel::alipay::agreement::{Agreement, Failure, Inquiry};
 use crate::channel::{AccountCall, alipay};
@@ -14,17 +14,20 @@ use std::sync::Arc;
 use tokio::time::timeout;
 
 impl NodeControl {
-    pub(super) fn inquire(&self, request: AgreementRequest) -> Answer<AgreementResult> {
+    pub(super) fn query_agreement(
+        &self,
+        request: AgreementRequest,
+    ) -> PendingReply<AgreementResult> {
         let AgreementRequest { mch_id, out_trade_no, cancels, .. } = request;
         let (engines, shard) = (self.engines(), self.shard(&mch_id));
         let links = self.http_links.get().cloned().unwrap_or_default();
         let inquirer = Arc::new(Inquirer { links, kek: Arc::clone(&self.keys), request });
-        later(async move {
-            let wanted = HistoryKey::Digest(order_digest(&mch_id, &out_trade_no));
+        spawn_reply(async move {
+            let key = HistoryKey::Digest(order_digest(&mch_id, &out_trade_no));
             let kind = alipay::PROVIDER.kind;
-            let look = move |it: &Engine| it.agreement_attempts(kind, &mch_id, &out_trade_no);
+            let read = move |it: &Engine| it.agreement_attempts(kind, &mch_id, &out_trade_no);
             // The HTTP API server has just found the payment, so only a new leader can lack it.
-            let found = engines.look_with(shard, wanted, look).await?;
+            let found = engines.read_payment(shard, key, read).await?;
             let mut attempts = found.ok_or(ControlError::NoLeader)?;
             let scene = attempts.first().and_then(|it| it.scene.clone());
             if let Some(scene) = scene.filter(|it| *it != inquirer.request.scene) {
@@ -33,7 +36,7 @@ impl NodeControl {
             if !cancels && attempts.iter().any(|it| it.is_paid) {
                 attempts.retain(|it| it.is_paid);
             }
-            Ok(inquirer.ask_all(attempts).await)
+            Ok(inquirer.query_all(attempts).await)
         })
     }
 }
@@ -47,8 +50,8 @@ struct Inquirer {
 impl Inquirer {
     /// Fails unless every attempt has a result. Each has its own task, so that neither another's
     /// failure nor the caller's timeout interrupts a cancellation.
-    async fn ask_all(self: Arc<Self>, attempts: Vec<AgreementAttempt>) -> AgreementResult {
-        let start = |attempt| tokio::spawn(timeout(TIMEOUT, Arc::clone(&self).ask(attempt)));
+    async fn query_all(self: Arc<Self>, attempts: Vec<AgreementAttempt>) -> AgreementResult {
+        let start = |attempt| tokio::spawn(timeout(TIMEOUT, Arc::clone(&self).query(attempt)));
         let tasks = Vec::from_iter(attempts.into_iter().map(start));
         let mut all = Vec::new();
         for task in tasks {
@@ -71,7 +74,7 @@ impl Inquirer {
         Err(Failure::Rejected(format!("no Alipay channel has the keys or token of {account}")))
     }
 
-    async fn ask(self: Arc<Self>, attempt: AgreementAttempt) -> AgreementResult {
+    async fn query(self: Arc<Self>, attempt: AgreementAttempt) -> AgreementResult {
         let AgreementRequest { mch_id, scene, cancels, .. } = &self.request;
         let mut inquiry = Inquiry::new(attempt.charge_no, scene, *cancels);
         inquiry.is_paid = attempt.is_paid;

@@ -5,13 +5,13 @@ use std::cell::Cell;
 use protocol::id::ShortText;
 use tokio::sync::oneshot;
 
-use super::{NodeControl, refused, sites};
+use super::{NodeControl, rejected, sites};
 use crate::admin::api::MemberProgress;
-use crate::admin::control::{Answer, ControlError};
+use crate::admin::control::{ControlError, PendingReply};
 use crate::clock;
 use crate::engine::{Level, RejectKind};
 use crate::queues::exchange::Item;
-use crate::replica::{By, ChangeError, Replica, Stage};
+use crate::replica::{ChangeError, ChangeOrigin, Replica, Stage};
 
 /// Whether the change is complete, and its state as text.
 type Progress = Result<(bool, String), ControlError>;
@@ -23,14 +23,14 @@ impl NodeControl {
         shard: u16,
         site: u16,
         member: bool,
-    ) -> Answer<MemberProgress> {
+    ) -> PendingReply<MemberProgress> {
         if site == 0 || site > u16::from(self.cluster_view().sites()) {
             let text = format!(
                 "site {} has no entry for site {site}: append it to [[sites]] there and send \
                  SIGHUP",
                 self.site
             );
-            return refused(RejectKind::NoSite.because(text).into());
+            return rejected(RejectKind::NoSite.because(text).into());
         }
         let table = self.cluster_view().reach();
         let done = if member { "the site is a member" } else { "the site is not a member" };
@@ -47,12 +47,12 @@ impl NodeControl {
         operator: ShortText,
         shard: u16,
         voters: u64,
-    ) -> Answer<MemberProgress> {
+    ) -> PendingReply<MemberProgress> {
         // An earlier version could neither finish a switch nor recover without its vote.
         let levels = self.report().levels;
         if levels.in_force < Level::FORCED_REMOVALS {
             let text = format!("a switch needs format level 10, but {levels}");
-            return refused(RejectKind::Level.because(text).into());
+            return rejected(RejectKind::Level.because(text).into());
         }
         self.step(operator, shard, move |replica, by| {
             progress(replica.seek_voters(voters, by), "the votes have moved")
@@ -63,23 +63,23 @@ impl NodeControl {
         &self,
         operator: ShortText,
         shard: u16,
-        step: impl FnOnce(&mut Replica, By) -> Progress + Send + 'static,
-    ) -> Answer<MemberProgress> {
+        step: impl FnOnce(&mut Replica, ChangeOrigin) -> Progress + Send + 'static,
+    ) -> PendingReply<MemberProgress> {
         if shard >= self.shards {
-            return refused(ControlError::NotFound);
+            return rejected(ControlError::NotFound);
         }
-        if let Some(error) = self.elsewhere(shard) {
-            return refused(error);
+        if let Some(error) = self.not_leader(shard) {
+            return rejected(error);
         }
-        let by = By { operator, at_us: clock::now().wall_us, forced: false };
+        let by = ChangeOrigin { operator, at_us: clock::now().wall_us, forced: false };
         let (sender, receiver) = oneshot::channel();
-        let reach = move |replica: &mut Replica| {
+        let job = move |replica: &mut Replica| {
             let progress = step(replica, by);
             drop(sender.send(progress.map(|(done, text)| MemberProgress { shard, done, text })));
         };
-        let item = Item::Reach(Cell::new(Some(Box::new(reach))));
+        let item = Item::WithReplica(Cell::new(Some(Box::new(job))));
         if self.commands.try_send((shard, item)).is_err() {
-            return refused(ControlError::Busy);
+            return rejected(ControlError::Busy);
         }
         receiver
     }
@@ -103,7 +103,7 @@ fn progress(stage: Result<Stage, ChangeError>, done: &str) -> Progress {
         }
         Err(ChangeError::NotLeader) => return Err(ControlError::NoLeader),
         Err(ChangeError::Busy) => return Err(ControlError::Busy),
-        Err(error) => return Err(ControlError::Refused(error.to_string())),
+        Err(error) => return Err(ControlError::Failed(error.to_string())),
     };
     Ok((false, text.into()))
 }

@@ -1,12 +1,12 @@
-//! The shards' positions, for backups.
+//! Reads each shard's position in the log, for backups.
 
 use std::cell::Cell;
 
 use tokio::sync::oneshot;
 
-use super::{NodeControl, NotReadyReason, later};
+use super::{NodeControl, NotReadyReason, spawn_reply};
 use crate::admin::cluster::backup::{Positions, ShardPosition};
-use crate::admin::control::{Answer, ControlError};
+use crate::admin::control::{ControlError, PendingReply};
 use crate::clock;
 use crate::engine::Engine;
 use crate::inspect::engines::Engines;
@@ -14,34 +14,35 @@ use crate::queues::exchange::Item;
 use crate::replica::Replica;
 
 impl NodeControl {
-    pub(super) fn positions(&self) -> Answer<Positions> {
+    pub(super) fn positions(&self) -> PendingReply<Positions> {
         let (engines, cluster) = (self.engines(), self.cluster);
-        let kek_check = (!self.is_hindered(NotReadyReason::Keys)).then(|| self.keys.check_value());
-        later(async move {
+        let kek_check =
+            (!self.is_blocked_by(NotReadyReason::Keys)).then(|| self.keys.check_value());
+        spawn_reply(async move {
             let mut shards = Vec::new();
             for shard in 0..engines.shards {
-                shards.push(ask(&engines, shard).await.ok_or(ControlError::Busy)?);
+                shards.push(read_position(&engines, shard).await.ok_or(ControlError::Busy)?);
             }
-            let newest_restore = engines.look(0, Engine::newest_restore).await?;
-            let level = Some(engines.look(0, Engine::level).await?.number());
+            let newest_restore = engines.read(0, Engine::newest_restore).await?;
+            let level = Some(engines.read(0, Engine::level).await?.number());
             Ok(Positions { cluster, newest_restore, kek_check, level, shards })
         })
     }
 }
 
-async fn ask(engines: &Engines, shard: u16) -> Option<ShardPosition> {
+async fn read_position(engines: &Engines, shard: u16) -> Option<ShardPosition> {
     let (sender, response) = oneshot::channel();
     let read = move |replica: &mut Replica| {
-        // The caller may have left.
+        // The caller may have stopped waiting.
         let _ = sender.send(position(replica));
     };
-    let item = Item::Reach(Cell::new(Some(Box::new(read))));
+    let item = Item::WithReplica(Cell::new(Some(Box::new(read))));
     engines.items.send((shard, item)).await.ok()?;
     response.await.ok()?
 }
 
 fn position(replica: &Replica) -> Option<ShardPosition> {
-    let has_lease = replica.may_act_until() > clock::mono_us();
+    let has_lease = replica.lease_until() > clock::mono_us();
     Some(ShardPosition {
         applied: replica.base()?.into(),
         leader: replica.leader() as u16,

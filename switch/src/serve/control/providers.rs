@@ -1,4 +1,5 @@
-//! Makes the requests of `try` and `reconcile` with the keys that the site's links use.
+//! Makes the requests to providers for the `try` and `reconcile` commands, with the keys that the
+//! running channels use.
 
 use crate::admin::api::{BillSigner, ChannelTrial, FetchRequest, TrialRequest};
 use crate::admin::merchants::providers::Providers;
@@ -42,7 +43,8 @@ impl Wallets {
         })
     }
 
-    /// The stored accounts, each with whether its keys work. `None` while they are being loaded.
+    /// Returns the stored accounts, each with whether its keys work. `None` while they are being
+    /// loaded.
     fn signers_at(
         &self,
         channel: &ChannelSection,
@@ -53,7 +55,7 @@ impl Wallets {
             return Some(Vec::new());
         }
         let keys =
-            self.metrics.channel(channel.number)?.service.keys().filter(|it| !it.awaits_store)?;
+            self.metrics.channel(channel.id)?.provider.keys().filter(|it| !it.awaits_store)?;
         let mut holders = HashMap::new();
         for Holder { name, signers } in keys.adapter.bills()?.holders() {
             holders.extend(signers.into_iter().map(|it| (it, name.clone())));
@@ -65,7 +67,7 @@ impl Wallets {
                 holder.is_some() || store.get(&channel.kind, id, Slot::Current).is_some();
             let why = status.rejected.map_or_else(|| "no channel uses them".to_owned(), |it| it.1);
             let found = BillSigner {
-                channel: channel.number,
+                channel: channel.id,
                 account: id.to_owned(),
                 fault: holder.is_none().then_some(why),
                 holder: holder.unwrap_or_default(),
@@ -76,14 +78,15 @@ impl Wallets {
         Some(ids.into_iter().filter_map(describe).collect())
     }
 
-    /// Most merchants have no API v2 key, which is no fault unless its channel is asked for.
+    /// Whether to try this channel. Most merchants have no API v2 key, so they skip that channel
+    /// unless it is requested.
     fn is_chosen(&self, channel: &ChannelSection, request: &TrialRequest) -> bool {
         let status =
-            self.metrics.channel(channel.number).map(|it| it.service.keys_of(&request.account));
+            self.metrics.channel(channel.id).map(|it| it.provider.keys_of(&request.account));
         let has_keys = status.is_some_and(|it| it.can_sign || it.rejected.is_some());
-        let is_expected = has_keys || channel.service() != Some(&BARCODE_V2);
-        channel.accounts_key() == request.service
-            && request.channel.map_or(is_expected, |id| id == channel.number)
+        let is_expected = has_keys || channel.product() != Some(&BARCODE_V2);
+        channel.accounts_key() == request.provider
+            && request.channel.map_or(is_expected, |id| id == channel.id)
     }
 
     fn try_channel(
@@ -91,13 +94,14 @@ impl Wallets {
         (channel, link): &(ChannelSection, HttpLink),
         TrialRequest { account, app_auth_token, .. }: &TrialRequest,
     ) -> Result<ChannelTrial, String> {
-        let product = channel.service().filter(|it| is_account(it.kind, account));
+        let product = channel.product().filter(|it| is_account(it.kind, account));
         let product = product.ok_or_else(|| format!("account: not valid at {}", channel.kind))?;
-        let (currency, keys) = (currency_of(product.kind, ""), Keys::Link(keys_of(link, account)));
+        let (currency, keys) =
+            (currency_of(product.kind, ""), Keys::Running(keys_of(link, account)));
         let account = (account.as_str(), app_auth_token.clone());
         let trial = Trial::new(&self.config, channel.clone(), account, currency, keys)?;
-        let mut unprinted = std::io::sink();
-        let mut transcript = Transcript::new(&mut unprinted);
+        let mut sink = std::io::sink();
+        let mut transcript = Transcript::new(&mut sink);
         https::check(&trial, product, &mut transcript);
         Ok(ChannelTrial { channel: channel.name.clone(), checks: transcript.checks })
     }
@@ -115,7 +119,7 @@ fn keys_of(link: &HttpLink, account: &str) -> Result<Arc<dyn Adapter>, String> {
 impl Providers for Wallets {
     fn try_account(&self, request: &TrialRequest) -> Result<Vec<ChannelTrial>, String> {
         if let Some(name) = &request.host_file {
-            fetch::take(&self.config.data_dir, name).map_err(|it| format!("host_file: {it}"))?;
+            fetch::claim(&self.config.data_dir, name).map_err(|it| format!("host_file: {it}"))?;
         }
         let chosen = self.links.iter().filter(|(it, _)| self.is_chosen(it, request));
         // In parallel, so that their timeouts do not add up.
@@ -141,7 +145,7 @@ impl Providers for Wallets {
     }
 
     fn fetch_bill(&self, request: FetchRequest) -> Result<(), String> {
-        let found = self.links.iter().find(|(it, _)| it.number == request.channel);
+        let found = self.links.iter().find(|(it, _)| it.id == request.channel);
         let (channel, link) = found.ok_or("channel: not a wallet channel of this site")?;
         fetch::serve(&self.config.data_dir, channel.clone(), link.adapter(), request)
     }

@@ -1,4 +1,4 @@
-//! Sites that are added while this one runs.
+//! Handles sites that are added to the cluster while this one runs.
 
 use super::NodeControl;
 use crate::config::SiteConfig;
@@ -6,7 +6,7 @@ use crate::queues::reach::{Path, Table};
 use crate::replica::Members;
 
 impl NodeControl {
-    /// A reload has brought these `[[sites]]`.
+    /// Stores the `[[sites]]` of a reloaded configuration.
     pub fn use_sites(&self, sites: &[SiteConfig]) {
         if let Ok(mut reloaded) = self.reloaded_sites.lock() {
             *reloaded = Some(sites.into());
@@ -14,8 +14,9 @@ impl NodeControl {
     }
 }
 
-/// Why `site` must not join yet. A voter without a link to it would lose the shards that it leads,
-/// and could form no majority with it. Voters that are down have no row, and delay nothing.
+/// Returns why `site` must not join yet. A voter without a connection to it could neither reach the
+/// shards that it leads nor form a majority with it. Voters that are down have no row in `table`,
+/// and delay nothing.
 pub(super) fn missing_links(table: &Table, members: &Members, site: u8) -> Option<String> {
     if (members.voters | members.removed) >> site & 1 == 1 {
         return None;
@@ -34,12 +35,12 @@ pub(super) fn missing_links(table: &Table, members: &Members, site: u8) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queues::reach::{Link, Row};
+    use crate::queues::reach::{PeerReach, Row};
 
     #[test]
     fn a_newcomer_waits_for_every_voter_that_is_up() {
         let row = |sites, path| {
-            Some(Row { links: vec![Link { path, fault: None }; sites], ..Row::default() })
+            Some(Row { links: vec![PeerReach { path, fault: None }; sites], ..Row::default() })
         };
         let missing = |voters: &[u64], second| {
             let table = Table(vec![row(4, Path::Direct), second, None, row(4, Path::Down)]);

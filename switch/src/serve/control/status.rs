@@ -8,7 +8,7 @@ use crate::admin::api::{
     LimitedMerchant, LoadStatus, LogStatus, MerchantLoad, RestoreStatus, RiskStatus, ShardStatus,
     Status, WindowStatus,
 };
-use crate::admin::cluster::Work;
+use crate::admin::cluster::ReadyFor;
 use crate::clock;
 use crate::engine::capacity::ChannelLoad;
 use crate::inspect::{reach, sites};
@@ -24,7 +24,7 @@ fn resident_memory_bytes() -> Option<u64> {
 }
 
 impl NodeControl {
-    /// The worker's last report, with the gauges set to it: they are refreshed only when read.
+    /// Returns the worker's last report and updates the gauges, which are refreshed only on a read.
     pub(super) fn report(&self) -> Report {
         let report = self.shared.report.lock().map(|report| report.clone()).unwrap_or_default();
         let metrics = self.metrics();
@@ -38,7 +38,7 @@ impl NodeControl {
             gauges.elections.set(shard.counters.elections);
             gauges.transfers.set(shard.counters.transfers);
             gauges.orders.set(shard.engine.orders - shard.engine.markers);
-            gauges.held.set(shard.engine.held);
+            gauges.in_memory.set(shard.engine.held);
             gauges.open.set(shard.engine.open);
             gauges.in_doubt.set(shard.engine.in_doubt);
             gauges.unpaid.set(shard.engine.unpaid);
@@ -63,20 +63,20 @@ impl NodeControl {
             gauges.checkpoint_ms.set(checkpoint.duration_us / 1000);
         }
         let routed = self.routes().channels;
-        for number in 1.. {
-            let Some(channel) = metrics.channel(number) else { break };
+        for id in 1.. {
+            let Some(channel) = metrics.channel(id) else { break };
             let engines = report.shards.iter().flat_map(|shard| &shard.engine.channels);
-            let engines = engines.filter(|c| c.id == number);
+            let engines = engines.filter(|c| c.id == id);
             channel.in_flight.set(engines.clone().map(|c| u64::from(c.in_flight)).sum());
-            let is_routed = routed.contains(&number) && !self.has_no_accounts(number);
+            let is_routed = routed.contains(&id) && !self.has_no_accounts(id);
             let is_used = is_routed || engines.clone().any(|c| c.has_work);
             channel.unused.set((!is_used).into());
-            channel.maintenance.set(report.is_in_maintenance(number).into());
-            channel.misfit.set(engines.clone().any(|c| c.mismatch.is_some()).into());
+            channel.maintenance.set(report.is_in_maintenance(id).into());
+            channel.id_conflict.set(engines.clone().any(|c| c.mismatch.is_some()).into());
             channel.blocking.set(engines.clone().any(|c| c.is_blocking).into());
             if let Ok(mut accounts) = channel.failing_accounts.lock() {
                 let all = report.shards.iter().flat_map(|shard| &shard.engine.failing_accounts);
-                let own = all.filter(|(at, ..)| *at == number);
+                let own = all.filter(|(at, ..)| *at == id);
                 *accounts =
                     own.map(|(_, it, mch_id)| (it.to_string(), mch_id.to_string())).collect();
             }
@@ -86,25 +86,26 @@ impl NodeControl {
                 (log.segment + 1).saturating_sub(log.first_segment.max(1)) + log.disk.spares as u64;
             metrics.log_segments.set(segments);
             metrics.log_bytes.set(segments * self.segment_bytes);
-            let room = log.room.unwrap_or_default();
-            metrics.disk_free_bytes.set(room.free_bytes);
-            metrics.disk_free_bytes_min.set(room.needed_bytes);
+            let usage = log.room.unwrap_or_default();
+            metrics.disk_free_bytes.set(usage.free_bytes);
+            metrics.disk_free_bytes_min.set(usage.needed_bytes);
         }
         let seconds = |us: u64| us / 1_000_000;
         metrics.clock_offset_s.set(seconds(clock::host_ahead_us().unsigned_abs()));
         for site in self.cluster_view().others() {
             let ahead_ms = self.cluster_view().route(site).and_then(|route| route.clock_ahead_ms());
             if let Some(peer) = metrics.peer(site) {
-                let holds = report.shards.iter().any(|shard| shard.members.contains(site.into()));
-                peer.member.set(holds.into());
+                let is_member =
+                    report.shards.iter().any(|shard| shard.members.contains(site.into()));
+                peer.member.set(is_member.into());
                 peer.clock_offset_s.set(ahead_ms.unwrap_or(0).unsigned_abs() / 1_000);
             }
         }
-        metrics.non_member.set(self.is_stranger(&report).into());
+        metrics.non_member.set(self.is_non_member(&report).into());
         let members = report.shards.iter().map(|shard| shard.members);
         let without_vote = members.fold(0, |all, it| all | it.learners | it.learners_next);
         metrics.sites_without_vote.set(without_vote.count_ones().into());
-        metrics.ready.set(self.unready(Work::Payments).is_none().into());
+        metrics.ready.set(self.why_not_ready(ReadyFor::Payments).is_none().into());
         let unfinished_ms = report.window.channels().next().and(report.window.since_ms());
         metrics.restore_window_age_s.set(unfinished_ms.map_or(0, age_s));
         metrics.messages_dropped.set(messages::lost());
@@ -115,13 +116,13 @@ impl NodeControl {
         metrics.inbox_batches.set(self.shared.exchange.waiting() as u64);
         metrics.resident_memory_bytes.set(resident_memory_bytes().unwrap_or(0));
         if let Ok(mut certificates) = metrics.certificates.lock() {
-            *certificates = self.certificates.ends(metrics.channels());
+            *certificates = self.certificates.expiries(metrics.channels());
         }
         report
     }
 
     pub(super) fn site_status(&self) -> Status {
-        let reason = self.unready(Work::Payments).unwrap_or_default();
+        let reason = self.why_not_ready(ReadyFor::Payments).unwrap_or_default();
         let metrics = self.metrics();
         let report = self.report();
         let shards = report.shards.iter().map(|shard| ShardStatus {
@@ -135,9 +136,9 @@ impl NodeControl {
             }
             .into(),
             leader: shard.leader,
-            voters: site_numbers(shard.members.voters),
-            learners: site_numbers(shard.members.learners | shard.members.learners_next),
-            unfit_successors: site_numbers(if shard.leads { shard.unfit_successors } else { 0 }),
+            voters: site_ids(shard.members.voters),
+            learners: site_ids(shard.members.learners | shard.members.learners_next),
+            unfit_successors: site_ids(if shard.leads { shard.unfit_successors } else { 0 }),
             joint: shard.members.is_joint(),
             level: shard.level,
             term: shard.term,
@@ -154,48 +155,48 @@ impl NodeControl {
             events_given_up: shard.engine.events_given_up,
         });
         let routed = self.routes().channels;
-        let channels = (1..).map_while(|number| metrics.channel(number).map(|c| (number, c)));
-        let channels = channels.map(|(number, channel)| ChannelStatus {
-            number,
+        let channels = (1..).map_while(|id| metrics.channel(id).map(|c| (id, c)));
+        let channels = channels.map(|(id, channel)| ChannelStatus {
+            number: id,
             name: channel.name.clone(),
             account_set: self
                 .account_sets
-                .get(usize::from(number) - 1)
+                .get(usize::from(id) - 1)
                 .filter(|it| it.contains(':'))
                 .cloned(),
             up: channel.up.value() == 1,
-            unrouted: !routed.contains(&number),
+            unrouted: !routed.contains(&id),
             failing_percent: channel.failing_percent() as u8,
             breakers: report
                 .breakers
-                .get(usize::from(number) - 1)
+                .get(usize::from(id) - 1)
                 .map(|it| BreakerList::new(self.site, it)),
             tls_binding: Some(channel.tls_binding.value())
                 .filter(|binding| *binding != 0)
                 .map(|binding| format!("{binding:016x}")),
             in_flight: channel.in_flight.value(),
             sent: channel.sent.value(),
-            answered: channel.answered.value(),
-            unanswered: channel.lost.value() + channel.timeouts.value(),
-            recently_used: report.used_channels.contains(&number),
-            key_notes: channel.service.keys().map(|it| it.notes.clone()).unwrap_or_default(),
-            accounts_out: channel.service.accounts_out().into_keys().collect(),
-            undecryptable_accounts: channel.service.undecryptable_accounts(),
-            drained: drain_status(&report, number),
-            maintenance: maintenance(&report, number).collect(),
-            in_maintenance: report.is_in_maintenance(number),
+            responses: channel.responses.value(),
+            no_response: channel.lost.value() + channel.timeouts.value(),
+            recently_used: report.used_channels.contains(&id),
+            key_notes: channel.provider.keys().map(|it| it.notes.clone()).unwrap_or_default(),
+            accounts_out: channel.provider.accounts_out().into_keys().collect(),
+            undecryptable_accounts: channel.provider.undecryptable_accounts(),
+            drained: drain_status(&report, id),
+            maintenance: maintenance(&report, id).collect(),
+            in_maintenance: report.is_in_maintenance(id),
             load: report
                 .channel_loads
-                .get(usize::from(number) - 1)
+                .get(usize::from(id) - 1)
                 .and_then(Option::as_ref)
                 .map(load_status),
             misfit: report
                 .shards
                 .iter()
                 .flat_map(|shard| &shard.engine.channels)
-                .filter(|of| of.id == number)
+                .filter(|of| of.id == id)
                 .find_map(|of| of.mismatch)
-                .map(|misfit| misfit.describe(number, &channel.name))
+                .map(|mismatch| mismatch.describe(id, &channel.name))
                 .unwrap_or_default(),
         });
         let status = Status {
@@ -210,7 +211,7 @@ impl NodeControl {
             alarms: None,
             limited_merchants: limited_merchants(&report),
             messages_lost: messages::lost(),
-            drained: site_numbers(report.drained),
+            drained: site_ids(report.drained),
             sites: sites::status(self.cluster_view(), &report, self.witnesses),
             reach: reach::status(&self.cluster_view().reach(), &report, metrics, self.witnesses),
             shards: shards.collect(),
@@ -335,12 +336,12 @@ fn books_status(books: &BooksMetrics) -> BooksStatus {
         as_of,
         lag_ms: books.lag_ms(),
         filling: books.filling.value(),
-        lines: books.lines.value(),
+        lines: books.records.value(),
         problem: problem.unwrap_or_default(),
     }
 }
 
-/// Seconds since a moment in Unix milliseconds; 0: there was none.
+/// Returns the seconds elapsed since a Unix time, or 0 if `since_ms` is 0.
 fn age_s(since_ms: u64) -> u64 {
     match since_ms {
         0 => 0,
@@ -348,6 +349,6 @@ fn age_s(since_ms: u64) -> u64 {
     }
 }
 
-fn site_numbers(set: u64) -> Vec<u16> {
+fn site_ids(set: u64) -> Vec<u16> {
     replica::sites(set).map(|site| site as u16).collect()
 }

@@ -1,8 +1,9 @@
-//! The thread that compares a restore's list with the payments of all shards
+//! Finds unclaimed charges: those that were lost in a restore and that their merchants cannot know
+//! of. A thread compares the imported list of charges with the payments of all shards
 //! (docs/reference/restore-window.md#unclaimed-charges).
 //!
-//! No engine can do that: shard 0 has the list, an entry does not tell its merchant, and a payment
-//! may be in the history. Tested by `tests/it/restore/lost.rs`.
+//! No single engine can do that: shard 0 has the list, an entry does not name its merchant, and a
+//! payment may be in the history.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering;
@@ -13,9 +14,9 @@ use std::{io, thread};
 use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo, ShortText};
 
-use super::{NodeControl, later};
+use super::{NodeControl, spawn_reply};
 use crate::admin::api::{ForeignCharges, Unclaimed, UnclaimedCharge};
-use crate::admin::control::{Answer, ControlError};
+use crate::admin::control::{ControlError, PendingReply};
 use crate::bills::compare::sub_merchant;
 use crate::bookkeeper::changes;
 use crate::channel::wechatpay;
@@ -28,7 +29,7 @@ use crate::worker::Shared;
 const SHOWN_MAX: usize = 1_000;
 const POLL: Duration = Duration::from_millis(100);
 /// The shortest and longest pause between two searches of one list, or two claims of one order.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// How long claims may delay the next search.
 const CLAIMING_MAX: Duration = Duration::from_secs(10);
 
@@ -45,13 +46,13 @@ fn window(shared: &Shared) -> Arc<RestoreWindow> {
 
 impl NodeControl {
     /// Waits for the search in the current list, because an earlier one may lack charges.
-    pub(super) fn unclaimed_charges(&self) -> Answer<Unclaimed> {
+    pub(super) fn unclaimed_charges(&self) -> PendingReply<Unclaimed> {
         let (shared, outcome) = (Arc::clone(&self.shared), Arc::clone(&self.unclaimed));
         let current = move || {
             let (list, result) = outcome.lock().ok()?.clone()?;
             Arc::ptr_eq(&list, &window(&shared)).then_some(result)
         };
-        later(async move {
+        spawn_reply(async move {
             loop {
                 match current() {
                     Some(result) => return result,
@@ -85,14 +86,14 @@ pub(in crate::serve) fn start(control: &Arc<NodeControl>) -> io::Result<()> {
                 search.add_accounts(changes::accounts(books.dir()).unwrap_or_default());
             }
             let result = runtime.block_on(search.run(&control.engines(), &list));
-            due = Instant::now() + (10 * began.elapsed()).clamp(PAUSE.0, PAUSE.1);
+            due = Instant::now() + (10 * began.elapsed()).clamp(BACKOFF.0, BACKOFF.1);
             if let Ok(found) = &result {
                 control.metrics().unclaimed_charges.set(found.count);
             }
             *control.unclaimed.lock().unwrap_or_else(PoisonError::into_inner) =
                 Some((Arc::clone(&list), result));
             if !list.is_held() && search.claim(&control) {
-                due = Instant::now() + PAUSE.0;
+                due = Instant::now() + BACKOFF.0;
             }
             searched = list;
         }
@@ -102,15 +103,15 @@ pub(in crate::serve) fn start(control: &Arc<NodeControl>) -> io::Result<()> {
 
 #[derive(Default)]
 struct Search {
-    /// The entries that their merchants can know of, and whose payments are final.
+    /// The entries whose payments are final and visible to their merchants.
     claimed: HashSet<Charge>,
     /// All merchants, in the order in which they were read.
     merchants: Vec<MchId>,
-    /// How many of them each shard has.
+    /// The number of merchants read so far from each shard.
     counts: HashMap<u16, usize>,
     /// The sub-merchants that this cell has or had.
     sub_merchants: HashSet<String>,
-    /// The merchant whose order has this digest and ID, or else how many were tried.
+    /// The merchant whose order has this digest and ID, or else how many merchants were tried.
     owners: HashMap<(Digest, ShortText), Result<MchId, usize>>,
     /// The unclaimed orders whose IDs are known.
     named: Vec<Order>,
@@ -130,10 +131,10 @@ impl Search {
             return Ok(found);
         };
         self.read_merchants(engines).await?;
-        let look = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.provider_of(at)));
-        let providers = engines.look(0, look).await?;
-        let look = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.wallet_kind(at)));
-        let (wallets, mut foreign) = (engines.look(0, look).await?, BTreeMap::new());
+        let read = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.provider_of(at)));
+        let providers = engines.read(0, read).await?;
+        let read = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.wallet_kind(at)));
+        let (wallets, mut foreign) = (engines.read(0, read).await?, BTreeMap::new());
         if names_sub_merchants(list) {
             self.add_accounts(engines.clone().gather(Engine::assigned_accounts).await?);
         }
@@ -151,7 +152,7 @@ impl Search {
             if self.claimed.contains(&charge(channel, entry)) {
                 continue;
             }
-            let order = entry.order.and_then(|digest| self.order(list, digest));
+            let order = entry.order.and_then(|digest| self.resolve_order(list, digest));
             if order.is_none()
                 && let Some(account) = self.foreign_account(wallets[usize::from(channel)], entry)
             {
@@ -187,17 +188,17 @@ impl Search {
         for shard in 0..engines.shards {
             let count = self.counts.entry(shard).or_default();
             let first = *count;
-            let look =
+            let read =
                 move |it: &Engine| Vec::from_iter(it.merchants_from(first).map(|it| it.mch_id));
-            let new = engines.look(shard, look).await?;
+            let new = engines.read(shard, read).await?;
             *count += new.len();
             self.merchants.extend(new);
         }
         Ok(())
     }
 
-    /// The order, if an ID that its provider gives has this digest at some merchant.
-    fn order(&mut self, list: &RestoreWindow, digest: Digest) -> Option<Order> {
+    /// Finds the merchant and order ID for a digest, by trying the order IDs that the list gives.
+    fn resolve_order(&mut self, list: &RestoreWindow, digest: Digest) -> Option<Order> {
         list.names(digest).find_map(|id| {
             let owner = self.owners.entry((digest, id.into())).or_insert(Err(0));
             if let Err(tried) = *owner {
@@ -220,12 +221,12 @@ impl Search {
         let own = order.map(|(mch_id, _)| mch_id.shard(engines.shards));
         for shard in (0..engines.shards).filter(|it| own.is_none_or(|own| own == *it)) {
             let copy = entry.clone();
-            let look = move |engine: &Engine| {
+            let read = move |engine: &Engine| {
                 let is_final = engine.view_by_digest(&digest)?.state.is_final();
                 Some((engine.is_reported(channel, &copy)?, is_final))
             };
             if let Some((is_reported, is_final)) =
-                engines.look_with(shard, HistoryKey::Digest(digest), look).await?
+                engines.read_payment(shard, HistoryKey::Digest(digest), read).await?
             {
                 self.claimed.extend((is_reported && is_final).then(|| charge(channel, entry)));
                 return Ok(Some(is_reported));
@@ -234,7 +235,7 @@ impl Search {
         Ok(None)
     }
 
-    /// Has the shards that this site leads probe their orders. Returns whether any was due.
+    /// Makes the shards that this site leads probe their orders. Returns whether any was due.
     fn claim(&mut self, control: &NodeControl) -> bool {
         let began = Instant::now();
         self.named.retain(|(mch_id, id)| {
@@ -243,7 +244,7 @@ impl Search {
         });
         let was_due = !self.named.is_empty();
         while !self.named.is_empty() && began.elapsed() < CLAIMING_MAX {
-            // A shard takes only a few at a time, so it is skipped once it has rejected one.
+            // A shard accepts few claims at a time, so it is skipped once it has rejected one.
             let mut full = HashSet::new();
             self.named.retain(|&(mch_id, out_trade_no)| {
                 let (shard, claim) =
@@ -258,8 +259,8 @@ impl Search {
                     return true;
                 }
                 let retry = self.retries.entry((mch_id, out_trade_no.into()));
-                let (due, pause) = retry.or_insert((began, PAUSE.0));
-                *pause = PAUSE.1.min(2 * *pause);
+                let (due, pause) = retry.or_insert((began, BACKOFF.0));
+                *pause = BACKOFF.1.min(2 * *pause);
                 *due = Instant::now() + *pause;
                 false
             });

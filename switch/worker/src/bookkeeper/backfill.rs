@@ -224,7 +224,7 @@ fn backfill_records(site: &Site, shard: u16, records: Vec<Line>) -> Result<(), E
             let mut file = Growing::new(site.books.next_fill(day, shard)?);
             file.extend(&records);
             site.seal(&file, chain)?;
-            site.view.metrics().lines.add(file.len() as u64);
+            site.view.metrics().records.add(file.len() as u64);
         }
     }
     Ok(())

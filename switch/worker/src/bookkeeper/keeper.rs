@@ -125,7 +125,7 @@ impl Keeper {
                 return Err(error);
             }
             self.mark = Some(delivery.mark.clone());
-            self.site.view.queue().give_back(delivery);
+            self.site.view.queue().recycle(delivery);
             self.write_backlog()?;
         }
         Ok(())
@@ -283,7 +283,7 @@ fn book_during_write(
         }
         publish(site, shards, mark);
         *last_mark = Some(mark.clone());
-        deliveries.pop_front().into_iter().for_each(|it| site.view.queue().give_back(it));
+        deliveries.pop_front().into_iter().for_each(|it| site.view.queue().recycle(it));
     }
     Ok(true)
 }

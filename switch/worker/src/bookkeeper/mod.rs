@@ -68,7 +68,7 @@ use tracing::{error, info, warn};
 
 use crate::clock;
 use crate::config::Config;
-use crate::messages::DISPENSABLE;
+use crate::messages::NON_CRITICAL;
 use crate::secret::{SecretError, read_private};
 use error::Error;
 use keeper::Keeper;
@@ -123,7 +123,7 @@ pub fn spawn<T: Send + 'static>(
     nice: i32,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    debug_assert!(name.starts_with(DISPENSABLE));
+    debug_assert!(name.starts_with(NON_CRITICAL));
     thread::Builder::new().name(name.to_owned()).spawn(move || {
         // Linux keeps the value for each thread. A failure leaves it as it was.
         let _ = rustix::process::setpriority_process(None, nice);

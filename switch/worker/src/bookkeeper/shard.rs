@@ -290,7 +290,7 @@ fn book(site: &Site, ledger: &mut Ledger, applied: &mut Applied) -> Result<(), E
         let day = records[0].day();
         if site.keeps_day(day)? {
             ledger.book(day, records);
-            site.view.metrics().lines.add(records.len() as u64);
+            site.view.metrics().records.add(records.len() as u64);
         }
     }
     Ok(())

@@ -55,7 +55,7 @@ impl View {
         let Some(section) = config.books.clone() else { return Ok(None) };
         let key = read_key(&section.receipt_key)?;
         metrics.books.lags_since_us.set(clock::mono_us());
-        metrics.books.kept.set(1);
+        metrics.books.enabled.set(1);
         let ledger = |shard| Ledger::empty(config.engine(shard), &config.first_voters());
         Ok(Some(Self(Arc::new(Shared {
             section,

@@ -78,7 +78,7 @@ impl<D: Disk> Worker<D> {
         feed.due_us = now.mono_us + DELIVERY_EVERY_US;
         let (current, shards) = (feed.horizon.update(&self.shards, now), &mut self.shards);
         let progress = (current, self.watermark.ms(shards, current));
-        let dropped = match feed.queue.room_for(bytes) {
+        let dropped = match feed.queue.try_lock_for(bytes) {
             Some(mut queue) => {
                 queue.deliver(|it| fill_delivery(it, shards, &self.log.stats(), now, progress))
             }

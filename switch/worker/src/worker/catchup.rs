@@ -15,7 +15,7 @@ use tracing::error;
 
 use super::shard::Shard;
 use crate::queues::exchange::Exchange;
-use crate::replica::{self, Wanted};
+use crate::replica::{self, WantedEntries};
 
 /// Maximum number of queued reads. If the queue is full, the follower's next heartbeat triggers the
 /// read again.
@@ -37,7 +37,7 @@ pub(super) struct CatchUp {
     requests: SyncSender<Request>,
     results: Arc<ArrayQueue<ReadResult>>,
     /// The pending reads by token: the shard's index in the worker's list, and its range.
-    open: HashMap<u64, (usize, Wanted)>,
+    open: HashMap<u64, (usize, WantedEntries)>,
     next_token: u64,
 }
 
@@ -76,7 +76,7 @@ impl CatchUp {
                 let shard_id = shard.replica.shard();
                 if let Some(first) = first_available(log, shard_id, &wanted) {
                     // A follower that needs these blocks gets a snapshot instead.
-                    shard.replica.released(first);
+                    shard.replica.compacted(first);
                     shard.replica.fetched(wanted, Vec::new());
                 } else if let Err(wanted) = self.queue_read(at, shard_id, wanted, log) {
                     shard.replica.fetched(wanted, Vec::new());
@@ -89,9 +89,9 @@ impl CatchUp {
         &mut self,
         at: usize,
         shard: u16,
-        wanted: Wanted,
+        wanted: WantedEntries,
         log: &Log<D>,
-    ) -> Result<(), Wanted> {
+    ) -> Result<(), WantedEntries> {
         let Ok(route) = log.route(shard, wanted.from, wanted.to) else { return Err(wanted) };
         let token = self.next_token;
         let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(usize::MAX);
@@ -108,7 +108,7 @@ impl CatchUp {
 
 /// The first block whose position in the log is known, if the wanted range starts before it. The
 /// log keeps only a limited number of positions in memory.
-fn first_available<D: Disk>(log: &Log<D>, shard: u16, wanted: &Wanted) -> Option<u64> {
+fn first_available<D: Disk>(log: &Log<D>, shard: u16, wanted: &WantedEntries) -> Option<u64> {
     log.first_index(shard).filter(|first| *first > wanted.from)
 }
 
@@ -152,7 +152,7 @@ mod tests {
         let disk = SimDisk::new(1, settings.segment_bytes);
         let mut log = Log::with_disk(disk, settings, &mut |_| Ok(())).unwrap().0;
         let context = || GetEntriesContext::empty(false);
-        let wanted = |from| Wanted { from, to: from + 1, max_bytes: 1, context: context() };
+        let wanted = |from| WantedEntries { from, to: from + 1, max_bytes: 1, context: context() };
         assert_eq!(first_available(&log, 0, &wanted(1)), None, "nothing is known of an empty log");
         // The log's start is gone, as in a log with more segments than it tracks.
         let chain = [3; 32];

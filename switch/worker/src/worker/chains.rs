@@ -16,7 +16,7 @@ impl Chains {
     pub(super) fn extend(&mut self, shards: &mut [Shard]) {
         self.batch.clear();
         for (at, shard) in shards.iter().enumerate() {
-            let Some((previous, block)) = shard.replica.next_link() else { continue };
+            let Some((previous, block)) = shard.replica.next_to_hash() else { continue };
             let message = self.batch.add(None, |out| {
                 out.extend(previous);
                 out.extend(block);
@@ -25,7 +25,7 @@ impl Chains {
         }
         self.batch.run();
         for (at, message) in self.messages.drain(..) {
-            shards[at].replica.set_next_link(self.batch.digest(message));
+            shards[at].replica.set_next_chain(self.batch.digest(message));
         }
     }
 }

@@ -75,7 +75,7 @@ impl<D: Disk> Worker<D> {
                         handle(shard, item, &batch.arena, now);
                     }
                 }
-                Item::Link(channel, report) => {
+                Item::LinkReport(channel, report) => {
                     self.capacity.report(*channel, report, now);
                     self.reach.providers.record_capacity(*channel, report);
                 }
@@ -201,9 +201,9 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         Item::Input(input) => input.clone(),
         Item::Transfer(ticket, site) => return transfer(shard, *ticket, *site),
         // The worker handles these itself.
-        Item::RaiseLevel(..) | Item::Link(..) | Item::Rates(_) => return,
+        Item::RaiseLevel(..) | Item::LinkReport(..) | Item::Rates(_) => return,
         Item::Held(reply) => return shard.out.replies.push(reply.clone()),
-        Item::Reach(access) => {
+        Item::WithReplica(access) => {
             if let Some(access) = access.take() {
                 access(&mut shard.replica);
             }

@@ -144,7 +144,7 @@ pub(super) fn check_founders<'r>(
     if let Some(others) = rivals.reduce(|all, named| all | named) {
         return Err(LogMismatch::FoundedTogether { site, others });
     }
-    let known = replicas.fold(met, |all, replica| all | replica.acquainted());
+    let known = replicas.fold(met, |all, replica| all | replica.mentioned_sites());
     let strangers = voters & !(1 << site);
     // A single other voter has no majority without this site.
     if holds_blocks && strangers.count_ones() > 1 && strangers & known == 0 {

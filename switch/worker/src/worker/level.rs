@@ -18,7 +18,7 @@ use super::shard::Shard;
 use super::snapshot::Capabilities;
 use crate::config::LevelSettings;
 use crate::engine::{AdminError, AdminResult, Level, Now, RejectKind};
-use crate::queues::cluster_view::{ClusterView, Route, Urgency};
+use crate::queues::cluster_view::{ClusterView, PeerRoute, Urgency};
 use crate::replica::sites;
 
 /// Time between two announcements of this site's readable level, microseconds.
@@ -131,7 +131,7 @@ impl Levels {
         if let Some(route) = route.filter(|_| wall_ms > 0) {
             route.set_clock(wall_ms.wrapping_sub(now.wall_us / 1_000) as i64);
         }
-        let losses = route.map_or(0, Route::losses);
+        let losses = route.map_or(0, PeerRoute::losses);
         let peer = usize::from(site).checked_sub(1).and_then(|at| self.peers.get_mut(at));
         let Some(peer) = peer else { return };
         peer.received = Some((level, now.mono_us, losses));
@@ -148,7 +148,7 @@ impl Levels {
         let peer = self.peers.get((site as usize).checked_sub(1)?)?;
         let (level, at_us, losses) = peer.received?;
         let fresh = now.mono_us.saturating_sub(at_us) <= EXPIRES_AFTER_US
-            && self.cluster_view.route(site as u8).map_or(0, Route::losses) == losses;
+            && self.cluster_view.route(site as u8).map_or(0, PeerRoute::losses) == losses;
         // A newer version can read every level that this one can.
         Level::known(level.min(Level::NEWEST.number())).filter(|_| fresh)
     }

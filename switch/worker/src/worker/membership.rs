@@ -4,7 +4,7 @@ use storage::disk::Disk;
 
 use super::Worker;
 use super::shard::Shard;
-use crate::queues::cluster_view::{ClusterView, Route};
+use crate::queues::cluster_view::{ClusterView, PeerRoute};
 
 /// The time without any leader after which a site is cut off. It outlasts an election, which must
 /// not take every HTTP API server out of its load balancer.
@@ -33,7 +33,8 @@ impl<D: Disk> Worker<D> {
         let (view, timing) = (&*self.shared.cluster_view, self.settings.timing);
         publish_removals(&self.shards, view);
         // A site without a vote never campaigns, so it keeps naming a leader that it has lost.
-        let is_reached = |site| site == view.site() || view.route(site).is_some_and(Route::is_up);
+        let is_reached =
+            |site| site == view.site() || view.route(site).is_some_and(PeerRoute::is_up);
         let has_leader = self.shards.iter().any(|it| is_reached(it.replica.leader() as u8));
         self.leaderless_us = if has_leader { 0 } else { self.leaderless_us + timing.tick_us };
         let limit_us = CUT_OFF_AFTER_US.max(CUT_OFF_AFTER_ELECTIONS * timing.election_us());

@@ -104,7 +104,7 @@ use crate::engine::record::DecodeError;
 use crate::engine::{ApplyError, ChannelMismatch, ChannelNames, EngineConfig, Input, Now};
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
-use crate::queues::exchange::{Exchange, Listen, OutBatch};
+use crate::queues::exchange::{Exchange, OutBatch, WakeOn};
 use crate::replica::{self, Append, ReplayError, ReplicaConfig, Timing, message};
 use archive::Archiver;
 pub use backup::{CopyError, copy_history};
@@ -539,7 +539,7 @@ impl<D: Disk> Worker<D> {
             self.shards.iter_mut().for_each(|shard| shard.engine.set_clock_lag(lag_us));
             self.channel_rates.run(&mut self.capacity, &self.shared.cluster_view, now);
             let channels = self.shared.metrics.channels().iter();
-            self.capacity.set_signing(channels.map(|it| it.service.link_signing()));
+            self.capacity.set_signing(channels.map(|it| it.provider.link_signing()));
             self.capacity.count(self.shards.iter_mut().map(|shard| &mut shard.engine), now);
             if let Some(lookups) = &mut self.lookups {
                 lookups.run(&mut self.shards, &mut self.capacity, &self.shared, now);
@@ -577,7 +577,7 @@ impl<D: Disk> Worker<D> {
     fn plan_interval(&mut self, now: Now) {
         let is_writing = now.mono_us < self.writer.submitted_us + self.settings.timing.tick_us;
         let is_busy = self.rounds.is_busy() && is_writing;
-        let is_stable = self.shards.iter().all(|shard| shard.replica.is_settled());
+        let is_stable = self.shards.iter().all(|shard| shard.replica.is_stable());
         let leads = self.shards.iter().any(|shard| shard.replica.leads());
         self.ticks.set_quiet(is_stable && !is_busy);
         self.peer_outbox.tick(match is_busy {
@@ -621,26 +621,26 @@ impl<D: Disk> Worker<D> {
             if reach::is_reach(&bytes) {
                 taken += 1;
                 if self.reach.receive(packet.from, &bytes, &mut self.shards, now).is_none() {
-                    self.shared.metrics.packets_refused.add(1);
+                    self.shared.metrics.packets_rejected.add(1);
                 }
                 continue;
             }
             if handover::is_handover(&bytes) {
                 taken += 1;
                 let is_rejected = self.receive_requests(packet.from, &bytes, now).is_none();
-                self.shared.metrics.packets_refused.add(is_rejected.into());
+                self.shared.metrics.packets_rejected.add(is_rejected.into());
                 continue;
             }
             if channel_rates::is_demand(&bytes) {
                 taken += 1;
                 let is_rejected = self.channel_rates.receive(packet.from, &bytes, now).is_none();
-                self.shared.metrics.packets_refused.add(is_rejected.into());
+                self.shared.metrics.packets_rejected.add(is_rejected.into());
                 continue;
             }
             if is_promise(&bytes) {
                 taken += 1;
                 let is_rejected = self.watermark.receive(packet.from, &bytes, now).is_none();
-                self.shared.metrics.packets_refused.add(is_rejected.into());
+                self.shared.metrics.packets_rejected.add(is_rejected.into());
                 continue;
             }
             if let Some(probe) = Probe::decode(&bytes) {
@@ -658,7 +658,7 @@ impl<D: Disk> Worker<D> {
                 match snapshots.receive(packet.from, &bytes) {
                     Ok(Some(announced)) => self.levels.receive(packet.from, announced, now),
                     Ok(None) => {}
-                    Err(_) => self.shared.metrics.packets_refused.add(1),
+                    Err(_) => self.shared.metrics.packets_rejected.add(1),
                 }
                 continue;
             }
@@ -671,7 +671,7 @@ impl<D: Disk> Worker<D> {
                         }
                     }
                     Ok(Some(_)) | Err(_) => {
-                        self.shared.metrics.packets_refused.add(1);
+                        self.shared.metrics.packets_rejected.add(1);
                         break;
                     }
                 }
@@ -694,7 +694,7 @@ impl<D: Disk> Worker<D> {
     /// Stops a site whose log lacks acknowledged blocks, before it promises anything more.
     fn check_lost_blocks(&self) -> Result<(), WorkerError> {
         for Shard { replica, .. } in &self.shards {
-            if let Some(known) = replica.forgotten() {
+            if let Some(known) = replica.lost_index() {
                 let (site, shard, last) = (self.settings.site, replica.shard(), replica.last());
                 return Err(WorkerError::LostBlocks { site, shard, last, known });
             }
@@ -763,7 +763,7 @@ impl<D: Disk> Worker<D> {
         if withdrawn != self.withdrawn {
             self.withdrawn = withdrawn;
             for shard in &mut self.shards {
-                shard.replica.set_away(withdrawn);
+                shard.replica.set_barred(withdrawn);
             }
         }
     }
@@ -794,7 +794,7 @@ impl<D: Disk> Worker<D> {
             if changed && leader == self.shared.cluster_view.site() {
                 // This goes in the same batch as the merchants, which the published leader
                 // precedes.
-                self.out.led.push((id, term));
+                self.out.newly_led.push((id, term));
                 shard.await_first_level(self.levels.first(), now);
             }
             if changed && !self.alone {
@@ -832,7 +832,7 @@ impl<D: Disk> Worker<D> {
     }
 
     /// How long the worker may sleep, microseconds, and which kinds of input should wake it sooner.
-    fn plan_sleep(&self, now: Now) -> (u64, Listen) {
+    fn plan_sleep(&self, now: Now) -> (u64, WakeOn) {
         let due = self.shards.iter().filter_map(|shard| shard.due_us).min();
         let mut timeout = due.map_or(50_000, |due| due.saturating_sub(now.mono_us)).min(50_000);
         if !self.alone {
@@ -843,7 +843,7 @@ impl<D: Disk> Worker<D> {
             timeout = timeout.min(due.saturating_sub(now.mono_us));
         }
         // Other sites are not kept waiting for our next write.
-        let mut listen = Listen::All;
+        let mut listen = WakeOn::All;
         let in_flight = self.log.in_flight();
         // While the log waits for a segment, polling does not help: the log wakes the worker.
         let may_write = !in_flight && !self.log.unsubmitted();
@@ -851,10 +851,10 @@ impl<D: Disk> Worker<D> {
         if self.alone {
             if may_write && blocks {
                 timeout = timeout.min(self.writer.pace.due_us.saturating_sub(now.mono_us));
-                listen = Listen::Nothing;
+                listen = WakeOn::Nothing;
             } else if self.writer.pace.busy && in_flight {
                 // The completion wakes us; batches that arrive meanwhile can wait for it.
-                listen = Listen::Nothing;
+                listen = WakeOn::Nothing;
             }
         } else {
             if let Some(tick_us) = self.common_tick.awaited_us() {
@@ -864,7 +864,7 @@ impl<D: Disk> Worker<D> {
                 let in_round = self.rounds.is_busy().then(|| self.rounds.is_replicating());
                 if in_round.unwrap_or(self.proposals.busy) {
                     // Requests that arrive meanwhile join these blocks.
-                    listen = Listen::Packets;
+                    listen = WakeOn::Packets;
                 }
             }
             if may_write && !self.writer.is_empty() {
@@ -876,7 +876,7 @@ impl<D: Disk> Worker<D> {
         }
         if self.rising {
             // New requests must wait for the level change, which takes milliseconds.
-            (timeout, listen) = (timeout.min(1_000), listen.min(Listen::Packets));
+            (timeout, listen) = (timeout.min(1_000), listen.min(WakeOn::Packets));
         }
         (timeout, listen)
     }

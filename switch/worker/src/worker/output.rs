@@ -236,7 +236,7 @@ impl<D: Disk> Worker<D> {
         let exchange = &self.shared.exchange;
         exchange.begun.store(begun, Ordering::Relaxed);
         let allowed = self.load.allowed(exchange.load(), now.mono_us);
-        exchange.room.store(allowed, Ordering::Relaxed);
+        exchange.load_max.store(allowed, Ordering::Relaxed);
         // Pausing the background work would not shorten the wait for the common tick.
         let planned_us = if self.common_tick.is_in_use() { INTERVAL_MAX_US } else { 0 };
         let planned = planned_us as f32 / self.settings.queue_delay_max_us.max(1) as f32;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::eraftpb::{Message, MessageType};
 
 use super::shard::Shard;
-use crate::queues::cluster_view::{ClusterView, Route, Urgency};
+use crate::queues::cluster_view::{ClusterView, PeerRoute, Urgency};
 use crate::replica::message;
 
 /// The size at which a packet is sent before the turn ends.
@@ -113,7 +113,7 @@ impl PeerOutbox {
                 let sent = packet.is_empty() || offer(cluster_view, site, urgency, packet);
                 lost |= !sent && urgency == Urgency::Bulk;
             }
-            let losses = cluster_view.route(site).map_or(0, Route::losses);
+            let losses = cluster_view.route(site).map_or(0, PeerRoute::losses);
             lost |= std::mem::replace(&mut open.losses, losses) != losses;
             lost.then_some(site)
         })

@@ -118,7 +118,7 @@ impl Compactor {
                 let covered = covered.map(|found| found.index);
                 // A site that is receiving this checkpoint will need the very next block.
                 let first = log.first_index(shard_id).filter(|it| it.checked_sub(1) != covered);
-                shard.replica.released(first.or(covered).unwrap_or(0));
+                shard.replica.compacted(first.or(covered).unwrap_or(0));
             }
         }
         Ok(release)

@@ -173,10 +173,10 @@ impl<D: Disk> Worker<D> {
             namespaces.next().filter(|first| first.is_set() && namespaces.all(|it| it == *first));
         for shard in &mut self.shards {
             for (channel, ended) in shard.engine.take_ended() {
-                self.shared.metrics.ended(channel, ended);
+                self.shared.metrics.count_outcomes(channel, ended);
             }
             for (channel, skipped) in shard.engine.take_skip_counts() {
-                self.shared.metrics.passed(channel, skipped);
+                self.shared.metrics.count_skipped(channel, skipped);
             }
             for (channel, timeouts) in shard.engine.take_timeouts() {
                 self.shared.metrics.channel(channel).inspect(|it| it.timeouts.add(timeouts));

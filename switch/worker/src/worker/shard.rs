@@ -171,7 +171,7 @@ impl Shard {
     pub(super) fn count_beyond_log(&mut self) -> u64 {
         let sites = self.replica.beyond_log();
         if sites != self.beyond_log {
-            let (shard, first) = (self.replica.shard(), self.replica.first_served());
+            let (shard, first) = (self.replica.shard(), self.replica.first_index());
             warn!(
                 shard,
                 "shard {shard}: {sites} sites need blocks before {first}, which this log no \
@@ -187,7 +187,7 @@ impl Shard {
     pub(super) fn may_send_until(&self) -> u64 {
         match self.engine.mutated(Mutation::SendWithoutLease) {
             true => u64::MAX,
-            false => self.replica.may_act_until(),
+            false => self.replica.lease_until(),
         }
     }
 
@@ -236,7 +236,7 @@ impl Shard {
     pub(super) fn has_outputs(&self) -> bool {
         let out = &self.raft_out;
         let waits = !out.appends.is_empty() || !out.messages.is_empty();
-        waits || !out.sendings.is_empty() || self.replica.has_outputs()
+        waits || !out.snapshots.is_empty() || self.replica.has_outputs()
     }
 
     /// Installs another site's snapshot, which is already durable here. Returns the old engine, or
@@ -259,7 +259,7 @@ impl Shard {
         snapshot: Option<Engine>,
         now: Now,
     ) -> Result<Option<Engine>, WorkerError> {
-        self.replica.mark(&mut self.raft_out.messages, now.mono_us);
+        self.replica.stamp(&mut self.raft_out.messages, now.mono_us);
         let (mut snapshot, mut old) = (snapshot, None);
         let mut steps = std::mem::take(&mut self.raft_out.steps);
         for step in steps.drain(..) {

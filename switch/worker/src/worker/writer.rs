@@ -152,7 +152,7 @@ impl Writer {
     /// Queues the hard state of the shard at index `at` again. Returns `false` if the replica has a
     /// newer one to write first.
     pub(super) fn rewrite_hard_state(&mut self, at: usize, shard: &mut Shard) -> bool {
-        let Some(state) = shard.replica.state_again() else { return false };
+        let Some(state) = shard.replica.state_to_rewrite() else { return false };
         self.queued_bytes += crate::replica::HardState::LEN;
         self.queue.push_back((at, Append::HardState(state)));
         true

@@ -4,7 +4,7 @@ use crate::auth::login::is_for_loopback;
 use crate::config::AdminConfig;
 use crate::engine::merchant::AddressRange;
 use crate::http::server::{Peer, Quota, WarningLimiter, caller, is_proxied, network};
-use crate::shared::request::{Refusal, Routed};
+use crate::shared::request::{ApiError, ApiResult};
 use axum::extract::{Extension, Request, State};
 use axum::http::{StatusCode, Version};
 use axum::middleware::Next;
@@ -19,11 +19,12 @@ pub(super) struct Direct;
 /// The clients of one listener.
 pub(crate) struct Clients {
     proxies: Vec<AddressRange>,
-    /// The console has an address that only a proxy can serve, so any request may be from that.
+    /// Whether the console has an address that only a proxy can serve, so any request may be
+    /// proxied.
     implies_proxy: bool,
     /// Behind a proxy, each open request occupies one of the proxy's connections.
     requests: Quota,
-    rejected: Mutex<WarningLimiter>,
+    warning_pause: Mutex<WarningLimiter>,
 }
 
 impl Clients {
@@ -34,16 +35,16 @@ impl Clients {
             proxies: admin.console_proxies.clone(),
             implies_proxy: is_remote && admin.console_listen.is_none(),
             requests: Quota::new(requests_max),
-            rejected: Mutex::default(),
+            warning_pause: Mutex::default(),
         })
     }
 
-    fn reject(&self, client: IpAddr) -> Refusal {
+    fn reject(&self, client: IpAddr) -> ApiError {
         let message = format!("{client} has too many open requests");
-        if self.rejected.lock().is_ok_and(|mut pause| pause.is_due()) {
+        if self.warning_pause.lock().is_ok_and(|mut pause| pause.is_due()) {
             tracing::warn!("console: rejected a request: {message}");
         }
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message)
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message)
     }
 }
 
@@ -53,7 +54,7 @@ pub(crate) async fn identify(
     Extension(mut peer): Extension<Peer>,
     mut request: Request,
     next: Next,
-) -> Routed {
+) -> ApiResult {
     let sender = mapped(peer.address.ip());
     if !clients.proxies.iter().any(|range| contains(range, &sender)) {
         if !clients.implies_proxy && looks_direct(&request) {

@@ -1,13 +1,13 @@
-//! Which routes need a recent login. Every change does, unless it is listed here, so that an
-//! unattended browser can neither move money nor create a credential that does.
+//! Decides which routes need a recent login. Every change does, unless it is listed here, so that
+//! an unattended browser can neither move money nor create a credential that does.
 
 use super::Access;
-use crate::auth::session::{DECIDES_MS, Session};
-use crate::shared::request::Refusal;
+use crate::auth::session::{RECENT_LOGIN_MS, Session};
+use crate::shared::request::ApiError;
 use axum::http::StatusCode;
 
 /// Changes that neither move nor redirect money, and grant no access.
-const ANY_AGE: &[&str] = &[
+const EXEMPT_PATHS: &[&str] = &[
     // On-call work during an outage.
     "/v1/ask",
     "/v1/channel/drain",
@@ -26,18 +26,18 @@ const ANY_AGE: &[&str] = &[
 
 impl Access {
     pub(crate) fn needs_recent_login(self, path: &str) -> bool {
-        self.changes() && !ANY_AGE.contains(&path)
+        self.is_change() && !EXEMPT_PATHS.contains(&path)
     }
 }
 
-pub(super) fn require(session: &Session, now_ms: u64) -> Result<(), Refusal> {
-    if session.decides_until_ms().is_some_and(|end| now_ms < end) {
+pub(super) fn require(session: &Session, now_ms: u64) -> Result<(), ApiError> {
+    if session.recent_until_ms().is_some_and(|end| now_ms < end) {
         return Ok(());
     }
     let message = format!(
         "this requires a login within the last {} minutes: log in again with your passkey, or with \
          a link from `payswitch admin console`",
-        DECIDES_MS / 60_000
+        RECENT_LOGIN_MS / 60_000
     );
-    Err(Refusal::new(StatusCode::FORBIDDEN, "session_too_old", message))
+    Err(ApiError::new(StatusCode::FORBIDDEN, "session_too_old", message))
 }

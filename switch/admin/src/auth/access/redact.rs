@@ -1,9 +1,9 @@
-//! Removes whatever may name a merchant from a site's figures. Gateways may belong to merchants,
-//! who must learn nothing about each other, and anybody may be behind a proxy.
+//! Removes whatever may name a merchant from a site's status and metrics. Gateways may belong to
+//! merchants, who must learn nothing about each other, and anybody may be behind a proxy.
 
 use crate::api::{RaisedAlarm, Status};
 use crate::metrics::alarms::Alarm;
-use crate::shared::request::{Refusal, Routed};
+use crate::shared::request::{ApiError, ApiResult};
 use crate::tls::Audience;
 use axum::body::to_bytes;
 use axum::http::StatusCode;
@@ -19,7 +19,7 @@ const PUBLIC_LABELS: [&str; 6] = ["site", "peer", "shard", "channel", "cause", "
 
 /// Redacts the response of an [`Access::Local`](super::Access::Local) route. An unknown route is
 /// rejected, so that a new one leaks nothing.
-pub(super) async fn response(path: &str, response: Response) -> Routed {
+pub(super) async fn response(path: &str, response: Response) -> ApiResult {
     if response.status().is_client_error() {
         return Ok(response);
     }
@@ -27,7 +27,7 @@ pub(super) async fn response(path: &str, response: Response) -> Routed {
     let body = to_bytes(body, usize::MAX).await.ok();
     let body =
         body.and_then(|body| redact(path, head.status.is_success(), str::from_utf8(&body).ok()?));
-    let denied = || Refusal::new(StatusCode::FORBIDDEN, "wrong_role", "only staff may read this");
+    let denied = || ApiError::new(StatusCode::FORBIDDEN, "wrong_role", "only staff may read this");
     head.headers.remove(CONTENT_LENGTH);
     Ok(Response::from_parts(head, body.ok_or_else(denied)?.into()))
 }
@@ -45,7 +45,7 @@ fn redact(path: &str, is_success: bool, body: &str) -> Option<String> {
     }
 }
 
-/// How the label `shown_to` begins where it may name an account or a member of staff.
+/// Returns the prefixes of `shown_to` labels that may name an account or a member of staff.
 fn private_audiences() -> [String; 2] {
     [Audience::Channel, Audience::Access].map(|audience| audience(String::new()).to_string())
 }
@@ -109,7 +109,7 @@ fn status(mut status: Status) -> Status {
         (load.merchants, load.quotas, load.suspended_quotas) = Default::default();
     }
     status.alarms = status.alarms.map(alarms);
-    // It would confirm a guessed token.
+    // The digest would confirm a guessed token.
     status.tokens_digest = None;
     let private = private_audiences();
     status.certificates.retain(|it| !private.iter().any(|start| it.shown_to.starts_with(start)));
@@ -126,7 +126,7 @@ fn alarm(RaisedAlarm { name, severity, since_ms, labels, .. }: RaisedAlarm) -> R
     let mut labels = labels.unwrap_or_default();
     labels.retain(|label, _| PUBLIC_LABELS.contains(&label.as_str()));
     let known = Alarm::ALL.iter().copied().find(|it| it.row().name == name);
-    let text = known.and_then(|it| sentence(it, &labels)).unwrap_or_else(|| name.clone());
+    let text = known.and_then(|it| alarm_text(it, &labels)).unwrap_or_else(|| name.clone());
     let command = known.map_or("", |it| it.row().command).to_owned();
     RaisedAlarm {
         name,
@@ -139,9 +139,9 @@ fn alarm(RaisedAlarm { name, severity, since_ms, labels, .. }: RaisedAlarm) -> R
     }
 }
 
-fn sentence(alarm: Alarm, labels: &BTreeMap<String, String>) -> Option<String> {
+fn alarm_text(alarm: Alarm, labels: &BTreeMap<String, String>) -> Option<String> {
     let values = alarm.labels().map(|name| Some((name, labels.get(name)? as &dyn Display)));
-    Some(alarm.say(&values.collect::<Option<Vec<_>>>()?))
+    Some(alarm.describe(&values.collect::<Option<Vec<_>>>()?))
 }
 
 #[cfg(test)]
@@ -151,14 +151,14 @@ mod tests {
         AccountQuota, Breaker, BreakerList, CertificateStatus, ChannelStatus, LimitedMerchant,
         LoadStatus, MerchantLoad,
     };
-    use crate::cluster::alarms::Raised;
+    use crate::cluster::alarms::ActiveAlarm;
 
     #[test]
     fn no_text_of_this_site_or_another_names_a_merchant() {
         let labels: [(&str, &dyn Display); 3] =
             [("webhook", &"M77"), ("shown_to", &"M77"), ("peer", &2)];
         let alarms = Alarm::ALL.iter().flat_map(|alarm| {
-            let current = Raised::new(*alarm, &labels, "M77".to_owned()).since(0);
+            let current = ActiveAlarm::new(*alarm, &labels, "M77".to_owned()).since(0);
             let reworded =
                 RaisedAlarm { text: "M77".into(), command: "M77".into(), ..current.clone() };
             [current, RaisedAlarm { labels: None, ..reworded.clone() }, reworded]
@@ -191,7 +191,10 @@ mod tests {
         let sample = json!({ "status": status, "events": [{ "text": "suspended M77" }] });
         let live = json!({ "own": sample, "others": [{ "why": "down" }, { "sample": sample }] });
         let shown = redact("/v1/live", true, &live.to_string()).unwrap();
-        assert!(!shown.contains("M77") && shown.contains(&Alarm::SiteAway.say(&labels)), "{shown}");
+        assert!(
+            !shown.contains("M77") && shown.contains(&Alarm::SiteAway.describe(&labels)),
+            "{shown}"
+        );
         assert!(!redact("/ready", false, "M77").unwrap().contains("M77"));
         assert_eq!(redact("/v1/new", true, "M77"), None);
     }

@@ -1,4 +1,4 @@
-//! The guard as callers meet it, over the whole table of routes.
+//! Tests access control over real connections, for every route in the table.
 
 mod listed;
 mod proxies;
@@ -7,7 +7,7 @@ mod staff;
 
 use super::Access;
 use crate::api::{LinkRequest, LoginLink, SessionRole};
-use crate::auth::session::{Statement, now_ms};
+use crate::auth::session::{SessionStatement, now_ms};
 use crate::routes::table;
 use crate::testing::{Site, site};
 use crate::tls::{ALPN_ADMIN, AdminTls, Credentials};
@@ -51,18 +51,18 @@ struct User<'a> {
 }
 
 #[derive(Debug)]
-struct Answer {
+struct TestResponse {
     status: u16,
     /// Head and body.
     text: String,
 }
 
-impl Answer {
+impl TestResponse {
     fn json(&self) -> Value {
         serde_json::from_str(self.text.split_once("\r\n\r\n").unwrap().1).unwrap_or_default()
     }
 
-    fn refusal(&self) -> (u16, String) {
+    fn rejection(&self) -> (u16, String) {
         (self.status, self.json()["error"]["code"].as_str().unwrap_or_default().to_owned())
     }
 }
@@ -77,26 +77,26 @@ impl<'a> User<'a> {
         self
     }
 
-    fn calling(mut self, host: &str) -> Self {
+    fn with_host(mut self, host: &str) -> Self {
         self.headers = self.headers.replace("host: localhost", &format!("host: {host}"));
         self
     }
 
-    /// With a session that has just begun.
+    /// Adds the token of a new session.
     fn session(self, name: &str, role: SessionRole) -> Self {
         let token = token(self.site, name, role, now_ms());
         self.with(&format!("authorization: Bearer {token}"))
     }
 
-    fn get(&self, path: &str) -> Answer {
+    fn get(&self, path: &str) -> TestResponse {
         self.send(&Method::GET, path, "")
     }
 
-    fn post(&self, path: &str, body: &Value) -> Answer {
+    fn post(&self, path: &str, body: &Value) -> TestResponse {
         self.send(&Method::POST, path, &body.to_string())
     }
 
-    fn send(&self, method: &Method, path: &str, body: &str) -> Answer {
+    fn send(&self, method: &Method, path: &str, body: &str) -> TestResponse {
         let request = format!(
             "{method} {path} HTTP/1.1\r\n{}connection: close\r\ncontent-length: {}\r\n\r\n{body}",
             self.headers,
@@ -109,7 +109,7 @@ impl<'a> User<'a> {
             Port::Console => over_tls(self.site, server.console_address(), "admin", request),
             Port::Certificate(name) => over_tls(self.site, server.tls_address(), name, request),
         };
-        Answer { status: text[9..12].parse().unwrap(), text }
+        TestResponse { status: text[9..12].parse().unwrap(), text }
     }
 }
 
@@ -120,9 +120,9 @@ fn over_tls(site: &Site, at: Option<std::net::SocketAddr>, name: &str, request: 
     socket.set_nodelay(true).unwrap();
     let mut stream = rustls::StreamOwned::new(tls, socket);
     stream.write_all(request).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 fn credentials(site: &Site, name: &str) -> Credentials {
@@ -131,11 +131,11 @@ fn credentials(site: &Site, name: &str) -> Credentials {
 }
 
 fn token(site: &Site, name: &str, role: SessionRole, begins_ms: u64) -> String {
-    let statement = Statement::new((name, role), site.config.cluster, begins_ms, 8).unwrap();
+    let statement = SessionStatement::new((name, role), site.config.cluster, begins_ms, 8).unwrap();
     statement.sign(&credentials(site, name)).unwrap()
 }
 
-fn refused(status: u16, code: &str) -> (u16, String) {
+fn rejected(status: u16, code: &str) -> (u16, String) {
     (status, code.to_owned())
 }
 
@@ -168,7 +168,7 @@ fn only_operators_pass_a_route_that_changes_something() {
         User::at(&site, Port::Certificate("viewer")),
         User::at(&site, Port::Certificate("site-1")),
         User::at(&site, Port::Certificate("gw-1")),
-        // A certificate lends nothing to a token, and only a site passes tokens on.
+        // A certificate adds no rights to a token, and only a site may forward tokens.
         User::at(&site, Port::Certificate("site-1")).session("viewer", Viewer),
         User::at(&site, Port::Certificate("gw-1")).session("admin", Operator),
         User::at(&site, Port::Loopback).session("viewer", Viewer),
@@ -181,7 +181,7 @@ fn only_operators_pass_a_route_that_changes_something() {
         User::at(&site, Port::Loopback).session("admin", Operator),
         User::at(&site, Port::Console).session("admin", Operator),
     ];
-    // By method, not by what a row says of itself.
+    // Select routes by method, not by their declared access level.
     for (method, path) in rows(|it, path, _| it != Method::GET && !HARMLESS_POSTS.contains(&path)) {
         if ["/v1/shops/mch_id", "/v1/staff/recover"].contains(&path.as_str()) {
             // These need an HTTP API server, which `gw-1` is not, or a recovery certificate.
@@ -191,35 +191,40 @@ fn only_operators_pass_a_route_that_changes_something() {
             continue;
         }
         for user in &others {
-            let answer = user.send(&method, &path, "{}");
-            assert_eq!(answer.refusal(), refused(403, "wrong_role"), "{path} {:?}", user.port);
+            let response = user.send(&method, &path, "{}");
+            assert_eq!(response.rejection(), rejected(403, "wrong_role"), "{path} {:?}", user.port);
         }
         for user in &operators {
-            let answer = user.send(&method, &path, "no JSON");
-            assert_eq!(answer.refusal(), refused(400, "bad_request"), "{path} {:?}", user.port);
+            let response = user.send(&method, &path, "no JSON");
+            assert_eq!(
+                response.rejection(),
+                rejected(400, "bad_request"),
+                "{path} {:?}",
+                user.port
+            );
         }
     }
     assert_eq!(site.commands(), 0);
 }
 
 #[test]
-fn without_a_session_the_ports_show_no_more_than_before() {
+fn without_a_session_only_the_open_routes_are_served() {
     let site = site();
     let (loopback, console) = (User::at(&site, Port::Loopback), User::at(&site, Port::Console));
     let open =
         ["/ready", "/status", "/alarms", "/metrics", "/v1/receipt-keys", "/v1/live", "/v1/sample"];
     for (method, path) in rows(|_, path, _| !open.contains(&path) && !LOGINS.contains(&path)) {
-        let answer = loopback.send(&method, &path, "");
-        assert_eq!(answer.refusal(), refused(403, "client_certificate_required"), "{path}");
+        let response = loopback.send(&method, &path, "");
+        assert_eq!(response.rejection(), rejected(403, "client_certificate_required"), "{path}");
     }
     for (method, path) in rows(|method, path, _| method == Method::GET || !LOGINS.contains(&path)) {
-        let answer = console.send(&method, &path, "");
-        assert_eq!(answer.refusal(), refused(401, "login_required"), "{path}");
+        let response = console.send(&method, &path, "");
+        assert_eq!(response.rejection(), rejected(401, "login_required"), "{path}");
     }
     let page = console.clone().with("accept: text/html").get("/");
     assert!(page.text.contains("content-security-policy: default-src 'none'"), "{page:?}");
     assert_eq!(console.session("viewer", Viewer).get("/v1/live").status, 200);
-    let probe = loopback.calling("probe.example").with("authorization: Bearer of-prometheus");
+    let probe = loopback.with_host("probe.example").with("authorization: Bearer of-prometheus");
     for path in ["/", "/ready", "/status", "/alarms", "/metrics", "/v1/live", "/v1/sample"] {
         assert_eq!(probe.get(path).status, 200, "{path}");
     }
@@ -235,8 +240,8 @@ fn sites_read_only_lists_and_gateways_only_their_own_routes() {
         let closed =
             |access| ![Access::Login, Access::Local].contains(&access) && !own.contains(&access);
         for (method, path) in rows(|_, _, access| closed(access)) {
-            let answer = user.send(&method, &path, "");
-            assert_eq!(answer.refusal(), refused(403, "wrong_role"), "{name} {path}");
+            let response = user.send(&method, &path, "");
+            assert_eq!(response.rejection(), rejected(403, "wrong_role"), "{name} {path}");
         }
     }
     assert_eq!(User::at(&site, Port::Certificate("site-1")).get("/v1/in-doubt").status, 200);
@@ -254,7 +259,7 @@ fn only_sites_read_backups() {
     for (_, path) in rows(|_, path, _| path.starts_with("/v1/backup/")) {
         assert_ne!(own.get(&path).status, 403, "{path}");
         for user in &others {
-            assert_eq!(user.get(&path).refusal(), refused(403, "wrong_role"), "{path}");
+            assert_eq!(user.get(&path).rejection(), rejected(403, "wrong_role"), "{path}");
         }
     }
 }
@@ -272,7 +277,7 @@ fn a_link_logs_in_once_and_only_its_signer_gets_one() {
     );
     let (browser, code) = (User::at(&site, Port::Console), json!({ "code": link.code }));
     assert_eq!(browser.post("/v1/session", &code).json()["token"], request.token);
-    assert_eq!(browser.post("/v1/session", &code).refusal(), refused(401, "wrong_code"));
+    assert_eq!(browser.post("/v1/session", &code).rejection(), rejected(401, "wrong_code"));
     let browser = browser.with(&format!("authorization: Bearer {}", request.token));
     let me = browser.get("/v1/session");
     assert_eq!((&me.json()["name"], &me.json()["role"]), (&json!("admin"), &json!("operator")));
@@ -281,12 +286,15 @@ fn a_link_logs_in_once_and_only_its_signer_gets_one() {
     let request = json!({ "token": request.token });
     assert_eq!(browser.post("/v1/session/link", &request).status, 403);
     let colleague = User::at(&site, Port::Certificate("admin-2"));
-    assert_eq!(colleague.post("/v1/session/link", &request).refusal(), refused(401, "bad_session"));
+    assert_eq!(
+        colleague.post("/v1/session/link", &request).rejection(),
+        rejected(401, "bad_session")
+    );
 }
 
 #[test]
 fn wrong_codes_and_tokens_are_slowed_down() {
-    let wrong: [fn(User<'_>) -> Answer; 2] = [
+    let wrong: [fn(User<'_>) -> TestResponse; 2] = [
         |user| user.post("/v1/session", &json!({ "code": "wrong" })),
         |user| user.with("authorization: Bearer wrong").get("/v1/session"),
     ];
@@ -300,23 +308,23 @@ fn wrong_codes_and_tokens_are_slowed_down() {
 }
 
 #[test]
-fn a_foreign_host_or_origin_is_refused() {
+fn a_foreign_host_or_origin_is_rejected() {
     let site = site();
     for port in [Port::Loopback, Port::Console] {
         let user = User::at(&site, port).session("admin", Operator);
         let cases = [
-            (user.clone().calling("other.example"), "foreign_host"),
+            (user.clone().with_host("other.example"), "foreign_host"),
             (user.clone().with("origin: https://other.example"), "foreign_origin"),
         ];
         for (stranger, code) in cases {
-            assert_eq!(stranger.get("/v1/in-doubt").refusal(), refused(403, code));
+            assert_eq!(stranger.get("/v1/in-doubt").rejection(), rejected(403, code));
             let login = stranger.post("/v1/session", &json!({ "code": "any" }));
-            assert_eq!(login.refusal(), refused(403, code));
+            assert_eq!(login.rejection(), rejected(403, code));
         }
-        let named = user.calling("desk.example:8443").with("origin: https://desk.example:8443");
+        let named = user.with_host("desk.example:8443").with("origin: https://desk.example:8443");
         assert_eq!(named.get("/v1/in-doubt").status, 200);
     }
-    assert_eq!(User::at(&site, Port::Console).calling("other.example").get("/").status, 403);
+    assert_eq!(User::at(&site, Port::Console).with_host("other.example").get("/").status, 403);
 }
 
 #[test]
@@ -327,22 +335,22 @@ fn an_old_session_drains_but_decides_nothing() {
         User::at(&site, Port::Loopback).with(&format!("authorization: Bearer {token}"))
     };
     for path in ["/v1/decide", "/v1/decide/check"] {
-        let answer = aged(30).post(path, &decision(true, "n"));
-        assert_eq!(answer.refusal(), refused(403, "session_too_old"));
+        let response = aged(30).post(path, &decision(true, "n"));
+        assert_eq!(response.rejection(), rejected(403, "session_too_old"));
     }
     assert_eq!(aged(25).post("/v1/decide", &decision(true, "n")).status, 202);
     let drain = json!({ "channel": 1, "drained": true });
     assert_eq!(aged(30).post("/v1/channel/drain", &drain).status, 200);
-    assert_eq!(aged(8 * 60).get("/v1/session").refusal(), refused(401, "session_ended"));
+    assert_eq!(aged(8 * 60).get("/v1/session").rejection(), rejected(401, "session_ended"));
 }
 
 #[test]
-fn sessions_end_when_a_reload_withdraws_their_authority() {
+fn sessions_end_when_a_reload_withdraws_their_ca() {
     let (other, site) = (site(), site());
     let user = User::at(&site, Port::Loopback).session("admin", Operator);
     assert_eq!(user.get("/v1/session").status, 200);
     site.keys.replace(&AdminTls::read(&other.config.admin).unwrap());
-    assert_eq!(user.get("/v1/session").refusal(), refused(401, "bad_session"));
+    assert_eq!(user.get("/v1/session").rejection(), rejected(401, "bad_session"));
 }
 
 #[test]
@@ -350,26 +358,27 @@ fn the_second_operator_sees_the_first_choice_only_after_their_own() {
     let site = site();
     let session = |name, role| User::at(&site, Port::Loopback).session(name, role);
     let (ann, lee) = (session("admin", Operator), session("admin-2", Operator));
-    let tells = |user: &User<'_>| {
+    let reveals = |user: &User<'_>| {
         let paths = rows(|method, _, _| method == Method::GET).into_iter().map(|(_, path)| path);
-        let answers = paths.map(|path| user.get(&format!("{path}?mch=M1&out_trade_no=1&q=1")).text);
-        let all: String = answers.collect();
+        let responses =
+            paths.map(|path| user.get(&format!("{path}?mch=M1&out_trade_no=1&q=1")).text);
+        let all: String = responses.collect();
         [all.contains("--moved"), all.contains("what ann saw")]
     };
     assert_eq!(ann.post("/v1/decide", &decision(true, "what ann saw")).status, 202);
-    assert_eq!(tells(&ann), [true; 2]);
+    assert_eq!(reveals(&ann), [true; 2]);
     for success in [true, false] {
         assert_eq!(lee.post("/v1/decide/check", &decision(success, "n")).status, 200);
     }
-    assert_eq!(tells(&lee), [false; 2]);
-    assert_eq!(tells(&session("admin-2", Viewer)), [false; 2]);
+    assert_eq!(reveals(&lee), [false; 2]);
+    assert_eq!(reveals(&session("admin-2", Viewer)), [false; 2]);
     assert_eq!(lee.get("/v1/in-doubt").json()[1]["proposed"]["operator"], "admin");
 
-    let answer = lee.post("/v1/decide", &decision(false, "n"));
-    assert_eq!(answer.refusal(), refused(409, "contradicted"));
-    assert_eq!(tells(&lee), [true; 2]);
+    let response = lee.post("/v1/decide", &decision(false, "n"));
+    assert_eq!(response.rejection(), rejected(409, "contradicted"));
+    assert_eq!(reveals(&lee), [true; 2]);
     assert_eq!(ann.get("/v1/in-doubt").json()[1]["proposed"]["disputed_by"], json!(["admin-2"]));
     // A new proposal is hidden again.
     assert_eq!(ann.post("/v1/decide", &decision(true, "what ann saw")).status, 202);
-    assert_eq!(tells(&lee), [false; 2]);
+    assert_eq!(reveals(&lee), [false; 2]);
 }

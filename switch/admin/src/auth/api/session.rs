@@ -1,4 +1,4 @@
-//! Bodies about the console's sessions. Those with a token or a code have no `Debug`.
+//! API bodies for console sessions. Those with a token or login code do not implement `Debug`.
 
 use crate::api::{RefundLimits, StaffRole};
 use serde::{Deserialize, Serialize};

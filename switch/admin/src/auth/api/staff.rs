@@ -1,4 +1,4 @@
-//! Bodies about staff.
+//! Request and response bodies for the staff list.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl StaffRole {
     pub const ALL: [Self; 5] =
         [Self::Viewer, Self::Support, Self::Finance, Self::Onboarding, Self::Operator];
 
-    /// Its name in JSON and on the command line.
+    /// Returns the role's name in JSON and on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",

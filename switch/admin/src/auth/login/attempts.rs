@@ -1,22 +1,21 @@
-//! Counts wrong codes and tokens by address, so that a guesser locks out nobody else. The caller
-//! passes the time.
+//! Rate-limits failed logins by IP address, so that an attacker locks out nobody else.
 
 use sha2::{Digest, Sha256};
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// After so many wrong ones, an address is refused for the rest of the window.
-const WRONG_MAX: u32 = 10;
+/// The number of failures after which an address is rejected for the rest of the window.
+const FAILURES_MAX: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 /// Beyond this many valid tokens, all are forgotten. Those in use return with their next request.
 const VALID_MAX: usize = 16_384;
 
-/// The current window, which bounds the number of addresses too.
+/// The failures in the current window. Clearing them with each window also bounds memory.
 #[derive(Default)]
 pub(super) struct Attempts {
-    ends: Option<Instant>,
-    wrong: HashMap<IpAddr, u32>,
+    window_end: Option<Instant>,
+    failures: HashMap<IpAddr, u32>,
     /// The hashes of tokens that passed their last verification. They grant no access.
     valid: HashSet<[u8; 32]>,
 }
@@ -24,15 +23,15 @@ pub(super) struct Attempts {
 impl Attempts {
     /// Whether the address may try now.
     pub(super) fn allows(&self, address: IpAddr, now: Instant) -> bool {
-        !self.is_open(now) || self.wrong.get(&address).is_none_or(|wrong| *wrong < WRONG_MAX)
+        !self.in_window(now)
+            || self.failures.get(&address).is_none_or(|count| *count < FAILURES_MAX)
     }
 
-    /// Counts a wrong code or token.
-    pub(super) fn failed(&mut self, address: IpAddr, now: Instant) {
-        if !self.is_open(now) {
-            (self.ends, self.wrong) = (Some(now + WINDOW), HashMap::new());
+    pub(super) fn record_failure(&mut self, address: IpAddr, now: Instant) {
+        if !self.in_window(now) {
+            (self.window_end, self.failures) = (Some(now + WINDOW), HashMap::new());
         }
-        *self.wrong.entry(address).or_default() += 1;
+        *self.failures.entry(address).or_default() += 1;
     }
 
     pub(super) fn was_valid(&self, token: &str) -> bool {
@@ -50,8 +49,8 @@ impl Attempts {
         }
     }
 
-    fn is_open(&self, now: Instant) -> bool {
-        self.ends.is_some_and(|ends| now < ends)
+    fn in_window(&self, now: Instant) -> bool {
+        self.window_end.is_some_and(|ends| now < ends)
     }
 }
 
@@ -64,13 +63,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ten_wrong_ones_stop_an_address_for_the_rest_of_the_second() {
+    fn ten_failures_block_an_address_for_the_rest_of_the_second() {
         let (mut attempts, now) = (Attempts::default(), Instant::now());
         let (guesser, other) = ([192, 0, 2, 1].into(), [192, 0, 2, 2].into());
         for second in [now, now + WINDOW] {
             for _ in 0..10 {
                 assert!(attempts.allows(guesser, second));
-                attempts.failed(guesser, second);
+                attempts.record_failure(guesser, second);
             }
             assert!(!attempts.allows(guesser, second + Duration::from_millis(999)));
             assert!(attempts.allows(other, second));

@@ -1,8 +1,8 @@
-//! The names by which browsers may reach the console. A page of another site can make a browser
-//! send requests here, also under that site's own name; `Origin` and `Host` give it away.
+//! Checks `Host` and `Origin` against the console's host names. This stops requests that another
+//! website makes a browser send here, even under that website's own name (DNS rebinding).
 
 use crate::config::{Address, Config, origin_host, url_host};
-use crate::shared::request::Refusal;
+use crate::shared::request::ApiError;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
@@ -10,13 +10,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Names and IP addresses in lower case, without ports: a tunnel may change the port.
 pub(super) struct Hosts {
-    /// `admin.console_names`.
-    added: Vec<String>,
-    /// What the configuration calls this site elsewhere, the best for a link first.
+    console_names: Vec<String>,
+    /// This site's other configured names, in order of preference for login links.
     own: Vec<String>,
     /// `admin.console_urls`.
     urls: Vec<String>,
-    /// Those and `admin.passkey_origins`.
+    /// `admin.console_urls` and `admin.passkey_origins`.
     origins: Vec<String>,
 }
 
@@ -27,46 +26,48 @@ impl Hosts {
         let addresses = listens.map(Address::Ip).into_iter().chain(site.admin.clone());
         let own = addresses.chain([site.gateway.clone()]).map(|address| address.host());
         Self {
-            added: config.admin.console_names.iter().map(|name| plain(name)).collect(),
-            own: own.chain([site.server_name.clone()]).map(|name| plain(&name)).collect(),
+            console_names: config.admin.console_names.iter().map(|name| normalize(name)).collect(),
+            own: own.chain([site.server_name.clone()]).map(|name| normalize(&name)).collect(),
             urls: config.admin.console_urls.clone(),
             origins: config.admin.console_origins().cloned().collect(),
         }
     }
 
-    /// Where remote browsers reach this site. A login link works at no other.
+    /// Returns this site's URL for remote browsers. A login link works at no other site.
     pub(super) fn remote_url(&self, console_listen: Option<SocketAddr>) -> Option<String> {
         let is_own = |name: &str| self.own.iter().any(|own| own == name);
         let own = self.urls.iter().find(|url| origin_host(url).is_some_and(is_own));
-        let guess = || Some(format!("https://{}:{}", self.first(), console_listen?.port()));
+        let guess = || Some(format!("https://{}:{}", self.preferred(), console_listen?.port()));
         own.or(self.urls.first()).cloned().or_else(guess)
     }
 
     /// The host for a link to `admin.console_listen`.
-    fn first(&self) -> String {
-        match self.added.iter().chain(&self.own).next().map_or("localhost", String::as_str) {
+    fn preferred(&self) -> String {
+        match self.console_names.iter().chain(&self.own).next().map_or("localhost", String::as_str)
+        {
             ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
             name => name.to_owned(),
         }
     }
 
-    /// Refuses a request that is meant for another host, or that another site's page has caused.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        let Some(host) = host(headers).filter(|host| self.is_ours(&plain(host.host()))) else {
+    /// Rejects a request that is meant for another host, or that another website has caused.
+    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        let Some(host) = host(headers).filter(|host| self.is_ours(&normalize(host.host()))) else {
             let message =
                 "the console is not configured for this address: add it to admin.console_urls";
-            return Err(Refusal::new(StatusCode::FORBIDDEN, "foreign_host", message));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_host", message));
         };
-        // A proxy in front may replace the host, but not the origin.
-        let is_ours =
-            |origin: Authority| origin == host || self.added.contains(&plain(origin.host()));
+        // A reverse proxy may replace the host, but not the origin.
+        let is_ours = |origin: Authority| {
+            origin == host || self.console_names.contains(&normalize(origin.host()))
+        };
         let is_listed =
             |origin: &HeaderValue| self.origins.iter().any(|it| it.as_bytes() == origin.as_bytes());
         let unlisted = headers.get(ORIGIN).filter(|origin| !is_listed(origin));
         if unlisted.is_some_and(|origin| !authority(origin).is_some_and(is_ours)) {
             let message = "cross-origin request: if this page is your console, add its address to \
                            admin.console_urls";
-            return Err(Refusal::new(StatusCode::FORBIDDEN, "foreign_origin", message));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_origin", message));
         }
         Ok(())
     }
@@ -74,7 +75,7 @@ impl Hosts {
     fn is_ours(&self, name: &str) -> bool {
         is_loopback(name)
             || self.origins.iter().filter_map(|origin| url_host(origin)).any(|known| known == name)
-            || self.added.iter().chain(&self.own).any(|known| known == name)
+            || self.console_names.iter().chain(&self.own).any(|known| known == name)
     }
 }
 
@@ -88,7 +89,7 @@ pub(super) fn local_url(listen: SocketAddr) -> String {
 
 /// Whether the client addressed the request to its own machine.
 pub(crate) fn is_for_loopback(headers: &HeaderMap) -> bool {
-    host(headers).is_some_and(|host| is_loopback(&plain(host.host())))
+    host(headers).is_some_and(|host| is_loopback(&normalize(host.host())))
 }
 
 fn is_loopback(name: &str) -> bool {
@@ -104,8 +105,7 @@ fn authority(origin: &HeaderValue) -> Option<Authority> {
     origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"))?.parse().ok()
 }
 
-/// One spelling for each name and address.
-fn plain(host: &str) -> String {
+fn normalize(host: &str) -> String {
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     address.map_or_else(|_| host.to_ascii_lowercase(), |address| address.to_string())
 }
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn only_our_names_and_our_own_pages_pass() {
         let hosts = Hosts {
-            added: vec!["desk.example".into()],
+            console_names: vec!["desk.example".into()],
             own: vec!["2001:db8::1".into()],
             urls: Vec::new(),
             origins: vec!["https://a.example:7404".into()],
@@ -141,14 +141,15 @@ mod tests {
             ("127.0.0.1:7402", "https://desk.example.other.example", "foreign_origin"),
             ("127.0.0.1:7402", "null", "foreign_origin"),
         ];
-        for (host, origin, refused) in cases {
+        for (host, origin, rejected) in cases {
             let sent =
                 [(HOST, host), (ORIGIN, origin)].into_iter().filter(|(_, it)| !it.is_empty());
             let headers = sent.map(|(name, text)| (name, HeaderValue::from_static(text))).collect();
-            let code = hosts.check(&headers).err().map(|refusal| ErrorDetail::from(refusal).code);
-            assert_eq!(code.unwrap_or_default(), refused, "{host} {origin}");
+            let code =
+                hosts.check(&headers).err().map(|rejection| ErrorDetail::from(rejection).code);
+            assert_eq!(code.unwrap_or_default(), rejected, "{host} {origin}");
         }
-        assert_eq!(Hosts { added: Vec::new(), ..hosts }.first(), "[2001:db8::1]");
+        assert_eq!(Hosts { console_names: Vec::new(), ..hosts }.preferred(), "[2001:db8::1]");
     }
 
     #[test]
@@ -157,7 +158,7 @@ mod tests {
             ["https://a.example", "https://b.example", "https://127.0.0.1"].map(String::from);
         for (own, expected) in [("b.example", 1), ("c.example", 0), ("127.0.0.1", 0)] {
             let hosts = Hosts {
-                added: Vec::new(),
+                console_names: Vec::new(),
                 own: vec![own.into()],
                 urls: urls.to_vec(),
                 origins: Vec::new(),

@@ -2,33 +2,33 @@
 
 use super::BODY_MAX;
 use crate::api::{ChallengeRequest, PasskeyLogin, SessionRole};
-use crate::auth::session::{Statement, now_ms};
+use crate::auth::session::{SessionStatement, now_ms};
 use crate::auth::staff;
 use crate::control::ControlError;
 use crate::http::server::Peer;
 use crate::shared::Site;
-use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Json, json};
 use axum::extract::{Extension, State};
 use axum::http::header::ORIGIN;
 use axum::http::{HeaderMap, StatusCode};
 
 const SESSION_HOURS: u8 = 8;
 
-/// The site writes the statement, so the browser's clock does not matter.
+/// Returns a challenge. The site sets the session's times, so the browser's clock is irrelevant.
 pub(crate) async fn challenge(
     State(site): Site,
     headers: HeaderMap,
     Json(ChallengeRequest { name }): Json<ChallengeRequest, BODY_MAX>,
-) -> Routed {
+) -> ApiResult {
     let (logins, name) = (&site.logins, staff::name(&name)?);
     let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let rp_id = logins.passkeys.id_at(origin).ok_or_else(|| {
         let message =
             "passkeys work only at the host names in admin.console_urls, or at localhost if it has none";
-        Refusal::new(StatusCode::FORBIDDEN, "no_passkeys_here", message)
+        ApiError::new(StatusCode::FORBIDDEN, "no_passkeys_here", message)
     })?;
     let person = (name.as_str(), SessionRole::Operator);
-    let statement = Statement::new(person, logins.cluster, now_ms(), SESSION_HOURS);
+    let statement = SessionStatement::new(person, logins.cluster, now_ms(), SESSION_HOURS);
     Ok(json(&statement.map_err(|_| ControlError::Busy)?.challenge(rp_id)))
 }
 
@@ -36,6 +36,6 @@ pub(crate) async fn log_in(
     State(site): Site,
     Extension(peer): Extension<Peer>,
     Json(PasskeyLogin { token }): Json<PasskeyLogin, BODY_MAX>,
-) -> Routed {
+) -> ApiResult {
     super::complete(&site, token, peer.address.ip()).await
 }

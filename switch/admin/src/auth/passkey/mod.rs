@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use std::ops::RangeInclusive;
 
 const KEY_PREFIX: &str = "pk1.";
-/// The SubjectPublicKeyInfo of RSA keys with 2,048 to 4,096 bits.
+/// The length of the SubjectPublicKeyInfo of RSA keys with 2,048 to 4,096 bits.
 const RSA_KEY_BYTES: RangeInclusive<usize> = 292..=550;
 const USER_PRESENT: u8 = 1;
 const USER_VERIFIED: u8 = 1 << 2;
@@ -23,12 +23,12 @@ const USER_VERIFIED: u8 = 1 << 2;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PublicKey(String);
 
-/// The pages at which passkeys may be used.
+/// The WebAuthn relying party: the origins at which passkeys may be used.
 #[derive(Default)]
 pub(crate) struct RelyingParty {
-    /// Empty: `localhost` at any port, which a tunnel may change.
+    /// If this is empty, `localhost` is allowed at any port, because a tunnel may change it.
     origins: Vec<String>,
-    /// `None`: the origin's host.
+    /// The RP ID, or `None` to use the origin's host.
     id: Option<String>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Assertion {
     pub(crate) signature: Vec<u8>,
 }
 
-/// Browsers add fields of their own.
+/// The fields of `clientDataJSON` that are checked. Browsers may add others.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ClientData {
@@ -52,7 +52,7 @@ struct ClientData {
 
 /// Why an assertion is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Rejected {
+pub(crate) enum PasskeyError {
     #[error("the passkey's response is malformed")]
     Malformed,
     #[error("the passkey's response is not for a login")]
@@ -69,7 +69,7 @@ pub(crate) enum Rejected {
     Presence,
     #[error("the passkey did not verify its owner")]
     Verification,
-    /// Also for an unknown name, so that the login does not list the staff.
+    /// This also covers an unknown name, so that a login does not reveal who is on the staff.
     #[error("the passkey is not registered for this name")]
     Signature,
 }
@@ -104,7 +104,7 @@ impl RelyingParty {
         }
     }
 
-    /// The RP ID for a page's origin; `None`: passkeys are not allowed there.
+    /// Returns the RP ID for an origin, or `None` if passkeys are not allowed there.
     pub(crate) fn id_at<'a>(&'a self, origin: &'a str) -> Option<&'a str> {
         let host = origin_host(origin)?;
         let is_allowed = match self.origins.is_empty() {
@@ -120,28 +120,28 @@ impl RelyingParty {
         assertion: &Assertion,
         challenge: &str,
         keys: &[PublicKey],
-    ) -> Result<(), Rejected> {
+    ) -> Result<(), PasskeyError> {
         let Assertion { authenticator_data, client_data, signature } = assertion;
         let client: ClientData =
-            serde_json::from_slice(client_data).map_err(|_| Rejected::Malformed)?;
-        require(client.r#type == "webauthn.get", Rejected::Type)?;
-        require(client.challenge == challenge, Rejected::Challenge)?;
-        let id = self.id_at(&client.origin).ok_or(Rejected::Origin)?;
-        require(!client.cross_origin, Rejected::Embedded)?;
+            serde_json::from_slice(client_data).map_err(|_| PasskeyError::Malformed)?;
+        require(client.r#type == "webauthn.get", PasskeyError::Type)?;
+        require(client.challenge == challenge, PasskeyError::Challenge)?;
+        let id = self.id_at(&client.origin).ok_or(PasskeyError::Origin)?;
+        require(!client.cross_origin, PasskeyError::Embedded)?;
         // The flags are followed by a counter of four bytes.
         let Some((id_hash, &[flags, _, _, _, _, ..])) = authenticator_data.split_at_checked(32)
         else {
-            return Err(Rejected::Malformed);
+            return Err(PasskeyError::Malformed);
         };
-        require(*id_hash == Sha256::digest(id.as_bytes())[..], Rejected::RelyingParty)?;
-        require(flags & USER_PRESENT != 0, Rejected::Presence)?;
-        require(flags & USER_VERIFIED != 0, Rejected::Verification)?;
+        require(*id_hash == Sha256::digest(id.as_bytes())[..], PasskeyError::RelyingParty)?;
+        require(flags & USER_PRESENT != 0, PasskeyError::Presence)?;
+        require(flags & USER_VERIFIED != 0, PasskeyError::Verification)?;
         let signed = [&authenticator_data[..], &Sha256::digest(client_data)[..]].concat();
         let mut keys = keys.iter().filter_map(PublicKey::decode);
-        require(keys.any(|key| key.verify_sig(&signed, signature).is_ok()), Rejected::Signature)
+        require(keys.any(|key| key.verify_sig(&signed, signature).is_ok()), PasskeyError::Signature)
     }
 }
 
-fn require(holds: bool, otherwise: Rejected) -> Result<(), Rejected> {
+fn require(holds: bool, otherwise: PasskeyError) -> Result<(), PasskeyError> {
     holds.then_some(()).ok_or(otherwise)
 }

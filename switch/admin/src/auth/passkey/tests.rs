@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::api::SessionRole;
-use crate::auth::session::{Invalid, Session, Statement};
+use crate::auth::session::{Session, SessionError, SessionStatement};
 use crate::tls::Role;
 use rcgen::{KeyPair, PublicKeyData, SigningKey};
 use serde_json::{Value, json};
@@ -13,51 +13,50 @@ const NOW_MS: u64 = 1_800_000_000_000;
 /// A browser and its authenticator.
 pub(crate) struct Device {
     key: KeyPair,
-    /// Without a challenge, it gets that of the statement.
+    /// The client data. If it has no challenge, the statement's is filled in.
     client: Value,
     rp_id: &'static str,
-    /// Flags and counter.
-    tail: Vec<u8>,
+    flags_and_counter: Vec<u8>,
 }
 
 impl Device {
     pub(crate) fn new() -> Self {
         let client = json!({ "type": "webauthn.get", "origin": "http://localhost:7402", "new": 1 });
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
-        Self { key, client, rp_id: "localhost", tail: vec![0x05, 0, 0, 0, 0] }
+        Self { key, client, rp_id: "localhost", flags_and_counter: vec![0x05, 0, 0, 0, 0] }
     }
 
     pub(crate) fn public_key(&self) -> String {
         format!("pk1.{}", BASE64.encode(&self.key.subject_public_key_info()))
     }
 
-    pub(crate) fn token(&self, statement: &Statement) -> String {
+    pub(crate) fn token(&self, statement: &SessionStatement) -> String {
         let (statement, mut client) = (serde_json::to_vec(statement).unwrap(), self.client.clone());
         if client["challenge"].is_null() {
             let signed = [&b"payswitch console session 1\0"[..], &statement].concat();
             client["challenge"] = json!(BASE64.encode(&Sha256::digest(signed)));
         }
         let client = client.to_string().into_bytes();
-        let data = [&Sha256::digest(self.rp_id)[..], &self.tail].concat();
+        let data = [&Sha256::digest(self.rp_id)[..], &self.flags_and_counter].concat();
         let signature = self.key.sign(&[&data[..], &Sha256::digest(&client)[..]].concat()).unwrap();
         let parts = [statement, data, client, signature].map(|part| BASE64.encode(&part));
         format!("passkey.{}", parts.join("."))
     }
 
     /// Verifies a token at a site where this is the key of mei.
-    fn verify(&self, party: &RelyingParty, token: &str) -> Result<Session, Invalid> {
+    fn verify(&self, party: &RelyingParty, token: &str) -> Result<Session, SessionError> {
         let key = PublicKey::parse(&self.public_key()).unwrap();
         let keys_of = |name: &str| if name == "mei" { vec![key] } else { Vec::new() };
         Session::verify_passkey(token, party, keys_of, CLUSTER, NOW_MS)
     }
 
-    fn log_in(&self, party: &RelyingParty) -> Result<Session, Invalid> {
+    fn log_in(&self, party: &RelyingParty) -> Result<Session, SessionError> {
         self.verify(party, &self.token(&statement("mei", CLUSTER, NOW_MS, 8)))
     }
 }
 
-fn statement(name: &str, cluster: u64, begins_ms: u64, hours: u8) -> Statement {
-    Statement::new((name, SessionRole::Operator), cluster, begins_ms, hours).unwrap()
+fn statement(name: &str, cluster: u64, begins_ms: u64, hours: u8) -> SessionStatement {
+    SessionStatement::new((name, SessionRole::Operator), cluster, begins_ms, hours).unwrap()
 }
 
 #[test]
@@ -77,18 +76,18 @@ fn es256_and_rs256_keys_log_in_and_no_others_are_registered() {
 #[test]
 fn each_check_of_an_assertion_rejects() {
     type Fault = fn(&mut Device);
-    let cases: [(Fault, Rejected); 11] = [
-        (|it| it.client["type"] = json!("webauthn.create"), Rejected::Type),
-        (|it| it.client["challenge"] = json!(BASE64.encode(&[0; 32])), Rejected::Challenge),
-        (|it| it.client["origin"] = json!("https://desk.example"), Rejected::Origin),
-        (|it| it.client["origin"] = json!("https://localhost.example"), Rejected::Origin),
-        (|it| it.client["origin"] = json!("http://localhost:1@desk.example"), Rejected::Origin),
-        (|it| it.client["crossOrigin"] = json!(true), Rejected::Embedded),
-        (|it| it.rp_id = "desk.example", Rejected::RelyingParty),
-        (|it| it.tail[0] = 0x04, Rejected::Presence),
-        (|it| it.tail[0] = 0x01, Rejected::Verification),
-        (|it| it.tail.truncate(4), Rejected::Malformed),
-        (|it| it.client["origin"] = Value::Null, Rejected::Malformed),
+    let cases: [(Fault, PasskeyError); 11] = [
+        (|it| it.client["type"] = json!("webauthn.create"), PasskeyError::Type),
+        (|it| it.client["challenge"] = json!(BASE64.encode(&[0; 32])), PasskeyError::Challenge),
+        (|it| it.client["origin"] = json!("https://desk.example"), PasskeyError::Origin),
+        (|it| it.client["origin"] = json!("https://localhost.example"), PasskeyError::Origin),
+        (|it| it.client["origin"] = json!("http://localhost:1@desk.example"), PasskeyError::Origin),
+        (|it| it.client["crossOrigin"] = json!(true), PasskeyError::Embedded),
+        (|it| it.rp_id = "desk.example", PasskeyError::RelyingParty),
+        (|it| it.flags_and_counter[0] = 0x04, PasskeyError::Presence),
+        (|it| it.flags_and_counter[0] = 0x01, PasskeyError::Verification),
+        (|it| it.flags_and_counter.truncate(4), PasskeyError::Malformed),
+        (|it| it.client["origin"] = Value::Null, PasskeyError::Malformed),
     ];
     for (fault, expected) in cases {
         let mut device = Device::new();
@@ -101,11 +100,11 @@ fn each_check_of_an_assertion_rejects() {
 fn each_check_of_the_statement_rejects() {
     let (device, party) = (Device::new(), RelyingParty::default());
     let cases = [
-        (statement("lee", CLUSTER, NOW_MS, 8), Rejected::Signature.into()),
-        (statement("mei", CLUSTER + 1, NOW_MS, 8), Invalid::OtherCluster),
-        (statement("mei", CLUSTER, NOW_MS + 60_001, 8), Invalid::NotYet),
-        (statement("mei", CLUSTER, NOW_MS - 3_600_000, 1), Invalid::Ended),
-        (statement("mei", CLUSTER, NOW_MS, 25), Invalid::Life),
+        (statement("lee", CLUSTER, NOW_MS, 8), PasskeyError::Signature.into()),
+        (statement("mei", CLUSTER + 1, NOW_MS, 8), SessionError::WrongCluster),
+        (statement("mei", CLUSTER, NOW_MS + 60_001, 8), SessionError::NotYetValid),
+        (statement("mei", CLUSTER, NOW_MS - 3_600_000, 1), SessionError::Expired),
+        (statement("mei", CLUSTER, NOW_MS, 25), SessionError::Lifetime),
     ];
     for (statement, expected) in cases {
         assert_eq!(device.verify(&party, &device.token(&statement)), Err(expected));
@@ -117,7 +116,7 @@ fn the_registered_key_must_sign_every_byte() {
     let (device, party) = (Device::new(), RelyingParty::default());
     let statement = statement("mei", CLUSTER, NOW_MS, 8);
     let of_other = Device::new().token(&statement);
-    assert_eq!(device.verify(&party, &of_other), Err(Rejected::Signature.into()));
+    assert_eq!(device.verify(&party, &of_other), Err(PasskeyError::Signature.into()));
     let token = device.token(&statement);
     for at in 0..token.len() {
         let mut changed = token.clone();
@@ -125,7 +124,7 @@ fn the_registered_key_must_sign_every_byte() {
         assert!(device.verify(&party, &changed).is_err(), "byte {at}");
         assert!(device.verify(&party, &token[..at]).is_err(), "cut at {at}");
     }
-    assert_eq!(device.verify(&party, &token.repeat(30)), Err(Invalid::Length));
+    assert_eq!(device.verify(&party, &token.repeat(30)), Err(SessionError::TooLong));
 }
 
 #[test]
@@ -136,14 +135,14 @@ fn configured_origins_replace_localhost_and_may_share_a_domain() {
     for (origin, rp_id, expected) in [
         ("https://a.desk.example", "desk.example", None),
         ("https://b.desk.example:7404", "desk.example", None),
-        ("https://a.desk.example", "a.desk.example", Some(Rejected::RelyingParty)),
-        ("https://b.desk.example", "desk.example", Some(Rejected::Origin)),
-        ("https://c.desk.example", "desk.example", Some(Rejected::Origin)),
-        ("http://a.desk.example", "desk.example", Some(Rejected::Origin)),
-        ("http://localhost:7402", "desk.example", Some(Rejected::Origin)),
+        ("https://a.desk.example", "a.desk.example", Some(PasskeyError::RelyingParty)),
+        ("https://b.desk.example", "desk.example", Some(PasskeyError::Origin)),
+        ("https://c.desk.example", "desk.example", Some(PasskeyError::Origin)),
+        ("http://a.desk.example", "desk.example", Some(PasskeyError::Origin)),
+        ("http://localhost:7402", "desk.example", Some(PasskeyError::Origin)),
     ] {
         let mut device = Device { rp_id, ..Device::new() };
         device.client["origin"] = json!(origin);
-        assert_eq!(device.log_in(&party).err(), expected.map(Invalid::from), "{origin}");
+        assert_eq!(device.log_in(&party).err(), expected.map(SessionError::from), "{origin}");
     }
 }

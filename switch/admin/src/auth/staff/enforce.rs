@@ -2,12 +2,12 @@
 //!
 //! It takes two operators, which proves that two can still log in afterwards.
 
-use super::{Person, check_operators, first, is_enforced, listed_operators, unlisted};
+use super::{Person, bootstrap, check_operators, is_enforced, listed_operators, unlisted};
 use crate::api::{EnforceRequest, SiteState};
 use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
-use crate::shared::approvals::{Moment, in_effect, pending};
-use crate::shared::request::{Json, Refusal, Routed};
+use crate::shared::approvals::{Validity, in_effect, pending};
+use crate::shared::request::{ApiError, ApiResult, Json};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -20,27 +20,28 @@ pub(crate) async fn enforce(
     State(site): Site,
     Extension(operator): Operator,
     Json(EnforceRequest { mut operators }): Json<EnforceRequest>,
-) -> Routed {
-    let seen = first::read_at_leader(&site).await?;
-    let names = listed_operators(&seen).join(", ");
+) -> ApiResult {
+    let snapshot = bootstrap::read_at_leader(&site).await?;
+    let names = listed_operators(&snapshot).join(", ");
     let done = format!("unlisted names are rejected, and the operators are {names}");
-    if is_enforced(&seen) {
+    if is_enforced(&snapshot) {
         return Ok(in_effect(done));
     }
-    check_sites(&site, &seen).await?;
+    check_sites(&site, &snapshot).await?;
     operators.sort_unstable();
-    if operators != listed_operators(&seen) {
+    if operators != listed_operators(&snapshot) {
         return Err(not_ready(format!(
             "specify exactly the operators on the staff list, who are {names}"
         )));
     }
-    let proposal = ((), entries(&seen));
-    let Some(author) = site.staff.enforcement.submit(proposal, operator, &Moment::at(&site))?
+    let proposal = ((), entries(&snapshot));
+    let Some(author) =
+        site.staff.enforcement.submit(proposal, operator, &Validity::current(&site))?
     else {
         return Ok(pending(&done));
     };
     let change = |now: &Settings| {
-        if entries(now) != entries(&seen) {
+        if entries(now) != entries(&snapshot) {
             return Err(RejectKind::StaffChanged.into());
         }
         check_operators(&now.with(&[policy()]), [author, operator]).map(|()| vec![policy()])
@@ -50,7 +51,7 @@ pub(crate) async fn enforce(
 }
 
 /// Nobody may be locked out by surprise, and no site may hold a key that still has access.
-async fn check_sites(site: &Context, settings: &Settings) -> Result<(), Refusal> {
+async fn check_sites(site: &Context, settings: &Settings) -> Result<(), ApiError> {
     let reports = unlisted::reports(site, settings).await;
     for member in site.control.status().sites {
         let id = member.site;
@@ -79,10 +80,10 @@ async fn check_sites(site: &Context, settings: &Settings) -> Result<(), Refusal>
     }
 }
 
-fn not_ready(message: String) -> Refusal {
-    Refusal::new(StatusCode::CONFLICT, "staff_incomplete", message)
+fn not_ready(message: String) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "staff_incomplete", message)
 }
 
 fn entries(settings: &Settings) -> Vec<Change> {
-    Person::all(settings).map(|(name, person)| person.store(name)).collect()
+    Person::all(settings).map(|(name, person)| person.to_change(name)).collect()
 }

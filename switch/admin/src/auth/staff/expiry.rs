@@ -15,20 +15,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 
-const PAUSE: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const NAMES_MAX: usize = 1_024;
-/// A certificate that nobody has renewed so long after its expiry is no longer in use, seconds.
+/// A certificate that is not renewed within this time after its expiry counts as abandoned.
 const FORGET_AFTER_S: i64 = 14 * 86_400;
 
-/// Unix seconds, by `NAME.ROLE.payswitch`.
-type Ends = BTreeMap<String, i64>;
+/// Expiry times in Unix seconds, by `NAME.ROLE.payswitch`.
+type ExpiryMap = BTreeMap<String, i64>;
 
 /// The latest expiry of each identity that has been used.
 #[derive(Default)]
-pub(crate) struct Expiries(Mutex<Ends>);
+pub(crate) struct Expiries(Mutex<ExpiryMap>);
 
 impl Expiries {
-    pub(crate) fn note(&self, identity: &Identity, ends: i64) {
+    pub(crate) fn record(&self, identity: &Identity, ends: i64) {
         if !matches!(identity.role, Role::Admin | Role::Viewer) {
             return;
         }
@@ -40,55 +40,55 @@ impl Expiries {
     }
 
     /// Adds what another site reports.
-    pub(crate) fn learn(&self, theirs: &[CertificateStatus]) {
+    pub(crate) fn merge(&self, theirs: &[CertificateStatus]) {
         let start = Audience::Access(String::new()).to_string();
         for it in theirs {
             let identity = it.shown_to.strip_prefix(&start).and_then(Identity::parse);
             if let Some((identity, ends_ms)) = identity.zip(it.ends_at_ms) {
-                self.note(&identity, ends_ms / 1_000);
+                self.record(&identity, ends_ms / 1_000);
             }
         }
     }
 
-    fn in_use(&self, now: i64) -> Ends {
+    fn in_use(&self, now: i64) -> ExpiryMap {
         let mut all = self.lock();
         all.retain(|_, ends| now - FORGET_AFTER_S <= *ends);
         all.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Ends> {
+    fn lock(&self) -> MutexGuard<'_, ExpiryMap> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The files of a site.
+/// The files that the expiry check reads and writes.
 #[derive(Clone)]
-pub(crate) struct Files {
-    /// The certificates of its commands and of its timer.
+pub(crate) struct ExpiryFiles {
+    /// The certificates of the site's local commands and of its timer for bills.
     own: Vec<PathBuf>,
     /// Keeps the [`Expiries`] across restarts, because some operators rarely connect.
     saved: PathBuf,
 }
 
-impl Files {
-    pub(crate) fn of(Config { admin, data_dir, .. }: &Config) -> Self {
+impl ExpiryFiles {
+    pub(crate) fn new(Config { admin, data_dir, .. }: &Config) -> Self {
         let own = admin.admin_cert.iter().cloned().chain([admin.ca.with_file_name("bills.pem")]);
         Self { own: own.collect(), saved: data_dir.join("certificates.json") }
     }
 }
 
 /// Keeps the status and metrics up to date, forever.
-pub(crate) async fn watch(site: Arc<Context>, files: Files) {
+pub(crate) async fn watch(site: Arc<Context>, files: ExpiryFiles) {
     let mut saved = None;
     loop {
         let (site, files) = (Arc::clone(&site), files.clone());
         saved = spawn_blocking(move || update(&site, &files, saved)).await.ok();
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Takes and returns the content of the saved file.
-fn update(site: &Context, files: &Files, saved: Option<Ends>) -> Ends {
+/// Publishes and saves the expiries. Takes and returns the content of the saved file.
+fn update(site: &Context, files: &ExpiryFiles, saved: Option<ExpiryMap>) -> ExpiryMap {
     let expiries = &site.staff.expiries;
     let saved = saved.unwrap_or_else(|| load(&files.saved, expiries));
     let used = expiries.in_use(UnixTime::now().as_secs().cast_signed());
@@ -102,31 +102,35 @@ fn update(site: &Context, files: &Files, saved: Option<Ends>) -> Ends {
     if is_saved { used } else { saved }
 }
 
-fn load(path: &Path, expiries: &Expiries) -> Ends {
-    let saved: Ends =
+fn load(path: &Path, expiries: &Expiries) -> ExpiryMap {
+    let saved: ExpiryMap =
         serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default();
     for (name, ends) in &saved {
         if let Some(identity) = Identity::parse(name) {
-            expiries.note(&identity, *ends);
+            expiries.record(&identity, *ends);
         }
     }
     saved
 }
 
-/// A file overrides what was seen under its name, which the other sites' files share.
-fn certificates(used: &Ends, own: &[PathBuf]) -> Vec<(Identity, Certificate)> {
+/// Lists the certificates to monitor. A local file overrides the expiry seen for its name, because
+/// other sites' certificates have the same name.
+fn certificates(used: &ExpiryMap, own: &[PathBuf]) -> Vec<(Identity, Certificate)> {
     let source = |name: &String| PathBuf::from(format!("the newest certificate of {name}"));
     let mut all =
         BTreeMap::from_iter(used.iter().map(|(name, ends)| (name.clone(), (*ends, source(name)))));
     all.extend(own.iter().filter_map(|path| {
         let certificate = CertificateDer::from_pem_file(path).ok()?;
         let name = tls::identity(&certificate).ok()?.to_string();
-        Some((name, (tls::end(&certificate)?, path.clone())))
+        Some((name, (tls::not_after(&certificate)?, path.clone())))
     }));
     let entry = |(name, (ends, path)): (String, (i64, PathBuf))| {
         let (identity, audience) = (Identity::parse(&name)?, Audience::Access(name));
-        let (ends, authorities) = (Some(ends), Vec::new());
-        Some((identity, Certificate { audience, path, ends, authorities, unfit: None }))
+        let (ends, cas) = (Some(ends), Vec::new());
+        Some((
+            identity,
+            Certificate { audience, path, expiry: ends, ca_expiries: cas, problem: None },
+        ))
     };
     all.into_iter().filter_map(entry).collect()
 }
@@ -139,15 +143,15 @@ mod tests {
     fn a_renewal_at_any_site_counts_and_an_abandoned_certificate_is_forgotten() {
         let expiries = Expiries::default();
         for identity in [Role::Admin.of("mei"), Role::Viewer.of("mei"), Role::Gateway.of("gw")] {
-            expiries.note(&identity, 100);
+            expiries.record(&identity, 100);
         }
         let shown_to = "access by mei.admin.payswitch".to_owned();
-        expiries.learn(&[CertificateStatus {
+        expiries.merge(&[CertificateStatus {
             shown_to,
             ends_at_ms: Some(900_000),
             ..Default::default()
         }]);
-        expiries.note(&Role::Admin.of("mei"), 100);
+        expiries.record(&Role::Admin.of("mei"), 100);
         let ends = |now| Vec::from_iter(expiries.in_use(now).into_values());
         assert_eq!(ends(100 + FORGET_AFTER_S), [900, 100]);
         assert_eq!(ends(101 + FORGET_AFTER_S), [900]);

@@ -1,10 +1,10 @@
-//! An entry of the staff list, and the rights that follow from it. The caller passes the time.
+//! An entry of the staff list, and the rights that follow from it.
 
 use super::is_enforced;
 use crate::api::{RefundLimits, StaffMember, StaffRequest, StaffRole};
 use crate::auth::passkey::PublicKey;
 use crate::engine::settings::{Change, Kind, Settings};
-use crate::shared::request::{Refusal, currency};
+use crate::shared::request::{ApiError, currency};
 use crate::tls::Role;
 use protocol::money::Amount;
 use serde::{Deserialize, Serialize};
@@ -16,14 +16,14 @@ const CURRENCIES_MAX: usize = 16;
 /// unlisted person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Person {
-    /// `None`: unlisted. Whoever has a key has a role.
+    /// `None` for an unlisted person. Everybody with a passkey has a role.
     role: Option<StaffRole>,
     refund_limits: RefundLimits,
     pub(crate) keys: Vec<PublicKey>,
     pub(crate) disabled: bool,
     /// When they were last disabled. Enabling does not revive earlier sessions.
     pub(crate) disabled_ms: u64,
-    /// The list is enforced, so an unlisted name has no rights instead of its certificate's.
+    /// Whether the list is enforced: an unlisted name has no rights instead of its certificate's.
     #[serde(skip)]
     needs_role: bool,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Person {
 /// What a caller may do as a member of staff.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rights {
-    /// `None`: nothing.
+    /// `None` if the caller has no rights.
     pub(crate) role: Option<StaffRole>,
     pub(crate) refund_limits: RefundLimits,
 }
@@ -54,12 +54,12 @@ impl Person {
         serde_json::from_str(value).unwrap_or_else(|_| Self { disabled: true, ..Self::default() })
     }
 
-    pub(super) fn store(&self, name: &str) -> Change {
-        // Texts and numbers always serialise.
+    pub(super) fn to_change(&self, name: &str) -> Change {
+        // Strings and numbers always serialise.
         Change::set(Kind::Staff, name, &serde_json::to_string(self).unwrap_or_default(), b"")
     }
 
-    /// What both the list and the certificate or session allow.
+    /// Returns the rights that both the list and the certificate or session allow.
     pub(crate) fn rights(&self, credential: Role) -> Rights {
         let role = match (credential, self.highest_role()) {
             _ if self.disabled => None,
@@ -71,7 +71,7 @@ impl Person {
         Rights { role, refund_limits: limits.unwrap_or_default() }
     }
 
-    /// `None`: no credential of this name has access.
+    /// Returns `None` if no credential of this name has access.
     pub(crate) fn highest_role(&self) -> Option<StaffRole> {
         self.role.or((!self.needs_role).then_some(StaffRole::Operator))
     }
@@ -84,7 +84,8 @@ impl Person {
         self.role.is_some()
     }
 
-    /// Enabled, and with this role. A disabled person loses their passkeys, which may be stolen.
+    /// Enables the person with this role. A disabled person's passkeys may be stolen, and are
+    /// removed.
     pub(super) fn appoint(self, role: StaffRole) -> Self {
         let keys = if self.disabled { Vec::new() } else { self.keys };
         Self { role: Some(role), keys, refund_limits: RefundLimits::new(), disabled: false, ..self }
@@ -94,29 +95,30 @@ impl Person {
         Self { disabled: true, disabled_ms: now_ms.max(self.disabled_ms), ..self }
     }
 
-    /// The entry after a request.
-    pub(super) fn with(&self, request: &StaffRequest) -> Result<Self, Refusal> {
+    /// Returns the entry with the request applied.
+    pub(super) fn with(&self, request: &StaffRequest) -> Result<Self, ApiError> {
         let mut next = Self { disabled: self.disabled && !request.enable, ..self.clone() };
         check_limits(request)?;
         if request.role.is_some() {
             (next.role, next.refund_limits) = (request.role, request.refund_limits.clone());
         }
-        next.highest_role().ok_or_else(|| Refusal::bad_request("role: required for a new name"))?;
+        next.highest_role()
+            .ok_or_else(|| ApiError::bad_request("role: required for a new name"))?;
         if let Some(id) = &request.remove_key {
             let at = next.keys.iter().position(|key| key.id() == *id);
-            next.keys.remove(at.ok_or_else(|| Refusal::bad_request("remove_key: no such key"))?);
+            next.keys.remove(at.ok_or_else(|| ApiError::bad_request("remove_key: no such key"))?);
         }
         if let Some(text) = &request.add_key {
             // Otherwise one operator could choose the role before the two add the key.
-            request.role.ok_or_else(|| Refusal::bad_request("add_key: requires `role`"))?;
+            request.role.ok_or_else(|| ApiError::bad_request("add_key: requires `role`"))?;
             next.add_key(text)?;
         }
         Ok(next)
     }
 
-    fn add_key(&mut self, text: &str) -> Result<(), Refusal> {
+    fn add_key(&mut self, text: &str) -> Result<(), ApiError> {
         let key = PublicKey::parse(text).ok_or_else(|| {
-            Refusal::bad_request(
+            ApiError::bad_request(
                 "add_key: expected the whole public key, as the login page shows it",
             )
         })?;
@@ -126,7 +128,7 @@ impl Person {
         match self.keys.len() {
             ..=KEYS_MAX => Ok(()),
             _ => {
-                Err(Refusal::bad_request(format!("add_key: a person has at most {KEYS_MAX} keys")))
+                Err(ApiError::bad_request(format!("add_key: a person has at most {KEYS_MAX} keys")))
             }
         }
     }
@@ -154,7 +156,6 @@ impl Person {
         }
     }
 
-    /// The entry in words.
     pub(super) fn describe(&self, name: &str) -> String {
         let role = self.role.map_or("of their certificate", StaffRole::name);
         let mut parts = vec![format!("{name} has the role {role}")];
@@ -167,15 +168,15 @@ impl Person {
     }
 }
 
-fn check_limits(StaffRequest { role, refund_limits, .. }: &StaffRequest) -> Result<(), Refusal> {
+fn check_limits(StaffRequest { role, refund_limits, .. }: &StaffRequest) -> Result<(), ApiError> {
     if !refund_limits.is_empty() && *role != Some(StaffRole::Support) {
-        return Err(Refusal::bad_request("refund_limits: allowed only for the role `support`"));
+        return Err(ApiError::bad_request("refund_limits: allowed only for the role `support`"));
     }
     let is_valid = |(code, limit): (&String, &i64)| {
         currency(code).is_ok_and(|it| it.exponent().is_some()) && Amount::new(*limit).is_some()
     };
     if refund_limits.len() > CURRENCIES_MAX || !refund_limits.iter().all(is_valid) {
-        return Err(Refusal::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "refund_limits: up to {CURRENCIES_MAX} ISO 4217 codes, each with a positive amount"
         )));
     }

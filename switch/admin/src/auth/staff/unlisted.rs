@@ -4,7 +4,7 @@ use super::{Person, is_enforced, settings};
 use crate::api::{SiteAccess, StaffRole, Unlisted};
 use crate::config::AdminConfig;
 use crate::engine::settings::Settings;
-use crate::shared::request::{Routed, json};
+use crate::shared::request::{ApiResult, json};
 use crate::shared::{Context, Site};
 use crate::tls::{Identity, Role, identity};
 use axum::extract::State;
@@ -18,10 +18,10 @@ const NAMES_MAX: usize = 1_024;
 
 /// The unlisted certificates that have used this site since it started.
 #[derive(Default)]
-pub(crate) struct Seen(Mutex<Unlisted>);
+pub(crate) struct SeenCertificates(Mutex<Unlisted>);
 
-impl Seen {
-    pub(crate) fn note(&self, Identity { role, name }: &Identity, settings: &Settings) {
+impl SeenCertificates {
+    pub(crate) fn record(&self, Identity { role, name }: &Identity, settings: &Settings) {
         let role = match role {
             Role::Admin => StaffRole::Operator,
             Role::Viewer => StaffRole::Viewer,
@@ -54,23 +54,23 @@ pub(super) fn default_identity(admin: &AdminConfig) -> Option<String> {
     (owner.role == Role::Admin).then_some(owner.name)
 }
 
-fn own(site: &Context, settings: &Settings) -> SiteAccess {
+fn local_report(site: &Context, settings: &Settings) -> SiteAccess {
     let mut unlisted = site.staff.seen.lock().clone();
     unlisted.retain(|name, _| has_unlisted_access(name, settings));
     SiteAccess { unlisted, default_identity: site.staff.default_identity.clone() }
 }
 
-pub(crate) async fn at_this_site(State(site): Site) -> Routed {
+pub(crate) async fn at_this_site(State(site): Site) -> ApiResult {
     let settings = settings(&site, Duration::MAX).await?;
-    Ok(json(&own(&site, &settings)))
+    Ok(json(&local_report(&site, &settings)))
 }
 
 /// The report of each site that is up and new enough, by site ID.
 pub(super) async fn reports(site: &Context, settings: &Settings) -> BTreeMap<u16, SiteAccess> {
-    let others = site.neighbours.ask(PATH).await.into_iter();
+    let others = site.neighbours.get_all(PATH).await.into_iter();
     let others = others
         .filter_map(|it| Some((it.site, serde_json::from_value::<SiteAccess>(it.sample?).ok()?)));
-    others.chain([(site.control.status().site, own(site, settings))]).collect()
+    others.chain([(site.control.status().site, local_report(site, settings))]).collect()
 }
 
 pub(super) fn merge(reports: BTreeMap<u16, SiteAccess>, settings: &Settings) -> Unlisted {
@@ -84,7 +84,7 @@ pub(super) fn merge(reports: BTreeMap<u16, SiteAccess>, settings: &Settings) -> 
     all
 }
 
-/// Tolerates missing sites. It could not be complete anyway, and readers are told so.
+/// Merges the reports of the reachable sites. The result is documented as incomplete anyway.
 pub(super) async fn at_all_sites(site: &Context, settings: &Settings) -> Unlisted {
     if is_enforced(settings) {
         return Unlisted::new();

@@ -1,4 +1,4 @@
-//! Open circuit breakers, as the status, the routes and a payment's story show them.
+//! Open circuit breakers, as the status, the routes and a payment's timeline show them.
 
 use crate::engine::routing::{BreakerOwner, Trip};
 use crate::engine::{OpenBreaker, OpenBreakers};
@@ -37,7 +37,7 @@ pub struct Breaker {
 }
 
 impl BreakerList {
-    /// The list of a site's worker.
+    /// Converts the open breakers that a site's worker reports.
     pub fn new(site: u16, all: &OpenBreakers) -> Self {
         let named = |it: &OpenBreaker| Breaker {
             id: it.merchant.map_or_else(|| it.signer.to_string(), |id| id.to_string()),

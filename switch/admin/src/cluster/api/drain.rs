@@ -1,4 +1,4 @@
-//! Bodies about the drain of a site.
+//! Request and response bodies for draining a site.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,8 @@ pub struct DrainPlan {
     /// A summary, as text.
     pub text: String,
     /// Why the request would be rejected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refused: Option<String>,
+    #[serde(rename = "refused", default, skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<String>,
     /// The rejection's `error.reason`, if `force` overrides it: `disks_full` or `last_reach`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needs_force: Option<String>,

@@ -1,4 +1,4 @@
-//! The bodies of `/v1/kek`.
+//! The bodies of `/v1/kek`, which manages the key-encryption keys.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub struct KekUsage {
 }
 
 impl KekUsage {
-    /// Why a file with these check values must not replace the site's keys, if this one is missing.
+    /// Returns an error message if this key is needed but absent from `file`'s check values.
     pub fn missing_from(&self, file: &str) -> Option<String> {
         let Self { check, secrets, offers, .. } = self;
         (secrets + offers > 0 && !crate::secret::has_keys(file, check)).then(|| {

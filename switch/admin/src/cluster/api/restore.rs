@@ -1,4 +1,5 @@
-//! Bodies about the restore window.
+//! API bodies for the restore window: the time after a restore from a backup, in which the lost
+//! charges and refunds are imported from the providers' records.
 
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +102,8 @@ pub struct ChannelPlan {
     /// Channel ID.
     pub channel: u16,
     /// The wallet's kind; empty for other channels.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// Until when the imports have no gap at any account, Unix milliseconds.
     pub covered_ms: u64,
     /// The accounts that need periods. A seller appears once for each merchant.
@@ -133,7 +135,8 @@ pub struct ListAccount {
 #[serde(deny_unknown_fields)]
 pub struct RestoreBillsRequest {
     /// The wallet's kind.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
 }
 
 /// `POST /v1/restore/finish`.

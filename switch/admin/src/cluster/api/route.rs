@@ -1,4 +1,4 @@
-//! Bodies about channels and routes.
+//! Request and response bodies for channels and routes.
 
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +65,8 @@ pub struct Route {
     /// The route's channels in their order.
     pub channels: Vec<RouteChannel>,
     /// The error code that the payment would be rejected with.
-    pub refused: Option<String>,
+    #[serde(rename = "refused")]
+    pub rejected: Option<String>,
     /// The field that causes the rejection.
     pub field: Option<String>,
 }

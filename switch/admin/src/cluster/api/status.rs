@@ -149,8 +149,8 @@ pub struct SiteStatus {
     pub state: SiteState,
     /// When the site became unreachable, Unix milliseconds. Absent if it is reachable, or has not
     /// been seen since the responding site started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub away_since_ms: Option<u64>,
+    #[serde(rename = "away_since_ms", default, skip_serializing_if = "Option::is_none")]
+    pub unreachable_since_ms: Option<u64>,
     /// Shards that it leads.
     pub leads: u64,
     /// Its leadership priority in force.
@@ -178,7 +178,8 @@ pub enum SiteState {
     /// It only votes.
     Witness,
     /// The responding site cannot reach it.
-    Away,
+    #[serde(rename = "away")]
+    Unreachable,
     /// The site is not a member of any shard.
     NoMember,
 }
@@ -296,9 +297,11 @@ pub struct ChannelStatus {
     /// Requests sent since start.
     pub sent: u64,
     /// Responses received since start.
-    pub answered: u64,
+    #[serde(rename = "answered")]
+    pub responses: u64,
     /// Operations lost or timed out since start.
-    pub unanswered: u64,
+    #[serde(rename = "unanswered")]
+    pub no_response: u64,
     /// Whether this site knows of a payment or refund that needed it in about the last hour.
     #[serde(default)]
     pub recently_used: bool,
@@ -352,7 +355,7 @@ pub struct LoadStatus {
 }
 
 impl LoadStatus {
-    /// The limit, as the end of a sentence.
+    /// Describes the limit, to complete the phrase "limited by".
     pub fn limit_text(&self) -> String {
         match self.provider_per_second {
             Some(rate) => format!("the provider, which completes {rate} requests/s for this site"),
@@ -399,10 +402,11 @@ pub struct CertificateStatus {
     /// When the certificate expires, Unix milliseconds.
     pub ends_at_ms: Option<i64>,
     /// The next expiry of a trusted CA, Unix milliseconds.
-    pub authority_ends_at_ms: Option<i64>,
+    #[serde(rename = "authority_ends_at_ms")]
+    pub ca_ends_at_ms: Option<i64>,
     /// Why the site does not use it and keeps its endpoint closed; empty: it is in use.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub refused: String,
+    #[serde(rename = "refused", default, skip_serializing_if = "String::is_empty")]
+    pub rejected: String,
 }
 
 /// The log.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// How long the first poll waits for others.
-const GATHER: Duration = Duration::from_millis(100);
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// By the parameter `since`, which is the same for consoles that are up to date.
+/// The open batches by their parameter `since`, which is equal for all up-to-date consoles.
 type Batches = HashMap<u64, Weak<OnceCell<Bytes>>>;
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl Polls {
     pub(crate) async fn share(&self, since: u64, respond: impl Future<Output = Bytes>) -> Bytes {
         let batch = self.join(since);
         let lead = || async move {
-            tokio::time::sleep(GATHER).await;
+            tokio::time::sleep(BATCH_DELAY).await;
             // A batch has no members if all its connections were closed.
             self.open().retain(|key, batch| *key != since && batch.strong_count() > 0);
             respond.await

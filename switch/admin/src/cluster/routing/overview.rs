@@ -1,4 +1,4 @@
-//! The rules in use beside what all sites have seen of their channels.
+//! Combines this site's routing rules with all sites' statistics about the channels.
 
 use crate::api::{
     ApprovalCount, ChannelHealth, ChannelOverview, RoutesOverview, RuleChannel, RuleOverview,
@@ -9,29 +9,29 @@ use crate::config::RouteSection;
 use crate::engine::ALL_FAIL;
 use crate::engine::routing::{Candidate, Choice, SkipReason};
 use crate::shared::Site;
-use crate::shared::request::{Routed, json, wait};
+use crate::shared::request::{ApiResult, json, wait};
 use axum::extract::State;
 use serde::Deserialize;
 
 /// What is needed of a site's `GET /v1/sample`.
 #[derive(Deserialize)]
-struct Figures {
+struct SiteStats {
     status: Status,
     #[serde(default)]
     approvals: Vec<Approvals>,
 }
 
-pub(crate) async fn overview(State(site): Site) -> Routed {
+pub(crate) async fn overview(State(site): Site) -> ApiResult {
     let (mut others, mut silent) = (Vec::new(), Vec::new());
-    for other in site.neighbours.ask(&format!("/v1/sample?since={}", u64::MAX)).await {
+    for other in site.neighbours.get_all(&format!("/v1/sample?since={}", u64::MAX)).await {
         let sample = other.sample.ok_or(other.why.unwrap_or_default());
         match sample.and_then(|it| serde_json::from_value(it).map_err(|error| error.to_string())) {
-            Ok(figures) => others.push(figures),
+            Ok(stats) => others.push(stats),
             Err(why) => silent.push(SilentSite { site: other.site, why }),
         }
     }
     let own = site.live.sample(u64::MAX);
-    let own = Figures { status: own.status, approvals: own.approvals };
+    let own = SiteStats { status: own.status, approvals: own.approvals };
     let usable = wait(site.control.usable_routes()).await?;
     Ok(json(&RoutesOverview { silent, ..combine(&site.control.rules(), &usable, &own, &others) }))
 }
@@ -40,8 +40,8 @@ pub(crate) async fn overview(State(site): Site) -> Routed {
 fn combine(
     rules: &[RouteSection],
     usable: &[(usize, u16)],
-    own: &Figures,
-    others: &[Figures],
+    own: &SiteStats,
+    others: &[SiteStats],
 ) -> RoutesOverview {
     let all: Vec<_> = others.iter().chain([own]).collect();
     let channels = own.status.channels.iter().map(|it| channel(it.number, &own.status, &all));
@@ -59,7 +59,7 @@ fn combine(
         rule(index(at), it, obstacle, &mut channels)
     });
     let rules = rules.collect();
-    let digest = |of: &Figures| of.status.routes.as_ref().map(|routes| routes.digest.clone());
+    let digest = |of: &SiteStats| of.status.routes.as_ref().map(|routes| routes.digest.clone());
     let differ = others.iter().filter(|it| digest(it).is_some() && digest(it) != digest(own));
     RoutesOverview {
         site: own.status.site,
@@ -72,13 +72,13 @@ fn combine(
     }
 }
 
-fn channel(number: u16, own: &Status, all: &[&Figures]) -> Option<ChannelOverview> {
-    let known = own.channels.iter().find(|it| it.number == number)?;
-    // The links of a site that leads nothing carry no payment.
+fn channel(id: u16, own: &Status, all: &[&SiteStats]) -> Option<ChannelOverview> {
+    let known = own.channels.iter().find(|it| it.number == id)?;
+    // A site that leads no shard sends no payments, so its connectivity is ignored.
     let serves = |site| own.sites.iter().any(|it| it.site == site && it.state == SiteState::Serves);
     let serving = all.iter().map(|it| &it.status).filter(|it| serves(it.site));
     let is_up = |at: &&Status| {
-        at.channels.iter().any(|it| it.number == number && it.up && it.misfit.is_empty())
+        at.channels.iter().any(|it| it.number == id && it.up && it.misfit.is_empty())
     };
     let mut down_at: Vec<_> = serving.clone().filter(|at| !is_up(at)).map(|at| at.site).collect();
     down_at.sort_unstable();
@@ -87,12 +87,12 @@ fn channel(number: u16, own: &Status, all: &[&Figures]) -> Option<ChannelOvervie
         approved: counted.clone().map(|it| part(it).0).sum(),
         finished: counted.clone().map(|it| part(it).1).sum(),
     };
-    let at_sites = all.iter().flat_map(|it| &it.status.channels).filter(|it| it.number == number);
+    let at_sites = all.iter().flat_map(|it| &it.status.channels).filter(|it| it.number == id);
     let mut breakers = Vec::from_iter(at_sites.filter_map(|it| it.breakers.clone()));
     breakers.retain(|it| !it.open.is_empty());
     breakers.sort_by_key(|it| it.site);
     Some(ChannelOverview {
-        number,
+        number: id,
         name: known.name.clone(),
         health: match down_at.len() {
             0 => ChannelHealth::Up,
@@ -111,9 +111,9 @@ fn channel(number: u16, own: &Status, all: &[&Figures]) -> Option<ChannelOvervie
 }
 
 /// `None` if the channel is healthy at a site that uses it, or fails nowhere.
-fn failure_rate(number: u16, all: &[&Figures]) -> Option<u8> {
+fn failure_rate(id: u16, all: &[&SiteStats]) -> Option<u8> {
     let rates = all.iter().filter_map(|site| {
-        let channel = site.status.channels.iter().find(|it| it.number == number && it.up)?;
+        let channel = site.status.channels.iter().find(|it| it.number == id && it.up)?;
         let is_used = site.approvals.iter().any(|it| it.channel == channel.name && it.recent.1 > 0);
         let percent = match &channel.breakers {
             Some(breakers) if channel.failing_percent < ALL_FAIL => breakers.lost_percent,
@@ -124,17 +124,18 @@ fn failure_rate(number: u16, all: &[&Figures]) -> Option<u8> {
     rates.min().flatten()
 }
 
-/// A rule with the shares that the engine would give now. It also marks the rule's last channel.
+/// Describes a rule with the current traffic shares. If only one channel is left, marks it in
+/// `all`.
 fn rule(
     index: Option<usize>,
-    of: &RouteSection,
+    section: &RouteSection,
     obstacle: impl Fn(u16) -> Option<SkipReason>,
     all: &mut [ChannelOverview],
 ) -> RuleOverview {
-    let candidates = of.channels.iter().enumerate().map(|(place, &channel)| {
+    let candidates = section.channels.iter().enumerate().map(|(at, &channel)| {
         let takes = |it: &ChannelOverview| it.drained.is_none() && it.health != ChannelHealth::Down;
         let is_open = all.iter().any(|it| it.number == channel && takes(it));
-        let weight = of.weights.get(place).copied().unwrap_or(0);
+        let weight = section.weights.get(at).copied().unwrap_or(0);
         Candidate {
             channel,
             weight,
@@ -160,13 +161,13 @@ fn rule(
     };
     RuleOverview {
         index,
-        methods: of.methods.clone(),
-        scenes: of.scenes.clone(),
-        currencies: of.currencies.clone(),
-        amount_min: of.amount_min,
-        amount_max: of.amount_max,
-        merchants: of.merchants.clone(),
-        any_wallet: of.any_wallet,
+        methods: section.methods.clone(),
+        scenes: section.scenes.clone(),
+        currencies: section.currencies.clone(),
+        amount_min: section.amount_min,
+        amount_max: section.amount_max,
+        merchants: section.merchants.clone(),
+        any_wallet: section.any_wallet,
         channels: choice.candidates().iter().map(share).collect(),
     }
 }
@@ -177,18 +178,18 @@ mod tests {
     use crate::api::{ChannelStatus, DrainStatus, RoutesStatus, SiteStatus};
 
     /// One of three sites, of which the last is a witness. Each channel finished `finished` attempts.
-    fn figures(site: u16, up: [bool; 3], finished: [u64; 3]) -> Figures {
+    fn stats(site: u16, up: [bool; 3], finished: [u64; 3]) -> SiteStats {
         let state = |site| if site == 3 { SiteState::Witness } else { SiteState::Serves };
         let sites =
             (1..=3).map(|site| SiteStatus { site, state: state(site), ..SiteStatus::default() });
-        let channel = |(number, up): (u16, _)| ChannelStatus {
-            number,
-            name: number.to_string(),
+        let channel = |(id, up): (u16, _)| ChannelStatus {
+            number: id,
+            name: id.to_string(),
             up,
             ..ChannelStatus::default()
         };
-        let approvals = (1_u16..).zip(finished).map(|(number, all)| Approvals {
-            channel: number.to_string(),
+        let approvals = (1_u16..).zip(finished).map(|(id, all)| Approvals {
+            channel: id.to_string(),
             recent: (all / 2, all),
             hour_before: (0, 0),
         });
@@ -202,7 +203,7 @@ mod tests {
             }),
             ..Status::default()
         };
-        Figures { status, approvals: approvals.collect() }
+        SiteStats { status, approvals: approvals.collect() }
     }
 
     const USABLE: [(usize, u16); 5] = [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3)];
@@ -211,10 +212,10 @@ mod tests {
     fn a_channel_without_accounts_or_health_has_no_share() {
         let rules =
             [RouteSection { channels: vec![1, 2], weights: vec![1, 1], ..Default::default() }];
-        let mut own = figures(1, [true; 3], [9; 3]);
+        let mut own = stats(1, [true; 3], [9; 3]);
         own.status.channels[0].failing_percent = 40;
         let shares = |usable, elsewhere| {
-            let all = combine(&rules, usable, &own, &[figures(2, [true; 3], [elsewhere; 3])]);
+            let all = combine(&rules, usable, &own, &[stats(2, [true; 3], [elsewhere; 3])]);
             [0, 1].map(|at| all.rules[0].channels[at].share)
         };
         assert_eq!(shares(&USABLE[..], 0), [0.0, 1.0]);
@@ -223,13 +224,13 @@ mod tests {
     }
 
     #[test]
-    fn shares_follow_health_and_drains_and_figures_add_up() {
+    fn shares_follow_health_and_drains_and_counts_add_up() {
         let rules = [
             RouteSection { channels: vec![1, 2, 3], weights: vec![1, 3, 4], ..Default::default() },
             RouteSection { channels: vec![3, 2], ..Default::default() },
         ];
-        let mut own = figures(1, [true, true, false], [10, 20, 0]);
-        let others = [figures(2, [true, false, false], [50, 0, 0]), figures(3, [false; 3], [0; 3])];
+        let mut own = stats(1, [true, true, false], [10, 20, 0]);
+        let others = [stats(2, [true, false, false], [50, 0, 0]), stats(3, [false; 3], [0; 3])];
         let shares = |rule: &RuleOverview| rule.channels.iter().map(|it| it.share).collect();
         let all = combine(&rules, &USABLE, &own, &others);
         let health: Vec<_> = all.channels.iter().map(|it| (it.health, &it.down_at[..])).collect();

@@ -36,7 +36,8 @@ pub struct BillId {
     /// The site that reconciles it.
     pub site: u16,
     /// The provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The account at the provider.
     pub account: String,
     /// The provider's day.
@@ -46,9 +47,12 @@ pub struct BillId {
 impl BillId {
     /// The path and query of its [`BillDetails`].
     pub fn report_path(&self) -> String {
-        let [service, account, day] =
-            [&self.service, &self.account, &self.day].map(|it| percent_encode(it));
-        format!("/v1/bills/report?site={}&service={service}&account={account}&day={day}", self.site)
+        let [provider, account, day] =
+            [&self.provider, &self.account, &self.day].map(|it| percent_encode(it));
+        format!(
+            "/v1/bills/report?site={}&service={provider}&account={account}&day={day}",
+            self.site
+        )
     }
 }
 
@@ -71,9 +75,9 @@ pub struct BillDay {
 
 impl BillDay {
     fn rank(&self) -> (bool, Reverse<&str>, &str, &str, u16) {
-        let BillId { site, service, account, day } = &self.id;
+        let BillId { site, provider, account, day } = &self.id;
         let needs_attention = matches!(self.state, BillState::Differs | BillState::Overdue);
-        (!needs_attention, Reverse(day.as_str()), service.as_str(), account.as_str(), *site)
+        (!needs_attention, Reverse(day.as_str()), provider.as_str(), account.as_str(), *site)
     }
 }
 
@@ -111,7 +115,8 @@ pub struct BillAcceptance {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AcceptedDay {
     /// The provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The account at the provider.
     pub account: String,
     /// The provider's day.

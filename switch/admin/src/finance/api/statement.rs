@@ -1,4 +1,5 @@
-//! Statements, from the providers' bills.
+//! API bodies for statements: merchants' totals and fees, taken from the providers' bills. A
+//! *holder* is the account for which a provider issues a bill, which may cover several accounts.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,8 @@ pub struct MerchantRow {
     /// The merchant; empty: billed entries that belong to none.
     pub mch: String,
     /// The provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The bills' holder.
     pub account: String,
     /// Whether these bills differ from the books, for any merchant. Accepted differences count.
@@ -129,7 +131,8 @@ pub struct BookedRow {
     /// The day of the missing bill.
     pub day: String,
     /// The provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The bill's holder.
     pub account: String,
     /// The number of paid payments.
@@ -142,10 +145,10 @@ pub struct BookedRow {
     pub refunded: i64,
 }
 
-/// Names a state of each bundle of sums that a site has: `holders`, or a day.
+/// The version of each of a site's bundles, by name: `holders`, or a day.
 pub type BundleVersions = BTreeMap<String, String>;
 
-/// The stored text of one kind of file, by `SERVICE-ACCOUNT`.
+/// Files of one kind that sites copy from each other: their text, by `SERVICE-ACCOUNT`.
 pub type Bundle = BTreeMap<String, String>;
 
 /// What one site knows of all merchants in one holder's bills.
@@ -205,7 +208,8 @@ pub struct StatementRow {
     /// The bill's day.
     pub day: String,
     /// The provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The bill's holder.
     pub account: String,
     /// The site that reconciled it, if any.
@@ -223,7 +227,8 @@ pub struct StatementGap {
     /// The bill's day.
     pub day: String,
     /// The provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The bill's holder.
     pub account: String,
     /// The site that reconciled it, if any.
@@ -254,7 +259,8 @@ pub enum GapCause {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HolderPart {
     /// The provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The bills' holder.
     pub account: String,
     /// The accounts that its bills cover.

@@ -1,5 +1,6 @@
-//! Accepted days are settings of the cluster, so they are replicated, audited and backed up. Each
-//! site copies them into its own results, which keep them after the settings have dropped them.
+//! Records that staff have accepted a day's differences. Acceptances are cluster settings, so they
+//! are replicated, audited and backed up. Each site copies them into its own results, which keep
+//! them after the settings have dropped them.
 
 use super::{BillError, details, require_here, with_store};
 use crate::api::{AcceptBillRequest, AcceptedDay, BillAcceptance, BillId, BillState, Done};
@@ -7,17 +8,17 @@ use crate::auth::session::now_ms;
 use crate::engine::record::EDIT_ITEMS_MAX;
 use crate::engine::settings::{ACCEPTANCE_BYTES_MAX, Change, Kind, Owner, Setting, Settings};
 use crate::engine::{RejectKind, Rejection};
-use crate::shared::request::{Json, Query, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Json, Query, json};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::ShortText;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const FIRST_LEVEL: u16 = 9;
+const FORMAT_LEVEL_MIN: u16 = 9;
 const NOTE_BYTES_MAX: usize = 1_000;
 /// How long the response waits for the reconciling site to show the acceptance.
-const COPY_MAX: Duration = Duration::from_secs(3);
+const COPY_TIMEOUT: Duration = Duration::from_secs(3);
 const COPY_POLL: Duration = Duration::from_millis(20);
 
 /// Validates and trims a note.
@@ -43,16 +44,16 @@ pub fn all(settings: &Settings) -> Vec<AcceptedDay> {
 }
 
 /// The day comes first, because settings are ordered by name. The console parses this form too.
-fn encode(AcceptedDay { service, account, day, fingerprint, accepted }: &AcceptedDay) -> Change {
+fn encode(AcceptedDay { provider, account, day, fingerprint, accepted }: &AcceptedDay) -> Change {
     let value = serde_json::to_string(accepted).expect("texts and numbers serialise");
-    Change::set(Kind::Acceptance, &format!("{day} {service} {account} {fingerprint}"), &value, b"")
+    Change::set(Kind::Acceptance, &format!("{day} {provider} {account} {fingerprint}"), &value, b"")
 }
 
 fn decode(setting: Setting<'_>) -> Option<AcceptedDay> {
     let parts = Vec::from_iter(setting.name.split(' ').map(str::to_owned));
-    let [day, service, account, fingerprint] = <[String; 4]>::try_from(parts).ok()?;
+    let [day, provider, account, fingerprint] = <[String; 4]>::try_from(parts).ok()?;
     let accepted = serde_json::from_str(setting.value).ok()?;
-    Some(AcceptedDay { service, account, day, fingerprint, accepted })
+    Some(AcceptedDay { provider, account, day, fingerprint, accepted })
 }
 
 /// Adds an acceptance, and drops those of the oldest days if it would not fit.
@@ -75,7 +76,7 @@ fn changes(settings: &Settings, new: &AcceptedDay) -> Result<Vec<Change>, Reject
     Ok(changes)
 }
 
-pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     let day = crate::finance::statement::parse_day("day", &query.required("day")?)?;
     let settings = settings::read(&site, Owner::CLUSTER).await?;
     let mut found = all(&settings);
@@ -97,19 +98,19 @@ pub(crate) async fn accept(
     State(site): Site,
     Extension(person): Operator,
     Json(request): Json<AcceptBillRequest>,
-) -> Routed {
+) -> ApiResult {
     let note = parse_note(&request.note)
         .map_err(|why| RejectKind::BillInvalid.because(format!("note: {why}")))?;
     let request = AcceptBillRequest { note, ..request };
-    let BillId { service, account, day, .. } = &request.id;
-    let done = format!("accepted {day} of {service} account {account}");
-    if site.control.status().shards.iter().any(|it| it.shard == 0 && it.level >= FIRST_LEVEL) {
+    let BillId { provider, account, day, .. } = &request.id;
+    let done = format!("accepted {day} of {provider} account {account}");
+    if site.control.status().shards.iter().any(|it| it.shard == 0 && it.level >= FORMAT_LEVEL_MIN) {
         commit(&site, person, request).await?;
     } else {
         require_here(&site, request.id.site)?;
         with_store(&site, move |store| store.accept(&request, person.as_str())).await?;
     }
-    site.live.note(&done);
+    site.live.add_event(&done);
     Ok(json(&Done { done }))
 }
 
@@ -117,29 +118,29 @@ async fn commit(
     site: &Context,
     person: ShortText,
     AcceptBillRequest { id, fingerprint, note }: AcceptBillRequest,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     site.control.check_leads(Owner::CLUSTER)?;
     let result = details(site, id.clone()).await?.result;
     if result.fingerprint != fingerprint {
         return Err(BillError::Changed.into());
     }
-    let BillId { service, account, day, .. } = result.id;
+    let BillId { provider, account, day, .. } = result.id;
     // A day that was accepted at an earlier level may be accepted again, which replicates it.
     if matches!(result.state, BillState::Matched | BillState::Unfinished) {
         let why = format!("nothing to accept: {day} has no differences and is not overdue");
         return Err(RejectKind::BillResolved.because(why).into());
     }
     let accepted = BillAcceptance { at_ms: now_ms(), by: person.to_string(), note };
-    let new = AcceptedDay { service, account, day, fingerprint, accepted };
-    let change = |now: &Settings| changes(now, &new).map_err(Refusal::from);
+    let new = AcceptedDay { provider, account, day, fingerprint, accepted };
+    let change = |now: &Settings| changes(now, &new).map_err(ApiError::from);
     settings::update(site, [person, ShortText::EMPTY], Owner::CLUSTER, change).await?;
     let copied = async {
         while details(site, id.clone()).await.is_ok_and(|it| it.result.accepted.is_none()) {
             sleep(COPY_POLL).await;
         }
     };
-    // It is committed. A running reconciliation only delays the copy.
-    let _ = timeout(COPY_MAX, copied).await;
+    // The acceptance is committed. A running reconciliation only delays the copy.
+    let _ = timeout(COPY_TIMEOUT, copied).await;
     Ok(())
 }
 
@@ -150,8 +151,8 @@ mod tests {
 
     fn accepted(day: i32, note: &str) -> AcceptedDay {
         let accepted = BillAcceptance { at_ms: now_ms(), by: "a".into(), note: note.into() };
-        let (service, account, day) = ("alipay".into(), "1".into(), Day(day).to_string());
-        AcceptedDay { service, account, day, fingerprint: String::new(), accepted }
+        let (provider, account, day) = ("alipay".into(), "1".into(), Day(day).to_string());
+        AcceptedDay { provider, account, day, fingerprint: String::new(), accepted }
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! Receives a CSV bill. It is the only request body that is a file, so it has its own limits.
 
 use super::{
-    BillError, BillSearch, FILE_BYTES_MAX, bill_id, of_all_sites, require_here, with_store,
+    BillError, BillSearch, FILE_BYTES_MAX, bill_id, list_all_sites, require_here, with_store,
 };
-use crate::api::{BillDay, BillId, LINES_MAX, SiteState};
+use crate::api::{BillDay, BillId, LIST_ITEMS_MAX, SiteState};
 use crate::control::ControlError;
 use crate::engine::RejectKind;
 use crate::finance::books::no_books;
-use crate::shared::request::{Query, Refusal, Routed, json, read_body_within};
+use crate::shared::request::{ApiError, ApiResult, Query, json, read_body_within};
 use crate::shared::{Context, Site};
 use axum::body::{Body, Bytes};
 use axum::extract::{Extension, State};
@@ -17,21 +17,21 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub(crate) const PATH: &str = "/v1/bills/upload";
-/// The port may close a connection 60 seconds after its last request began.
+/// The server may close a connection 60 seconds after its last request began.
 const TIMEOUT: Duration = Duration::from_secs(50);
-const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes uploads wait for their turn, because each is held in memory.
-pub(crate) async fn turn(path: &str) -> Result<Option<SemaphorePermit<'static>>, ControlError> {
-    static TURNS: Semaphore = Semaphore::const_new(2);
+/// Limits the number of concurrent uploads, because each is held in memory.
+pub(crate) async fn permit(path: &str) -> Result<Option<SemaphorePermit<'static>>, ControlError> {
+    static PERMITS: Semaphore = Semaphore::const_new(2);
     if path != PATH {
         return Ok(None);
     }
-    let turn = tokio::time::timeout(TURN_TIMEOUT, TURNS.acquire()).await;
-    turn.map(Result::ok).map_err(|_| ControlError::Busy)
+    let acquired = tokio::time::timeout(PERMIT_TIMEOUT, PERMITS.acquire()).await;
+    acquired.map(Result::ok).map_err(|_| ControlError::Busy)
 }
 
-pub(crate) async fn read(body: Body) -> Result<Bytes, Refusal> {
+pub(crate) async fn read(body: Body) -> Result<Bytes, ApiError> {
     read_body_within(body, FILE_BYTES_MAX, TIMEOUT).await
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn upload(
     Extension(operator): Extension<ShortText>,
     query: Query,
     body: Body,
-) -> Routed {
+) -> ApiResult {
     // A client that is still sending would see a reset instead of an error or a redirect.
     let (file, id) = (read(body).await?, bill_id(&query)?);
     require_here(&site, id.site)?;
@@ -55,14 +55,14 @@ pub(crate) async fn upload(
 /// A second site would begin its own results, and report the first one's days as overdue.
 async fn check_reconciles_here(site: &Arc<Context>, id: &BillId) -> Result<(), BillError> {
     let account = &id.account;
-    let search = BillSearch { account: account.clone(), day: None, limit: LINES_MAX };
-    let is_same = |it: &&BillDay| it.id.service == id.service && it.id.account == *account;
+    let search = BillSearch { account: account.clone(), day: None, limit: LIST_ITEMS_MAX };
+    let is_same = |it: &&BillDay| it.id.provider == id.provider && it.id.account == *account;
     let own = search.clone();
     if with_store(site, move |store| Ok(store.list(&own))).await?.days.iter().any(|it| is_same(&it))
     {
         return Ok(());
     }
-    let (all, sites) = (of_all_sites(site, search).await?, site.control.status().sites);
+    let (all, sites) = (list_all_sites(site, search).await?, site.control.status().sites);
     if let Some(holder) = all.days.iter().find(is_same).map(|it| it.id.site) {
         let why = format!("site {holder} reconciles {account}: upload the bill there");
         return Err(RejectKind::BillInvalid.because(why).into());

@@ -6,7 +6,7 @@
 use super::{BillError, fetch, with_store};
 use crate::api::{BillUpload, SiteState};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
-use crate::shared::request::{Query, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Query, json};
 use crate::shared::{Context, Site, settings};
 use axum::extract::State;
 use protocol::id::ShortText;
@@ -15,39 +15,39 @@ use std::time::Duration;
 
 const POLL: Duration = Duration::from_secs(5);
 
-pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     let after_ms = query.required("after")?.parse();
     let after_ms =
-        after_ms.map_err(|_| Refusal::bad_request("after: expected Unix milliseconds"))?;
-    Ok(json(&own(&site, after_ms).await?))
+        after_ms.map_err(|_| ApiError::bad_request("after: expected Unix milliseconds"))?;
+    Ok(json(&local_uploads(&site, after_ms).await?))
 }
 
-async fn own(site: &Context, after_ms: u64) -> Result<Vec<BillUpload>, BillError> {
+async fn local_uploads(site: &Context, after_ms: u64) -> Result<Vec<BillUpload>, BillError> {
     let all = with_store(site, |store| store.uploads()).await?;
     Ok(all.into_iter().filter(|it| it.at_ms > after_ms).collect())
 }
 
-pub(crate) async fn keep(site: Arc<Context>) {
+pub(crate) async fn sync_loop(site: Arc<Context>) {
     while !site.csv_bills.is_empty() {
         tokio::time::sleep(POLL).await;
         let status = site.control.status();
-        for holder in status.sites.iter().filter(|it| it.state != SiteState::NoMember) {
+        for source in status.sites.iter().filter(|it| it.state != SiteState::NoMember) {
             // The next round retries, also after the format level has risen.
-            let _ = copy(&site, holder.site, holder.site == status.site).await;
+            let _ = copy(&site, source.site, source.site == status.site).await;
         }
     }
 }
 
-async fn copy(site: &Context, holder: u16, is_here: bool) -> Result<(), Refusal> {
-    let name = holder.to_string();
+async fn copy(site: &Context, source: u16, is_here: bool) -> Result<(), ApiError> {
+    let name = source.to_string();
     let latest_ms = |all: &Settings| {
         let latest = all.get(Kind::BillUpload, &name).map(|it| it.value).unwrap_or_default();
         serde_json::from_str(latest).map_or(0, |it: BillUpload| it.at_ms)
     };
     let after_ms = latest_ms(&settings::read_at_leader(site, Owner::CLUSTER).await?);
     let uploads = match is_here {
-        true => own(site, after_ms).await?,
-        false => fetch(site, holder, &format!("/v1/bills/uploads?after={after_ms}")).await?,
+        true => local_uploads(site, after_ms).await?,
+        false => fetch(site, source, &format!("/v1/bills/uploads?after={after_ms}")).await?,
     };
     for upload in uploads {
         let value = serde_json::to_string(&upload).expect("texts and numbers serialise");

@@ -1,14 +1,13 @@
-//! Copies tags and the audit trail between sites, because a backfill recovers neither. Tested by
-//! `tests/it/snapshot.rs`.
+//! Copies tags and the audit trail between sites, because a backfill recovers neither.
 
-use super::answer;
+use super::with_timeout;
 use crate::api::percent_encode;
 use crate::bookkeeper::copies::{Copied, Progress};
 use crate::bookkeeper::queries::{Querier, ReportError};
 use crate::bookkeeper::{View, changes};
 use crate::client::ClientError;
 use crate::finance::statement::{parse_day, sites};
-use crate::shared::request::{Query, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Query, json};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 use books::{FileName, Filter, Tags};
@@ -20,8 +19,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::info;
 
-/// The transaction IDs that one response covers. Sites of all versions must agree on it.
-const IDS: u64 = 16_384;
+/// The number of transaction IDs that one response covers. All versions must agree on it.
+const IDS_PER_PAGE: u64 = 16_384;
 const PAUSE: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 const TRAIL: &str = "changes";
@@ -38,7 +37,7 @@ pub(crate) struct TrailPart {
     next: String,
 }
 
-pub(crate) async fn trail(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn trail(State(site): Site, query: Query) -> ApiResult {
     let after = query.optional("after")?.unwrap_or_default();
     let part = read(&site, query.number("as_of")?, move |view| {
         changes::read_part(view.dir(), &after).map_err(ReportError::Changes)
@@ -47,12 +46,13 @@ pub(crate) async fn trail(State(site): Site, query: Query) -> Routed {
     Ok(json(&TrailPart { lines, next }))
 }
 
-pub(crate) async fn tags(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn tags(State(site): Site, query: Query) -> ApiResult {
     let day = parse_day("day", &query.required("day")?)?;
     let first = TransactionId::from_u64(query.number("first")?)
-        .ok_or_else(|| Refusal::bad_request("first: expected a transaction ID"))?;
-    let work =
-        move |view: &View| Ok(json(&view.read(&Filter::default())?.tags_from(day, first, IDS)?));
+        .ok_or_else(|| ApiError::bad_request("first: expected a transaction ID"))?;
+    let work = move |view: &View| {
+        Ok(json(&view.read(&Filter::default())?.tags_from(day, first, IDS_PER_PAGE)?))
+    };
     read(&site, query.number("as_of")?, work).await
 }
 
@@ -61,20 +61,20 @@ async fn read<T: Send + 'static>(
     site: &Context,
     as_of: u64,
     work: impl FnOnce(&View) -> Result<T, ReportError> + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, ApiError> {
     let checked = move |view: &View| match view.as_of() < Some(as_of) || view.is_backfilling() {
         true => Err(ReportError::Incomplete),
         false => work(view),
     };
-    answer(site.books.questions()?.run(Querier::Operator, checked)).await
+    with_timeout(site.books.runner()?.run(Querier::Operator, checked)).await
 }
 
-/// Asks each member after a start, and whenever the books have a new gap.
-pub(crate) async fn keep(site: Arc<Context>) {
+/// Pulls from each member at startup, and whenever the books have a new gap.
+pub(crate) async fn sync_loop(site: Arc<Context>) {
     let Some(view) = site.control.books() else { return };
     let (mut outcomes, mut backoff) = (HashMap::new(), Duration::ZERO);
     loop {
-        // The pause lets the others' books pass this time.
+        // The pause lets the other sites' books reach `as_of`.
         let (gaps, as_of) = (view.copies().gaps(), view.as_of().filter(|_| !view.is_backfilling()));
         sleep(PAUSE).await;
         let mut others = sites(&site).1;
@@ -91,7 +91,7 @@ pub(crate) async fn keep(site: Arc<Context>) {
                 );
             }
         }
-        // Payments that were open in a backfill end for days, and each round seals their files.
+        // Payments that were open in a backfill finish over days, and each round seals their files.
         sleep(backoff).await;
         backoff = BACKOFF_MAX.min(backoff + PAUSE / 2);
     }
@@ -123,7 +123,7 @@ impl Pull<'_> {
         for (name, is_sealed) in files.into_iter().rev() {
             match self.tags(name).await {
                 Ok(()) if is_sealed => finish(name.to_string()).await?,
-                Err(error) if error.downcast_ref().is_some_and(ClientError::is_silence) => {
+                Err(error) if error.downcast_ref().is_some_and(ClientError::is_no_response) => {
                     return Err(error);
                 }
                 // One damaged file does not hold up the others.
@@ -138,7 +138,7 @@ impl Pull<'_> {
         loop {
             let path = format!("/v1/books/trail?as_of={as_of}&after={}", percent_encode(&after));
             let TrailPart { lines, next } =
-                self.site.neighbours.get(self.other, &path, super::ANSWER_MAX).await?;
+                self.site.neighbours.get(self.other, &path, super::QUERY_TIMEOUT).await?;
             if next.is_empty() {
                 return Ok(());
             }
@@ -156,8 +156,8 @@ impl Pull<'_> {
         for (id, _) in wanted {
             if id >= end {
                 let path = format!("/v1/books/tags?day={day}&first={id}&as_of={as_of}");
-                known = site.neighbours.get(other, &path, super::ANSWER_MAX).await?;
-                end = id + IDS;
+                known = site.neighbours.get(other, &path, super::QUERY_TIMEOUT).await?;
+                end = id + IDS_PER_PAGE;
             }
             found.extend(known.remove_entry(&id));
         }
@@ -173,7 +173,7 @@ impl Pull<'_> {
         &self,
         work: impl FnOnce(&View) -> Result<T, ReportError> + Send + 'static,
     ) -> Result<T, String> {
-        read(self.site, 0, work).await.map_err(|refusal| refusal.message)
+        read(self.site, 0, work).await.map_err(|rejection| rejection.message)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::sites;
 use crate::api::{Bundle, BundleVersions, percent_encode};
 use crate::finance::bills::{BillError, with_store};
-use crate::shared::request::{Query, Routed, json};
+use crate::shared::request::{ApiResult, Query, json};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 const SITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) async fn versions(State(site): Site) -> Routed {
+pub(crate) async fn versions(State(site): Site) -> ApiResult {
     Ok(json(&with_store(&site, |store| store.bundle_versions()).await?))
 }
 
-pub(crate) async fn bundle(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn bundle(State(site): Site, query: Query) -> ApiResult {
     let name = query.required("name")?;
     Ok(json(&with_store(&site, move |store| store.bundle(&name)).await?))
 }
 
 /// Packs this site's sums and merges those of the others, forever.
-pub(crate) async fn keep(site: Arc<Context>) {
+pub(crate) async fn sync_loop(site: Arc<Context>) {
     let mut reported = Ok(());
     loop {
         let started = Instant::now();
@@ -56,7 +56,7 @@ async fn pull(site: &Context, other: u16) -> Result<(), BillError> {
             Ok(files) => {
                 with_store(site, move |store| store.merge(other, (name, version), &files)).await
             }
-            Err(error) if error.is_silence() => break,
+            Err(error) if error.is_no_response() => break,
             Err(error) => Err(BillError::Unavailable(format!("site {other}: {error}"))),
         };
         result = result.and(merged);

@@ -7,7 +7,7 @@ use crate::channel::brands;
 use books::spreadsheet_cell;
 use std::str::FromStr;
 
-/// In the order of [`Language`].
+/// The header row. This and the following arrays are indexed by [`Language`].
 const HEADINGS: [&str; 2] = [
     "First day,Last day,Merchant ID,Merchant name,Provider or channel,Account,Source,Currency,\
      Payments,Refunds,Gross,Refunded,Net of refunds,Discounts,Fees,Expected fees,Net of fees,\
@@ -51,18 +51,18 @@ impl FromStr for Language {
 pub fn write(statement: &PlatformStatement, language: Language) -> Result<String, String> {
     require_complete(statement)?;
     let PlatformStatement { from, to, rows, from_books, unbilled, names, .. } = statement;
-    let at = language as usize;
+    let lang = language as usize;
     let period = [from, to];
     let rows = rows.iter().chain(statement.other_currencies.iter().flat_map(|it| &it.rows));
-    let mut rows = Vec::from_iter(rows.map(|row| (&*row.mch, period, billed_cells(row, at))));
-    rows.extend(from_books.iter().map(|row| (&*row.mch, [&row.day; 2], booked_cells(row, at))));
+    let mut rows = Vec::from_iter(rows.map(|row| (&*row.mch, period, billed_cells(row, lang))));
+    rows.extend(from_books.iter().map(|row| (&*row.mch, [&row.day; 2], booked_cells(row, lang))));
     for row in unbilled {
-        rows.push((&*row.mch, period, unbilled_cells(row, at)?));
+        rows.push((&*row.mch, period, unbilled_cells(row, lang)?));
     }
     rows.sort_by_key(|(mch, ..)| (mch.is_empty(), *mch));
-    let mut file = format!("\u{feff}{}\r\n", HEADINGS[at]);
+    let mut file = format!("\u{feff}{}\r\n", HEADINGS[lang]);
     for (mch, [from, to], cells) in rows {
-        let unnamed = if mch.is_empty() { NO_MERCHANT[at] } else { "" };
+        let unnamed = if mch.is_empty() { NO_MERCHANT[lang] } else { "" };
         let [mch, name] =
             [mch, names.get(mch).map_or(unnamed, String::as_str)].map(spreadsheet_cell);
         file += &format!("{from},{to},{mch},{name},{cells}\r\n");
@@ -83,11 +83,11 @@ fn require_complete(statement: &PlatformStatement) -> Result<(), String> {
 }
 
 fn billed_cells(
-    MerchantRow { service, account, differs, sums, .. }: &MerchantRow,
-    at: usize,
+    MerchantRow { provider, account, differs, sums, .. }: &MerchantRow,
+    lang: usize,
 ) -> String {
-    let texts = account_cells(service, account, if *differs { ACCEPTED } else { BILL }, at);
-    let major = |minor| currency_of(service, account).decimal(minor).to_string();
+    let texts = account_cells(provider, account, if *differs { ACCEPTED } else { BILL }, lang);
+    let major = |minor| currency_of(provider, account).decimal(minor).to_string();
     let moved = [sums.paid, sums.refunded, sums.paid - sums.refunded].map(major).join(",");
     let (fees, net) = (Some(sums.fees), Some(sums.net));
     let rest = [sums.discounts, fees, sums.expected_fees, net, sums.books_net, sums.difference];
@@ -95,23 +95,23 @@ fn billed_cells(
     format!("{texts},{},{},{moved},{rest}", sums.payments, sums.refunds)
 }
 
-fn booked_cells(row: &BookedRow, at: usize) -> String {
-    let texts = account_cells(&row.service, &row.account, BILL_MISSING, at);
-    let major = |minor| currency_of(&row.service, &row.account).decimal(minor).to_string();
+fn booked_cells(row: &BookedRow, lang: usize) -> String {
+    let texts = account_cells(&row.provider, &row.account, BILL_MISSING, lang);
+    let major = |minor| currency_of(&row.provider, &row.account).decimal(minor).to_string();
     let [paid, refunded, net] = [row.paid, row.refunded, row.paid - row.refunded].map(major);
     format!("{texts},{},{},{paid},{refunded},{net},,,,,{net},", row.payments, row.refunds)
 }
 
-fn account_cells(service: &str, account: &str, source: [&str; 2], at: usize) -> String {
-    let brand = brands().find(|(kind, _)| *kind == service);
-    let provider = brand.map_or(service, |(_, brand)| brand.name[at]);
-    let currency = currency_of(service, account);
-    [provider, account, source[at], currency.as_str()].map(spreadsheet_cell).join(",")
+fn account_cells(provider: &str, account: &str, source: [&str; 2], lang: usize) -> String {
+    let brand = brands().find(|(kind, _)| *kind == provider);
+    let name = brand.map_or(provider, |(_, brand)| brand.name[lang]);
+    let currency = currency_of(provider, account);
+    [name, account, source[lang], currency.as_str()].map(spreadsheet_cell).join(",")
 }
 
-fn unbilled_cells(row: &UnbilledRow, at: usize) -> Result<String, String> {
+fn unbilled_cells(row: &UnbilledRow, lang: usize) -> Result<String, String> {
     let currency = crate::shared::request::currency(&row.currency).map_err(|it| it.message)?;
-    let texts = [row.channel_name.as_str(), "", BOOKS[at], currency.as_str()];
+    let texts = [row.channel_name.as_str(), "", BOOKS[lang], currency.as_str()];
     let texts = texts.map(spreadsheet_cell).join(",");
     let moved = [row.paid, row.refunded, row.paid - row.refunded];
     let [paid, refunded, net] = moved.map(|minor| currency.decimal(minor).to_string());

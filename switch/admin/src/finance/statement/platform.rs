@@ -3,8 +3,8 @@
 
 use super::csv::{self, Language};
 use super::{
-    Bills, BySigner, StatementQuery, by_currency, from_books, gaps, gather, have_books, is_in, key,
-    latest, limit_csv_bills, located, parse_day, period, rounded, sites, used,
+    Bills, BySigner, StatementQuery, book_totals, by_currency, from_books, gaps, gather,
+    have_books, is_in, key, latest, limit_csv_bills, parse_day, period, rounded, sites, with_site,
 };
 use crate::api::{
     ExactSums, HolderDay, HolderPart, HolderSums, InCurrency, MerchantRow, PlatformStatement,
@@ -13,8 +13,8 @@ use crate::api::{
 use crate::channel::bill::{self, currency_of};
 use crate::engine::signer;
 use crate::finance::bills::{BillError, with_store};
-use crate::finance::books::ANSWER_MAX;
-use crate::shared::request::{Query, Refusal, Routed, json, mch_id};
+use crate::finance::books::QUERY_TIMEOUT;
+use crate::shared::request::{ApiError, ApiResult, Query, json, mch_id};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -29,7 +29,7 @@ const DAYS_MAX: i32 = 31;
 /// A site reads a file for each account and day.
 const SITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Selects a site's sums.
+/// Selects the days and the bill holder for which a site returns its sums.
 #[derive(Clone, Debug)]
 pub struct SumsQuery {
     /// The days of bills.
@@ -46,27 +46,27 @@ impl SumsQuery {
     }
 }
 
-pub(crate) async fn part(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn part(State(site): Site, query: Query) -> ApiResult {
     let days = query.required("days")?;
     let days =
         days.split(',').map(|day| parse_day("days", day)).collect::<Result<BTreeSet<_>, _>>()?;
     if days.len() > DAYS_MAX as usize {
-        return Err(Refusal::bad_request(format!("days: at most {DAYS_MAX}")));
+        return Err(ApiError::bad_request(format!("days: at most {DAYS_MAX}")));
     }
     let query = SumsQuery { days, holder: query.optional("holder")? };
     Ok(json(&with_store(&site, move |store| store.sums(&query)).await?))
 }
 
-pub(crate) async fn show(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn show(State(site): Site, query: Query) -> ApiResult {
     Ok(json(&statement(&site, &query).await?))
 }
 
-pub(crate) async fn export(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn export(State(site): Site, query: Query) -> ApiResult {
     let language = query.optional("lang")?.as_deref().unwrap_or("en").parse::<Language>();
-    let language = language.map_err(|why| Refusal::bad_request(format!("lang: {why}")))?;
+    let language = language.map_err(|why| ApiError::bad_request(format!("lang: {why}")))?;
     let statement = statement(&site, &query).await?;
     let file = csv::write(&statement, language)
-        .map_err(|why| Refusal::new(StatusCode::CONFLICT, "statement_incomplete", why))?;
+        .map_err(|why| ApiError::new(StatusCode::CONFLICT, "statement_incomplete", why))?;
     let name =
         format!("attachment; filename=\"statements_{}_{}.csv\"", statement.from, statement.to);
     let headers =
@@ -74,21 +74,22 @@ pub(crate) async fn export(State(site): Site, query: Query) -> Routed {
     Ok((headers, file).into_response())
 }
 
-async fn statement(site: &Arc<Context>, query: &Query) -> Result<PlatformStatement, Refusal> {
+async fn statement(site: &Arc<Context>, query: &Query) -> Result<PlatformStatement, ApiError> {
     let (from, to) = period(query, DAYS_MAX)?;
     let uses_books = from_books::is_requested(query)?;
-    let mut statement = tokio::time::timeout(ANSWER_MAX, collect(site, from, to, uses_books))
+    let mut statement = tokio::time::timeout(QUERY_TIMEOUT, collect(site, from, to, uses_books))
         .await
         .map_err(|_| {
-            let message = format!("timed out after {} s: request fewer days", ANSWER_MAX.as_secs());
-            Refusal::new(StatusCode::GATEWAY_TIMEOUT, "too_long", message)
+            let message =
+                format!("timed out after {} s: request fewer days", QUERY_TIMEOUT.as_secs());
+            ApiError::new(StatusCode::GATEWAY_TIMEOUT, "too_long", message)
         })??;
     let mut ids = BTreeSet::from_iter(statement.rows.iter().filter_map(|it| mch_id(&it.mch).ok()));
     ids.extend(statement.unbilled.iter().filter_map(|it| mch_id(&it.mch).ok()));
     ids.extend(statement.from_books.iter().filter_map(|it| mch_id(&it.mch).ok()));
     let others = statement.other_currencies.iter().flat_map(|it| &it.rows);
     ids.extend(others.filter_map(|it| mch_id(&it.mch).ok()));
-    let names = crate::merchants::names::of(site, Vec::from_iter(ids)).await?;
+    let names = crate::merchants::names::look_up(site, Vec::from_iter(ids)).await?;
     statement.names = names.into_iter().map(|(id, name)| (id.to_string(), name)).collect();
     Ok(statement)
 }
@@ -98,21 +99,21 @@ async fn collect(
     from: Day,
     to: Day,
     uses_books: bool,
-) -> Result<PlatformStatement, Refusal> {
+) -> Result<PlatformStatement, ApiError> {
     let (here, others) = sites(site);
     let query = StatementQuery { mch: String::new(), from, to, accounts: Vec::new() };
-    let accounts = used::accounts(site, &others, &query).await;
+    let accounts = book_totals::accounts(site, &others, &query).await;
     let books_error = accounts.as_ref().err().cloned();
     let days = SumsQuery { days: (from.0..=to.0).map(Day).collect(), holder: None };
     let (mut found, silent_sites) =
         gather::<HolderSums>(site, &others, &days.path(), SITE_TIMEOUT).await;
     let own = with_store(site, move |store| store.sums(&days)).await?;
     found.extend(own.into_iter().map(|sums| (here, sums)));
-    let first_day = used::first_day(site, &others).await;
+    let first_day = book_totals::first_day(site, &others).await;
     let mut bills = needed_bills(&query, &accounts.unwrap_or_default(), &found, first_day);
     limit_csv_bills(&mut bills, &site.csv_bills);
     let holders = Vec::from_iter(found.iter().map(|(_, it)| &it.holder));
-    let unbilled = used::unbilled(site, &others, &query, &covered(&bills, &holders)).await;
+    let unbilled = book_totals::unbilled(site, &others, &query, &covered(&bills, &holders)).await;
     let mut books_error = books_error.or(unbilled.as_ref().err().cloned());
     let mut from_books = Vec::new();
     if uses_books {
@@ -122,13 +123,13 @@ async fn collect(
         }
     }
     let mut counted = Vec::new();
-    for (at, sums) in found {
-        counted.extend(without_superseded(site, (at, at == here), sums, &bills).await?);
+    for (source, sums) in found {
+        counted.extend(without_superseded(site, (source, source == here), sums, &bills).await?);
     }
     let (rows, gaps) = (rows(counted), gaps(&bills));
     let (InCurrency { currency, total, rows }, other_currencies) =
         by_currency(&bills, |currency| {
-            let rows = rows.iter().filter(|it| is_in(currency, &it.service, &it.account));
+            let rows = rows.iter().filter(|it| is_in(currency, &it.provider, &it.account));
             let rows = Vec::from_iter(rows.cloned());
             let total = total(&rows, have_books(bills.values()));
             (rows, total)
@@ -154,9 +155,9 @@ async fn collect(
 /// reopen the closed months.
 pub(super) fn needed_bills(
     query: &StatementQuery,
-    accounts: &used::Accounts,
+    accounts: &book_totals::Accounts,
     found: &[(u16, HolderSums)],
-    first_day: used::FirstDay<'_>,
+    first_day: book_totals::FirstDay<'_>,
 ) -> Bills {
     let holders = BySigner::new(found.iter().map(|(_, it)| &it.holder));
     let (mut used_from, mut unknown) = (BTreeMap::<_, Day>::new(), Bills::new());
@@ -173,35 +174,35 @@ pub(super) fn needed_bills(
             }
         }
         for holder in covering {
-            let known = used_from.entry((&holder.service, &holder.account)).or_insert(first);
+            let known = used_from.entry((&holder.provider, &holder.account)).or_insert(first);
             *known = first.min(*known);
         }
     }
     let mut parts = Vec::new();
     for (site, HolderSums { holder, expected_from, .. }) in found {
-        let used = used_from.get(&(&holder.service, &holder.account)).map(Day::to_string);
+        let used = used_from.get(&(&holder.provider, &holder.account)).map(Day::to_string);
         let first = used.iter().chain(expected_from).min();
-        let mut part = located(*site, holder.clone());
+        let mut part = with_site(*site, holder.clone());
         part.days.retain(|day, state| state.compared_ms > 0 || first.is_some_and(|it| it <= day));
         parts.push(part);
     }
     latest(query, &parts, first_day).into_iter().chain(unknown).collect()
 }
 
-fn covered(bills: &Bills, holders: &[&HolderPart]) -> used::Covered {
-    let mut covered = used::Covered::new();
-    for ((day, service, name), state) in bills {
+fn covered(bills: &Bills, holders: &[&HolderPart]) -> book_totals::Covered {
+    let mut covered = book_totals::Covered::new();
+    for ((day, provider, name), state) in bills {
         for id in &state.channels {
-            let key = (day.clone(), *id, currency_of(service, name).to_string());
-            covered.entry(key).or_default().insert(csv_account(holders, service, name));
+            let key = (day.clone(), *id, currency_of(provider, name).to_string());
+            covered.entry(key).or_default().insert(csv_account(holders, provider, name));
         }
     }
     covered
 }
 
 /// The account to which a CSV bill is limited. Its holder stores it as a signer, beside its name.
-fn csv_account(holders: &[&HolderPart], service: &str, name: &str) -> Option<String> {
-    let own = holders.iter().filter(|it| service == bill::csv::KIND && it.account == name);
+fn csv_account(holders: &[&HolderPart], provider: &str, name: &str) -> Option<String> {
+    let own = holders.iter().filter(|it| provider == bill::csv::KIND && it.account == name);
     own.flat_map(|it| &it.signers).find(|it| *it != name).cloned()
 }
 
@@ -209,26 +210,28 @@ fn csv_account(holders: &[&HolderPart], service: &str, name: &str) -> Option<Str
 /// another name. Those days would count twice.
 async fn without_superseded(
     site: &Context,
-    (at, is_here): (u16, bool),
+    (source, is_here): (u16, bool),
     sums: HolderSums,
     bills: &Bills,
 ) -> Result<Option<HolderSums>, BillError> {
     let mut days = sums.holder.days.clone();
     days.retain(|_, state| state.compared_ms > 0);
     let compared = days.len();
-    days.retain(|day, _| bills.get(&key(day, &sums.holder)).is_some_and(|it| it.site == Some(at)));
+    days.retain(|day, _| {
+        bills.get(&key(day, &sums.holder)).is_some_and(|it| it.site == Some(source))
+    });
     if days.is_empty() || days.len() == compared {
         return Ok((!days.is_empty()).then_some(sums));
     }
-    let holder = Some(format!("{}-{}", sums.holder.service, sums.holder.account));
+    let holder = Some(format!("{}-{}", sums.holder.provider, sums.holder.account));
     let query =
         SumsQuery { days: days.keys().filter_map(|day| day.parse().ok()).collect(), holder };
     let mut again = if is_here {
         with_store(site, move |store| store.sums(&query)).await?
     } else {
         let response =
-            site.neighbours.get::<Vec<HolderSums>>(at, &query.path(), SITE_TIMEOUT).await;
-        response.map_err(|error| BillError::Unavailable(format!("site {at}: {error}")))?
+            site.neighbours.get::<Vec<HolderSums>>(source, &query.path(), SITE_TIMEOUT).await;
+        response.map_err(|error| BillError::Unavailable(format!("site {source}: {error}")))?
     };
     let changed = || {
         BillError::Unavailable(
@@ -241,22 +244,23 @@ async fn without_superseded(
 pub(super) fn rows(counted: Vec<HolderSums>) -> Vec<MerchantRow> {
     let mut all = BTreeMap::<_, Vec<ExactSums>>::new();
     let (mut differing, mut without_books) = (BTreeSet::new(), BTreeSet::new());
-    for HolderSums { holder: HolderPart { service, account, days, .. }, merchants, .. } in counted {
+    for HolderSums { holder: HolderPart { provider, account, days, .. }, merchants, .. } in counted
+    {
         if days.values().any(|day| day.has_bill() && day.differences > 0) {
-            differing.insert((service.clone(), account.clone()));
+            differing.insert((provider.clone(), account.clone()));
         }
         if !have_books(days.values()) {
-            without_books.insert((service.clone(), account.clone()));
+            without_books.insert((provider.clone(), account.clone()));
         }
         for (mch, sums) in merchants {
-            all.entry((mch, service.clone(), account.clone())).or_default().push(sums);
+            all.entry((mch, provider.clone(), account.clone())).or_default().push(sums);
         }
     }
-    let rows = all.into_iter().map(|((mch, service, account), sums)| MerchantRow {
-        differs: differing.contains(&(service.clone(), account.clone())),
-        sums: rounded(&sums, !without_books.contains(&(service.clone(), account.clone()))),
+    let rows = all.into_iter().map(|((mch, provider, account), sums)| MerchantRow {
+        differs: differing.contains(&(provider.clone(), account.clone())),
+        sums: rounded(&sums, !without_books.contains(&(provider.clone(), account.clone()))),
         mch,
-        service,
+        provider,
         account,
     });
     // Every bill has a row without a merchant, which is usually empty.

@@ -12,17 +12,17 @@ fn holder(name: &str, days: [Option<(u64, i64)>; 2]) -> HolderPart {
     };
     let days = days.map(|day| day.map_or(HolderDay::MISSING, compared));
     HolderPart {
-        service: "alipay".into(),
+        provider: "alipay".into(),
         account: name.into(),
         signers: ["2021".to_owned()].into(),
         days: (0..).map(|later| FIRST.plus(later).to_string()).zip(days).collect(),
     }
 }
 
-fn of(parts: &[HolderPart], silent_sites: &[u16]) -> MerchantStatement {
+fn statement_of(parts: &[HolderPart], silent_sites: &[u16]) -> MerchantStatement {
     let accounts = vec![("alipay".into(), "2021".into())];
     let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
-    assemble(&query, &latest(&query, parts, began(FIRST)), silent_sites.to_vec(), None)
+    assemble(&query, &latest(&query, parts, first_day_on(FIRST)), silent_sites.to_vec(), None)
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_bill_that_was_reconciled_at_two_sites_or_under_two_names_counts_once() {
         let mut parts =
             [holder("2021", [Some((1, 100)), Some((1, 5))]), holder(name, [None, Some((2, 20))])];
         for _ in 0..2 {
-            let MerchantStatement { complete, total, .. } = of(&parts, &[]);
+            let MerchantStatement { complete, total, .. } = statement_of(&parts, &[]);
             assert_eq!((complete, total.paid, total.fees, total.net), (true, 120, 1, 119));
             parts.reverse();
         }
@@ -41,17 +41,17 @@ fn a_bill_that_was_reconciled_at_two_sites_or_under_two_names_counts_once() {
 #[test]
 fn a_missing_day_account_or_site_is_never_taken_for_zero() {
     let shape = |it: MerchantStatement| (it.complete, it.rows.len(), it.gaps.len());
-    assert_eq!(shape(of(&[], &[])), (false, 0, 2));
-    assert_eq!(shape(of(&[holder("2021", [Some((1, 1)), None])], &[])), (false, 1, 1));
-    assert_eq!(shape(of(&[holder("2021", [Some((1, 1)); 2])], &[2])), (false, 2, 0));
+    assert_eq!(shape(statement_of(&[], &[])), (false, 0, 2));
+    assert_eq!(shape(statement_of(&[holder("2021", [Some((1, 1)), None])], &[])), (false, 1, 1));
+    assert_eq!(shape(statement_of(&[holder("2021", [Some((1, 1)); 2])], &[2])), (false, 2, 0));
 }
 
 #[test]
-fn a_removed_channel_needs_its_bills_and_unreadable_books_leave_a_doubt() {
+fn a_removed_channel_needs_its_bills_and_unreadable_books_are_incomplete() {
     let is_complete = |account: &str, books_error: Option<String>| {
         let accounts = vec![(UNKNOWN_PROVIDER.into(), account.into())];
         let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
-        let bills = latest(&query, &[holder("2021", [Some((1, 1)); 2])], began(FIRST));
+        let bills = latest(&query, &[holder("2021", [Some((1, 1)); 2])], first_day_on(FIRST));
         assemble(&query, &bills, Vec::new(), books_error).complete
     };
     assert!(is_complete("2021", None));
@@ -73,7 +73,8 @@ fn a_month_needs_the_bills_of_open_or_used_accounts_from_the_clusters_first_day(
         let expected_from = expected_from.map(|day| FIRST.plus(day).to_string());
         let (holder, merchants) = (holder("2021", [None; 2]), BTreeMap::new());
         let found = [(1, crate::api::HolderSums { holder, expected_from, merchants })];
-        platform::needed_bills(&query, &used.collect(), &found, began(FIRST.plus(first_day))).len()
+        platform::needed_bills(&query, &used.collect(), &found, first_day_on(FIRST.plus(first_day)))
+            .len()
     };
     for (day, count) in [(-1, 2), (0, 2), (1, 1), (2, 0)] {
         assert_eq!(missing(Some(0), &[], day), count);
@@ -111,7 +112,7 @@ fn one_day_without_the_books_sums_hides_the_difference_of_the_whole_period() {
         day.sums = day.sums.map(|sums| ExactSums { books_net, ..sums });
     }
     let shown = |part: &HolderPart| {
-        let statement = of(std::slice::from_ref(part), &[]);
+        let statement = statement_of(std::slice::from_ref(part), &[]);
         let mut sums = ExactSums::default();
         part.days.values().flat_map(|day| &day.sums).for_each(|it| sums.include(it));
         let (holder, merchants) = (part.clone(), [("M1".to_owned(), sums)].into());
@@ -131,12 +132,12 @@ fn a_copy_yields_to_its_original_unless_it_is_accepted() {
     let version = |site, copied, gap| {
         let mut part = holder("2021", [Some((1, 1)); 2]);
         part.days.values_mut().for_each(|day| (day.copied, day.gap) = (copied, gap));
-        located(site, part)
+        with_site(site, part)
     };
     for (gap, site) in [(Some(GapCause::Differs), 1), (None, 2)] {
         let mut parts = [version(1, false, Some(GapCause::Differs)), version(2, true, gap)];
         for _ in 0..2 {
-            assert_eq!(of(&parts, &[]).rows[0].site, Some(site));
+            assert_eq!(statement_of(&parts, &[]).rows[0].site, Some(site));
             parts.reverse();
         }
     }
@@ -153,13 +154,13 @@ fn a_service_providers_day_is_not_taken_from_the_books_beside_its_sellers_bills(
 #[test]
 fn an_account_in_a_named_set_needs_its_providers_bills() {
     let of = |set: &str| {
-        billed(AccountView { service: set.into(), account: "1".into(), ..Default::default() })
+        billed(AccountView { provider: set.into(), account: "1".into(), ..Default::default() })
     };
     assert_eq!([of("alipay:b"), of("iso8583:b")], [Some(("alipay".into(), "1".into())), None]);
 }
 
-fn began(day: Day) -> used::FirstDay<'static> {
-    used::FirstDay { start_ms: day.start_ms(), csv_bills: &[] }
+fn first_day_on(day: Day) -> book_totals::FirstDay<'static> {
+    book_totals::FirstDay { start_ms: day.start_ms(), csv_bills: &[] }
 }
 
 #[test]
@@ -169,6 +170,6 @@ fn a_provider_west_of_beijing_may_bill_the_first_payments_a_day_earlier() {
         "clearing_days": 0, "time_zone": "-10:00",
     }]);
     let csv_bills: Vec<BillSection> = serde_json::from_value(entry).unwrap();
-    let first = used::FirstDay { start_ms: FIRST.start_ms(), csv_bills: &csv_bills };
+    let first = book_totals::FirstDay { start_ms: FIRST.start_ms(), csv_bills: &csv_bills };
     assert_eq!([first.of("csv", "aUSD"), first.of("csv", "bUSD")], [FIRST.plus(-1), FIRST]);
 }

@@ -6,7 +6,7 @@ use crate::channel::AccountCall;
 use crate::channel::alipay::sellers::seller_of;
 use crate::engine::settings::{Change, Kind, Owner};
 use crate::secret::Secret;
-use crate::shared::request::{Query, Refusal, Routed, json, mch_id, wait};
+use crate::shared::request::{ApiError, ApiResult, Query, json, mch_id, wait};
 use crate::shared::{Context, Site, settings};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -21,8 +21,8 @@ pub(super) async fn token_setting(
     mch_id: &MchId,
     account: &str,
     token: Option<&str>,
-) -> Result<Option<Change>, Refusal> {
-    let invalid = |why| Refusal::bad_request(format!("app_auth_token: {why}"));
+) -> Result<Option<Change>, ApiError> {
+    let invalid = |why| ApiError::bad_request(format!("app_auth_token: {why}"));
     let token = match (seller_of(account), token) {
         (None, None) => return Ok(None),
         (None, Some(_)) => {
@@ -42,13 +42,13 @@ pub(super) async fn token_setting(
     let wrapped =
         site.kek.wrap_setting(mch_id, Kind::AlipayToken, account, &Secret::new(token.into()));
     let wrapped = wrapped.map_err(|error| {
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", error.to_string())
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", error.to_string())
     })?;
     Ok(Some(Change::set(Kind::AlipayToken, account, "", &wrapped)))
 }
 
-/// The timer has a viewer's certificate. The result is useless without `keys.kek`.
-pub(crate) async fn wrapped_grants(State(site): Site, query: Query) -> Routed {
+/// Returns encrypted tokens to the bills timer, a viewer. They are useless without `keys.kek`.
+pub(crate) async fn wrapped_grants(State(site): Site, query: Query) -> ApiResult {
     let mch_id = mch_id(&query.required("mch")?)?;
     let settings = settings::read(&site, Owner::Merchant(mch_id)).await?;
     let current = wait(site.control.merchant_in_use(mch_id)).await?.accounts;

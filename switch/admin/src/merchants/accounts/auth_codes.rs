@@ -6,8 +6,8 @@
 use crate::channel::AccountCall;
 use crate::channel::alipay::sellers::seller_of;
 use crate::shared::Context;
-use crate::shared::approvals::PROPOSAL_LIFE;
-use crate::shared::request::{Refusal, wait};
+use crate::shared::approvals::PROPOSAL_TTL;
+use crate::shared::request::{ApiError, wait};
 use protocol::id::MchId;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,7 +31,7 @@ struct Exchange {
 impl Exchanges {
     fn recent(&self) -> MutexGuard<'_, VecDeque<Exchange>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|it| it.at.elapsed() < PROPOSAL_LIFE);
+        all.retain(|it| it.at.elapsed() < PROPOSAL_TTL);
         all
     }
 
@@ -42,7 +42,7 @@ impl Exchanges {
             .map(|it| it.token.clone())
     }
 
-    fn keep(&self, exchange: Exchange) {
+    fn insert(&self, exchange: Exchange) {
         let mut all = self.recent();
         if all.len() == KEPT_MAX {
             all.pop_front();
@@ -58,9 +58,9 @@ pub(crate) async fn token(
     account: &str,
     token: Option<String>,
     code: Option<String>,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Option<String>, ApiError> {
     let Some(code) = code else { return Ok(token) };
-    let invalid = |why| Err(Refusal::bad_request(format!("app_auth_code: {why}")));
+    let invalid = |why| Err(ApiError::bad_request(format!("app_auth_code: {why}")));
     let (Some(mch_id), Some(_), None) = (mch_id, seller_of(account), token) else {
         return invalid(
             "requires a merchant and an account of the form APP_ID/SELLER_ID, and \
@@ -75,6 +75,6 @@ pub(crate) async fn token(
     }
     let call = AccountCall::ExchangeCode(code.clone());
     let token = wait(site.control.call_account(account, call)).await?;
-    site.exchanges.keep(Exchange { mch_id, code, token: token.clone(), at: Instant::now() });
+    site.exchanges.insert(Exchange { mch_id, code, token: token.clone(), at: Instant::now() });
     Ok(Some(token))
 }

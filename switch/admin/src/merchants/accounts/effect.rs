@@ -6,23 +6,23 @@ use crate::channel::wechatpay::lacks_page_appid;
 use crate::cluster::restore::period_advice;
 use crate::engine::settings::Owner;
 use crate::merchants::keys::health::lacks_v2_key;
-use crate::shared::request::{Query, Refusal, Routed, json, wait};
+use crate::shared::request::{ApiError, ApiResult, Query, json, wait};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 
 const WITHOUT_OWN: &str = "all merchants without their own account";
 
-/// The changed set comes first.
-pub(crate) async fn of(
+/// Returns a change's effect on each account set, starting with the changed one.
+pub(crate) async fn compute(
     site: &Context,
     owner: Owner,
     (set, account): &Account,
-) -> Result<Vec<AccountEffect>, Refusal> {
+) -> Result<Vec<AccountEffect>, ApiError> {
     let mut effects = Vec::new();
     for it in wait(site.control.accounts_after(owner, *set, account)).await? {
         let account = it.account.as_deref().unwrap_or_default();
         effects.push(AccountEffect {
-            service: it.set.to_string(),
+            provider: it.set.to_string(),
             account: account.to_owned(),
             has_channel: it.is_used,
             is_default: it.is_default,
@@ -38,12 +38,12 @@ pub(crate) async fn of(
 
 fn missing_appid(site: &Context, account: &str) -> Option<String> {
     let appid = site.checkout_appid.as_ref()?;
-    let channels = (1..).map_while(|number| site.control.metrics().channel(number));
-    let mut adapters = channels.filter_map(|it| it.service.adapter());
+    let channels = (1..).map_while(|id| site.control.metrics().channel(id));
+    let mut adapters = channels.filter_map(|it| it.provider.adapter());
     adapters.any(|it| lacks_page_appid(&*it, account, appid)).then(|| appid.clone())
 }
 
-pub(crate) async fn preview(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn preview(State(site): Site, query: Query) -> ApiResult {
     let shard = query.optional("shard")?.map(|_| query.number("shard")).transpose()?;
     let owner = owner_of(query.optional("mch")?.as_deref(), shard)?;
     let new = parse(&query.required("service")?, &query.optional("account")?.unwrap_or_default())?;
@@ -53,17 +53,17 @@ pub(crate) async fn preview(State(site): Site, query: Query) -> Routed {
 }
 
 impl AccountEffect {
-    /// Sentences without the last full stop. Without a merchant, a default account has changed.
+    /// Describes the effects, without the last full stop. `mch` is `None` for a default account.
     pub fn describe_all(all: &[Self], mch: Option<&str>) -> String {
         Vec::from_iter(all.iter().map(|it| it.describe(mch))).join(". ")
     }
 
     pub(crate) fn describe(&self, mch: Option<&str>) -> String {
-        let (Self { service, account, .. }, whose) = (self, mch.unwrap_or(WITHOUT_OWN));
+        let (Self { provider, account, .. }, whose) = (self, mch.unwrap_or(WITHOUT_OWN));
         let mut text = match (self.has_channel, account.is_empty()) {
-            (false, _) => format!("Warning: no channel uses the account set {service}"),
-            (true, true) => format!("No {service} account takes new payments of {whose}"),
-            (true, false) => format!("New {service} payments of {whose} go to {account}"),
+            (false, _) => format!("Warning: no channel uses the account set {provider}"),
+            (true, true) => format!("No {provider} account takes new payments of {whose}"),
+            (true, false) => format!("New {provider} payments of {whose} go to {account}"),
         };
         let mut warnings = Vec::new();
         if self.is_default {

@@ -1,16 +1,16 @@
-//! Accounts that wait for a second operator.
+//! Proposed account changes, which wait for a second operator's approval.
 //!
 //! A proposal is a setting of its owner, so it survives a failover and appears in the change
 //! history. It stays until it is approved, replaced or rejected, also after it has expired.
 
 use super::{AccountChange, effect, owner_of, requested_token, token_change};
-use crate::api::{AccountProposal, AccountRequest, Done, LINES_MAX, RejectAccountRequest};
+use crate::api::{AccountProposal, AccountRequest, Done, LIST_ITEMS_MAX, RejectAccountRequest};
 use crate::auth::session::now_ms;
 use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Setting, Settings};
-use crate::shared::approvals::{Moment, PROPOSAL_LIFE, pending_text};
+use crate::shared::approvals::{PROPOSAL_TTL, Validity, pending_text};
 use crate::shared::lists::collect;
-use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::request::{ApiError, ApiResult, Json, Query, json, mch_id, text, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::ShortText;
@@ -20,11 +20,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-pub(crate) const PART: &str = "/v1/proposed-accounts";
-/// How many proposals are listed with their effects. Each takes a look at every shard.
+pub(crate) const PART_PATH: &str = "/v1/proposed-accounts";
+/// How many proposals are listed with their effects. Each queries every shard.
 const EFFECTS_MAX: usize = 50;
 
-/// Below format level 9, only the leader's process has the settings that hold proposals.
+/// Proposals that exist only in the leader's memory, as is the case below format level 9.
 pub(super) type Unlogged = HashMap<Owner, Settings>;
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -43,19 +43,19 @@ struct Proposal {
     token: Vec<u8>,
 }
 
-/// What decides whether a proposal can still be approved.
-struct Present {
-    moment: Moment,
+/// The current state that decides whether a proposal can still be approved.
+struct ProposalContext {
+    approval: Validity,
     restore: u64,
-    /// By shard.
+    /// The Raft term of each shard.
     terms: Vec<u64>,
 }
 
-impl Present {
-    async fn at(site: &Context) -> Result<Self, Refusal> {
+impl ProposalContext {
+    async fn at(site: &Context) -> Result<Self, ApiError> {
         let restore = wait(site.control.newest_restore()).await?;
         let terms = site.control.status().shards.iter().map(|shard| shard.term).collect();
-        Ok(Self { moment: Moment::at(site), restore, terms })
+        Ok(Self { approval: Validity::current(site), restore, terms })
     }
 
     fn shard(&self, owner: Owner) -> u16 {
@@ -72,26 +72,26 @@ impl Proposal {
         Some(Self { token: setting.secret.into(), ..serde_json::from_str(setting.value).ok()? })
     }
 
-    fn find(settings: &Settings, service: ShortText) -> Option<Self> {
-        Self::read(settings.get(Kind::AccountProposal, service.as_str())?)
+    fn find(settings: &Settings, provider: ShortText) -> Option<Self> {
+        Self::read(settings.get(Kind::AccountProposal, provider.as_str())?)
     }
 
-    /// Its author, if it can still be approved.
-    fn valid_author(&self, owner: Owner, now: &Present) -> Option<ShortText> {
+    /// Returns the author, if the proposal can still be approved.
+    fn valid_author(&self, owner: Owner, now: &ProposalContext) -> Option<ShortText> {
         if self.restore != now.restore || self.term.is_some_and(|term| term != now.term(owner)) {
             return None;
         }
         let left = Duration::from_millis(self.until_ms.checked_sub(now_ms())?);
         ShortText::new(self.operator.as_bytes())
-            .filter(|it| now.moment.counts(*it, Instant::now() + left))
+            .filter(|it| now.approval.is_valid(*it, Instant::now() + left))
     }
 
-    /// Its token under today's key-encryption key: a rotation does not rewrap proposals.
-    fn fresh_token(&self, site: &Context, owner: Owner) -> Result<Option<Change>, Refusal> {
+    /// Returns the token under the current key-encryption key. A rotation skips proposals.
+    fn fresh_token(&self, site: &Context, owner: Owner) -> Result<Option<Change>, ApiError> {
         let Some(id) = owner.mch_id().filter(|_| !self.token.is_empty()) else { return Ok(None) };
         let token = Change::set(Kind::AlipayToken, &self.account, "", &self.token);
         site.kek.rewrap_setting(&id, &token.setting()).map(Some).map_err(|_| {
-            Refusal::bad_request("app_auth_token: send it again, because keys.kek has changed")
+            ApiError::bad_request("app_auth_token: send it again, because keys.kek has changed")
         })
     }
 }
@@ -100,21 +100,21 @@ fn unlogged(site: &Context) -> MutexGuard<'_, Unlogged> {
     site.account_approvals.unlogged.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The place of one owner's proposal for one provider, and what it held when it was read. Changing
-/// it fails if that is outdated, so a rejection and an approval never both succeed.
+/// One owner's proposal for one provider, as it was read. A change fails if the proposal has
+/// changed since, so a rejection and an approval never both succeed.
 struct Slot<'a> {
     site: &'a Context,
     owner: Owner,
-    service: ShortText,
+    provider: ShortText,
     logged: Option<Proposal>,
     unlogged: Option<Proposal>,
 }
 
 impl<'a> Slot<'a> {
-    async fn read(site: &'a Context, owner: Owner, service: ShortText) -> Result<Self, Refusal> {
-        let logged = Proposal::find(&settings::read_at_leader(site, owner).await?, service);
-        let unlogged = unlogged(site).get(&owner).and_then(|it| Proposal::find(it, service));
-        Ok(Self { site, owner, service, logged, unlogged })
+    async fn read(site: &'a Context, owner: Owner, provider: ShortText) -> Result<Self, ApiError> {
+        let logged = Proposal::find(&settings::read_at_leader(site, owner).await?, provider);
+        let unlogged = unlogged(site).get(&owner).and_then(|it| Proposal::find(it, provider));
+        Ok(Self { site, owner, provider, logged, unlogged })
     }
 
     fn proposal(&self) -> Option<&Proposal> {
@@ -125,27 +125,27 @@ impl<'a> Slot<'a> {
         Edit::new(self.owner, Settings::default(), changes)
     }
 
-    fn setting(&self, proposal: &Proposal) -> Result<Change, Refusal> {
+    fn setting(&self, proposal: &Proposal) -> Result<Change, ApiError> {
         let value = serde_json::to_string(proposal).map_err(|_| RejectKind::Internal)?;
-        Ok(Change::set(Kind::AccountProposal, self.service.as_str(), &value, &proposal.token))
+        Ok(Change::set(Kind::AccountProposal, self.provider.as_str(), &value, &proposal.token))
     }
 
     fn removal(&self) -> Change {
-        Change::remove(Kind::AccountProposal, self.service.as_str())
+        Change::remove(Kind::AccountProposal, self.provider.as_str())
     }
 
-    async fn commit(&self, operator: ShortText, edit: Edit) -> Result<(), Refusal> {
-        let is_unchanged = |now: &Settings| Proposal::find(now, self.service) == self.logged;
+    async fn commit(&self, operator: ShortText, edit: Edit) -> Result<(), ApiError> {
+        let is_unchanged = |now: &Settings| Proposal::find(now, self.provider) == self.logged;
         settings::commit_if(self.site, operator, edit, is_unchanged).await
     }
 
-    fn change_unlogged(&self, change: Change) -> Result<(), Refusal> {
+    fn change_unlogged(&self, change: Change) -> Result<(), ApiError> {
         let mut all = unlogged(self.site);
         let known = all.get(&self.owner).cloned().unwrap_or_default();
-        if Proposal::find(&known, self.service) != self.unlogged {
+        if Proposal::find(&known, self.provider) != self.unlogged {
             return Err(RejectKind::Conflict.into());
         }
-        if all.len() >= LINES_MAX && !change.removes() {
+        if all.len() >= LIST_ITEMS_MAX && !change.removes() {
             return Err(RejectKind::SettingsFull.because("too many proposals: reject some").into());
         }
         match known.with(&[change]) {
@@ -160,29 +160,29 @@ impl<'a> Slot<'a> {
         &self,
         operator: ShortText,
         change: &AccountChange,
-        now: &Present,
-    ) -> Result<bool, Refusal> {
+        now: &ProposalContext,
+    ) -> Result<bool, ApiError> {
         let proposal = Proposal {
             old: change.old.clone(),
             account: change.new.1.clone(),
             operator: operator.to_string(),
-            until_ms: now_ms() + PROPOSAL_LIFE.as_millis() as u64,
+            until_ms: now_ms() + PROPOSAL_TTL.as_millis() as u64,
             restore: now.restore,
             term: None,
             token: change.token.as_ref().map(|it| it.setting().secret.to_vec()).unwrap_or_default(),
         };
         match self.commit(operator, self.edit(vec![self.setting(&proposal)?])).await {
             Ok(()) => self.change_unlogged(self.removal()).map(|()| true),
-            Err(refusal) if refusal.is(RejectKind::Level) => {
+            Err(rejection) if rejection.has_reason(RejectKind::Level) => {
                 let proposal = Proposal { term: Some(now.term(self.owner)), ..proposal };
                 self.change_unlogged(self.setting(&proposal)?).map(|()| false)
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         }
     }
 
     /// Removes the proposal, in one record with `edit`.
-    async fn end(&self, operator: ShortText, mut edit: Edit) -> Result<(), Refusal> {
+    async fn end(&self, operator: ShortText, mut edit: Edit) -> Result<(), ApiError> {
         self.change_unlogged(self.removal())?;
         edit.changes.extend(self.logged.is_some().then(|| self.removal()));
         if edit.changes.is_empty() && edit.accounts.is_empty() {
@@ -192,16 +192,17 @@ impl<'a> Slot<'a> {
     }
 }
 
-/// With `approve`, it never makes a proposal, which could revive one that was just withdrawn.
+/// Proposes or approves a change. `approve` never proposes, which could revive a withdrawn change.
 pub(crate) async fn propose(
     State(site): Site,
     Extension(operator): Operator,
     query: Query,
     Json(mut request): Json<AccountRequest>,
-) -> Routed {
-    let (only_approves, now) = (query.flag("approve")?.unwrap_or(false), Present::at(&site).await?);
+) -> ApiResult {
+    let (only_approves, now) =
+        (query.flag("approve")?.unwrap_or(false), ProposalContext::at(&site).await?);
     let seen = request.old.take_if(|_| only_approves);
-    let mut change = AccountChange::of(&site, &request).await?;
+    let mut change = AccountChange::from_request(&site, &request).await?;
     let slot = Slot::read(&site, change.owner, change.new.0).await?;
     let token = requested_token(&site, change.owner, request).await?;
     let author = slot.proposal().and_then(|it| it.valid_author(change.owner, &now));
@@ -239,16 +240,16 @@ pub(crate) async fn propose(
 pub(crate) async fn reject(
     State(site): Site,
     Extension(operator): Operator,
-    Json(RejectAccountRequest { mch, shard, service, account }): Json<RejectAccountRequest>,
-) -> Routed {
-    let (owner, service) = (owner_of(mch.as_deref(), shard)?, text("service", &service)?);
-    let slot = Slot::read(&site, owner, service).await?;
-    let current = wait(site.control.own_account(owner, service)).await?;
+    Json(RejectAccountRequest { mch, shard, provider, account }): Json<RejectAccountRequest>,
+) -> ApiResult {
+    let (owner, provider) = (owner_of(mch.as_deref(), shard)?, text("service", &provider)?);
+    let slot = Slot::read(&site, owner, provider).await?;
+    let current = wait(site.control.own_account(owner, provider)).await?;
     let done = match slot.proposal() {
         Some(it) if *it.account != *account => return Err(RejectKind::ProposalDiffers.into()),
         Some(it) => format!("rejected {}'s proposal of {account:?}", it.operator),
         None if current == account => return Err(RejectKind::AlreadyApproved.into()),
-        None => format!("no {service} account is proposed"),
+        None => format!("no {provider} account is proposed"),
     };
     slot.end(operator, slot.edit(Vec::new())).await?;
     let done = if current.is_empty() {
@@ -259,27 +260,27 @@ pub(crate) async fn reject(
     Ok(json(&Done { done }))
 }
 
-/// Expired ones are listed only on request, because released callers take every item for open.
-pub(crate) async fn of_merchant(State(site): Site, query: Query) -> Routed {
+/// Lists expired proposals only on request, because released clients assume that all are open.
+pub(crate) async fn of_merchant(State(site): Site, query: Query) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let with_expired = query.flag("expired")?.unwrap_or(false);
     site.control.check_leads(owner)?;
     let mut all = list(&site, |of, _| of == owner, usize::MAX).await?;
     all.retain(|it| with_expired || !it.expired);
-    all.sort_by(|a, b| a.service.cmp(&b.service));
+    all.sort_by(|a, b| a.provider.cmp(&b.provider));
     Ok(json(&all))
 }
 
-pub(crate) async fn of_site(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn of_site(State(site): Site, query: Query) -> ApiResult {
     let only = query.shards()?;
     let is_wanted = |_, shard| only.as_ref().is_none_or(|it| it.contains(&shard));
     Ok(json(&list(&site, is_wanted, query.limit()?).await?))
 }
 
-pub(crate) async fn of_cluster(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn of_cluster(State(site): Site, query: Query) -> ApiResult {
     let own =
         |shards: BTreeSet<u16>, limit| list(&site, move |_, shard| shards.contains(&shard), limit);
-    Ok(json(&collect(&site, (PART, None), query.limit()?, own).await?))
+    Ok(json(&collect(&site, (PART_PATH, None), query.limit()?, own).await?))
 }
 
 /// The proposals of the wanted owners and shards, newest first.
@@ -287,8 +288,8 @@ async fn list(
     site: &Context,
     is_wanted: impl Fn(Owner, u16) -> bool,
     limit: usize,
-) -> Result<Vec<AccountProposal>, Refusal> {
-    let (now, mut found) = (Present::at(site).await?, Vec::new());
+) -> Result<Vec<AccountProposal>, ApiError> {
+    let (now, mut found) = (ProposalContext::at(site).await?, Vec::new());
     let mut owners = wait(site.control.settings_with_proposals()).await?;
     owners.extend(unlogged(site).clone());
     owners.retain(|(owner, _)| is_wanted(*owner, now.shard(*owner)));
@@ -301,17 +302,17 @@ async fn list(
     found.sort_by_key(|(.., proposal)| Reverse(proposal.until_ms));
     found.truncate(limit);
     let mut all = Vec::new();
-    for (owner, service, proposal) in found {
+    for (owner, provider, proposal) in found {
         let is_open = proposal.valid_author(owner, &now).is_some()
-            && wait(site.control.own_account(owner, service)).await? == *proposal.old;
+            && wait(site.control.own_account(owner, provider)).await? == *proposal.old;
         let effects = match is_open && all.len() < EFFECTS_MAX {
-            true => effect::of(site, owner, &(service, proposal.account.clone())).await?,
+            true => effect::compute(site, owner, &(provider, proposal.account.clone())).await?,
             false => Vec::new(),
         };
         all.push(AccountProposal {
             mch: owner.mch_id().map(|it| it.to_string()),
             shard: now.shard(owner),
-            service: service.to_string(),
+            provider: provider.to_string(),
             old: proposal.old.into(),
             account: proposal.account.into(),
             operator: proposal.operator,

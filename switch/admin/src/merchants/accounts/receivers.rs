@@ -6,22 +6,22 @@ use crate::channel::wechatpay::receivers::{RELATIONS, ReceiverChange, ReceiverDe
 use crate::channel::{AccountCall, alipay};
 use crate::engine::kind_of_set;
 use crate::engine::settings::{Change, Kind, Owner, Settings};
-use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
-use crate::shared::request::{Json, Refusal, Routed, json, label, mch_id, wait};
+use crate::shared::approvals::{Approvals, Validity, in_effect, pending};
+use crate::shared::request::{ApiError, ApiResult, Json, json, label, mch_id, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::{MchId, ShortText};
 use protocol::message::Receiver;
 use std::collections::BTreeSet;
 
-/// By merchant and receiver.
-pub(crate) type ReceiverApprovals = Approvals<(MchId, String), Request>;
+/// The requests that wait for a second operator, by merchant and receiver.
+pub(crate) type ReceiverApprovals = Approvals<(MchId, String), ReceiverRequest>;
 
 #[derive(Clone, PartialEq)]
-pub(crate) struct Request {
+pub(crate) struct ReceiverRequest {
     mch_id: MchId,
     provider: &'static str,
-    /// One for each set, because a share is paid by the account that took the payment.
+    /// One account per set, because a share is paid by the account that took the payment.
     accounts: BTreeSet<String>,
     change: ReceiverChange,
 }
@@ -30,19 +30,19 @@ pub(crate) async fn add(
     State(site): Site,
     Extension(operator): Operator,
     Json(body): Json<AddReceiverRequest>,
-) -> Routed {
+) -> ApiResult {
     let change = ReceiverChange { details: Some(details(&body)?), receiver: body.receiver };
-    let request = Request::new(&site, &body.mch, change).await?;
+    let request = ReceiverRequest::new(&site, &body.mch, change).await?;
     let mut operators = [operator, ShortText::EMPTY];
     if super::policy(&settings::read(&site, Owner::CLUSTER).await?).account_approval {
         let proposal = ((request.mch_id, request.change.receiver.clone()), request.clone());
-        match site.receiver_approvals.submit(proposal, operator, &Moment::at(&site))? {
+        match site.receiver_approvals.submit(proposal, operator, &Validity::current(&site))? {
             Some(first) => operators = [first, operator],
             None => return Ok(pending(&request.describe())),
         }
     }
     let mut done = request.execute(&site, operators).await?;
-    // Only now, because Alipay's confirmation proves that the seller has the contract.
+    // Enable sharing only now: Alipay's confirmation proves that the seller has the contract.
     done += request.set_alipay_sharing(&site, operators, true).await?;
     Ok(in_effect(done))
 }
@@ -52,12 +52,13 @@ pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
     Json(RemoveReceiverRequest { mch, receiver, last }): Json<RemoveReceiverRequest>,
-) -> Routed {
-    let request = Request::new(&site, &mch, ReceiverChange { receiver, details: None }).await?;
+) -> ApiResult {
+    let request =
+        ReceiverRequest::new(&site, &mch, ReceiverChange { receiver, details: None }).await?;
     let operators = [operator, ShortText::EMPTY];
-    // First, so that it also works for an account that Alipay rejects.
+    // Disable sharing first, so that this also works for an account that Alipay rejects.
     let stopped = match last {
-        true if !request.is_alipay() => return Err(Refusal::bad_request("last: only for Alipay")),
+        true if !request.is_alipay() => return Err(ApiError::bad_request("last: only for Alipay")),
         true => request.set_alipay_sharing(&site, operators, false).await?,
         false => "",
     };
@@ -68,23 +69,23 @@ pub(crate) async fn remove(
     Ok(json(&Done { done: done + stopped }))
 }
 
-fn details(body: &AddReceiverRequest) -> Result<ReceiverDetails, Refusal> {
+fn details(body: &AddReceiverRequest) -> Result<ReceiverDetails, ApiError> {
     let name = label("name", body.name.as_deref().unwrap_or_default())?;
     if name.is_empty() && body.receiver.starts_with("MERCHANT_ID:") {
-        return Err(Refusal::bad_request("name: a MERCHANT_ID needs its full legal name"));
+        return Err(ApiError::bad_request("name: a MERCHANT_ID needs its full legal name"));
     }
     let is_omitted = body.relation.is_empty() && body.receiver.starts_with("ALIPAY_USER_ID:");
     if !is_omitted && !RELATIONS.contains(&body.relation.as_str()) {
-        return Err(Refusal::bad_request(format!("relation: one of {}", RELATIONS.join(", "))));
+        return Err(ApiError::bad_request(format!("relation: one of {}", RELATIONS.join(", "))));
     }
     Ok(ReceiverDetails { relation: body.relation.clone(), name: name.to_owned() })
 }
 
-impl Request {
-    async fn new(site: &Context, mch: &str, change: ReceiverChange) -> Result<Self, Refusal> {
+impl ReceiverRequest {
+    async fn new(site: &Context, mch: &str, change: ReceiverChange) -> Result<Self, ApiError> {
         let Some(provider) = Receiver::parse(change.receiver.as_bytes()).map(Receiver::provider)
         else {
-            return Err(Refusal::bad_request(
+            return Err(ApiError::bad_request(
                 "receiver: expected MERCHANT_ID:, PERSONAL_OPENID: or PERSONAL_SUB_OPENID: followed \
                  by an account, or ALIPAY_USER_ID: followed by 16 digits that start with 2088",
             ));
@@ -92,10 +93,10 @@ impl Request {
         let mch_id = mch_id(mch)?;
         settings::read_at_leader(site, Owner::Merchant(mch_id)).await?;
         let accounts = wait(site.control.merchant_in_use(mch_id)).await?.accounts;
-        let accounts = accounts.into_iter().filter(|it| kind_of_set(&it.service) == provider);
+        let accounts = accounts.into_iter().filter(|it| kind_of_set(&it.provider) == provider);
         let accounts = BTreeSet::from_iter(accounts.map(|it| it.account));
         if accounts.is_empty() {
-            return Err(Refusal::bad_request(format!(
+            return Err(ApiError::bad_request(format!(
                 "mch: the merchant has no {provider} account"
             )));
         }
@@ -106,13 +107,13 @@ impl Request {
         self.provider == alipay::PROVIDER.kind
     }
 
-    /// Returns a remark for the operator if that changes anything.
+    /// Turns profit sharing at Alipay on or off. Returns a remark if that changes anything.
     async fn set_alipay_sharing(
         &self,
         site: &Context,
         operators: [ShortText; 2],
         is_on: bool,
-    ) -> Result<&'static str, Refusal> {
+    ) -> Result<&'static str, ApiError> {
         let owner = Owner::Merchant(self.mch_id);
         if !self.is_alipay() || settings::read(site, owner).await?.shares_at_alipay() == is_on {
             return Ok("");
@@ -148,7 +149,7 @@ impl Request {
     }
 
     /// The record comes first, so that a crash cannot leave a receiver that nobody requested.
-    async fn execute(&self, site: &Context, operators: [ShortText; 2]) -> Result<String, Refusal> {
+    async fn execute(&self, site: &Context, operators: [ShortText; 2]) -> Result<String, ApiError> {
         let (owner, text) = (Owner::Merchant(self.mch_id), self.describe());
         let (name, wallet) =
             if self.is_alipay() { (self.provider, "Alipay") } else { ("", "WeChat Pay") };

@@ -1,9 +1,9 @@
 //! Receiving accounts and their proposals.
 
-use crate::api::Listed;
+use crate::api::ListEntry;
 use serde::{Deserialize, Serialize};
 
-/// The most merchants that a response names as having an account.
+/// The maximum number of merchants that a response lists as sharing an account.
 pub const HOLDERS_MAX: usize = 10;
 
 /// The result of assigning or proposing an account.
@@ -28,7 +28,8 @@ pub struct AccountChanged {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountEffect {
     /// Kind of the provider, or `KIND:SET` for a named set of accounts.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The account that is charged; empty: none.
     pub account: String,
     /// Whether a channel uses this set.
@@ -61,7 +62,8 @@ pub struct AccountProposal {
     /// Shard.
     pub shard: u16,
     /// Kind of the provider, or `KIND:SET` for a named set of accounts.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The account that is replaced; empty: none.
     pub old: String,
     /// The proposed account; empty: none.
@@ -80,7 +82,7 @@ pub struct AccountProposal {
     pub effects: Vec<AccountEffect>,
 }
 
-impl Listed for AccountProposal {
+impl ListEntry for AccountProposal {
     fn shard(&self) -> u16 {
         self.shard
     }
@@ -102,7 +104,8 @@ pub struct RejectAccountRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u16>,
     /// Kind of the provider, or `KIND:SET` for a named set of accounts.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The proposed account.
     pub account: String,
 }
@@ -119,7 +122,8 @@ pub struct AccountRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u16>,
     /// Kind of the provider, or `KIND:SET` for a named set of accounts.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The account; empty: none.
     pub account: String,
     /// The request is rejected unless this is the account being replaced; empty: none.

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 #[serde(deny_unknown_fields)]
 pub struct PutKeysRequest {
     /// `wechatpay` or `alipay`.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The `mchid` or `app_id`.
     pub account: String,
     /// Settings and the text of files, 20 KiB in all. An omitted field keeps its stored value, and
@@ -25,7 +26,8 @@ pub struct PutKeysRequest {
 #[serde(deny_unknown_fields)]
 pub struct KeysRequest {
     /// `wechatpay` or `alipay`.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The `mchid` or `app_id`.
     pub account: String,
     /// The version to approve or discard.
@@ -54,7 +56,8 @@ pub struct KeysChanged {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountKeys {
     /// Kind of the provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The ID that the keys belong to.
     pub account: String,
     /// `active` if it takes payments; otherwise `pending`, `rejected` or `missing`.

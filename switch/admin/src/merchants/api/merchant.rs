@@ -1,4 +1,4 @@
-//! Bodies about merchants and their limits.
+//! Request and response bodies for merchants and their limits.
 
 use crate::api::ErrorDetail;
 use crate::config::Problem;
@@ -49,7 +49,8 @@ pub struct MerchantInUse {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountView {
     /// Kind of the provider.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The account.
     pub account: String,
     /// `true` for the merchant's own account, `false` for the default account.
@@ -143,7 +144,7 @@ pub struct KeyView {
 }
 
 impl MerchantView {
-    /// A merchant as it is at a moment.
+    /// Returns the merchant's state at `now_ms`.
     pub fn at(merchant: &Merchant, now_ms: u64) -> Self {
         let key = |key: &crate::engine::merchant::MerchantKey| KeyView {
             key_id: key.key_id,
@@ -185,8 +186,8 @@ pub struct MerchantsRequest {
 
 /// The outcome of one entry: either `done` or `error`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct EntryAnswer {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "EntryAnswer"))]
+pub struct EntryResponse {
     /// Merchant.
     pub id: String,
     /// The result, as text.
@@ -268,8 +269,8 @@ pub struct LimitDone {
 }
 
 impl LimitRequest {
-    /// Warns if `burst` lets more through at once than a minute of a rate that the request touches.
-    /// `known` may be from before the request.
+    /// Warns if `burst` exceeds a per-minute rate that this request affects. `known` may be the
+    /// limits from before the request.
     pub fn burst_warning(&self, known: &LimitsSpec) -> Option<String> {
         let burst = self.burst.unwrap_or(known.burst);
         let rates = [
@@ -280,7 +281,7 @@ impl LimitRequest {
         let touched = rates.into_iter().filter_map(|(what, named, known)| {
             Some((named.or(self.burst.and(Some(known)))?, what))
         });
-        // A rate of 0 forbids, whatever the burst.
+        // A rate of 0 rejects everything, whatever the burst.
         let (rate, what) = touched.filter(|(rate, _)| (1..burst).contains(rate)).min()?;
         Some(format!(
             "burst is {burst}, so {burst} {what} are allowed at once before the limit of {rate} a \
@@ -293,10 +294,10 @@ impl LimitRequest {
         self.for_ms.map_or(self.until_ms, |for_ms| now_ms.saturating_add(for_ms))
     }
 
-    /// The engine's change.
+    /// Converts the request into a change for the engine.
     ///
     /// # Errors
-    /// Every value that is not allowed.
+    /// Lists every invalid value.
     pub fn parse(&self) -> Result<LimitsChange, Vec<Problem>> {
         let mut problems = Vec::new();
         let problem =

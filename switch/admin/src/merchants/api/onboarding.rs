@@ -1,4 +1,4 @@
-//! Bodies about new merchants and API tokens. Those that hold secrets have no `Debug`.
+//! API bodies for new merchants and API tokens. Those with secrets do not implement `Debug`.
 
 use crate::config::merchants::{KeySpec, LimitsSpec, StatusSpec};
 use serde::{Deserialize, Serialize};

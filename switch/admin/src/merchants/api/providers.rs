@@ -1,4 +1,4 @@
-//! Requests that a site makes with its accounts' keys.
+//! API bodies for the calls that a site makes to a provider with its stored keys.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields)]
 pub struct TrialRequest {
     /// The wallet, as `KIND` or `KIND:SET`.
-    pub service: String,
+    #[serde(rename = "service")]
+    pub provider: String,
     /// The account, with its sub-merchant or seller.
     pub account: String,
     /// Only this channel of the set.

@@ -3,10 +3,10 @@
 use protocol::message::CodeTerms;
 use switch_base::qr;
 
-/// The room for a line of text, on a page that is 420 wide.
+/// The maximum width of a line of text, on a page that is 420 units wide.
 const LINE_WIDTH: usize = 350;
 
-/// `None`: the URL is too long for a QR code.
+/// Renders the poster. Returns `None` if the URL is too long for a QR code.
 pub(super) fn svg(url: &str, name: &str, id: &str, terms: &CodeTerms) -> Option<String> {
     let code = qr::for_print(url)?;
     let amount = terms.fixed_amount().map(|it| terms.currency.display(it).to_string());

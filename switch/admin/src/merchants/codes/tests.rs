@@ -1,4 +1,4 @@
-//! The life of a code in the settings. The system tests pay through codes.
+//! The life cycle of a collection code in the settings. The system tests pay through codes.
 
 use super::{CODES_MAX, Code, CodeTerms, Kind, Settings, add, poster};
 use crate::client::ClientError;
@@ -9,7 +9,7 @@ fn post(site: &Site, action: &str, mut body: Value) -> Result<Value, u16> {
     body["mch"] = "M1".into();
     let path = format!("/v1/merchant/code/{action}");
     site.operator().post(&path, &body).map_err(|error| match error {
-        ClientError::Refused { status, .. } => status,
+        ClientError::Rejected { status, .. } => status,
         other => panic!("{other}"),
     })
 }
@@ -39,7 +39,7 @@ fn invalid_terms_are_rejected() {
 }
 
 #[test]
-fn a_reset_dates_the_old_code_and_never_extends_it() {
+fn a_reset_sets_the_old_codes_expiry_and_never_extends_it() {
     let site = site();
     let _: Value = site.operator().post("/v1/merchant/create", &json!({ "id": "M1" })).unwrap();
     let old = post(&site, "create", json!({ "store": "一号店", "amount": 5 })).unwrap();
@@ -62,7 +62,7 @@ fn a_reset_dates_the_old_code_and_never_extends_it() {
 }
 
 #[test]
-fn at_the_limit_only_an_ended_code_makes_room() {
+fn at_the_limit_only_an_expired_code_is_evicted() {
     let code = |byte, ends_ms| Code {
         bits: [byte; 16],
         terms: CodeTerms { ends_ms, ..terms() },

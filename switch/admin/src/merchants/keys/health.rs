@@ -1,4 +1,4 @@
-//! What stops an account's payments although the provider accepts its keys.
+//! Finds problems that stop an account's payments although the provider accepts its keys.
 
 use super::Account;
 use crate::engine::keys::Slot;
@@ -7,17 +7,17 @@ use crate::shared::Context;
 
 fn channels<'a>(site: &'a Context, set: &'a str) -> impl Iterator<Item = &'a ChannelMetrics> {
     let own = site.key_rules.account_sets.iter().filter(move |(_, it)| it == set);
-    own.filter_map(|(number, _)| site.control.metrics().channel(*number))
+    own.filter_map(|(id, _)| site.control.metrics().channel(*id))
 }
 
 /// Why the provider has rejected the account's latest payments from this site.
 pub(crate) fn rejections(site: &Context, set: &str, account: &str) -> Vec<String> {
     // The state of the account's keys already shows their faults.
-    let signing = channels(site, set).filter(|it| it.service.fault_of(account).is_none());
-    let describe = |ChannelMetrics { name, service, .. }: &ChannelMetrics| {
-        service.accounts_out().get(account).map(|why| format!("channel {name}: {why}"))
+    let working = channels(site, set).filter(|it| it.provider.fault_of(account).is_none());
+    let describe = |ChannelMetrics { name, provider, .. }: &ChannelMetrics| {
+        provider.accounts_out().get(account).map(|why| format!("channel {name}: {why}"))
     };
-    signing.filter_map(describe).collect()
+    working.filter_map(describe).collect()
 }
 
 /// Whether a `code-v2` channel serves the set, but has no API v2 key for the account.
@@ -26,5 +26,5 @@ pub(crate) fn lacks_v2_key(site: &Context, set: &str, account: &str) -> bool {
     let newest = keys.details(Slot::Pending).or_else(|| keys.details(Slot::Current));
     let is_stored = newest.is_some_and(|it| it.fingerprints.contains_key("api_v2_key"));
     let mut v2 = channels(site, set).filter(|it| site.key_rules.v2_channels.contains(&it.name));
-    !account.is_empty() && !is_stored && v2.any(|it| !it.service.keys_of(account).in_file)
+    !account.is_empty() && !is_stored && v2.any(|it| !it.provider.keys_of(account).in_file)
 }

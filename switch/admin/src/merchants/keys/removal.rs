@@ -1,11 +1,11 @@
-//! Whether anything still needs an account's stored keys. What cannot be ruled out counts as a need.
+//! Checks that nothing still needs an account's stored keys. In case of doubt, they are kept.
 
 use super::Account;
 use crate::api::{AccountKeys, KeysVersion, SiteState};
 use crate::auth::session::now_ms;
 use crate::engine::keys::Slot;
 use crate::finance::books;
-use crate::shared::request::{Refusal, wait};
+use crate::shared::request::{ApiError, wait};
 use axum::http::StatusCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -17,17 +17,17 @@ const REVOKED_HINT: &str = "; the keys are rejected, so see `keys remove --aband
 const NEEDED: &str = "a merchant, an open payment or refund, or a restore window needs the account: \
     unassign it with `admin account`, and see `admin in-doubt`";
 
-pub(super) fn in_use(why: impl Into<String>) -> Refusal {
-    Refusal::new(StatusCode::CONFLICT, "keys_in_use", why)
+pub(super) fn in_use(why: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "keys_in_use", why)
 }
 
-fn unknown(why: &str) -> Refusal {
+fn unknown(why: &str) -> ApiError {
     in_use(format!("cannot rule out refundable payments: {why}"))
 }
 
 impl Account<'_> {
-    /// With `abandons_refunds`, revoked keys may go although payments are still refundable.
-    pub(super) async fn check_removal(&self, abandons_refunds: bool) -> Result<(), Refusal> {
+    /// With `abandons_refunds`, revoked keys may be removed although payments are still refundable.
+    pub(super) async fn check_removal(&self, abandons_refunds: bool) -> Result<(), ApiError> {
         if self.is_in_all_files().await {
             return Ok(());
         }
@@ -46,7 +46,7 @@ impl Account<'_> {
     }
 
     /// Deleting the API v2 key removes the account from the channels that need it.
-    pub(super) async fn check_replacement(&self, new: &KeysVersion) -> Result<(), Refusal> {
+    pub(super) async fn check_replacement(&self, new: &KeysVersion) -> Result<(), ApiError> {
         let has_key = |it: &KeysVersion| it.fingerprints.contains_key("api_v2_key");
         let deletes = self.details(Slot::Current).is_some_and(|it| has_key(&it)) && !has_key(new);
         if deletes && !self.site.key_rules.v2_channels.is_empty() {
@@ -59,16 +59,16 @@ impl Account<'_> {
     async fn is_in_all_files(&self) -> bool {
         self.statuses().any(|it| it.in_file && it.works)
             && self.statuses().all(|it| it.version.is_none())
-            && self.dissenter(|it| it.in_file && it.state == "active").await.is_none()
+            && self.disagreeing_site(|it| it.in_file && it.state == "active").await.is_none()
     }
 
     /// One site's rejection may be the fault of its clock or its proxy.
-    async fn check_revoked(&self) -> Result<(), Refusal> {
-        let dissenter = match self.is_revoked() {
-            true => self.dissenter(|it| it.revoked).await,
+    async fn check_revoked(&self) -> Result<(), ApiError> {
+        let disagreeing = match self.is_revoked() {
+            true => self.disagreeing_site(|it| it.revoked).await,
             false => Some(self.site.control.status().site),
         };
-        dissenter.map_or(Ok(()), |site| {
+        disagreeing.map_or(Ok(()), |site| {
             Err(in_use(format!(
                 "site {site} does not report that the provider rejects these keys at every \
                  channel; an idle channel checks them every 12 hours, and when its site restarts"
@@ -76,8 +76,8 @@ impl Account<'_> {
         })
     }
 
-    /// The first other site with links that does not respond, or whose view fails `agrees`.
-    async fn dissenter(&self, agrees: fn(AccountKeys) -> bool) -> Option<u16> {
+    /// Returns the first other site with channels that does not respond, or that fails `agrees`.
+    async fn disagreeing_site(&self, agrees: fn(AccountKeys) -> bool) -> Option<u16> {
         let (site, status) = (self.site, self.site.control.status());
         let path = format!("/v1/account/keys?service={}&account={}", self.kind, self.id);
         for other in &status.sites {
@@ -93,7 +93,7 @@ impl Account<'_> {
         None
     }
 
-    async fn await_books(&self) -> Result<(), Refusal> {
+    async fn await_books(&self) -> Result<(), ApiError> {
         let books = self.site.control.books().ok_or_else(|| unknown("this site keeps no books"))?;
         let (needed_ms, until) = (now_ms(), Instant::now() + WAIT_MAX);
         while books.is_backfilling() || books.as_of() < Some(needed_ms) {
@@ -105,7 +105,7 @@ impl Account<'_> {
         Ok(())
     }
 
-    async fn check_refundable(&self) -> Result<(), Refusal> {
+    async fn check_refundable(&self) -> Result<(), ApiError> {
         let from = now_ms().saturating_sub(self.site.key_rules.refund_window_ms);
         let first = format!("account={}&kind=payment&state=PAID&from={from}", self.id);
         let mut query = first.clone();
@@ -113,8 +113,9 @@ impl Account<'_> {
             let page = books::page(self.site, &query).await?;
             let ids = page.lines.iter().map(|it| it.transaction_id).collect();
             let refunded = wait(self.site.control.refunded(ids)).await?;
-            let mut lines = page.lines.iter();
-            if let Some(it) = lines.find(|it| !refunded.contains(&(it.transaction_id, it.moved))) {
+            let mut records = page.lines.iter();
+            if let Some(it) = records.find(|it| !refunded.contains(&(it.transaction_id, it.moved)))
+            {
                 let hint = if self.is_revoked() { REVOKED_HINT } else { "" };
                 let id = it.transaction_id;
                 return Err(in_use(format!("payment {id} can still be refunded{hint}")));

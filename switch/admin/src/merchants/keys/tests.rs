@@ -1,10 +1,10 @@
-//! Approval and promotion. `tests/it/code_payments/stored_keys.rs` has real links.
+//! Tests how stored keys are approved and become current, without a real provider.
 
 use crate::channel::stored::{Bundle, PATH, SharedSettings};
 use crate::channel::{KeysFile, alipay};
 use crate::control::Control;
 use crate::engine::keys::{Slot, Version};
-use crate::metrics::service::{KeyStatus, LinkKeys};
+use crate::metrics::provider::{KeyStatus, LinkKeys};
 use crate::secret::Kek;
 use crate::testing::{self, Site};
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ fn prove(site: &Site, version: &Value) {
     let version = u64::from_str_radix(version.as_str().unwrap(), 16).ok();
     let status = KeyStatus { works: true, version, ..KeyStatus::default() };
     let accounts = [(crate::engine::signer(APP), status)].into();
-    site.control.metrics().channels()[0].service.set_keys(LinkKeys {
+    site.control.metrics().channels()[0].provider.set_keys(LinkKeys {
         adapter,
         accounts,
         notes: Vec::new(),

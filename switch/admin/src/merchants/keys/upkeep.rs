@@ -1,4 +1,4 @@
-//! Records that keys are proven, deletes expired proposals, and encrypts keys again.
+//! Maintains stored keys: promotes proven versions, deletes expired proposals, and rewraps.
 
 use super::{Account, snapshot, time_left};
 use crate::engine::RejectKind;
@@ -6,7 +6,7 @@ use crate::engine::keys::{KeyStore, Slot, Version};
 use crate::engine::settings::{Edit, Owner, RewrappedKeys};
 use crate::metrics::ChannelMetrics;
 use crate::shared::Context;
-use crate::shared::request::Refusal;
+use crate::shared::request::ApiError;
 use protocol::id::ShortText;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,29 +15,29 @@ use tokio::task::yield_now;
 /// The author in the change history. No person's name has a dot.
 const AUTHOR: &[u8] = b"payswitch.keys";
 const POLL: Duration = Duration::from_millis(250);
-/// How long one request encrypts keys again. Each version waits for its own commit.
+/// The time limit for rewrapping in one request. Each version waits for its own commit.
 const REWRAP_TIME: Duration = Duration::from_secs(3);
 
 /// The accounts that have a proposed or pending version.
-pub(super) fn unsettled(store: &KeyStore) -> Vec<(&str, &str)> {
+pub(super) fn waiting_accounts(store: &KeyStore) -> Vec<(&str, &str)> {
     let waits = |(kind, id): &(&str, &str)| {
         store.get(kind, id, Slot::Pending).or(store.get(kind, id, Slot::Proposed)).is_some()
     };
     store.all().filter(waits).collect()
 }
 
-/// Settles accounts whenever this site leads shard 0.
+/// Advances the waiting accounts whenever this site leads shard 0.
 pub(crate) async fn run(site: Arc<Context>) {
     let mut changes = site.control.metrics().stored_keys.subscribe();
     loop {
         let store = changes.borrow_and_update().clone();
-        let accounts = unsettled(&store);
+        let accounts = waiting_accounts(&store);
         while !accounts.is_empty() && store.is_same(&snapshot(&site)) {
             tokio::time::sleep(POLL).await;
             if site.control.check_leads(Owner::CLUSTER).is_ok() {
                 for (kind, id) in &accounts {
                     // The next round retries a failure.
-                    drop(Account::read(&site, kind, id).settled().await);
+                    drop(Account::read(&site, kind, id).advance().await);
                     yield_now().await;
                 }
             }
@@ -49,15 +49,15 @@ pub(crate) async fn run(site: Arc<Context>) {
 }
 
 impl Account<'_> {
-    /// Whether a channel has proved the pending version, and no other must: one that has older
-    /// keys that may still work, or one that can prove its API v2 key.
+    /// Whether a channel has proved the pending version, and no other still has to. A channel has
+    /// to if its older keys may still work, or if it can prove the API v2 key.
     fn is_proven(&self, version: u64) -> bool {
         let id = self.id.as_str();
         let is_awaited = |channel: &ChannelMetrics| {
-            let keys = channel.service.keys_of(id);
+            let keys = channel.provider.keys_of(id);
             let must_prove = match self.is_v2(channel) {
-                true => !self.leaves(channel),
-                false => keys.can_sign && channel.service.fault_of(id).is_none(),
+                true => !self.excludes(channel),
+                false => keys.can_sign && channel.provider.fault_of(id).is_none(),
             };
             must_prove && !keys.in_file && keys.version != Some(version)
         };
@@ -65,7 +65,7 @@ impl Account<'_> {
     }
 
     /// Makes a proven version current. Handlers call it first, so that they do not overwrite one.
-    pub(super) async fn settled(self) -> Result<Self, Refusal> {
+    pub(super) async fn advance(self) -> Result<Self, ApiError> {
         let mut moves = Vec::new();
         if let Some(pending) = self.get(Slot::Pending)
             && self.is_proven(pending.id)
@@ -76,14 +76,14 @@ impl Account<'_> {
             moves.push((Slot::Proposed, None));
         }
         match self.commit(ShortText::new(AUTHOR).unwrap_or_default(), self.edit(&moves)).await {
-            Err(refusal) if !refusal.is(RejectKind::Conflict) => Err(refusal),
+            Err(rejection) if !rejection.has_reason(RejectKind::Conflict) => Err(rejection),
             _ => Ok(Self::read(self.site, self.kind, self.id.as_str())),
         }
     }
 }
 
-/// Moves a batch of versions to the first key-encryption key. `false`: none needed it.
-pub(crate) async fn rewrap(site: &Context, operator: ShortText) -> Result<bool, Refusal> {
+/// Rewraps a batch of versions with the first key-encryption key. Returns whether any needed it.
+pub(crate) async fn rewrap(site: &Context, operator: ShortText) -> Result<bool, ApiError> {
     let (store, first, mut began) = (snapshot(site), site.kek.split().swap_remove(0), None);
     for (kind, id) in store.all() {
         for slot in Slot::ALL {
@@ -99,7 +99,9 @@ pub(crate) async fn rewrap(site: &Context, operator: ShortText) -> Result<bool, 
                 ..account.edit(&[(slot, Some(Version { wrapped, ..old }))])
             };
             match account.commit(operator, edit).await {
-                Err(refusal) if !refusal.is(RejectKind::Conflict) => return Err(refusal),
+                Err(rejection) if !rejection.has_reason(RejectKind::Conflict) => {
+                    return Err(rejection);
+                }
                 _ => began = began.or(Some(Instant::now())),
             }
         }

@@ -7,22 +7,22 @@ use crate::channel::stored::{self, Bundle, Field};
 use crate::engine::Level;
 use crate::engine::keys::Slot;
 use crate::metrics::ChannelMetrics;
-use crate::metrics::service::KeyStatus;
+use crate::metrics::provider::KeyStatus;
 use crate::shared::Site;
-use crate::shared::request::{Query, Refusal, Routed, json};
+use crate::shared::request::{ApiError, ApiResult, Query, json};
 use axum::extract::State;
 use sha2::{Digest, Sha256};
 use switch_base::hex;
 
-pub(crate) async fn show(State(site): Site, query: Query) -> Routed {
-    let (service, account) = (query.required("service")?, query.required("account")?);
-    Ok(json(&Account::read(&site, &service, &account).view().await?))
+pub(crate) async fn show(State(site): Site, query: Query) -> ApiResult {
+    let (provider, account) = (query.required("service")?, query.required("account")?);
+    Ok(json(&Account::read(&site, &provider, &account).view().await?))
 }
 
-/// Proposals come first, because they expire.
-pub(crate) async fn waiting(State(site): Site, query: Query) -> Routed {
+/// Lists the accounts with proposed or pending keys. Proposals come first, because they expire.
+pub(crate) async fn waiting(State(site): Site, query: Query) -> ApiResult {
     let (store, mut views) = (snapshot(&site), Vec::new());
-    let mut accounts = upkeep::unsettled(&store);
+    let mut accounts = upkeep::waiting_accounts(&store);
     accounts.sort_by_key(|(kind, id)| store.get(kind, id, Slot::Proposed).is_none());
     for (kind, id) in accounts.into_iter().take(query.limit()?) {
         views.push(Account::read(&site, kind, id).view().await?);
@@ -34,11 +34,11 @@ pub(crate) async fn waiting(State(site): Site, query: Query) -> Routed {
 impl Account<'_> {
     pub(super) fn channels(&self) -> impl Iterator<Item = &ChannelMetrics> {
         let own = self.site.channel_kinds.iter().filter(|(_, kind)| *kind == self.kind);
-        own.filter_map(|(number, _)| self.site.control.metrics().channel(*number))
+        own.filter_map(|(id, _)| self.site.control.metrics().channel(*id))
     }
 
     pub(super) fn statuses(&self) -> impl Iterator<Item = KeyStatus> {
-        self.channels().map(|it| it.service.keys_of(self.id.as_str()))
+        self.channels().map(|it| it.provider.keys_of(self.id.as_str()))
     }
 
     pub(super) fn is_v2(&self, channel: &ChannelMetrics) -> bool {
@@ -46,14 +46,14 @@ impl Account<'_> {
     }
 
     /// Whether the newest version lacks the API v2 key, and so is not meant for this channel.
-    pub(super) fn leaves(&self, channel: &ChannelMetrics) -> bool {
+    pub(super) fn excludes(&self, channel: &ChannelMetrics) -> bool {
         let newest = || self.details(Slot::Pending).or_else(|| self.details(Slot::Current));
         self.is_v2(channel)
             && newest().is_some_and(|it| !it.fingerprints.contains_key("api_v2_key"))
     }
 
     /// Validates new keys, and returns what may be shown of them.
-    pub(super) fn describe(&self, keys: &Bundle) -> Result<KeysVersion, Refusal> {
+    pub(super) fn describe(&self, keys: &Bundle) -> Result<KeysVersion, ApiError> {
         if keys.has_service_account() {
             let level = Level::known(self.site.control.status().level.in_force);
             level.unwrap_or(Level::FIRST).check_service_accounts()?;
@@ -93,8 +93,8 @@ impl Account<'_> {
 
     /// Whether every channel of this site finds the stored keys rejected or expired.
     pub(super) fn is_revoked(&self) -> bool {
-        let own = self.channels().filter(|it| !self.leaves(it));
-        let mut statuses = own.map(|it| it.service.keys_of(self.id.as_str())).peekable();
+        let own = self.channels().filter(|it| !self.excludes(it));
+        let mut statuses = own.map(|it| it.provider.keys_of(self.id.as_str())).peekable();
         // A link may not have the newest version yet.
         statuses.peek().is_some()
             && statuses
@@ -103,18 +103,19 @@ impl Account<'_> {
 
     fn problems(&self) -> Vec<String> {
         let (id, newest, mut all) = (self.id.as_str(), self.newest_version(), Vec::new());
-        for ChannelMetrics { name, service, .. } in self.channels().filter(|it| !self.leaves(it)) {
-            let KeyStatus { rejected, in_file, .. } = service.keys_of(id);
+        for ChannelMetrics { name, provider, .. } in self.channels().filter(|it| !self.excludes(it))
+        {
+            let KeyStatus { rejected, in_file, .. } = provider.keys_of(id);
             // A fault of earlier keys must not look like the verdict on those that replace them.
             let rejected = rejected.filter(|it| Some(it.0) == newest).map(|it| it.1);
             let fault =
-                service.fault_of(id).filter(|_| in_file || self.get(Slot::Pending).is_none());
+                provider.fault_of(id).filter(|_| in_file || self.get(Slot::Pending).is_none());
             all.extend(rejected.or(fault).map(|why| format!("channel {name}: {why}")));
         }
         all
     }
 
-    async fn view(&self) -> Result<AccountKeys, Refusal> {
+    async fn view(&self) -> Result<AccountKeys, ApiError> {
         let proposed = self.open_proposal().await?.map(|(proposal, _)| proposal);
         let (current, pending) = (self.details(Slot::Current), self.details(Slot::Pending));
         let (in_file, problems) = (self.statuses().any(|it| it.in_file), self.problems());
@@ -125,12 +126,12 @@ impl Account<'_> {
             false if is_stored || in_file => "pending",
             false => "missing",
         };
-        let certificates = self.channels().flat_map(|it| it.service.certificates());
+        let certificates = self.channels().flat_map(|it| it.provider.certificates());
         let own = certificates.filter(|it| it.account == self.id.as_str());
-        let mut undecryptable = self.channels().flat_map(|it| it.service.undecryptable_accounts());
+        let mut undecryptable = self.channels().flat_map(|it| it.provider.undecryptable_accounts());
         let overridden = "a keys file also has this account, and overrides its stored keys";
         Ok(AccountKeys {
-            service: self.kind.to_owned(),
+            provider: self.kind.to_owned(),
             account: self.id.to_string(),
             state: state.to_owned(),
             in_file,
@@ -151,7 +152,7 @@ impl Account<'_> {
     }
 }
 
-/// Ignores what editors add. A file with Unix line ends keeps the hash that `sha256sum` prints.
+/// Hashes a key without BOM and carriage returns. For a Unix file, this matches `sha256sum`.
 fn digest(text: &str, field: Field) -> [u8; 32] {
     let text = text.trim_start_matches('\u{feff}');
     let text = if field == Field::Password { text.trim() } else { text };

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 fn post(site: &Site, path: &str, body: &Value) -> Result<Value, u16> {
     site.operator().post(&format!("/v1/merchant/{path}"), body).map_err(|error| match error {
-        ClientError::Refused { status, .. } => status,
+        ClientError::Rejected { status, .. } => status,
         other => panic!("{other}"),
     })
 }

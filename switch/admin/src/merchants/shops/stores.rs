@@ -8,19 +8,19 @@ use crate::engine::RejectKind;
 use crate::engine::settings::stores::{self, Command, Error, Store};
 use crate::engine::settings::{Change, Kind, Settings};
 use crate::secret::Kek;
-use crate::shared::request::{self, Refusal};
+use crate::shared::request::{self, ApiError};
 use serde_json::{Value, json};
 use switch_base::hex;
 use switch_base::merchants::StoreSecret;
 
-/// Afterwards a stolen token cannot get a store's URL without a reset, which the shop notices.
+/// How long a retry returns the same URL. After that, a stolen token cannot get the URL without a
+/// reset, which the shop would detect.
 pub(super) const REPLAY_MS: u64 = 3_600_000;
 const OUTDATED: &str = "the store's URL has changed since issued_ms: list the stores again";
 
 pub(super) struct Stores<'a> {
     pub(super) kek: &'a Kek,
-    /// The checkout's.
-    pub(super) url: &'a str,
+    pub(super) checkout_url: &'a str,
     pub(super) mch: &'a str,
     pub(super) seen: &'a Settings,
     pub(super) now_ms: u64,
@@ -40,7 +40,7 @@ impl Stores<'_> {
         if known.zip(replaces).is_some_and(|(store, issued_ms)| store.issued_ms != issued_ms) {
             return Err(reused(OUTDATED));
         }
-        // It names a version, so it must rise even if the clock does not.
+        // The time identifies a version, so it must rise even if the clock does not.
         let issued_ms = self.now_ms.max(known.map_or(0, |store| store.issued_ms + 1));
         let store =
             Store { name, created_ms: known.map_or(issued_ms, |it| it.created_ms), issued_ms };
@@ -52,7 +52,10 @@ impl Stores<'_> {
             None => Command::Create { name, hash: secret.hash() },
             Some(_) => Command::Reset { name, hash: secret.hash() },
         };
-        Ok((self.with_url(store, &secret), command.changes(self.seen, issued_ms).map_err(refusal)?))
+        Ok((
+            self.with_url(store, &secret),
+            command.changes(self.seen, issued_ms).map_err(rejection)?,
+        ))
     }
 
     pub(super) fn revoke(&self, name: &str, issued_ms: u64) -> Plan<Value> {
@@ -60,13 +63,13 @@ impl Stores<'_> {
         if known.is_some_and(|store| store.issued_ms != issued_ms) {
             return Err(reused(OUTDATED));
         }
-        // Only a commit proves that it is absent: this site may have just lost the leadership.
+        // Only a commit proves the store absent: this site may have just lost the leadership.
         Ok((revoked(known.is_some()), vec![Change::remove(Kind::Store, name)]))
     }
 
-    fn find(&self, name: &str) -> Result<Option<Store<'_>>, Refusal> {
+    fn find(&self, name: &str) -> Result<Option<Store<'_>>, ApiError> {
         if request::label("name", name)? != name {
-            return Err(refusal(Error::InvalidName));
+            return Err(rejection(Error::InvalidName));
         }
         Ok(stores::list(self.seen).find(|store| store.name == name))
     }
@@ -79,7 +82,7 @@ impl Stores<'_> {
         (self.now_ms < store.issued_ms + REPLAY_MS).then(|| self.with_url(store, &secret))
     }
 
-    /// One for each key, the current one first.
+    /// Derives one secret per key-encryption key, starting with the current key.
     fn secrets(&self, store: Store<'_>, replaces: Option<u64>) -> Vec<StoreSecret> {
         let context = json!(["store", self.mch, store.name, store.issued_ms, replaces]).to_string();
         let derived = self.kek.derive(context.as_bytes());
@@ -88,7 +91,7 @@ impl Stores<'_> {
 
     fn with_url(&self, store: Store<'_>, secret: &StoreSecret) -> Value {
         let mut response = view(store);
-        response["url"] = secret.url(self.url, self.mch).into();
+        response["url"] = secret.url(self.checkout_url, self.mch).into();
         response
     }
 }
@@ -97,7 +100,7 @@ fn view(Store { name, created_ms, issued_ms }: Store<'_>) -> Value {
     json!({ "name": name, "created_ms": created_ms, "issued_ms": issued_ms })
 }
 
-fn refusal(error: Error) -> Refusal {
+fn rejection(error: Error) -> ApiError {
     match error {
         Error::Exists => reused(&error.to_string()),
         _ => crate::merchants::stores::rejection(error),

@@ -35,8 +35,8 @@ pub struct InDoubt {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The latest evidence of whether money moved.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub said: Option<Said>,
+    #[serde(rename = "said", default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<LatestEvidence>,
     /// The channel's name in the log or in the site's configuration.
     #[serde(default)]
     pub channel_name: String,
@@ -65,11 +65,11 @@ pub struct InDoubt {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub account: String,
     /// The request to the provider, as text.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub asked: String,
+    #[serde(rename = "asked", default, skip_serializing_if = "String::is_empty")]
+    pub request: String,
     /// The provider's response, as text.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub answered: String,
+    #[serde(rename = "answered", default, skip_serializing_if = "String::is_empty")]
+    pub response: String,
     /// What to look up at the provider, as text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub look_up: String,
@@ -83,7 +83,8 @@ pub struct Proposed {
     pub operator: String,
     /// The decision, as the options of `payswitch admin decide`. Another operator's session gets
     /// it and the note empty, until that operator has made a choice.
-    pub word: String,
+    #[serde(rename = "word")]
+    pub decision: String,
     /// Their evidence.
     pub note: String,
     /// Deadline for a second operator's confirmation, Unix milliseconds.
@@ -95,8 +96,8 @@ pub struct Proposed {
 
 /// The latest accepted evidence about a charge or refund.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Said {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Said"))]
+pub struct LatestEvidence {
     /// The class of evidence, as recorded in the log; `OPERATORS` for a manual decision.
     pub statement: String,
     /// The amount reported as moved, minor units; absent if none or unknown.
@@ -136,9 +137,9 @@ pub struct DecideRequest {
 
 /// `POST /v1/ask`: queries all open payments and refunds of a channel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AskRequest"))]
 #[serde(deny_unknown_fields)]
-pub struct AskRequest {
+pub struct QueryChannelRequest {
     /// Channel ID.
     pub channel: u16,
 }

@@ -1,6 +1,6 @@
-//! The answer to a lookup by any number.
+//! The response to a lookup by any kind of ID.
 
-use crate::api::{Listed, SilentLeader};
+use crate::api::{ListEntry, SilentLeader};
 use serde::{Deserialize, Serialize};
 
 /// The most payments that a lookup lists.
@@ -109,8 +109,8 @@ pub enum NumberKind {
 }
 
 impl Hit {
-    /// What the number is to this payment, as the end of a sentence.
-    pub fn what(&self) -> &'static str {
+    /// Describes which of the payment's IDs matched, to complete a sentence.
+    pub fn describe(&self) -> &'static str {
         match (self.by, &self.out_refund_no) {
             (NumberKind::OutTradeNo, _) => "the merchant's order ID",
             (NumberKind::OutRefundNo, _) => "the merchant's refund or share ID",
@@ -126,7 +126,7 @@ impl Hit {
     }
 }
 
-impl Listed for Hit {
+impl ListEntry for Hit {
     fn shard(&self) -> u16 {
         self.shard
     }

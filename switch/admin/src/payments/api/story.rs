@@ -1,7 +1,7 @@
-//! The story of a payment: what command line and console tell about it. Its sentences hold no
-//! times, which each reader shows in its own zone.
+//! A payment's *story*: its attempts, refunds and events, explained for the command line and the
+//! console. The sentences contain no times, which each client shows in its own time zone.
 
-use crate::api::{InDoubt, Said, SilentLeader};
+use crate::api::{InDoubt, LatestEvidence, SilentLeader};
 use serde::{Deserialize, Serialize};
 
 /// The part of [`super::Explain`] that a site of an earlier version leaves out.
@@ -234,12 +234,12 @@ pub struct Explain {
     /// Amount reserved by pending refunds, minor units.
     pub reserved: i64,
     /// The latest evidence of whether the newest attempt moved money.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub said: Option<Said>,
+    #[serde(rename = "said", default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<LatestEvidence>,
     /// Set if the order was closed before its payment request arrived. Until this time (Unix
     /// milliseconds), a request that was signed before the close gets CLOSED.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shut_until_ms: Option<u64>,
+    #[serde(rename = "shut_until_ms", default, skip_serializing_if = "Option::is_none")]
+    pub closed_until_ms: Option<u64>,
     /// Free text: tags, refund reasons and operators' notes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub texts: Vec<ExplainText>,
@@ -252,8 +252,8 @@ pub struct Explain {
     #[serde(default)]
     pub excerpt: bool,
     /// Recent provider responses that this site received for the payment, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub answers: Vec<ServiceAnswer>,
+    #[serde(rename = "answers", default, skip_serializing_if = "Vec::is_empty")]
+    pub responses: Vec<ProviderResponse>,
     /// The payment's attempts, refunds and events, with explanations.
     #[serde(flatten)]
     pub story: Story,
@@ -261,8 +261,8 @@ pub struct Explain {
 
 /// A provider's response, with its original code and message.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ServiceAnswer {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ServiceAnswer"))]
+pub struct ProviderResponse {
     /// When the response arrived, Unix milliseconds.
     pub at_ms: u64,
     /// The channel's name.

@@ -21,11 +21,11 @@ vault = {{ access = "https://vault.invalid", cert = "vault.pem", key = "vault.ke
 "#
         )
     };
-    good() + &(2..).zip(terminals).map(entry).collect::<String>()
+    valid_file() + &(2..).zip(terminals).map(entry).collect::<String>()
 }
 
 #[test]
-fn an_entry_states_its_hosts_contract() {
+fn an_entry_sets_the_acquirers_contract() {
     let plain = with_channels(&["M/T"]);
     let stated =
         plain.replace("\"advice\"", "false\nfence_on_cancel = true\ntrace_unique = \"hour\"");
@@ -78,7 +78,7 @@ fn a_faulty_key_is_named() {
         ("\"advice\"", "false\nmax_msg_life_ms = 0", "requires a value above 0"),
         ("kind = \"native\"", "kind = \"native\"\nrefunds = false", "refunds"),
     ] {
-        let error = refused(&good, from, to);
+        let error = error_with(&good, from, to);
         assert!(error.contains(named), "{to}: {error}");
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn console_urls_are_validated_and_agree_with_the_older_key() {
-    let good = good();
+    let good = valid_file();
     let with = |keys: &str| parse(&good.replacen("\n[admin]", &format!("\n[admin]\n{keys}\n"), 1));
     let new =
         with("console_urls = ['https://b.example', 'https://[::1]', 'https://a.example:7404']");

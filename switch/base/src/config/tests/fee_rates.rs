@@ -1,10 +1,10 @@
-use super::{good, parse};
+use super::{parse, valid_file};
 
 const RATE: &str = "\n[[fees]]\nservice = 'wechatpay'\naccount = '1900000109'\nfrom = '2027-01-01'\npercent = '0.6'\n";
 
 #[test]
 fn a_rate_that_cannot_apply_or_is_ambiguous_is_rejected() {
-    let good = good();
+    let good = valid_file();
     let with = |rates: &str| parse(&format!("{good}{rates}")).map(|config| config.fees.len());
     assert_eq!(with(&format!("{RATE}{RATE}channels = [1]\nmin = 1\nmax = 1")), Ok(2));
     for (rates, key) in [
@@ -29,7 +29,7 @@ fn csv_bills_cover_each_payment_at_most_once() {
     let rate = RATE.replace("wechatpay", "csv").replace("1900000109", "aEUR");
     let with = |old: &str, new: &str| {
         let second = bill.replace("'a'", "'b'").replace("M/1", "M/10") + &rate;
-        parse(&format!("{}{bill}{}", good(), second.replace(old, new))).map(drop)
+        parse(&format!("{}{bill}{}", valid_file(), second.replace(old, new))).map(drop)
     };
     assert_eq!(with("", ""), Ok(()));
     assert_eq!(with("= 2", "= 2\ntime_zone = 'Europe/Berlin'"), Ok(()));

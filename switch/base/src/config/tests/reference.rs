@@ -93,7 +93,7 @@ fn documented_keys_are_the_accepted_keys() {
         let error = rejection(section.file, &(lines.join("\n") + "\nno_such_key = 1"));
         let mut accepted = expected(&error);
         match (section.file, section.header) {
-            ("site.toml", "[[channels]]") => accepted.extend(cards::OWN),
+            ("site.toml", "[[channels]]") => accepted.extend(cards::CARD_KEYS),
             // Documented once, under site.toml.
             ("http.toml", "") => {
                 documented.extend(["http", "checkout", "tokens", "webhooks", "messages"])
@@ -115,7 +115,7 @@ fn table_at<'a>(table: &'a mut Table, path: &[&str], index: usize) -> &'a mut Ta
 }
 
 /// What the program reads from a site's or merchants' file, before it validates the values.
-fn meaning(file: &str, table: Table) -> String {
+fn parsed(file: &str, table: Table) -> String {
     let path = Path::new(file);
     let mut document = Document::parse(path, "", Quotes::Text).unwrap();
     document.table = table;
@@ -148,13 +148,13 @@ fn writing_a_documented_default_equals_omitting_it() {
         for &(key, default) in &section.keys {
             let Some(default) = default else { continue };
             // The second channel is the card channel.
-            let is_card_key = section.header == "[[channels]]" && cards::OWN.contains(&key);
+            let is_card_key = section.header == "[[channels]]" && cards::CARD_KEYS.contains(&key);
             let index = usize::from(is_card_key || section.header == "[channels.vault]");
             let (mut omitted, mut written) = (base.clone(), base.clone());
             table_at(&mut omitted, &path, index).remove(key);
             let entry: Table = format!("{key} = {default}").parse().unwrap();
             table_at(&mut written, &path, index).extend(entry);
-            assert_eq!(meaning(file, written), meaning(file, omitted), "{} {key}", section.header);
+            assert_eq!(parsed(file, written), parsed(file, omitted), "{} {key}", section.header);
             compared += 1;
         }
     }

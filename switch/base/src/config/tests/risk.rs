@@ -2,7 +2,7 @@ use super::*;
 use crate::risk::Rules;
 
 fn with(lines: &str) -> Result<Config, String> {
-    parse(&format!("{}\n[risk]\n{lines}\n", good()))
+    parse(&format!("{}\n[risk]\n{lines}\n", valid_file()))
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn wrong_rules_are_named() {
 }
 
 #[test]
-fn only_a_site_with_books_watches_and_logs_addresses() {
+fn risk_rules_and_address_logging_need_books() {
     let config = Config { books: None, ..with("").unwrap() };
     assert_eq!((config.risk_rules(), config.routing().logs_addresses), (None, false));
     let mut problems = Vec::new();
@@ -40,7 +40,7 @@ fn only_a_site_with_books_watches_and_logs_addresses() {
 
 #[test]
 fn a_reload_takes_the_rules_and_needs_no_restart() {
-    let text = good();
+    let text = valid_file();
     let running = parse(&text).unwrap();
     let fresh = parse(&(text + "[risk.addresses]\nmode = \"off\"")).unwrap();
     assert_eq!(running.risk_rules(), Some(Rules::default()));

@@ -1,7 +1,7 @@
 use super::*;
 use protocol::code::Scene;
 
-const CODES: &str = r#"
+const BARCODE: &str = r#"
 [[channels]]
 number = 2
 name = "wechat-code"
@@ -21,7 +21,7 @@ const NATIVE: &str = "kind = \"native\"";
 
 #[test]
 fn a_channel_has_its_products_wallet_and_prefixes_unless_the_file_names_others() {
-    let text = good() + CODES;
+    let text = valid_file() + BARCODE;
     let routes = parse(&text).unwrap().routing();
     let (rule, takes) = (&routes.rules[0], &routes.filters);
     assert_eq!((&rule.scenes[..], &rule.weights[..]), (&[Scene::Pos][..], &[1, 0][..]));
@@ -38,7 +38,7 @@ fn a_channel_has_its_products_wallet_and_prefixes_unless_the_file_names_others()
 
 #[test]
 fn wrong_keys_of_routes_are_named() {
-    let text = good() + CODES;
+    let text = valid_file() + BARCODE;
     for (after, added, expected) in [
         ("scenes = [", "\"TILL\", ", "routes[0].scenes: \"TILL\"; allowed: POS, "),
         ("weights = [", "5, ", "routes[0].weights: [5, 1, 0]; allowed: one for each channel"),
@@ -47,20 +47,20 @@ fn wrong_keys_of_routes_are_named() {
         (NATIVE, "\nwallet = \"ecny\"", "channels[0].wallet: \"ecny\"; allowed: only with"),
         (NATIVE, "\npayer_prefixes = [\"01\"]", "payer_prefixes: [\"01\"]; allowed: only with"),
     ] {
-        let error = refused(&text, after, &format!("{after}{added}"));
+        let error = error_with(&text, after, &format!("{after}{added}"));
         assert!(error.contains(expected), "{added}: {error}");
     }
 }
 
 #[test]
-fn new_routes_are_judged_against_the_channels_that_run() {
-    let text = good();
-    let (running, fresh) = (parse(&text).unwrap(), parse(&(text.clone() + CODES)).unwrap());
+fn new_routes_are_checked_against_the_running_channels() {
+    let text = valid_file();
+    let (running, fresh) = (parse(&text).unwrap(), parse(&(text.clone() + BARCODE)).unwrap());
     let error = running.with_routes_of(&fresh).unwrap_err().to_string();
     assert!(error.contains("was not started with wechat-code as channel 2"), "{error}");
 
-    // A channel that no route names yet only waits.
-    let unrouted = parse(&(text + CODES.split("[[routes]]").next().unwrap())).unwrap();
+    // A new channel that no route names is ignored until the restart.
+    let unrouted = parse(&(text + BARCODE.split("[[routes]]").next().unwrap())).unwrap();
     let same = running.with_routes_of(&unrouted).unwrap();
     assert_eq!((same.routes_digest(), same.channels.len()), (running.routes_digest(), 1));
     assert!(running.fixed_keys.changed(&unrouted.fixed_keys).contains(&"channels[1].name".into()));
@@ -73,7 +73,7 @@ fn new_routes_are_judged_against_the_channels_that_run() {
 
 #[test]
 fn rules_make_the_default_route_optional() {
-    let text = good() + CODES;
+    let text = valid_file() + BARCODE;
     for default in ["", "default_route = []"] {
         let fresh = parse(&text.replace("default_route = [1]", default)).unwrap();
         let reloaded = parse(&text).unwrap().with_routes_of(&fresh).unwrap();
@@ -84,7 +84,8 @@ fn rules_make_the_default_route_optional() {
 #[test]
 fn only_native_channels_are_simulated_and_only_for_listed_merchants() {
     let listed = "merchants = [\"drill-1\"]";
-    let text = (good() + CODES + listed).replace(NATIVE, &format!("{NATIVE}\nsimulated = true"));
+    let text =
+        (valid_file() + BARCODE + listed).replace(NATIVE, &format!("{NATIVE}\nsimulated = true"));
     let text = text.replace("default_route = [1]", "default_route = []");
     assert!(parse(&text).unwrap().routing().filters[0].is_simulated);
     for (old, new, expected) in [
@@ -92,7 +93,7 @@ fn only_native_channels_are_simulated_and_only_for_listed_merchants() {
         ("default_route = []", "default_route = [1]", "default_route: 1; allowed: a simulated"),
         (PRODUCT, "product = \"code\"\nsimulated = true", "simulated: not allowed"),
     ] {
-        let error = refused(&text, old, new);
+        let error = error_with(&text, old, new);
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Lets the worker sleep as a task, so that the peer links can run on its thread.
+//! Lets the worker sleep as a task, so that the peer connections can run on its thread.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -12,7 +12,7 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::{Exchange, Listen};
+use super::{Exchange, WakeOn};
 
 /// The asynchronous form of [`Exchange::park`]. Both descriptors are edge-triggered, so neither is
 /// ever read.
@@ -37,13 +37,13 @@ impl Sleeper {
         Ok(Self { event, timer, armed_us: None, exchange })
     }
 
-    /// Sleeps until a packet or other input for `listen` arrives, the log reports, or the timeout
+    /// Sleeps until a packet or other input for `wake_on` arrives, the log reports, or the timeout
     /// ends. With input already waiting, it only lets the other tasks run.
     ///
     /// # Errors
     /// The runtime is shutting down.
-    pub async fn sleep(&mut self, now_us: u64, timeout_us: u64, listen: Listen) -> io::Result<()> {
-        if timeout_us == 0 || !self.exchange.falls_asleep(listen.max(Listen::Packets)) {
+    pub async fn sleep(&mut self, now_us: u64, timeout_us: u64, wake_on: WakeOn) -> io::Result<()> {
+        if timeout_us == 0 || !self.exchange.prepare_sleep(wake_on.max(WakeOn::Packets)) {
             tokio::task::yield_now().await;
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl Sleeper {
             }
             () = packet(&self.exchange) => {}
         }
-        self.exchange.listens.store(Listen::Nothing as u8, Ordering::Relaxed);
+        self.exchange.wake_on.store(WakeOn::Nothing as u8, Ordering::Relaxed);
         Ok(())
     }
 
@@ -118,7 +118,7 @@ mod tests {
             |it| assert!(it.push_packet(Packet { from: 2, bytes: "x".into() }).is_ok()),
         ];
         for input in inputs.repeat(3) {
-            let mut sleep = std::pin::pin!(sleeper.sleep(0, HOUR_US, Listen::All));
+            let mut sleep = std::pin::pin!(sleeper.sleep(0, HOUR_US, WakeOn::All));
             assert!(tokio::time::timeout(Duration::from_millis(2), &mut sleep).await.is_err());
             input(&exchange);
             ends(sleep).await;
@@ -131,7 +131,7 @@ mod tests {
         let (mut sleeper, exchange) = sleeper();
         exchange.wake();
         for _ in 0..4 {
-            ends(sleeper.sleep(0, 300, Listen::All)).await;
+            ends(sleeper.sleep(0, 300, WakeOn::All)).await;
         }
     }
 
@@ -140,7 +140,7 @@ mod tests {
         let (mut sleeper, exchange) = sleeper();
         assert!(exchange.push(exchange.batch()).is_ok());
         let other = tokio::spawn(async {});
-        ends(sleeper.sleep(0, HOUR_US, Listen::All)).await;
+        ends(sleeper.sleep(0, HOUR_US, WakeOn::All)).await;
         assert!(other.is_finished());
     }
 }

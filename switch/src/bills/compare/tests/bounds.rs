@@ -1,11 +1,11 @@
-//! What bounds the memory and the work of a comparison.
+//! Tests of the limits on a comparison's memory and work.
 
 use super::*;
 
 #[test]
-fn all_foreign_entries_are_counted_but_only_so_many_are_listed() {
+fn all_foreign_entries_are_counted_but_the_list_is_capped() {
     let foreign =
-        Event { charge_no: "till-7".into(), ..event(Kind::Charge, &paid(1, 0, 0), at(NOON)) };
+        BillRow { charge_no: "till-7".into(), ..bill_row(Kind::Charge, &paid(1, 0, 0), at(NOON)) };
     let day = World::of(&[], &vec![foreign; FOREIGN_MAX + 1]).compare(DAY, true);
     assert_eq!(day.counts(), &[(Class::Foreign, FOREIGN_MAX as u64 + 1)].into());
     assert_eq!(day.findings().count(), FOREIGN_MAX);
@@ -18,7 +18,7 @@ fn later_books_are_read_by_whole_days_once_lookups_would_be_too_many() {
         for payment in 0..count as u64 {
             let ended = at(MIDNIGHT + NOON + payment % 12 * HOUR);
             let late = refund(Of::Refund, &paid(payment, 0, 0), at(NOON), ended);
-            world.add(&[&late], &[event(Kind::RefundAccepted, &late, at(NOON))]);
+            world.add(&[&late], &[bill_row(Kind::RefundAccepted, &late, at(NOON))]);
         }
         world.compare(DAY, true);
         assert_eq!(world.books.lookups > 0, looks_up);

@@ -6,12 +6,12 @@ fn sale(payment: u64, sub_merchant: u8, at: u64) -> Line {
     Line { account: Some(format!("{ACCOUNT}/{sub_merchant}").into()), ..paid(payment, at, at) }
 }
 
-fn charged(line: &Line) -> Event {
-    event(Kind::Charge, line, line.at)
+fn charged(record: &Line) -> BillRow {
+    bill_row(Kind::Charge, record, record.at)
 }
 
-/// It has had the sub-merchants 1 and 2 of this partner.
-fn cell(lines: &[&Line], events: &[Event]) -> World {
+/// A cell that has had this partner's sub-merchants 1 and 2.
+fn cell(lines: &[&Line], events: &[BillRow]) -> World {
     let mut world = World::of(lines, events);
     let accounts = [format!("{ACCOUNT}/1"), format!("{ACCOUNT}/2/wx01"), "1900000110/9".into()];
     world.books.accounts = Some(accounts.into());
@@ -24,10 +24,10 @@ fn another_cells_rows_count_for_no_merchant_and_stay_in_the_list_of_a_restore() 
     let earlier = refund(Of::Refund, &sale(3, 9, at(0) - NOON), at(NOON), at(NOON));
     let undone = sale(4, 9, at(NOON));
     let mut events = [&ours, &theirs, &undone].map(charged).to_vec();
-    events.push(event(Kind::Refund, &earlier, at(NOON)));
-    events.push(event(Kind::Reversal, &undone, at(NOON)));
+    events.push(bill_row(Kind::Refund, &earlier, at(NOON)));
+    events.push(bill_row(Kind::Reversal, &undone, at(NOON)));
     events[1].fee.parts = 8 * crate::channel::bill::PARTS;
-    let mut day = cell(&[&ours], &events).without(1).compare(DAY, true);
+    let mut day = cell(&[&ours], &events).without_bill(1).compare(DAY, true);
     assert_eq!(day.check_fees(&[]), 1);
     assert_eq!(day.counts(), &BTreeMap::from([(Class::Foreign, 2)]));
     assert!(day.findings().all(|it| it.next.is_none() && it.text.ends_with("1900000109/9.")));
@@ -62,10 +62,10 @@ fn our_payments_are_found_among_many_foreign_ones() {
     let count = FOREIGN_MAX as u64 + 1;
     let mut events = Vec::from_iter((10..10 + count).map(|it| charged(&sale(it, 9, at(NOON)))));
     let (misdirected, late) = (sale(1, 1, at(NOON)), sale(2, 1, at(NOON)));
-    // The audit trail lacks this one's account.
+    // The audit trail lacks this sale's account.
     let old = sale(3, 4, at(NOON) - 5 * MIDNIGHT);
     events.extend([&sale(1, 9, at(NOON)), &late].map(charged));
-    events.push(event(Kind::Refund, &old, at(NOON)));
+    events.push(bill_row(Kind::Refund, &old, at(NOON)));
     let late = Line { at: at(5 * MIDNIGHT), ..late };
     let day = cell(&[&misdirected, &late, &old], &events).compare(DAY, true);
     let counts = [(Class::State, 1), (Class::Account, 1), (Class::Foreign, count)];

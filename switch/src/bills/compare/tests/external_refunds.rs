@@ -5,15 +5,15 @@ use protocol::message::RefundOrigin;
 
 /// A payment with billed and recorded refunds, each as day and amount.
 fn world(billed: &[(u64, i64)], recorded: &[(u64, i64)]) -> World {
-    let line = paid(1, at(NOON), at(NOON));
-    let mut world = World::of(&[&line], &[event(Kind::Charge, &line, line.at)]);
+    let record = paid(1, at(NOON), at(NOON));
+    let mut world = World::of(&[&record], &[bill_row(Kind::Charge, &record, record.at)]);
     for &(day, fen) in billed {
-        let back = event(Kind::Refund, &line, at(day * MIDNIGHT + NOON));
-        world.add(&[], &[Event { refund_no: "by-hand".into(), fen, ..back }]);
+        let back = bill_row(Kind::Refund, &record, at(day * MIDNIGHT + NOON));
+        world.add(&[], &[BillRow { refund_no: "by-hand".into(), fen, ..back }]);
     }
     for (&(day, moved), ordinal) in recorded.iter().zip(1..) {
         let (then, origin) = (at(day * MIDNIGHT + NOON), Some(RefundOrigin::Provider));
-        let back = refund(Of::Refund, &line, then, then);
+        let back = refund(Of::Refund, &record, then, then);
         world.add(&[&Line { ordinal, moved, origin, refund_no: None, ..back }], &[]);
     }
     world
@@ -37,13 +37,13 @@ fn a_shortfall_names_the_total_of_all_bills() {
 #[test]
 fn a_record_that_no_bill_covers_is_a_difference() {
     assert_eq!(world(&[(1, 300)], &[(2, 300), (4, 300)]).classes(), [(4, Class::OnlyHere)]);
-    assert_eq!(world(&[(1, 300)], &[(2, 300)]).without(1).classes(), [(2, Class::Undecided)]);
+    assert_eq!(world(&[(1, 300)], &[(2, 300)]).without_bill(1).classes(), [(2, Class::Undecided)]);
 }
 
 #[test]
 fn a_refund_that_operators_repaid_by_hand_is_not_offered_for_recording() {
     let mut world = world(&[(1, 250)], &[]);
-    let ours = refund(Of::Refund, &world.books.lines[0], at(NOON), at(2 * MIDNIGHT + NOON));
+    let ours = refund(Of::Refund, &world.books.records[0], at(NOON), at(2 * MIDNIGHT + NOON));
     world.add(&[&Line { reason: Reason::Operator, ..ours }], &[]);
     let next = world.compare(DAY.plus(1), true).findings().next().unwrap().next.unwrap();
     assert!(next.starts_with("payswitch admin explain"), "{next}");

@@ -8,17 +8,18 @@ fn rate(account: &str, from: Day, percent: &str, more: &str) -> FeeSection {
     toml::from_str(&format!("{head}\npercent = '{percent}'\n{more}")).unwrap()
 }
 
-fn with_fee(kind: Kind, line: &Line, fen: i64) -> Event {
-    let fee = Fee { parts: fen * PARTS, base: line.amount * PARTS, rate: None };
-    Event { fee, ..event(kind, line, line.at) }
+fn with_fee(kind: Kind, record: &Line, fen: i64) -> BillRow {
+    let fee = Fee { parts: fen * PARTS, base: record.amount * PARTS, rate: None };
+    BillRow { fee, ..bill_row(kind, record, record.at) }
 }
 
 /// Whether a sub-merchant's charge of 12.50 yuan with this fee is a difference.
 fn differs(rates: &[FeeSection], fen: i64, stated: Option<&str>) -> bool {
-    let line = Line { account: Some(format!("{ACCOUNT}/7").into()), ..paid(1, at(HOUR), at(HOUR)) };
-    let mut charge = with_fee(Kind::Charge, &line, fen);
+    let record =
+        Line { account: Some(format!("{ACCOUNT}/7").into()), ..paid(1, at(HOUR), at(HOUR)) };
+    let mut charge = with_fee(Kind::Charge, &record, fen);
     charge.fee.rate = stated.map(|it| Rate::try_from(it.to_owned()).unwrap());
-    let mut comparison = World::of(&[&line], &[charge]).compare(DAY, true);
+    let mut comparison = World::of(&[&record], &[charge]).compare(DAY, true);
     assert_eq!(comparison.check_fees(rates), 0);
     assert!(comparison.findings().all(|it| it.class == Class::Fee));
     comparison.differences() > 0
@@ -29,7 +30,7 @@ fn accepted_fees(rates: &[FeeSection]) -> Vec<i64> {
 }
 
 #[test]
-fn a_fee_differs_from_a_whole_fen_on() {
+fn a_fee_differs_if_it_is_off_by_a_whole_fen() {
     let accepted = |percent, more| accepted_fees(&[rate(ACCOUNT, DAY, percent, more)]);
     assert_eq!(accepted("0.6", ""), [7, 8]);
     assert_eq!(accepted("0.8", ""), [10]);
@@ -62,18 +63,18 @@ fn the_most_specific_rate_applies_and_then_the_newest() {
 
 #[test]
 fn every_line_of_the_days_own_bill_is_in_exactly_one_row() {
-    let [first, unknown, second] = [1, 2, 3].map(|number| paid(number, at(HOUR), at(HOUR)));
+    let [first, unknown, second] = [1, 2, 3].map(|index| paid(index, at(HOUR), at(HOUR)));
     let second = Line { mch_id: MchId::parse(b"M2").unwrap(), ..second };
     let old = paid(4, at(0) - HOUR, at(0) - HOUR);
     let returned = refund(Of::Refund, &old, at(0) - HOUR, at(HOUR));
     let failed = unpaid(State::Failed, &refund(Of::Refund, &second, at(HOUR), at(HOUR)));
     let mut events =
         [&first, &unknown, &second, &old].map(|it| with_fee(Kind::Charge, it, 8)).to_vec();
-    events.push(Event { charge_no: "TILL-7".into(), ..events[0].clone() });
+    events.push(BillRow { charge_no: "TILL-7".into(), ..events[0].clone() });
     events
         .extend([with_fee(Kind::Refund, &returned, -2), with_fee(Kind::RefundFailed, &failed, 0)]);
-    let lines = [&first, &second, &old, &returned, &failed];
-    let mut comparison = World::of(&lines, &events).compare(DAY, true);
+    let records = [&first, &second, &old, &returned, &failed];
+    let mut comparison = World::of(&records, &events).compare(DAY, true);
     comparison.check_fees(&[rate(ACCOUNT, DAY, "0.6", "")]);
     let rows =
         comparison.sums().iter().map(|(mch, it)| (&**mch, it.paid, it.refunded, it.fee_parts));
@@ -87,11 +88,11 @@ fn every_line_of_the_days_own_bill_is_in_exactly_one_row() {
 
 #[test]
 fn discounts_are_summed_less_those_that_refunds_return() {
-    let line = paid(1, at(HOUR), at(HOUR));
-    let returned = refund(Of::Refund, &line, at(HOUR), at(HOUR));
-    let mut events = [with_fee(Kind::Charge, &line, 6), with_fee(Kind::Refund, &returned, -1)];
+    let record = paid(1, at(HOUR), at(HOUR));
+    let returned = refund(Of::Refund, &record, at(HOUR), at(HOUR));
+    let mut events = [with_fee(Kind::Charge, &record, 6), with_fee(Kind::Refund, &returned, -1)];
     (events[0].fee.base, events[1].fee.base) = (1_000 * PARTS, 200 * PARTS);
-    let mut comparison = World::of(&[&line, &returned], &events).compare(DAY, true);
+    let mut comparison = World::of(&[&record, &returned], &events).compare(DAY, true);
     comparison.check_fees(&[]);
     let stored = serde_json::to_value(comparison.sums()).unwrap();
     assert_eq!(stored["M000001"]["discounts"], 250 - 50);
@@ -99,12 +100,12 @@ fn discounts_are_summed_less_those_that_refunds_return() {
 
 #[test]
 fn a_reversal_returns_its_charge_and_discount_whatever_amounts_it_states() {
-    let line = unpaid(State::Closed, &paid(1, at(HOUR), at(HOUR)));
+    let record = unpaid(State::Closed, &paid(1, at(HOUR), at(HOUR)));
     for (fen, base) in [(1_250, 1_000), (1_250, 0), (1_250, 1_250), (0, 1_000), (0, 0)] {
-        let mut events = [Kind::Charge, Kind::Reversal].map(|kind| with_fee(kind, &line, 0));
+        let mut events = [Kind::Charge, Kind::Reversal].map(|kind| with_fee(kind, &record, 0));
         events[0].fee.base = 1_000 * PARTS;
         (events[1].fen, events[1].fee.base) = (fen, base * PARTS);
-        let mut comparison = World::of(&[&line], &events).compare(DAY, true);
+        let mut comparison = World::of(&[&record], &events).compare(DAY, true);
         comparison.check_fees(&[]);
         let [own, rest] = ["M000001", ""].map(|mch| comparison.sums()[mch]);
         assert_eq!((own.refunded, own.discounts), (1_250, Some(0)), "{fen} {base}");
@@ -118,15 +119,15 @@ fn the_books_are_summed_by_merchant_and_findings_name_theirs() {
     let returned = Line { net: -250, ..refund(Of::Refund, &billed, at(2 * HOUR), at(2 * HOUR)) };
     let unbilled = Line { mch_id: MchId::parse(b"M2").unwrap(), ..paid(2, at(HOUR), at(HOUR)) };
     let tomorrows = paid(3, at(24 * HOUR + 1), at(24 * HOUR + 1));
-    // Only a lookup finds it.
+    // Only a lookup finds this record.
     let older = Line { moved: 9, net: 9, ..paid(4, at(0) - 50 * HOUR, at(0) - 50 * HOUR) };
     let events = [
         with_fee(Kind::Charge, &billed, 99),
         with_fee(Kind::Refund, &returned, 0),
         with_fee(Kind::Charge, &paid(4, at(HOUR), at(HOUR)), 8),
     ];
-    let lines = [&billed, &returned, &unbilled, &tomorrows, &older];
-    let mut comparison = World::of(&lines, &events).compare(DAY, true);
+    let records = [&billed, &returned, &unbilled, &tomorrows, &older];
+    let mut comparison = World::of(&records, &events).compare(DAY, true);
     comparison.check_fees(&[rate(ACCOUNT, DAY, "0.6", "")]);
     let sums = comparison.sums().iter().map(|(mch, it)| (&**mch, it.books_net));
     assert_eq!(Vec::from_iter(sums), [("", 0), ("M000001", 1_000), ("M2", 1_250)]);

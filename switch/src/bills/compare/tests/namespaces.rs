@@ -10,7 +10,7 @@ fn masked(payment: u64) -> Line {
 }
 
 fn only_finding(booked: &[&Line], billed: [&Line; 2]) -> Finding {
-    let mut all = World::of(booked, &billed.map(|it| event(Kind::Charge, it, it.at))).findings();
+    let mut all = World::of(booked, &billed.map(|it| bill_row(Kind::Charge, it, it.at))).findings();
     assert_eq!(Vec::from_iter(all.iter().map(|(_, it)| it.class)), [Class::OnlyThere]);
     all.remove(0).1
 }
@@ -18,7 +18,7 @@ fn only_finding(booked: &[&Line], billed: [&Line; 2]) -> Finding {
 #[test]
 fn another_deployments_charge_for_the_same_order_is_not_ours() {
     let (ours, theirs) = (masked(1), paid(1, at(HOUR), at(HOUR)));
-    let Finding { number, text, .. } = only_finding(&[&ours], [&ours, &theirs]);
+    let Finding { id: number, text, .. } = only_finding(&[&ours], [&ours, &theirs]);
     assert!(number == charge(1, 1).as_str() && text.contains("Another deployment"), "{text}");
 }
 
@@ -27,7 +27,7 @@ fn a_double_charge_is_recognised_after_a_failover_to_a_native_channel() {
     let (other, first) = (masked(1), masked(2));
     let native =
         Line { account: None, channel: Some(1), charge_no: Some(charge(2, 2)), ..masked(2) };
-    let Finding { number, text, .. } = only_finding(&[&other, &native], [&other, &first]);
+    let Finding { id: number, text, .. } = only_finding(&[&other, &native], [&other, &first]);
     assert_eq!(number, first.charge_no.unwrap().as_str());
     assert!(text.ends_with("by another attempt."), "{text}");
 }

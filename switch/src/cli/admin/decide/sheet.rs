@@ -38,8 +38,8 @@ pub(super) fn read(bytes: &[u8], note: Option<&str>) -> Result<Vec<DecideRequest
         }
         match decision(cell, note) {
             Ok(request) => {
-                let (mch, number) = (request.mch.clone(), request.out_trade_no.clone());
-                if seen.insert((mch, number, request.out_refund_no.clone())) {
+                let (mch, order_id) = (request.mch.clone(), request.out_trade_no.clone());
+                if seen.insert((mch, order_id, request.out_refund_no.clone())) {
                     requests.push(request);
                 } else {
                     problems.push(format!(
@@ -66,7 +66,7 @@ pub(super) fn read(bytes: &[u8], note: Option<&str>) -> Result<Vec<DecideRequest
 /// Detects the encoding and the delimiter of a table.
 pub(in crate::cli::admin) fn open(bytes: &[u8]) -> Result<csv::Reader<Cursor<String>>, String> {
     // With CRLF line ends, the CSV reader's line numbers are one too low.
-    let text = text(bytes)?.replace("\r\n", "\n");
+    let text = decode(bytes)?.replace("\r\n", "\n");
     let head = text.lines().next().unwrap_or_default();
     let count = |delimiter: &u8| head.bytes().filter(|byte| byte == delimiter).count();
     let delimiter = [b',', b';', b'\t'].into_iter().max_by_key(count).unwrap_or(b',');
@@ -76,15 +76,15 @@ pub(in crate::cli::admin) fn open(bytes: &[u8]) -> Result<csv::Reader<Cursor<Str
         .from_reader(Cursor::new(text)))
 }
 
-fn text(bytes: &[u8]) -> Result<String, String> {
-    let wide = |read: fn([u8; 2]) -> u16| {
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    let utf16 = |read: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes[2..].as_chunks::<2>();
         let text = String::from_utf16(&units.iter().map(|unit| read(*unit)).collect::<Vec<_>>());
         text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "is not valid UTF-16 text".to_owned())
     };
     match bytes {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
         _ => {
             let text = std::str::from_utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes));
             let text = text.ok().filter(|text| !text.contains('\0'));
@@ -120,12 +120,12 @@ fn decision<'a>(
         valid
             .ok_or_else(|| format!("{name} {text:?} is not a valid ID; is the cell saved as text?"))
     };
-    let word = cell("decision").unwrap_or_default().to_ascii_lowercase();
-    let (success, give_back) = match word.trim_start_matches('-') {
+    let choice = cell("decision").unwrap_or_default().to_ascii_lowercase();
+    let (success, should_refund) = match choice.trim_start_matches('-') {
         "moved" => (true, false),
         "give-back" => (true, true),
         "not-moved" => (false, false),
-        _ => return Err(format!("decision {word:?}; allowed: moved, give-back, not-moved")),
+        _ => return Err(format!("decision {choice:?}; allowed: moved, give-back, not-moved")),
     };
     let amount = cell("amount").map(|text| {
         let minor = text.parse().ok().and_then(Amount::new).map(Amount::minor);
@@ -151,7 +151,7 @@ fn decision<'a>(
         out_refund_no: refund.transpose()?,
         success,
         amount: amount.transpose()?,
-        give_back,
+        give_back: should_refund,
         note: note.to_owned(),
     })
 }
@@ -192,14 +192,14 @@ mod tests {
     fn a_column_without_a_name_is_ignored_if_it_is_empty() {
         let table = PLAIN.replace('\n', ",,\n");
         assert_eq!(read(table.as_bytes(), Some("OPS-8")), Ok(requests()));
-        let refused = read(b"merchant,out_trade_no,decision,\nM1,1,moved,60\n", Some("n"));
+        let rejected = read(b"merchant,out_trade_no,decision,\nM1,1,moved,60\n", Some("n"));
         assert!(
-            refused.expect_err("60 of what?").contains("line 2: \"60\" is in a column without")
+            rejected.expect_err("60 of what?").contains("line 2: \"60\" is in a column without")
         );
     }
 
     #[test]
-    fn one_wrong_line_refuses_the_table() {
+    fn one_invalid_row_rejects_the_table() {
         let cases = [
             ("M1,1,yes,,n", "line 2: decision \"yes\""),
             ("M1,2.02512E+17,moved,,n", "saved as text"),
@@ -213,8 +213,8 @@ mod tests {
         for (lines, expected) in cases {
             let table = format!("merchant,out_trade_no,decision,amount,note\n{lines}\n");
             for table in [table.replace('\n', "\r\n"), table] {
-                let refused = read(table.as_bytes(), None).expect_err(lines);
-                assert!(refused.contains(expected), "{lines}: {refused}");
+                let rejected = read(table.as_bytes(), None).expect_err(lines);
+                assert!(rejected.contains(expected), "{lines}: {rejected}");
             }
         }
         let head = |head: &str| read(head.as_bytes(), None).expect_err(head);

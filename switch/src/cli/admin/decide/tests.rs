@@ -11,7 +11,7 @@ struct Decide {
     args: DecideArgs,
 }
 
-/// An operator sends a table with these lines.
+/// Sends a table with these rows as `operator`.
 fn send(site: &Site, operator: &str, lines: &str, options: &[&str]) -> Result<String, Failure> {
     let path = site.dir.path().join("decisions.csv");
     std::fs::write(&path, format!("merchant,out_trade_no,decision,amount\n{lines}\n")).unwrap();
@@ -22,35 +22,35 @@ fn send(site: &Site, operator: &str, lines: &str, options: &[&str]) -> Result<St
     Ok(String::from_utf8(out).unwrap())
 }
 
-/// Why a table is refused.
-fn refused(site: &Site, operator: &str, lines: &str) -> String {
+/// Sends a table that must be rejected, and returns the message.
+fn rejection(site: &Site, operator: &str, lines: &str) -> String {
     let failure = send(site, operator, lines, &[]).expect_err(lines);
-    assert_eq!(failure.exit, Exit::Missed, "{}", failure.message);
+    assert_eq!(failure.exit, Exit::Failed, "{}", failure.message);
     failure.message
 }
 
-/// The payments about which a proposal is open.
+/// The order IDs of the payments with an open proposal.
 fn proposed(site: &Site) -> Vec<String> {
     let list: Vec<InDoubt> = site.operator().get("/v1/in-doubt").unwrap();
     list.into_iter().filter(|item| item.proposed.is_some()).map(|item| item.out_trade_no).collect()
 }
 
 #[test]
-fn no_line_counts_if_a_site_refuses_one() {
+fn no_row_counts_if_a_site_rejects_one() {
     let site = site();
     for operator in ["admin", "admin-2"] {
-        let why = refused(&site, operator, "M1,1,moved,\nM1,404,moved,");
+        let why = rejection(&site, operator, "M1,1,moved,\nM1,404,moved,");
         assert!(why.contains("M1 404: no such payment"), "{why}");
         assert_eq!((proposed(&site).len(), site.commands()), (0, 0));
     }
 }
 
 #[test]
-fn no_line_counts_if_one_contradicts_the_other_operator() {
+fn no_row_counts_if_one_contradicts_the_other_operator() {
     let site = site();
     let table = "M1,1,moved,\nM1,2,moved,";
     send(&site, "admin", table, &[]).unwrap();
-    let why = refused(&site, "admin-2", "M1,1,moved,\nM1,2,give-back,");
+    let why = rejection(&site, "admin-2", "M1,1,moved,\nM1,2,give-back,");
     assert!(why.contains("M1 2: admin proposed --moved"), "{why}");
     assert_eq!((proposed(&site).len(), site.commands()), (2, 0));
     assert_eq!(send(&site, "admin-2", table, &[]).unwrap(), "M1 1: done so\nM1 2: done so\n");
@@ -60,7 +60,7 @@ fn no_line_counts_if_one_contradicts_the_other_operator() {
 fn an_amount_that_contradicts_the_channel_needs_the_override_of_each_operator() {
     let (site, table) = (site(), "M1,1,moved,\nM1,0,moved,1200");
     for (operator, before, decided) in [("admin", 0, 0), ("admin-2", 2, 2)] {
-        let why = refused(&site, operator, table);
+        let why = rejection(&site, operator, table);
         for part in ["M1 0: ", "12.00 CNY", "1200.00 CNY", "--override-amounts"] {
             assert!(why.contains(part), "{part}: {why}");
         }
@@ -71,11 +71,11 @@ fn an_amount_that_contradicts_the_channel_needs_the_override_of_each_operator() 
     send(&site, "admin", "M1,0,give-back,120000", &[]).expect("the channel's own amount");
 }
 
-/// The payment is over 50.00 CNY, and is not among the oldest that a site lists.
+/// The payment is for 50.00 CNY, and is not among the oldest that a site lists.
 #[test]
-fn where_the_channel_named_no_amount_only_major_units_are_refused() {
+fn without_a_reported_amount_only_major_units_are_rejected() {
     let site = site();
-    let why = refused(&site, "admin", "M1,young,moved,50");
+    let why = rejection(&site, "admin", "M1,young,moved,50");
     assert!(why.contains("0.50 CNY") && why.contains("50.00 CNY"), "{why}");
     for amount in [5_000, 4_000] {
         send(&site, "admin", &format!("M1,young,moved,{amount}"), &[]).unwrap();

@@ -1,4 +1,4 @@
-//! `payswitch admin merchant code`.
+//! `payswitch admin merchant code`: manages collection codes, which are printed QR codes.
 
 use super::{Client, Exit, Failure, Screen};
 use crate::admin::api::{

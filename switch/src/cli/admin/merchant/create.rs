@@ -82,13 +82,13 @@ fn accounts(
     let alipay = options.iter().filter(|it| it.starts_with("alipay"));
     let seller = alipay.min_by_key(|it| !it.contains('/'));
     for option in options {
-        let pair = option.split_once('=').filter(|(service, _)| !accounts.contains_key(*service));
+        let pair = option.split_once('=').filter(|(provider, _)| !accounts.contains_key(*provider));
         let expected = "--account: expected PROVIDER=ACCOUNT, once for each provider";
-        let (service, account) = pair.ok_or_else(|| Failure::new(Exit::Usage, expected))?;
+        let (provider, account) = pair.ok_or_else(|| Failure::new(Exit::Usage, expected))?;
         let app_auth_token = token.take_if(|_| Some(option) == seller);
         let app_auth_code = code.take_if(|_| Some(option) == seller);
         let new = NewAccount { account: account.into(), app_auth_token, app_auth_code };
-        accounts.insert(service.to_owned(), new);
+        accounts.insert(provider.to_owned(), new);
     }
     if code.is_some() {
         return Err(Failure::new(Exit::Usage, "--app-auth-code needs an Alipay account"));

@@ -35,7 +35,7 @@ pub(super) fn run<W: Write>(
     }
     match client.get::<MerchantPage>(&path) {
         Err(error) if is_earlier_version(&error) => {
-            Err(Failure::new(Exit::Missed, "this site's version cannot list merchants: upgrade it"))
+            Err(Failure::new(Exit::Failed, "this site's version cannot list merchants: upgrade it"))
         }
         page => screen.show(&page?, text),
     }
@@ -48,7 +48,7 @@ fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {
     let head = ["merchant", "status", "payments/min", "used today", "own accounts", "name"];
     let row = |it: &MerchantInUse| {
         let own = it.accounts.iter().filter(|account| account.own);
-        let own: Vec<_> = own.map(|it| format!("{} {}", it.service, it.account)).collect();
+        let own: Vec<_> = own.map(|it| format!("{} {}", it.provider, it.account)).collect();
         vec![
             it.merchant.id.clone(),
             format!("{:?}", it.merchant.status).to_lowercase(),
@@ -63,7 +63,7 @@ fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {
     format!("{rows}{} of {total}{}\n", merchants.len(), next.unwrap_or_default())
 }
 
-/// Such as `12.50 of 100.00 CNY`.
+/// Formats a day's usage, such as `12.50 of 100.00 CNY`.
 pub(super) fn day_use(DayUse { currency, used, daily_cap }: &DayUse) -> String {
     let unit = if currency.is_empty() { "minor units" } else { currency };
     match daily_cap {

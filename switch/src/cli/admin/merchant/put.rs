@@ -2,7 +2,7 @@
 //! its merchant's shard.
 
 use super::{Client, Exit, Failure, Screen};
-use crate::admin::api::{Done, EntryAnswer, ErrorDetail, MerchantsRequest, Status};
+use crate::admin::api::{Done, EntryResponse, ErrorDetail, MerchantsRequest, Status};
 use crate::config::merchants::{self, MerchantSpec};
 use protocol::id::MchId;
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ const ENTRIES_MAX: usize = 500;
 /// Up to this many entries are reported one by one.
 const LINES_MAX: usize = 20;
 /// How long the command waits without progress before it gives up.
-const STUCK_MAX: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(100);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
@@ -31,30 +31,30 @@ pub(super) fn run<W: Write>(
     }
     let mut outcome =
         Outcome { one_by_one: screen.json || open.len() <= LINES_MAX, ..Outcome::default() };
-    let mut moved = Instant::now();
+    let mut progress_at = Instant::now();
     loop {
         let before = open.len();
-        open = round(screen, client, open, query, &mut outcome)?;
+        open = send_all(screen, client, open, query, &mut outcome)?;
         if open.is_empty() {
-            return outcome.tell(screen);
+            return outcome.report(screen);
         }
         if open.len() < before {
-            moved = Instant::now();
-        } else if moved.elapsed() > STUCK_MAX {
-            outcome.refused.push(format!(
+            progress_at = Instant::now();
+        } else if progress_at.elapsed() > STALL_TIMEOUT {
+            outcome.rejected.push(format!(
                 "{} entries were not confirmed by their shard's leader: rerun the command to \
                  continue",
                 open.len()
             ));
-            return outcome.tell(screen);
+            return outcome.report(screen);
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(RETRY_DELAY);
     }
 }
 
 /// Sends every entry once. Returns the entries to retry because their shard has no leader or its
 /// leader has changed.
-fn round<W: Write>(
+fn send_all<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
     open: Vec<MerchantSpec>,
@@ -66,45 +66,45 @@ fn round<W: Write>(
     for spec in open {
         by_leader.entry(leader(&status, &spec)).or_default().push(spec);
     }
-    let (path, mut again) = (format!("/v1/merchants?{query}"), Vec::new());
+    let (path, mut retry) = (format!("/v1/merchants?{query}"), Vec::new());
     for (site, entries) in by_leader {
         // For the site that gave the status, keep the address that has just worked.
-        let there = if site == status.site { None } else { client.at(site) };
-        let reached = site == status.site || there.is_some();
-        let client = there.as_ref().unwrap_or(client);
+        let peer = if site == status.site { None } else { client.at(site) };
+        let reached = site == status.site || peer.is_some();
+        let client = peer.as_ref().unwrap_or(client);
         let mut entries = entries.into_iter().peekable();
         while entries.peek().is_some() {
             let request =
                 MerchantsRequest { merchants: entries.by_ref().take(ENTRIES_MAX).collect() };
-            let answers: Vec<EntryAnswer> = match client.post(&path, &request) {
-                // The site does not answer, so its shards will get another leader.
-                Err(error) if error.is_silence() => {
-                    again.extend(request.merchants.into_iter().chain(entries));
+            let responses: Vec<EntryResponse> = match client.post(&path, &request) {
+                // The site does not respond, so its shards will get another leader.
+                Err(error) if error.is_no_response() => {
+                    retry.extend(request.merchants.into_iter().chain(entries));
                     break;
                 }
-                answers => answers?,
+                responses => responses?,
             };
-            for (spec, answer) in request.merchants.into_iter().zip(answers) {
-                match answer.error {
-                    Some(error) if passes(&error, reached) => again.push(spec),
-                    _ => outcome.note(screen, answer)?,
+            for (spec, response) in request.merchants.into_iter().zip(responses) {
+                match response.error {
+                    Some(error) if is_transient(&error, reached) => retry.push(spec),
+                    _ => outcome.record(screen, response)?,
                 }
             }
         }
     }
-    Ok(again)
+    Ok(retry)
 }
 
 fn leader(status: &Status, spec: &MerchantSpec) -> u16 {
     let shards = status.shards.len() as u16;
-    // An invalid id has no shard. Any site will refuse it.
+    // An invalid ID has no shard. Any site will reject it.
     let shard = MchId::parse(spec.id.as_bytes()).ok().filter(|_| shards > 0);
     let shard = shard.map(|mch_id| mch_id.shard(shards));
     status.shards.iter().find(|of| Some(of.shard) == shard).map_or(0, |of| of.leader)
 }
 
 /// Whether the error is transient. `reached`: the request went to the presumed leader.
-fn passes(error: &ErrorDetail, reached: bool) -> bool {
+fn is_transient(error: &ErrorDetail, reached: bool) -> bool {
     error.code == "no_leader" || error.code == "busy" || error.code == "not_leader" && reached
 }
 
@@ -114,18 +114,18 @@ struct Outcome {
     one_by_one: bool,
     /// Each success message, with its count.
     done: BTreeMap<String, usize>,
-    refused: Vec<String>,
+    rejected: Vec<String>,
 }
 
 impl Outcome {
-    fn note<W: Write>(
+    fn record<W: Write>(
         &mut self,
         screen: &mut Screen<'_, W>,
-        answer: EntryAnswer,
+        response: EntryResponse,
     ) -> Result<(), Failure> {
-        let EntryAnswer { id, done, error } = answer;
+        let EntryResponse { id, done, error } = response;
         if let Some(error) = error {
-            self.refused.push(format!("merchant {id}: {}", error.message));
+            self.rejected.push(format!("merchant {id}: {}", error.message));
             return Ok(());
         }
         let done = done.unwrap_or_default();
@@ -138,19 +138,19 @@ impl Outcome {
         Ok(())
     }
 
-    fn tell<W: Write>(mut self, screen: &mut Screen<'_, W>) -> Result<(), Failure> {
+    fn report<W: Write>(mut self, screen: &mut Screen<'_, W>) -> Result<(), Failure> {
         for (what, count) in &self.done {
             screen.done(&Done { done: format!("{count} merchants {what}") })?;
         }
-        let all = self.refused.len();
+        let all = self.rejected.len();
         if all == 0 {
             return Ok(());
         }
-        self.refused.truncate(LINES_MAX);
+        self.rejected.truncate(LINES_MAX);
         if all > LINES_MAX {
-            self.refused.push(format!("and {} more", all - LINES_MAX));
+            self.rejected.push(format!("and {} more", all - LINES_MAX));
         }
-        let text = format_args!("{all} entries were rejected:\n  {}", self.refused.join("\n  "));
-        Err(Failure::new(Exit::Missed, text))
+        let text = format_args!("{all} entries were rejected:\n  {}", self.rejected.join("\n  "));
+        Err(Failure::new(Exit::Failed, text))
     }
 }

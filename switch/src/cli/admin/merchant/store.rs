@@ -1,4 +1,4 @@
-//! `payswitch admin merchant store`.
+//! `payswitch admin merchant store`: manages a merchant's stores and their private pages.
 
 use super::{Client, Exit, Failure, Screen};
 use crate::admin::api::{MerchantStore, StorePage, StoreRequest};

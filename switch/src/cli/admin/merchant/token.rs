@@ -1,4 +1,4 @@
-//! `payswitch admin merchant token`.
+//! `payswitch admin merchant token`: manages a merchant's API tokens.
 
 use super::{Client, Failure, Screen};
 use crate::admin::api::{RevokeRequest, TokenCreated, TokenRequest, TokenView};

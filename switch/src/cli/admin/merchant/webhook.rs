@@ -1,4 +1,4 @@
-//! `payswitch admin merchant webhook`.
+//! `payswitch admin merchant webhook`: manages a merchant's webhook.
 
 use super::{Client, Failure, Screen};
 use crate::admin::api::{
@@ -74,8 +74,8 @@ fn text(view: &WebhookView) -> String {
         return head + "no delivery attempts since the shard's leader changed\n";
     }
     let row = |it: &WebhookAttemptView| {
-        let took = format!("{} ms", it.duration_ms);
-        vec![time(it.at_ms), it.event_id.clone(), it.out_trade_no.clone(), it.outcome(), took]
+        let duration = format!("{} ms", it.duration_ms);
+        vec![time(it.at_ms), it.event_id.clone(), it.out_trade_no.clone(), it.outcome(), duration]
     };
     let attempts = Vec::from_iter(view.attempts.iter().map(row));
     head + "\n" + &table(&["time", "event", "out_trade_no", "result", "took"], &attempts)

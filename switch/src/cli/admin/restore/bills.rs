@@ -1,5 +1,6 @@
-//! `admin restore bills`. The site downloads the bills, because only it has the providers' keys.
-//! This command imports the result, because only an operator may.
+//! `admin restore bills`: finds what a restore lost in the wallets' bills. The site downloads the
+//! bills, because only it has the providers' keys. This command imports the result, because only an
+//! operator may.
 
 use super::super::show::time;
 use super::list;
@@ -9,7 +10,7 @@ use crate::admin::api::{
 use crate::admin::client::Client;
 use crate::channel::bill::Layout;
 use crate::cli::duration::{MINUTES, whole};
-use crate::cli::{Exit, Failure, tell};
+use crate::cli::{Exit, Failure, print_err};
 use clap::Args;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub(in crate::cli::admin) struct BillsArgs {
     site: Option<u16>,
 }
 
-/// One wallet's trouble does not keep the others from finishing.
+/// Imports each wallet's bills. One wallet's failure does not keep the others from finishing.
 pub(super) fn run(client: &Client, args: &BillsArgs) -> Result<Done, Failure> {
     let chosen = args.site.map(|site| {
         client.at(site).ok_or_else(|| Failure::new(Exit::Usage, "--site: no such site"))
@@ -35,13 +36,13 @@ pub(super) fn run(client: &Client, args: &BillsArgs) -> Result<Done, Failure> {
     let client = chosen.as_ref().unwrap_or(client);
     let plan: RestorePlan = client.get("/v1/restore/plan")?;
     if plan.since_ms == 0 {
-        return Err(Failure::new(Exit::Missed, "this cluster was not restored with a hold"));
+        return Err(Failure::new(Exit::Failed, "this cluster was not restored with a hold"));
     }
     let stated_ms = args.offer_minutes.map(|it| plan.since_ms + u64::from(it) * 60_000);
     let until_ms = plan.offers_end_ms.min(stated_ms.unwrap_or(u64::MAX));
     let (mut finished, mut failures) = (Vec::new(), Vec::new());
     for layout in Layout::all() {
-        let windows = plan.channels.iter().filter(|it| it.service == layout.kind);
+        let windows = plan.channels.iter().filter(|it| it.provider == layout.kind);
         let channels = Vec::from_iter(windows.map(|it| it.channel));
         if !channels.is_empty() {
             match finish(client, layout, &channels, until_ms) {
@@ -55,7 +56,7 @@ pub(super) fn run(client: &Client, args: &BillsArgs) -> Result<Done, Failure> {
         titles => format!("finished: {}", titles.join(", ")),
     };
     let Some(exit) = failures.iter().map(|(_, it)| it.exit).min_by_key(|it| *it as u8) else {
-        let others = plan.channels.iter().filter(|it| Layout::of(&it.service).is_none());
+        let others = plan.channels.iter().filter(|it| Layout::of(&it.provider).is_none());
         let others = others.map(|it| format!("\nchannel {} still needs its list", it.channel));
         return Ok(Done { done: done + &others.collect::<String>() });
     };
@@ -76,7 +77,7 @@ fn finish(
         client.download(&format!("/v1/restore/lost?service={}", layout.kind), &mut csv);
     downloaded.map_err(|error| unfinished(format!("the site has made no list: {error}")))?;
     let list = list::read(&csv[..]).map_err(|why| unfinished(why.to_string()))?;
-    tell(format_args!("{}: {}", layout.title, list.summary()));
+    print_err(format_args!("{}: {}", layout.title, list.summary()));
     for &channel in channels {
         list.import(client, channel).map_err(|it| Failure::new(it.exit, it.message + &missing))?;
     }
@@ -95,10 +96,10 @@ fn finish(
     Ok(())
 }
 
-/// Has the site search the bills. Returns its complaints, each on a new line.
+/// Has the site search the bills. Returns its error messages, each on a new line.
 fn search(client: &Client, layout: &Layout) -> Result<String, Failure> {
     let site = client.get::<Status>("/status")?.site;
-    let request = RestoreBillsRequest { service: layout.kind.to_owned() };
+    let request = RestoreBillsRequest { provider: layout.kind.to_owned() };
     let mut run: ReconcileRun = client.post("/v1/restore/bills", &request)?;
     let started_ms = run.started_ms;
     while run.finished < run.total {

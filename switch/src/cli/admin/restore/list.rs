@@ -15,13 +15,13 @@ use std::io::Read;
 const FILE_MIB_MAX: u64 = 256;
 /// The most problems that are reported.
 const PROBLEMS_MAX: usize = 20;
-/// The batches of a site that has no check yet.
+/// The batch size for an older site, which lacks `/v1/restore/check`.
 const OLD_BATCH_MAX: usize = 100;
 
 /// The content of an import file.
 #[derive(Default)]
 pub(super) struct List {
-    /// With their lines. Charges come first, because a card refund needs its charge.
+    /// Rows with line numbers. Charges come first, because a card refund needs its charge.
     rows: Vec<(u64, LostRow)>,
     periods: Vec<LostPeriod>,
     /// What the periods' `reference` says, such as that a day had no bill.
@@ -29,7 +29,7 @@ pub(super) struct List {
 }
 
 impl List {
-    /// Lets the operator notice a wrong file or unit before `finish`, which cannot be undone.
+    /// Totals that let the operator spot a wrong file or unit before the irreversible `finish`.
     pub(super) fn summary(&self) -> String {
         let part = |kind: &str| {
             let (mut count, mut sums) = (0, BTreeMap::<&str, i64>::new());
@@ -54,9 +54,9 @@ impl List {
     /// Imports nothing unless every row is valid.
     pub(super) fn import(&self, client: &Client, channel: u16) -> Result<Done, Failure> {
         let batch_max = match self.problems(client, channel) {
-            Err(ClientError::Refused { code, .. }) if code == "no_such_path" => OLD_BATCH_MAX,
+            Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => OLD_BATCH_MAX,
             Ok(problems) if !problems.is_empty() => {
-                return Err(Failure::new(Exit::Missed, report(problems)));
+                return Err(Failure::new(Exit::Failed, report(problems)));
             }
             checked => checked.map(|_| IMPORT_BATCH_MAX)?,
         };
@@ -93,7 +93,7 @@ impl List {
     }
 }
 
-/// It never suggests deleting a row, whose money could then move again.
+/// Formats the problems. It never suggests deleting a row, whose money could then move again.
 fn report(mut problems: Vec<(u64, String)>) -> String {
     problems.sort_unstable();
     let lines =

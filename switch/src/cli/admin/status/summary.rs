@@ -8,9 +8,9 @@ use jiff::tz::{TimeZone, offset};
 
 /// Alarms that mean that payments fail, as in the console's `verdict.js`.
 const FAILING: [Alarm; 2] = [Alarm::ShardWithoutLeader, Alarm::NotSent];
-/// From this share of its limit, a channel's load is shown.
+/// A channel's load is shown once it reaches this percentage of its limit.
 const BUSY_PERCENT: u32 = 80;
-/// The open breakers that are listed for each channel.
+/// The most open circuit breakers to list for each channel.
 const BREAKERS_MAX: usize = 3;
 
 pub(in crate::cli::admin) fn text(status: &Status) -> String {
@@ -20,13 +20,13 @@ pub(in crate::cli::admin) fn text(status: &Status) -> String {
     text.extend((!is_witness(status)).then(|| channels(status)));
     text.extend(status.channels.iter().filter_map(maintenance));
     text += &super::routes(status);
-    let rejected = status.certificates.iter().filter(|it| !it.refused.is_empty());
+    let rejected = status.certificates.iter().filter(|it| !it.rejected.is_empty());
     // An approaching expiry is among the alarms.
     text += &certificate::certificates(&Vec::from_iter(rejected.cloned()));
     text + "\nAdd --all for every link, shard, channel and certificate.\n"
 }
 
-/// A site that is not ready may be the one that is cut off, so it speaks only for itself.
+/// Says whether payments work. A site that is not ready may be cut off, so it reports only itself.
 fn verdict(status: &Status) -> String {
     let (site, mut alarms) = (status.site, status.alarms.iter().flatten());
     if !status.ready {
@@ -110,7 +110,7 @@ fn channels(status: &Status) -> String {
         0 => String::new(),
         count => format!(", {count} drained"),
     };
-    let lost: u64 = all.iter().map(|it| it.unanswered).sum();
+    let lost: u64 = all.iter().map(|it| it.no_response).sum();
     let mut text =
         format!("channels: {up} of {} up{drained}, {lost} requests got no response\n", all.len());
     for channel in all {
@@ -130,7 +130,7 @@ fn channels(status: &Status) -> String {
     text
 }
 
-/// Only the first window, as nightly ones would fill the screen. Beijing time, as they are entered.
+/// Shows only the first window, as nightly ones would fill the screen. Times are Beijing time.
 fn maintenance(channel: &ChannelStatus) -> Option<String> {
     let (first, later) = channel.maintenance.split_first()?;
     let (since_ms, until_ms) = (first.since_ms, first.until_ms?);

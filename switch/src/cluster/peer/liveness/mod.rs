@@ -1,18 +1,19 @@
 //! Detects at once that another site's process has ended. The kernel closes a TCP connection when
-//! its process dies. QUIC, in user space, would only notice the silence.
+//! its process dies. QUIC, in user space, would only see silence.
 //!
 //! The connection carries a greeting each way, a heartbeat every second, and a goodbye when the
-//! site stops in order. It is not authenticated, so an attacker between the sites can fake an end.
-//! That is harmless: a replica may start a pre-vote sooner, which the others deny as long as they
-//! hear their leader. The hint is no vote, shortens no lease and closes no link. An end counts only
-//! for a connection that this site dialled to a configured address and that was greeted with the
-//! right cluster and site. A faked ping delays an election by a few timeouts at most.
+//! site stops gracefully. It is not authenticated, so an attacker between the sites can fake a
+//! crash. That is harmless: a replica may start a pre-vote sooner, which the others deny as long as
+//! they hear from their leader. The hint is no vote, shortens no lease and closes no link. A close
+//! counts only for a connection that this site dialled to a configured address and that was greeted
+//! with the right cluster and site. A faked ping delays an election by a few timeouts at most.
 //!
 //! **The thread has a descriptor table of its own.** Each thread of a killed process first releases
 //! the memory and then its descriptors. The last one frees the process's memory, 80 ms per
 //! gigabyte, so a shared table closes only after that. A table of its own closes as soon as its
 //! thread ends, usually while the workers still end. The thread runs without tokio, which expects
-//! the process's signal pipe under its number, and wakes others through one socket pair only.
+//! the process's signal pipe at its usual descriptor, and wakes others through one socket pair
+//! only.
 
 mod table;
 mod watch;
@@ -27,21 +28,21 @@ use std::thread::{Builder, JoinHandle};
 
 use tracing::warn;
 
-use super::{Core, Found};
+use super::{Addresses, Core};
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use watch::Watch;
 
-/// Graceful stop: the thread says goodbye and ends. Any other byte is the number of a site that was
+/// Graceful stop: the thread says goodbye and ends. Any other byte is the ID of a site that was
 /// just seen alive.
 const STOP: u8 = 0;
-/// The worker wants pings. No site has this number.
+/// The worker wants pings. No site has this ID.
 const PING: u8 = u8::MAX;
 
-/// Nothing in it may hold a descriptor.
+/// The liveness thread's inputs. None may hold a descriptor, as the thread has its own table.
 pub(super) struct Liveness {
     pub(super) listen: SocketAddr,
-    pub(super) sites: Arc<Found>,
+    pub(super) sites: Arc<Addresses>,
     pub(super) site: u8,
     pub(super) cluster: u64,
     pub(super) cluster_view: Arc<ClusterView>,
@@ -49,8 +50,8 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    /// Binds this site's address and starts the thread. A byte comes on the stream whenever an end
-    /// was reported. The thread ends when the stream closes.
+    /// Binds this site's address and starts the thread. The returned stream gets a byte whenever a
+    /// peer has crashed. The thread ends when the stream closes.
     pub(super) fn start(self) -> io::Result<(UnixStream, JoinHandle<()>)> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
@@ -58,7 +59,7 @@ impl Liveness {
         let kept = theirs.as_raw_fd();
         let (started, outcome) = mpsc::channel();
         let thread = Builder::new().name("liveness".into()).spawn(move || {
-            let own = table::have_own(&theirs);
+            let own = table::unshare(&theirs);
             let has_own = own.is_ok();
             if let Err(error) = own {
                 warn!(
@@ -84,8 +85,8 @@ impl Liveness {
 }
 
 impl Core {
-    /// Wakes the workers when an end was reported.
-    pub(super) async fn heed_ends(self: Rc<Self>) {
+    /// Wakes the workers when a peer's crash is reported.
+    pub(super) async fn forward_crashes(self: Rc<Self>) {
         let mut bytes = [0; 16];
         while self.liveness.readable().await.is_ok() {
             match self.liveness.try_read(&mut bytes) {
@@ -111,8 +112,8 @@ impl Core {
         drop(self.liveness.try_write(&[site]));
     }
 
-    pub(super) fn say_goodbye(&self) {
-        // Without a goodbye the end of this process looks like a death, which is only a hint.
+    pub(super) fn send_goodbye(&self) {
+        // Without a goodbye this process's exit looks like a crash, which is only a hint.
         drop(self.liveness.try_write(&[STOP]));
     }
 }

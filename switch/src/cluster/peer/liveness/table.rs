@@ -16,11 +16,11 @@ const FAULTS: [c_int; 5] = [libc::SIGSEGV, libc::SIGBUS, libc::SIGFPE, libc::SIG
 /// under their old numbers. Other threads' numbers mean nothing in it, so the thread also stops
 /// taking the process's signals, whose handlers write to a number. Linux before 5.9 does not know
 /// the call: the thread then still shares its table.
-pub(super) fn have_own(kept: &impl AsFd) -> io::Result<()> {
+pub(super) fn unshare(kept: &impl AsFd) -> io::Result<()> {
     block_signals()?;
     let kept = kept.as_fd().as_raw_fd() as c_uint;
     close_range(kept + 1, c_uint::MAX, libc::CLOSE_RANGE_UNSHARE)?;
-    // Only unknown flags and empty ranges are refused.
+    // Only unknown flags and empty ranges are rejected.
     if kept > FIRST {
         drop(close_range(FIRST, kept - 1, 0));
     }
@@ -49,7 +49,7 @@ fn block_signals() -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(result)) }
 }
 
-/// Closes the copy of a descriptor that [`have_own`] kept for another thread.
+/// Closes the copy of a descriptor that [`unshare`] kept for another thread.
 pub(super) fn close_copy(kept: RawFd) {
     // SAFETY: the descriptor's owner lives on the other thread and closes it in its own table, so
     // no other code closes this copy.

@@ -1,5 +1,5 @@
-//! The connections of the liveness thread, driven by readiness and deadlines: one dialled to every
-//! other site, some accepted from them.
+//! The liveness thread's event loop. It dials one TCP connection to every other site, and accepts
+//! theirs.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -23,24 +23,24 @@ const BEAT: u8 = 0;
 const PROBE: u8 = b'P';
 const BEAT_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for connecting and greeting.
-const GREET_MAX: Duration = Duration::from_secs(1);
-/// An accepted connection closes after so long without a heartbeat.
-const SILENT_MAX: Duration = Duration::from_secs(5);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+/// An accepted connection closes after this long without a heartbeat.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const REDIAL_MIN: Duration = Duration::from_millis(20);
 const REDIAL_MAX: Duration = Duration::from_millis(500);
-/// One live connection, plus some that linger.
+/// Slots per site: one for its live connection, and some for lingering ones.
 const ACCEPTED_PER_SITE: usize = 4;
-/// Connections accepted in a row, so that a flood holds nothing else up.
+/// The most connections to accept in a row, so that a flood blocks nothing else.
 const ACCEPTS: usize = 16;
 /// The heartbeats that pile up while this process is paused for an hour. No site sends more.
 const BEATS_MAX: usize = 4096;
-/// Reads in a row that find something.
+/// The most successful reads in a row before a connection counts as flooding.
 const READS: usize = 16;
 
 /// The socket pair with the peer thread.
-const BACK: Token = Token(0);
+const CONTROL: Token = Token(0);
 const LISTENER: Token = Token(1);
-/// Site 1's dialled connection; the accepted ones come behind the last site's.
+/// The token of the connection dialled to site 1. Accepted connections follow the last site's.
 const DIALLED: usize = 2;
 
 type Greeting = [u8; GREETING_LEN];
@@ -57,17 +57,17 @@ fn greeting(site: u8, cluster: u64) -> Greeting {
 enum End {
     /// The kernel closed it: the process is gone.
     Gone,
-    /// The site said goodbye, or the path failed: no hint.
+    /// The site sent a goodbye, or the network failed. Neither suggests a crash.
     Other,
 }
 
 #[derive(Default)]
-struct Incoming {
+struct GreetingReader {
     bytes: Greeting,
     len: usize,
 }
 
-impl Incoming {
+impl GreetingReader {
     /// The greeting, once it is whole.
     fn read(&mut self, stream: &mut TcpStream) -> io::Result<Option<Greeting>> {
         while self.len < GREETING_LEN {
@@ -82,18 +82,18 @@ impl Incoming {
     }
 }
 
-enum Link {
+enum State {
     Idle {
         at: Instant,
     },
-    /// Perhaps not established yet.
+    /// Connecting, or exchanging greetings.
     Greeting {
         stream: TcpStream,
         until: Instant,
         is_sent: bool,
-        theirs: Incoming,
+        theirs: GreetingReader,
     },
-    /// Established: its end is reported.
+    /// Established. If the connection closes now, that is reported.
     Watched {
         stream: TcpStream,
         beat: Instant,
@@ -103,7 +103,7 @@ enum Link {
 }
 
 struct Dialled {
-    link: Link,
+    state: State,
     /// Delay before the next attempt.
     pause: Duration,
 }
@@ -112,41 +112,41 @@ struct Accepted {
     stream: TcpStream,
     /// The connection closes at this time, unless another byte arrives.
     until: Instant,
-    /// `None`: the greeting has arrived.
-    greeting: Option<Incoming>,
+    /// The partial greeting, or `None` once it is complete.
+    greeting: Option<GreetingReader>,
     /// The site that its greeting named.
     site: u8,
 }
 
 pub(super) struct Watch {
-    of: Liveness,
+    ctx: Liveness,
     poll: Poll,
     listener: TcpListener,
     /// When to retry a failed accept. Descriptors may be free again by then.
     accept_again: Option<Instant>,
-    back: UnixStream,
-    /// By site - 1; this site's own stays empty.
+    control: UnixStream,
+    /// Indexed by site ID - 1. This site's own entry is empty.
     dialled: Vec<Option<Dialled>>,
     accepted: Vec<Option<Accepted>>,
 }
 
 impl Watch {
-    pub(super) fn new(of: Liveness, back: std::os::unix::net::UnixStream) -> io::Result<Self> {
-        let mut listener = TcpListener::bind(of.listen)?;
-        let mut back = UnixStream::from_std(back);
+    pub(super) fn new(ctx: Liveness, control: std::os::unix::net::UnixStream) -> io::Result<Self> {
+        let mut listener = TcpListener::bind(ctx.listen)?;
+        let mut control = UnixStream::from_std(control);
         let poll = Poll::new()?;
-        poll.registry().register(&mut back, BACK, Interest::READABLE)?;
+        poll.registry().register(&mut control, CONTROL, Interest::READABLE)?;
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         let (dialled, accepted) = ((0..SITES_MAX).map(|_| None).collect(), Vec::new());
-        Ok(Self { of, poll, listener, accept_again: None, back, dialled, accepted })
+        Ok(Self { ctx, poll, listener, accept_again: None, control, dialled, accepted })
     }
 
-    /// Makes room for each configured site. A reload may append some.
+    /// Adds slots for each configured site. A reload may append some.
     fn adopt_sites(&mut self, now: Instant) {
-        let count = self.of.sites.count();
-        for at in (0..count).filter(|at| at + 1 != usize::from(self.of.site)) {
+        let count = self.ctx.sites.count();
+        for at in (0..count).filter(|at| at + 1 != usize::from(self.ctx.site)) {
             self.dialled[at]
-                .get_or_insert(Dialled { link: Link::Idle { at: now }, pause: REDIAL_MIN });
+                .get_or_insert(Dialled { state: State::Idle { at: now }, pause: REDIAL_MIN });
         }
         self.accepted.resize_with(ACCEPTED_PER_SITE * count, || None);
     }
@@ -166,9 +166,9 @@ impl Watch {
         }
     }
 
-    /// Does what is due, then handles what becomes ready until the next deadline. `false`: the end.
+    /// Runs the timers, and handles events until the next deadline. Returns `false` to stop.
     fn turn(&mut self, events: &mut Events, now: Instant) -> io::Result<bool> {
-        let due = self.catch_up(now);
+        let due = self.run_timers(now);
         match self.poll.poll(events, Some(due.saturating_duration_since(now))) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(true),
             polled => polled?,
@@ -176,8 +176,8 @@ impl Watch {
         let now = Instant::now();
         for event in &*events {
             match event.token() {
-                BACK if !self.hear() => return Ok(false),
-                BACK => {}
+                CONTROL if !self.read_commands() => return Ok(false),
+                CONTROL => {}
                 LISTENER => self.accept(now),
                 Token(other) => self.ready(other - DIALLED, now),
             }
@@ -185,8 +185,8 @@ impl Watch {
         Ok(true)
     }
 
-    /// Does what is due, and returns the next deadline.
-    fn catch_up(&mut self, now: Instant) -> Instant {
+    /// Runs the timers that are due, and returns the next deadline.
+    fn run_timers(&mut self, now: Instant) -> Instant {
         self.adopt_sites(now);
         if self.accept_again.is_some_and(|at| at <= now) {
             self.accept_again = None;
@@ -195,36 +195,38 @@ impl Watch {
         for slot in 0..self.accepted.len() {
             if self.is_silent(slot, now) {
                 // After a pause of this process, unread heartbeats may be waiting.
-                self.hold(slot, now);
+                self.poll_accepted(slot, now);
             }
             if self.is_silent(slot, now)
                 && let Some(silent) = self.accepted[slot].take()
             {
-                silent.say_goodbye();
+                silent.send_goodbye();
             }
         }
-        let wanted = self.of.cluster_view.pings.wanted.swap(0, Ordering::Relaxed);
+        let wanted = self.ctx.cluster_view.pings.wanted.swap(0, Ordering::Relaxed);
         for at in 0..self.dialled.len() {
-            self.catch_up_with(at, wanted >> (at + 1) & 1 == 1, now);
+            self.run_site_timer(at, wanted >> (at + 1) & 1 == 1, now);
         }
         let held = self.accepted.iter().flatten().map(|held| held.until);
-        let dialled = self.dialled.iter().flatten().map(|dialled| match &dialled.link {
-            Link::Idle { at } => *at,
-            Link::Greeting { until, .. } => *until,
-            Link::Watched { beat, .. } => *beat,
+        let dialled = self.dialled.iter().flatten().map(|dialled| match &dialled.state {
+            State::Idle { at } => *at,
+            State::Greeting { until, .. } => *until,
+            State::Watched { beat, .. } => *beat,
         });
         held.chain(dialled).chain(self.accept_again).min().unwrap_or(now + BEAT_EVERY)
     }
 
-    fn catch_up_with(&mut self, at: usize, pings: bool, now: Instant) {
+    fn run_site_timer(&mut self, at: usize, pings: bool, now: Instant) {
         let Some(dialled) = &mut self.dialled[at] else { return };
-        match &mut dialled.link {
-            Link::Idle { at: when } if *when <= now => self.dial(at, now),
-            Link::Greeting { until, .. } if *until <= now => dialled.retry(now),
-            Link::Watched { stream, beat, probed } if *beat <= now || pings && probed.is_none() => {
+        match &mut dialled.state {
+            State::Idle { at: when } if *when <= now => self.dial(at, now),
+            State::Greeting { until, .. } if *until <= now => dialled.retry(now),
+            State::Watched { stream, beat, probed }
+                if *beat <= now || pings && probed.is_none() =>
+            {
                 *beat = now + BEAT_EVERY;
                 let byte = if probed.is_some() {
-                    self.of.metrics.peer(at as u8 + 1).inspect(|it| it.probe_us.set(0));
+                    self.ctx.metrics.peer(at as u8 + 1).inspect(|it| it.probe_us.set(0));
                     BEAT
                 } else {
                     *probed = Some(now);
@@ -237,16 +239,16 @@ impl Watch {
         }
     }
 
-    /// Reads the peer thread's bytes. `false`: the end.
-    fn hear(&mut self) -> bool {
+    /// Reads the peer thread's commands. Returns `false` to stop.
+    fn read_commands(&mut self) -> bool {
         let mut bytes = [0; 16];
         loop {
-            match self.back.read(&mut bytes) {
+            match self.control.read(&mut bytes) {
                 Ok(0) => return false,
                 Ok(len) => {
                     for &byte in &bytes[..len] {
                         if byte == STOP {
-                            self.say_goodbye();
+                            self.send_goodbye();
                             return false;
                         }
                         self.dial_at_once(byte);
@@ -257,8 +259,8 @@ impl Watch {
         }
     }
 
-    fn say_goodbye(&mut self) {
-        self.accepted.drain(..).flatten().for_each(Accepted::say_goodbye);
+    fn send_goodbye(&mut self) {
+        self.accepted.drain(..).flatten().for_each(Accepted::send_goodbye);
     }
 
     fn is_silent(&self, slot: usize, now: Instant) -> bool {
@@ -269,26 +271,26 @@ impl Watch {
         let at = usize::from(site).wrapping_sub(1);
         if let Some(Some(dialled)) = self.dialled.get_mut(at) {
             dialled.pause = REDIAL_MIN;
-            if let Link::Idle { at } = &mut dialled.link {
+            if let State::Idle { at } = &mut dialled.state {
                 *at = Instant::now();
             }
         }
     }
 
     fn dial(&mut self, at: usize, now: Instant) {
-        let begun = self.of.sites.of(at).map(|address| self.begin(at, address));
+        let begun = self.ctx.sites.of(at).map(|address| self.connect(at, address));
         let Some(dialled) = &mut self.dialled[at] else { return };
         match begun {
             Some(Ok(stream)) => {
-                let until = now + GREET_MAX;
-                let theirs = Incoming::default();
-                dialled.link = Link::Greeting { stream, until, is_sent: false, theirs };
+                let until = now + GREETING_TIMEOUT;
+                let theirs = GreetingReader::default();
+                dialled.state = State::Greeting { stream, until, is_sent: false, theirs };
             }
             Some(Err(_)) | None => dialled.retry(now),
         }
     }
 
-    fn begin(&self, at: usize, address: SocketAddr) -> io::Result<TcpStream> {
+    fn connect(&self, at: usize, address: SocketAddr) -> io::Result<TcpStream> {
         let mut stream = TcpStream::connect(address)?;
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.poll.registry().register(&mut stream, Token(DIALLED + at), interest)?;
@@ -298,7 +300,7 @@ impl Watch {
     fn accept(&mut self, now: Instant) {
         for _ in 0..ACCEPTS {
             match self.listener.accept() {
-                Ok((stream, from)) => self.take(stream, from, now),
+                Ok((stream, from)) => self.register(stream, from, now),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(_) => {
@@ -311,76 +313,77 @@ impl Watch {
         self.accept_again = Some(now);
     }
 
-    /// Strangers and surplus connections are closed at once.
-    fn take(&mut self, mut stream: TcpStream, from: SocketAddr, now: Instant) {
-        let is_known = self.of.sites.is_known(from.ip());
+    /// Registers an accepted connection. Unknown addresses and surplus connections are closed.
+    fn register(&mut self, mut stream: TcpStream, from: SocketAddr, now: Instant) {
+        let is_known = self.ctx.sites.is_known(from.ip());
         let free = self.accepted.iter().position(Option::is_none);
         let Some(at) = free.filter(|_| is_known) else { return };
         let token = Token(DIALLED + self.dialled.len() + at);
         if self.poll.registry().register(&mut stream, token, Interest::READABLE).is_err() {
             return;
         }
-        let until = now + GREET_MAX;
+        let until = now + GREETING_TIMEOUT;
         self.accepted[at] =
-            Some(Accepted { stream, until, greeting: Some(Incoming::default()), site: 0 });
+            Some(Accepted { stream, until, greeting: Some(GreetingReader::default()), site: 0 });
         // Bytes may have come before it was registered.
         self.ready(self.dialled.len() + at, now);
     }
 
-    /// Dialled connections first, accepted ones behind.
+    /// Handles a readiness event. `at` counts the dialled connections first, then accepted ones.
     fn ready(&mut self, at: usize, now: Instant) {
         match at.checked_sub(self.dialled.len()) {
-            None => self.follow(at, now),
-            Some(slot) => self.hold(slot, now),
+            None => self.poll_dialled(at, now),
+            Some(slot) => self.poll_accepted(slot, now),
         }
     }
 
-    fn follow(&mut self, at: usize, now: Instant) {
+    fn poll_dialled(&mut self, at: usize, now: Instant) {
         let Some(dialled) = &mut self.dialled[at] else { return };
-        // Tables of sites hold at most 32.
+        // There are at most 32 sites.
         let site = at as u8 + 1;
-        let metrics = self.of.metrics.peer(site);
-        match dialled.greet(&greeting(self.of.site, self.of.cluster)) {
+        let metrics = self.ctx.metrics.peer(site);
+        match dialled.greet(&greeting(self.ctx.site, self.ctx.cluster)) {
             Ok(None) => {}
-            Ok(Some(theirs)) if theirs == greeting(site, self.of.cluster) => {
+            Ok(Some(theirs)) if theirs == greeting(site, self.ctx.cluster) => {
                 dialled.established(now);
-                metrics.inspect(|metrics| metrics.watched.set(1));
+                metrics.inspect(|metrics| metrics.liveness_up.set(1));
             }
             Ok(Some(_)) | Err(_) => return dialled.retry(now),
         }
         let returned = |round_trip_us: u64| {
             metrics.inspect(|it| it.probe_us.set(round_trip_us.max(1)));
-            self.of.cluster_view.pings.returned.fetch_or(1 << site, Ordering::Relaxed);
+            self.ctx.cluster_view.pings.returned.fetch_or(1 << site, Ordering::Relaxed);
         };
         let Some(end) = dialled.end(now, returned) else { return };
         dialled.retry(now);
-        metrics.inspect(|metrics| metrics.watched.set(0));
+        metrics.inspect(|metrics| metrics.liveness_up.set(0));
         metrics.inspect(|metrics| metrics.probe_us.set(0));
         if end == End::Gone {
             metrics.inspect(|metrics| metrics.gone.add(1));
-            self.of.cluster_view.report_gone(site);
+            self.ctx.cluster_view.report_gone(site);
             // If the socket pair is full, the other thread wakes anyway.
-            drop(self.back.write(&[site]));
+            drop(self.control.write(&[site]));
         }
     }
 
-    fn hold(&mut self, slot: usize, now: Instant) {
-        if self.heard(slot, now).is_err() {
+    fn poll_accepted(&mut self, slot: usize, now: Instant) {
+        if self.read_accepted(slot, now).is_err() {
             self.accepted[slot] = None;
         }
     }
 
-    /// Reads all there is. An error ends the connection.
-    fn heard(&mut self, slot: usize, now: Instant) -> io::Result<()> {
+    /// Reads an accepted connection's greeting and heartbeats. An error ends the connection.
+    fn read_accepted(&mut self, slot: usize, now: Instant) -> io::Result<()> {
         let Some(held) = &mut self.accepted[slot] else { return Ok(()) };
         if let Some(incoming) = &mut held.greeting {
             let Some(theirs) = incoming.read(&mut held.stream)? else { return Ok(()) };
-            let mut others = (1..=self.of.sites.count() as u8).filter(|site| *site != self.of.site);
-            let site = others.find(|site| theirs == greeting(*site, self.of.cluster));
+            let mut others =
+                (1..=self.ctx.sites.count() as u8).filter(|site| *site != self.ctx.site);
+            let site = others.find(|site| theirs == greeting(*site, self.ctx.cluster));
             held.site = site.ok_or(ErrorKind::InvalidData)?;
-            held.stream.write_all(&greeting(self.of.site, self.of.cluster))?;
+            held.stream.write_all(&greeting(self.ctx.site, self.ctx.cluster))?;
             held.greeting = None;
-            held.until = now + SILENT_MAX;
+            held.until = now + IDLE_TIMEOUT;
         }
         let mut beats = [0; BEATS_MAX];
         for _ in 0..READS {
@@ -391,8 +394,11 @@ impl Watch {
                     if beats[..len].contains(&PROBE) {
                         drop(held.stream.write(&[PROBE]));
                     }
-                    held.until = now + SILENT_MAX;
-                    self.of.metrics.peer(held.site).inspect(|it| it.beat_us.set(clock::mono_us()));
+                    held.until = now + IDLE_TIMEOUT;
+                    self.ctx
+                        .metrics
+                        .peer(held.site)
+                        .inspect(|it| it.heartbeat_us.set(clock::mono_us()));
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
@@ -404,7 +410,7 @@ impl Watch {
 
 impl Accepted {
     /// Says goodbye, but only to a caller that has identified itself as a site.
-    fn say_goodbye(mut self) {
+    fn send_goodbye(mut self) {
         if self.greeting.is_none() {
             drop(self.stream.write(&[GOODBYE]));
         }
@@ -413,21 +419,21 @@ impl Accepted {
 
 impl Dialled {
     fn retry(&mut self, now: Instant) {
-        self.link = Link::Idle { at: now + self.pause };
+        self.state = State::Idle { at: now + self.pause };
         self.pause = (self.pause * 2).min(REDIAL_MAX);
     }
 
     fn established(&mut self, now: Instant) {
         self.pause = REDIAL_MIN;
-        let before = std::mem::replace(&mut self.link, Link::Idle { at: now });
-        if let Link::Greeting { stream, .. } = before {
-            self.link = Link::Watched { stream, beat: now + BEAT_EVERY, probed: None };
+        let before = std::mem::replace(&mut self.state, State::Idle { at: now });
+        if let State::Greeting { stream, .. } = before {
+            self.state = State::Watched { stream, beat: now + BEAT_EVERY, probed: None };
         }
     }
 
     /// Continues the greetings, and returns the other site's once it is whole.
     fn greet(&mut self, ours: &Greeting) -> io::Result<Option<Greeting>> {
-        let Link::Greeting { stream, is_sent, theirs, .. } = &mut self.link else {
+        let State::Greeting { stream, is_sent, theirs, .. } = &mut self.state else {
             return Ok(None);
         };
         if !*is_sent {
@@ -443,12 +449,12 @@ impl Dialled {
 
     /// How an established connection ended, if it has. Reports a returned probe's round trip.
     fn end(&mut self, now: Instant, returned: impl FnOnce(u64)) -> Option<End> {
-        let Link::Watched { stream, probed, .. } = &mut self.link else { return None };
+        let State::Watched { stream, probed, .. } = &mut self.state else { return None };
         let mut byte = [0];
         let mut read = stream.read(&mut byte);
         if let Some(sent) = probed.take_if(|_| byte == [PROBE]) {
             returned(now.saturating_duration_since(sent).as_micros() as u64);
-            // An end right behind the probe causes no further event.
+            // A close right after the probe causes no further event.
             read = stream.read(&mut byte);
         }
         match read {
@@ -466,7 +472,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::peer::Found;
+    use crate::cluster::peer::Addresses;
     use crate::metrics::Metrics;
     use crate::queues::cluster_view::ClusterView;
     use crate::serve::testing::Cluster;
@@ -476,9 +482,9 @@ mod tests {
         let cluster = Cluster::new(2);
         let config = cluster.config(1);
         let listen = cluster.peer(1);
-        let of = Liveness {
+        let ctx = Liveness {
             listen,
-            sites: Arc::new(Found::new(&config.sites)),
+            sites: Arc::new(Addresses::new(&config.sites)),
             site: 1,
             cluster: 7,
             cluster_view: Arc::new(ClusterView::new(1, 2, 12)),
@@ -486,15 +492,15 @@ mod tests {
         };
         let (ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
         theirs.set_nonblocking(true).unwrap();
-        let mut watch = Watch::new(of, theirs).unwrap();
+        let mut watch = Watch::new(ctx, theirs).unwrap();
         let mut peer = Peer::connect(listen).unwrap();
         peer.write_all(&greeting(2, 7)).unwrap();
         peer.set_nonblocking(true).unwrap();
-        let mut answer = Greeting::default();
-        while peer.read(&mut answer).is_err() {
+        let mut response = Greeting::default();
+        while peer.read(&mut response).is_err() {
             assert!(watch.turn(&mut Events::with_capacity(8), Instant::now()).unwrap());
         }
-        assert_eq!(answer, greeting(1, 7));
+        assert_eq!(response, greeting(1, 7));
         (watch, peer, ours)
     }
 
@@ -503,14 +509,14 @@ mod tests {
     }
 
     #[test]
-    fn beats_that_came_while_this_process_stood_still_count() {
+    fn heartbeats_that_arrived_during_a_pause_count() {
         let (mut watch, mut peer, _ours) = greeted();
         peer.write_all(&[BEAT; 8]).unwrap();
-        let later = Instant::now() + SILENT_MAX * 2;
-        watch.catch_up(later);
+        let later = Instant::now() + IDLE_TIMEOUT * 2;
+        watch.run_timers(later);
         assert_eq!(held(&watch), 1);
         // Silence counts from there on. A connection closed for silence gets a goodbye.
-        watch.catch_up(later + SILENT_MAX);
+        watch.run_timers(later + IDLE_TIMEOUT);
         assert_eq!(held(&watch), 0);
         peer.set_nonblocking(false).unwrap();
         let mut end = Vec::new();
@@ -519,15 +525,15 @@ mod tests {
     }
 
     #[test]
-    fn an_end_right_behind_a_returned_probe_is_seen() {
+    fn a_close_right_after_a_returned_probe_is_seen() {
         for (last, end) in [(&[PROBE][..], End::Gone), (&[PROBE, GOODBYE][..], End::Other)] {
             let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             // It stays blocking, so that the reads need no poll.
             let stream = Peer::connect(listener.local_addr().unwrap()).unwrap();
             listener.accept().unwrap().0.write_all(last).unwrap();
             let (stream, sent) = (TcpStream::from_std(stream), Instant::now());
-            let link = Link::Watched { stream, beat: sent, probed: Some(sent) };
-            let mut dialled = Dialled { link, pause: REDIAL_MIN };
+            let state = State::Watched { stream, beat: sent, probed: Some(sent) };
+            let mut dialled = Dialled { state, pause: REDIAL_MIN };
             let (now, mut probe_us) = (sent + Duration::from_millis(3), 0);
             assert_eq!(dialled.end(now, |it| probe_us = it), Some(end));
             assert_eq!(probe_us, 3_000);
@@ -538,15 +544,15 @@ mod tests {
     fn a_flood_holds_nothing_up() {
         let (mut watch, mut peer, _ours) = greeted();
         peer.write_all(&[BEAT; BEATS_MAX]).unwrap();
-        watch.catch_up(Instant::now() + SILENT_MAX);
+        watch.run_timers(Instant::now() + IDLE_TIMEOUT);
         assert_eq!(held(&watch), 0, "no site beats so often");
-        let address = watch.of.listen;
+        let address = watch.ctx.listen;
         let crowd: Vec<Peer> = (0..ACCEPTS + 1).map(|_| Peer::connect(address).unwrap()).collect();
         let now = Instant::now();
         watch.accept(now);
         assert_eq!((held(&watch), watch.accept_again), (2 * ACCEPTED_PER_SITE, Some(now)));
         drop(crowd);
-        watch.catch_up(now);
+        watch.run_timers(now);
         assert_eq!(watch.accept_again, None);
     }
 }

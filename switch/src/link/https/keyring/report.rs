@@ -5,7 +5,7 @@ use crate::channel::wechatpay::page_apps;
 use crate::channel::{AccountCertificate, Adapter, ProbeError};
 use crate::engine::KeyVerdicts;
 use crate::link::https::sources::Fault;
-use crate::metrics::service::{KeyStatus, LinkKeys, ServiceState};
+use crate::metrics::provider::{KeyStatus, LinkKeys, ProviderState};
 use protocol::id::ShortText;
 use std::collections::BTreeSet;
 use std::mem::{replace, take};
@@ -36,7 +36,7 @@ pub(in crate::link::https) struct Published {
 
 impl Keyring {
     /// Updates `state`, and logs what has changed. It walks over all accounts.
-    pub(in crate::link::https) fn publish(&mut self, state: &ServiceState) -> Published {
+    pub(in crate::link::https) fn publish(&mut self, state: &ProviderState) -> Published {
         self.finish_removals();
         let has_failed = self.log_changes();
         let in_use = self.accounts.iter().filter_map(|(id, it)| Some((id, it.in_use.as_ref()?)));

@@ -2,12 +2,12 @@ use super::*;
 use crate::channel::AccountCertificate;
 use crate::engine::signer;
 use crate::link::https::tests::StubAdapter;
-use crate::metrics::service::ServiceState;
+use crate::metrics::provider::ProviderState;
 
 /// A keyring with a simulated provider. Each key is identified by a small integer.
 struct Rig {
     keyring: Keyring,
-    state: ServiceState,
+    state: ProviderState,
     now: Instant,
     accepted: Vec<u8>,
 }
@@ -36,7 +36,7 @@ fn configured(all: &[(&str, Keys)]) -> ChannelKeys {
 
 impl Rig {
     fn new(all: &[(&str, Keys)], accepted: &[u8]) -> Self {
-        let (now, state) = (Instant::now(), ServiceState::default());
+        let (now, state) = (Instant::now(), ProviderState::default());
         let keyring = Keyring::new("test", configured(all), now);
         let mut rig = Self { keyring, state, now, accepted: accepted.into() };
         rig.advance(0);
@@ -202,7 +202,7 @@ fn many_rejected_accounts_are_probed_once_a_minute() {
 #[test]
 fn after_a_restart_the_proof_in_the_log_counts_once_any_account_works() {
     let all = [("a", current(1)), ("b", current(2)), ("c", pending(3)), ("d", file(4))];
-    let (now, state) = (Instant::now(), ServiceState::default());
+    let (now, state) = (Instant::now(), ProviderState::default());
     let mut keyring = Keyring::new("test", configured(&all), now);
     keyring.suspect(signer("b"), now);
     let [b, c, d, a] = [(); 4].map(|()| keyring.next_probe(now).unwrap());

@@ -3,7 +3,7 @@
 use super::*;
 use crate::engine::{Engine, EngineConfig};
 use crate::init::testing::{Cluster, eventually, history};
-use crate::replica::{ReplicaConfig, Sending, Timing};
+use crate::replica::{ReplicaConfig, SnapshotSend, Timing};
 use crate::worker::restore::{Ownership, restore_all};
 use storage::{LogConfig, Notify};
 
@@ -146,7 +146,7 @@ fn a_checkpoint_that_delays_a_snapshot_is_not_throttled() {
     fixture.checkpointer.active = Some(active());
     assert!(!is_hurried(&mut fixture, None));
     fixture.shards[0].replica.offer(base);
-    fixture.shards[0].replica.withdraw(&Sending { site: 2, term: 1, base });
+    fixture.shards[0].replica.withdraw(&SnapshotSend { site: 2, term: 1, base });
     assert!(is_hurried(&mut fixture, None), "a follower needs a new checkpoint");
 }
 

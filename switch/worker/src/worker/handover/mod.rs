@@ -224,7 +224,7 @@ impl<D: Disk> Worker<D> {
     pub(super) fn watch_gate(&mut self) {
         for Shard { handover, replica, .. } in &mut self.shards {
             if handover.passed != handover.released {
-                handover.passed = self.shared.cluster_view.passed(replica.shard());
+                handover.passed = self.shared.cluster_view.gate_exits(replica.shard());
             }
         }
     }

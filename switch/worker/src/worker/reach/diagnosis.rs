@@ -24,7 +24,8 @@ impl Symptoms {
         Self {
             path,
             reached_by_others: others_reach,
-            has_tcp: link.watched.value() == 1 && now_us < link.beat_us.value() + TCP_SILENT_US,
+            has_tcp: link.liveness_up.value() == 1
+                && now_us < link.heartbeat_us.value() + TCP_SILENT_US,
             is_rejected: link.rejected.value() == 1,
             is_lossy: link.loss_percent.value() >= LOSS_PERCENT_MIN,
         }
@@ -67,7 +68,7 @@ mod tests {
     /// Returns the causes reported in the ten seconds after a fault. The TCP connection stays open.
     fn reported(path: Path, others_reach: bool, tick: fn(&PeerMetrics, u64)) -> Vec<LinkFault> {
         let (link, mut diagnosis) = (PeerMetrics::default(), Diagnosis::default());
-        link.watched.set(1);
+        link.liveness_up.set(1);
         let update = |now_us| {
             tick(&link, now_us);
             diagnosis.update(Symptoms::of(path, others_reach, &link, now_us), now_us)
@@ -79,7 +80,7 @@ mod tests {
 
     #[test]
     fn each_fault_is_reported_with_its_own_cause_only() {
-        let beats = |link: &PeerMetrics, now_us| link.beat_us.set(now_us);
+        let beats = |link: &PeerMetrics, now_us| link.heartbeat_us.set(now_us);
         assert_eq!(reported(Path::Direct, true, beats), []);
         assert_eq!(reported(Path::Down, false, |_, _| ()), [], "the site is down");
         assert_eq!(reported(Path::Down, true, |_, _| ()), [Cut]);

@@ -14,8 +14,8 @@ use super::shard::Shard;
 use crate::engine::capacity::Capacity;
 use crate::engine::{ALL_FAIL, Engine, Now};
 use crate::metrics::reach::SiteHealth;
-use crate::queues::cluster_view::{Route, Urgency};
-use crate::queues::reach::{Health, Link, Row, Table};
+use crate::queues::cluster_view::{PeerRoute, Urgency};
+use crate::queues::reach::{Health, PeerReach, Row, Table};
 use diagnosis::{Diagnosis, Symptoms};
 use disk::DiskMonitor;
 pub(super) use lag::NewestBlock;
@@ -255,7 +255,7 @@ impl Reachability {
         let view = &shared.cluster_view;
         own.links.clear();
         for (site, peer) in (1..).zip(&mut self.peers) {
-            let path = view.route(site).map(Route::path).unwrap_or_default();
+            let path = view.route(site).map(PeerRoute::path).unwrap_or_default();
             let metrics = shared.metrics.peer(site).filter(|_| site != view.site());
             let fault = metrics.and_then(|metrics| {
                 let others_reach = self.table.is_reached(site, view.site());
@@ -264,7 +264,7 @@ impl Reachability {
                 metrics.fault.set(fault.map_or(0, |fault| fault as u64));
                 fault
             });
-            own.links.push(Link { path, fault });
+            own.links.push(PeerReach { path, fault });
         }
     }
 
@@ -282,10 +282,10 @@ impl Reachability {
             let mut others =
                 self.table.rows().filter(|(site, _)| *site != shared.cluster_view.site());
             if others.any(|(_, row)| row.unreachable.contains(&channel_id)) {
-                provider.inspect(|it| it.service.contact.doubt(now_us));
+                provider.inspect(|it| it.provider.contact.suspect(now_us));
             }
             let target = (channel_id, ShortText::EMPTY);
-            if provider.is_some_and(|it| it.service.contact.watch(now_us)) {
+            if provider.is_some_and(|it| it.provider.contact.watch(now_us)) {
                 health.failing.insert(target, ALL_FAIL);
             }
             if health.failure_rate(target) == ALL_FAIL {
@@ -295,7 +295,7 @@ impl Reachability {
         for (channel_id, channel) in (1..).map_while(|it| Some((it, shared.metrics.channel(it)?))) {
             // `watch` would start probes of a channel that is not routed.
             let is_listed = shares_rows && own.unreachable.contains(&channel_id);
-            channel.silent.set((is_listed && channel.service.contact.watch(now_us)).into());
+            channel.silent.set((is_listed && channel.provider.contact.watch(now_us)).into());
         }
     }
 

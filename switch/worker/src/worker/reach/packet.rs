@@ -22,7 +22,7 @@
 
 use super::lag::{Position, Progress};
 use crate::engine::{ALL_FAIL, Target};
-use crate::queues::reach::{Health, Link, LinkFault, Path, Row};
+use crate::queues::reach::{Health, LinkFault, Path, PeerReach, Row};
 use protocol::id::ShortText;
 
 const KIND_OFFSET: usize = 4;
@@ -105,7 +105,7 @@ fn with_length(mut packet: Vec<u8>) -> Vec<u8> {
 pub(super) fn decode(packet: &[u8]) -> Option<(Row, Option<Progress>)> {
     let mut fields = Fields::of(packet)?;
     let (gateways, [remote, sites], channels) = (fields.u16()?, fields.array()?, fields.u16()?);
-    let link = |[path, fault]: [u8; 2]| Link {
+    let link = |[path, fault]: [u8; 2]| PeerReach {
         path: match path {
             DOWN => Path::Down,
             DIRECT => Path::Direct,
@@ -189,9 +189,9 @@ mod tests {
     #[test]
     fn a_row_survives_appended_fields_but_no_truncation() {
         let links = vec![
-            Link::default(),
-            Link { path: Path::Via(3), fault: Some(LinkFault::Cut) },
-            Link { path: Path::Direct, fault: None },
+            PeerReach::default(),
+            PeerReach { path: Path::Via(3), fault: Some(LinkFault::Cut) },
+            PeerReach { path: Path::Direct, fault: None },
         ];
         let mut row = Row {
             links,

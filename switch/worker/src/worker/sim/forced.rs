@@ -12,7 +12,7 @@ use super::setup::MS;
 use crate::config::LevelSettings;
 use crate::engine::{Input, Level};
 use crate::queues::exchange::Item;
-use crate::replica::{By, Members, Replica};
+use crate::replica::{ChangeOrigin, Members, Replica};
 
 const EVERYONE: [usize; 3] = [0, 1, 2];
 const THIRD: u64 = 0b1000;
@@ -46,7 +46,7 @@ fn begin_switch(sites: &mut Sites, steps: usize) -> bool {
         sites.until(|sites| {
             for site in EVERYONE {
                 // Only the leader takes a step.
-                let _ = replica(sites, site).seek_voters(THIRD, By::default());
+                let _ = replica(sites, site).seek_voters(THIRD, ChangeOrigin::default());
             }
             position(sites) != before
         });

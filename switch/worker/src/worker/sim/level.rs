@@ -9,7 +9,7 @@ use crate::engine::Input;
 use crate::engine::record::{Record, Records};
 use crate::engine::{AdminResult, Level, Namespace};
 use crate::queues::exchange::Item;
-use crate::replica::{By, Stage};
+use crate::replica::{ChangeOrigin, Stage};
 
 /// The settings of a new log, as `payswitch init` writes them, but no level rises by itself.
 pub(super) const NEW: LevelSettings =
@@ -252,7 +252,7 @@ fn a_site_that_cannot_read_the_level_in_force_does_not_become_a_member() {
     with_merchants(&mut sites);
     let add = |sites: &mut Sites| {
         let replica = &mut sites.process(0).worker.shards[0].replica;
-        (replica.seek_member(3, true, By::default()).unwrap(), replica.members())
+        (replica.seek_member(3, true, ChangeOrigin::default()).unwrap(), replica.members())
     };
     assert_eq!(sites.process(0).worker.shards[0].engine.level(), Level::NEWEST);
     for _ in 0..3 {

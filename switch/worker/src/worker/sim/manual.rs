@@ -200,7 +200,7 @@ pub(super) fn next_output<T>(
         sites.work(among[0]);
         while let Some(out) = sites.process(among[0]).shared.exchange.pop_out() {
             let view = &sites.process(among[0]).shared.cluster_view;
-            out.sends.iter().for_each(|send| view.count_passed(send.operation.shard));
+            out.sends.iter().for_each(|send| view.count_gate_exit(send.operation.shard));
             if let Some(taken) = take(&out) {
                 return taken;
             }

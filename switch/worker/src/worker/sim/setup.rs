@@ -10,7 +10,7 @@ use protocol::money::Currency;
 use super::trace::Random;
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::{Product, iso8583, products, wechatpay};
-use crate::config::{HOLD_US, LevelSettings};
+use crate::config::{LEASE_WAIT_US, LevelSettings};
 use crate::engine::config::{
     CardConfig, CardRefunds, ChannelConfig, Rules, TracePeriod, TraceRange,
 };
@@ -249,7 +249,7 @@ impl Setup {
             .map(|first| (3, LevelSettings { first, after_us: 0, ..Default::default() }));
         let (shards, levels) = fixed.unwrap_or((shards, levels));
         let no_manual = random.percent(70);
-        let delay_us = timing.lease_max_us() + HOLD_US;
+        let delay_us = timing.lease_max_us() + LEASE_WAIT_US;
         let mut setup = Self {
             mix: if shape.calm { Mix::EVEN } else { Mix::from_seed(random.fork().next()) },
             faulty_minority: shape.faulty_minority,
@@ -429,7 +429,7 @@ impl Setup {
 
     /// Returns the longest time by which payswitch itself may delay a request.
     pub(super) fn own_delay_us(&self) -> u64 {
-        self.timing.lease_max_us() + HOLD_US
+        self.timing.lease_max_us() + LEASE_WAIT_US
     }
 
     pub(super) fn limited(&self) -> &Merchant {

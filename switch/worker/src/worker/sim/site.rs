@@ -18,7 +18,7 @@ use crate::engine::Now;
 use crate::engine::mutation::Mutation;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
-use crate::queues::exchange::{Exchange, Item, Listen};
+use crate::queues::exchange::{Exchange, Item, WakeOn};
 use crate::queues::lease_gate::LeaseGate;
 use crate::replica::HardState;
 use crate::worker::archive::Archiver;
@@ -40,7 +40,7 @@ pub(super) struct Process {
     pub(super) skews_us: (u64, u64),
     /// The time and event ID of the next turn. `listens` decides which input brings it forward.
     pub(super) next_turn: (u64, u64),
-    pub(super) listens: Listen,
+    pub(super) listens: WakeOn,
     /// The process is paused until this time.
     pub(super) paused_until_us: u64,
     /// Requests to channels that wait for a lease.
@@ -198,7 +198,7 @@ impl Site {
             // The host's skew differs at each start, within the same bounds.
             skews_us: (skew_us, skew_us.wrapping_mul(7_919) % (setup.skew_us + 1)),
             next_turn: (u64::MAX, 0),
-            listens: Listen::All,
+            listens: WakeOn::All,
             paused_until_us: 0,
             held: LeaseGate::default(),
             checked: vec![0; usize::from(setup.shards)],

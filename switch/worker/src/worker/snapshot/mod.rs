@@ -170,7 +170,7 @@ impl<F: Files> Snapshots<F> {
 
     /// Queues snapshots for the shard's followers that need one.
     pub(super) fn enqueue(&mut self, at: usize, shard: &mut Shard) {
-        for sending in std::mem::take(&mut shard.raft_out.sendings) {
+        for sending in std::mem::take(&mut shard.raft_out.snapshots) {
             self.sender.enqueue(at, sending, shard);
         }
     }

@@ -134,14 +134,14 @@ impl Receiver {
         }
         let at = shards.iter().position(|it| it.replica.shard() == shard);
         let at = at.filter(|at| {
-            shards[*at].replica.would_take(u64::from(from.site), term, &base)
+            shards[*at].replica.would_install(u64::from(from.site), term, &base)
                 && bytes <= SNAPSHOT_BYTES_MAX
                 && has_space
                 && !self.is_receiving(*at, from.site)
         });
         let Some(at) = at else {
             if let Some(shard) = shards.iter_mut().find(|it| it.replica.shard() == shard) {
-                shard.replica.has_already(u64::from(from.site), term, &base);
+                shard.replica.ack_if_installed(u64::from(from.site), term, &base);
             }
             return io.send(from.site, &rejection(shard, from));
         };

@@ -3,7 +3,7 @@
 //! The stream is reliable, so a late chunk is usually still in transit, and a copy would only delay
 //! the next. A timer is needed nevertheless, because a busy receiver drops chunks silently.
 
-use crate::queues::cluster_view::Route;
+use crate::queues::cluster_view::PeerRoute;
 
 const WAIT_MIN_US: u64 = 2_000_000;
 const WAIT_MAX_US: u64 = 16_000_000;
@@ -23,7 +23,7 @@ impl RetryTimer {
     }
 
     /// Starts the timer. Call this before sending on a route where nothing is outstanding.
-    pub(super) fn start(&mut self, route: &Route, now_us: u64) {
+    pub(super) fn start(&mut self, route: &PeerRoute, now_us: u64) {
         self.losses = route.losses();
         self.postpone(now_us);
     }
@@ -33,7 +33,7 @@ impl RetryTimer {
     }
 
     /// Whether to retry now, because the peer reconnected or nothing has moved for too long.
-    pub(super) fn fires(&mut self, route: &Route, now_us: u64) -> bool {
+    pub(super) fn fires(&mut self, route: &PeerRoute, now_us: u64) -> bool {
         let progress = route.snapshot_progress();
         if std::mem::replace(&mut self.progress, progress) != progress {
             self.postpone(now_us);

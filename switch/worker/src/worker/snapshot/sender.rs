@@ -13,7 +13,7 @@ use super::packet::{Body, SnapshotPacket};
 use super::retry::RetryTimer;
 use super::runner::{Job, TransferId};
 use super::{QUEUED_PER_SITE, SnapshotIo};
-use crate::replica::Sending;
+use crate::replica::SnapshotSend;
 use crate::worker::checkpoint::LastCheckpoint;
 use crate::worker::shard::Shard;
 use storage::disk::Files;
@@ -35,7 +35,7 @@ const HOLD_MAX_US: u64 = 600_000_000;
 struct Outgoing {
     at: usize,
     shard: u16,
-    sending: Sending,
+    sending: SnapshotSend,
     id: u64,
     bytes: u64,
     /// Unacknowledged chunks, oldest first.
@@ -60,7 +60,7 @@ struct Outgoing {
 #[derive(Default)]
 struct Peer {
     active: Option<Outgoing>,
-    waiting: VecDeque<(usize, Sending)>,
+    waiting: VecDeque<(usize, SnapshotSend)>,
     /// The end of the pause after a rejection, whose cause (such as a full disk) may last.
     paused_until_us: u64,
 }
@@ -86,12 +86,12 @@ impl Sender {
     }
 
     /// Queues a snapshot for a follower of this shard.
-    pub(super) fn enqueue(&mut self, at: usize, sending: Sending, shard: &mut Shard) {
+    pub(super) fn enqueue(&mut self, at: usize, sending: SnapshotSend, shard: &mut Shard) {
         let peer = u8::try_from(sending.site).ok().and_then(|site| self.peer(site));
-        let Some(peer) = peer else { return shard.replica.not_sent(&sending) };
+        let Some(peer) = peer else { return shard.replica.snapshot_failed(&sending) };
         peer.waiting.retain(|(other, _)| *other != at);
         if peer.waiting.len() >= QUEUED_PER_SITE {
-            return shard.replica.not_sent(&sending);
+            return shard.replica.snapshot_failed(&sending);
         }
         peer.waiting.push_back((at, sending));
     }
@@ -131,7 +131,7 @@ impl Sender {
         &mut self,
         site: u8,
         at: usize,
-        sending: Sending,
+        sending: SnapshotSend,
         shards: &mut [Shard],
         last: &impl Fn(usize) -> LastCheckpoint,
         io: &mut SnapshotIo<F>,
@@ -139,7 +139,7 @@ impl Sender {
     ) {
         let Some(shard) = shards.get_mut(at) else { return };
         let found = last(at);
-        if !shard.replica.awaits(&sending) {
+        if !shard.replica.awaits_snapshot(&sending) {
             return;
         }
         self.last_id = (self.last_id + 1).max(io.first_id);
@@ -151,7 +151,7 @@ impl Sender {
             || !io.try_submit(Job::Open { to, shard: shard_id, index })
         {
             // The checkpoint was replaced, its final payments are missing, or the thread is busy.
-            return shard.replica.not_sent(&sending);
+            return shard.replica.snapshot_failed(&sending);
         }
         info!(
             shard = shard_id,
@@ -186,15 +186,15 @@ impl Sender {
         io.submit(Job::Close { to: TransferId { site, id: out.id } });
         let Some(shard) = shards.get_mut(out.at) else { return };
         let (shard_id, index) = (out.shard, out.sending.base.index);
-        if shard.replica.awaits(&out.sending) {
-            shard.replica.not_sent(&out.sending);
+        if shard.replica.awaits_snapshot(&out.sending) {
+            shard.replica.snapshot_failed(&out.sending);
             io.metrics.snapshot_failures.add(1);
             warn!(
                 shard = shard_id,
                 "shard {shard_id}: could not send the snapshot at block {index} to site {site}: \
                  {why}"
             );
-        } else if shard.replica.is_at(&out.sending) {
+        } else if shard.replica.has_installed(&out.sending) {
             io.metrics.snapshots_sent.add(1);
             info!(
                 shard = shard_id,
@@ -283,7 +283,7 @@ impl Sender {
 
 impl Outgoing {
     fn begin(&self) -> SnapshotPacket {
-        let Sending { term, base, .. } = self.sending;
+        let SnapshotSend { term, base, .. } = self.sending;
         self.packet(Body::Begin { term, base, bytes: self.bytes })
     }
 
@@ -307,7 +307,8 @@ impl Outgoing {
         io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
-        let awaited = shards.get(self.at).is_some_and(|it| it.replica.awaits(&self.sending));
+        let awaited =
+            shards.get(self.at).is_some_and(|it| it.replica.awaits_snapshot(&self.sending));
         if !awaited {
             return;
         }
@@ -337,7 +338,8 @@ impl Outgoing {
 
     /// Whether the snapshot has arrived, is no longer needed, or has timed out.
     fn is_over(&self, shards: &[Shard], now_us: u64) -> bool {
-        let awaited = shards.get(self.at).is_some_and(|it| it.replica.awaits(&self.sending));
+        let awaited =
+            shards.get(self.at).is_some_and(|it| it.replica.awaits_snapshot(&self.sending));
         let reads = self.requested > self.read && !self.all_read;
         let stale_us = if self.unacked.is_empty() { STALE_US } else { CHUNK_STALE_US };
         !awaited || !reads && now_us.saturating_sub(self.active_us) > stale_us

@@ -17,7 +17,7 @@ fn new_cluster(leaderless: u32) -> Site {
     site
 }
 
-fn holder<'a>(site: &'a Site, name: &'static str, role: Role) -> User<'a> {
+fn user_with_certificate<'a>(site: &'a Site, name: &'static str, role: Role) -> User<'a> {
     let certs = site.dir.path().join("certs");
     let path = certs.join(name);
     crate::init::certificate(&role.of(name), &certs, path.to_str().unwrap(), &[], true).unwrap();
@@ -28,15 +28,15 @@ fn holder<'a>(site: &'a Site, name: &'static str, role: Role) -> User<'a> {
 fn unlisted_names_pass_no_route_even_before_the_list_is_recorded() {
     let site = new_cluster(u32::MAX);
     let users = [
-        holder(&site, "signup", Role::Admin),
+        user_with_certificate(&site, "signup", Role::Admin),
         User::at(&site, Port::Certificate("viewer")),
         User::at(&site, Port::Console).session("signup", Operator),
     ];
     for (method, path) in rows(|_, _, access| !matches!(access, Access::Login | Access::Public)) {
         for user in &users {
             assert_eq!(
-                user.send(&method, &path, "").refusal(),
-                refused(401, "staff_unlisted"),
+                user.send(&method, &path, "").rejection(),
+                rejected(401, "staff_unlisted"),
                 "{path}"
             );
         }
@@ -51,7 +51,7 @@ fn an_operator_who_disables_the_others_gains_nothing() {
     let bob = User::at(&site, Port::Certificate("admin-2"));
     let disable = |name: &str| bob.post("/v1/staff/disable", &json!({ "name": name }));
     assert_eq!([disable("admni").status, disable("admin").status], [404, 200]);
-    assert_eq!(disable("admin-2").refusal(), refused(409, "last_operator"));
+    assert_eq!(disable("admin-2").rejection(), rejected(409, "last_operator"));
     let before = site.commands();
     for (path, request, status) in [
         ("/v1/staff", json!({ "name": "twin", "role": "operator" }), 202),
@@ -70,8 +70,8 @@ fn an_operator_who_disables_the_others_gains_nothing() {
 #[test]
 fn a_recovery_certificate_only_appoints_and_only_for_an_hour() {
     let site = new_cluster(0);
-    // An operator's name lends it nothing.
-    let rescue = holder(&site, "admin", Role::Recovery);
+    // Having an operator's name gives the certificate no further rights.
+    let rescue = user_with_certificate(&site, "admin", Role::Recovery);
     let is_open =
         |it| matches!(it, Access::Public | Access::Login | Access::Local | Access::Recovery);
     for (method, path) in rows(|_, _, access| !is_open(access)) {
@@ -86,14 +86,14 @@ fn a_recovery_certificate_only_appoints_and_only_for_an_hour() {
     };
     assert_eq!(["carol", "typo", "admin-2"].map(recover), [400, 404, 200]);
     assert_eq!(site.control.commands.lock().unwrap().last().unwrap().0.as_str(), "ca.recovery");
-    let shown = credentials(&site, "admin").shown((), crate::tls::Audience::AdminServer);
-    assert!(!shown.certificate.is_fit((now_ms() / 1_000 + 3_601) as i64));
+    let shown = credentials(&site, "admin").checked((), crate::tls::Audience::AdminServer);
+    assert!(!shown.certificate.is_usable((now_ms() / 1_000 + 3_601) as i64));
 }
 
 #[test]
 fn enforcing_takes_two_operators_who_know_the_list_and_whose_keys_no_site_holds() {
     let site = site();
-    let [ann, lee] = ["ann", "lee"].map(|name| holder(&site, name, Role::Admin));
+    let [ann, lee] = ["ann", "lee"].map(|name| user_with_certificate(&site, name, Role::Admin));
     let list = |name: &str, role: &str| {
         lee.post("/v1/staff", &json!({ "name": name, "role": role })).status
     };
@@ -119,7 +119,7 @@ fn a_recovery_does_not_revive_passkeys() {
     let add = json!({ "name": "admin", "role": "operator", "add_key": key });
     assert_eq!([&ann, &lee].map(|it| it.post("/v1/staff", &add).status), [202, 200]);
     lee.post("/v1/staff/disable", &json!({ "name": "admin" }));
-    let rescue = holder(&site, "rescue", Role::Recovery);
+    let rescue = user_with_certificate(&site, "rescue", Role::Recovery);
     rescue.post("/v1/staff/recover", &json!({ "operators": ["admin"] }));
     assert_eq!(ann.get("/v1/staff").json()["people"][0]["keys"], json!([]));
 }

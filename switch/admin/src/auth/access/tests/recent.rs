@@ -13,7 +13,7 @@ fn an_old_session_passes_only_the_routes_that_cannot_move_money() {
     for port in [Port::Loopback, Port::Console, Port::Certificate("site-1")] {
         let user = User::at(&site, port).with(&format!("authorization: Bearer {token}"));
         let passed = changes.iter().filter(|(method, path)| {
-            user.send(method, path, "no JSON").refusal() != refused(403, "session_too_old")
+            user.send(method, path, "no JSON").rejection() != rejected(403, "session_too_old")
         });
         let mut passed: Vec<_> = passed.map(|(_, path)| path.as_str()).collect();
         passed.sort_unstable();

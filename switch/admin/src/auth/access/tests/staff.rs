@@ -1,4 +1,4 @@
-//! The staff list as callers meet it.
+//! Tests how the staff list affects callers' access.
 
 use super::*;
 use crate::auth::passkey::tests::Device;
@@ -17,13 +17,14 @@ fn approve(site: &Site, request: &Value) {
 }
 
 fn log_in<'a>(site: &'a Site, device: &Device, begins_ms: u64) -> User<'a> {
-    let statement = Statement::new(("mei", Operator), site.config.cluster, begins_ms, 8).unwrap();
+    let statement =
+        SessionStatement::new(("mei", Operator), site.config.cluster, begins_ms, 8).unwrap();
     User::at(site, Port::Loopback)
         .with(&format!("authorization: Bearer {}", device.token(&statement)))
 }
 
 /// Enrols mei as support, with a limit of 50.
-fn clerk(site: &Site) -> Device {
+fn enrol_support(site: &Site) -> Device {
     let device = Device::new();
     let (limits, key) = (json!({ "CNY": 50 }), device.public_key());
     approve(
@@ -47,7 +48,7 @@ fn a_passkey_works_once_two_operators_have_entered_it() {
     let add = |name: &str, of: &Device| json!({ "name": name, "role": "viewer", "add_key": of.public_key() });
     for (operator, device) in [(&lee, &Device::new()), (&ann, &device), (&ann, &device)] {
         assert_eq!(operator.post("/v1/staff", &add("mei", device)).status, 202);
-        assert_eq!(mei.get("/v1/session").refusal(), refused(401, "unknown_passkey"));
+        assert_eq!(mei.get("/v1/session").rejection(), rejected(401, "unknown_passkey"));
     }
     assert!(!lee.get("/v1/staff").text.contains("pk1."));
     assert_eq!(lee.post("/v1/staff", &add("MEI", &device)).status, 200);
@@ -57,13 +58,13 @@ fn a_passkey_works_once_two_operators_have_entered_it() {
 
     let id = ann.get("/v1/staff").json()["people"][0]["keys"][0].clone();
     assert_eq!(ann.post("/v1/staff", &json!({ "name": "mei", "remove_key": id })).status, 200);
-    assert_eq!(mei.get("/v1/session").refusal(), refused(401, "unknown_passkey"));
+    assert_eq!(mei.get("/v1/session").rejection(), rejected(401, "unknown_passkey"));
 }
 
 #[test]
-fn one_operator_can_only_take_rights_away() {
+fn one_operator_can_only_reduce_rights() {
     let site = site();
-    clerk(&site);
+    enrol_support(&site);
     let [ann, _] = operators(&site);
     for (role, limits, status) in [
         ("operator", json!({}), 202),
@@ -123,18 +124,18 @@ fn each_role_passes_exactly_its_routes() {
 }
 
 #[test]
-fn support_refunds_within_its_limit_and_with_a_young_session() {
+fn support_refunds_within_its_limit_and_after_a_recent_login() {
     let site = site();
-    let device = clerk(&site);
+    let device = enrol_support(&site);
     let (mei, before) = (log_in(&site, &device, now_ms()), site.commands());
     for request in [refund(51, "CNY", 0), refund(21, "CNY", 30), refund(1, "USD", 0)] {
-        assert_eq!(mei.post("/v1/refund", &request).refusal(), refused(403, "refund_limit"));
+        assert_eq!(mei.post("/v1/refund", &request).rejection(), rejected(403, "refund_limit"));
     }
     assert_eq!(mei.post("/v1/refund", &refund(51, "CNY", -1)).status, 400);
     let old = log_in(&site, &device, now_ms() - 30 * 60_000);
     assert_eq!(
-        old.post("/v1/refund", &refund(1, "CNY", 0)).refusal(),
-        refused(403, "session_too_old")
+        old.post("/v1/refund", &refund(1, "CNY", 0)).rejection(),
+        rejected(403, "session_too_old")
     );
     assert_eq!(site.commands(), before);
     let relayed = User { port: Port::Certificate("site-1"), ..mei };
@@ -145,7 +146,7 @@ fn support_refunds_within_its_limit_and_with_a_young_session() {
 #[test]
 fn disabling_ends_certificates_and_sessions_and_enabling_revives_no_session() {
     let site = site();
-    let (device, [ann, _]) = (clerk(&site), operators(&site));
+    let (device, [ann, _]) = (enrol_support(&site), operators(&site));
     let users = [
         log_in(&site, &device, now_ms()),
         User::at(&site, Port::Console).session("viewer", Viewer),
@@ -157,7 +158,7 @@ fn disabling_ends_certificates_and_sessions_and_enabling_revives_no_session() {
         assert_eq!(ann.post("/v1/staff/disable", &json!({ "name": name })).status, 200);
     }
     assert_eq!(statuses(), [401; 3]);
-    assert_eq!(users[2].get("/status").refusal(), refused(401, "staff_disabled"));
+    assert_eq!(users[2].get("/status").rejection(), rejected(401, "staff_disabled"));
     for name in ["mei", "viewer"] {
         approve(&site, &json!({ "name": name, "enable": true }));
     }
@@ -205,8 +206,8 @@ fn a_site_that_is_behind_still_drains_but_moves_no_money() {
         for (_, path) in &guarded {
             scope.spawn(move || {
                 assert_eq!(
-                    ann.post(path, &json!({})).refusal(),
-                    refused(503, "site_behind"),
+                    ann.post(path, &json!({})).rejection(),
+                    rejected(503, "site_behind"),
                     "{path}"
                 );
             });
@@ -220,7 +221,7 @@ fn a_site_that_is_behind_still_drains_but_moves_no_money() {
 }
 
 #[test]
-fn a_gateway_certificate_reads_figures_without_merchants() {
+fn a_gateway_certificate_reads_status_without_merchants() {
     let site = site();
     *site.control.not_ready.lock().unwrap() = Some("merchant M77 is not recorded".to_owned());
     for (name, sees) in [("gw-1", false), ("viewer", true), ("site-1", true)] {

@@ -33,7 +33,7 @@ fn drain(channel: &mut ChannelStatus) {
     channel.drained = Some(DrainStatus::default());
 }
 
-/// A change to a healthy status, and the text that it must bring up.
+/// A change to a healthy status, and the text that it must produce.
 type Case = (fn(&mut Status), &'static str);
 
 fn changed(change: fn(&mut Status)) -> String {
@@ -78,7 +78,7 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
         (|it| it.alarms = None, "Alarms are unknown"),
         (|it| it.restore.get_or_insert_default().held = true, "restore resume"),
         (|it| it.limited_merchants.push(Default::default()), "keep hitting a limit"),
-        (|it| it.sites[1].state = SiteState::Away, "site 2: unreachable"),
+        (|it| it.sites[1].state = SiteState::Unreachable, "site 2: unreachable"),
         (|it| it.sites[1].lag_s = Some(7), "7 s at site 2"),
         (|it| it.sites[1].lag_s = None, "unknown at site 2"),
         (|it| it.reach[0].links[0].up = false, "link from"),
@@ -101,7 +101,7 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
             |it| it.channels[3].breakers.get_or_insert_default().open = vec![Breaker::default(); 5],
             "not listed: 2",
         ),
-        (|it| it.channels[3].unanswered = 7, " 7 requests got no response"),
+        (|it| it.channels[3].no_response = 7, " 7 requests got no response"),
         (|it| drain(&mut it.channels[3]), "is drained"),
         (|it| it.channels[..2].iter_mut().for_each(drain), "32 of 32 up, 2 drained,"),
         (|it| it.channels[3].load.as_mut().unwrap().full = true, "is full"),
@@ -112,7 +112,7 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
             "a: quota suspended",
         ),
         (|it| it.routes.as_mut().unwrap().wait_for_restart.push("log".into()), "restart needed"),
-        (|it| it.certificates[3].refused = "wrong CA".into(), "wrong CA"),
+        (|it| it.certificates[3].rejected = "wrong CA".into(), "wrong CA"),
     ];
     for &(change, trouble) in cases {
         let shown = changed(change);

@@ -49,7 +49,7 @@ impl Cluster {
     /// Returns how many payments may wait at a site.
     pub(in crate::worker::sim) fn queue_limit(&self, site: u8) -> u64 {
         let process = self.sites[usize::from(site) - 1].process.as_ref().expect("it runs");
-        process.shared.exchange.room.load(Ordering::Relaxed)
+        process.shared.exchange.load_max.load(Ordering::Relaxed)
     }
 
     /// Sends and completes a site's pings. Call this before and after each of its turns.

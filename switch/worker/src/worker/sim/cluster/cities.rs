@@ -2,8 +2,8 @@
 
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
-use crate::queues::exchange::Listen;
-use crate::replica::{By, Members, Stage};
+use crate::queues::exchange::WakeOn;
+use crate::replica::{ChangeOrigin, Members, Stage};
 
 /// The polling interval, which is shorter than any message's latency.
 const POLL_US: u64 = 100;
@@ -43,10 +43,10 @@ impl Cluster {
     fn switch_step(&mut self, voters: u64) -> bool {
         (0..usize::from(self.setup.shards)).all(|shard| {
             let Some(leader) = self.leader_of(shard) else { return false };
-            let by = By { at_us: self.now(), ..By::default() };
+            let by = ChangeOrigin { at_us: self.now(), ..ChangeOrigin::default() };
             let process = self.sites[usize::from(leader) - 1].process.as_mut().expect("it leads");
             let stage = process.worker.shards[shard].replica.seek_voters(voters, by);
-            self.wake(leader, Listen::Packets);
+            self.wake(leader, WakeOn::Packets);
             stage == Ok(Stage::Done)
         })
     }
@@ -74,7 +74,9 @@ impl Cluster {
     fn switch_states(&self) -> Vec<(Members, u64, bool, bool)> {
         let running = self.sites.iter().filter_map(|site| site.process.as_ref());
         let replicas = running.map(|process| &process.worker.shards[0].replica);
-        replicas.map(|it| (it.members(), it.leader(), it.hands_over(), it.is_changing())).collect()
+        replicas
+            .map(|it| (it.members(), it.leader(), it.is_handing_over(), it.is_changing()))
+            .collect()
     }
 
     /// Returns the voters of every shard, as its leader knows them.

@@ -53,14 +53,14 @@ impl Cluster {
         rate: Option<u32>,
     ) {
         let link = LinkCapacity { charges_max: 1_000, per_second: 20, provider_rate: rate };
-        assert!(self.deliver(site, [(0, Item::Link(channel, LinkReport::Capacity(link)))]));
+        assert!(self.deliver(site, [(0, Item::LinkReport(channel, LinkReport::Capacity(link)))]));
     }
 
     /// Returns the provider's response, if it throttles the request.
     pub(super) fn throttle(&mut self, site: u8, send: &Send) -> Option<Evidence> {
         let (now_us, operation) = (self.now(), send.operation.operation);
         let congestion = self.congestion.as_mut()?;
-        let link = Item::Link(send.channel, LinkReport::Capacity(congestion.link));
+        let link = Item::LinkReport(send.channel, LinkReport::Capacity(congestion.link));
         let accepted = congestion.accepted.entry((send.channel, operation as u8)).or_default();
         accepted.retain(|at_us| now_us < at_us + SECOND);
         if accepted.len() < congestion.quota {
@@ -79,7 +79,10 @@ impl Cluster {
                 is_isolated: false,
                 latency_us: 0,
             };
-            self.deliver(site, [(0, Item::Link(send.channel, LinkReport::Throttled(charge)))]);
+            self.deliver(
+                site,
+                [(0, Item::LinkReport(send.channel, LinkReport::Throttled(charge)))],
+            );
         }
         let is_wallet = send.provider.as_ref().is_some_and(|it| it.card.is_none());
         Some(match operation {

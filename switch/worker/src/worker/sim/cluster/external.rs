@@ -14,7 +14,7 @@ use crate::engine::order::{AttemptState, FollowUpKind};
 use crate::engine::output::{Fields, Priority, ReplyBody, Send};
 use crate::engine::text::Note;
 use crate::queues::exchange::{Item, OutBatch};
-use crate::queues::lease_gate::Fate;
+use crate::queues::lease_gate::GateDecision;
 
 impl Cluster {
     pub(super) fn bootstrap(&mut self) {
@@ -201,11 +201,11 @@ impl Cluster {
         let cluster_view = &process.shared.cluster_view;
         process
             .held
-            .settle(cluster_view, mono_us, |send, verdict| decided.push((send.clone(), verdict)));
+            .release(cluster_view, mono_us, |send, verdict| decided.push((send.clone(), verdict)));
         self.held_back += u64::from(!process.held.is_empty());
         for (send, verdict) in decided {
             let operation = send.operation;
-            if verdict == Fate::Sent && !self.fails(site, &send) {
+            if verdict == GateDecision::Pass && !self.fails(site, &send) {
                 let lease_us = self.setup.lease_us(self.checker.shadow(operation.shard).level());
                 self.checker.check_send(operation.shard, send.term, now_us, lease_us);
                 match self.throttle(site, &send) {
@@ -213,8 +213,11 @@ impl Cluster {
                     None => self.transmit(site, boot_id, send),
                 }
             } else {
-                let obstacle =
-                    if verdict == Fate::Sent { Obstacle::Connection } else { Obstacle::Lease };
+                let obstacle = if verdict == GateDecision::Pass {
+                    Obstacle::Connection
+                } else {
+                    Obstacle::Lease
+                };
                 let evidence = Box::new(obstacle.evidence(operation));
                 self.schedule(MS, Event::Evidence { site, boot_id, operation, evidence });
             }

@@ -10,7 +10,7 @@ use super::super::site::Site;
 use super::{Cluster, Degraded, Event, PendingCrash};
 use crate::engine::Input;
 use crate::engine::input::AdminCommand;
-use crate::queues::exchange::{Item, Listen};
+use crate::queues::exchange::{Item, WakeOn};
 
 /// A native connection's idle timeout, less the time between its keep-alives.
 const SEVERING_US: u64 = 750 * MS;
@@ -267,7 +267,7 @@ impl Cluster {
                 process.shared.leave.store(false, Ordering::Release);
             }
             self.schedule(100 * MS, Event::Boot(site));
-            self.wake(site, Listen::Packets);
+            self.wake(site, WakeOn::Packets);
             self.drain(site, false);
         }
     }

@@ -2,8 +2,8 @@
 
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
-use crate::queues::exchange::Listen;
-use crate::replica::{By, Stage};
+use crate::queues::exchange::WakeOn;
+use crate::replica::{ChangeOrigin, Stage};
 
 impl Cluster {
     /// Schedules a site to join after the others have compacted the log that it would need.
@@ -28,14 +28,14 @@ impl Cluster {
                 all = false;
                 continue;
             };
-            let by = By { at_us: self.now(), ..By::default() };
+            let by = ChangeOrigin { at_us: self.now(), ..ChangeOrigin::default() };
             let process = self.sites[usize::from(leader) - 1].process.as_mut();
             let stage = process.map(|process| {
                 let replica = &mut process.worker.shards[shard].replica;
                 replica.seek_member(u64::from(site), member, by)
             });
             all &= stage == Some(Ok(Stage::Done));
-            self.wake(leader, Listen::Packets);
+            self.wake(leader, WakeOn::Packets);
         }
         match all {
             true => self.member_changes -= 1,

@@ -40,8 +40,8 @@ use crate::engine::input::{Evidence, OperationId, Waiter};
 use crate::engine::output::{ReplyBody, Send};
 use crate::engine::testing::providers::{Channels, Later};
 use crate::queues::exchange::Item;
-use crate::queues::exchange::Listen;
-use crate::replica::Wanted;
+use crate::queues::exchange::WakeOn;
+use crate::replica::WantedEntries;
 pub(super) use availability::{FaultImpact, LONG_FAULT_US};
 pub(super) use cost::Cost;
 use degraded::Degraded;
@@ -123,7 +123,7 @@ enum Event {
         site: u8,
         boot_id: u32,
         shard: usize,
-        wanted: Wanted,
+        wanted: WantedEntries,
         entries: Vec<Entry>,
     },
     /// One background job runs.
@@ -561,7 +561,7 @@ impl Cluster {
                 let found = &mut self.sites[usize::from(site) - 1];
                 if let Some(process) = found.process.as_mut().filter(|_| found.boot_id == boot_id) {
                     process.worker.shards[shard].replica.fetched(wanted, entries);
-                    self.wake(site, Listen::Packets);
+                    self.wake(site, WakeOn::Packets);
                 }
             }
             Event::Work { site, boot_id } => self.work(site, boot_id),
@@ -571,7 +571,7 @@ impl Cluster {
                 let site = &self.sites[usize::from(at) - 1];
                 if let Some(process) = &site.process {
                     process.shared.cluster_view.report_gone(about);
-                    self.wake(at, Listen::Packets);
+                    self.wake(at, WakeOn::Packets);
                 }
             }
         }

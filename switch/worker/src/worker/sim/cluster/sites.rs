@@ -16,8 +16,8 @@ use super::{Cluster, Event};
 use crate::engine::Input;
 use crate::engine::input::Waiter;
 use crate::queues::cluster_view::Traffic;
-use crate::queues::exchange::{Item, Listen, Packet};
-use crate::replica::Wanted;
+use crate::queues::exchange::{Item, Packet, WakeOn};
+use crate::replica::WantedEntries;
 use crate::worker::snapshot::{chunk_position, is_snapshot};
 use crate::worker::{WorkerError, catchup};
 
@@ -77,12 +77,12 @@ impl Cluster {
         let now = self.now();
         let process = &self.sites[usize::from(site) - 1].process;
         let taken = process.as_ref().is_some_and(|process| process.push(now, items));
-        self.wake(site, Listen::All);
+        self.wake(site, WakeOn::All);
         taken
     }
 
     /// Runs the worker's next turn early after new input, if it listens at level `least` or above.
-    pub(super) fn wake(&mut self, site: u8, least: Listen) {
+    pub(super) fn wake(&mut self, site: u8, least: WakeOn) {
         let process = &self.sites[usize::from(site) - 1].process;
         if process.as_ref().is_some_and(|process| process.listens >= least) {
             let after = self.random.between(3, 20);
@@ -230,7 +230,7 @@ impl Cluster {
             let down_us = self.random.between(20 * MS, SECOND);
             return self.crash(site_id, Tear::Nothing, down_us, false);
         }
-        self.wake(site_id, Listen::Packets);
+        self.wake(site_id, WakeOn::Packets);
         self.schedule_work(site_id);
     }
 
@@ -305,7 +305,7 @@ impl Cluster {
         let Some(process) = process else { return };
         // A full queue drops the packet, as in production.
         drop(process.shared.exchange.push_packet(Packet { from, bytes }));
-        self.wake(to, Listen::Packets);
+        self.wake(to, WakeOn::Packets);
     }
 
     pub(super) fn cut(&mut self, from: u8, to: u8, cut: bool) {
@@ -318,7 +318,7 @@ impl Cluster {
 }
 
 /// Reads from the log the old blocks that other sites need, as the worker's reader does.
-fn read_back(process: &mut Process) -> Vec<(usize, Wanted, Vec<Entry>)> {
+fn read_back(process: &mut Process) -> Vec<(usize, WantedEntries, Vec<Entry>)> {
     let mut found = Vec::new();
     let log = &process.worker.log;
     for (at, shard) in process.worker.shards.iter_mut().enumerate() {

@@ -75,7 +75,7 @@ impl Cities {
         while let Some(out) = sites.process(site).shared.exchange.pop_out() {
             for send in &out.sends {
                 let operation = send.operation;
-                sites.process(site).shared.cluster_view.count_passed(operation.shard);
+                sites.process(site).shared.cluster_view.count_gate_exit(operation.shard);
                 let is_charge = operation.operation == Operation::Charge;
                 if internet == Internet::Down || internet == Internet::Failing && !is_charge {
                     continue;

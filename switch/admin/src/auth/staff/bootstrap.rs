@@ -1,11 +1,12 @@
-//! Records `admin.first_staff`, once. After that, editing a site's file changes nobody's rights.
+//! Writes the initial staff list, `admin.first_staff`, to the log once. After that, editing a
+//! site's configuration changes nobody's rights.
 
 use super::{Person, enforce};
 use crate::api::StaffRole;
 use crate::config::FirstStaff;
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::merchants::accounts::APPROVAL;
-use crate::shared::request::Refusal;
+use crate::shared::request::ApiError;
 use crate::shared::{Context, settings};
 use protocol::id::ShortText;
 use std::sync::Arc;
@@ -18,14 +19,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub(super) fn changes(staff: &FirstStaff) -> Vec<Change> {
     let entries = staff.iter().filter_map(|(name, role)| {
         let role = StaffRole::ALL.into_iter().find(|it| it.name() == role)?;
-        Some(Person::default().appoint(role).store(name))
+        Some(Person::default().appoint(role).to_change(name))
     });
     entries.chain([enforce::policy(), Change::set(Kind::Policy, APPROVAL, "on", b"")]).collect()
 }
 
 /// What is still to be recorded. Entries are never removed, so this happens at most once.
 fn missing<'a>(site: &'a Context, settings: &Settings) -> &'a [Change] {
-    if settings.of(Kind::Staff).next().is_some() { &[] } else { site.staff.first.as_slice() }
+    if settings.of(Kind::Staff).next().is_some() { &[] } else { site.staff.bootstrap.as_slice() }
 }
 
 /// This site's copy of the cluster's settings, and its age. The first staff applies even before it
@@ -38,8 +39,8 @@ pub(crate) fn current(site: &Context) -> Option<(Settings, Duration)> {
     })
 }
 
-/// The leader's settings. It records the first staff, which any earlier entry would displace.
-pub(super) async fn read_at_leader(site: &Context) -> Result<Settings, Refusal> {
+/// Returns the leader's settings. Records the first staff, which another entry would displace.
+pub(super) async fn read_at_leader(site: &Context) -> Result<Settings, ApiError> {
     let author = ShortText::new(AUTHOR).unwrap_or_default();
     let change = |seen: &Settings| {
         let first = missing(site, seen);
@@ -52,7 +53,7 @@ pub(super) async fn read_at_leader(site: &Context) -> Result<Settings, Refusal> 
 pub(crate) async fn record_first(site: Arc<Context>) {
     let is_done =
         || site.control.cluster_settings().is_some_and(|(it, _)| missing(&site, &it).is_empty());
-    while !site.staff.first.is_empty() && !is_done() && read_at_leader(&site).await.is_err() {
+    while !site.staff.bootstrap.is_empty() && !is_done() && read_at_leader(&site).await.is_err() {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

@@ -1,17 +1,17 @@
-//! Whether the key-encryption key is the one that wrapped the merchants' secrets.
+//! Detects whether the key-encryption key (KEK) is the one that wrapped the merchants' secrets.
 
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::Kind;
 use crate::secret::Kek;
 use std::path::Path;
 
-/// What the key-encryption key makes of one merchant's wrapped secrets.
+/// Whether one merchant's secrets can be unwrapped with the key-encryption key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Secrets {
-    /// It has none. API tokens are only hashed.
+pub enum SecretState {
+    /// The merchant has no wrapped secrets. API tokens are only hashed.
     #[default]
     Absent,
-    /// They unwrap.
+    /// The secrets unwrap.
     Readable,
     /// None of its signing keys unwraps.
     KeysLost,
@@ -19,7 +19,7 @@ pub enum Secrets {
     SettingsLost,
 }
 
-impl Secrets {
+impl SecretState {
     /// Tries the key on a merchant's secrets.
     pub fn of(merchant: &Merchant, kek: &Kek) -> Self {
         let Merchant { mch_id, keys, settings, .. } = merchant;
@@ -30,7 +30,7 @@ impl Secrets {
             Self::SettingsLost
         } else if keys.is_empty() && opened == [None; 2] {
             Self::Absent
-        } else if keys.is_empty() || kek.opens(merchant) {
+        } else if keys.is_empty() || kek.unwraps_any(merchant) {
             Self::Readable
         } else {
             Self::KeysLost
@@ -39,20 +39,20 @@ impl Secrets {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Keyed {
+pub struct KekStats {
     /// Merchants with wrapped secrets.
     pub merchants: usize,
-    /// Those whose secrets another key-encryption key wrapped.
+    /// Merchants whose secrets were wrapped with another key-encryption key.
     pub locked_out: usize,
-    /// Those of them who are affected even if no gateway checks signatures.
+    /// Locked-out merchants who are affected even if no gateway checks signatures.
     pub settings_lost: usize,
 }
 
-impl Keyed {
-    /// Counts a merchant, which was counted as `old` before.
-    pub fn replace(&mut self, old: Secrets, new: Secrets) {
-        use Secrets::{KeysLost, Readable, SettingsLost};
-        let update = |count: &mut usize, of: &[Secrets]| {
+impl KekStats {
+    /// Updates the counts for a merchant whose state changes from `old` to `new`.
+    pub fn replace(&mut self, old: SecretState, new: SecretState) {
+        use SecretState::{KeysLost, Readable, SettingsLost};
+        let update = |count: &mut usize, of: &[SecretState]| {
             *count = *count + usize::from(of.contains(&new)) - usize::from(of.contains(&old));
         };
         update(&mut self.merchants, &[Readable, KeysLost, SettingsLost]);
@@ -60,9 +60,8 @@ impl Keyed {
         update(&mut self.settings_lost, &[SettingsLost]);
     }
 
-    /// Whether the configured key-encryption key is not the log's, rather than some merchant's key
-    /// damaged.
-    pub fn is_foreign(self) -> bool {
+    /// Whether most merchants are locked out, which indicates a wrong KEK rather than damage.
+    pub fn is_wrong_kek(self) -> bool {
         2 * self.locked_out > self.merchants
     }
 

@@ -1,7 +1,7 @@
-//! Forwards a payment service's notice to the site that leads the payment's shard.
+//! Forwards a provider's callback to the site that leads the payment's shard.
 //!
-//! A notice travels among the forwarded requests, with a kind that no gateway sends. It has no
-//! answer: the caller watches the log for the result. Charges at payment services exist from format
+//! A callback travels among the forwarded requests, with a kind that no gateway sends. It has no
+//! response: the caller watches the log for the result. Charges at providers exist from format
 //! level 3 on, so every site knows the kind.
 
 use protocol::channel::{ChannelReply, kind};
@@ -14,40 +14,40 @@ use crate::engine::input::{Discount, Evidence, OperationId};
 use crate::engine::record::{read_evidence, write_evidence};
 use crate::queues::exchange::Item;
 
-/// The request kind of a notice. Its ticket names the operation.
+/// The request kind of a callback. Its ticket names the operation.
 pub(super) const KIND: u8 = kind::CHARGE | kind::REPLY;
-/// The kind of a notice with a refund total. It is sent only from format level 9 on.
+/// The kind of a callback with a refund total. It is sent only from format level 9 on.
 pub(super) const REFUND_KIND: u8 = kind::REFUND | kind::REPLY;
 
 impl Forwarder {
-    /// Passes a service's notice about a charge to the shard's leader, if there is one.
-    pub fn tell_leader(&self, operation: OperationId, evidence: Evidence) {
+    /// Passes a provider's callback about a charge to the shard's leader, if there is one.
+    pub fn forward_callback(&self, operation: OperationId, evidence: Evidence) {
         let leader = self.cluster_view().leader(operation.shard);
         if leader == self.cluster_view().site() {
             let item = Item::Input(Input::Evidence { operation, evidence });
-            return self.around.inbox.push(operation.shard, item);
+            return self.ctx.inbox.push(operation.shard, item);
         }
         let Some(to) = self.site(leader) else { return };
         let mut forwards = to.forwards.borrow_mut();
-        let Some((kind, body)) = written(&evidence).filter(|_| forwards.sealed.len() < SEALED_MAX)
+        let Some((kind, body)) = encode(&evidence).filter(|_| forwards.sealed.len() < SEALED_MAX)
         else {
             return;
         };
         let (ticket, body) = (operation.pack(), &body);
-        let (authority, wait_ms, gateway, second) = (0, 0, 0, false);
-        Request { ticket, term: 0, authority, wait_ms, gateway, kind, second, body }
+        let (auth_hash, wait_ms, gateway, second) = (0, 0, 0, false);
+        Request { ticket, term: 0, auth_hash, wait_ms, gateway, kind, second, body }
             .encode(&mut forwards.open);
-        forwards.grown();
-        self.begun.notify_one();
+        forwards.seal_if_full();
+        self.packet_started.notify_one();
     }
 
-    /// Handles a notice that another site forwarded.
-    pub(super) fn told(&self, request: &Request<'_>) -> Result<(), Malformed> {
+    /// Handles a callback that another site forwarded.
+    pub(super) fn on_callback(&self, request: &Request<'_>) -> Result<(), Malformed> {
         let operation = OperationId::unpack(request.ticket);
-        let evidence = read(request).ok_or(Malformed)?;
-        // A notice is not forwarded twice. The service repeats unacknowledged notices.
+        let evidence = decode(request).ok_or(Malformed)?;
+        // A callback is not forwarded twice. The provider repeats unacknowledged ones.
         if self.cluster_view().leader(operation.shard) == self.cluster_view().site() {
-            self.around
+            self.ctx
                 .inbox
                 .push(operation.shard, Item::Input(Input::Evidence { operation, evidence }));
         }
@@ -55,7 +55,7 @@ impl Forwarder {
     }
 }
 
-fn read(request: &Request<'_>) -> Option<Evidence> {
+fn decode(request: &Request<'_>) -> Option<Evidence> {
     if request.kind == REFUND_KIND {
         return read_evidence(request.body)
             .filter(|it| matches!(it, Evidence::RefundedTotal { .. }));
@@ -66,7 +66,7 @@ fn read(request: &Request<'_>) -> Option<Evidence> {
     Some(Evidence::Response { status, detail, charge_no, amount, currency, channel_ref, discount })
 }
 
-fn written(evidence: &Evidence) -> Option<(u8, Vec<u8>)> {
+fn encode(evidence: &Evidence) -> Option<(u8, Vec<u8>)> {
     let mut body = Vec::new();
     if matches!(evidence, Evidence::RefundedTotal { .. }) {
         write_evidence(&mut body, evidence);
@@ -77,9 +77,9 @@ fn written(evidence: &Evidence) -> Option<(u8, Vec<u8>)> {
     else {
         return None;
     };
-    let said =
+    let reply =
         ChannelReply { kind: KIND, status, detail, charge_no, amount, currency, channel_ref };
-    said.encode(&mut body);
+    reply.encode(&mut body);
     if let Some(discount) = discount {
         PayerAmount(discount.payer_amount(amount)).encode(&mut body);
     }

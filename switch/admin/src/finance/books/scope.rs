@@ -1,4 +1,4 @@
-//! For whom a question to the books is asked.
+//! Determines on whose behalf the books are queried: staff, or one merchant.
 
 use super::parameters;
 use crate::auth::access::Caller;
@@ -7,7 +7,7 @@ use crate::config::GatewayEntry;
 use crate::http::CALLER;
 use crate::http::server::Peer;
 use crate::shared::Context;
-use crate::shared::request::{self, Refusal, wait};
+use crate::shared::request::{self, ApiError, wait};
 use axum::extract::{FromRequestParts, Path};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -17,36 +17,36 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use switch_base::merchants::directory::{contains, mapped};
 
-/// A question, and for whom it is asked.
-pub(crate) struct Asked<W> {
-    pub(super) asker: Querier,
+/// A query's parameters, and on whose behalf it runs.
+pub(crate) struct BooksRequest<W> {
+    pub(super) querier: Querier,
     pub(super) parameters: Parameters,
-    who: PhantomData<W>,
+    scope: PhantomData<W>,
 }
 
-/// Tells for whom the requests of a route ask. The route's guard has judged the role before.
-pub(crate) trait Who: Send + 'static {
-    fn asker(
+/// Determines on whose behalf a route's requests run. The caller's role is already checked.
+pub(crate) trait QueryScope: Send + 'static {
+    fn querier(
         parts: &mut Parts,
         site: &Context,
-    ) -> impl Future<Output = Result<Querier, Refusal>> + Send;
+    ) -> impl Future<Output = Result<Querier, ApiError>> + Send;
 }
 
-impl<W: Who> FromRequestParts<Arc<Context>> for Asked<W> {
-    type Rejection = Refusal;
+impl<W: QueryScope> FromRequestParts<Arc<Context>> for BooksRequest<W> {
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, site: &Arc<Context>) -> Result<Self, Refusal> {
-        let asker = W::asker(parts, site).await?;
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Context>) -> Result<Self, ApiError> {
+        let querier = W::querier(parts, site).await?;
         let parameters = parameters::decode(parts.uri.query().unwrap_or_default())?;
-        Ok(Self { asker, parameters, who: PhantomData })
+        Ok(Self { querier, parameters, scope: PhantomData })
     }
 }
 
-/// Whoever may read all lines.
+/// Staff, who may read all records.
 pub(crate) struct Operator;
 
-impl Who for Operator {
-    async fn asker(_: &mut Parts, _: &Context) -> Result<Querier, Refusal> {
+impl QueryScope for Operator {
+    async fn querier(_: &mut Parts, _: &Context) -> Result<Querier, ApiError> {
         Ok(Querier::Operator)
     }
 }
@@ -55,11 +55,11 @@ impl Who for Operator {
 /// payments without a signature.
 pub(crate) struct Merchant;
 
-impl Who for Merchant {
-    async fn asker(parts: &mut Parts, site: &Context) -> Result<Querier, Refusal> {
-        let delegate = Delegate::of(parts, site).await?;
-        // Without books nothing is refused for good: another site may know the merchant better.
-        site.books.questions()?;
+impl QueryScope for Merchant {
+    async fn querier(parts: &mut Parts, site: &Context) -> Result<Querier, ApiError> {
+        let delegate = Delegate::extract(parts, site).await?;
+        // A site without books gives no final rejection: another may know the merchant better.
+        site.books.runner()?;
         delegate.authorise(site).await.map(Querier::Merchant)
     }
 }
@@ -72,21 +72,21 @@ pub(crate) struct Delegate<'a> {
 }
 
 impl<'a> Delegate<'a> {
-    pub(crate) async fn of(parts: &mut Parts, site: &'a Context) -> Result<Self, Refusal> {
+    pub(crate) async fn extract(parts: &mut Parts, site: &'a Context) -> Result<Self, ApiError> {
         let gateway = trusted_gateway(site, parts.extensions.get())?;
         let path = Path::<String>::from_request_parts(parts, &()).await;
-        let Path(mch) = path.map_err(|_| Refusal::bad_request("the path is not UTF-8"))?;
+        let Path(mch) = path.map_err(|_| ApiError::bad_request("the path is not UTF-8"))?;
         let mch_id = request::mch_id(&mch)?;
         Ok(Self { gateway, mch_id, from: address(parts, gateway).map(mapped) })
     }
 
     /// Applies the merchant's lists of gateways and addresses.
-    pub(crate) async fn authorise(self, site: &Context) -> Result<MchId, Refusal> {
+    pub(crate) async fn authorise(self, site: &Context) -> Result<MchId, ApiError> {
         let Self { gateway, mch_id, from } = self;
-        let merchant = wait(site.control.merchant(mch_id)).await.map_err(|refusal| {
-            match refusal.status == StatusCode::NOT_FOUND {
+        let merchant = wait(site.control.merchant(mch_id)).await.map_err(|rejection| {
+            match rejection.status == StatusCode::NOT_FOUND {
                 true => forbidden("unknown_merchant", "there is no such merchant"),
-                false => refusal,
+                false => rejection,
             }
         })?;
         let gateways = &merchant.gateways;
@@ -110,7 +110,7 @@ impl<'a> Delegate<'a> {
 pub(super) fn trusted_gateway<'a>(
     site: &'a Context,
     caller: Option<&Caller>,
-) -> Result<&'a GatewayEntry, Refusal> {
+) -> Result<&'a GatewayEntry, ApiError> {
     let name = caller.map(|caller| caller.identity.name.as_str());
     let gateway = site.books.gateways.iter().find(|it| Some(it.name.as_str()) == name);
     gateway.filter(|gateway| gateway.trust_certificate).ok_or_else(|| {
@@ -121,7 +121,7 @@ pub(super) fn trusted_gateway<'a>(
     })
 }
 
-/// The caller that the gateway names, if it is believed; else the gateway's own address.
+/// Returns the caller's address that a trusted gateway forwards, or else the gateway's own.
 fn address(parts: &Parts, gateway: &GatewayEntry) -> Option<IpAddr> {
     match parts.headers.get(CALLER).filter(|_| gateway.trust_caller_address) {
         Some(named) => named.to_str().ok()?.parse().ok(),
@@ -129,6 +129,6 @@ fn address(parts: &Parts, gateway: &GatewayEntry) -> Option<IpAddr> {
     }
 }
 
-fn forbidden(code: &'static str, message: &str) -> Refusal {
-    Refusal::new(StatusCode::FORBIDDEN, code, message)
+fn forbidden(code: &'static str, message: &str) -> ApiError {
+    ApiError::new(StatusCode::FORBIDDEN, code, message)
 }

@@ -1,18 +1,18 @@
-//! What outlasts a site, a bill and a release, and what is deleted by age.
+//! Tests of what survives the loss of a site or bill, or an upgrade, and what is deleted by age.
 
 use super::*;
 use crate::admin::api::{Bundle, HolderDay};
 use crate::bills::copies::Copies;
 
-impl Office {
+impl Fixture {
     fn copies(&self) -> Copies {
         Copies { bills: folder(self.dir.path()), bundles: self.dir.path().join("statements") }
     }
 
-    /// Returns how many bundles it has read.
+    /// Merges the other site's bundles, and returns how many it read.
     fn pull(&self, other: &Self) -> usize {
         let (own, theirs) = (self.copies(), other.copies());
-        // Another hour each time, because file times are coarser than these tests.
+        // Each call uses a new hour, because file times are coarser than these tests.
         static HOUR: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
         theirs.pack(hours(HOUR.fetch_add(1, std::sync::atomic::Ordering::Relaxed))).unwrap();
         let unmerged = own.unmerged(2, theirs.versions().unwrap()).unwrap();
@@ -30,14 +30,14 @@ impl Office {
     }
 
     fn accept(&self, day: Day, now_ms: u64) {
-        self.desk(now_ms).accept(day, "anna".into(), "T-7".into()).unwrap();
+        self.reconciler(now_ms).accept(day, "anna".into(), "T-7".into()).unwrap();
     }
 }
 
 #[test]
-fn sites_copy_runs_and_acceptances_and_then_fall_silent() {
-    let (mut first, mut second) = (Office::new(), Office::new());
-    first.desk(hours(36)).pending().unwrap();
+fn sites_copy_runs_and_acceptances_until_they_agree() {
+    let (mut first, mut second) = (Fixture::new(), Fixture::new());
+    first.reconciler(hours(36)).pending().unwrap();
     first.compare(hours(36)).unwrap();
     assert_eq!(second.pull(&first), 2);
     assert_eq!(second.day(DAY), HolderDay { copied: true, ..first.day(DAY) });
@@ -62,7 +62,7 @@ fn sites_copy_runs_and_acceptances_and_then_fall_silent() {
 #[test]
 fn accepting_one_run_does_not_accept_the_copy_of_another_while_that_can_be_reviewed() {
     for (now_ms, gap) in [(hours(40), Some(GapCause::Differs)), (hours(100 * 24), None)] {
-        let (mut first, mut second) = (Office::new(), Office::new());
+        let (mut first, mut second) = (Fixture::new(), Fixture::new());
         first.compare(hours(36)).unwrap();
         second.book_a_wrong_amount();
         second.compare(hours(37)).unwrap();
@@ -74,28 +74,28 @@ fn accepting_one_run_does_not_accept_the_copy_of_another_while_that_can_be_revie
 
 #[test]
 fn lost_sums_return_from_the_bundles_and_lost_bundles_from_the_sums() {
-    let mut office = Office::new();
-    office.compare(hours(36)).unwrap();
-    let (before, copies) = (office.day(DAY), office.copies());
+    let mut fixture = Fixture::new();
+    fixture.compare(hours(36)).unwrap();
+    let (before, copies) = (fixture.day(DAY), fixture.copies());
     for lost in [&copies.bills, &copies.bundles, &copies.bills] {
         copies.pack(hours(36)).unwrap();
         fs::remove_dir_all(lost).unwrap();
     }
     copies.pack(hours(36)).unwrap();
     assert!(before.sums.is_some_and(|it| it.fee_parts > 0), "{before:?}");
-    assert_eq!(office.day(DAY), HolderDay { copied: true, ..before });
+    assert_eq!(fixture.day(DAY), HolderDay { copied: true, ..before });
 }
 
 #[test]
 fn a_bad_or_busy_account_is_retried_and_holds_up_no_other() {
-    let (mut first, second) = (Office::new(), Office::new());
+    let (mut first, second) = (Fixture::new(), Fixture::new());
     first.compare(hours(36)).unwrap();
     let (name, copies) = (DAY.to_string(), second.copies());
     let good = first.copies().bundle(&name).unwrap();
     let merge = |bundle: &Bundle| copies.merge(2, (name.clone(), "1".into()), bundle);
-    let desk = second.desk(hours(36));
+    let reconciler = second.reconciler(hours(36));
     assert!(merge(&good).unwrap_err().to_string().contains("being reconciled"));
-    drop(desk);
+    drop(reconciler);
     let mut mixed = good.clone();
     mixed.extend([("../x-1", "{}"), ("a-1", "{")].map(|(name, text)| (name.into(), text.into())));
     assert!(merge(&mixed).is_err() && copies.bundle("../holder").is_err());
@@ -105,8 +105,8 @@ fn a_bad_or_busy_account_is_retried_and_holds_up_no_other() {
 
 #[test]
 fn the_files_of_version_0_4_give_no_difference_and_keep_their_acceptances() {
-    let office = Office::new();
-    let (bills, name) = (folder(office.dir.path()), format!("alipay-{SELLER}"));
+    let fixture = Fixture::new();
+    let (bills, name) = (folder(fixture.dir.path()), format!("alipay-{SELLER}"));
     let holder = format!(r#"{{"signers":["{SELLER}"],"merchants":[],"grants":[],"active":null}}"#);
     let sums = r#"{"compared_ms":1,"gap":null,"differences":1}
 ["M000001",{"payments":1,"paid":6000,"refunds":0,"refunded":0,"discounts":0,"fee_parts":36000,"expected_parts":36000,"unchecked":0}]
@@ -118,23 +118,23 @@ fn the_files_of_version_0_4_give_no_difference_and_keep_their_acceptances() {
         (format!("sums/{name}/{DAY}.jsonl"), sums),
         (format!("{name}/accepted.jsonl"), accepted),
     ] {
-        files::replace(office.dir.path(), &bills.join(path), text.as_bytes()).unwrap();
+        files::replace(fixture.dir.path(), &bills.join(path), text.as_bytes()).unwrap();
     }
-    let first = office.day(DAY);
+    let first = fixture.day(DAY);
     assert_eq!((first.gap, first.has_books, first.sums.unwrap().paid), (None, false, 6_000));
-    assert_eq!([1, 2].map(|later| office.day(DAY.plus(later)).accepted), [true, false]);
+    assert_eq!([1, 2].map(|later| fixture.day(DAY.plus(later)).accepted), [true, false]);
 }
 
 #[test]
-fn a_bill_that_cannot_be_had_can_be_accepted_although_no_timer_expected_it() {
-    let mut office = Office::new();
-    office.compare(hours(36)).unwrap();
+fn an_unavailable_bill_can_be_accepted_although_no_timer_expected_it() {
+    let mut fixture = Fixture::new();
+    fixture.compare(hours(36)).unwrap();
     for day in [DAY.plus(-5), DAY.plus(1)] {
-        assert!(office.desk(hours(60)).compare(day, None, &mut office.books).is_err());
+        assert!(fixture.reconciler(hours(60)).compare(day, None, &mut fixture.books).is_err());
     }
-    assert_eq!(office.alarms(hours(60))[1], "alipay S 2026-12-12", "the other is not overdue");
-    office.accept(DAY.plus(-5), hours(60));
-    assert!(office.day(DAY.plus(-5)).accepted);
+    assert_eq!(fixture.alarms(hours(60))[1], "alipay S 2026-12-12", "the other is not overdue");
+    fixture.accept(DAY.plus(-5), hours(60));
+    assert!(fixture.day(DAY.plus(-5)).accepted);
 }
 
 #[test]
@@ -156,22 +156,22 @@ fn a_bill_is_kept_while_its_sums_lack_discounts() {
 
 #[test]
 fn only_old_bills_of_finished_days_are_deleted() {
-    let mut office = Office::new();
-    office.compare(hours(36)).unwrap();
-    let bills = folder(office.dir.path());
+    let mut fixture = Fixture::new();
+    fixture.compare(hours(36)).unwrap();
+    let bills = folder(fixture.dir.path());
     for file in ["2026-12-14.gz", "2026-12-15.gz.until-7", "2026-12-18.txt", "2026-12-19.gz"] {
         fs::write(bills.join(format!("alipay-{SELLER}/{file}")), "payers").unwrap();
     }
     // 2026-12-19 ended 99 days and 23 hours before.
     let delete = || retention::delete_old(&bills, 100, hours(103 * 24 - 1)).unwrap();
-    let desk = office.desk(hours(36));
+    let reconciler = fixture.reconciler(hours(36));
     assert_eq!(delete(), 0, "it is being reconciled");
-    drop(desk);
+    drop(reconciler);
     assert_eq!(delete(), 2);
-    assert_eq!(office.kept(), ["2026-12-17.zip", "2026-12-18.txt", "2026-12-19.gz"]);
-    office.accept(DAY, hours(36));
-    let before = office.day(DAY);
+    assert_eq!(fixture.stored_files(), ["2026-12-17.zip", "2026-12-18.txt", "2026-12-19.gz"]);
+    fixture.accept(DAY, hours(36));
+    let before = fixture.day(DAY);
     assert_eq!(delete(), 2);
-    assert_eq!(office.kept(), ["2026-12-19.gz", "accepted.jsonl"]);
-    assert_eq!(office.day(DAY), before);
+    assert_eq!(fixture.stored_files(), ["2026-12-19.gz", "accepted.jsonl"]);
+    assert_eq!(fixture.day(DAY), before);
 }

@@ -1,5 +1,5 @@
-//! Our numbers at channels (docs/reference/quic-protocol.md, section 10) in 20 bytes, because a
-//! comparison holds millions of them.
+//! The IDs that we send to providers (docs/reference/quic-protocol.md, section 10), packed into 20
+//! bytes because a comparison holds millions of them.
 
 use crate::engine::Namespace;
 use books::Line;
@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 const KINDS: &[u8; 4] = b"PRVX";
-/// The value of each character; 32 and more for the others.
+/// The base-32 value of each byte, or at least 32 if it is not a digit.
 const VALUES: [u8; 256] = {
     let (mut values, mut at) = ([u8::MAX; 256], 0);
     while at < CROCKFORD.len() {
@@ -18,13 +18,13 @@ const VALUES: [u8; 256] = {
     values
 };
 
-/// The first 26 characters, which all numbers of one payment share.
+/// The first 26 characters of an ID, which all IDs of one payment share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Digest([u64; 2]);
 
 impl Digest {
-    /// Stands for the payment of a reference.
-    pub(super) fn of(reference: &[u8]) -> Self {
+    /// Hashes a provider's reference, as a placeholder for its payment's digest.
+    pub(super) fn of_reference(reference: &[u8]) -> Self {
         let hash = Sha256::digest(reference);
         Self([0, 8].map(|start| u64::from_be_bytes(std::array::from_fn(|at| hash[start + at]))))
     }
@@ -40,29 +40,29 @@ impl Digest {
     }
 }
 
-/// The namespace of a line's log, which shows in every line that has an account.
-pub fn namespace_of(line: &Line) -> Option<Namespace> {
-    let (sent, _) = parse(line.charge_no.filter(|_| line.account.is_some())?.as_bytes())?;
-    let (sent, own) = (sent.to_bytes(), order_digest(&line.mch_id, &line.out_trade_no));
+/// Derives the log's namespace from a record. This works for any record with an account.
+pub fn namespace_of(record: &Line) -> Option<Namespace> {
+    let (sent, _) = parse(record.charge_no.filter(|_| record.account.is_some())?.as_bytes())?;
+    let (sent, own) = (sent.to_bytes(), order_digest(&record.mch_id, &record.out_trade_no));
     Some(Namespace::from_bytes(std::array::from_fn(|at| sent[at] ^ own[at])))
 }
 
-/// The other characters: a letter, and an ordinal or a hash.
+/// The rest of an ID: a letter for its kind, and an ordinal or a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tail(u32);
 
 impl Tail {
-    /// No number of ours.
+    /// The absence of an ID of ours.
     pub(super) const NONE: Self = Self(u32::MAX);
     /// The charge of a reference that no record has.
     pub(super) const UNKNOWN: Self = Self(256);
-    /// That of a reference that several have.
+    /// The charge of a reference that several records have.
     pub(super) const AMBIGUOUS: Self = Self(257);
     const KIND_SHIFT: u32 = 26;
     const HASHED: u32 = 1 << 25;
     const EXTERNAL: u32 = 4 << Self::KIND_SHIFT;
 
-    /// Stands for an external refund, which has no ID of ours. These sort by ordinal.
+    /// A placeholder for an external refund, which has no ID of ours. These sort by ordinal.
     pub(super) fn external(ordinal: u8) -> Self {
         Self(Self::EXTERNAL | u32::from(ordinal))
     }
@@ -85,7 +85,7 @@ impl Tail {
     }
 }
 
-/// Reads a number; `None` if the switch cannot have made it.
+/// Parses an ID. Returns `None` if payswitch cannot have generated it.
 pub(super) fn parse(text: &[u8]) -> Option<(Digest, Tail)> {
     let (head, [kind, rest @ ..]) = text.split_at_checked(26)? else { return None };
     let value = |text: &[u8]| {
@@ -104,8 +104,8 @@ pub(super) fn parse(text: &[u8]) -> Option<(Digest, Tail)> {
     Some((Digest([(digest >> 64) as u64, digest as u64]), Tail(kind << Tail::KIND_SHIFT | low)))
 }
 
-/// Writes a number that [`parse`] has read.
-pub(super) fn spell(Digest([high, low]): Digest, Tail(tail): Tail) -> String {
+/// Formats an ID: the inverse of [`parse`].
+pub(super) fn format_id(Digest([high, low]): Digest, Tail(tail): Tail) -> String {
     let digits = |value: u128, count: u32| {
         (0..count).rev().map(move |at| char::from(CROCKFORD[(value >> (5 * at)) as usize & 31]))
     };
@@ -123,20 +123,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_number_of_the_switch_comes_back(digest: [u8; 16], ordinal: u8, no in "[a-z]{1,32}") {
+        fn every_id_round_trips(digest: [u8; 16], ordinal: u8, no in "[a-z]{1,32}") {
             use NumberKind::{Charge, Orphan, Refund, Reversal};
             let hashed = hashed_refund_number(&digest, &OutRefundNo::parse(no.as_bytes()).unwrap());
             let counted = [Charge, Refund, Reversal, Orphan].map(|it| channel_number(&digest, it, ordinal));
             for number in counted.into_iter().chain([hashed]) {
                 let (payment, tail) = parse(number.as_bytes()).unwrap();
-                prop_assert_eq!(spell(payment, tail), number.as_str());
+                prop_assert_eq!(format_id(payment, tail), number.as_str());
                 prop_assert_eq!(tail.is_charge(), number == counted[0]);
             }
         }
     }
 
     #[test]
-    fn other_numbers_are_foreign() {
+    fn other_ids_are_foreign() {
         assert!(parse(b"217P2QPTH4BPNA96135QS2T78NP01").is_some());
         for other in [
             "",

@@ -3,7 +3,7 @@
 use super::{TIMEOUT, usage};
 use crate::channel::HttpRequest;
 use crate::cli::Failure;
-use crate::config::{Access, Config};
+use crate::config::{AccessUrl, Config};
 use crate::link::https::Client;
 use crate::secret::read_private;
 use crate::tls;
@@ -17,7 +17,7 @@ const RETRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
-pub(super) struct FrontArgs {
+pub(super) struct ApiArgs {
     /// The HTTP API server. The default is the site's own, if that serves plain HTTP.
     #[arg(long, requires = "pay")]
     url: Option<String>,
@@ -50,22 +50,22 @@ pub(super) struct Offer {
     pub(super) data: String,
 }
 
-pub(super) struct Front {
+pub(super) struct ApiClient {
     client: Client,
-    access: Access,
+    access: AccessUrl,
     authorization: String,
 }
 
-impl Front {
-    pub(super) fn new(config: &Config, path: &Path, args: &FrontArgs) -> Result<Self, Failure> {
-        let access = args.url.as_deref().map_or_else(|| own_server(config), Access::parse);
+impl ApiClient {
+    pub(super) fn new(config: &Config, path: &Path, args: &ApiArgs) -> Result<Self, Failure> {
+        let access = args.url.as_deref().map_or_else(|| own_server(config), AccessUrl::parse);
         let access = access.ok_or_else(|| {
             usage("--url: name the HTTP API server as https://NAME[:PORT], or http:// on loopback")
         })?;
         let file = args.token.clone().unwrap_or_else(|| path.with_file_name("http.token"));
         let token = read_private(&file).map_err(|error| usage(format!("--token: {error}")))?;
         let authorization = format!("Bearer {}", String::from_utf8_lossy(token.expose()).trim());
-        let tls = tls::service_client(args.ca.as_deref()).map_err(usage)?;
+        let tls = tls::provider_client(args.ca.as_deref()).map_err(usage)?;
         Ok(Self { client: Client::new(tls, TIMEOUT), access, authorization })
     }
 
@@ -101,7 +101,7 @@ impl Front {
 }
 
 /// The token travels without TLS only on loopback.
-fn own_server(config: &Config) -> Option<Access> {
+fn own_server(config: &Config) -> Option<AccessUrl> {
     let listen = config.http.as_ref().filter(|http| http.cert.is_none())?.listen;
     let host = match listen.ip() {
         ip if !ip.is_loopback() && !ip.is_unspecified() => return None,
@@ -109,5 +109,5 @@ fn own_server(config: &Config) -> Option<Access> {
         ip if ip.is_unspecified() => "127.0.0.1".to_owned(),
         ip => ip.to_string(),
     };
-    Some(Access { host, port: listen.port(), is_plain: true })
+    Some(AccessUrl { host, port: listen.port(), is_plain: true })
 }

@@ -1,4 +1,4 @@
-//! TLS towards payment services, whose certificates are mostly of public authorities.
+//! TLS towards providers, whose certificates mostly come from public CAs.
 
 use super::{ALPN_ADMIN, TlsError};
 use super::{certificates, private_key};
@@ -8,16 +8,17 @@ use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Client settings that trust the authorities of a file, or else the public ones. TLS 1.2 is
-/// allowed, because the service chooses the version.
+/// Client settings that trust the CAs in a file, or else the public ones. TLS 1.2 is allowed,
+/// because the provider chooses the version.
 ///
 /// # Errors
 /// [`TlsError`] naming the file at fault.
-pub fn service_client(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
+pub fn provider_client(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
     trusting(ca).map(http_client)
 }
 
-/// As [`service_client`], trusting the system's CAs beside the bundled ones. It blocks to read them.
+/// As [`provider_client`], trusting the system's CAs beside the bundled ones. It blocks to read
+/// them.
 pub fn system_client() -> Arc<ClientConfig> {
     let system = rustls_native_certs::load_native_certs();
     if let Some(error) = system.errors.first() {
@@ -34,8 +35,8 @@ fn http_client(builder: ConfigBuilder<ClientConfig, WantsClientCert>) -> Arc<Cli
     Arc::new(config)
 }
 
-/// As [`service_client`], without an application protocol, and with our certificate and key if
-/// they are given. Also returns the end of that certificate, Unix seconds.
+/// As [`provider_client`], without an application protocol, and with our certificate and key if
+/// they are given. Also returns that certificate's expiry, in Unix seconds.
 ///
 /// # Errors
 /// [`TlsError`] naming the file at fault.
@@ -47,11 +48,11 @@ pub fn mutual_client(
     let Some((cert, key)) = own else { return Ok((Arc::new(builder.with_no_client_auth()), None)) };
     let chain = certificates(cert)?;
     let parsed = chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
-    let ends_s = parsed.map(|(_, own)| own.validity().not_after.timestamp());
+    let expiry_s = parsed.map(|(_, own)| own.validity().not_after.timestamp());
     let config = builder.with_client_auth_cert(chain, private_key(key)?);
     let config =
         config.map_err(|source| TlsError::Certificate { path: cert.to_owned(), source })?;
-    Ok((Arc::new(config), ends_s))
+    Ok((Arc::new(config), expiry_s))
 }
 
 fn trusting(ca: Option<&Path>) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
@@ -59,9 +60,9 @@ fn trusting(ca: Option<&Path>) -> Result<ConfigBuilder<ClientConfig, WantsClient
     match ca {
         None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
         Some(path) => {
-            for authority in certificates(path)? {
-                let refused = |source| TlsError::Authority { path: path.to_owned(), source };
-                roots.add(authority).map_err(refused)?;
+            for ca_cert in certificates(path)? {
+                let invalid = |source| TlsError::Ca { path: path.to_owned(), source };
+                roots.add(ca_cert).map_err(invalid)?;
             }
         }
     }

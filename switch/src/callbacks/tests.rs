@@ -1,4 +1,4 @@
-//! Tests of the notices that are refused before the log is consulted.
+//! Tests of callbacks that are rejected before the log is consulted.
 
 use super::*;
 use crate::link::https::tests::{GENUINE, StubAdapter, genuine, loaded, local};
@@ -17,13 +17,13 @@ const CHARGE: OperationId = OperationId {
 };
 
 fn link() -> HttpLink {
-    let nobody = local(1);
-    let tls = tls::service_client(None).unwrap();
+    let closed_port = local(1);
+    let tls = tls::provider_client(None).unwrap();
     let settings = Settings {
         kek: crate::secret::Kek::new(&[1; 32]).into(),
         name: "wechat".into(),
         // Nothing is sent: the link has no connections, and its keys are never confirmed.
-        access: vec![nobody],
+        access: vec![closed_port],
         connections: 0,
         reply_timeout: Duration::ZERO,
         overdue: Duration::ZERO,
@@ -35,22 +35,27 @@ fn link() -> HttpLink {
     start(settings, loaded(Box::new(StubAdapter)), mpsc::unbounded_channel().0).unwrap()
 }
 
-fn service() -> Service {
-    Service { number: 2, name: "wechat".into(), kind: &channel::wechatpay::PROVIDER, link: link() }
+fn provider() -> CallbackChannel {
+    CallbackChannel {
+        id: 2,
+        name: "wechat".into(),
+        kind: &channel::wechatpay::PROVIDER,
+        link: link(),
+    }
 }
 
 async fn status(receiver: &Arc<Receiver>, request: (&str, &str, Vec<u8>)) -> u16 {
     let (method, path, body) = request;
-    let app = Router::new().fallback(answer).with_state(Arc::clone(receiver));
+    let app = Router::new().fallback(handle).with_state(Arc::clone(receiver));
     let request = Request::builder().method(method).uri(path).body(Body::from(body)).unwrap();
     app.oneshot(request).await.unwrap().status().as_u16()
 }
 
 #[tokio::test]
-async fn strangers_learn_nothing_and_reach_no_worker() {
+async fn unauthenticated_requests_learn_nothing_and_reach_no_worker() {
     let (items, mut worker) = mpsc::channel(1);
     let receiver =
-        Receiver { services: vec![service()], shards: 12, items, complained_us: AtomicU64::new(0) };
+        Receiver { channels: vec![provider()], shards: 12, items, warned_us: AtomicU64::new(0) };
     let receiver = Arc::new(receiver);
     let named = |of: OperationId| format!("/notice/wechat/{}", channel::encode_operation(of));
     let refund = named(OperationId { operation: Operation::Refund, ..CHARGE });
@@ -67,23 +72,23 @@ async fn strangers_learn_nothing_and_reach_no_worker() {
 }
 
 #[tokio::test]
-async fn a_notice_that_the_log_does_not_remember_is_asked_for_again() {
+async fn an_unrecorded_callback_is_not_acknowledged() {
     let (items, _) = mpsc::channel(1);
     let receiver =
-        Receiver { services: vec![service()], shards: 12, items, complained_us: AtomicU64::new(0) };
+        Receiver { channels: vec![provider()], shards: 12, items, warned_us: AtomicU64::new(0) };
     let path = format!("/notice/wechat/{}", channel::encode_operation(CHARGE));
     assert_eq!(status(&Arc::new(receiver), ("POST", &path, GENUINE.into())).await, 503);
 }
 
 #[test]
-fn a_genuine_notice_counts_at_its_own_address_alone() {
-    let service = service();
-    let number = |ordinal| charge_number(&[7; 16], ordinal);
-    let notice = Callback { charge_no: number(1), ..genuine() };
+fn a_genuine_callback_counts_only_at_its_own_url() {
+    let provider = provider();
+    let charge_id = |ordinal| charge_number(&[7; 16], ordinal);
+    let callback = Callback { charge_no: charge_id(1), ..genuine() };
     let known = |channel, account: &str, ordinal| {
-        let (account, charge_no) = (account.into(), number(ordinal));
+        let (account, charge_no) = (account.into(), charge_id(ordinal));
         is_about(
-            &notice,
+            &callback,
             &ChargeView {
                 channel,
                 account,
@@ -92,7 +97,7 @@ fn a_genuine_notice_counts_at_its_own_address_alone() {
                 is_paid: false,
                 refunded: None,
             },
-            &service,
+            &provider,
         )
     };
     assert!(known(2, "1900000109", 1));
@@ -102,7 +107,7 @@ fn a_genuine_notice_counts_at_its_own_address_alone() {
 }
 
 #[test]
-fn a_notice_that_names_another_second_is_about_another_charge() {
+fn a_callback_with_another_start_time_is_about_another_charge() {
     let Callback { account, charge_no, .. } = genuine();
     let known = ChargeView {
         channel: 2,
@@ -112,8 +117,8 @@ fn a_notice_that_names_another_second_is_about_another_charge() {
         is_paid: false,
         refunded: None,
     };
-    let service = service();
-    let counts = |begun_s| is_about(&Callback { begun_s, ..genuine() }, &known, &service);
+    let provider = provider();
+    let counts = |begun_s| is_about(&Callback { begun_s, ..genuine() }, &known, &provider);
     assert_eq!([None, Some(7), Some(8)].map(counts), [true, true, false]);
 }
 
@@ -123,8 +128,8 @@ fn more_than_256_connections_are_served_up_to_the_configured_limit() {
     open_files::raise(0);
     let section = "listen = '127.0.0.1:0'\npublic = 'http://127.0.0.1'\n\
                    connections_max = 300\nthreads = 3";
-    let section: NoticesSection = toml::from_str(section).unwrap();
-    let server = NoticeServer::start(&section, None, vec![], 12, mpsc::channel(1).0).unwrap();
+    let section: CallbacksSection = toml::from_str(section).unwrap();
+    let server = CallbackServer::start(&section, None, vec![], 12, mpsc::channel(1).0).unwrap();
     let connect = |_| std::net::TcpStream::connect(server.address()).unwrap();
     let mut all: Vec<_> = (0..301).map(connect).collect();
     assert_eq!(all.pop().unwrap().read(&mut [0]).unwrap(), 0);

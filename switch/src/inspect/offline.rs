@@ -15,8 +15,8 @@ pub fn has_log(config: &Config) -> bool {
 
 /// The contents of a stopped site's log.
 #[derive(Default)]
-pub struct FromLog {
-    /// The channels that it knows.
+pub struct LogContents {
+    /// The channels recorded in the log.
     pub channels: Vec<KnownChannel>,
     /// The merchants.
     pub merchants: Vec<Merchant>,
@@ -24,22 +24,22 @@ pub struct FromLog {
 
 /// Why a log was not read.
 #[derive(Debug, thiserror::Error)]
-pub enum NotRead {
-    /// A start would be refused: configuration or program are not those which the log needs.
+pub enum ReadLogError {
+    /// The configuration or the program does not match the log, so the site would not start.
     #[error("{0}")]
-    Unfit(String),
-    /// It cannot be read.
+    Mismatch(String),
+    /// The log cannot be read.
     #[error("{0}")]
     Unreadable(String),
 }
 
-/// The channels and merchants that [`replay`] finds.
+/// Returns the channels and merchants that [`replay`] finds.
 ///
 /// # Errors
-/// [`NotRead`].
-pub fn read_log(config: &Config) -> Result<FromLog, NotRead> {
+/// [`ReadLogError`].
+pub fn read_log(config: &Config) -> Result<LogContents, ReadLogError> {
     let recovering = replay(config)?;
-    Ok(FromLog {
+    Ok(LogContents {
         channels: merge(recovering.engines().map(Engine::channel_uses)),
         merchants: recovering.engines().flat_map(Engine::merchants).cloned().collect(),
     })
@@ -49,23 +49,24 @@ pub fn read_log(config: &Config) -> Result<FromLog, NotRead> {
 /// configuration against it. Writes nothing.
 ///
 /// # Errors
-/// [`NotRead`].
-pub fn replay(config: &Config) -> Result<Recovering, NotRead> {
-    let unreadable = |error: &dyn std::fmt::Display| NotRead::Unreadable(error.to_string());
-    let refused = |error| match error {
-        WorkerError::Mismatch(unfit) => NotRead::Unfit(unfit.to_string()),
+/// [`ReadLogError`].
+pub fn replay(config: &Config) -> Result<Recovering, ReadLogError> {
+    let unreadable = |error: &dyn std::fmt::Display| ReadLogError::Unreadable(error.to_string());
+    let convert = |error| match error {
+        WorkerError::Mismatch(mismatch) => ReadLogError::Mismatch(mismatch.to_string()),
         error => unreadable(&error),
     };
-    let met = peer::met(config).map_err(|error| NotRead::Unfit(error.to_string()))?;
+    let known_sites =
+        peer::known_peers(config).map_err(|error| ReadLogError::Mismatch(error.to_string()))?;
     let dir = config.worker_log().dir;
     let checkpoints = storage::checkpoints(&dir).map_err(|error| unreadable(&error))?;
     let (found, configured) = (checkpoints.cluster(), config.cluster);
     if found != configured {
         let cause = storage::DamageCause::Cluster { found, configured };
-        return Err(NotRead::Unfit(format!("the log in {} {cause}", dir.display())));
+        return Err(ReadLogError::Mismatch(format!("the log in {} {cause}", dir.display())));
     }
     let recovering = Recovering::new(&WorkerSettings::of(config), Some(&checkpoints));
-    let mut recovering = recovering.map_err(refused)?.with_known_sites(met);
+    let mut recovering = recovering.map_err(convert)?.with_known_sites(known_sites);
     let mut failed = None;
     let read = storage::read(&dir, &mut |at| {
         if failed.is_none() {
@@ -73,14 +74,14 @@ pub fn replay(config: &Config) -> Result<Recovering, NotRead> {
         }
     });
     let report = read.map_err(|error| unreadable(&error))?;
-    failed.map_or_else(|| recovering.check(&report.shards), Err).map_err(refused)?;
+    failed.map_or_else(|| recovering.check(&report.shards), Err).map_err(convert)?;
     Ok(recovering)
 }
 
-/// Adds what the running configuration has and the log does not.
+/// Adds the channels and names that are configured but not yet in the log.
 pub fn with_configured(mut known: Vec<KnownChannel>, names: &[String]) -> Vec<KnownChannel> {
     for (channel, name) in (1..).zip(names) {
-        let at = place(&mut known, channel);
+        let at = find_or_insert(&mut known, channel);
         if known[at].name.is_empty() {
             known[at].name = name.clone();
         }
@@ -88,11 +89,11 @@ pub fn with_configured(mut known: Vec<KnownChannel>, names: &[String]) -> Vec<Kn
     known
 }
 
-/// Merges the channel lists of several shards by channel number.
+/// Merges the channel lists of several shards by channel ID.
 pub fn merge(shards: impl IntoIterator<Item = Vec<ChannelUse>>) -> Vec<KnownChannel> {
     let mut all: Vec<KnownChannel> = Vec::new();
     for ChannelUse { channel, name, open } in shards.into_iter().flatten() {
-        let at = place(&mut all, channel);
+        let at = find_or_insert(&mut all, channel);
         all[at].open += open;
         if all[at].name.is_empty() {
             all[at].name = name.as_str().to_owned();
@@ -101,8 +102,8 @@ pub fn merge(shards: impl IntoIterator<Item = Vec<ChannelUse>>) -> Vec<KnownChan
     all
 }
 
-/// The index of a channel in `known`. Inserts the channel if it is new.
-fn place(known: &mut Vec<KnownChannel>, channel: u16) -> usize {
+/// Returns the index of a channel in `known`. Inserts the channel if it is new.
+fn find_or_insert(known: &mut Vec<KnownChannel>, channel: u16) -> usize {
     known.binary_search_by_key(&channel, |of| of.channel).unwrap_or_else(|at| {
         known.insert(at, KnownChannel { channel, ..KnownChannel::default() });
         at

@@ -1,5 +1,5 @@
-//! The accounts that moved a merchant's money, by the books. Without them, a statement would not
-//! miss the bills of an account that was replaced before it was reconciled.
+//! Queries the books for statements, mainly for the accounts that moved a merchant's money.
+//! Otherwise a statement would overlook the missing bills of an account that was since replaced.
 
 use super::{StatementQuery, UNKNOWN_PROVIDER};
 use crate::api::{BooksStart, UnbilledRow, percent_encode};
@@ -26,10 +26,10 @@ pub(super) struct FirstDay<'a> {
 }
 
 impl FirstDay<'_> {
-    /// West of Beijing, it may be a day earlier.
-    pub(super) fn of(&self, service: &str, holder: &str) -> Day {
+    /// Returns the first day for a holder's bills. West of Beijing, it may be a day earlier.
+    pub(super) fn of(&self, provider: &str, holder: &str) -> Day {
         let is_own =
-            |it: &&BillSection| service == csv::KIND && it.holders().any(|it| it == holder);
+            |it: &&BillSection| provider == csv::KIND && it.holders().any(|it| it == holder);
         let zone = self.csv_bills.iter().find(is_own).and_then(|it| it.time_zone.as_ref());
         let day = Day::local(self.start_ms, UTC_OFFSET_MIN);
         zone.map_or(day, |zone| day.min(zone.day_of(self.start_ms)))
@@ -48,16 +48,16 @@ pub(super) async fn first_day<'a>(site: &'a Context, others: &[u16]) -> FirstDay
     FirstDay { start_ms: start_ms.unwrap_or(0), csv_bills: &site.csv_bills }
 }
 
-/// Asks this site's books, or else those of the `others`. The error is this site's.
+/// Returns the accounts used, from this site's books or else another's. Any error is this site's.
 pub(super) async fn accounts(
     site: &Context,
     others: &[u16],
     query: &StatementQuery,
 ) -> Result<Accounts, String> {
-    let mut found = Source { site, other: None, query }.accounts().await;
+    let mut found = BooksSource { site, other: None, query }.accounts().await;
     for other in others {
         if found.is_err() {
-            found = Source { site, other: Some(*other), query }.accounts().await.or(found);
+            found = BooksSource { site, other: Some(*other), query }.accounts().await.or(found);
         }
     }
     found
@@ -70,10 +70,11 @@ pub(super) async fn unbilled(
     query: &StatementQuery,
     covered: &Covered,
 ) -> Result<Vec<UnbilledRow>, String> {
-    let mut found = Source { site, other: None, query }.unbilled(covered).await;
+    let mut found = BooksSource { site, other: None, query }.unbilled(covered).await;
     for other in others {
         if found.is_err() {
-            found = Source { site, other: Some(*other), query }.unbilled(covered).await.or(found);
+            found =
+                BooksSource { site, other: Some(*other), query }.unbilled(covered).await.or(found);
         }
     }
     found
@@ -90,11 +91,13 @@ pub(super) async fn of_bill(
     span: Range<u64>,
     scope: BillScope<'_>,
 ) -> Result<Vec<Group>, String> {
-    let mut found = Source { site, other: None, query }.of_bill(&span, scope).await;
+    let mut found = BooksSource { site, other: None, query }.of_bill(&span, scope).await;
     for other in others {
         if found.is_err() {
-            found =
-                Source { site, other: Some(*other), query }.of_bill(&span, scope).await.or(found);
+            found = BooksSource { site, other: Some(*other), query }
+                .of_bill(&span, scope)
+                .await
+                .or(found);
         }
     }
     found
@@ -109,13 +112,13 @@ fn csv_filter(bill: &BillSection, channel: u16, currency: &str) -> String {
     format!("currency={currency}&channel={channel}{}", account.unwrap_or_default())
 }
 
-struct Source<'a> {
+struct BooksSource<'a> {
     site: &'a Context,
     other: Option<u16>,
     query: &'a StatementQuery,
 }
 
-impl Source<'_> {
+impl BooksSource<'_> {
     async fn of_bill(
         &self,
         Range { start, end }: &Range<u64>,
@@ -132,7 +135,7 @@ impl Source<'_> {
         let mut groups = Vec::new();
         for filter in filters {
             let parameters = format!("from={start}&to={end}&currency={CURRENCY}&{filter}&by=mch");
-            groups.extend(self.moved(&parameters).await?);
+            groups.extend(self.totals(&parameters).await?);
         }
         Ok(groups)
     }
@@ -157,10 +160,10 @@ impl Source<'_> {
         Ok(named.collect())
     }
 
-    /// The merchants' sums that [`Self::accounts`] demands no bill for, each after its channel.
+    /// The merchants' sums that [`Self::accounts`] demands no bill for, with their channel IDs.
     async fn unbilled_on(&self, day: Day, covered: &Covered) -> Result<Vec<(u16, Group)>, String> {
         let (span, mut found) = (format!("from={day}&to={day}&utc_offset=%2B08:00"), Vec::new());
-        for Group { group, currency, .. } in self.moved(&format!("{span}&by=channel")).await? {
+        for Group { group, currency, .. } in self.totals(&format!("{span}&by=channel")).await? {
             let channel = group.unwrap_or_default();
             let id =
                 channel.parse::<u16>().map_err(|_| format!("a payment of {day} has no channel"))?;
@@ -200,7 +203,8 @@ impl Source<'_> {
             let applies = bill.channels.contains(&id) && bill.currencies.contains(currency);
             if let Some(Range { start, end }) = bill.unbilled_hours(day).filter(|_| applies) {
                 let filter = csv_filter(bill, id, currency);
-                groups.extend(self.moved(&format!("from={start}&to={end}&{filter}&by=mch")).await?);
+                groups
+                    .extend(self.totals(&format!("from={start}&to={end}&{filter}&by=mch")).await?);
             }
         }
         Ok(groups)
@@ -208,11 +212,11 @@ impl Source<'_> {
 
     /// One day's totals without those of some accounts.
     async fn except(&self, parameters: &str, accounts: &[&String]) -> Result<Vec<Group>, String> {
-        let all = self.moved(parameters).await?.into_iter();
+        let all = self.totals(parameters).await?.into_iter();
         let mut groups = BTreeMap::from_iter(all.map(|it| (it.group.clone(), it)));
         for account in accounts {
             let parameters = format!("{parameters}&account={}", percent_encode(account));
-            for billed in self.moved(&parameters).await? {
+            for billed in self.totals(&parameters).await? {
                 let Some(rest) = groups.get_mut(&billed.group) else { continue };
                 rest.paid_count = rest.paid_count.saturating_sub(billed.paid_count);
                 rest.refund_count = rest.refund_count.saturating_sub(billed.refund_count);
@@ -233,7 +237,7 @@ impl Source<'_> {
             for currency in &bill.currencies {
                 for id in &bill.channels {
                     let filter = format!("{period}&{}", csv_filter(bill, *id, currency));
-                    if self.query.mch.is_empty() || !self.moved(&filter).await?.is_empty() {
+                    if self.query.mch.is_empty() || !self.totals(&filter).await?.is_empty() {
                         holders.insert((csv::KIND.into(), bill.holder(currency)), bill.from);
                     }
                 }
@@ -250,10 +254,10 @@ impl Source<'_> {
             let part = format!("from={from}&to={}", span.end.min(from + step_ms));
             accounts.extend(self.csv_holders(&part).await?);
             for channel in self.groups(&format!("{part}&by=channel")).await? {
-                let Some(service) = self.billing_provider(&channel) else { continue };
+                let Some(provider) = self.billing_provider(&channel) else { continue };
                 for account in self.groups(&format!("{part}&channel={channel}&by=account")).await? {
                     let first = Day::local(from, UTC_OFFSET_MIN);
-                    accounts.entry((service.to_owned(), account)).or_insert(first);
+                    accounts.entry((provider.to_owned(), account)).or_insert(first);
                 }
             }
         }
@@ -266,7 +270,7 @@ impl Source<'_> {
         from..self.query.to.plus(2).local_start_ms(UTC_OFFSET_MIN)
     }
 
-    /// `None`: the channel has no bills.
+    /// Returns a channel's provider, or `None` if the channel has no bills.
     fn billing_provider(&self, channel: &str) -> Option<&'static str> {
         match self.site.channel_kinds.get(&channel.parse::<u16>().ok()?) {
             Some(kind) => Layout::of(kind).map(|layout| layout.kind),
@@ -276,27 +280,27 @@ impl Source<'_> {
 
     /// The groups of these totals in which money moved.
     async fn groups(&self, parameters: &str) -> Result<BTreeSet<String>, String> {
-        let moved = self.moved(&format!("currency={CURRENCY}&{parameters}")).await?;
+        let moved = self.totals(&format!("currency={CURRENCY}&{parameters}")).await?;
         Ok(moved.into_iter().filter_map(|it| it.group).collect())
     }
 
-    async fn moved(&self, parameters: &str) -> Result<Vec<Group>, String> {
+    async fn totals(&self, parameters: &str) -> Result<Vec<Group>, String> {
         let query = match self.query.mch.as_str() {
             "" => parameters.to_owned(),
             mch => format!("mch={mch}&{parameters}"),
         };
-        let totals: Totals = match self.other {
+        let result: Totals = match self.other {
             None => finance::books::sums(self.site, &query).await.map_err(|it| it.message)?,
             Some(other) => {
                 let path = format!("/v1/books/totals?{query}");
-                let totals = self.site.neighbours.get(other, &path, SITE_TIMEOUT).await;
-                totals.map_err(|it| it.to_string())?
+                let result = self.site.neighbours.get(other, &path, SITE_TIMEOUT).await;
+                result.map_err(|it| it.to_string())?
             }
         };
-        if totals.as_of < Some(self.query.to.plus(1).local_start_ms(UTC_OFFSET_MIN)) {
+        if result.as_of < Some(self.query.to.plus(1).local_start_ms(UTC_OFFSET_MIN)) {
             return Err(format!("{} is not complete yet", self.query.to));
         }
-        let moved = totals.groups.into_iter().filter(|it| it.paid + it.refunded + it.returned > 0);
+        let moved = result.groups.into_iter().filter(|it| it.paid + it.refunded + it.returned > 0);
         Ok(moved.collect())
     }
 }

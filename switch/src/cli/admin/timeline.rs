@@ -1,12 +1,14 @@
-//! A payment's story as text. The site has made its sentences.
+//! Formats a payment's state and timeline. The site supplies the sentences.
 
 use super::doubt::{moved, payout_warning};
 use super::lists::remark;
 use super::show::{amount, table, time};
-use crate::admin::api::{CardIds, Explain, ExplainRecord, ExplainText, Said, ServiceAnswer, Story};
+use crate::admin::api::{
+    CardIds, Explain, ExplainRecord, ExplainText, LatestEvidence, ProviderResponse, Story,
+};
 use crate::engine::text::Printable;
 
-/// `records`: the time line shows records as the log has them.
+/// With `records`, the timeline shows the raw log records instead of sentences.
 pub(super) fn text(explain: &Explain, records: bool) -> String {
     let story = &explain.story;
     let parts = [head(explain), texts(explain), steps(story), gaps(explain)];
@@ -17,10 +19,10 @@ pub(super) fn text(explain: &Explain, records: bool) -> String {
     let mut parts: Vec<_> = parts.map(paragraph).collect();
     if !explain.records.is_empty() {
         // A site of an earlier version makes no sentences.
-        parts.push(time_line(&explain.records, records || story.sentence.is_empty()));
+        parts.push(timeline_table(&explain.records, records || story.sentence.is_empty()));
     }
-    if !explain.answers.is_empty() {
-        parts.push(answers(&explain.answers));
+    if !explain.responses.is_empty() {
+        parts.push(response_table(&explain.responses));
     }
     parts.join("\n")
 }
@@ -30,20 +32,20 @@ fn head(explain: &Explain) -> Vec<String> {
     let money = |minor| amount(minor, &explain.currency);
     let state = if story.authorised { "AUTHORISED" } else { state.as_str() };
     let reason = if reason == "NONE" { String::new() } else { format!(" ({reason})") };
-    let asked = if explain.said.is_some() { "requested " } else { "" };
+    let requested = if explain.evidence.is_some() { "requested " } else { "" };
     let mut lines = vec![
         format!(
             "merchant {mch_id}, order {out_trade_no} (transaction {transaction_id}, shard {shard})"
         ),
         format!(
-            "{state}{reason}: {asked}{} {}, refunded {}, refunds pending {}",
+            "{state}{reason}: {requested}{} {}, refunded {}, refunds pending {}",
             money(explain.amount),
             explain.currency,
             money(explain.refunded),
             money(explain.reserved),
         ),
     ];
-    if let Some(until_ms) = explain.shut_until_ms {
+    if let Some(until_ms) = explain.closed_until_ms {
         lines.push(format!(
             "no payment: the order was cancelled before its payment request arrived. Until {}, a \
              request signed before the cancellation returns CLOSED",
@@ -59,9 +61,11 @@ fn head(explain: &Explain) -> Vec<String> {
             story.sentence.clone(),
             format!("method {method}, scene {scene}, created {begin}{end}"),
         ]);
-    } else if let Some(said @ Said { statement, channel_ref, .. }) = &explain.said {
-        let (asked, moved) = (money(explain.amount), moved(said, &explain.currency));
-        let line = format!("requested {asked}, charged {moved}, result {statement} {channel_ref}");
+    } else if let Some(reported @ LatestEvidence { statement, channel_ref, .. }) = &explain.evidence
+    {
+        let (requested, moved) = (money(explain.amount), moved(reported, &explain.currency));
+        let line =
+            format!("requested {requested}, charged {moved}, result {statement} {channel_ref}");
         lines.push(line.trim_end().to_owned());
     }
     lines.extend(
@@ -78,7 +82,7 @@ fn texts(explain: &Explain) -> Vec<String> {
     explain.texts.iter().map(line).collect()
 }
 
-/// Attempts, refunds and events, and what waits.
+/// Lists the attempts, refunds and events, and whatever is unresolved.
 fn steps(story: &Story) -> Vec<String> {
     let mut lines = Vec::new();
     for it in &story.attempts {
@@ -117,7 +121,7 @@ fn steps(story: &Story) -> Vec<String> {
     lines
 }
 
-/// `theirs` may also be a decline's code.
+/// Formats the IDs of an attempt or refund. `theirs` may also be a decline code.
 fn ids(ours: &str, card: Option<&CardIds>, theirs: &str, account: &str) -> String {
     // An acquirer never gets `ours`.
     let sent = card.map_or_else(|| format!("ID sent to provider {ours}"), CardIds::to_string);
@@ -126,7 +130,7 @@ fn ids(ours: &str, card: Option<&CardIds>, theirs: &str, account: &str) -> Strin
     known.fold(format!("  {sent}"), |text, (name, id)| format!("{text}, {name} {id}"))
 }
 
-/// What the story lacks.
+/// Notes on what the timeline lacks.
 fn gaps(explain: &Explain) -> Vec<String> {
     let has_no_tags = !explain.story.tags_known && !explain.story.sentence.is_empty();
     let gaps = [
@@ -155,7 +159,7 @@ fn record_name(record: &ExplainRecord, all: &[ExplainRecord]) -> String {
     }
 }
 
-fn time_line(records: &[ExplainRecord], raw: bool) -> String {
+fn timeline_table(records: &[ExplainRecord], raw: bool) -> String {
     let row = |it: &ExplainRecord| {
         let (at, kind) = (time(it.at_ms), it.kind.clone());
         match raw {
@@ -170,10 +174,10 @@ fn time_line(records: &[ExplainRecord], raw: bool) -> String {
     table(head, &records.iter().map(row).collect::<Vec<_>>())
 }
 
-fn answers(answers: &[ServiceAnswer]) -> String {
-    let row = |it: &ServiceAnswer| {
+fn response_table(responses: &[ProviderResponse]) -> String {
+    let row = |it: &ProviderResponse| {
         vec![time(it.at_ms), it.channel.clone(), Printable(&it.text).to_string()]
     };
-    let rows: Vec<_> = answers.iter().map(row).collect();
+    let rows: Vec<_> = responses.iter().map(row).collect();
     table(&["time", "channel", "provider's response to this site"], &rows)
 }

@@ -1,5 +1,5 @@
-//! What operators can learn about a channel's payment service: its accounts, its address, and its
-//! own words about payments. The link's thread writes it.
+//! The state of a channel's provider, for operators: accounts, address, and *remarks*, which are
+//! excerpts of its responses about payments. The channel's link thread writes it.
 
 use super::contact::Contact;
 use super::{Counter, Gauge};
@@ -12,20 +12,21 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 /// The text of the remark about a verified callback.
 pub const CALLBACK_REMARK: &str = "callback: paid";
 
-/// Most errors that are kept, and as many other answers.
+/// The maximum number of remarks kept for errors, and again for other responses.
 const REMARKS_MAX: usize = 16_384;
 
-/// How long an account counts as out after its last rejection. This site may never see it recover.
+/// How long an account counts as out (unable to take charges) after its last rejection. This site
+/// may never see it recover.
 const OUT_US: u64 = 3_600_000_000;
-/// Declines that blame an account, without an accepted charge between, before it counts as out.
+/// The consecutive declines that must blame an account before it counts as out.
 const DECLINES_MIN: u32 = 3;
 
 /// How long a callback that could not be decrypted is reported. WeChat Pay retries it for a day.
 const UNDECRYPTABLE_US: u64 = 24 * 3_600_000_000;
 
-/// The state of one channel's service. It stays empty for a native channel.
+/// The state of one channel's provider. It stays empty for a native channel.
 #[derive(Default)]
-pub struct ServiceState {
+pub struct ProviderState {
     /// 1 while the link uses another address than the first, and has had a response there.
     pub on_standby: Gauge,
     /// 1 if another channel or cell may use the same trace numbers at this acquirer.
@@ -35,41 +36,41 @@ pub struct ServiceState {
     /// See [`LinkSigning::charges`].
     pub charges: Gauge,
     /// See [`LinkSigning::waiting`].
-    pub signing: Gauge,
+    pub awaiting_signature: Gauge,
     /// See [`LinkSigning::per_second`]. Only HTTPS links set it.
     pub signing_speed: OnceLock<Arc<Gauge>>,
     /// See [`LinkSigning::overdue_us`].
     pub overdue_us: Gauge,
     /// Verified responses with a code that the adapter or the card profile does not list.
     pub unknown_codes: Counter,
-    /// Notices that proved nothing, in the order of [`Unverified::NAMES`].
-    notices_refused: [Counter; Unverified::NAMES.len()],
+    /// Callbacks that failed verification, in the order of [`Unverified::NAMES`].
+    callbacks_rejected: [Counter; Unverified::NAMES.len()],
     /// The accounts that take no charges, each with the reason.
-    out: Mutex<BTreeMap<String, String>>,
+    account_faults: Mutex<BTreeMap<String, String>>,
     /// The sellers whose tokens were rejected, each with its merchant and the monotonic time.
-    grants_out: Mutex<BTreeMap<String, (MchId, u64)>>,
+    rejected_grants: Mutex<BTreeMap<String, (MchId, u64)>>,
     /// The accounts that the provider has blamed since their last accepted charge.
     declined: Mutex<BTreeMap<String, Declines>>,
-    /// Their number, so that an ordinary charge takes no lock.
+    /// The length of `declined`, so that an ordinary charge takes no lock.
     declined_len: Gauge,
     /// The signers whose last callback could not be decrypted, each with the version of its keys
     /// and the monotonic time.
     undecryptable: Mutex<BTreeMap<ShortText, (Option<u64>, u64)>>,
-    /// Their number, so that an ordinary callback takes no lock.
+    /// The length of `undecryptable`, so that an ordinary callback takes no lock.
     undecryptable_len: Gauge,
     certificates: Mutex<Vec<AccountCertificate>>,
     keys: Mutex<Option<Arc<LinkKeys>>>,
-    /// Index 1 for errors, so that other answers do not push them out.
+    /// Recent remarks. Errors have their own queue, index 1, so that others do not evict them.
     remarks: Mutex<[VecDeque<KeptRemark>; 2]>,
 }
 
 /// The keys of an HTTPS link, from files and from the log.
 pub struct LinkKeys {
-    /// Has the keys in use.
+    /// The adapter, which holds the keys in use.
     pub adapter: Arc<dyn Adapter>,
     /// The stored keys are still being read after a start, so accounts may be missing.
     pub awaits_store: bool,
-    /// By signer.
+    /// The state of each signer's keys.
     pub accounts: BTreeMap<ShortText, KeyStatus>,
     /// What operators should know about keys that are not in use, one line for each account.
     pub notes: Vec<String>,
@@ -80,11 +81,11 @@ pub struct LinkKeys {
 pub struct KeyStatus {
     /// The keys file has the account, so stored keys are ignored.
     pub in_file: bool,
-    /// Keys are in use, whatever the provider says about them.
+    /// Whether keys are in use, even if the provider rejects them.
     pub can_sign: bool,
-    /// The provider has accepted them.
+    /// Whether the provider has accepted the keys.
     pub works: bool,
-    /// Their version, if they work and are stored.
+    /// The keys' version, if they work and are stored.
     pub version: Option<u64>,
     /// The newest stored version that is unusable or rejected, and why.
     pub rejected: Option<(u64, String)>,
@@ -94,7 +95,7 @@ pub struct KeyStatus {
     pub platform_expiry_s: Option<i64>,
 }
 
-/// How many there were, and the details of the last one.
+/// An account's count of declines, with the details of the last one.
 struct Declines {
     count: u32,
     mch_id: MchId,
@@ -102,34 +103,34 @@ struct Declines {
     at_us: u64,
 }
 
-/// An answer of the service about a payment.
+/// An excerpt of a provider's response about a payment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptRemark {
     /// The merchant.
     pub mch_id: MchId,
-    /// Its number of the payment.
+    /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// When it came, Unix milliseconds.
+    /// When the response arrived, in Unix milliseconds.
     pub at_ms: u64,
-    /// The call, the status and the service's words.
+    /// The call, the status and the provider's message.
     pub text: String,
 }
 
-impl ServiceState {
-    /// `None`: the link does not use the signing threads.
+impl ProviderState {
+    /// The link's signing load, or `None` if it does not use the signing threads.
     pub fn link_signing(&self) -> Option<LinkSigning> {
         Some(LinkSigning {
             per_second: self.signing_speed.get()?.value() as u32,
             charges: self.charges.value() as u32,
-            waiting: self.signing.value() as u32,
+            waiting: self.awaiting_signature.value() as u32,
             overdue_us: self.overdue_us.value(),
         })
     }
 
     /// Replaces the accounts' faults and certificates.
-    pub fn set_accounts(&self, faults: BTreeMap<String, String>, ends: Vec<AccountCertificate>) {
-        *lock(&self.out) = faults;
-        *lock(&self.certificates) = ends;
+    pub fn set_accounts(&self, faults: BTreeMap<String, String>, certs: Vec<AccountCertificate>) {
+        *lock(&self.account_faults) = faults;
+        *lock(&self.certificates) = certs;
     }
 
     /// Publishes the link's keys.
@@ -138,7 +139,7 @@ impl ServiceState {
         let _old = lock(&self.keys).replace(Arc::new(keys));
     }
 
-    /// `None`: the channel has no HTTPS link.
+    /// The link's keys, or `None` if the channel has no HTTPS link.
     pub fn keys(&self) -> Option<Arc<LinkKeys>> {
         lock(&self.keys).clone()
     }
@@ -156,8 +157,8 @@ impl ServiceState {
 
     /// The accounts that take no charges, each with the reason.
     pub fn accounts_out(&self) -> BTreeMap<String, String> {
-        let mut out = lock(&self.out).clone();
-        let (mut grants, now_us) = (lock(&self.grants_out), crate::clock::mono_us());
+        let mut out = lock(&self.account_faults).clone();
+        let (mut grants, now_us) = (lock(&self.rejected_grants), crate::clock::mono_us());
         grants.retain(|_, (_, at_us)| now_us < *at_us + OUT_US);
         out.extend(grants.iter().map(|(account, (mch_id, _))| {
             (account.clone(), format!("Alipay rejects the app_auth_token of merchant {mch_id}"))
@@ -191,17 +192,17 @@ impl ServiceState {
 
     /// Records that the provider has rejected a seller's token.
     pub fn reject_grant(&self, account: &str, mch_id: MchId) {
-        lock(&self.grants_out).insert(account.to_owned(), (mch_id, crate::clock::mono_us()));
+        lock(&self.rejected_grants).insert(account.to_owned(), (mch_id, crate::clock::mono_us()));
     }
 
-    /// Records that it has confirmed a token of that seller.
+    /// Records that the provider has accepted a seller's token.
     pub fn accept_grant(&self, account: &str) {
-        lock(&self.grants_out).remove(account);
+        lock(&self.rejected_grants).remove(account);
     }
 
     /// Why an account takes no charges.
     pub fn fault_of(&self, account: &str) -> Option<String> {
-        lock(&self.out).get(account).cloned()
+        lock(&self.account_faults).get(account).cloned()
     }
 
     /// The certificates of the accounts.
@@ -209,9 +210,9 @@ impl ServiceState {
         lock(&self.certificates).clone()
     }
 
-    /// Counts a notice that proved nothing.
-    pub fn refused_notice(&self, why: Unverified) {
-        self.notices_refused[why as usize].add(1);
+    /// Counts a callback that failed verification.
+    pub fn count_bad_callback(&self, why: Unverified) {
+        self.callbacks_rejected[why as usize].add(1);
     }
 
     /// Records that an account's key does not decrypt a callback. Returns whether that is new.
@@ -240,13 +241,13 @@ impl ServiceState {
         all.keys().map(ToString::to_string).collect()
     }
 
-    /// The counts of refused notices, in the order of [`Unverified::NAMES`].
-    pub fn notices_refused(&self) -> [u64; Unverified::NAMES.len()] {
-        self.notices_refused.each_ref().map(Counter::value)
+    /// The counts of rejected callbacks, in the order of [`Unverified::NAMES`].
+    pub fn callbacks_rejected(&self) -> [u64; Unverified::NAMES.len()] {
+        self.callbacks_rejected.each_ref().map(Counter::value)
     }
 
-    /// Keeps an answer in place of the oldest of its kind.
-    pub fn keep(&self, remark: KeptRemark, is_error: bool) {
+    /// Stores a remark, and evicts the oldest of its kind if the queue is full.
+    pub fn add_remark(&self, remark: KeptRemark, is_error: bool) {
         let kept = &mut lock(&self.remarks)[usize::from(is_error)];
         if kept.len() == REMARKS_MAX {
             kept.pop_front();
@@ -254,7 +255,7 @@ impl ServiceState {
         kept.push_back(remark);
     }
 
-    /// The kept answers about a payment.
+    /// The stored remarks about a payment.
     pub fn remarks(&self, mch_id: &MchId, out_trade_no: &OutTradeNo) -> Vec<KeptRemark> {
         let is_about = |it: &&KeptRemark| it.out_trade_no == *out_trade_no && it.mch_id == *mch_id;
         lock(&self.remarks).iter().flatten().filter(is_about).cloned().collect()
@@ -270,23 +271,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_bounded_and_do_not_push_out_errors() {
-        let (state, mch_id) = (ServiceState::default(), MchId::parse(b"m").unwrap());
-        let [refused, paid] = [b"a", b"b"].map(|number| OutTradeNo::parse(number).unwrap());
+    fn remarks_are_bounded_and_do_not_evict_errors() {
+        let (state, mch_id) = (ProviderState::default(), MchId::parse(b"m").unwrap());
+        let [rejected, paid] = [b"a", b"b"].map(|id| OutTradeNo::parse(id).unwrap());
         let about =
             |out_trade_no| KeptRemark { mch_id, out_trade_no, at_ms: 0, text: String::new() };
-        state.keep(about(refused), true);
-        (0..=REMARKS_MAX).for_each(|_| state.keep(about(paid), false));
-        let counts = [refused, paid].map(|number| state.remarks(&mch_id, &number).len());
+        state.add_remark(about(rejected), true);
+        (0..=REMARKS_MAX).for_each(|_| state.add_remark(about(paid), false));
+        let counts = [rejected, paid].map(|id| state.remarks(&mch_id, &id).len());
         assert_eq!(counts, [1, REMARKS_MAX]);
     }
 
     #[test]
     fn each_cause_has_its_own_count() {
         for (at, (cause, _)) in Unverified::NAMES.into_iter().enumerate() {
-            let state = ServiceState::default();
-            state.refused_notice(cause);
-            assert_eq!(state.notices_refused()[at], 1);
+            let state = ProviderState::default();
+            state.count_bad_callback(cause);
+            assert_eq!(state.callbacks_rejected()[at], 1);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Test sites for forwarding: real links and gateway fronts, and a mock thread for each worker.
+//! Test sites for forwarding: real peer connections and gateway servers, and mock workers.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,23 +17,23 @@ use crate::cluster::peer::PeerShared;
 use crate::engine::Input;
 use crate::engine::input::OperationId;
 use crate::engine::merchant::{KeyKind, Limits, Merchant, MerchantStatus};
-use crate::gateway::Front;
-use crate::queues::exchange::{Exchange, Item, Listen};
+use crate::gateway::GatewayServer;
+use crate::queues::exchange::{Exchange, Item, WakeOn};
 use crate::secret::{Kek, Secret};
 use crate::serve::testing::{self, Cluster, Node, eventually_async};
 use crate::tls::{self, Credentials, EndpointKeys};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Answers with the code OK and its site's number as the amount.
-    Answer,
-    /// Says that it does not lead.
-    Refuse,
-    /// Keeps requests unanswered.
-    Keep,
-    /// Answers while its site leads, else says that it does not.
+    /// Responds with OK, and with its site ID as the amount.
+    Respond,
+    /// Responds that it does not lead.
+    Reject,
+    /// Holds requests without responding.
+    Hold,
+    /// Responds with OK while its site leads, and otherwise that it does not lead.
     Honest,
-    /// Answers with a retryable refusal.
+    /// Responds with a retryable rejection.
     Shed,
     /// Rejects requests because the merchant is suspended.
     Suspended,
@@ -46,8 +46,8 @@ pub struct State {
     pub term: u64,
     pub kept: Vec<Waiter>,
     pub closed: Vec<u64>,
-    /// Notices of payment services, by charge.
-    pub told: Vec<(OperationId, String)>,
+    /// The providers' callbacks, by charge.
+    pub callbacks: Vec<(OperationId, String)>,
 }
 
 /// A mock worker: a thread at the other end of an exchange.
@@ -60,19 +60,19 @@ pub struct Worker {
 impl Worker {
     pub fn start(cluster_view: Arc<ClusterView>, exchange: Arc<Exchange>) -> Self {
         let state = State {
-            mode: Mode::Answer,
+            mode: Mode::Respond,
             seen: vec![],
             term: 0,
             kept: vec![],
             closed: vec![],
-            told: vec![],
+            callbacks: vec![],
         };
         let (state, stop) = (Arc::new(Mutex::new(state)), Arc::new(AtomicBool::new(false)));
         let (state_2, stop_2) = (Arc::clone(&state), Arc::clone(&stop));
         let thread = thread::spawn(move || {
             while !stop_2.load(Ordering::Acquire) {
                 Self::turn(&cluster_view, &exchange, &mut state_2.lock().unwrap());
-                exchange.park(1_000, Listen::All);
+                exchange.park(1_000, WakeOn::All);
             }
         });
         Self { state, stop, thread: Some(thread) }
@@ -81,7 +81,7 @@ impl Worker {
     pub fn turn(cluster_view: &ClusterView, exchange: &Exchange, state: &mut State) {
         let mut out = exchange.out_batch();
         let mode = state.mode;
-        let mut waiters = if mode == Mode::Keep { vec![] } else { std::mem::take(&mut state.kept) };
+        let mut waiters = if mode == Mode::Hold { vec![] } else { std::mem::take(&mut state.kept) };
         while let Some(batch) = exchange.pop() {
             for (_, item) in &batch.items {
                 let origin = match item {
@@ -95,23 +95,23 @@ impl Worker {
                         continue;
                     }
                     Item::Input(Input::Evidence { operation: charge, evidence }) => {
-                        state.told.push((*charge, format!("{evidence:?}")));
+                        state.callbacks.push((*charge, format!("{evidence:?}")));
                         continue;
                     }
                     _ => continue,
                 };
                 state.seen.push((origin.waiter, origin.gateway, origin.wait_us));
                 state.term = origin.term;
-                let keep = if mode == Mode::Keep { &mut state.kept } else { &mut waiters };
+                let keep = if mode == Mode::Hold { &mut state.kept } else { &mut waiters };
                 keep.push(origin.waiter);
             }
             exchange.recycle(batch);
         }
         for waiter in waiters {
             let leads = match mode {
-                Mode::Refuse => false,
+                Mode::Reject => false,
                 Mode::Honest => cluster_view.leader(shard()) == cluster_view.site(),
-                Mode::Answer | Mode::Keep | Mode::Shed | Mode::Suspended => true,
+                Mode::Respond | Mode::Hold | Mode::Shed | Mode::Suspended => true,
             };
             let code = match mode {
                 Mode::Shed => Code::Overloaded,
@@ -120,7 +120,7 @@ impl Worker {
                 _ => Code::NotLeader,
             };
             let mut reply = Reply::rejection(waiter, code, 0);
-            // Parts behind the fields must pass unchanged.
+            // Parts after the fields must pass unchanged.
             reply.body.moved = Some(Moved(cluster_view.site().into()));
             match &mut reply.body.fields {
                 Fields::Order(body) => body.amount = cluster_view.site().into(),
@@ -149,7 +149,7 @@ pub struct Site {
     pub exchange: Arc<Exchange>,
     pub peer_inbox: Arc<PeerInbox>,
     pub kek: Arc<Kek>,
-    pub net: Rc<Front>,
+    pub net: Rc<GatewayServer>,
     pub worker: Worker,
     pub address: SocketAddr,
     pub _endpoint: quinn::Endpoint,
@@ -185,21 +185,21 @@ pub fn merchant() -> Merchant {
     }
 }
 
-/// The secret of the merchant's key with this number.
+/// The secret of the merchant's key with this ID.
 fn secret_of(key_id: u32) -> [u8; 32] {
     [key_id as u8; 32]
 }
 
 impl Site {
-    pub fn start(cluster: &Cluster, number: u8, outstanding_max: usize) -> Self {
-        let mut config = cluster.config(number).clone();
+    pub fn start(cluster: &Cluster, site_id: u8, outstanding_max: usize) -> Self {
+        let mut config = cluster.config(site_id).clone();
         config.gateways[0].trust_certificate = true;
         let node = Node::start(&config);
         let shared = &node.shared;
         let worker = Worker::start(Arc::clone(&shared.cluster_view), Arc::clone(&shared.exchange));
         let peer_inbox = Some(Arc::clone(&shared.peer_inbox));
         let net = testing::net(&config, shared, outstanding_max, peer_inbox);
-        net.front.merchants.directory.borrow_mut().put(&merchant());
+        net.server.merchants.directory.borrow_mut().put(&merchant());
         let kek = Arc::new(Kek::load(&config.keys.kek).unwrap());
         net.start(Arc::clone(&node.net_wake));
         let keys = EndpointKeys::load_or_create(&config.data_dir).unwrap();
@@ -210,7 +210,7 @@ impl Site {
             Arc::new(quinn::TokioRuntime),
         )
         .unwrap();
-        tokio::task::spawn_local(Rc::clone(&net.front).run(endpoint.clone()));
+        tokio::task::spawn_local(Rc::clone(&net.server).run(endpoint.clone()));
         let address = endpoint.local_addr().unwrap();
         let cluster_view = Arc::clone(&shared.cluster_view);
         let (exchange, peer_inbox) = (Arc::clone(&shared.exchange), Arc::clone(&shared.peer_inbox));
@@ -221,7 +221,7 @@ impl Site {
             exchange,
             peer_inbox,
             kek,
-            net: net.front,
+            net: net.server,
             worker,
             address,
             _endpoint: endpoint,
@@ -230,32 +230,32 @@ impl Site {
 
     /// Makes a site the leader in this site's view. If it is this site itself, its directory is
     /// complete.
-    pub fn believe(&self, leader: u8) {
-        self.follow(leader, 1);
+    pub fn set_leader(&self, leader: u8) {
+        self.set_leader_in(leader, 1);
     }
 
-    /// As [`Self::believe`], in this term.
-    pub fn follow(&self, leader: u8, term: u64) {
+    /// As [`Self::set_leader`], in this term.
+    pub fn set_leader_in(&self, leader: u8, term: u64) {
         self.cluster_view.publish_leader(shard(), term, leader);
         if leader == self.cluster_view.site() {
-            self.hears(term);
+            self.sync_merchants(term);
         }
     }
 
-    /// The worker has handed over all merchants from before a term.
-    pub fn hears(&self, term: u64) {
+    /// Signals that the worker has passed on all merchants from before `term`.
+    pub fn sync_merchants(&self, term: u64) {
         let mut out = self.exchange.out_batch();
-        out.led.push((shard(), term));
+        out.newly_led.push((shard(), term));
         assert!(self.exchange.push_out(out).is_ok(), "the network thread keeps up");
     }
 
-    /// Waiting requests do not time out because the machine stood still.
-    pub fn is_patient(&self) {
-        self.forward().patience_us.set(60_000_000);
+    /// Keeps waiting requests from timing out if the machine stalls.
+    pub fn extend_timeout(&self) {
+        self.forward().leader_wait_us.set(60_000_000);
     }
 
     /// Waits until a number of requests wait for a leader here.
-    pub async fn waits_with(&self, requests: usize) {
+    pub async fn await_parked(&self, requests: usize) {
         let waits = || self.forward().waiting.borrow().len() == requests;
         eventually_async("they wait", waits).await;
     }
@@ -267,8 +267,8 @@ impl Site {
         Merchant { keys: vec![key], ..merchant() }
     }
 
-    /// Hears of a merchant's record.
-    pub fn knows(&self, merchant: &Merchant) {
+    /// Adds a merchant to this site's directory.
+    pub fn put_merchant(&self, merchant: &Merchant) {
         assert_eq!(self.net.merchants.directory.borrow_mut().put(merchant), 0);
     }
 
@@ -280,18 +280,21 @@ impl Site {
         self.net.forward.as_ref().unwrap()
     }
 
-    pub async fn sees(&self, requests: usize) {
+    pub async fn await_requests(&self, requests: usize) {
         let seen = || self.worker().seen.len() >= requests;
         eventually_async("the worker sees the requests", seen).await;
     }
 
-    /// Nothing is left of any request.
+    /// Whether no request has left any state behind.
     pub fn is_idle(&self) -> bool {
         let forward = self.forward();
         self.net.load.outstanding.get() == 0
-            && forward.held.borrow().tickets(|_| true).is_empty()
+            && forward.pending.borrow().tickets(|_| true).is_empty()
             && forward.waiting.borrow().is_empty()
-            && forward.sites.iter().all(|site| site.asked.get() == 0 && site.taken.get() == 0)
+            && forward
+                .sites
+                .iter()
+                .all(|site| site.in_flight.get() == 0 && site.executing.get() == 0)
     }
 
     /// The process dies, as far as other sites can see.
@@ -301,7 +304,7 @@ impl Site {
         self.remains = Some((shared, net_wake));
     }
 
-    /// Its links start anew.
+    /// Restarts the site's peer connections.
     pub fn revive(&mut self, cluster: &Cluster) {
         let (shared, net_wake) = self.remains.take().unwrap();
         let peers = Node::peers(cluster.config(self.cluster_view.site()), &shared);
@@ -316,7 +319,7 @@ pub struct Gateway {
     pub send: quinn::SendStream,
     pub recv: quinn::RecvStream,
     pub splitter: Splitter,
-    pub answers: VecDeque<(u64, Code, u8, i64, u32)>,
+    pub responses: VecDeque<(u64, Code, u8, i64, u32)>,
 }
 
 impl Gateway {
@@ -340,15 +343,15 @@ impl Gateway {
         let name = &cluster.config(site.cluster_view.site()).this_site().server_name;
         let quic = endpoint.connect_with(config, site.address, name).unwrap().await.unwrap();
         let (send, recv) = quic.open_bi().await.unwrap();
-        let (splitter, answers) = (Splitter::new(), VecDeque::new());
-        Self { _endpoint: endpoint, _quic: quic, send, recv, splitter, answers }
+        let (splitter, responses) = (Splitter::new(), VecDeque::new());
+        Self { _endpoint: endpoint, _quic: quic, send, recv, splitter, responses }
     }
 
     pub async fn query(&mut self, correlation: u64, wait_ms: u32) {
         self.queries(std::iter::once(correlation), wait_ms).await;
     }
 
-    /// Many at once.
+    /// Sends many queries at once.
     pub async fn queries(&mut self, correlations: impl Iterator<Item = u64>, wait_ms: u32) {
         let request = OrderRequest {
             mch_id: mch_id(),
@@ -364,7 +367,7 @@ impl Gateway {
         self.send.write_all(&frames).await.unwrap();
     }
 
-    /// A pay, signed with the key of this number.
+    /// Sends a pay request, signed with the key of this ID.
     pub async fn pay(&mut self, correlation: u64, key_id: u32, wait_ms: u32) {
         let now_ms = clock::now().wall_us / 1000;
         let auth = Auth { key_id, timestamp_ms: now_ms, nonce: 1, signature: b"" };
@@ -410,7 +413,7 @@ impl Gateway {
         self.send.write_all(&frame).await.unwrap();
     }
 
-    /// The control stream, behind its HELLO.
+    /// Accepts the control stream, and reads its HELLO.
     pub async fn control(&self) -> Control {
         let recv = self._quic.accept_uni().await.unwrap();
         let mut control = Control { recv, splitter: Splitter::new(), frames: VecDeque::new() };
@@ -418,36 +421,36 @@ impl Gateway {
         control
     }
 
-    /// So many answers with the code OK; their correlations, sorted.
-    pub async fn answers(&mut self, count: u64) -> Vec<u64> {
-        let mut answered = Vec::new();
+    /// Reads `count` OK responses, and returns their sorted correlation IDs.
+    pub async fn ok_responses(&mut self, count: u64) -> Vec<u64> {
+        let mut ids = Vec::new();
         for _ in 0..count {
-            let (correlation, code, ..) = self.answer().await;
+            let (correlation, code, ..) = self.response().await;
             assert_eq!(code, Code::Ok);
-            answered.push(correlation);
+            ids.push(correlation);
         }
-        answered.sort_unstable();
-        answered
+        ids.sort_unstable();
+        ids
     }
 
-    /// Correlation, code, hint, the answering site's number, retry_after_ms.
-    pub async fn answer(&mut self) -> (u64, Code, u8, i64, u32) {
-        while self.answers.is_empty() {
+    /// Reads a response: correlation ID, code, hint, responding site's ID and `retry_after_ms`.
+    pub async fn response(&mut self) -> (u64, Code, u8, i64, u32) {
+        while self.responses.is_empty() {
             let chunk = self.recv.read_chunk(65_536, true).await.unwrap().unwrap();
-            let answers = &mut self.answers;
+            let responses = &mut self.responses;
             let split = self.splitter.push(&chunk.bytes, |header, body| {
-                let (body, parts) = read_answer(header.kind ^ kind::REPLY, body).unwrap();
+                let (body, parts) = decode_response(header.kind ^ kind::REPLY, body).unwrap();
                 let (code, hint, amount, retry_ms) = match body.fields {
                     Fields::Order(b) => (b.code, b.leader_hint, b.amount, b.retry_after_ms),
                     Fields::Refund(b) => (b.code, b.leader_hint, b.amount, b.retry_after_ms),
                 };
                 let from_worker = (amount != 0).then_some(Moved(amount));
                 assert_eq!(Moved::of(parts), from_worker, "the parts come with the fields");
-                answers.push_back((header.correlation, code, hint, amount, retry_ms));
+                responses.push_back((header.correlation, code, hint, amount, retry_ms));
             });
             split.unwrap();
         }
-        self.answers.pop_front().unwrap()
+        self.responses.pop_front().unwrap()
     }
 }
 
@@ -469,13 +472,13 @@ impl Control {
         self.frames.pop_front().unwrap()
     }
 
-    /// Term and site of the next notice about the shard.
+    /// The term and site of the shard's next leader announcement.
     pub async fn leader(&mut self) -> (u64, u8) {
         let (kind, body) = self.frame().await;
         assert_eq!(kind, kind::LEADER);
-        let told: Vec<Leader> = Leaders::decode(&body).unwrap().iter().collect();
-        assert!(matches!(told[..], [leader] if leader.shard == shard()), "{told:?}");
-        (told[0].term, told[0].site)
+        let leaders: Vec<Leader> = Leaders::decode(&body).unwrap().iter().collect();
+        assert!(matches!(leaders[..], [leader] if leader.shard == shard()), "{leaders:?}");
+        (leaders[0].term, leaders[0].site)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tracks the leaders that one gateway knows of, and encodes the changes for it.
 //!
-//! It stores the last state sent instead of a queue of notices. A gateway that does not read
+//! It stores the last state sent instead of a queue of updates. A gateway that does not read
 //! therefore costs nothing, and gets the newest state when it reads again.
 
 use protocol::message::{CutOff, ForcedQuorum, Hello, LEADERS_MAX, Leader, Leaders};
@@ -9,16 +9,16 @@ use crate::queues::cluster_view::ClusterView;
 
 /// The leaders that were last sent to a gateway.
 #[derive(Default)]
-pub struct LeaderNotices {
+pub struct LeaderUpdates {
     /// The cluster view's change count at the last check.
     changes: Option<u64>,
-    /// Per shard, term and site.
+    /// The term and leader of each shard.
     shards: Vec<(u64, u8)>,
     forced_quorum: ForcedQuorum,
     cut_off: CutOff,
 }
 
-impl LeaderNotices {
+impl LeaderUpdates {
     /// Appends the HELLO. It names the sites that were forced out, so that the gateway leaves them
     /// before it uses this site.
     pub fn greet(&mut self, hello: &Hello, cluster_view: &ClusterView, out: &mut Vec<u8>) {
@@ -26,9 +26,9 @@ impl LeaderNotices {
         self.forced_quorum.encode_hello(hello, out);
     }
 
-    /// Appends notices for the leaders that were not sent yet, if any, and marks them as sent.
+    /// Appends frames for the leaders that were not sent yet, if any, and marks them as sent.
     /// Shards without a leader are skipped: their next leader is announced soon enough.
-    pub fn news(&mut self, cluster_view: &ClusterView, out: &mut Vec<u8>) {
+    pub fn encode_changes(&mut self, cluster_view: &ClusterView, out: &mut Vec<u8>) {
         let forced_quorum = ForcedQuorum(cluster_view.forced_out());
         if std::mem::replace(&mut self.forced_quorum, forced_quorum) != forced_quorum {
             forced_quorum.encode_leaders(out);
@@ -45,15 +45,15 @@ impl LeaderNotices {
         self.changes = changes;
         self.shards.resize(cluster_view.shards(), (0, 0));
         let mut fresh = Vec::new();
-        for (shard, told) in (0..).zip(&mut self.shards) {
+        for (shard, known) in (0..).zip(&mut self.shards) {
             let (term, site) = cluster_view.leader_of(shard);
-            if site != 0 && *told != (term, site) {
-                *told = (term, site);
+            if site != 0 && *known != (term, site) {
+                *known = (term, site);
                 fresh.push(Leader { shard, site, term });
             }
         }
-        for notice in fresh.chunks(LEADERS_MAX) {
-            Leaders::encode_frame(notice, 0, out);
+        for chunk in fresh.chunks(LEADERS_MAX) {
+            Leaders::encode_frame(chunk, 0, out);
         }
     }
 }
@@ -77,30 +77,30 @@ mod tests {
     }
 
     #[test]
-    fn only_news_is_told_and_only_the_newest() {
+    fn only_the_newest_changes_are_sent() {
         let cluster_view = ClusterView::new(1, 3, 4);
-        let (mut told, mut frames) = (LeaderNotices::default(), Vec::new());
-        let mut news = |cluster_view: &ClusterView| {
+        let (mut known, mut frames) = (LeaderUpdates::default(), Vec::new());
+        let mut updates = |cluster_view: &ClusterView| {
             frames.clear();
-            told.news(cluster_view, &mut frames);
+            known.encode_changes(cluster_view, &mut frames);
             read(&frames)
         };
-        assert_eq!(news(&cluster_view), []);
+        assert_eq!(updates(&cluster_view), []);
         cluster_view.publish_leader(0, 4, 2);
         cluster_view.publish_leader(3, 5, 1);
-        assert_eq!(news(&cluster_view), [(0, 2, 4), (3, 1, 5)]);
-        assert_eq!(news(&cluster_view), [], "told already");
+        assert_eq!(updates(&cluster_view), [(0, 2, 4), (3, 1, 5)]);
+        assert_eq!(updates(&cluster_view), [], "told already");
         // Several changes happen while the gateway does not read.
         cluster_view.publish_leader(0, 5, 0);
         cluster_view.publish_leader(0, 6, 3);
         cluster_view.publish_leader(3, 6, 0);
-        assert_eq!(news(&cluster_view), [(0, 3, 6)], "without a leader there is no news");
+        assert_eq!(updates(&cluster_view), [(0, 3, 6)], "without a leader there is no news");
         cluster_view.publish_leader(3, 6, 1);
-        assert_eq!(news(&cluster_view), [(3, 1, 6)]);
+        assert_eq!(updates(&cluster_view), [(3, 1, 6)]);
         assert_eq!(
             read(&{
                 let mut all = Vec::new();
-                LeaderNotices::default().news(&cluster_view, &mut all);
+                LeaderUpdates::default().encode_changes(&cluster_view, &mut all);
                 all
             }),
             [(0, 3, 6), (3, 1, 6)],
@@ -111,12 +111,12 @@ mod tests {
     #[test]
     fn a_forced_quorum_that_the_site_learns_of_later_is_sent_once() {
         let cluster_view = ClusterView::new(4, 4, 1);
-        let (mut told, mut frames) = (LeaderNotices::default(), Vec::new());
-        told.news(&cluster_view, &mut frames);
+        let (mut known, mut frames) = (LeaderUpdates::default(), Vec::new());
+        known.encode_changes(&cluster_view, &mut frames);
         let changes = cluster_view.changes();
         cluster_view.publish_forced_out(1 << 1 | 1 << 2);
         assert_ne!(cluster_view.changes(), changes, "nothing would wake the connections");
-        (0..2).for_each(|_| told.news(&cluster_view, &mut frames));
+        (0..2).for_each(|_| known.encode_changes(&cluster_view, &mut frames));
         let mut sent = Vec::new();
         Splitter::new().push(&frames, |_, body| sent.push(ForcedQuorum::of_leaders(body))).unwrap();
         assert_eq!(sent, [ForcedQuorum(0b11)]);
@@ -127,7 +127,7 @@ mod tests {
         let cluster_view = ClusterView::new(1, 3, 900);
         (0..900).for_each(|shard| assert!(cluster_view.publish_leader(shard, 7, 1)));
         let mut frames = Vec::new();
-        LeaderNotices::default().news(&cluster_view, &mut frames);
+        LeaderUpdates::default().encode_changes(&cluster_view, &mut frames);
         assert_eq!(read(&frames).len(), 900);
     }
 }

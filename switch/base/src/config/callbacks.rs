@@ -1,6 +1,4 @@
-//! `[notices]`: the endpoint that receives payment services' notifications about payments.
-//!
-//! Tested with the other sections.
+//! `[notices]`: the listener for providers' callbacks.
 
 use super::http::HttpSection;
 use super::sections::address;
@@ -13,7 +11,7 @@ use std::path::PathBuf;
 /// The `[notices]` section.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct NoticesSection {
+pub struct CallbacksSection {
     /// TCP address to listen on. Without `cert` or `plain_from`, a loopback address.
     #[serde(deserialize_with = "address")]
     pub listen: SocketAddr,
@@ -26,12 +24,12 @@ pub struct NoticesSection {
     /// The ranges that may connect with plain HTTP, besides loopback.
     #[serde(default)]
     pub plain_from: PlainFrom,
-    /// The URL that services are given: `https://HOST/PATH`. It must lead to `listen` of any site.
+    /// The URL given to providers: `https://HOST/PATH`. It must lead to `listen` of any site.
     pub public: WebhookUrl,
-    /// Connections at once: one more is closed.
+    /// The maximum number of open connections. Further ones are closed.
     #[serde(default = "connections_max")]
     pub connections_max: usize,
-    /// Threads that serve them.
+    /// The number of threads that serve the connections.
     #[serde(default = "threads")]
     pub threads: usize,
 }
@@ -45,12 +43,12 @@ fn threads() -> usize {
     (std::thread::available_parallelism().map_or(1, usize::from) / 4).clamp(1, 16)
 }
 
-/// The longest `public`. Services accept 255 characters, and channel and operation are appended.
+/// The longest `public`. Providers accept 255 characters, and channel and operation are appended.
 const PUBLIC_MAX: usize = 200;
 
-impl NoticesSection {
-    /// Where the services of a channel send their notices; the operation follows.
-    fn address(&self, channel: &str) -> String {
+impl CallbacksSection {
+    /// A channel's callback URL, to which the operation is appended.
+    fn channel_url(&self, channel: &str) -> String {
         format!("{}/{channel}", self.public.0.to_string().trim_end_matches('/'))
     }
 
@@ -78,52 +76,54 @@ impl NoticesSection {
         }
     }
 
-    /// Every path in it.
     pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         [&mut self.cert, &mut self.key].into_iter().flatten()
     }
 }
 
-/// Sets each channel's notification URL.
-pub(super) fn spread(config: &mut Config) {
-    let Some(notices) = &config.notices else { return };
+pub(super) fn set_channel_urls(config: &mut Config) {
+    let Some(callbacks) = &config.callbacks else { return };
     for channel in &mut config.channels {
-        channel.notices = notices.address(&channel.name);
+        channel.callback_url = callbacks.channel_url(&channel.name);
     }
 }
 
 pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
-    let mut refuse = |key: &str, message: String| {
+    let mut reject = |key: &str, message: String| {
         problems.push(Problem { key: key.to_owned(), message });
     };
-    let Some(notices) = &config.notices else {
+    let Some(callbacks) = &config.callbacks else {
         let needs = |channel: &&super::ChannelSection| {
-            channel.service().is_some_and(|it| it.needs_callbacks())
+            channel.product().is_some_and(|it| it.needs_callbacks())
         };
         if let Some(channel) = config.channels.iter().find(needs) {
             let (name, product) = (&channel.name, &channel.product);
-            refuse(
+            reject(
                 "notices",
                 format!("missing; channel {name:?} with product {product:?} needs it"),
             );
         }
         return;
     };
-    if notices.cert.is_some() != notices.key.is_some() {
-        refuse("notices.cert", "set both notices.cert and notices.key, or neither".into());
+    if callbacks.cert.is_some() != callbacks.key.is_some() {
+        reject("notices.cert", "set both notices.cert and notices.key, or neither".into());
     }
-    for (key, value, least, most) in [
-        ("notices.connections_max", notices.connections_max, 16, 65_536),
-        ("notices.threads", notices.threads, 1, 64),
+    for (key, value, min, max) in [
+        ("notices.connections_max", callbacks.connections_max, 16, 65_536),
+        ("notices.threads", callbacks.threads, 1, 64),
     ] {
-        if !(least..=most).contains(&value) {
-            refuse(key, format!("{value}; allowed: {least} to {most}"));
+        if !(min..=max).contains(&value) {
+            reject(key, format!("{value}; allowed: {min} to {max}"));
         }
     }
-    let public = &notices.public.0;
+    let public = &callbacks.public.0;
     if public.query().is_some() || public.to_string().len() > PUBLIC_MAX {
         let allowed = format!("at most {PUBLIC_MAX} characters, without a query");
-        refuse("notices.public", format!("{public}; allowed: {allowed}"));
+        reject("notices.public", format!("{public}; allowed: {allowed}"));
     }
-    problems.extend(notices.plain_from.check("notices", notices.listen, notices.cert.is_some()));
+    problems.extend(callbacks.plain_from.check(
+        "notices",
+        callbacks.listen,
+        callbacks.cert.is_some(),
+    ));
 }
