@@ -85,7 +85,7 @@ enum Command {
 }
 
 impl Command {
-    /// Whether it reports rates or latencies.
+    /// Whether the command reports rates or latencies.
     fn measures(&self) -> bool {
         matches!(
             self,
@@ -107,16 +107,16 @@ pub fn main(version: &'static str) -> ExitCode {
     let matches = Cli::command().version(version).get_matches();
     let command = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
     let measures = command.measures();
-    let ended = unheard(dispatch(command));
-    let has_figures = !matches!(ended, Err(Failure { exit: Exit::Usage | Exit::Environment, .. }));
-    // Below the figures, where it does not scroll away.
+    let result = check_output(dispatch(command));
+    let has_figures = !matches!(result, Err(Failure { exit: Exit::Usage | Exit::Environment, .. }));
+    // The warning comes after the figures, so that it stays on screen.
     if cfg!(debug_assertions) && measures && has_figures {
         drop(writeln!(std::io::stderr(), "{DEVELOPMENT_BUILD}"));
     }
-    match ended {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            exit::tell(&failure.message);
+            exit::print_error(&failure.message);
             ExitCode::from(failure.exit as u8)
         }
     }
@@ -124,12 +124,12 @@ pub fn main(version: &'static str) -> ExitCode {
 
 /// Turns lost output into an environment failure, unless the command failed in a worse way. It
 /// replaces `Exit::Invalid`, because lost output is what stops the load.
-fn unheard(ended: Result<(), Failure>) -> Result<(), Failure> {
-    match (output::lost(), ended) {
+fn check_output(result: Result<(), Failure>) -> Result<(), Failure> {
+    match (output::write_error(), result) {
         (Some(reason), Ok(()) | Err(Failure { exit: Exit::Invalid, .. })) => {
             Err(Failure::environment(format_args!("cannot print to stdout: {reason}")))
         }
-        (_, ended) => ended,
+        (_, result) => result,
     }
 }
 
@@ -139,12 +139,12 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Report(args) => report::run(&args),
         Command::Pages { dir } => pages::write(Cli::command(), &dir)
             .map_err(|error| Failure::new(Exit::Environment, error)),
-        command => driven(command),
+        command => run_stoppable(command),
     }
 }
 
 /// Runs the commands that a signal can stop.
-fn driven(command: Command) -> Result<(), Failure> {
+fn run_stoppable(command: Command) -> Result<(), Failure> {
     // The channel uses SIGHUP to reload its fault plan.
     let stop = interrupt::listen(!matches!(command, Command::Channel(_)))?;
     match command {

@@ -1,4 +1,4 @@
-//! `loadgen run --http` against a mock front.
+//! `loadgen run --http` against a mock HTTP API server.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use loadgen_common::authority::{Authority, Wanted};
+use loadgen_common::ca::{Ca, CertificateSpec};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -19,7 +19,7 @@ use serde_json::Value;
 /// An HTTP API server, perhaps behind a load balancer.
 #[derive(Default)]
 struct Mock {
-    /// Paths that were asked for with PUT.
+    /// The paths of all PUT requests.
     paid: Mutex<BTreeSet<String>>,
     /// The balancer responds with 404 to other hosts.
     only_host: Option<&'static str>,
@@ -30,7 +30,7 @@ struct Mock {
 }
 
 impl Mock {
-    /// Returns its port.
+    /// Starts the mock, and returns it with its port.
     fn start(self) -> (Arc<Self>, u16) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (mock, port) = (Arc::new(self), listener.local_addr().unwrap().port());
@@ -40,9 +40,9 @@ impl Mock {
                 let mock = Arc::clone(&served);
                 thread::spawn(move || match mock.tls.clone() {
                     Some(tls) => {
-                        play(StreamOwned::new(ServerConnection::new(tls).unwrap(), stream), &mock)
+                        serve(StreamOwned::new(ServerConnection::new(tls).unwrap(), stream), &mock)
                     }
-                    None => play(stream, &mock),
+                    None => serve(stream, &mock),
                 });
             }
         });
@@ -50,9 +50,9 @@ impl Mock {
     }
 }
 
-/// Answers every payment until the peer goes away; without a rate limit, the third of each
-/// connection with a lost connection.
-fn play(stream: impl Read + Write, mock: &Mock) -> Option<()> {
+/// Responds to payments until the peer disconnects. Without a rate limit, the third payment on each
+/// connection closes the connection instead.
+fn serve(stream: impl Read + Write, mock: &Mock) -> Option<()> {
     let mut reader = BufReader::new(stream);
     for nth in 1.. {
         let mut head = Vec::new();
@@ -71,7 +71,7 @@ fn play(stream: impl Read + Write, mock: &Mock) -> Option<()> {
         let known = header("authorization: ") == Some("bearer secret");
         let host = header("host: ").and_then(|host| host.split(':').next());
         let is_limited = |most| mock.payments.fetch_add(1, Ordering::Relaxed) >= most;
-        let (status, answer) = if mock.only_host.is_some_and(|only| host != Some(only)) {
+        let (status, response) = if mock.only_host.is_some_and(|only| host != Some(only)) {
             (404, "<html>404 Not Found</html>")
         } else if head[0].starts_with("put ") && mock.payments_max.is_some_and(is_limited) {
             (429, "<html>429 Too Many Requests</html>")
@@ -88,10 +88,10 @@ fn play(stream: impl Read + Write, mock: &Mock) -> Option<()> {
         } else {
             (404, "{\"code\":\"ORDER_NOT_FOUND\"}")
         };
-        let length = answer.len();
+        let length = response.len();
         let close = if status == 429 { "Connection: close\r\n" } else { "" };
         let text =
-            format!("HTTP/1.1 {status} x\r\n{close}Content-Length: {length}\r\n\r\n{answer}");
+            format!("HTTP/1.1 {status} x\r\n{close}Content-Length: {length}\r\n\r\n{response}");
         reader.get_mut().write_all(text.as_bytes()).ok()?;
         reader.get_mut().flush().ok()?;
     }
@@ -138,7 +138,7 @@ fn assert_stops((output, report): (Output, Value), cause: &str) {
 }
 
 #[test]
-fn the_plan_is_paid_over_http_and_each_payment_once() {
+fn each_planned_payment_is_made_once_over_http() {
     let dir = files();
     // A stall of the host makes a run invalid, which is neither a pass nor a failure.
     let valid = (0..30).find_map(|_| {
@@ -179,10 +179,10 @@ fn a_load_balancers_responses_are_counted_under_their_status() {
 
 #[test]
 fn https_trusts_the_systems_cas_or_only_the_given_one() {
-    let (dir, ca) = (files(), Authority::new().unwrap());
-    ca.issue(dir.path(), "server", &Wanted::good("localhost")).unwrap();
+    let (dir, ca) = (files(), Ca::new().unwrap());
+    ca.issue(dir.path(), "server", &CertificateSpec::valid("localhost")).unwrap();
     fs::write(file(&dir, "ca.pem"), ca.pem()).unwrap();
-    fs::write(file(&dir, "other.pem"), Authority::new().unwrap().pem()).unwrap();
+    fs::write(file(&dir, "other.pem"), Ca::new().unwrap().pem()).unwrap();
     let chain = loadgen_common::tls::certificates(&file(&dir, "server.pem")).unwrap();
     let key = PrivateKeyDer::from_pem_file(file(&dir, "server.key")).unwrap();
     let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();

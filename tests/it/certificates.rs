@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use loadgen_common::authority::{Authority, Usage, Wanted};
+use loadgen_common::ca::{Ca, CertificateSpec, Usage};
 use tests::cluster::Cluster;
 use tests::gateway::{Credentials, connect, now_ms};
 use tests::{Deployment, Process, http, text, wait_until};
@@ -18,12 +18,12 @@ const STAYS: &str = " tokens and webhooks\n";
 const DONE: &str = "reload: new connections use";
 
 /// The deployment's own authority.
-fn own(deployment: &Deployment) -> Authority {
-    Authority::of(&deployment.file("certs")).unwrap()
+fn own(deployment: &Deployment) -> Ca {
+    Ca::load(&deployment.file("certs")).unwrap()
 }
 
 /// Replaces a certificate of the deployment and its key.
-fn issue(authority: &Authority, deployment: &Deployment, file: &str, wanted: &Wanted<'_>) {
+fn issue(authority: &Ca, deployment: &Deployment, file: &str, wanted: &CertificateSpec<'_>) {
     authority.issue(&deployment.file("certs"), file, wanted).unwrap();
 }
 
@@ -33,23 +33,29 @@ fn check_refuses(deployment: &Deployment, site: u8, says: &str) {
 }
 
 /// Certificates that no peer would accept, and why.
-fn unfit() -> [(Wanted<'static>, &'static str); 3] {
-    let good = Wanted::good(SITE);
+fn unfit() -> [(CertificateSpec<'static>, &'static str); 3] {
+    let good = CertificateSpec::valid(SITE);
     [
-        (Wanted { life: (-2 * HOUR_S, -HOUR_S), ..good.clone() }, "it expired on "),
-        (Wanted { life: (HOUR_S, 2 * HOUR_S), ..good.clone() }, "it is not valid before "),
-        (Wanted { usages: vec![Usage::ClientAuth], ..good }, "it is not valid for servers"),
+        (CertificateSpec { validity: (-2 * HOUR_S, -HOUR_S), ..good.clone() }, "it expired on "),
+        (
+            CertificateSpec { validity: (HOUR_S, 2 * HOUR_S), ..good.clone() },
+            "it is not valid before ",
+        ),
+        (
+            CertificateSpec { usages: vec![Usage::ClientAuth], ..good },
+            "it is not valid for servers",
+        ),
     ]
 }
 
 /// Certificates of its own for gateways, operators, the channel and callers over HTTP.
 fn one_for_each(deployment: &Deployment) {
     for (name, table) in [("front", "gateway"), ("desk", "admin"), ("bank", "channels[0]")] {
-        issue(&own(deployment), deployment, name, &Wanted::good(SITE));
+        issue(&own(deployment), deployment, name, &CertificateSpec::valid(SITE));
         deployment.set(&format!("{table}.cert"), format!("certs/{name}.pem"));
         deployment.set(&format!("{table}.key"), format!("certs/{name}.key"));
     }
-    issue(&own(deployment), deployment, "public", &Wanted::good(SITE));
+    issue(&own(deployment), deployment, "public", &CertificateSpec::valid(SITE));
     deployment.set("http.cert", "certs/public.pem").set("http.key", "certs/public.key");
     deployment.set("http.ca", "certs/ca.pem");
 }
@@ -59,7 +65,7 @@ fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     let authority = own(&deployment);
     let old = certificate(&deployment.file("certs/site-1.pem"));
-    let good = Wanted::good(SITE);
+    let good = CertificateSpec::valid(SITE);
     for (wanted, says) in unfit() {
         issue(&authority, &deployment, "site-1", &wanted);
         check_refuses(&deployment, 1, says);
@@ -69,7 +75,12 @@ fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
     }
     // It only has to be valid now. A stalled machine may outlast it, so retry.
     wait_until("one with two seconds left is taken", || {
-        issue(&authority, &deployment, "site-1", &Wanted { life: (-60, 2), ..good.clone() });
+        issue(
+            &authority,
+            &deployment,
+            "site-1",
+            &CertificateSpec { validity: (-60, 2), ..good.clone() },
+        );
         // A reload logs several lines, and the next one must not take this one's last for its own.
         let before = switch.printed().len();
         let has_said = |end: &str| switch.printed()[before..].contains(end);
@@ -78,7 +89,7 @@ fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
         has_said(DONE)
     });
     // The site's `ca` verifies gateways. Which CA they trust for the site is up to them.
-    let other = Authority::new().unwrap();
+    let other = Ca::new().unwrap();
     issue(&other, &deployment, "site-1", &good);
     reload(&switch, DONE);
     std::fs::write(deployment.file("certs/ca.pem"), other.pem()).unwrap();
@@ -100,7 +111,7 @@ fn what_callers_over_http_see_is_judged_as_the_rest() {
         check_refuses(&deployment, 1, &says);
         assert!(reload(&switch, STAYS).contains(&says));
     }
-    issue(&authority, &deployment, "public", &Wanted::good(SITE));
+    issue(&authority, &deployment, "public", &CertificateSpec::valid(SITE));
     for name in ["public", "http"] {
         let key = deployment.file(&format!("certs/{name}.key"));
         let good = std::fs::read(&key).unwrap();
@@ -130,7 +141,11 @@ fn a_front_of_its_own_judges_its_certificates_too() {
         metrics.split(&line).nth(1).and_then(|rest| rest.lines().next()?.parse::<i64>().ok())
     };
     let name = "http.gateway.payswitch";
-    let wanted = |life| Wanted { life, usages: vec![Usage::ClientAuth], ..Wanted::good(name) };
+    let wanted = |life| CertificateSpec {
+        validity: life,
+        usages: vec![Usage::ClientAuth],
+        ..CertificateSpec::valid(name)
+    };
     let front = deployment.http_front();
     let before = ends("the sites of the HTTP front").unwrap();
     issue(&own(deployment), deployment, "http", &wanted((-2 * HOUR_S, -HOUR_S)));
@@ -163,10 +178,11 @@ fn a_file_without_an_authority_keeps_nobody_out() {
 fn sites_must_know_the_authority_of_each_other() {
     let (mut cluster, _channel) = Cluster::serving(2, 20);
     let name = "site-2.site.payswitch";
-    issue(&Authority::new().unwrap(), &cluster.deployment, "site-2", &Wanted::good(name));
+    issue(&Ca::new().unwrap(), &cluster.deployment, "site-2", &CertificateSpec::valid(name));
     check_refuses(&cluster.deployment, 2, "site-2.pem cannot be shown to other sites: no CA");
     reload(cluster.process(2), STAYS);
-    let only_server = Wanted { usages: vec![Usage::ServerAuth], ..Wanted::good(name) };
+    let only_server =
+        CertificateSpec { usages: vec![Usage::ServerAuth], ..CertificateSpec::valid(name) };
     issue(&own(&cluster.deployment), &cluster.deployment, "site-2", &only_server);
     check_refuses(&cluster.deployment, 2, "other sites: it is not valid for clients");
     reload(cluster.process(2), STAYS);
@@ -193,8 +209,8 @@ fn readiness_at(deployment: &Deployment, path: &str) -> String {
 /// certificate then restores the site.
 fn with_ended(deployment: &Deployment, file: &str, audience: &str, look: impl Fn(&Process, &str)) {
     let authority = own(deployment);
-    let good = Wanted::good(SITE);
-    let ended = Wanted { life: (-2 * HOUR_S, -HOUR_S), ..good.clone() };
+    let good = CertificateSpec::valid(SITE);
+    let ended = CertificateSpec { validity: (-2 * HOUR_S, -HOUR_S), ..good.clone() };
     issue(&authority, deployment, file, &ended);
     let switch = deployment.start_switch();
     let says = format!("{file}.pem cannot be shown to {audience}: it expired on ");
@@ -240,11 +256,19 @@ fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
         &own(&deployment),
         &deployment,
         "admin",
-        &Wanted { life: (-2 * HOUR_S, -HOUR_S), ..Wanted::good("admin.admin.payswitch") },
+        &CertificateSpec {
+            validity: (-2 * HOUR_S, -HOUR_S),
+            ..CertificateSpec::valid("admin.admin.payswitch")
+        },
     );
     let refused = text(&deployment.admin(&["status"]));
     assert!(refused.contains("admin.pem cannot be shown to the admin server: it expired on "));
-    issue(&own(&deployment), &deployment, "admin", &Wanted::good("admin.admin.payswitch"));
+    issue(
+        &own(&deployment),
+        &deployment,
+        "admin",
+        &CertificateSpec::valid("admin.admin.payswitch"),
+    );
     with_ended(&deployment, "public", "HTTP clients", |_, _| {
         wait_until("the site is ready", || readiness(&deployment).starts_with("200 "));
         assert!(!callers_are_answered(&deployment));
@@ -276,7 +300,12 @@ fn operators_see_when_each_certificate_ends() {
     ];
     for (file, _, days) in days {
         let life = (-60, days * 24 * HOUR_S + 60);
-        issue(&authority, &deployment, file, &Wanted { life, ..Wanted::good(SITE) });
+        issue(
+            &authority,
+            &deployment,
+            file,
+            &CertificateSpec { validity: life, ..CertificateSpec::valid(SITE) },
+        );
     }
     let _switch = deployment.serve();
     let table = text(&deployment.admin(&["status"]));
@@ -311,7 +340,12 @@ fn the_alarm_covers_operators_and_tools_until_they_are_renewed() {
     let deployment = Deployment::init(2);
     let renew = |file: &str, role: &str, days: i64| {
         let (name, life) = (format!("{file}.{role}.payswitch"), (-60, days * 24 * HOUR_S));
-        issue(&own(&deployment), &deployment, file, &Wanted { life, ..Wanted::good(&name) });
+        issue(
+            &own(&deployment),
+            &deployment,
+            file,
+            &CertificateSpec { validity: life, ..CertificateSpec::valid(&name) },
+        );
     };
     let alarm_names = |whom: &str| {
         wait_until(&format!("the alarm names {whom}"), || {

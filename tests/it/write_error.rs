@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use loadgen_cluster::Done;
+use loadgen_cluster::WriteEffect;
 use protocol::code::{Code, OrderState};
 use protocol::frame::Header;
 use protocol::message::{OrderReply, kind};
@@ -78,26 +78,26 @@ fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
     let cases = [
-        (libc::EIO, Done::Nothing, "Input/output error"),
-        (libc::EIO, Done::All, "Input/output error"),
-        (libc::EIO, Done::Half, "Input/output error"),
+        (libc::EIO, WriteEffect::Nothing, "Input/output error"),
+        (libc::EIO, WriteEffect::All, "Input/output error"),
+        (libc::EIO, WriteEffect::Half, "Input/output error"),
         // The next segment cannot be prepared.
-        (libc::EIO, Done::Unsynced, "Input/output error"),
-        (libc::ENOSPC, Done::Nothing, "No space left on device"),
+        (libc::EIO, WriteEffect::Unsynced, "Input/output error"),
+        (libc::ENOSPC, WriteEffect::Nothing, "No space left on device"),
     ];
     for (round, (errno, done, said)) in cases.into_iter().enumerate() {
         let mut switch = deployment.serve();
-        let struck = faults.struck().unwrap();
+        let struck = faults.failed_calls().unwrap();
         let (sent, answers) = run(pay_until_the_end(&deployment, &m, round, 150, || {
             faults.fail_writes(errno, done).unwrap();
         }));
-        assert!(faults.struck().unwrap() > struck && answers.len() >= 150);
+        assert!(faults.failed_calls().unwrap() > struck && answers.len() >= 150);
 
         let printed = switch.exits(3);
         let why: Vec<_> = printed.lines().filter(|line| line.contains(said)).collect();
         assert_eq!(why.len(), round_lines(round, said), "one line per end:\n{printed}");
         assert!(why.iter().all(|line| line.contains(" payswitch: stopped: the log failed: ")));
-        faults.mend_writes().unwrap();
+        faults.restore_writes().unwrap();
 
         let switch = deployment.serve();
         run(async {
@@ -134,13 +134,13 @@ fn a_disk_that_fails_at_the_start_is_said_and_nothing_is_served() {
     let deployment = Deployment::init(20);
     let faults = deployment.with_faults();
     deployment.serve().kill();
-    faults.fail_writes(libc::EIO, Done::Nothing).unwrap();
+    faults.fail_writes(libc::EIO, WriteEffect::Nothing).unwrap();
     let printed = deployment.start_switch().exits(3);
     let last = printed.lines().last().unwrap_or_default();
     assert!(
         last.contains(" ERROR payswitch: ") && last.contains("Input/output error"),
         "{printed}"
     );
-    faults.mend_writes().unwrap();
+    faults.restore_writes().unwrap();
     assert!(deployment.serve().stop().success());
 }

@@ -249,7 +249,7 @@ impl Deployment {
 
     /// Switches that start from now on obey plans of faults. Returns site 1's.
     pub fn with_faults(&self) -> SiteFaults {
-        self.made.install_shim().and_then(|()| self.made.plan_of_faults(1)).unwrap()
+        self.made.install_shim().and_then(|()| self.made.fault_plan(1)).unwrap()
     }
 
     /// Sets the only names that switches with the fault library can resolve, with their addresses.

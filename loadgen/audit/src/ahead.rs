@@ -1,19 +1,17 @@
 //! Read-ahead: a reader thread runs a few batches ahead of the consumer.
 //!
-//! Bounded: the reader waits when it is too far ahead. Order is kept. Tested on
-//! order and on failures.
+//! The order of items is preserved, and the reader waits when it is too far ahead.
 
 use loadgen_common::Failure;
 use std::sync::mpsc::sync_channel;
 
-/// Items of a batch.
+/// The number of items per batch.
 const BATCH: usize = 1_024;
-/// Batches that wait at most.
+/// The maximum number of queued batches.
 const AHEAD: usize = 8;
 
-/// Runs `produce`, which hands over items, beside `consume`, which takes them in
-/// batches, in order.
-pub(super) fn ahead<T: Send>(
+/// Runs `produce` on another thread, and passes its items to `consume` in batches, in order.
+pub(super) fn read_ahead<T: Send>(
     produce: impl FnOnce(&mut dyn FnMut(T)) -> Result<(), Failure> + Send,
     mut consume: impl FnMut(&[T]),
 ) -> Result<(), Failure> {
@@ -46,7 +44,7 @@ mod tests {
     fn everything_comes_in_order() {
         let count = (BATCH * (AHEAD + 3) + 7) as u64;
         let mut taken = Vec::new();
-        ahead(
+        read_ahead(
             |push| {
                 (0..count).for_each(push);
                 Ok(())
@@ -58,9 +56,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_comes_through_after_what_was_read_before_it() {
+    fn a_failure_is_returned_after_the_items_before_it() {
         let mut taken = 0;
-        let failed = ahead(
+        let failed = read_ahead(
             |push| {
                 push(1);
                 Err(Failure::environment("torn"))

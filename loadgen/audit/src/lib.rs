@@ -1,9 +1,9 @@
 //! `loadgen audit`: checks the gateways' acknowledgements, the providers' ledgers and the switch's
-//! log against the rules of money.
+//! log against the invariants in `rule.rs`.
 //!
-//! It shares only `protocol` with the switch, which includes the derivation of IDs.
-//! `log` and `merge` read the switch's dumps, `kept` reads its books,
-//! `auditor` compares, and `timeline` prints the history of a payment with a violation.
+//! This crate shares only `protocol` with the switch, which includes the derivation of IDs. `log`
+//! and `merge` read the switch's dumps, `books` reads its books, `auditor` compares, and `timeline`
+//! prints the history of a payment with a violation.
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -12,7 +12,7 @@ extern crate loadgen_common;
 
 mod ahead;
 mod auditor;
-mod kept;
+mod books;
 mod limits;
 pub mod live;
 mod log;
@@ -24,13 +24,13 @@ mod tally;
 mod tests;
 mod timeline;
 
-use ahead::ahead;
+use ahead::read_ahead;
 pub use auditor::cards::Purchases;
-use auditor::told::Run;
-use auditor::told::Told;
+use auditor::responses::ResolvedAck;
+use auditor::responses::Run;
 use auditor::{Auditor, Checked, Sums, Violation};
+use books::BooksReport;
 use clap::Args;
-use kept::Kept;
 use loadgen_common::config::GatewayFile;
 use loadgen_common::{Exit, Failure, Stop, Watch, exit};
 use loadgen_load::acks::{self, AckLog, AckWriter};
@@ -48,11 +48,11 @@ use std::rc::Rc;
 use std::time::Duration;
 pub use tally::tally;
 
-/// Time lines printed.
+/// The maximum number of payment timelines that are printed.
 const TIMELINES_MAX: usize = 5;
 /// The name of this step in the message when it is interrupted.
 const AUDIT: &str = "the audit";
-/// Violations printed.
+/// The maximum number of violations that are printed.
 const PRINTED_MAX: usize = 20;
 
 /// Arguments of `loadgen audit`.
@@ -106,27 +106,27 @@ pub struct Evidence {
     pub ledger: PathBuf,
     /// The switch's log.
     pub logs: Vec<Source>,
-    /// The cluster's cell, which its ids name and its log does not.
+    /// The cluster's cell, which appears in transaction IDs but not in the log.
     pub cell: u8,
 }
 
-/// The audit's result, as it stands in the JSON.
+/// The audit's result, which is also its JSON report.
 #[derive(Default, serde::Serialize)]
 pub struct Audit {
     /// Counts of the items that were checked.
     pub checked: Checked,
-    /// Money on both sides.
+    /// The totals of the log and of the provider.
     pub(crate) sums: Sums,
-    /// The books that the sites keep.
-    pub(crate) books: Kept,
+    /// The result of checking the sites' books.
+    pub(crate) books: BooksReport,
     /// Number of violations.
     pub violation_count: u64,
-    /// The first of them.
+    /// The first violations, with their details.
     pub(crate) violations: Vec<Violation>,
 }
 
 impl Audit {
-    /// Nothing found, and there was something to look at.
+    /// Succeeds if there was data to audit and no violation was found.
     pub fn verdict(&self) -> Result<(), Failure> {
         if self.violation_count > 0 {
             let text = format_args!("the audit found {} violations", self.violation_count);
@@ -225,8 +225,7 @@ impl AuditArgs {
     }
 }
 
-/// The data directories of a deployment's sites. All of them: a site left out would
-/// make a majority of fewer.
+/// Returns the data directories of all sites. Omitting one would lower the majority.
 fn sites_of(data: &Path) -> Result<Vec<PathBuf>, Failure> {
     let failed = |reason: &dyn std::fmt::Display| {
         Failure::usage(format_args!("no site's data in {}: {reason}", data.display()))
@@ -243,7 +242,7 @@ fn sites_of(data: &Path) -> Result<Vec<PathBuf>, Failure> {
     if sites.is_empty() { Err(failed(&"run the switch first")) } else { Ok(sites) }
 }
 
-/// The binary `payswitch` in the directory of this one.
+/// Returns the path of the `payswitch` binary next to this executable.
 pub fn payswitch_beside() -> Result<PathBuf, Failure> {
     let here = std::env::current_exe().map_err(|error| {
         Failure::environment(format_args!("cannot find the path of loadgen: {error}"))
@@ -260,15 +259,15 @@ pub fn payswitch_beside() -> Result<PathBuf, Failure> {
 
 /// Runs the command.
 pub async fn run(args: &AuditArgs, stop: &Stop) -> Result<(), Failure> {
-    args.json.as_deref().map_or(Ok(()), exit::writable)?;
+    args.json.as_deref().map_or(Ok(()), exit::check_writable)?;
     let evidence = args.evidence()?;
     if let Some(config) = args.config.as_ref().filter(|_| args.requery) {
         requery(config, &evidence.acks, stop).await?;
     }
-    let settled = !args.unsettled;
-    let events = if settled { EventsDue::Payments } else { EventsDue::None };
-    let moment = Moment { settled, events, at_rest: false };
-    let audit = audit(&evidence, moment)?;
+    let drained = !args.unsettled;
+    let events = if drained { EventsDue::Payments } else { EventsDue::None };
+    let state = AuditConditions { drained, events, stopped: false };
+    let audit = audit(&evidence, state)?;
     audit.print();
     if let Some(path) = &args.json {
         let json = serde_json::to_string_pretty(&audit)
@@ -281,80 +280,83 @@ pub async fn run(args: &AuditArgs, stop: &Stop) -> Result<(), Failure> {
     audit.verdict()
 }
 
-/// Which outcome events had time to come, of runs that listened.
+/// Which outcome events must have arrived, in runs that subscribed to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventsDue {
-    /// None for certain.
+    /// No event is required.
     None,
     /// Events of payments whose outcome was reported during their run. A gateway waits for these; a
     /// later event may find no subscriber.
     Payments,
-    /// Those of refunds, too: the sites hold none back.
+    /// All events, including those of refunds, because the sites have none left to deliver.
     All,
 }
 
-/// When the evidence was taken.
+/// The cluster's state when the evidence was collected, which decides what can be checked.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
-    /// Everything had time to end: nothing may be open any more.
-    pub settled: bool,
-    /// Which events had time to come: none of those may be missing.
+pub struct AuditConditions {
+    /// Whether all operations had time to end, so that none may still be open.
+    pub drained: bool,
+    /// The events that must have arrived.
     pub events: EventsDue,
-    /// No site runs, so a majority must hold every block that one knows as committed.
-    pub at_rest: bool,
+    /// Whether all sites are stopped. A majority must then hold every block known as committed.
+    pub stopped: bool,
 }
 
 /// Compares the evidence.
-pub fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failure> {
+pub fn audit(evidence: &Evidence, state: AuditConditions) -> Result<Audit, Failure> {
     let (mut auditor, watch) = (Auditor::default(), Watch::new());
-    auditor.numbers.cell = evidence.cell;
+    auditor.ids.cell = evidence.cell;
     match evidence.logs.as_slice() {
         // Detecting replaced blocks needs frames. A site that was always alone replaces none.
         [only] if !only.has_frames() => {
             read_records(only, |_| true, &mut auditor, watch)?;
-            auditor.compared(1, 0);
+            auditor.note_compared(1, 0);
         }
-        several => read_several(several, moment, &mut auditor, watch)?,
+        several => read_several(several, state, &mut auditor, watch)?,
     }
     read_ledger(&evidence.ledger, &mut auditor)?;
     acquirer::ledger::read(&evidence.ledger, |entry| auditor.host_entry(&entry))?;
     ledger::shares(&evidence.ledger, |charge, share| auditor.share_entry(charge, share))?;
-    // After a restore, probes ask every account for every possible ID.
+    // After a restore, probes query every account for every possible ID.
     let with_misses = auditor.restored.since_ms.is_none();
-    ledger::asked(&evidence.ledger, with_misses, |number, account| auditor.asked(number, account))?;
+    ledger::requested_ids(&evidence.ledger, with_misses, |id, account| {
+        auditor.check_account(id, account)
+    })?;
     watch.check(AUDIT)?;
     for path in acks::logs_of(&evidence.acks)? {
         read_acks(&path, &mut auditor)?;
         watch.check(AUDIT)?;
     }
-    let sums = auditor.finish(moment.settled, moment.events);
-    let kept = Kept::check(&evidence.logs, &mut auditor, watch)?;
+    let sums = auditor.finish(state.drained, state.events);
+    let books = BooksReport::check(&evidence.logs, &mut auditor, watch)?;
     let (violation_count, violations) = auditor.violations();
     let violations = violations.to_vec();
     timeline::print(evidence, &auditor, TIMELINES_MAX)?;
-    Ok(Audit { checked: auditor.checked(), sums, books: kept, violation_count, violations })
+    Ok(Audit { checked: auditor.checked(), sums, books, violation_count, violations })
 }
 
 fn read_ledger(dir: &Path, auditor: &mut Auditor) -> Result<(), Failure> {
     let read = |push: &mut dyn FnMut(Entry)| ledger::read(dir, |entry| push(*entry)).map(drop);
-    ahead(read, |entries| {
-        entries.iter().for_each(|entry| auditor.warm(&entry.charge.digest));
+    read_ahead(read, |entries| {
+        entries.iter().for_each(|entry| auditor.prefetch(&entry.charge.digest));
         entries.iter().for_each(|entry| auditor.provider_entry(entry));
     })
 }
 
 fn read_acks(path: &Path, auditor: &mut Auditor) -> Result<(), Failure> {
     let (run, log) = open_run(path)?;
-    let read = |push: &mut dyn FnMut(Told)| log.each(|ack| push(Told::new(&run, &ack)));
-    ahead(read, |acks| {
-        acks.iter().for_each(|told| auditor.warm(&told.digest));
-        acks.iter().for_each(|told| auditor.told(&run, told));
+    let read =
+        |push: &mut dyn FnMut(ResolvedAck)| log.each(|ack| push(ResolvedAck::new(&run, &ack)));
+    read_ahead(read, |acks| {
+        acks.iter().for_each(|it| auditor.prefetch(&it.digest));
+        acks.iter().for_each(|it| auditor.check_ack(&run, it));
     })
 }
 
 fn read_records(
     source: &Source,
-    wanted: impl Fn(&log::Line<'_>) -> bool,
+    wanted: impl Fn(&log::DumpLine<'_>) -> bool,
     auditor: &mut Auditor,
     watch: Watch,
 ) -> Result<(), Failure> {
@@ -371,23 +373,24 @@ fn read_records(
 /// Reads the records that a majority of sites holds.
 fn read_several(
     sources: &[Source],
-    moment: Moment,
+    state: AuditConditions,
     auditor: &mut Auditor,
     watch: Watch,
 ) -> Result<(), Failure> {
     let sites = std::thread::scope(|scope| {
         let readers: Vec<_> =
             sources.iter().map(|source| scope.spawn(|| read_frames(source, watch))).collect();
-        let gone = |_| Err(Failure::environment("a log reader thread exited unexpectedly"));
-        let read = readers.into_iter().map(|reader| reader.join().unwrap_or_else(gone));
+        let panicked = |_| Err(Failure::environment("a log reader thread exited unexpectedly"));
+        let read = readers.into_iter().map(|reader| reader.join().unwrap_or_else(panicked));
         read.collect::<Result<Vec<SiteLog>, Failure>>()
     })?;
-    let merged = Merged::new(&sites, moment.at_rest, auditor);
-    for (site, source) in sources.iter().enumerate().filter(|(site, _)| merged.wants(*site)) {
-        let takes = |line: &log::Line<'_>| merged.takes(site, line.shard, line.index, line.term);
+    let merged = Merged::new(&sites, state.stopped, auditor);
+    for (site, source) in sources.iter().enumerate().filter(|(site, _)| merged.uses_site(*site)) {
+        let takes =
+            |line: &log::DumpLine<'_>| merged.includes(site, line.shard, line.index, line.term);
         read_records(source, takes, auditor, watch)?;
     }
-    auditor.compared(sources.len(), merged.blocks());
+    auditor.note_compared(sources.len(), merged.blocks());
     Ok(())
 }
 
@@ -416,17 +419,17 @@ fn open_run(path: &Path) -> Result<(Run, AckLog), Failure> {
     Ok((run, log))
 }
 
-/// Asks the switch for every payment of every run, twice as patient as a
-/// gateway, and writes the answers to new acknowledgement logs.
+/// Queries every payment of every run, with twice a gateway's timeout, and writes the responses to
+/// new acknowledgement logs.
 async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> {
     let gateway = GatewayFile::load(config)?;
-    let mut asked: Vec<u64> = Vec::new();
+    let mut queried: Vec<u64> = Vec::new();
     for path in acks::logs_of(dir)? {
         let (run, log) = open_run(&path)?;
-        if asked.contains(&run.plan.params().run_id) {
+        if queried.contains(&run.plan.params().run_id) {
             continue;
         }
-        asked.push(run.plan.params().run_id);
+        queried.push(run.plan.params().run_id);
         let mut merchants = gateway.load_merchants()?;
         merchants.truncate(run.plan.params().merchants.len());
         let same = merchants.iter().map(|merchant| merchant.id.as_str()).eq(run
@@ -473,13 +476,13 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
         session.remember(payments.iter().copied());
         let measure = session.query(&payments, stop).await?;
         let watch = Watch::new();
-        let left = session.settle(Duration::from_secs(30), stop).await?;
+        let left = session.await_final(Duration::from_secs(30), stop).await?;
         watch.check("the wait for open payments")?;
         session.close().await;
         println!(
             "requery   {} payments queried, {} responses, {left} not final",
             payments.len(),
-            measure.answered
+            measure.responded
         );
     }
     Ok(())

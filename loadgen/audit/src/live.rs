@@ -2,7 +2,7 @@
 //! with the simulator's ledger. The run must consist of payments only. Other orders are ignored.
 
 use crate::auditor::Violation;
-use crate::auditor::told::{Run, final_state};
+use crate::auditor::responses::{Run, final_state};
 use crate::rule::Rule;
 use crate::table::State;
 use loadgen_common::Failure;
@@ -16,7 +16,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-/// Violations that are kept with their text; all are counted.
+/// The maximum number of violations that are kept with their text. All are counted.
 const KEPT_MAX: usize = 1_000;
 
 /// The evidence about one payment.
@@ -24,14 +24,14 @@ const KEPT_MAX: usize = 1_000;
 struct Sale {
     /// The most conclusive response to its payment request.
     response: Option<Ack>,
-    /// The first later response that contradicts that one.
+    /// The state and transaction ID of the first later response that contradicts `response`.
     contradiction: Option<(State, u64)>,
     /// The response to its last query.
     queried: Option<Ack>,
     not_found: u8,
-    /// A bit for each attempt whose charge stands in the ledger.
+    /// A bit for each attempt that has an active charge in the ledger.
     charges: u16,
-    /// The amount of the last of them.
+    /// The amount of the last charge.
     charged: i64,
 }
 
@@ -40,11 +40,11 @@ struct Sale {
 pub struct Comparison {
     /// Payments that the cluster confirmed with a transaction ID.
     pub acknowledged: u64,
-    /// Those that it later denied, or reported with another outcome or transaction ID.
+    /// Acknowledged payments that were later not found, or had another outcome or transaction ID.
     pub lost: u64,
-    /// Lost payments that it has since adopted from the provider.
+    /// Lost payments that the cluster has since imported from the provider.
     pub adopted: u64,
-    /// When the first and the last lost payment were acknowledged, by the log's clock.
+    /// When the first and the last lost payment were acknowledged, by the ack log's clock.
     #[serde(skip)]
     pub lost_between_us: Option<(u64, u64)>,
     /// For each payment, when its own response said PAID.
@@ -52,12 +52,12 @@ pub struct Comparison {
     pub paid_at_us: Vec<Option<u64>>,
     /// Payments whose response did not say PAID, by what it said instead.
     pub failed: BTreeMap<&'static str, u64>,
-    /// Those of them that were paid nevertheless.
+    /// Payments counted in `failed` that were paid nevertheless.
     pub paid_late: u64,
     /// Payments that still need a query.
     #[serde(skip)]
     pub unresolved: Vec<u64>,
-    /// Their number, by the response to their last query.
+    /// Counts of the unresolved payments, by the response to their last query.
     pub unverified: BTreeMap<&'static str, u64>,
     /// Lost payments, and payments that disagree with the ledger.
     pub violation_count: u64,
@@ -77,14 +77,14 @@ pub fn compare(
     for path in acks::logs_of(acks)? {
         AckLog::open(&path)?.each(|ack| {
             if let Some(sale) = sales.get_mut(ack.n as usize) {
-                sale.take(ack);
+                sale.add_ack(ack);
             }
         })?;
     }
     let by_digest: HashMap<_, _> = (0..count).map(|k| (run.digest(k), k as usize)).collect();
     ledger::read_native(ledger, |entry| {
         if let Some(&k) = by_digest.get(&entry.charge.digest) {
-            sales[k].book(entry);
+            sales[k].add_entry(entry);
         }
     })?;
     let mut comparison = Comparison::default();
@@ -132,7 +132,7 @@ impl Sale {
         self.response.filter(is_acknowledgement)
     }
 
-    fn take(&mut self, ack: Ack) {
+    fn add_ack(&mut self, ack: Ack) {
         if self.acknowledgement().is_some_and(|earlier| contradicts(&earlier, &ack)) {
             self.contradiction.get_or_insert((final_state(&ack), ack.transaction));
         }
@@ -148,7 +148,7 @@ impl Sale {
         }
     }
 
-    fn book(&mut self, entry: &Entry) {
+    fn add_entry(&mut self, entry: &Entry) {
         let attempt = 1 << (entry.charge.ordinal % 16);
         match (entry.status, entry.refund) {
             (ChannelStatus::Success, None) => {
@@ -240,7 +240,7 @@ impl Comparison {
 mod tests {
     use super::*;
     use OrderState::{Failed, Manual, Paid, Processing};
-    use loadgen_common::number::Number;
+    use loadgen_common::outbound_id::OutboundId;
     use protocol::channel::kind;
 
     fn run() -> Run {
@@ -259,12 +259,14 @@ mod tests {
     /// The verdict on a payment with this response, these queries, and these attempts' entries.
     fn verdict(response: Ack, queries: &[Ack], entries: &[(u8, ChannelStatus)]) -> &'static str {
         let (mut sale, mut comparison) = (Sale::default(), Comparison::default());
-        sale.take(response);
-        queries.iter().for_each(|ack| sale.take(Ack { flags: ack.flags | flag::REQUERY, ..*ack }));
+        sale.add_ack(response);
+        queries
+            .iter()
+            .for_each(|ack| sale.add_ack(Ack { flags: ack.flags | flag::REQUERY, ..*ack }));
         for &(attempt, status) in entries {
-            sale.book(&Entry {
+            sale.add_entry(&Entry {
                 operation: kind::CHARGE,
-                charge: Number::new([0; 16], b'P', attempt),
+                charge: OutboundId::new([0; 16], b'P', attempt),
                 refund: None,
                 status,
                 detail: 0,
@@ -290,12 +292,12 @@ mod tests {
 
     #[test]
     fn an_acknowledged_payment_is_lost_unless_a_query_confirms_it() {
-        let unanswered = Ack { flags: flag::UNKNOWN, ..ok(OrderState::None, 0) };
+        let no_response = Ack { flags: flag::UNKNOWN, ..ok(OrderState::None, 0) };
         for (queries, expected) in [
             (&[ok(Paid, 7)][..], "clean"),
-            (&[unanswered, ok(Processing, 7), ok(Paid, 7)], "clean"),
+            (&[no_response, ok(Processing, 7), ok(Paid, 7)], "clean"),
             (&[], "unresolved"),
-            (&[unanswered], "unresolved"),
+            (&[no_response], "unresolved"),
             (&[error(Code::ChannelUnavailable)], "unresolved"),
             (&[ok(Processing, 7)], "unresolved"),
             (&[error(Code::OrderNotFound)], "lost"),

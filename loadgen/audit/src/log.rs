@@ -1,13 +1,12 @@
 //! The switch's log as `payswitch log dump` prints it: one JSON object a line.
 //!
 //! Parses lines into the few facts that the audit needs, and skips unknown fields and kinds that do
-//! not concern money. An unreadable line is an error that names the line. Tested on lines as the
-//! switch prints them.
+//! not concern money. An unreadable line is an error that names the line.
 
 use super::limits::{Change, Limits};
 use super::table::{Cancel, State};
 use loadgen_common::Failure;
-use loadgen_common::interrupt::apart;
+use loadgen_common::interrupt::in_own_group;
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -22,7 +21,7 @@ use std::process::{Command, Stdio};
 pub(crate) enum Ending {
     /// The money moved.
     Succeeded,
-    /// The channel said no.
+    /// The provider declined.
     Declined,
     /// Nothing was or can be charged.
     Void,
@@ -32,7 +31,7 @@ pub(crate) enum Ending {
     Manual,
 }
 
-/// What a payment asks of its provider.
+/// The operation that a payment requests from its provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
     #[default]
@@ -47,69 +46,61 @@ pub(crate) enum Mode {
 pub(crate) enum Fact<'a> {
     /// A payment and its first attempt.
     Begin {
-        /// Merchant.
         mch_id: &'a str,
-        /// Its number.
         out_trade_no: &'a str,
-        /// Number of the charge.
+        /// The charge ID that is sent to the provider.
         charge_no: &'a str,
-        /// Minor units.
+        /// The amount in minor units.
         amount: i64,
-        /// Three letters.
         currency: &'a str,
         mode: Mode,
-        /// When it expires, Unix milliseconds; 0: the line does not say.
+        /// The expiry in Unix milliseconds, or 0 if the record has none.
         expire_ms: u64,
-        /// The pay was signed after the cancel that had shut its number.
-        behind_cancel: bool,
-        /// It is a try of a payment link or collection code.
+        /// Whether the request was signed after the cancel that blocked its order ID.
+        after_cancel: bool,
+        /// Whether this is one of the payments behind a payment link or collection code.
         is_try: bool,
-        /// A barcode or agreement, which the provider charges without an offer.
+        /// Whether the provider charges it without an offer, by barcode or agreement.
         is_direct: bool,
-        /// The attempt that a restored log has found at its provider.
+        /// The attempt that was imported from the provider after a restore, if any.
         adopted: Option<u8>,
     },
     /// A payment link's terms or, without an expiry, the ID at which one is closed.
     Marker { mch_id: &'a str, id: &'a str, amount: i64, currency: &'a str, expire_ms: u64 },
-    /// A number was cancelled before its payment came.
-    Shut {
-        /// Merchant.
+    /// An order ID was cancelled before its payment arrived.
+    Tombstone {
         mch_id: &'a str,
-        /// Its number.
         out_trade_no: &'a str,
-        /// When the cancel was signed, Unix milliseconds; 0: it was not.
+        /// When the cancel was signed, in Unix milliseconds, or 0 if it was unsigned.
         signed_ms: u64,
-        /// Until when it is shut, Unix milliseconds.
+        /// The time until which the order ID is blocked, in Unix milliseconds.
         until_ms: u64,
     },
     /// A further attempt.
     Attempt(u8),
     /// An attempt ended.
     End {
-        /// Which.
         attempt: u8,
-        /// How.
         ending: Ending,
         /// Another attempt follows.
-        goes_on: bool,
+        retries: bool,
         /// The payment's new state according to the record; `None` if it names none.
-        said: State,
+        logged: State,
     },
     /// Operators decided an attempt's outcome.
     Decided {
-        /// Which.
         attempt: u8,
         /// The money moved.
         moved: bool,
-        /// How much, minor units; 0: nothing, or the record does not say.
+        /// The amount that moved in minor units, or 0 if none did or the record omits it.
         amount: i64,
-        /// It goes back, and the payment is closed.
-        gives_back: bool,
+        /// Whether the charge is refunded and the payment closed.
+        refunds: bool,
     },
     /// No further attempt follows after all.
     RouteEnd {
         /// The payment's new state according to the record.
-        said: State,
+        logged: State,
     },
     /// The payer must act.
     Awaiting,
@@ -119,15 +110,14 @@ pub(crate) enum Fact<'a> {
     Cancel(Cancel),
     /// A refund's amount is reserved.
     Refund {
-        /// Which.
         ordinal: u8,
-        /// Attempt whose charge it gives back.
+        /// The attempt whose charge is refunded.
         attempt: u8,
-        /// Minor units.
+        /// The amount in minor units.
         amount: i64,
-        /// The merchant's number; empty for our own.
+        /// The merchant's refund ID, or empty if the switch began the refund.
         out_refund_no: &'a str,
-        /// Its hashed number at the service; empty if the ordinal numbers it there.
+        /// The hashed refund ID sent to the provider, or empty if that ID uses the ordinal.
         refund_no: &'a str,
     },
     /// An external refund, which is final at once.
@@ -143,7 +133,7 @@ pub(crate) enum Fact<'a> {
     Share {
         ordinal: u8,
         amount: i64,
-        /// The merchant's ID.
+        /// The merchant's ID for the share.
         out_share_no: &'a str,
         /// Its ID at the provider.
         share_no: &'a str,
@@ -151,89 +141,67 @@ pub(crate) enum Fact<'a> {
         receiver: &'a str,
     },
     /// A refund ended.
-    RefundEnd {
-        /// Which.
-        ordinal: u8,
-        /// How.
-        ending: Ending,
-    },
+    RefundEnd { ordinal: u8, ending: Ending },
     /// A merchant was created or replaced.
-    Merchant {
-        /// Which.
-        mch_id: &'a str,
-        /// May it pay, and up to what.
-        status: Status,
-        /// Its limits.
-        limits: Limits,
-    },
-    /// Operators suspended a merchant, or let it pay again.
-    Suspended {
-        /// Which.
-        mch_id: &'a str,
-        /// It may not pay from here on.
-        is: bool,
-    },
+    Merchant { mch_id: &'a str, status: Status, limits: Limits },
+    /// Operators suspended a merchant, or resumed it.
+    Suspended { mch_id: &'a str, suspended: bool },
     /// A merchant's limits changed.
     Limits {
-        /// Which.
         mch_id: &'a str,
-        /// New limits.
         limits: Limits,
-        /// When the previous ones come back, Unix milliseconds; 0: never.
+        /// When the previous limits return, in Unix milliseconds, or 0 for never.
         until_ms: u64,
     },
-    /// The switch gave up an event of a payment: the one with this number within it.
+    /// The switch abandoned the delivery of the payment's event with this sequence.
     EventGivenUp(u16),
-    /// Something of a merchant's limits changed.
+    /// Some of a merchant's limits changed.
     LimitsChange {
-        /// Which.
         mch_id: &'a str,
-        /// The change.
         change: Change,
-        /// When it ends, Unix milliseconds; 0: never.
+        /// When the change expires, in Unix milliseconds, or 0 for never.
         until_ms: u64,
     },
-    /// The shard's records are made by the rules of this format level from here on.
+    /// The shard's later records follow the rules of this format level.
     Level(u16),
-    /// The same, and provider IDs have this namespace.
+    /// A format level, together with the namespace of the IDs that are sent to providers.
     Namespace { level: u16, namespace: u128 },
-    /// The ids of the shard's later payments count from this one.
+    /// The transaction IDs of the shard's later payments count from this one.
     FirstId(u64),
-    /// The log has lost its end, and asks the providers about unknown orders.
+    /// A restore lost the end of the log, so providers are queried about unknown orders.
     Restored,
-    /// Says nothing about money.
+    /// A record that does not concern money.
     Other,
 }
 
-/// Whether and how much a merchant may pay.
+/// Whether a merchant may accept payments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
-    /// Pay.
+    /// Payments are allowed.
     Active,
-    /// Pay half of the single limit.
+    /// Payments are allowed up to half of the limit per payment.
     Limited,
-    /// No pay.
-    Shut,
+    /// The merchant is suspended or dormant.
+    Blocked,
 }
 
-/// A record and its place.
+/// One line of the dump: a record and its position in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Line<'a> {
-    /// Shard.
+pub(crate) struct DumpLine<'a> {
     pub(crate) shard: u16,
-    /// Block.
+    /// The index of the record's block.
     pub(crate) index: u64,
     /// Term that the block was written in.
     pub(crate) term: u64,
-    /// Record within the block.
+    /// The record's index within the block.
     pub(crate) record: u32,
-    /// Unix microseconds.
+    /// The record's time, in Unix microseconds.
     pub(crate) at_us: u64,
-    /// Payment within the shard, from 1; 0 when it is about none.
+    /// The payment's sequence in the shard, from 1, or 0 if the record concerns no payment.
     pub(crate) sequence: u64,
     /// The record's content.
     pub(crate) fact: Fact<'a>,
-    /// A text in it looks like a card's number.
+    /// Whether a text in the record looks like a card number.
     pub(crate) card: bool,
     /// The account that an attempt charges; empty if the line names none.
     pub(crate) account: &'a str,
@@ -241,7 +209,7 @@ pub(crate) struct Line<'a> {
     pub(crate) trace: u32,
 }
 
-/// All fields of all kinds.
+/// The union of the JSON fields of all kinds of record.
 #[derive(Deserialize)]
 struct Raw<'a> {
     shard: u16,
@@ -349,7 +317,7 @@ struct Raw<'a> {
 }
 
 /// Reads one line.
-pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
+pub(crate) fn parse(line: &str) -> Result<DumpLine<'_>, String> {
     let raw: Raw<'_> = serde_json::from_str(line).map_err(|error| error.to_string())?;
     let ending = || raw.ending.ok_or_else(|| "the record has no outcome".to_owned());
     let fact = match raw.kind {
@@ -365,7 +333,7 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
                 _ => Mode::Charge,
             },
             expire_ms: raw.time_expire_ms,
-            behind_cancel: raw.behind_cancel,
+            after_cancel: raw.behind_cancel,
             adopted: raw.adopted.then_some(raw.attempt),
             is_try: raw.link || raw.code,
             is_direct: matches!((raw.method, raw.scene), ("MICROPAY", _) | ("WALLET", "RECURRING")),
@@ -377,7 +345,7 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
             currency: raw.currency,
             expire_ms: raw.time_expire_ms,
         },
-        "shut" => Fact::Shut {
+        "shut" => Fact::Tombstone {
             mch_id: raw.mch_id,
             out_trade_no: raw.out_trade_no,
             signed_ms: raw.signed_ms,
@@ -386,10 +354,10 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
         "attempt" => Fact::Attempt(raw.attempt),
         "end" | "reopened" => {
             let ending = ending()?;
-            let said = said(raw.order_state);
-            Fact::End { attempt: raw.attempt, ending, goes_on: raw.goes_on, said }
+            let logged = parse_state(raw.order_state);
+            Fact::End { attempt: raw.attempt, ending, retries: raw.goes_on, logged }
         }
-        "route_end" => Fact::RouteEnd { said: said(raw.order_state) },
+        "route_end" => Fact::RouteEnd { logged: parse_state(raw.order_state) },
         "awaiting" if raw.offer.is_empty() => Fact::Awaiting,
         "awaiting" => Fact::Offered,
         "cancel" => Fact::Cancel(match raw.cause {
@@ -421,20 +389,20 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
         },
         "refund_end" => Fact::RefundEnd { ordinal: raw.ordinal, ending: ending()? },
         "decided" => decided(&raw),
-        // Ten bits of the id number the events of a payment.
+        // Ten bits of the event ID hold the event's sequence within its payment.
         "delivered" if !raw.taken => Fact::EventGivenUp((raw.event_id >> 44 & 1023) as u16),
         "merchant" => Fact::Merchant {
             mch_id: raw.mch_id,
             status: match raw.status {
                 "Active" => Status::Active,
                 "Limited" => Status::Limited,
-                "Suspended" | "Dormant" => Status::Shut,
+                "Suspended" | "Dormant" => Status::Blocked,
                 other => return Err(format!("unknown status {other:?}")),
             },
             limits: raw.limits.ok_or("the record has no limits")?,
         },
         "suspended" | "resumed" => {
-            Fact::Suspended { mch_id: raw.mch_id, is: raw.kind == "suspended" }
+            Fact::Suspended { mch_id: raw.mch_id, suspended: raw.kind == "suspended" }
         }
         "limits" => Fact::Limits {
             mch_id: raw.mch_id,
@@ -455,16 +423,15 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
         "ids" => Fact::FirstId(raw.first_id),
         _ => Fact::Other,
     };
-    // Check only free text. One in ten merchant and channel numbers would look like a card number
+    // Check only free text. One in ten order IDs and providers' IDs would look like a card number
     // by chance.
     let texts = [&raw.operator, &raw.second, &raw.note, &raw.second_note];
     let card = texts.into_iter().any(|text| looks_like_card(text));
     let Raw { shard, index, term, record, at_us, sequence, account, trace, .. } = raw;
-    Ok(Line { shard, index, term, record, at_us, sequence, fact, card, account, trace })
+    Ok(DumpLine { shard, index, term, record, at_us, sequence, fact, card, account, trace })
 }
 
-/// A payment's state by its name.
-fn said(name: &str) -> State {
+fn parse_state(name: &str) -> State {
     match name {
         "PROCESSING" => State::Processing,
         "PAID" => State::Paid,
@@ -485,7 +452,7 @@ fn looks_like_card(text: &str) -> bool {
     text.as_bytes().split(|byte| !grouped(*byte)).any(|run| {
         let groups: Vec<&[u8]> =
             run.split(|byte| !byte.is_ascii_digit()).filter(|group| !group.is_empty()).collect();
-        // A date or an amount may stand before it.
+        // A date or an amount may precede the card number.
         (0..groups.len()).any(|first| {
             let mut digits = Vec::new();
             groups[first..].iter().any(|group| {
@@ -500,11 +467,11 @@ fn is_card(digits: &[u8]) -> bool {
     if !(13..=19).contains(&digits.len()) {
         return false;
     }
-    let weigh = |(at, digit): (usize, &u8)| match (at % 2, u32::from(digit - b'0')) {
+    let luhn = |(at, digit): (usize, &u8)| match (at % 2, u32::from(digit - b'0')) {
         (0, digit) => digit,
         (_, digit) => digit * 2 / 10 + digit * 2 % 10,
     };
-    let sum: u32 = digits.iter().rev().enumerate().map(weigh).sum();
+    let sum: u32 = digits.iter().rev().enumerate().map(luhn).sum();
     sum > 0 && sum.is_multiple_of(10)
 }
 
@@ -515,17 +482,17 @@ fn decided<'a>(raw: &Raw<'a>) -> Fact<'a> {
         let ending = if moved { Ending::Succeeded } else { Ending::Declined };
         Fact::RefundEnd { ordinal, ending }
     } else {
-        let (amount, gives_back) = (raw.moved, raw.give_back);
-        Fact::Decided { attempt: ordinal, moved, amount, gives_back }
+        let (amount, refunds) = (raw.moved, raw.give_back);
+        Fact::Decided { attempt: ordinal, moved, amount, refunds }
     }
 }
 
-/// Where lines come from; can be read more than once.
+/// The source of a log dump. It can be read more than once.
 #[derive(Clone, Debug)]
 pub enum Source {
     /// Files with the output of `payswitch log dump`.
     File {
-        /// Records.
+        /// The dump of the records.
         records: PathBuf,
         /// Frames (`--frames`), which distinguish a block from its replacement. Needed when there
         /// are several sites.
@@ -546,7 +513,7 @@ impl Source {
         matches!(self, Self::Dump { .. } | Self::File { frames: Some(_), .. })
     }
 
-    /// Hands every record's line to `take`, with its number from 1.
+    /// Calls `take` with the line number (from 1) and text of every record.
     pub fn read(
         &self,
         take: &mut dyn FnMut(u64, &str) -> Result<(), Failure>,
@@ -554,7 +521,7 @@ impl Source {
         self.read_lines(false, take)
     }
 
-    /// Hands every frame's line to `take`, with its number from 1.
+    /// Calls `take` with the line number (from 1) and text of every frame.
     pub(crate) fn read_frames(
         &self,
         take: &mut dyn FnMut(u64, &str) -> Result<(), Failure>,
@@ -579,25 +546,24 @@ impl Source {
                 lines(path, BufReader::with_capacity(1 << 20, file), take)
             }
             Self::Dump { payswitch, data } => {
-                check_whole(data)?;
+                check_complete(data)?;
                 let mut dump = Command::new(payswitch);
                 dump.args(["log", "dump"]).args(of_frames.then_some("--frames")).arg(data);
-                printed("log dump", &mut dump, data, take)
+                read_output("log dump", &mut dump, data, take)
             }
         }
     }
 }
 
-/// Runs the command `name` of `payswitch` about `path`, and hands each line that it prints to
-/// `take`.
-pub(super) fn printed(
+/// Runs the `payswitch` command `name` on `path`, and passes each line of output to `take`.
+pub(super) fn read_output(
     name: &str,
     command: &mut Command,
     path: &Path,
     take: &mut dyn FnMut(u64, &str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let payswitch = PathBuf::from(command.get_program());
-    let child = apart(command).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let child = in_own_group(command).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(|error| unreadable(&payswitch, &error))?;
     let output = child.stdout.take().map(|output| BufReader::with_capacity(1 << 20, output));
     let read = output.map_or(Ok(()), |output| lines(path, output, take));
@@ -609,9 +575,8 @@ pub(super) fn printed(
     Err(Failure::environment(format_args!("`payswitch {name} {}` failed", path.display())))
 }
 
-/// The audit proves every acknowledgement by the log, which must therefore
-/// reach back to the first payment.
-fn check_whole(data: &Path) -> Result<(), Failure> {
+/// Checks that the log reaches back to the first payment, as every acknowledgement needs it.
+fn check_complete(data: &Path) -> Result<(), Failure> {
     let failed = |error| unreadable(data, &error);
     for worker in std::fs::read_dir(data).map_err(failed)? {
         let worker = worker.map_err(failed)?.path();
@@ -670,7 +635,7 @@ mod tests {
         assert!(matches!(line.fact, Fact::Begin { amount: 77, out_trade_no: "a|b", .. }));
         let end = r#"{"shard":3,"index":9,"term":1,"record":1,"at_us":5,"kind":"end","attempt":1,"sequence":4,"ending":"declined","reason":"NONE","channel_ref":"","goes_on":true}"#;
         let (attempt, ending) = (1, Ending::Declined);
-        let expected = Fact::End { attempt, ending, goes_on: true, said: State::None };
+        let expected = Fact::End { attempt, ending, retries: true, logged: State::None };
         assert_eq!(parse(end).unwrap().fact, expected);
         let refund = r#"{"shard":11,"index":335,"term":1,"record":0,"at_us":5,"kind":"refund","sequence":1,"ordinal":1,"attempt":1,"amount":6455,"out_refund_no":"R1"}"#;
         assert!(matches!(parse(refund).unwrap().fact, Fact::Refund { amount: 6455, .. }));
@@ -690,17 +655,17 @@ mod tests {
         let status = Status::Limited;
         let expected = Fact::Merchant { mch_id: "M1", status, limits };
         assert_eq!(parse(merchant).unwrap().fact, expected);
-        let shut = r#"{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"shut","mch_id":"M1","out_trade_no":"a|b","signed_ms":0,"until_ms":9}"#;
+        let tombstone = r#"{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"shut","mch_id":"M1","out_trade_no":"a|b","signed_ms":0,"until_ms":9}"#;
         let (mch_id, out_trade_no) = ("M1", "a|b");
-        let expected = Fact::Shut { mch_id, out_trade_no, signed_ms: 0, until_ms: 9 };
-        assert_eq!(parse(shut).unwrap().fact, expected);
+        let expected = Fact::Tombstone { mch_id, out_trade_no, signed_ms: 0, until_ms: 9 };
+        assert_eq!(parse(tombstone).unwrap().fact, expected);
         let unread = r#"{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"doubt","sequence":4,"attempt":1}"#;
         assert_eq!(parse(unread).unwrap().fact, Fact::Other);
         assert!(parse("{").is_err() && parse(r#"{"kind":"end"}"#).is_err());
     }
 
     #[test]
-    fn card_numbers_in_texts_are_noticed_and_other_numbers_are_not() {
+    fn only_card_numbers_are_detected_in_texts() {
         let note = |note: &str| {
             let line = format!(
                 r#"{{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"decided","sequence":2,"ordinal":1,"refund":false,"success":true,"operator":"a","second":"b","note":"{note}"}}"#
@@ -717,22 +682,22 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_its_beginning_is_no_proof() {
+    fn a_log_without_its_beginning_is_rejected() {
         let data = tempfile::tempdir().unwrap();
         let worker = data.path().join("worker-0");
         std::fs::create_dir(&worker).unwrap();
-        assert!(check_whole(data.path()).is_ok());
+        assert!(check_complete(data.path()).is_ok());
         let make = |name: &str| std::fs::write(worker.join(name), b"").unwrap();
         ["released", "0000000000000003.wal", "0000000000000002.wal.zst"].into_iter().for_each(make);
-        let refused = check_whole(data.path()).unwrap_err();
-        let is_named = ["segment 1 ", "keep_mib"].map(|part| refused.message.contains(part));
-        assert_eq!(is_named, [true; 2], "{}", refused.message);
+        let error = check_complete(data.path()).unwrap_err();
+        let is_named = ["segment 1 ", "keep_mib"].map(|part| error.message.contains(part));
+        assert_eq!(is_named, [true; 2], "{}", error.message);
         make("0000000000000001.wal.zst");
-        assert!(check_whole(data.path()).is_ok(), "it was compressed");
+        assert!(check_complete(data.path()).is_ok(), "it was compressed");
     }
 
     #[test]
-    fn a_decision_ends_what_it_is_about() {
+    fn a_decision_ends_its_attempt_or_refund() {
         let decided = |refund: bool, success: bool| {
             let line = format!(
                 r#"{{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"decided","sequence":2,"ordinal":1,"refund":{refund},"success":{success},"operator":"a","second":"b","note":""}}"#

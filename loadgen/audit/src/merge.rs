@@ -3,15 +3,15 @@
 //!
 //! Consensus replaces uncommitted blocks: a block with a repeated index replaces the earlier one
 //! and all that follow it. The audit reads only blocks that a majority holds. A tail at a single
-//! site was never committed and proves nothing. A chain value stands for a block's content and all
-//! before it; `payswitch log verify` checks it against the bytes. Pure. Tested on doctored logs.
+//! site was never committed and proves nothing. A chain value is a hash of a block and all earlier
+//! ones; `payswitch log verify` checks it against the bytes.
 
 use super::auditor::Auditor;
 use crate::rule::Rule;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// First half of a chain value: enough to tell blocks apart.
+/// The first half of a chain value, which is enough to distinguish blocks.
 type Chain = [u8; 16];
 
 /// One frame of a log, as `payswitch log dump --frames` prints it.
@@ -37,15 +37,15 @@ struct Block {
 
 /// A shard's log at one site, after all replacements.
 #[derive(Default)]
-struct View {
-    /// Blocks up to here came in a checkpoint, or were cut off.
+struct ShardLog {
+    /// The last index before `blocks`. Earlier blocks came in a checkpoint, or were cut off.
     base: u64,
     blocks: Vec<Block>,
-    /// Known at the site to be committed.
+    /// The highest index that the site knows to be committed.
     commit: u64,
 }
 
-impl View {
+impl ShardLog {
     fn last(&self) -> u64 {
         self.base + self.blocks.len() as u64
     }
@@ -55,7 +55,7 @@ impl View {
         self.blocks.get(at as usize).copied()
     }
 
-    /// False: blocks are missing in between.
+    /// Adds a block, replacing those from its index on. Returns `false` if it leaves a gap.
     fn push(&mut self, index: u64, block: Block) -> bool {
         if self.blocks.is_empty() && self.base == 0 || index <= self.base {
             *self = Self { base: index.saturating_sub(1), commit: self.commit, ..Self::default() };
@@ -73,17 +73,17 @@ impl View {
 /// The log of one site.
 #[derive(Default)]
 pub(super) struct SiteLog {
-    shards: BTreeMap<u16, View>,
+    shards: BTreeMap<u16, ShardLog>,
 }
 
 impl SiteLog {
-    /// Takes one line of its dump. `Err`: it cannot be read, or blocks are missing.
+    /// Adds one line of the site's frame dump. Fails if it is unreadable or blocks are missing.
     pub(super) fn frame(&mut self, line: &str) -> Result<(), String> {
         let frame: FrameLine<'_> = serde_json::from_str(line).map_err(|error| error.to_string())?;
         let view = self.shards.entry(frame.shard).or_default();
         match frame.kind {
             "block" => {
-                let chain = chain(frame.chain).ok_or("the block has no chain checksum")?;
+                let chain = parse_chain(frame.chain).ok_or("the block has no chain checksum")?;
                 let (index, last) = (frame.index, view.last());
                 if index == 0 || !view.push(index, Block { term: frame.term, chain }) {
                     let shard = frame.shard;
@@ -93,14 +93,14 @@ impl SiteLog {
             "hard_state" => view.commit = view.commit.max(frame.commit),
             "Base" | "base" => {
                 let commit = view.commit.max(frame.index);
-                *view = View { base: frame.index, blocks: Vec::new(), commit };
+                *view = ShardLog { base: frame.index, blocks: Vec::new(), commit };
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn view(&self, shard: u16) -> Option<&View> {
+    fn view(&self, shard: u16) -> Option<&ShardLog> {
         self.shards.get(&shard)
     }
 
@@ -109,7 +109,7 @@ impl SiteLog {
     }
 
     fn last(&self, shard: u16) -> u64 {
-        self.view(shard).map_or(0, View::last)
+        self.view(shard).map_or(0, ShardLog::last)
     }
 }
 
@@ -120,16 +120,16 @@ struct Choice {
     committed: u64,
 }
 
-/// The log that most sites agree on.
+/// The log that a majority of sites agrees on.
 pub(super) struct Merged<'a> {
     sites: &'a [SiteLog],
     choices: BTreeMap<u16, Choice>,
 }
 
 impl<'a> Merged<'a> {
-    /// Compares the sites and reports violations to `auditor`. `at_rest`: no site was writing while
-    /// it was read, so a majority must hold every block that one knows as committed.
-    pub(super) fn new(sites: &'a [SiteLog], at_rest: bool, auditor: &mut Auditor) -> Self {
+    /// Compares the sites and reports violations to `auditor`. With `stopped`, no site was writing
+    /// while it was read, so a majority must hold every block that one knows as committed.
+    pub(super) fn new(sites: &'a [SiteLog], stopped: bool, auditor: &mut Auditor) -> Self {
         let shards: Vec<u16> = sites.iter().flat_map(|site| site.shards.keys().copied()).collect();
         let mut choices = BTreeMap::new();
         for shard in shards {
@@ -137,31 +137,31 @@ impl<'a> Merged<'a> {
                 continue;
             }
             let choice = choose(sites, shard);
-            judge(sites, shard, choice, at_rest, auditor);
+            check_shard(sites, shard, choice, stopped, auditor);
             choices.insert(shard, choice);
         }
         Self { sites, choices }
     }
 
     /// Whether the records of this site are wanted for any shard.
-    pub(super) fn wants(&self, site: usize) -> bool {
+    pub(super) fn uses_site(&self, site: usize) -> bool {
         self.choices.values().any(|choice| choice.site == site)
     }
 
     /// Whether a record in this block of a site's log counts.
-    pub(super) fn takes(&self, site: usize, shard: u16, index: u64, term: u64) -> bool {
+    pub(super) fn includes(&self, site: usize, shard: u16, index: u64, term: u64) -> bool {
         let choice = self.choices.get(&shard);
         choice.is_some_and(|choice| choice.site == site && index <= choice.committed)
             && self.sites[site].block(shard, index).is_some_and(|block| block.term == term)
     }
 
-    /// Blocks that most sites hold, over all shards.
+    /// Returns the number of blocks that a majority holds, over all shards.
     pub(super) fn blocks(&self) -> u64 {
         self.choices.values().map(|choice| choice.committed).sum()
     }
 }
 
-/// The last block that most sites hold, and a site that holds it and most before it.
+/// Finds the last block that a majority holds, and the holder whose log reaches back furthest.
 fn choose(sites: &[SiteLog], shard: u16) -> Choice {
     let majority = sites.len() / 2 + 1;
     let mut lasts: Vec<u64> = sites.iter().map(|site| site.last(shard)).collect();
@@ -186,36 +186,42 @@ fn choose(sites: &[SiteLog], shard: u16) -> Choice {
     Choice { site: 0, committed: 0 }
 }
 
-fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, auditor: &mut Auditor) {
+fn check_shard(
+    sites: &[SiteLog],
+    shard: u16,
+    choice: Choice,
+    stopped: bool,
+    auditor: &mut Auditor,
+) {
     let mut known: BTreeMap<(u64, u64), (Chain, usize)> = BTreeMap::new();
     for (at, site) in sites.iter().enumerate() {
         let Some(view) = site.view(shard) else { continue };
-        let number = at + 1;
-        if at_rest && view.commit > choice.committed {
+        let site_id = at + 1;
+        if stopped && view.commit > choice.committed {
             let (commit, committed) = (view.commit, choice.committed);
             let detail = format!(
-                "shard {shard}: site {number} reports block {commit} as committed, but a \
+                "shard {shard}: site {site_id} reports block {commit} as committed, but a \
                  majority has only {committed}"
             );
-            auditor.about_log(Rule::Durable, detail);
+            auditor.report_log(Rule::Durable, detail);
         }
         let falls = view.blocks.windows(2).position(|pair| pair[1].term < pair[0].term);
         if let Some(fall) = falls {
             let index = view.base + fall as u64 + 2;
             let detail =
-                format!("shard {shard}: the term decreases at block {index} of site {number}");
-            auditor.about_log(Rule::LogIntact, detail);
+                format!("shard {shard}: the term decreases at block {index} of site {site_id}");
+            auditor.report_log(Rule::LogIntact, detail);
         }
-        if let Some(index) = differs(&sites[choice.site], view, shard, choice.committed) {
+        if let Some(index) = first_conflict(&sites[choice.site], view, shard, choice.committed) {
             let detail = format!(
-                "shard {shard}: block {index} is committed at site {number} and differs from that \
+                "shard {shard}: block {index} is committed at site {site_id} and differs from that \
                  of site {}",
                 choice.site + 1
             );
-            auditor.about_log(Rule::LogIntact, detail);
+            auditor.report_log(Rule::LogIntact, detail);
         }
-        // Committed or not: one leader of a term writes one block per index. Where the
-        // chosen site has the same, nothing is kept.
+        // Committed or not, a term's leader writes only one block per index. Blocks that match the
+        // chosen site's need not be remembered.
         for (offset, block) in view.blocks.iter().enumerate() {
             let index = view.base + 1 + offset as u64;
             if sites[choice.site].block(shard, index) == Some(*block) {
@@ -229,11 +235,11 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, auditor: 
                 Some((chain, other)) if chain != block.chain => {
                     let detail = format!(
                         "shard {shard}: block {index} of term {} differs between sites {} and \
-                         {number}",
+                         {site_id}",
                         block.term,
                         other + 1
                     );
-                    auditor.about_log(Rule::LogIntact, detail);
+                    auditor.report_log(Rule::LogIntact, detail);
                     break;
                 }
                 Some(_) => {}
@@ -243,8 +249,8 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, auditor: 
     }
 }
 
-/// The first block that a site knows as committed and the chosen one has otherwise.
-fn differs(chosen: &SiteLog, view: &View, shard: u16, committed: u64) -> Option<u64> {
+/// Returns the first block that is committed at a site but differs from the chosen site's.
+fn first_conflict(chosen: &SiteLog, view: &ShardLog, shard: u16, committed: u64) -> Option<u64> {
     let until = view.commit.min(committed).min(view.last());
     (view.base + 1..=until).find(|index| {
         let chosen = chosen.block(shard, *index);
@@ -252,7 +258,7 @@ fn differs(chosen: &SiteLog, view: &View, shard: u16, committed: u64) -> Option<
     })
 }
 
-fn chain(hex: &str) -> Option<Chain> {
+fn parse_chain(hex: &str) -> Option<Chain> {
     let digit = |at: usize| (*hex.as_bytes().get(at)? as char).to_digit(16);
     let mut chain = [0; 16];
     for (at, byte) in chain.iter_mut().enumerate() {
@@ -294,7 +300,7 @@ mod tests {
     const CLEAN: Vec<Rule> = Vec::new();
 
     #[test]
-    fn what_most_sites_hold_counts_and_a_shorter_log_is_no_violation() {
+    fn the_majoritys_log_counts_and_a_shorter_one_is_allowed() {
         let sites = [
             log(&[(1, 1, 1), (2, 1, 2)], 1),
             log(&[(1, 1, 1), (2, 1, 2), (3, 1, 3), (4, 1, 4)], 3),
@@ -303,13 +309,15 @@ mod tests {
         assert_eq!(merged(&sites), (Choice { site: 1, committed: 3 }, CLEAN));
         let mut auditor = Auditor::default();
         let merged = Merged::new(&sites, true, &mut auditor);
-        assert!(merged.takes(1, 4, 3, 1) && !merged.takes(1, 4, 4, 1));
-        assert!(!merged.takes(1, 4, 3, 2) && !merged.takes(2, 4, 3, 1) && merged.wants(1));
-        assert!(!merged.wants(0) && merged.blocks() == 3);
+        assert!(merged.includes(1, 4, 3, 1) && !merged.includes(1, 4, 4, 1));
+        assert!(
+            !merged.includes(1, 4, 3, 2) && !merged.includes(2, 4, 3, 1) && merged.uses_site(1)
+        );
+        assert!(!merged.uses_site(0) && merged.blocks() == 3);
     }
 
     #[test]
-    fn a_later_term_replaces_a_block_and_everything_behind_it() {
+    fn a_later_term_replaces_a_block_and_all_after_it() {
         let replaced = [(1, 1, 1), (2, 1, 2), (3, 1, 3), (2, 2, 7)];
         let sites = [log(&replaced, 2), log(&[(1, 1, 1), (2, 2, 7)], 2)];
         let (choice, broken) = merged(&sites);
@@ -317,7 +325,7 @@ mod tests {
         assert_eq!(sites[0].last(4), 2);
         let mut auditor = Auditor::default();
         let merged = Merged::new(&sites, true, &mut auditor);
-        assert!(merged.takes(0, 4, 2, 2) && !merged.takes(0, 4, 2, 1));
+        assert!(merged.includes(0, 4, 2, 2) && !merged.includes(0, 4, 2, 1));
     }
 
     #[test]
@@ -387,10 +395,10 @@ mod tests {
         let line = |index: u64, chain: &str| {
             format!(r#"{{"shard":4,"kind":"block","term":1,"index":{index},"chain":"{chain}"}}"#)
         };
-        let sound = "ab".repeat(32);
-        assert!(log.frame(&line(3, &sound)).is_err() && log.frame(&line(0, &sound)).is_err());
+        let valid = "ab".repeat(32);
+        assert!(log.frame(&line(3, &valid)).is_err() && log.frame(&line(0, &valid)).is_err());
         assert!(log.frame(&line(2, "ab")).is_err() && log.frame("{").is_err());
         assert!(log.frame(r#"{"shard":4,"kind":"Note","index":0}"#).is_ok());
-        assert!(log.frame(&line(2, &sound)).is_ok());
+        assert!(log.frame(&line(2, &valid)).is_ok());
     }
 }

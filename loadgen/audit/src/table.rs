@@ -2,13 +2,12 @@
 //! by shard and sequence.
 //!
 //! Built for tens of millions: rows never move, so growing needs no second copy of them. Rare data
-//! lives in a side table. A look-up compares the whole digest, the same 128 bits that the channel's
-//! numbers carry, so index collisions are harmless. Pure. Tested by growth and by colliding
-//! digests.
+//! lives in a side table. A look-up compares the whole digest, the same 128 bits that charge IDs
+//! carry, so index collisions are harmless.
 
 use std::collections::HashMap;
 
-/// State of one attempt, as the log tells it.
+/// The state of an attempt, according to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub(super) enum Attempt {
@@ -30,29 +29,29 @@ pub(super) enum Attempt {
 }
 
 impl Attempt {
-    /// Proven to have charged nothing that stands.
-    pub(super) fn clear(self) -> bool {
+    /// Whether the attempt has definitely left no charge.
+    pub(super) fn is_unpaid(self) -> bool {
         matches!(self, Self::Declined | Self::Void | Self::Reversed)
     }
 }
 
-/// State of a charge in the channel's ledger.
+/// The state of a charge in the provider's ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub(super) enum Charge {
-    /// Never heard of.
+    /// The provider has no such charge.
     #[default]
     None,
-    /// Charged and standing.
-    Stands,
+    /// Charged, and not undone.
+    Active,
     /// Declined.
     Declined,
     /// Charged and undone.
     Undone,
-    /// Fenced before it was charged.
+    /// Reversed before it was charged.
     Fenced,
-    /// Its payer must act.
-    Waits,
+    /// Waiting for the payer, or for a capture.
+    Pending,
 }
 
 /// State of a payment.
@@ -74,30 +73,30 @@ pub(crate) enum State {
     Manual,
 }
 
-/// A payment's cancels.
+/// The cause of a payment's cancellation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub(crate) enum Cancel {
-    /// None.
+    /// The payment was not cancelled.
     #[default]
     None,
-    /// The switch gave an attempt up: reversed, and the payment goes on.
+    /// The switch abandoned and reversed an attempt, but the payment continues.
     GaveUp,
-    /// It expired.
+    /// The payment expired.
     Expired,
-    /// The merchant ended it.
+    /// The merchant closed or reversed the payment.
     Merchant,
-    /// Operators gave the money back.
+    /// Operators decided to refund the charge.
     Operators,
 }
 
 impl Payment {
-    /// Whether it is no longer wanted: by the merchant, expiry or operators.
+    /// Whether the merchant, expiry or operators cancelled the payment.
     pub(super) fn cancelled(&self) -> bool {
         matches!(self.cancel, Cancel::Expired | Cancel::Merchant | Cancel::Operators)
     }
 
-    /// Whether it has expired, by a stamp of its log.
+    /// Whether the payment has expired at this log timestamp.
     pub(super) fn expired(&self, at_us: u64) -> bool {
         let at_ms = at_us / 1_000;
         self.expires_in != u32::MAX && at_ms >= self.begun_ms + u64::from(self.expires_in)
@@ -105,70 +104,66 @@ impl Payment {
 }
 
 impl State {
-    /// Never left.
     pub(super) fn is_final(self) -> bool {
         matches!(self, Self::Paid | Self::Failed | Self::Closed)
     }
 }
 
-/// Most attempts of one payment (docs/internals/state-machine.md, C3).
+/// The maximum number of attempts per payment (docs/internals/state-machine.md, C3).
 pub(super) const ATTEMPTS_MAX: u8 = 16;
-/// Attempts in the payment's row; more than these are rare.
-const NEAR: usize = 4;
+/// The number of attempts that are stored in the payment's row. More are rare.
+const INLINE: usize = 4;
 
 /// One payment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Payment {
-    /// Digest of merchant and number.
+    /// The digest of merchant and order ID.
     pub(super) digest: [u8; 16],
-    /// Minor units.
+    /// The amount in minor units.
     pub(super) amount: i64,
-    /// Payment within the shard.
+    /// The payment's sequence within its shard.
     pub(super) sequence: u64,
-    /// When it began, Unix milliseconds.
+    /// The time at which the payment began, in Unix milliseconds.
     pub(super) begun_ms: u64,
-    /// Milliseconds from then until it expires: days at most; the highest value, never.
+    /// The milliseconds from `begun_ms` to expiry (days at most), or `u32::MAX` for never.
     pub(super) expires_in: u32,
-    /// Shard.
     pub(super) shard: u16,
-    /// Letters of the currency.
     pub(super) currency: [u8; 3],
     /// The first attempts in the log; [`Table::attempts`] returns all of them.
-    pub(super) attempts: [Attempt; NEAR],
-    /// Their charges in the channel's ledger.
-    pub(super) charges: [Charge; NEAR],
-    /// Highest attempt that began.
-    pub(super) begun: u8,
-    /// State as the log tells it.
+    pub(super) attempts: [Attempt; INLINE],
+    /// The charges of those attempts in the provider's ledger.
+    pub(super) charges: [Charge; INLINE],
+    /// The ordinal of the newest attempt.
+    pub(super) newest: u8,
+    /// The state according to the log.
     pub(super) state: State,
     /// Final state that was acknowledged.
     pub(super) acked: State,
-    /// Whether it was cancelled.
     pub(super) cancel: Cancel,
-    /// The last attempt ended and another was announced.
-    pub(super) goes_on: bool,
-    /// It asked for its outcome's event, and the gateway listened.
+    /// Whether the last attempt has ended and the log announced another.
+    pub(super) retries: bool,
+    /// Whether the payment requested an outcome event, and the gateway subscribed.
     pub(super) event_wanted: bool,
-    /// The gateway was told its end while the run went on.
-    pub(super) told_in_run: bool,
+    /// Whether the gateway received the final state during the load run.
+    pub(super) acked_in_run: bool,
 }
 
-/// Payments of a chunk.
+/// The number of payments per chunk.
 const CHUNK: usize = 1 << 16;
-/// The place of a sequence that a marker has taken.
+/// The row of a sequence that belongs to a payment link's marker instead of a payment.
 const NO_PAYMENT: u32 = u32::MAX;
 
-/// The table.
+/// The payments. Each is identified by its row, an index that never changes.
 #[derive(Default)]
 pub(super) struct Table {
     chunks: Vec<Vec<Payment>>,
     count: usize,
-    /// Open addressing. An entry is a tag, which saves most reads of a wrong row, and the row's
-    /// index + 1; 0 is empty. At most half full.
+    /// A hash index with open addressing. An entry is a tag, which saves most reads of a wrong row,
+    /// and the row's index + 1; 0 is empty. At most half full.
     index: Vec<u64>,
     sequences: Vec<Vec<u32>>,
     /// Attempts that are not in their payment's row.
-    far: HashMap<(u32, u8), (Attempt, Charge)>,
+    overflow: HashMap<(u32, u8), (Attempt, Charge)>,
 }
 
 impl Table {
@@ -177,95 +172,93 @@ impl Table {
         self.count
     }
 
-    /// A payment by its place.
-    pub(super) fn get(&self, at: u32) -> &Payment {
-        // Places come from this table.
-        &self.chunks[at as usize / CHUNK][at as usize % CHUNK]
+    pub(super) fn get(&self, row: u32) -> &Payment {
+        // The row is in bounds, because only this table hands out rows.
+        &self.chunks[row as usize / CHUNK][row as usize % CHUNK]
     }
 
-    /// A payment by its place.
-    pub(super) fn get_mut(&mut self, at: u32) -> &mut Payment {
-        &mut self.chunks[at as usize / CHUNK][at as usize % CHUNK]
+    pub(super) fn get_mut(&mut self, row: u32) -> &mut Payment {
+        &mut self.chunks[row as usize / CHUNK][row as usize % CHUNK]
     }
 
-    fn both(&self, at: u32, number: u8) -> (Attempt, Charge) {
-        let payment = self.get(at);
-        match near(number) {
+    fn states(&self, row: u32, ordinal: u8) -> (Attempt, Charge) {
+        let payment = self.get(row);
+        match inline_index(ordinal) {
             Some(index) => (payment.attempts[index], payment.charges[index]),
-            None => self.far.get(&(at, number)).copied().unwrap_or_default(),
+            None => self.overflow.get(&(row, ordinal)).copied().unwrap_or_default(),
         }
     }
 
-    /// State of a payment's attempt, from 1.
-    pub(super) fn attempt(&self, at: u32, number: u8) -> Attempt {
-        self.both(at, number).0
+    /// Returns the state of an attempt. Ordinals count from 1.
+    pub(super) fn attempt(&self, row: u32, ordinal: u8) -> Attempt {
+        self.states(row, ordinal).0
     }
 
     /// State of an attempt's charge.
-    pub(super) fn charge(&self, at: u32, number: u8) -> Charge {
-        self.both(at, number).1
+    pub(super) fn charge(&self, row: u32, ordinal: u8) -> Charge {
+        self.states(row, ordinal).1
     }
 
     /// Sets an attempt's state, also when the attempt begins.
-    pub(super) fn set_attempt(&mut self, at: u32, number: u8, state: Attempt) {
-        let payment = self.get_mut(at);
-        payment.begun = payment.begun.max(number);
-        match near(number) {
+    pub(super) fn set_attempt(&mut self, row: u32, ordinal: u8, state: Attempt) {
+        let payment = self.get_mut(row);
+        payment.newest = payment.newest.max(ordinal);
+        match inline_index(ordinal) {
             Some(index) => payment.attempts[index] = state,
-            None => self.far.entry((at, number)).or_default().0 = state,
+            None => self.overflow.entry((row, ordinal)).or_default().0 = state,
         }
     }
 
     /// Sets the state of an attempt's charge.
-    pub(super) fn set_charge(&mut self, at: u32, number: u8, state: Charge) {
-        match near(number) {
-            Some(index) => self.get_mut(at).charges[index] = state,
-            None => self.far.entry((at, number)).or_default().1 = state,
+    pub(super) fn set_charge(&mut self, row: u32, ordinal: u8, state: Charge) {
+        match inline_index(ordinal) {
+            Some(index) => self.get_mut(row).charges[index] = state,
+            None => self.overflow.entry((row, ordinal)).or_default().1 = state,
         }
     }
 
-    /// Number of the newest attempt.
-    pub(super) fn newest(&self, at: u32) -> u8 {
-        self.get(at).begun
+    /// Returns the ordinal of the newest attempt.
+    pub(super) fn newest(&self, row: u32) -> u8 {
+        self.get(row).newest
     }
 
-    /// Number, state and charge of every attempt that began.
-    pub(super) fn attempts(&self, at: u32) -> impl Iterator<Item = (u8, Attempt, Charge)> {
-        (1..=self.newest(at)).map(move |number| {
-            let (attempt, charge) = self.both(at, number);
-            (number, attempt, charge)
+    /// Returns the ordinal, state and charge of every attempt that began.
+    pub(super) fn attempts(&self, row: u32) -> impl Iterator<Item = (u8, Attempt, Charge)> {
+        (1..=self.newest(row)).map(move |ordinal| {
+            let (attempt, charge) = self.states(row, ordinal);
+            (ordinal, attempt, charge)
         })
     }
 
     /// Prefetches the index slot of a digest. Doing this for a whole batch before its look-ups lets
     /// the cache misses overlap.
-    pub(super) fn warm(&self, digest: &[u8; 16]) {
+    pub(super) fn prefetch(&self, digest: &[u8; 16]) {
         if let Some(mask) = self.index.len().checked_sub(1) {
-            std::hint::black_box(self.index[spread(digest) as usize & mask]);
+            std::hint::black_box(self.index[slot_hash(digest) as usize & mask]);
         }
     }
 
-    /// Place of a digest.
+    /// Returns the row of the payment with this digest.
     pub(super) fn find(&self, digest: &[u8; 16]) -> Option<u32> {
         if self.index.is_empty() {
             return None;
         }
         let mask = self.index.len() - 1;
-        let mut slot = spread(digest) as usize & mask;
+        let mut slot = slot_hash(digest) as usize & mask;
         loop {
             let entry = self.index[slot];
-            let at = (entry as u32).checked_sub(1)?;
-            if entry >> 32 == tag(digest) && self.get(at).digest == *digest {
-                return Some(at);
+            let row = (entry as u32).checked_sub(1)?;
+            if entry >> 32 == tag(digest) && self.get(row).digest == *digest {
+                return Some(row);
             }
             slot = (slot + 1) & mask;
         }
     }
 
-    /// Place of a shard's payment.
+    /// Returns the row of a shard's payment.
     pub(super) fn by_sequence(&self, shard: u16, sequence: u64) -> Option<u32> {
-        let places = self.sequences.get(usize::from(shard))?;
-        places.get(sequence.checked_sub(1)? as usize).copied().filter(|at| *at != NO_PAYMENT)
+        let rows = self.sequences.get(usize::from(shard))?;
+        rows.get(sequence.checked_sub(1)? as usize).copied().filter(|row| *row != NO_PAYMENT)
     }
 
     /// The sequence of a shard's next payment.
@@ -273,29 +266,29 @@ impl Table {
         self.sequences.get(usize::from(shard)).map_or(0, Vec::len) as u64 + 1
     }
 
-    /// Passes over the sequence of a marker. Fails as [`Self::add`] does.
+    /// Skips the sequence of a payment link's marker. Fails as [`Self::add`] does.
     pub(super) fn skip(&mut self, shard: u16, sequence: u64) -> Result<(), u64> {
         self.take_sequence(shard, sequence, NO_PAYMENT)
     }
 
-    fn take_sequence(&mut self, shard: u16, sequence: u64, at: u32) -> Result<(), u64> {
+    fn take_sequence(&mut self, shard: u16, sequence: u64, row: u32) -> Result<(), u64> {
         let shard = usize::from(shard);
         if self.sequences.len() <= shard {
             self.sequences.resize_with(shard + 1, Vec::new);
         }
-        let places = &mut self.sequences[shard];
-        if places.len() as u64 + 1 != sequence {
-            return Err(places.len() as u64);
+        let rows = &mut self.sequences[shard];
+        if rows.len() as u64 + 1 != sequence {
+            return Err(rows.len() as u64);
         }
-        places.push(at);
+        rows.push(row);
         Ok(())
     }
 
     /// Adds a payment of the log. `Err` when its sequence does not follow its
     /// shard's last one.
     pub(super) fn add(&mut self, payment: Payment) -> Result<u32, u64> {
-        let at = self.count as u32;
-        self.take_sequence(payment.shard, payment.sequence, at)?;
+        let row = self.count as u32;
+        self.take_sequence(payment.shard, payment.sequence, row)?;
         if self.count.is_multiple_of(CHUNK) {
             self.chunks.push(Vec::with_capacity(CHUNK));
         }
@@ -306,9 +299,9 @@ impl Table {
         if self.count * 2 > self.index.len() {
             self.grow();
         } else {
-            self.link(at);
+            self.index_row(row);
         }
-        Ok(at)
+        Ok(row)
     }
 
     fn grow(&mut self) {
@@ -316,32 +309,32 @@ impl Table {
         // Free the old index before allocating the new one.
         self.index = Vec::new();
         self.index = vec![0; size];
-        (0..self.count as u32).for_each(|at| self.link(at));
+        (0..self.count as u32).for_each(|row| self.index_row(row));
     }
 
-    fn link(&mut self, at: u32) {
+    fn index_row(&mut self, row: u32) {
         let mask = self.index.len() - 1;
-        let digest = self.get(at).digest;
-        let mut slot = spread(&digest) as usize & mask;
+        let digest = self.get(row).digest;
+        let mut slot = slot_hash(&digest) as usize & mask;
         while self.index[slot] != 0 {
             slot = (slot + 1) & mask;
         }
-        self.index[slot] = tag(&digest) << 32 | u64::from(at + 1);
+        self.index[slot] = tag(&digest) << 32 | u64::from(row + 1);
     }
 }
 
-/// Place of an attempt in its payment's row.
-fn near(number: u8) -> Option<usize> {
-    usize::from(number).checked_sub(1).filter(|index| *index < NEAR)
+/// Returns an attempt's index in its payment's row, if it is stored there.
+fn inline_index(ordinal: u8) -> Option<usize> {
+    usize::from(ordinal).checked_sub(1).filter(|index| *index < INLINE)
 }
 
-fn spread(digest: &[u8; 16]) -> u64 {
-    let mut word = [0; 8];
-    word.copy_from_slice(&digest[..8]);
-    u64::from_le_bytes(word)
+fn slot_hash(digest: &[u8; 16]) -> u64 {
+    let mut bytes = [0; 8];
+    bytes.copy_from_slice(&digest[..8]);
+    u64::from_le_bytes(bytes)
 }
 
-/// Bits of the digest that the place in the index does not depend on.
+/// Returns bits of the digest that do not influence its slot in the index.
 fn tag(digest: &[u8; 16]) -> u64 {
     let [.., a, b, c, d, _, _, _, _] = *digest;
     u64::from(u32::from_le_bytes([a, b, c, d]))
@@ -368,8 +361,8 @@ mod tests {
             table.add(payment).unwrap();
         }
         for n in 0..10_000 {
-            let at = table.find(&digest(n)).unwrap();
-            assert_eq!(table.by_sequence((n % 3) as u16, n / 3 + 1), Some(at));
+            let row = table.find(&digest(n)).unwrap();
+            assert_eq!(table.by_sequence((n % 3) as u16, n / 3 + 1), Some(row));
         }
         assert_eq!(table.find(&digest(10_000)), None);
         assert_eq!((table.by_sequence(0, 0), table.by_sequence(9, 1)), (None, None));
@@ -379,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_in_the_row_and_beside_it_are_told_apart() {
+    fn inline_and_overflow_attempts_are_kept_separate() {
         let mut table = Table::default();
         for sequence in 1..=2 {
             table
@@ -387,15 +380,15 @@ mod tests {
                 .unwrap();
         }
         let state =
-            |number: u8| if number.is_multiple_of(2) { Attempt::Void } else { Attempt::Declined };
-        for number in 1..=ATTEMPTS_MAX {
-            assert_eq!((table.attempt(1, number), table.newest(1)), (Attempt::None, number - 1));
-            table.set_attempt(1, number, state(number));
-            table.set_charge(1, number, Charge::Fenced);
+            |ordinal: u8| if ordinal.is_multiple_of(2) { Attempt::Void } else { Attempt::Declined };
+        for ordinal in 1..=ATTEMPTS_MAX {
+            assert_eq!((table.attempt(1, ordinal), table.newest(1)), (Attempt::None, ordinal - 1));
+            table.set_attempt(1, ordinal, state(ordinal));
+            table.set_charge(1, ordinal, Charge::Fenced);
         }
-        table.set_charge(1, 9, Charge::Stands);
-        let expected = (1..=ATTEMPTS_MAX).map(|number| {
-            (number, state(number), if number == 9 { Charge::Stands } else { Charge::Fenced })
+        table.set_charge(1, 9, Charge::Active);
+        let expected = (1..=ATTEMPTS_MAX).map(|ordinal| {
+            (ordinal, state(ordinal), if ordinal == 9 { Charge::Active } else { Charge::Fenced })
         });
         assert!(table.attempts(1).eq(expected));
         assert_eq!((table.attempts(0).count(), table.newest(0)), (0, 0));
@@ -403,9 +396,9 @@ mod tests {
     }
 
     #[test]
-    fn payments_whose_digests_meet_in_the_index_are_told_apart() {
+    fn digests_that_collide_in_the_index_are_distinguished() {
         // The index knows the first three quarters of a digest only.
-        let met = |last: u8| {
+        let colliding = |last: u8| {
             let mut digest = [7; 16];
             digest[15] = last;
             digest
@@ -413,19 +406,19 @@ mod tests {
         let mut table = Table::default();
         for last in 0..200 {
             let sequence = u64::from(last) + 1;
-            assert_eq!(table.find(&met(last)), None);
-            let digest = met(last);
+            assert_eq!(table.find(&colliding(last)), None);
+            let digest = colliding(last);
             table.add(Payment { digest, sequence, ..Payment::default() }).unwrap();
         }
         for last in 0..200 {
-            let at = table.find(&met(last)).unwrap();
-            assert_eq!(table.get(at).sequence, u64::from(last) + 1);
+            let row = table.find(&colliding(last)).unwrap();
+            assert_eq!(table.get(row).sequence, u64::from(last) + 1);
         }
-        assert_eq!(table.find(&met(200)), None);
+        assert_eq!(table.find(&colliding(200)), None);
     }
 
     #[test]
-    fn places_stay_when_a_chunk_is_full() {
+    fn rows_stay_valid_when_a_chunk_is_full() {
         let mut table = Table::default();
         let count = CHUNK as u64 + 10;
         for n in 0..count {

@@ -1,10 +1,10 @@
 //! A quick check after a load of only payments, in one bit of memory for each.
 //!
 //! The payments acknowledged as paid must be exactly the provider's charges, and each site's books
-//! must have their count and sum. It does not read the log, and a difference proves nothing: a
-//! response may have timed out. The full audit decides then.
+//! must have their count and sum. This check does not read the log, and a difference proves
+//! nothing: a response may have timed out. The full audit decides then.
 
-use super::auditor::told::final_state;
+use super::auditor::responses::final_state;
 use super::log::{self, Source};
 use super::table::State;
 use super::{AUDIT, Evidence, open_run};
@@ -52,7 +52,7 @@ fn acknowledged(dir: &Path) -> Result<Tally, Failure> {
     Ok(tally)
 }
 
-/// `None` if the provider did anything but charge.
+/// Tallies the provider's charges. Returns `None` if its ledger has anything else.
 fn charged(dir: &Path) -> Result<Option<Tally>, Failure> {
     let (mut tally, mut only_charges) = (Tally::default(), true);
     ledger::read(dir, |entry| {
@@ -76,7 +76,7 @@ fn booked(payswitch: &Path, data: &Path) -> Result<(u64, i64), Failure> {
     let (dir, mut json) = (data.join("books"), String::new());
     let mut command = Command::new(payswitch);
     command.args(["books", "totals", "--json", "--dir"]).arg(&dir);
-    log::printed("books totals", &mut command, &dir, &mut |_, line| {
+    log::read_output("books totals", &mut command, &dir, &mut |_, line| {
         json.push_str(line);
         Ok(())
     })?;
@@ -90,7 +90,7 @@ fn booked(payswitch: &Path, data: &Path) -> Result<(u64, i64), Failure> {
 mod tests {
     use super::*;
     use crate::Run;
-    use loadgen_common::number::Number;
+    use loadgen_common::outbound_id::OutboundId;
     use loadgen_load::acks::{Ack, AckWriter};
     use loadgen_load::plan::Plan;
     use loadgen_load::testing::params;
@@ -120,7 +120,7 @@ mod tests {
         for &(n, amount) in entries {
             ledger.push(&Entry {
                 operation,
-                charge: Number::new(run.digest(n), b'P', 1),
+                charge: OutboundId::new(run.digest(n), b'P', 1),
                 refund: None,
                 status: ChannelStatus::Success,
                 detail: 0,

@@ -17,11 +17,11 @@ use std::time::UNIX_EPOCH;
 
 type Digest = [u8; 16];
 
-/// Prints the time lines of the first payments at fault.
-pub(super) fn print(evidence: &Evidence, auditor: &Auditor, most: usize) -> Result<(), Failure> {
+/// Prints the timelines of the first payments with violations.
+pub(super) fn print(evidence: &Evidence, auditor: &Auditor, max: usize) -> Result<(), Failure> {
     let mut wanted: BTreeMap<Digest, Vec<(u64, String)>> = BTreeMap::new();
     for digest in auditor.violations().1.iter().filter_map(|violation| violation.digest) {
-        if wanted.len() < most {
+        if wanted.len() < max {
             wanted.entry(digest).or_default();
         }
     }
@@ -35,10 +35,10 @@ pub(super) fn print(evidence: &Evidence, auditor: &Auditor, most: usize) -> Resu
         }
     })?;
     acquirer::ledger::read(&evidence.ledger, |entry| {
-        if let acquirer::ledger::Entry::Booking { at_ms, did, terms } = entry
+        if let acquirer::ledger::Entry::Booking { at_ms, did: action, terms } = entry
             && let Some(lines) = auditor.digest_of(&terms, at_ms).and_then(|it| wanted.get_mut(&it))
         {
-            lines.push((at_ms * 1_000, format!("host     {did:?} {terms:?}")));
+            lines.push((at_ms * 1_000, format!("host     {action:?} {terms:?}")));
         }
     })?;
     from_acks(evidence, &mut wanted)?;
@@ -56,23 +56,23 @@ fn from_logs(
     evidence: &Evidence,
     wanted: &mut BTreeMap<Digest, Vec<(u64, String)>>,
 ) -> Result<(), Failure> {
-    let mut places: HashMap<(u16, u64), Digest> = HashMap::new();
+    let mut digests: HashMap<(u16, u64), Digest> = HashMap::new();
     for (at, source) in evidence.logs.iter().enumerate() {
         source.read(&mut |_, text| {
-            // Judged when it was read first.
+            // Unreadable lines were reported in the first pass.
             let Ok(line) = log::parse(text) else { return Ok(()) };
-            let place = (line.shard, line.sequence);
+            let key = (line.shard, line.sequence);
             if let Fact::Begin { mch_id, out_trade_no, .. } = line.fact {
                 let mch_id = MchId::parse(mch_id.as_bytes());
                 let out_trade_no = OutTradeNo::parse(out_trade_no.as_bytes());
                 if let (Ok(mch_id), Ok(out_trade_no)) = (mch_id, out_trade_no) {
                     let digest = order_digest(&mch_id, &out_trade_no);
                     if wanted.contains_key(&digest) {
-                        places.insert(place, digest);
+                        digests.insert(key, digest);
                     }
                 }
             }
-            let found = places.get(&place).filter(|_| line.fact != Fact::Other);
+            let found = digests.get(&key).filter(|_| line.fact != Fact::Other);
             if let Some(lines) = found.and_then(|digest| wanted.get_mut(digest)) {
                 lines.push((line.at_us, format!("log {}    {text}", at + 1)));
             }
@@ -82,8 +82,7 @@ fn from_logs(
     Ok(())
 }
 
-/// Acknowledgements carry the run's own clock: they are shown by it, from the
-/// run's start in Unix time.
+/// Adds the acknowledgements. Their times are relative to the run's start, so that is added.
 fn from_acks(
     evidence: &Evidence,
     wanted: &mut BTreeMap<Digest, Vec<(u64, String)>>,
@@ -116,7 +115,7 @@ fn started_us(path: &Path, log: &AckLog, run_id: u64) -> Result<u64, Failure> {
     }
     let mut last_us = 0;
     log.each(|ack| last_us = ack.at_us.max(last_us))?;
-    let written = std::fs::metadata(path).and_then(|facts| facts.modified());
+    let written = std::fs::metadata(path).and_then(|it| it.modified());
     let written = written.map_err(|error| {
         Failure::environment(format_args!("cannot read {}: {error}", path.display()))
     })?;
@@ -133,7 +132,7 @@ mod tests {
     use std::time::SystemTime;
 
     #[test]
-    fn a_run_whose_id_was_drawn_started_so_long_before_its_last_record() {
+    fn the_start_of_a_seeded_run_is_derived_from_its_last_record() {
         let dir = tempfile::tempdir().unwrap();
         let started = |run_id| {
             let mut writer = AckWriter::create(dir.path(), &Params { run_id, ..params() }).unwrap();

@@ -1,6 +1,6 @@
 //! Backs a deployment up, and builds a new one from the backup as an operator would.
 
-use super::{Deployment, Folder, Process, until};
+use super::{Deployment, Folder, Process, wait_until};
 use crate::under;
 use loadgen_common::{Exit, Failure};
 use loadgen_simulators::web::keys::random_hex;
@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// All are below `data`, which a restore does not copy with the configuration.
+/// These paths are all below `data`, which a restore does not copy with the configuration.
 const BACKUP: &str = "data/backup";
 const RESTORED: &str = "data/restored";
 const SHIPPED: &str = "data/shipped";
@@ -20,7 +20,7 @@ const SHIP: &str = "data/ship";
 const S3: &str = "data/s3";
 const RCLONE_CONFIG: &str = "data/rclone.conf";
 const PACKAGED_SHIP: &str = include_str!("../../../packaging/payswitch-ship");
-/// Without an S3 server, this runs in [`BACKUP`].
+/// The shipping program when there is no S3 server. It runs in [`BACKUP`].
 const SHIP_SCRIPT: &str = r#"#!/bin/sh
 set -e
 while read -r path; do
@@ -30,7 +30,7 @@ while read -r path; do
 done
 "#;
 const BACKUP_MAX: Duration = Duration::from_secs(120);
-/// Commands are rejected until the sites have connected, and while shards move.
+/// Attempts per command. Commands fail until the sites have connected, and while shards move.
 const TRIES: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -52,13 +52,13 @@ impl Deployment {
 
     /// Serves a bucket, and defines the encrypted remote `offsite` in it.
     async fn start_s3(&self) -> Result<Option<Process>, Failure> {
-        let rclone = |words: &[&str]| {
+        let rclone = |args: &[&str]| {
             let mut command = Command::new("rclone");
-            command.args(["--config", ""]).args(words);
+            command.args(["--config", ""]).args(args);
             command
         };
-        let printed = |words: &[&str]| {
-            let stdout = rclone(words).output().map(|it| it.stdout).unwrap_or_default();
+        let printed = |args: &[&str]| {
+            let stdout = rclone(args).output().map(|it| it.stdout).unwrap_or_default();
             String::from_utf8_lossy(&stdout).trim().to_owned()
         };
         if !printed(&["serve", "--help"]).lines().any(|it| it.trim_start().starts_with("s3 ")) {
@@ -69,11 +69,12 @@ impl Deployment {
         let key = format!("drill,{secret}");
         let mut command = rclone(&["serve", "s3", "--addr", "127.0.0.1:0", "--auth-key", &key]);
         command.arg(self.file(S3));
-        let mut server = self.beside("rclone serve s3", command, "s3.out")?;
+        let mut server = self.start_helper("rclone serve s3", command, "s3.out")?;
         let address = |server: &Process| {
             Some(server.printed().split_once("[http://")?.1.split_once('/')?.0.to_owned())
         };
-        until(&mut server, "did not start", async |it: &Process| address(it).is_some()).await?;
+        wait_until(&mut server, "did not start", async |it: &Process| address(it).is_some())
+            .await?;
         let (address, password) =
             (address(&server).unwrap_or_default(), printed(&["obscure", &secret]));
         let config = format!(
@@ -95,7 +96,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Deletes all but the last three backups at the S3 server. There must be more.
+    /// Deletes all but the last three backups at the S3 server. Fails if none is deleted.
     pub async fn prune(&self) -> Result<(), Failure> {
         if !self.has_s3() {
             return Ok(());
@@ -103,8 +104,8 @@ impl Deployment {
         let mut command = Command::new(&self.payswitch);
         command.args(["backup", "prune", "--keep-days", "0", "--scratch"]).arg(self.file("data"));
         self.add_remote(&mut command)?;
-        let process = self.beside("payswitch backup prune", command, "prune.out")?;
-        let (code, printed) = (process.end_by_itself(BACKUP_MAX).await?, self.read("prune.out")?);
+        let process = self.start_helper("payswitch backup prune", command, "prune.out")?;
+        let (code, printed) = (process.wait_exit(BACKUP_MAX).await?, self.read("prune.out")?);
         if code != Some(0) || !printed.contains("deleted ") || printed.contains("deleted 0 backups")
         {
             let why = format!("the remote was not pruned: {}", printed.trim());
@@ -125,17 +126,18 @@ impl Deployment {
     pub async fn follow(&self) -> Result<Process, Failure> {
         let mut command = self.backup_command()?;
         command.arg("--follow");
-        let mut process = self.beside("payswitch backup --follow", command, "follow.out")?;
+        let mut process = self.start_helper("payswitch backup --follow", command, "follow.out")?;
         let ships = async |process: &Process| process.printed().contains("following");
-        until(&mut process, "did not ship a first backup", ships).await?;
+        wait_until(&mut process, "did not ship a first backup", ships).await?;
         Ok(process)
     }
 
     /// Runs `payswitch backup` beside site 1. Its exit code 3, as during an election, is
     /// [`Exit::Environment`] here too.
     pub async fn back_up(&self) -> Result<(), Failure> {
-        let process = self.beside("payswitch backup", self.backup_command()?, "backup.out")?;
-        let exit = match process.end_by_itself(BACKUP_MAX).await? {
+        let process =
+            self.start_helper("payswitch backup", self.backup_command()?, "backup.out")?;
+        let exit = match process.wait_exit(BACKUP_MAX).await? {
             Some(0) => return Ok(()),
             Some(3) => Exit::Environment,
             _ => Exit::Missed,
@@ -185,29 +187,30 @@ impl Deployment {
         Ok((new, end_ms))
     }
 
-    /// Starts a restored deployment: site 1 alone, then the others as new members. It stays held.
+    /// Starts a restored deployment: site 1 alone, then the others as new members. The restore's
+    /// hold is not lifted.
     pub async fn start_restored(&self) -> Result<Vec<Process>, Failure> {
         let mut processes = vec![self.start(1)?];
-        self.answers(1, true).await?;
+        self.wait_responsive(1, true).await?;
         for site in self.sites().skip(1) {
             processes.push(self.start(site)?);
-            self.insist(&["member", "add", &site.to_string()]).await?;
+            self.retry_admin(&["member", "add", &site.to_string()]).await?;
         }
         for (site, process) in self.sites().zip(&mut processes) {
-            self.linked(site, process).await?;
+            self.wait_channels_up(site, process).await?;
         }
         Ok(processes)
     }
 
     /// Retries an operator's command at site 1.
-    pub async fn insist(&self, words: &[&str]) -> Result<(), Failure> {
+    pub async fn retry_admin(&self, args: &[&str]) -> Result<(), Failure> {
         for _ in 1..TRIES {
-            if self.operate(1, words).await.is_ok() {
+            if self.run_admin(1, args).await.is_ok() {
                 return Ok(());
             }
             tokio::time::sleep(PAUSE).await;
         }
-        self.operate(1, words).await
+        self.run_admin(1, args).await
     }
 }
 

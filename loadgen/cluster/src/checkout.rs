@@ -1,6 +1,6 @@
 //! The hosted checkout of a deployment with simulated wallets.
 
-use super::{Channels, Deployment, Process, SITE_STEP, Served, front, loopback};
+use super::{ChannelIds, Deployment, Process, ProviderSetup, SITE_STEP, api_server, loopback};
 use loadgen_common::Failure;
 use loadgen_simulators::phone::PhoneArgs;
 use loadgen_simulators::web::Kind;
@@ -9,23 +9,23 @@ use loadgen_simulators::wechatpay;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 
-/// Its offset from the base port. A second server, or else the phone, is one site's step above.
+/// The checkout's offset from the base port. A second server or the phone adds `SITE_STEP`.
 pub(super) const PORT: u16 = 5;
-/// Makes a wallet's simulated payers skip the tries of links.
+/// The flag that stops a wallet's simulated payers from paying payment links.
 pub const MANUAL_PAYERS: &str = "--manual-payers";
 
 impl Deployment {
-    /// The address of one server's checkout, from 0. The first is `checkout.url` at both.
+    /// Returns the checkout URL of server 0 or 1. Both have server 0's as their `checkout.url`.
     pub fn checkout_url(&self, server: u16) -> String {
         format!("http://{}", loopback(self.base + server * SITE_STEP + PORT))
     }
 
-    /// Configures the checkout before the sites start. `services` include WeChat Pay and Alipay.
-    pub fn add_checkout(&self, services: &[Served]) -> Result<(), Failure> {
+    /// Configures the checkout before the sites start. `providers` include WeChat Pay and Alipay.
+    pub fn add_checkout(&self, providers: &[ProviderSetup]) -> Result<(), Failure> {
         let url = self.checkout_url(0);
         // The gateway's load has the scene APP, and stays on the native channel.
-        let wallets = services.iter().take_while(|served| served.kind.is_wallet()).count();
-        let channels: Vec<_> = (0..wallets).map(|place| Channels::at(place).order).collect();
+        let wallets = providers.iter().take_while(|provider| provider.kind.is_wallet()).count();
+        let channels: Vec<_> = (0..wallets).map(|index| ChannelIds::at(index).order).collect();
         let route =
             format!("[[routes]]\nmethods = ['WALLET']\nscenes = ['WEB']\nchannels = {channels:?}");
         self.configure("\n[notices]", &format!("\n{route}\n\n[notices]"))?;
@@ -38,10 +38,10 @@ impl Deployment {
         )?;
         self.write("link.key", &random_hex::<32>())?;
         self.allow_local_webhooks()?;
-        self.write(front::FILE, &(self.read(front::FILE)? + &self.checkout_section()?))
+        self.write(api_server::FILE, &(self.read(api_server::FILE)? + &self.checkout_section()?))
     }
 
-    /// All simulated payers share one address, so its limits are high.
+    /// Returns the `[checkout]` section. Limits are high, as all payers share one address.
     fn checkout_section(&self) -> Result<String, Failure> {
         let keys: toml::Table = loadgen_common::config::read(&self.file("channels/wechat.toml"))?;
         let appid = keys.get("appid").and_then(toml::Value::as_str).unwrap_or_default();
@@ -64,15 +64,19 @@ lookups_per_address_minute = 6000
     }
 
     /// Starts another HTTP API server for the same checkout, as behind a load balancer.
-    pub async fn second_front(&self) -> Result<Process, Failure> {
+    pub async fn start_second_api_server(&self) -> Result<Process, Failure> {
         let listen = |port: u16| format!("listen = \"{}\"", loopback(self.base + port));
         let moved =
             |text: String, port: u16| text.replace(&listen(port), &listen(port + SITE_STEP));
-        self.write("http-2.toml", &moved(moved(self.read(front::FILE)?, PORT), front::PORT))?;
-        self.start_front("http-2.toml", loopback(self.base + SITE_STEP + front::PORT)).await
+        self.write(
+            "http-2.toml",
+            &moved(moved(self.read(api_server::FILE)?, PORT), api_server::PORT),
+        )?;
+        self.start_api_server_at("http-2.toml", loopback(self.base + SITE_STEP + api_server::PORT))
+            .await
     }
 
-    /// A phone with these wallets.
+    /// Returns the arguments for a simulated phone with these wallets.
     pub fn phone(&self, wallets: &[&Kind]) -> PhoneArgs {
         PhoneArgs {
             checkout: self.checkout_url(0),
@@ -87,7 +91,7 @@ lookups_per_address_minute = 6000
             .map_err(|error| Failure::environment(format_args!("cannot read {name}: {error}")))
     }
 
-    /// Replaces one of the deployment's files. A new one is private.
+    /// Replaces one of the deployment's files. A new file is readable only by its owner.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let mut options = std::fs::File::options();
         let file =

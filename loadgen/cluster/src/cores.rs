@@ -13,7 +13,7 @@ pub struct Cores {
 }
 
 impl Cores {
-    /// Takes `count` cores away from this thread, and from whatever it starts later.
+    /// Reserves `count` cores, which this thread and whatever it starts later no longer use.
     pub fn reserve(count: u8) -> Result<Self, Failure> {
         let (all, mut cores) = (sched_getaffinity(None).map_err(failed)?, Self::default());
         if all.count() <= count.into() {

@@ -1,25 +1,25 @@
 //! Channels that have their own instance of a simulator, so that its faults reach no other channel.
 
-use super::{Channels, Deployment, Process, Served};
+use super::{ChannelIds, Deployment, Process, ProviderSetup};
 use loadgen_common::Failure;
-use loadgen_simulators::acquirer::{self, drilled};
+use loadgen_simulators::acquirer::{self, drill_config};
 use loadgen_simulators::web::{Kind, ledger};
 
 /// The name of a second acquirer's simulator, channel and account set.
 pub const SECOND_ACQUIRER: &str = "second";
 /// The first of the routes that all merchants share.
 const SHARED_ROUTES: &str = "\n[[routes]]\nmethods = [\"MICROPAY\"]";
-/// With more routes, the signatures of idle channels' probes would take a core, so these get rare.
+/// With more routes, idle channels are probed less often: signing would take a whole core.
 const PROBED_ROUTES_MAX: usize = 12;
 
-/// A route of its own for some merchants.
+/// A route that serves only the given merchants.
 #[derive(Clone, Debug)]
 pub struct DedicatedRoute {
     /// One of the deployment's wallets, whose keys and accounts the instances share.
     pub kind: &'static Kind,
-    /// It takes barcodes, not QR orders.
+    /// Whether the route takes barcode payments instead of QR code payments.
     pub is_barcode: bool,
-    /// Their IDs.
+    /// The merchants' IDs.
     pub merchants: Vec<String>,
     /// The names of its channels and their fault plans, in order of preference.
     pub channels: Vec<String>,
@@ -28,9 +28,9 @@ pub struct DedicatedRoute {
 impl Deployment {
     /// Adds routes to sites that have these `wallets`, and do not run yet. Returns each channel's
     /// name and simulator.
-    pub async fn dedicate(
+    pub async fn add_dedicated_routes(
         &self,
-        wallets: &[Served],
+        wallets: &[ProviderSetup],
         routes: &[DedicatedRoute],
         seed: u64,
     ) -> Result<Vec<(String, Process)>, Failure> {
@@ -40,24 +40,24 @@ impl Deployment {
             let (product, method) =
                 if *is_barcode { ("code", "MICROPAY") } else { ("order", "QR_CODE") };
             let keys = kind.channels.lines().find(|it| it.starts_with("keys")).unwrap_or_default();
-            let mut numbers = Vec::new();
+            let mut channel_ids = Vec::new();
             for name in channels {
-                let number = Channels::at(wallets.len()).order + instances.len() as u16;
-                let process = self.instance(kind, name, seed, |config| config).await?;
+                let id = ChannelIds::at(wallets.len()).order + instances.len() as u16;
+                let process = self.start_instance(kind, name, seed, |config| config).await?;
                 let ready = process.printed();
                 let access: Vec<_> =
                     ready.split([' ', ',']).filter(|it| it.contains("://")).collect();
                 entries += &format!(
-                    "\n[[channels]]\nnumber = {number}\nname = {name:?}\nkind = {:?}\n\
+                    "\n[[channels]]\nnumber = {id}\nname = {name:?}\nkind = {:?}\n\
                      product = {product:?}\n{keys}\naccess = {access:?}\nca = {:?}\n{probes}",
                     kind.name, kind.ca
                 );
-                numbers.push(number);
+                channel_ids.push(id);
                 instances.push((name.clone(), process));
             }
             entries += &format!(
                 "\n[[routes]]\nmerchants = {merchants:?}\nmethods = [{method:?}]\n\
-                 channels = {numbers:?}\n"
+                 channels = {channel_ids:?}\n"
             );
         }
         if !routes.is_empty() {
@@ -67,11 +67,12 @@ impl Deployment {
     }
 
     /// Gives half of the cards to a second acquirer, which has another terminal and the same vault.
-    /// The first must be the only service, and the sites must not run yet.
+    /// The first acquirer must be the only provider, and the sites must not run yet.
     pub async fn add_acquirer(&self, seed: u64) -> Result<(String, Process), Failure> {
-        let terminal = format!("{:?}", drilled::OTHER_TERMINAL);
-        let with_terminal = |text: String| text.replace(drilled::TERMINALS, &terminal);
-        let process = self.instance(&acquirer::KIND, SECOND_ACQUIRER, seed, with_terminal).await?;
+        let terminal = format!("{:?}", drill_config::OTHER_TERMINAL);
+        let with_terminal = |text: String| text.replace(drill_config::TERMINALS, &terminal);
+        let process =
+            self.start_instance(&acquirer::KIND, SECOND_ACQUIRER, seed, with_terminal).await?;
         let host = process.printed().split(['/', ',']).find_map(|it| it.parse().ok());
         let host = host.ok_or_else(|| process.failure("printed no address"))?;
         // Only different institution IDs tell the sites that trace numbers cannot collide.
@@ -83,8 +84,8 @@ impl Deployment {
         let [_, vault] = self.addresses(&acquirer::KIND);
         let names = format!("name = {SECOND_ACQUIRER:?}\naccount_set = {SECOND_ACQUIRER:?}");
         let route = "\n[[routes]]\nmethods = [\"CARD\"]\nchannels = [2]\n";
-        for site in self.places() {
-            let entries = with_terminal(drilled::entries(site, 3, [host, vault]))
+        for site in self.all_sites() {
+            let entries = with_terminal(drill_config::entries(site, 3, [host, vault]))
                 .replace("name = \"cards\"", &names)
                 .replace("keys = \"channels/", "keys = \"channels/other-")
                 .replace("channels = [3]", "channels = [2, 3]\nweights = [50, 50]");
@@ -95,8 +96,8 @@ impl Deployment {
         Ok((SECOND_ACQUIRER.to_owned(), process))
     }
 
-    /// Starts another simulator of a service on any free ports, with a changed copy of its file.
-    async fn instance(
+    /// Starts another simulator of a provider on free ports, with an edited configuration.
+    async fn start_instance(
         &self,
         kind: &Kind,
         name: &str,
@@ -110,6 +111,6 @@ impl Deployment {
             config = config.replace(&address.to_string(), "127.0.0.1:0");
         }
         self.write(&format!("{name}.toml"), &config.replace(dir, &own_dir.to_string_lossy()))?;
-        self.simulator(name, &["--log-requests".to_owned()], seed).await
+        self.start_simulator(name, &["--log-requests".to_owned()], seed).await
     }
 }

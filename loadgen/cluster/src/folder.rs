@@ -23,22 +23,22 @@ impl Folder {
     /// Always creates a new folder, so that cleanup never removes an existing one.
     fn temporary_in(parent: &Path) -> Result<Self, Failure> {
         let process = std::process::id();
-        let name = |number: u32| match number {
+        let name = |attempt: u32| match attempt {
             0 => format!("payswitch-demo-{process}"),
-            _ => format!("payswitch-demo-{process}-{number}"),
+            _ => format!("payswitch-demo-{process}-{attempt}"),
         };
-        let mut failed = Error::from(ErrorKind::AlreadyExists);
-        for path in (0..NAMES_MAX).map(|number| parent.join(name(number))) {
+        let mut last_error = Error::from(ErrorKind::AlreadyExists);
+        for path in (0..NAMES_MAX).map(|attempt| parent.join(name(attempt))) {
             match std::fs::create_dir(&path) {
                 Ok(()) => return Ok(Self { path, temporary: true }),
-                Err(error) => failed = error,
+                Err(error) => last_error = error,
             }
-            if failed.kind() != ErrorKind::AlreadyExists {
+            if last_error.kind() != ErrorKind::AlreadyExists {
                 break;
             }
         }
         let parent = parent.display();
-        Err(Failure::environment(format_args!("cannot make a folder in {parent}: {failed}")))
+        Err(Failure::environment(format_args!("cannot make a folder in {parent}: {last_error}")))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -49,7 +49,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if self.temporary {
-            // Nothing can be done about a folder that stays.
+            // Best effort: `drop` cannot report an error.
             drop(std::fs::remove_dir_all(&self.path));
         }
     }
@@ -60,9 +60,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_temporary_folder_is_new_and_gone_and_one_that_was_asked_for_stays() {
+    fn only_a_temporary_folder_is_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let there = || std::fs::read_dir(dir.path()).unwrap().count();
+        let entries = || std::fs::read_dir(dir.path()).unwrap().count();
         let first = Folder::temporary_in(dir.path()).unwrap();
         std::fs::write(first.path().join("file"), "x").unwrap();
         let second = Folder::temporary_in(dir.path()).unwrap();
@@ -70,11 +70,11 @@ mod tests {
         drop(second);
         assert!(first.path().join("file").exists());
         drop(first);
-        assert_eq!(there(), 0);
-        let asked = dir.path().join("asked");
-        std::fs::create_dir(&asked).unwrap();
-        drop(Folder::new(Some(asked)).unwrap());
-        assert_eq!(there(), 1);
+        assert_eq!(entries(), 0);
+        let explicit = dir.path().join("asked");
+        std::fs::create_dir(&explicit).unwrap();
+        drop(Folder::new(Some(explicit)).unwrap());
+        assert_eq!(entries(), 1);
         assert!(Folder::temporary_in(&dir.path().join("none")).is_err());
     }
 }

@@ -1,24 +1,24 @@
 //! A deployment of real processes: sites, simulated providers and the relay between the sites
 //! (`wan`). Drills and the system tests start them, inject faults and stop them.
 //!
-//! It knows the switch from outside only: its command line, files and ports. It sends no load. A
-//! dropped handle ends its process.
+//! This crate knows the switch from outside only: its command line, files and ports. It sends no
+//! load. Dropping a handle kills its process.
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 #[macro_use]
 extern crate loadgen_common;
 
+mod api_server;
 mod backup;
 mod checkout;
 mod cores;
 mod dedicated;
 mod folder;
-mod front;
 mod process;
 mod provider_relay;
+mod providers;
 mod relay;
-mod services;
 pub mod shim;
 #[cfg(test)]
 mod tests;
@@ -31,16 +31,16 @@ pub use dedicated::{DedicatedRoute, SECOND_ACQUIRER};
 use folder::Folder;
 use loadgen_common::admin;
 use loadgen_common::admin::{Status, total};
-use loadgen_common::config::{GatewayFile, PLACES_MAX};
-use loadgen_common::interrupt::apart;
+use loadgen_common::config::{ALL_SITES_MAX, GatewayFile};
+use loadgen_common::interrupt::in_own_group;
 use loadgen_common::{Exit, Failure};
 pub use process::Process;
-use process::{POLL, READY_MAX};
+use process::{POLL, READY_TIMEOUT};
 pub use provider_relay::Provider;
-pub use relay::{Packets, Relay, Stats, Way};
-pub use services::{Channels, Served};
+pub use providers::{ChannelIds, ProviderSetup};
+pub use relay::{CutScope, Packets, Relay, Stats};
 use shim::Shim;
-pub use shim::{Done, SiteFaults};
+pub use shim::{SiteFaults, WriteEffect};
 use std::io::Error;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -48,35 +48,36 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-use wan::Link;
+use wan::RelayRoute;
 
 /// Maximum age of the data in `/status`.
 pub const STATUS_AGE: Duration = Duration::from_millis(300);
 /// Books have a low priority, so after a full load they may be far behind.
-const BOOKED_MAX: Duration = Duration::from_secs(120);
+const BOOKS_TIMEOUT: Duration = Duration::from_secs(120);
 /// Offsets from the base port: for each site, the relay and the channel.
-const SITE_PORTS: [u16; 8] = [0, 1, 2, 3, services::NOTICES_PORT, checkout::PORT, front::PORT, 7];
+const SITE_PORTS: [u16; 8] =
+    [0, 1, 2, 3, providers::CALLBACKS_PORT, checkout::PORT, api_server::PORT, 7];
 const SITE_STEP: u16 = 10;
 const RELAY_FIRST: u16 = 60;
-const RELAY_PORTS: u16 = (PLACES_MAX as u16) * (PLACES_MAX as u16 - 1);
+const RELAY_PORTS: u16 = (ALL_SITES_MAX as u16) * (ALL_SITES_MAX as u16 - 1);
 const CHANNEL_PORT: u16 = 90;
 const CONTROL_PORT: u16 = 91;
 
-const _: () = assert!((PLACES_MAX as u16) * SITE_STEP <= RELAY_FIRST);
+const _: () = assert!((ALL_SITES_MAX as u16) * SITE_STEP <= RELAY_FIRST);
 const _: () = assert!(RELAY_FIRST + RELAY_PORTS <= CHANNEL_PORT);
 
-/// The parts of a deployment.
+/// The parameters of a new deployment.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
     /// The binary `payswitch`.
     pub payswitch: PathBuf,
-    /// The binary of an earlier version, which makes the files and which all sites run at first.
+    /// An earlier version's binary, which creates the files and which all sites run at first.
     pub earlier: Option<PathBuf>,
-    /// The folder for its files, which is kept; `None`: a temporary folder.
+    /// The folder for the files, which is kept, or `None` for a temporary folder.
     pub dir: Option<PathBuf>,
-    /// The first of its hundred ports; `None`: any free ones.
+    /// The first of the deployment's 100 ports, or `None` to pick a free range.
     pub port_base: Option<u16>,
-    /// Demo merchants.
+    /// Number of demo merchants.
     pub merchants: u32,
     /// Number of founding members.
     pub founders: u8,
@@ -84,7 +85,7 @@ pub struct Setup {
     pub spares: u8,
     /// Whether the last founder only votes.
     pub witness: bool,
-    /// The number of its cell; `None`: `init` is told none.
+    /// The cell ID to pass to `payswitch init`, if any.
     pub cell: Option<u8>,
 }
 
@@ -93,19 +94,19 @@ pub struct Deployment {
     folder: Folder,
     /// The binary of the version under test.
     pub payswitch: PathBuf,
-    /// The binary of an earlier version, and the sites that run it, a bit each.
+    /// The binary of an earlier version, and a bit mask of the sites that run it.
     earlier: Option<(PathBuf, AtomicU64)>,
     base: u16,
-    /// Number of members. Sites with higher numbers are spares.
+    /// Number of members. Sites with higher IDs are spares.
     founders: u8,
     /// Its `gateway.toml`.
     pub gateway: GatewayFile,
     shim: OnceLock<Shim>,
-    /// The channel, the services and the front read the clock of site 1.
+    /// Whether the simulators and the HTTP API server use site 1's shifted clock.
     shares_clock: AtomicBool,
     /// Added to the sites' nice values.
     nice: AtomicU8,
-    /// Where the sites and the HTTP API server start; `None`: on any core.
+    /// The cores reserved for the sites and the HTTP API server, if any.
     pub cores: Option<Cores>,
 }
 
@@ -119,8 +120,8 @@ impl Deployment {
         let sites = founders + setup.spares;
         let folder = Folder::new(setup.dir)?;
         let base = setup.port_base.map_or_else(|| free_ports(sites), Ok)?;
-        let maker = earlier.as_ref().unwrap_or(&payswitch);
-        let output = Command::new(maker)
+        let binary = earlier.as_ref().unwrap_or(&payswitch);
+        let output = Command::new(binary)
             .args(["init", "--merchants", &setup.merchants.to_string()])
             .args(["--sites", &sites.to_string()])
             .args(setup.witness.then_some("--witness"))
@@ -130,15 +131,15 @@ impl Deployment {
             .stdin(Stdio::null())
             .output()
             .map_err(|error| {
-                let path = maker.display();
+                let path = binary.display();
                 Failure::environment(format_args!("cannot run {path}: {error}"))
             })?;
         if !output.status.success() {
-            return Err(not_made(output.status.code(), &output.stderr));
+            return Err(init_failure(output.status.code(), &output.stderr));
         }
         let earlier = earlier.map(|earlier| (earlier, AtomicU64::new(u64::MAX)));
         let made = Self { earlier, ..Self::load(folder, payswitch, base, founders)? };
-        // Only root can keep idle cores awake, and figures should hold for the packaged service.
+        // Only root can keep idle cores awake, and figures should hold for the systemd service.
         made.configure("[worker]\n", "[worker]\nawake_from_rate = 0\n")?;
         for spare in founders + 1..=sites {
             let entry = format!("id = {spare}\n");
@@ -170,16 +171,16 @@ impl Deployment {
         })
     }
 
-    /// The first of its hundred ports.
+    /// Returns the first of the deployment's 100 ports.
     pub fn port_base(&self) -> u16 {
         self.base
     }
 
-    /// Sets the version that a site runs from its next start on.
-    pub fn set_earlier(&self, site: u8, is: bool) {
+    /// Sets whether a site runs the earlier version from its next start on.
+    pub fn set_earlier(&self, site: u8, is_earlier: bool) {
         if let Some((_, sites)) = &self.earlier {
             let others = sites.load(Relaxed) & !(1 << site);
-            sites.store(others | u64::from(is) << site, Relaxed);
+            sites.store(others | u64::from(is_earlier) << site, Relaxed);
         }
     }
 
@@ -200,19 +201,19 @@ impl Deployment {
         self.folder.path().join(name)
     }
 
-    /// The members, from 1.
+    /// Returns the site IDs of the members, from 1.
     pub fn sites(&self) -> impl Iterator<Item = u8> + use<> {
         1..=self.founders
     }
 
-    /// All sites, the spare included.
-    pub fn places(&self) -> impl Iterator<Item = u8> + use<> {
+    /// Returns the IDs of all sites, including spares.
+    pub fn all_sites(&self) -> impl Iterator<Item = u8> + use<> {
         1..=self.gateway.sites.len() as u8
     }
 
     /// The first site that is not a member.
     pub fn spare(&self) -> Option<u8> {
-        self.places().find(|site| *site > self.founders)
+        self.all_sites().find(|site| *site > self.founders)
     }
 
     /// A site's configuration.
@@ -233,7 +234,7 @@ impl Deployment {
     /// Changes a line in the configuration of all sites, which must not run yet.
     pub fn configure(&self, from: &str, to: &str) -> Result<(), Failure> {
         let change = |text: &str| text.contains(from).then(|| text.replace(from, to));
-        self.places().try_for_each(|site| self.rewrite(site, &format!("{from:?}"), change))
+        self.all_sites().try_for_each(|site| self.rewrite(site, &format!("{from:?}"), change))
     }
 
     /// Changes a site's configuration.
@@ -255,7 +256,7 @@ impl Deployment {
             })
     }
 
-    /// Sites that start from now on obey a plan of faults.
+    /// Builds the fault injection library, which every site that starts later will load.
     ///
     /// # Errors
     /// There is no C compiler.
@@ -265,42 +266,47 @@ impl Deployment {
         self.configure("[log]", "[log]\nbackend = \"blocking\"")
     }
 
-    /// The faults of a site that may not run yet.
+    /// Returns the fault plan of a site, which need not be running.
     ///
     /// # Errors
     /// The deployment has no fault library.
-    pub fn plan_of_faults(&self, site: u8) -> Result<SiteFaults, Failure> {
+    pub fn fault_plan(&self, site: u8) -> Result<SiteFaults, Failure> {
         self.shim()?.plan(site)
     }
 
-    /// Puts the sites, the channel, the services and the front on one clock that is so many seconds
-    /// ahead. The first call comes before any of them starts, and needs a C compiler.
+    /// Puts the sites, the simulators and the HTTP API server on one clock, `ahead_s` seconds
+    /// ahead. The first call must precede their start, and needs a C compiler.
     pub fn set_clock(&self, ahead_s: i64) -> Result<(), Failure> {
         if self.shim.get().is_none() {
             drop(self.shim.set(Shim::compile(self.folder.path())?));
         }
         self.shares_clock.store(true, Relaxed);
-        self.places().try_for_each(|site| self.plan_of_faults(site)?.step_clock(ahead_s))
+        self.all_sites().try_for_each(|site| self.fault_plan(site)?.step_clock(ahead_s))
     }
 
-    /// Starts a process that is no site.
-    fn beside(&self, name: &str, mut command: Command, output: &str) -> Result<Process, Failure> {
+    /// Starts a process other than a site.
+    fn start_helper(
+        &self,
+        name: &str,
+        mut command: Command,
+        output: &str,
+    ) -> Result<Process, Failure> {
         if self.shares_clock.load(Relaxed) {
             self.shim()?.preload(1, &log_dir(1), &mut command)?;
         }
         let output = self.file(output);
-        // It may not be there.
+        // The file may not exist.
         drop(std::fs::remove_file(&output));
         Process::start(name, &mut under::wrapped(&command)?, &output)
     }
 
     fn shim(&self) -> Result<&Shim, Failure> {
-        let without =
+        let not_loaded =
             || Failure::usage("the fault injection library is not loaded in this deployment");
-        self.shim.get().ok_or_else(without)
+        self.shim.get().ok_or_else(not_loaded)
     }
 
-    /// The faults of a running site.
+    /// Returns a running site's fault plan. Fails if the site has not loaded the library.
     pub fn faults(&self, site: u8) -> Result<SiteFaults, Failure> {
         self.shim()?.faults(site)
     }
@@ -311,18 +317,19 @@ impl Deployment {
     }
 
     /// Starts the native simulator with these fault options.
-    pub async fn channel(&self, faults: &[String]) -> Result<Process, Failure> {
-        let mut command = Command::new(here()?);
+    pub async fn start_channel(&self, faults: &[String]) -> Result<Process, Failure> {
+        let mut command = Command::new(loadgen_path()?);
         command.args(["channel", "--config"]).arg(self.file("channel.toml")).args(faults);
-        self.printing_ready("loadgen channel", command, "channel.out").await
+        self.start_until_ready("loadgen channel", command, "channel.out").await
     }
 
-    /// The plan of faults of the native `channel`, or of a service by its kind.
+    /// Returns the path of a simulator's fault plan. The native simulator's name is
+    /// `start_channel`.
     pub fn plan_file(&self, name: &str) -> PathBuf {
         self.file(&format!("{name}.plan"))
     }
 
-    /// Replaces a plan of faults as a whole.
+    /// Replaces a simulator's fault plan atomically.
     pub fn write_plan(&self, name: &str, faults: &[String]) -> Result<(), Failure> {
         let (path, fresh) = (self.plan_file(name), self.file(&format!("{name}.plan.new")));
         let written = std::fs::write(&fresh, faults.join("\n") + "\n");
@@ -333,56 +340,57 @@ impl Deployment {
 
     /// Puts a relay between the sites, which must not run yet.
     pub async fn relay(&self, seed: u64) -> Result<Relay, Failure> {
-        let links = self.relay_links();
-        for site in self.places() {
+        let routes = self.relay_routes();
+        for site in self.all_sites() {
             self.rewrite(site, "peer address of another site", |text| {
-                let mut links = links.iter().filter(|link| link.from == site);
-                let through = |text: String, link: &Link| redirected(&text, link.to, link.listen);
-                links.try_fold(text.to_owned(), through)
+                let mut routes = routes.iter().filter(|route| route.from == site);
+                let through =
+                    |text: String, route: &RelayRoute| redirected(&text, route.to, route.listen);
+                routes.try_fold(text.to_owned(), through)
             })?;
         }
-        self.start_relay(&links, CONTROL_PORT, seed, "wan.out").await
+        self.start_relay(&routes, CONTROL_PORT, seed, "wan.out").await
     }
 
     async fn start_relay(
         &self,
-        links: &[Link],
+        routes: &[RelayRoute],
         control_port: u16,
         seed: u64,
         output: &str,
     ) -> Result<Relay, Failure> {
         let control = loopback(self.base + control_port);
-        let mut command = Command::new(here()?);
+        let mut command = Command::new(loadgen_path()?);
         command.args(["wan", "--control", &control.to_string(), "--seed", &seed.to_string()]);
-        links.iter().for_each(|link| {
-            command.arg("--link").arg(link.to_string());
+        routes.iter().for_each(|route| {
+            command.arg("--link").arg(route.to_string());
         });
-        let process = self.printing_ready("loadgen wan", command, output).await?;
+        let process = self.start_until_ready("loadgen wan", command, output).await?;
         Ok(Relay::new(process, control))
     }
 
-    /// One port per pair that dials, towards the peer port that `init` gave.
-    fn relay_links(&self) -> Vec<Link> {
-        let pairs = self
-            .places()
-            .flat_map(|from| self.places().filter(move |to| *to != from).map(move |to| (from, to)));
-        let link = |(at, (from, to)): (usize, (u8, u8))| {
+    /// Returns a route for each ordered pair of sites, to the peer port that `init` assigned.
+    fn relay_routes(&self) -> Vec<RelayRoute> {
+        let pairs = self.all_sites().flat_map(|from| {
+            self.all_sites().filter(move |to| *to != from).map(move |to| (from, to))
+        });
+        let route = |(at, (from, to)): (usize, (u8, u8))| {
             let listen = loopback(self.base + RELAY_FIRST + at as u16);
             let target = loopback(self.base + u16::from(to - 1) * SITE_STEP + 1);
-            Link { from, to, listen, target }
+            RelayRoute { from, to, listen, target }
         };
-        pairs.enumerate().map(link).collect()
+        pairs.enumerate().map(route).collect()
     }
 
-    async fn printing_ready(
+    async fn start_until_ready(
         &self,
         name: &str,
         command: Command,
         output: &str,
     ) -> Result<Process, Failure> {
-        let mut process = self.beside(name, command, output)?;
+        let mut process = self.start_helper(name, command, output)?;
         let ready = async |process: &Process| process.printed().contains("ready");
-        until(&mut process, "is not ready", ready).await?;
+        wait_until(&mut process, "is not ready", ready).await?;
         Ok(process)
     }
 
@@ -408,23 +416,22 @@ impl Deployment {
     }
 
     /// Waits until a site is ready.
-    pub async fn ready(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
-        until(process, "is not ready", async |_| admin::ready(self.admin(site)).await).await
+    pub async fn wait_ready(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
+        wait_until(process, "is not ready", async |_| admin::ready(self.admin(site)).await).await
     }
 
-    /// Waits until a site reaches every channel. It is ready before, and refuses payments
-    /// meanwhile.
-    pub async fn linked(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
-        let linked = async |_: &Process| {
+    /// Waits until all channels are up. A site is ready before that, but rejects payments.
+    pub async fn wait_channels_up(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
+        let all_up = async |_: &Process| {
             let status = self.status(site).await;
             status.is_some_and(|status| {
                 !status.channels.is_empty() && status.channels.iter().all(|channel| channel.up)
             })
         };
-        until(process, "cannot reach its providers", linked).await
+        wait_until(process, "cannot reach its providers", all_up).await
     }
 
-    /// `None`: the site is down.
+    /// Returns a site's status, or `None` if the site is down.
     pub async fn status(&self, site: u8) -> Option<Status> {
         admin::status(self.admin(site)).await
     }
@@ -444,10 +451,10 @@ impl Deployment {
         levels
     }
 
-    /// The site that leads each shard, as the leaders say; 0: none.
+    /// Returns the site that reports leading each shard, or 0 if there is none.
     pub async fn leaders(&self) -> Vec<u8> {
         let mut leaders = vec![0; self.gateway.shards.into()];
-        for site in self.places() {
+        for site in self.all_sites() {
             let Some(status) = self.status(site).await else { continue };
             for shard in status.shards.iter().filter(|shard| shard.leads()) {
                 if let Some(leader) = leaders.get_mut(usize::from(shard.shard)) {
@@ -458,19 +465,21 @@ impl Deployment {
         leaders
     }
 
-    /// Waits until every shard has a leader and, for at most `bound`, until the sites lead equal
+    /// Waits until every shard has a leader and, for at most `timeout`, until the sites lead equal
     /// shares. Sites are ready earlier, while the first to start still hand shards over.
-    pub async fn balanced(&self, bound: Duration) -> Result<(), Failure> {
+    pub async fn wait_balanced(&self, timeout: Duration) -> Result<(), Failure> {
         let sites = self.sites().count();
-        quiet(bound, || async { Some(unplaced(&self.leaders().await, sites)) }).await;
-        self.answers(1, true).await
+        wait_zero(timeout, || async { Some(unbalanced(&self.leaders().await, sites)) }).await;
+        self.wait_responsive(1, true).await
     }
 
-    /// Waits until a site answers. With `is_led`, every shard must have a leader too.
-    pub async fn answers(&self, site: u8, is_led: bool) -> Result<(), Failure> {
+    /// Waits until a site responds. With `needs_leaders`, every shard must have a leader too.
+    pub async fn wait_responsive(&self, site: u8, needs_leaders: bool) -> Result<(), Failure> {
         let started = Instant::now();
-        while self.status(site).await.is_none() || is_led && self.leaders().await.contains(&0) {
-            if started.elapsed() > READY_MAX {
+        while self.status(site).await.is_none()
+            || needs_leaders && self.leaders().await.contains(&0)
+        {
+            if started.elapsed() > READY_TIMEOUT {
                 return Err(Failure::environment(format_args!("site {site} is not ready")));
             }
             tokio::time::sleep(STATUS_AGE / 4).await;
@@ -479,56 +488,56 @@ impl Deployment {
     }
 
     /// Runs `payswitch admin`, which must succeed.
-    pub async fn operate(&self, site: u8, words: &[&str]) -> Result<(), Failure> {
-        self.operator(site, words, "admin.out")?.finish().await
+    pub async fn run_admin(&self, site: u8, args: &[&str]) -> Result<(), Failure> {
+        self.spawn_admin(site, args, "admin.out")?.finish().await
     }
 
-    /// As [`Self::operate`]; returns the answer.
-    pub async fn ask(&self, site: u8, words: &[&str]) -> Result<String, Failure> {
+    /// Like [`Self::run_admin`], but returns the command's output.
+    pub async fn admin_output(&self, site: u8, args: &[&str]) -> Result<String, Failure> {
         // Concurrent commands must not share a file.
-        static ASKED: AtomicU64 = AtomicU64::new(0);
-        let output = format!("admin-{}.answer", ASKED.fetch_add(1, Relaxed));
+        static SEQUENCE: AtomicU64 = AtomicU64::new(0);
+        let output = format!("admin-{}.answer", SEQUENCE.fetch_add(1, Relaxed));
         drop(std::fs::remove_file(self.file(&output)));
-        let mut process = self.operator(site, words, &output)?;
+        let mut process = self.spawn_admin(site, args, &output)?;
         let printed = process.finish().await.map(|()| process.printed());
         drop(std::fs::remove_file(self.file(&output)));
         printed
     }
 
     /// Runs `payswitch reconcile`, and returns what it printed, whatever it found.
-    pub async fn reconcile(&self, site: u8, words: &[&str]) -> Result<String, Failure> {
+    pub async fn reconcile(&self, site: u8, args: &[&str]) -> Result<String, Failure> {
         let mut command = Command::new(&self.payswitch);
-        command.args(["reconcile", "--config"]).arg(self.site_file(site)).args(words);
+        command.args(["reconcile", "--config"]).arg(self.site_file(site)).args(args);
         let output = "reconcile.out";
-        self.beside("payswitch reconcile", command, output)?.end_by_itself(READY_MAX).await?;
+        self.start_helper("payswitch reconcile", command, output)?.wait_exit(READY_TIMEOUT).await?;
         Ok(std::fs::read_to_string(self.file(output)).unwrap_or_default())
     }
 
-    fn operator(&self, site: u8, words: &[&str], output: &str) -> Result<Process, Failure> {
+    fn spawn_admin(&self, site: u8, args: &[&str], output: &str) -> Result<Process, Failure> {
         let mut command = Command::new(&self.payswitch);
-        command.args(["admin", "--config"]).arg(self.site_file(site)).args(words);
-        let name = format!("payswitch admin {}", words.join(" "));
+        command.args(["admin", "--config"]).arg(self.site_file(site)).args(args);
+        let name = format!("payswitch admin {}", args.join(" "));
         Process::start(&name, &mut under::wrapped(&command)?, &self.file(output))
     }
 
-    /// Waits until the leaders say that no payment or refund is open. Returns how many are open
-    /// after `bound`. This only picks the moment for the audit, which trusts no site.
-    pub async fn settled(&self, bound: Duration) -> u64 {
-        quiet(bound, || self.open_payments()).await
+    /// Waits until the leaders report that no payment or refund is open. Returns how many are open
+    /// after `timeout`. This only picks the time for the audit, which trusts no site.
+    pub async fn wait_final(&self, timeout: Duration) -> u64 {
+        wait_zero(timeout, || self.open_payments()).await
     }
 
-    /// Waits until no site says that an event is undelivered. Returns how many are after `bound`.
-    pub async fn delivered(&self, bound: Duration) -> u64 {
-        quiet(bound, || self.undelivered()).await
+    /// Waits until all events are delivered. Returns how many remain after `timeout`.
+    pub async fn wait_delivered(&self, timeout: Duration) -> u64 {
+        wait_zero(timeout, || self.undelivered()).await
     }
 
     /// Waits until a site has booked all that has happened until now, if it keeps books.
-    pub async fn booked(&self, site: u8) -> Result<(), Failure> {
+    pub async fn wait_booked(&self, site: u8) -> Result<(), Failure> {
         let (started, mut now_ms, mut state) = (Instant::now(), None, "silent".to_owned());
-        while started.elapsed() < BOOKED_MAX {
+        while started.elapsed() < BOOKS_TIMEOUT {
             if let Some(status) = self.status(site).await {
                 let Some(books) = status.books else { return Ok(()) };
-                // By the site's own time, which a drill may have set off.
+                // Use the site's own clock, which a drill may have shifted.
                 now_ms = now_ms.or(books.as_of.map(|as_of| as_of + books.lag_ms.unwrap_or(0)));
                 if books.as_of > now_ms {
                     return Ok(());
@@ -542,20 +551,20 @@ impl Deployment {
         Err(Failure::new(Exit::Missed, text))
     }
 
-    /// `None`: no site answers.
+    /// Returns the largest number of undelivered events at a site, or `None` if none responds.
     async fn undelivered(&self) -> Option<u64> {
         let mut most = None;
-        for site in self.places() {
+        for site in self.all_sites() {
             let Some(page) = self.metrics(site).await else { continue };
             most = most.max(Some(total(&page, "payswitch_outbox_events")?));
         }
         most
     }
 
-    /// `None`: a shard has no leader.
+    /// Returns the number of open payments, or `None` if a shard has no leader.
     async fn open_payments(&self) -> Option<u64> {
         let mut open = vec![None; self.gateway.shards.into()];
-        for site in self.places() {
+        for site in self.all_sites() {
             let Some(status) = self.status(site).await else { continue };
             for shard in status.shards.iter().filter(|shard| shard.leads()) {
                 *open.get_mut(usize::from(shard.shard))? = Some(shard.open);
@@ -566,7 +575,7 @@ impl Deployment {
 
     /// Checks every checksum and chain of a site's log.
     pub fn verify_log(&self, site: u8) -> Result<(), Failure> {
-        let output = apart(&mut Command::new(&self.payswitch))
+        let output = in_own_group(&mut Command::new(&self.payswitch))
             .args(["log", "verify"])
             .arg(self.data(site))
             .stdin(Stdio::null())
@@ -582,38 +591,41 @@ impl Deployment {
     }
 }
 
-/// Waits until `holds` is true. Fails if the process exits or [`READY_MAX`] passes first.
-async fn until(
+/// Waits until `holds` is true. Fails if the process exits or [`READY_TIMEOUT`] passes first.
+async fn wait_until(
     process: &mut Process,
-    or: &str,
+    problem: &str,
     holds: impl AsyncFn(&Process) -> bool,
 ) -> Result<(), Failure> {
     let started = Instant::now();
     while !holds(process).await {
-        if process.ended() || started.elapsed() > READY_MAX {
-            return Err(process.failure(or));
+        if process.has_exited() || started.elapsed() > READY_TIMEOUT {
+            return Err(process.failure(problem));
         }
         tokio::time::sleep(POLL).await;
     }
     Ok(())
 }
 
-/// The shards without a leader, or with one that leads more than its share.
-fn unplaced(leaders: &[u8], sites: usize) -> u64 {
+/// Counts the shards without a leader, or with one that leads more than its share.
+fn unbalanced(leaders: &[u8], sites: usize) -> u64 {
     let led_by = |site: u8| leaders.iter().filter(|leader| **leader == site).count();
     let share = leaders.len().div_ceil(sites);
     leaders.iter().filter(|leader| **leader == 0 || led_by(**leader) > share).count() as u64
 }
 
-/// Polls `left` until it returns 0 twice in a row. Returns the remaining count after `bound`.
-async fn quiet<F: Future<Output = Option<u64>>>(bound: Duration, left: impl Fn() -> F) -> u64 {
+/// Polls `left` until it returns 0 twice in a row. Returns the remaining count after `timeout`.
+async fn wait_zero<F: Future<Output = Option<u64>>>(
+    timeout: Duration,
+    left: impl Fn() -> F,
+) -> u64 {
     let started = Instant::now();
-    let mut quiet = 0;
+    let mut zeros = 0;
     loop {
         let now = left().await;
-        quiet = if now == Some(0) { quiet + 1 } else { 0 };
-        // One answer may be outdated.
-        if quiet == 2 || started.elapsed() > bound {
+        zeros = if now == Some(0) { zeros + 1 } else { 0 };
+        // A single response may be stale.
+        if zeros == 2 || started.elapsed() > timeout {
             return now.unwrap_or(1);
         }
         tokio::time::sleep(STATUS_AGE).await;
@@ -621,12 +633,12 @@ async fn quiet<F: Future<Output = Option<u64>>>(bound: Duration, left: impl Fn()
 }
 
 /// Reports wrong usage, unless `init` says that the environment is at fault, such as a full disk.
-fn not_made(code: Option<i32>, errors: &[u8]) -> Failure {
+fn init_failure(code: Option<i32>, stderr: &[u8]) -> Failure {
     let exit = if code == Some(Exit::Usage as i32) { Exit::Usage } else { Exit::Environment };
-    Failure::new(exit, String::from_utf8_lossy(errors).trim())
+    Failure::new(exit, String::from_utf8_lossy(stderr).trim())
 }
 
-/// The configuration with another peer address for site `to`; `None` unless it names exactly one.
+/// Replaces site `to`'s peer address in a configuration. `None` unless it occurs exactly once.
 fn redirected(text: &str, to: u8, peer: SocketAddr) -> Option<String> {
     let (mut site, mut found) = (0, 0);
     let mut lines = Vec::new();
@@ -648,7 +660,7 @@ fn redirected(text: &str, to: u8, peer: SocketAddr) -> Option<String> {
     (found == 1).then(|| lines.join("\n") + "\n")
 }
 
-/// Relative to the deployment's folder.
+/// Returns a site's log directory, relative to the deployment's folder.
 fn log_dir(site: u8) -> PathBuf {
     PathBuf::from(format!("data/site-{site}/worker-0"))
 }
@@ -657,14 +669,14 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-fn here() -> Result<PathBuf, Failure> {
+fn loadgen_path() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|error| {
         Failure::environment(format_args!("cannot find the path of loadgen: {error}"))
     })
 }
 
 /// Whether the hundred ports from `base` on are free now, as far as a deployment uses them.
-pub fn are_free(base: u16, sites: u8) -> bool {
+pub fn ports_are_free(base: u16, sites: u8) -> bool {
     let free = |port: u16| {
         UdpSocket::bind(loopback(port)).is_ok() && TcpListener::bind(loopback(port)).is_ok()
     };
@@ -673,17 +685,16 @@ pub fn are_free(base: u16, sites: u8) -> bool {
         .flat_map(|site| of_site().map(move |port| site * SITE_STEP + port))
         .chain(RELAY_FIRST..RELAY_FIRST + RELAY_PORTS)
         .chain([CHANNEL_PORT, CONTROL_PORT, provider_relay::CONTROL_PORT])
-        .chain(services::ports().flat_map(|(_, offsets)| offsets))
+        .chain(providers::ports().flat_map(|(_, offsets)| offsets))
         .all(|offset| base.checked_add(offset).is_some_and(free))
 }
 
 /// The first of a hundred ports that are free now.
 fn free_ports(sites: u8) -> Result<u16, Failure> {
-    // Below the ports that Linux gives to outgoing connections, which come and go between this
-    // check and the use.
+    // Stay below Linux's ephemeral ports, which could be taken between this check and their use.
     let first = (std::process::id() % 120) as u16 * 100;
     (0..120_u16)
         .map(|step| 20_000 + (first + step * 100) % 12_000)
-        .find(|base| are_free(*base, sites))
+        .find(|base| ports_are_free(*base, sites))
         .ok_or_else(|| Failure::environment("no free ports between 20000 and 32000"))
 }

@@ -1,5 +1,5 @@
-//! A child process with its output in a file. Dropping the handle ends it; `under` does if this
-//! process is killed.
+//! A child process whose output goes to a file. Dropping the handle kills the child. If this
+//! process is killed, the `under` wrapper makes the child die too.
 //!
 //! Nothing here blocks for longer than a fork takes, because the caller drives load on the same
 //! thread.
@@ -14,10 +14,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// Longest wait for a process to become ready, or to end.
-pub(super) const READY_MAX: Duration = Duration::from_secs(60);
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const POLL: Duration = Duration::from_millis(5);
 
-/// A child process, ended when dropped.
+/// A child process that is killed when dropped.
 pub struct Process {
     child: Child,
     name: String,
@@ -25,7 +25,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a process whose output is added to a file.
+    /// Starts a process whose output is appended to a file.
     ///
     /// # Errors
     /// The file cannot be written, or the program is not there.
@@ -54,10 +54,10 @@ impl Process {
     }
 
     /// Waits for the process to exit on its own, and returns the exit code.
-    pub async fn end_by_itself(mut self, bound: Duration) -> Result<Option<i32>, Failure> {
+    pub async fn wait_exit(mut self, timeout: Duration) -> Result<Option<i32>, Failure> {
         let started = Instant::now();
-        while !self.ended() {
-            if started.elapsed() > bound {
+        while !self.has_exited() {
+            if started.elapsed() > timeout {
                 return Err(self.failure("did not exit in time"));
             }
             tokio::time::sleep(POLL).await;
@@ -70,12 +70,12 @@ impl Process {
         self.signal(Signal::HUP)
     }
 
-    /// kill -9, and waits for the end.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub async fn kill(mut self) {
         // Fails only when it has already ended.
         drop(self.child.kill());
         let started = Instant::now();
-        while !self.ended() && started.elapsed() < READY_MAX {
+        while !self.has_exited() && started.elapsed() < READY_TIMEOUT {
             tokio::time::sleep(POLL).await;
         }
     }
@@ -92,11 +92,11 @@ impl Process {
 
     fn signal(&self, signal: Signal) -> Result<(), Failure> {
         // An exited child keeps its PID until it is reaped.
-        let told = match Pid::from_raw(self.child.id() as i32) {
+        let sent = match Pid::from_raw(self.child.id() as i32) {
             Some(pid) => kill_process(pid, signal).map_err(Error::from),
             None => Err(Error::from(ErrorKind::NotFound)),
         };
-        told.map_err(|error| {
+        sent.map_err(|error| {
             self.failure(format_args!("could not be sent the signal {signal:?}: {error}"))
         })
     }
@@ -107,7 +107,7 @@ impl Process {
     }
 
     /// Whether it has exited.
-    pub fn ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
@@ -119,7 +119,7 @@ impl Process {
 
     pub(crate) async fn finish(&mut self) -> Result<(), Failure> {
         let started = Instant::now();
-        while !self.ended() && started.elapsed() < READY_MAX {
+        while !self.has_exited() && started.elapsed() < READY_TIMEOUT {
             tokio::time::sleep(POLL).await;
         }
         match self.status() {
@@ -129,7 +129,7 @@ impl Process {
         }
     }
 
-    /// Its output so far.
+    /// Returns the process's output so far.
     pub fn printed(&self) -> String {
         std::fs::read_to_string(&self.output).unwrap_or_default()
     }
@@ -143,7 +143,7 @@ impl Process {
     }
 
     /// How long its main thread has run or waited for a core.
-    pub fn busy(&self) -> Result<Duration, Failure> {
+    pub fn busy_time(&self) -> Result<Duration, Failure> {
         let text = std::fs::read_to_string(format!("/proc/{}/schedstat", self.id()));
         let text = text.map_err(|error| self.failure(format_args!("has no schedstat: {error}")))?;
         Ok(text.split(' ').take(2).flat_map(str::parse).map(Duration::from_nanos).sum())

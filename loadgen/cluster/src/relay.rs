@@ -1,4 +1,4 @@
-//! The relay between the sites: its process, its control lines, and its counts of packets.
+//! A handle to the relay between the sites: sends control commands and reads packet counts.
 
 use super::process::Process;
 use crate::wan::STATS;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-const ANSWER_IN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Counts of packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,15 +24,15 @@ pub struct Packets {
 /// The relay's counts since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// By sender and receiver.
+    /// Counts by sending and receiving site.
     paths: BTreeMap<(u8, u8), Packets>,
     /// Packets that the relay dropped because its buffers were full.
     pub dropped: u64,
 }
 
-/// Direction of a cut.
+/// The paths that a network cut affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum CutScope {
     /// Packets to and from the site are dropped.
     Both(u8),
     /// Packets to the site are dropped.
@@ -43,8 +43,8 @@ pub enum Way {
     Between(u8, u8),
 }
 
-impl Way {
-    fn takes(self, (from, to): (u8, u8)) -> bool {
+impl CutScope {
+    fn affects(self, (from, to): (u8, u8)) -> bool {
         match self {
             Self::Both(site) => from == site || to == site,
             Self::To(site) => to == site,
@@ -54,8 +54,8 @@ impl Way {
     }
 }
 
-impl fmt::Display for Way {
-    /// As in a control line.
+impl fmt::Display for CutScope {
+    /// Formats the scope as in a control command.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Both(site) => write!(f, "{site}-*"),
@@ -71,10 +71,10 @@ impl Stats {
     pub fn parse(text: &str) -> Option<Self> {
         let (paths, dropped) = text.trim().rsplit_once("; dropped=")?;
         let path = |text: &str| {
-            let mut words = text.split_whitespace();
-            let (from, to) = words.next()?.split_once('>')?;
-            let passed = words.next()?.strip_prefix("passed=")?.parse().ok()?;
-            let lost = words.next()?.strip_prefix("lost=")?.parse().ok()?;
+            let mut fields = text.split_whitespace();
+            let (from, to) = fields.next()?.split_once('>')?;
+            let passed = fields.next()?.strip_prefix("passed=")?.parse().ok()?;
+            let lost = fields.next()?.strip_prefix("lost=")?.parse().ok()?;
             Some(((from.parse().ok()?, to.parse().ok()?), Packets { passed, lost }))
         };
         let paths = paths.split("; ").map(path).collect::<Option<_>>()?;
@@ -87,8 +87,8 @@ impl Stats {
     }
 
     /// The sum over the paths that such a cut affects.
-    pub fn of(&self, way: Way) -> Packets {
-        self.sum(|pair| way.takes(pair))
+    pub fn of(&self, scope: CutScope) -> Packets {
+        self.sum(|pair| scope.affects(pair))
     }
 
     fn sum(&self, wanted: impl Fn((u8, u8)) -> bool) -> Packets {
@@ -114,20 +114,20 @@ impl Relay {
 
     /// Sends a control line, which must succeed.
     pub async fn command(&self, line: &str) -> Result<(), Failure> {
-        match self.told(line).await?.trim() {
+        match self.request(line).await?.trim() {
             "ok" => Ok(()),
-            answer => Err(failed(answer)),
+            response => Err(failed(response)),
         }
     }
 
     /// Cuts paths for a while. Returns the counts before the cut, at its start and at its end.
-    pub async fn cut(&self, way: Way, hold: Duration) -> Result<[Stats; 3], Failure> {
+    pub async fn cut(&self, scope: CutScope, hold: Duration) -> Result<[Stats; 3], Failure> {
         let before = self.stats().await?;
-        self.command(&format!("set {way} cut=on")).await?;
+        self.command(&format!("set {scope} cut=on")).await?;
         let cut = self.stats().await?;
         tokio::time::sleep(hold).await;
         let held = self.stats().await?;
-        self.command(&format!("set {way} cut=off")).await?;
+        self.command(&format!("set {scope} cut=off")).await?;
         Ok([before, cut, held])
     }
 
@@ -138,22 +138,22 @@ impl Relay {
 
     /// Reads its counts.
     pub async fn stats(&self) -> Result<Stats, Failure> {
-        let answer = self.told(STATS).await?;
-        Stats::parse(&answer).ok_or_else(|| failed(answer.trim()))
+        let response = self.request(STATS).await?;
+        Stats::parse(&response).ok_or_else(|| failed(response.trim()))
     }
 
-    async fn told(&self, line: &str) -> Result<String, Failure> {
-        let asked = tokio::time::timeout(ANSWER_IN, self.ask(line)).await;
-        let answer = asked.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-        answer.map_err(failed)
+    async fn request(&self, line: &str) -> Result<String, Failure> {
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.exchange(line)).await;
+        let response = result.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+        response.map_err(failed)
     }
 
-    async fn ask(&self, line: &str) -> std::io::Result<String> {
+    async fn exchange(&self, line: &str) -> std::io::Result<String> {
         let mut stream = BufReader::new(TcpStream::connect(self.control).await?);
         stream.write_all(format!("{line}\n").as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_line(&mut answer).await?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_line(&mut response).await?;
+        Ok(response)
     }
 }
 
@@ -166,14 +166,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_are_summed_over_what_a_cut_takes() {
+    fn packets_are_summed_over_the_paths_of_a_cut() {
         let text = "1>2 passed=1 lost=10; 1>3 passed=2 lost=20; 2>1 passed=4 lost=40; \
                     2>3 passed=8 lost=80; dropped=7\n";
         let stats = Stats::parse(text).unwrap();
-        let sums = [Way::Both(1), Way::To(1), Way::From(1)].map(|way| stats.of(way));
+        let sums =
+            [CutScope::Both(1), CutScope::To(1), CutScope::From(1)].map(|scope| stats.of(scope));
         assert_eq!(sums.map(|sum| sum.passed), [7, 4, 3]);
         assert_eq!(sums.map(|sum| sum.lost), [70, 40, 30]);
-        assert_eq!(stats.of(Way::Between(2, 1)).passed, 5);
+        assert_eq!(stats.of(CutScope::Between(2, 1)).passed, 5);
         assert_eq!((stats.all().passed, stats.dropped), (15, 7));
         for bad in
             ["", "ok", "1>2 passed=1 lost=1", "1>2 passed=x lost=1; dropped=0", "1; dropped=0"]

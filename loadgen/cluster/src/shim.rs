@@ -2,7 +2,7 @@
 //! `payswitch serve` and follows a fault plan that can change at run time.
 //!
 //! The library's source is part of this binary, and `cc` compiles it where the drill runs. If the
-//! loader refuses the library, the site would run without faults. So the library confirms in the
+//! loader rejects the library, the site would run without faults. So the library confirms in the
 //! plan that it is loaded.
 
 use loadgen_common::Failure;
@@ -14,24 +14,24 @@ use std::process::{Command, Stdio};
 const SOURCE: &str = include_str!("../shim/faults.c");
 const LIBRARY: &str = "libpayswitch_faults.so";
 
-/// Words of the plan, in the order of `struct plan` in `faults.c`.
+/// Indices of the plan's 64-bit fields, in the order of `struct plan` in `faults.c`.
 const CLOCK_OFFSET_NS: u64 = 0;
 const CAPACITY: u64 = 1;
 const WRITE_ERRNO: u64 = 2;
 const WRITE_MODE: u64 = 3;
-const STRUCK: u64 = 4;
+const FAILED_CALLS: u64 = 4;
 const LOADED: u64 = 5;
-const SHIFTED: u64 = 6;
-const HELD: u64 = 7;
+const SHIFTED_READS: u64 = 6;
+const WORKER_HELD: u64 = 7;
 const WRITE_DELAY_MS: u64 = 8;
-const WORDS: u64 = 9;
+const FIELDS: u64 = 9;
 
 /// As in Linux's `errno.h`.
 pub const EIO: i32 = 5;
 
-/// Effect of a failing write on the medium.
+/// How much of a failing write reaches the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Done {
+pub enum WriteEffect {
     /// Nothing.
     Nothing = 0,
     /// Everything: only the report is an error.
@@ -43,14 +43,14 @@ pub enum Done {
 }
 
 /// Fails unless there is a C compiler.
-pub fn possible() -> Result<(), Failure> {
-    let told = Command::new("cc")
+pub fn check_compiler() -> Result<(), Failure> {
+    let result = Command::new("cc")
         .arg("--version")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status();
-    match told {
+    match result {
         Ok(status) if status.success() && cfg!(target_os = "linux") => Ok(()),
         _ => Err(Failure::environment(
             "needs Linux and a C compiler named cc: on Debian, apt-get install gcc libc6-dev",
@@ -65,7 +65,7 @@ pub(super) struct Shim {
 
 impl Shim {
     pub(super) fn compile(dir: &Path) -> Result<Self, Failure> {
-        possible()?;
+        check_compiler()?;
         let failed = |what: &dyn std::fmt::Display| {
             Failure::environment(format_args!(
                 "the fault injection library does not compile: {what}"
@@ -110,7 +110,7 @@ impl Shim {
     pub(super) fn plan(&self, site: u8) -> Result<SiteFaults, Failure> {
         let path = self.dir.join(format!("site-{site}.faults"));
         let plan = File::options().read(true).write(true).create(true).truncate(false).open(&path);
-        let sized = plan.and_then(|plan| plan.set_len(WORDS * 8).map(|()| plan));
+        let sized = plan.and_then(|plan| plan.set_len(FIELDS * 8).map(|()| plan));
         Ok(SiteFaults { plan: sized.map_err(|error| failed(&path, &error))?, path })
     }
 
@@ -148,13 +148,13 @@ impl SiteFaults {
     }
 
     /// Makes every write and sync of the log directory fail with `errno`.
-    pub fn fail_writes(&self, errno: i32, done: Done) -> Result<(), Failure> {
-        self.set(WRITE_MODE, done as i64)?;
+    pub fn fail_writes(&self, errno: i32, effect: WriteEffect) -> Result<(), Failure> {
+        self.set(WRITE_MODE, effect as i64)?;
         self.set(WRITE_ERRNO, errno.into())
     }
 
-    /// Writes and syncs work again.
-    pub fn mend_writes(&self) -> Result<(), Failure> {
+    /// Makes writes and syncs succeed again.
+    pub fn restore_writes(&self) -> Result<(), Failure> {
         self.set(WRITE_ERRNO, 0)
     }
 
@@ -163,30 +163,30 @@ impl SiteFaults {
         self.set(WRITE_DELAY_MS, ms.into())
     }
 
-    /// Stops the worker's thread, or lets it go on.
+    /// Suspends or resumes the worker's thread.
     pub fn hold_worker(&self, held: bool) -> Result<(), Failure> {
-        self.set(HELD, held.into())
+        self.set(WORKER_HELD, held.into())
     }
 
     /// Calls that were made to fail so far.
-    pub fn struck(&self) -> Result<i64, Failure> {
-        self.get(STRUCK)
+    pub fn failed_calls(&self) -> Result<i64, Failure> {
+        self.get(FAILED_CALLS)
     }
 
     /// Number of shifted wall-clock readings so far.
-    pub fn shifted(&self) -> Result<i64, Failure> {
-        self.get(SHIFTED)
+    pub fn shifted_reads(&self) -> Result<i64, Failure> {
+        self.get(SHIFTED_READS)
     }
 
-    fn set(&self, word: u64, value: i64) -> Result<(), Failure> {
-        let written = self.plan.write_all_at(&value.to_ne_bytes(), word * 8);
+    fn set(&self, field: u64, value: i64) -> Result<(), Failure> {
+        let written = self.plan.write_all_at(&value.to_ne_bytes(), field * 8);
         written.map_err(|error| failed(&self.path, &error))
     }
 
-    fn get(&self, word: u64) -> Result<i64, Failure> {
+    fn get(&self, field: u64) -> Result<i64, Failure> {
         let mut bytes = [0; 8];
         self.plan
-            .read_exact_at(&mut bytes, word * 8)
+            .read_exact_at(&mut bytes, field * 8)
             .map_err(|error| failed(&self.path, &error))?;
         Ok(i64::from_ne_bytes(bytes))
     }
@@ -209,11 +209,11 @@ mod tests {
         };
         let now = year(&shim);
         let faults = shim.faults(1).ok().unwrap();
-        assert_eq!(faults.shifted().ok(), Some(0));
+        assert_eq!(faults.shifted_reads().ok(), Some(0));
         faults.step_clock(3 * 366 * 86_400).ok().unwrap();
         assert!((now + 3..=now + 4).contains(&year(&shim)));
-        assert_eq!(faults.struck().ok(), Some(0));
-        assert!(faults.shifted().is_ok_and(|shifted| shifted > 0));
+        assert_eq!(faults.failed_calls().ok(), Some(0));
+        assert!(faults.shifted_reads().is_ok_and(|shifted| shifted > 0));
     }
 
     #[test]

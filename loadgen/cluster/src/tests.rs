@@ -4,14 +4,14 @@ use super::*;
 use std::io::{Read, Write};
 use std::path::Path;
 
-/// Answers one GET after the other with these bodies.
+/// Responds to successive GETs with these statuses and bodies.
 fn scripted(
-    answers: &'static [(&'static str, &'static str)],
+    responses: &'static [(&'static str, &'static str)],
 ) -> (SocketAddr, std::thread::JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let server = std::thread::spawn(move || {
-        for (status, body) in answers {
+        for (status, body) in responses {
             let (mut stream, _) = listener.accept().unwrap();
             let mut request = [0; 1024];
             let count = stream.read(&mut request).unwrap();
@@ -63,11 +63,11 @@ fn deployment(dir: &Path, admins: &[SocketAddr]) -> Deployment {
 }
 
 #[test]
-fn a_deployment_that_cannot_be_made_is_the_environments_unless_it_was_asked_for_wrongly() {
-    let told = |code| not_made(code, b"payswitch: no space\n");
-    assert_eq!(told(Some(2)), Failure::usage("payswitch: no space"));
+fn a_failed_init_is_a_usage_or_an_environment_error() {
+    let failure = |code| init_failure(code, b"payswitch: no space\n");
+    assert_eq!(failure(Some(2)), Failure::usage("payswitch: no space"));
     for code in [Some(3), Some(101), None] {
-        assert_eq!(told(code), Failure::environment("payswitch: no space"));
+        assert_eq!(failure(code), Failure::environment("payswitch: no space"));
     }
 }
 
@@ -82,7 +82,7 @@ fn readiness_is_the_status_of_one_get() {
 }
 
 #[test]
-fn a_site_is_linked_when_every_channel_is_up() {
+fn waiting_for_channels_ends_when_all_are_up() {
     const NONE: &str = r#"{"shards":[],"channels":[]}"#;
     const DOWN: &str = r#"{"shards":[],"channels":[{"up":true},{"up":false}]}"#;
     const UP: &str = r#"{"shards":[],"channels":[{"up":true},{"up":true}]}"#;
@@ -93,13 +93,13 @@ fn a_site_is_linked_when_every_channel_is_up() {
         let mut sleeps = std::process::Command::new("sleep");
         let output = dir.path().join("out");
         let mut process = Process::start("sleep", sleeps.arg("60"), &output).ok().unwrap();
-        assert!(deployment.linked(1, &mut process).await.is_ok());
+        assert!(deployment.wait_channels_up(1, &mut process).await.is_ok());
     });
     server.join().unwrap();
 }
 
 #[test]
-fn leaders_and_what_is_open_come_from_those_who_lead() {
+fn leaders_and_open_payments_are_read_from_leaders() {
     const ONE: &str = r#"{"shards":[{"shard":0,"role":"leader","leader":1,"applied":9,"open":2},
         {"shard":1,"role":"follower","leader":2,"applied":9,"open":7}]}"#;
     const TWO: &str = r#"{"shards":[{"shard":0,"role":"follower","leader":1,"applied":9,"open":0},
@@ -126,7 +126,7 @@ fn a_configuration_is_redirected_for_one_site_only() {
 }
 
 #[test]
-fn a_configuration_without_the_line_to_redirect_is_refused() {
+fn a_configuration_without_the_line_to_redirect_is_rejected() {
     let text = "site = 1\n[[sites]]\nid = 1\npeer = \"127.0.0.1:1\"\n";
     assert_eq!(redirected(text, 2, loopback(99)), None);
     assert_eq!(redirected(&text.replace("peer =", "# peer ="), 1, loopback(99)), None);
@@ -144,20 +144,20 @@ fn values_of_a_metric_are_read_one_by_one() {
 }
 
 #[test]
-fn a_spare_is_known_and_no_member() {
+fn a_spare_is_configured_but_not_a_member() {
     let dir = tempfile::tempdir().unwrap();
     let mut deployment = deployment(dir.path(), &[loopback(1), loopback(2), loopback(3)]);
     assert_eq!(deployment.spare(), None);
     deployment.founders = 2;
     assert_eq!(deployment.spare(), Some(3));
-    assert!(deployment.sites().eq(1..=2) && deployment.places().eq(1..=3));
-    assert_eq!(deployment.relay_links().len(), 6, "it is reached as the others are");
+    assert!(deployment.sites().eq(1..=2) && deployment.all_sites().eq(1..=3));
+    assert_eq!(deployment.relay_routes().len(), 6, "it is reached as the others are");
 }
 
 #[test]
 fn every_pair_of_sites_has_a_port_of_its_own() {
     let dir = tempfile::tempdir().unwrap();
-    let links = deployment(dir.path(), &[loopback(1), loopback(2), loopback(3)]).relay_links();
+    let links = deployment(dir.path(), &[loopback(1), loopback(2), loopback(3)]).relay_routes();
     assert_eq!(links.len(), 6);
     let to_3 = links.iter().filter(|link| link.to == 3);
     assert!(to_3.clone().all(|link| link.target == loopback(20_021)) && to_3.count() == 2);
@@ -201,7 +201,7 @@ fn a_dropped_process_has_ended_even_when_it_was_stopped() {
 }
 
 #[test]
-fn a_metric_is_summed_over_its_labels_and_missed_when_it_is_not_there() {
+fn a_metric_is_summed_over_its_labels_or_absent() {
     let page = "# HELP payswitch_shard_term Raft term.\npayswitch_shard_term{shard=\"0\"} 3\n\
                 payswitch_shard_term{shard=\"11\"} 4\npayswitch_shard_terms 9\n\
                 payswitch_up 1\n";
@@ -211,7 +211,7 @@ fn a_metric_is_summed_over_its_labels_and_missed_when_it_is_not_there() {
 }
 
 #[test]
-fn shards_are_placed_once_every_site_leads_its_share() {
+fn shards_are_balanced_once_every_site_leads_its_share() {
     let all = [[1, 2, 3, 1, 2, 3], [1, 2, 0, 1, 2, 3], [1, 2, 1, 1, 2, 3]];
-    assert_eq!(all.map(|leaders| super::unplaced(&leaders, 3)), [0, 1, 3]);
+    assert_eq!(all.map(|leaders| super::unbalanced(&leaders, 3)), [0, 1, 3]);
 }

@@ -5,7 +5,7 @@
 
 use clap::Args;
 use loadgen_common::Failure;
-use loadgen_common::interrupt::apart;
+use loadgen_common::interrupt::in_own_group;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -50,10 +50,10 @@ pub(crate) fn wrapped(command: &Command) -> Result<Command, Failure> {
 
 /// As [`wrapped`], with `nice` added to its nice value.
 pub(crate) fn niced(command: &Command, nice: u8) -> Result<Command, Failure> {
-    let here = std::env::current_exe().map_err(|error| {
+    let loadgen = std::env::current_exe().map_err(|error| {
         Failure::environment(format_args!("cannot find the path of loadgen: {error}"))
     })?;
-    let mut wrapped = Command::new(here);
+    let mut wrapped = Command::new(loadgen);
     wrapped.arg("under").args((nice > 0).then(|| format!("--nice={nice}")));
     wrapped.arg(std::process::id().to_string()).arg("--");
     wrapped.arg(command.get_program()).args(command.get_args());
@@ -66,6 +66,6 @@ pub(crate) fn niced(command: &Command, nice: u8) -> Result<Command, Failure> {
     if let Some(dir) = command.get_current_dir() {
         wrapped.current_dir(dir);
     }
-    apart(&mut wrapped);
+    in_own_group(&mut wrapped);
     Ok(wrapped)
 }

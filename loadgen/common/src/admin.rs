@@ -8,16 +8,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const ANSWER_MAX: u64 = 1 << 20;
-/// A site that takes longer to answer counts as down.
-const ANSWER_IN: Duration = Duration::from_secs(1);
+const RESPONSE_MAX: u64 = 1 << 20;
+/// A site that takes longer to respond counts as down.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The response of `/status`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Status {
     /// The site's replicas.
     pub shards: Vec<ShardStatus>,
-    /// `None`: the site does not say.
+    /// The state of the log, if the site reports it.
     pub log: Option<LogStatus>,
     /// The site's links to providers.
     #[serde(default)]
@@ -25,7 +25,7 @@ pub struct Status {
     /// The raised alarms.
     #[serde(default)]
     pub alarms: Vec<Alarm>,
-    /// `None`: the site keeps none.
+    /// The state of the books, if the site keeps any.
     pub books: Option<BooksStatus>,
 }
 
@@ -36,28 +36,28 @@ pub struct BooksStatus {
     pub state: String,
     /// The site's time up to which everything is booked, Unix milliseconds.
     pub as_of: Option<u64>,
-    /// How long ago that is.
+    /// The age of `as_of`.
     pub lag_ms: Option<u64>,
 }
 
-/// An alarm that stands.
+/// A raised alarm.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Alarm {
-    /// As in the manual.
+    /// The alarm's name, as in the manual.
     pub name: String,
 }
 
 /// A site's link to one channel.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub struct ChannelStatus {
-    /// The site reaches the provider.
+    /// Whether the site reaches the provider.
     pub up: bool,
 }
 
 /// A site's log.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub struct LogStatus {
-    /// There is no room for new payments.
+    /// Whether the disk has no space for new payments.
     #[serde(default)]
     pub disk_full: bool,
 }
@@ -65,10 +65,10 @@ pub struct LogStatus {
 /// A site's replica of one shard.
 #[derive(Clone, Debug, Deserialize)]
 pub struct ShardStatus {
-    /// Format level; 0: the site does not say.
+    /// The format level, or 0 if the site does not report it.
     #[serde(default)]
     pub level: u16,
-    /// Its number.
+    /// The shard ID.
     pub shard: u16,
     /// `leader`, `follower`, `candidate`.
     pub(crate) role: String,
@@ -87,14 +87,14 @@ impl ShardStatus {
 
 /// Whether `/ready` responds with 200.
 pub async fn ready(admin: SocketAddr) -> bool {
-    let asked = tokio::time::timeout(ANSWER_IN, get(admin, "/ready")).await;
-    matches!(asked, Ok(Ok((200, _))))
+    let result = tokio::time::timeout(RESPONSE_TIMEOUT, get(admin, "/ready")).await;
+    matches!(result, Ok(Ok((200, _))))
 }
 
-/// `None`: the site is down.
+/// Fetches `/status`. Returns `None` if the site is down.
 pub async fn status(admin: SocketAddr) -> Option<Status> {
-    let asked = tokio::time::timeout(ANSWER_IN, get(admin, "/status")).await;
-    let (_, body) = asked.ok()?.ok()?;
+    let result = tokio::time::timeout(RESPONSE_TIMEOUT, get(admin, "/status")).await;
+    let (_, body) = result.ok()?.ok()?;
     serde_json::from_str(&body).ok()
 }
 
@@ -114,8 +114,8 @@ pub fn values<T: FromStr>(page: &str, name: &str) -> impl Iterator<Item = T> {
 
 /// The page `/metrics`; `None`: the site is down.
 pub async fn metrics(admin: SocketAddr) -> Option<String> {
-    let asked = tokio::time::timeout(ANSWER_IN, get(admin, "/metrics")).await;
-    let (status, body) = asked.ok()?.ok()?;
+    let result = tokio::time::timeout(RESPONSE_TIMEOUT, get(admin, "/metrics")).await;
+    let (status, body) = result.ok()?.ok()?;
     (status == 200).then_some(body)
 }
 
@@ -124,7 +124,7 @@ async fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> 
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut bytes = Vec::new();
-    stream.take(ANSWER_MAX).read_to_end(&mut bytes).await?;
+    stream.take(RESPONSE_MAX).read_to_end(&mut bytes).await?;
     let text = String::from_utf8_lossy(&bytes);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());

@@ -1,8 +1,7 @@
 //! The configuration files that `payswitch init` writes for this program:
 //! `gateway.toml` with its merchants, and `channel.toml`.
 //!
-//! Parsed strictly: an unknown key is an error. Paths are relative to their
-//! file. Tested on texts as `init` writes them.
+//! Parsing is strict: an unknown key is an error. Paths are relative to their file.
 
 use crate::exit::Failure;
 use crate::key::Key;
@@ -17,7 +16,7 @@ const MERCHANTS_MAX: usize = 1_000_000;
 /// Maximum number of a deployment's members. Its relay needs a port for each pair.
 pub const SITES_MAX: u8 = 5;
 /// Maximum number of sites, including a spare.
-pub const PLACES_MAX: u8 = SITES_MAX + 1;
+pub const ALL_SITES_MAX: u8 = SITES_MAX + 1;
 
 /// `gateway.toml`.
 #[derive(Clone, Deserialize)]
@@ -29,7 +28,7 @@ pub struct GatewayFile {
     pub cert: PathBuf,
     /// Private key, PEM.
     pub key: PathBuf,
-    /// Authorities of the sites' certificates, PEM.
+    /// CAs of the sites' certificates, PEM.
     pub ca: PathBuf,
     /// Number of shards of the cluster.
     pub shards: u16,
@@ -45,9 +44,9 @@ pub struct GatewayFile {
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SiteEntry {
-    /// Number, from 1.
+    /// The site ID, from 1.
     pub id: u8,
-    /// QUIC address of the gateway front.
+    /// The QUIC address at which the site accepts gateways.
     pub address: SocketAddr,
     /// Name in the site's certificate.
     pub server_name: String,
@@ -55,7 +54,7 @@ pub struct SiteEntry {
     pub admin: SocketAddr,
 }
 
-/// The `kind` of a `channel.toml`; `None`: the switch's native protocol, [`ChannelFile`].
+/// Returns the `kind` of a `channel.toml`, or `None` for a native channel ([`ChannelFile`]).
 pub fn channel_kind(path: &Path) -> Result<Option<String>, Failure> {
     #[derive(Deserialize)]
     struct Kind {
@@ -79,18 +78,18 @@ pub struct ChannelFile {
     pub cert: PathBuf,
     /// Private key, PEM.
     pub key: PathBuf,
-    /// Authorities of the switch's certificates, PEM.
+    /// CAs of the switch's certificates, PEM.
     pub ca: PathBuf,
     /// The folder of its ledger.
     pub ledger_dir: PathBuf,
 }
 
-/// The part of `site-N.toml` that the null server stands in for.
+/// The part of `site-N.toml` that the null server needs to stand in for a site.
 #[derive(Deserialize)]
 pub struct SiteFile {
     /// Number of shards.
     pub shards: u16,
-    /// The front to stand in for.
+    /// The site's listener for gateways.
     pub gateway: SiteGateway,
 }
 
@@ -103,7 +102,7 @@ pub struct SiteGateway {
     pub cert: PathBuf,
     /// Private key, PEM.
     pub key: PathBuf,
-    /// Authorities of the gateways' certificates, PEM.
+    /// CAs of the gateways' certificates, PEM.
     pub ca: PathBuf,
 }
 
@@ -128,15 +127,15 @@ struct KeyEntry {
     secret: String,
 }
 
-/// A merchant this gateway speaks for. Has no `Debug`: it holds a secret. Two
-/// cache lines, so that a request about it misses no more than two.
+/// A merchant for which this gateway signs requests. It holds a secret, so it has no `Debug`. The
+/// alignment limits a request to two cache misses here.
 #[repr(align(128))]
 pub struct Merchant {
-    /// Its id.
+    /// The merchant ID.
     pub id: MchId,
-    /// Which key signs.
+    /// The ID of `key`.
     pub key_id: u32,
-    /// The key.
+    /// The signing key.
     pub key: Key,
 }
 
@@ -151,7 +150,7 @@ impl GatewayFile {
             &mut file.merchants,
             &mut file.channel_ledger_dir,
         ];
-        paths.into_iter().for_each(|target| *target = beside(path, target));
+        paths.into_iter().for_each(|target| *target = resolve_path(path, target));
         if file.sites.is_empty() {
             return Err(Failure::usage(format_args!("{}: no [[sites]]", path.display())));
         }
@@ -188,7 +187,7 @@ impl ChannelFile {
     pub fn load(path: &Path) -> Result<Self, Failure> {
         let mut file: Self = read(path)?;
         let paths = [&mut file.cert, &mut file.key, &mut file.ca, &mut file.ledger_dir];
-        paths.into_iter().for_each(|target| *target = beside(path, target));
+        paths.into_iter().for_each(|target| *target = resolve_path(path, target));
         Ok(file)
     }
 }
@@ -199,7 +198,7 @@ impl SiteFile {
         let mut file: Self = read(path)?;
         let gateway = &mut file.gateway;
         let paths = [&mut gateway.cert, &mut gateway.key, &mut gateway.ca];
-        paths.into_iter().for_each(|target| *target = beside(path, target));
+        paths.into_iter().for_each(|target| *target = resolve_path(path, target));
         Ok(file)
     }
 }
@@ -237,7 +236,7 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
 }
 
 /// Resolves `target` relative to the folder of `file`.
-pub fn beside(file: &Path, target: &Path) -> PathBuf {
+pub fn resolve_path(file: &Path, target: &Path) -> PathBuf {
     file.parent().unwrap_or(Path::new(".")).join(target)
 }
 
@@ -278,7 +277,7 @@ admin = "127.0.0.1:7402"
     }
 
     #[test]
-    fn unknown_keys_are_refused() {
+    fn unknown_keys_are_rejected() {
         let (_dir, path) = written("gateway.toml", &format!("colour = 1\n{GATEWAY}"));
         let failure = GatewayFile::load(&path).err().unwrap();
         assert!(failure.message.contains("colour"), "{}", failure.message);

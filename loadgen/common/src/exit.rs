@@ -9,7 +9,7 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// A goal or a drill's target was missed, or an examined service broke a promise.
+    /// A goal or a drill's target was missed, or a tested provider broke its contract.
     Missed = 1,
     /// Wrong usage or configuration.
     Usage = 2,
@@ -17,17 +17,17 @@ pub enum Exit {
     Environment = 3,
     /// The audit found a violation.
     Audit = 4,
-    /// The run says nothing: the generator was the bottleneck, or there is no data.
+    /// The run is inconclusive: the generator was the bottleneck, or there is no data.
     Invalid = 5,
 }
 
 /// Prints a message to stderr, and ignores a failure to write it.
-pub fn tell(message: &str) {
+pub fn print_error(message: &str) {
     drop(writeln!(std::io::stderr(), "loadgen: {message}"));
 }
 
 /// Checks a result's path before the work starts, so that a bad path fails early.
-pub fn writable(path: &Path) -> Result<(), Failure> {
+pub fn check_writable(path: &Path) -> Result<(), Failure> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if dir.is_dir() && !path.is_dir() {
         return Ok(());

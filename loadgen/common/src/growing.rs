@@ -2,8 +2,7 @@
 //!
 //! By default the kernel keeps dirty pages for half a minute and then writes them all at once. At
 //! 100,000 payments a second, that stalled a switch's log on the same disk for 100 ms. Starting
-//! write-back can block, so one background thread does it for all files. Knows nothing of records.
-//! Tested beside the code.
+//! write-back can block, so one background thread does it for all files.
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
@@ -32,26 +31,26 @@ pub struct GrowingFile {
     file: Arc<File>,
     path: PathBuf,
     buffer: Vec<u8>,
-    /// Bytes of the file.
+    /// The file's length in bytes.
     written: u64,
     /// Bytes for which write-back was requested: whole pieces.
-    written_out: u64,
+    written_back: u64,
 }
 
 impl GrowingFile {
-    /// Goes on at the end of `file`, with memory for `room` bytes between two writes.
+    /// Appends to `file`, with a buffer for `capacity` bytes between two flushes.
     ///
     /// # Errors
-    /// It has no end to go on at.
-    pub fn new(mut file: File, path: &Path, room: usize) -> std::io::Result<Self> {
+    /// Seeking to the end of the file fails.
+    pub fn new(mut file: File, path: &Path, capacity: usize) -> std::io::Result<Self> {
         let written = file.seek(SeekFrom::End(0))?;
-        let written_out = written / PIECE * PIECE;
+        let written_back = written / PIECE * PIECE;
         Ok(Self {
             file: Arc::new(file),
             path: path.to_path_buf(),
-            buffer: Vec::with_capacity(room),
+            buffer: Vec::with_capacity(capacity),
             written,
-            written_out,
+            written_back,
         })
     }
 
@@ -60,10 +59,10 @@ impl GrowingFile {
         &mut self.buffer
     }
 
-    /// Writes what was taken.
+    /// Writes the buffer to the file.
     ///
     /// # Errors
-    /// It cannot be written; it is gone then.
+    /// The write fails. The buffered bytes are then lost.
     pub fn flush(&mut self) -> Result<(), Failure> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -74,16 +73,16 @@ impl GrowingFile {
         written.map_err(|error| {
             Failure::environment(format_args!("cannot write {}: {error}", self.path.display()))
         })?;
-        self.write_out();
+        self.start_write_back();
         Ok(())
     }
 
-    fn write_out(&mut self) {
-        while self.written - self.written_out >= PIECE {
-            let piece = (Arc::clone(&self.file), self.written_out);
+    fn start_write_back(&mut self) {
+        while self.written - self.written_back >= PIECE {
+            let piece = (Arc::clone(&self.file), self.written_back);
             // Best effort: the kernel writes a skipped piece later.
             drop(pieces().map(|pieces| pieces.try_send(piece)));
-            self.written_out += PIECE;
+            self.written_back += PIECE;
         }
     }
 }
@@ -113,18 +112,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_pushed_is_in_the_file_once_and_each_piece_is_written_out_once() {
+    fn data_is_appended_once_and_each_piece_is_written_back_once() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("growing");
         std::fs::write(&path, vec![1; 300 << 10]).unwrap();
         let file = File::options().write(true).open(&path).unwrap();
         let mut growing = GrowingFile::new(file, &path, 16).unwrap();
-        assert_eq!((growing.written, growing.written_out), (300 << 10, PIECE));
+        assert_eq!((growing.written, growing.written_back), (300 << 10, PIECE));
         growing.flush().unwrap();
-        for (bytes, written_out) in [(200 << 10, 1), (12 << 10, 2), (600 << 10, 4)] {
+        for (bytes, written_back) in [(200 << 10, 1), (12 << 10, 2), (600 << 10, 4)] {
             growing.buffer().resize(bytes, 2);
             growing.flush().unwrap();
-            assert_eq!(growing.written_out, PIECE * written_out);
+            assert_eq!(growing.written_back, PIECE * written_back);
         }
         let content = std::fs::read(&path).unwrap();
         assert_eq!(content.len() as u64, growing.written);

@@ -2,8 +2,8 @@
 //! starts keep the main thread busy for long.
 //!
 //! The first signal stops the load, the second ends the remaining waits, the third the process.
-//! Children run in their own process group, so Ctrl-C at a terminal reaches only this process;
-//! `under` ends them. Tested with real processes.
+//! Children run in their own process group, so Ctrl-C at a terminal reaches only this process; they
+//! die with it (`loadgen under`).
 //!
 //! Any number of SIGHUPs from a closed terminal count as one signal. If the program was started
 //! with SIGHUP ignored (`nohup`), it keeps running.
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tokio::sync::Notify;
 
 /// The process exits unconditionally at the third signal.
-const LAST: u32 = 3;
+const SIGNALS_MAX: u32 = 3;
 
 static SIGNALS: Signals = Signals::new();
 
@@ -26,42 +26,42 @@ static ABANDONED: AtomicBool = AtomicBool::new(false);
 /// Counts received and consumed signals. Each is consumed once. A signal that arrives without a
 /// listener is kept for the next one.
 struct Signals {
-    came: AtomicU32,
-    heard: AtomicU32,
+    received: AtomicU32,
+    consumed: AtomicU32,
     changed: Notify,
 }
 
 impl Signals {
     const fn new() -> Self {
-        let (came, heard) = (AtomicU32::new(0), AtomicU32::new(0));
-        Self { came, heard, changed: Notify::const_new() }
+        let (received, consumed) = (AtomicU32::new(0), AtomicU32::new(0));
+        Self { received, consumed, changed: Notify::const_new() }
     }
 
     /// Records a signal and returns its number, from 1.
-    fn come(&self) -> u32 {
-        let number = self.came.fetch_add(1, Ordering::Relaxed) + 1;
+    fn record(&self) -> u32 {
+        let number = self.received.fetch_add(1, Ordering::Relaxed) + 1;
         self.changed.notify_waiters();
         number
     }
 
-    fn came(&self) -> u32 {
-        self.came.load(Ordering::Relaxed)
+    fn received(&self) -> u32 {
+        self.received.load(Ordering::Relaxed)
     }
 
-    fn heard(&self) -> u32 {
-        self.heard.load(Ordering::Relaxed)
+    fn consumed(&self) -> u32 {
+        self.consumed.load(Ordering::Relaxed)
     }
 
     /// Marks the signals up to `number` as consumed.
-    fn hear(&self, number: u32) {
-        self.heard.fetch_max(number, Ordering::Relaxed);
+    fn consume(&self, number: u32) {
+        self.consumed.fetch_max(number, Ordering::Relaxed);
     }
 
     /// Waits for the next unconsumed signal and consumes it.
     async fn next(&self) {
-        let came = |heard: u32| (heard < self.came()).then_some(heard + 1);
-        let hear = || self.heard.fetch_update(Ordering::Relaxed, Ordering::Relaxed, came);
-        self.until(|| hear().is_ok()).await;
+        let advance = |consumed: u32| (consumed < self.received()).then_some(consumed + 1);
+        let consume = || self.consumed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
+        self.until(|| consume().is_ok()).await;
     }
 
     /// Waits until `holds` is true, checking again after each signal.
@@ -91,24 +91,24 @@ impl Stop {
 
     /// Triggers the stop. Does nothing if it follows the process's signals.
     pub fn notify_one(&self) {
-        if let Some(told) = &self.0 {
-            told.come();
+        if let Some(signals) = &self.0 {
+            signals.record();
         }
     }
 
     /// Waits for the next trigger and consumes it.
     pub async fn notified(&self) {
         match &self.0 {
-            Some(told) => told.next().await,
+            Some(signals) => signals.next().await,
             None => SIGNALS.next().await,
         }
     }
 }
 
 /// Reports a lost terminal or output. Only the first call counts as a signal.
-pub(crate) fn abandoned() {
+pub(crate) fn report_abandoned() {
     if !ABANDONED.swap(true, Ordering::Relaxed) {
-        SIGNALS.come();
+        SIGNALS.record();
     }
 }
 
@@ -142,12 +142,12 @@ pub fn listen(hangups: bool) -> Result<Stop, Failure> {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
                 Some(_) = async { hangup.as_mut()?.recv().await } => {
-                    abandoned();
+                    report_abandoned();
                     continue;
                 }
             }
-            if SIGNALS.come() >= LAST {
-                crate::exit::tell("interrupted three times: exiting immediately");
+            if SIGNALS.record() >= SIGNALS_MAX {
+                crate::exit::print_error("interrupted three times: exiting immediately");
                 std::process::exit(Exit::Invalid as i32);
             }
         }
@@ -172,32 +172,32 @@ impl Watch {
     }
 
     fn of(signals: &'static Signals) -> Self {
-        Self { signals, before: signals.heard() }
+        Self { signals, before: signals.consumed() }
     }
 
     /// Whether no signal has arrived.
-    pub fn quiet(self) -> bool {
-        self.signals.came() <= self.before
+    pub fn is_quiet(self) -> bool {
+        self.signals.received() <= self.before
     }
 
     /// Fails if a signal has arrived, and consumes it.
     pub fn check(self, what: &str) -> Result<(), Failure> {
-        if self.quiet() { Ok(()) } else { Err(self.heard(what)) }
+        if self.is_quiet() { Ok(()) } else { Err(self.consume(what)) }
     }
 
-    fn heard(self, what: &str) -> Failure {
-        self.signals.hear(self.before + 1);
+    fn consume(self, what: &str) -> Failure {
+        self.signals.consume(self.before + 1);
         stopped(what)
     }
 
     /// Waits for a signal without consuming it.
-    pub async fn told(self) {
-        self.signals.until(|| !self.quiet()).await;
+    pub async fn interrupted(self) {
+        self.signals.until(|| !self.is_quiet()).await;
     }
 
     /// Runs a future to its end, or until a signal arrives. With a signal already pending, it fails
     /// without starting the future.
-    pub async fn unless_told<T>(
+    pub async fn unless_interrupted<T>(
         self,
         what: &str,
         future: impl Future<Output = Result<T, Failure>>,
@@ -206,7 +206,7 @@ impl Watch {
         tokio::select! {
             biased;
             ended = future => ended,
-            () = self.told() => Err(self.heard(what)),
+            () = self.interrupted() => Err(self.consume(what)),
         }
     }
 }
@@ -217,12 +217,12 @@ pub fn stopped(what: impl Display) -> Failure {
 }
 
 /// Discards all pending signals, because the caller is already reacting to them.
-pub fn forget() {
-    SIGNALS.hear(SIGNALS.came());
+pub fn discard_pending() {
+    SIGNALS.consume(SIGNALS.received());
 }
 
 /// Gives the command its own process group, so that terminal signals do not reach it.
-pub fn apart(command: &mut Command) -> &mut Command {
+pub fn in_own_group(command: &mut Command) -> &mut Command {
     command.process_group(0)
 }
 
@@ -235,70 +235,72 @@ mod tests {
         Box::leak(Box::new(Signals::new()))
     }
 
-    /// Whether a future is ready at once.
-    async fn ends(future: impl Future<Output = ()>) -> bool {
+    async fn is_ready(future: impl Future<Output = ()>) -> bool {
         tokio::time::timeout(Duration::ZERO, future).await.is_ok()
     }
 
     #[tokio::test]
-    async fn what_comes_while_nobody_listens_is_heard_once_and_in_turn() {
+    async fn signals_without_a_listener_are_kept_and_consumed_once() {
         let signals = signals();
-        assert!(!ends(signals.next()).await);
-        assert_eq!((signals.come(), signals.come()), (1, 2));
+        assert!(!is_ready(signals.next()).await);
+        assert_eq!((signals.record(), signals.record()), (1, 2));
         // The two signals are not merged: the second has a stronger effect than the first.
-        assert!(ends(signals.next()).await && ends(signals.next()).await);
-        assert!(!ends(signals.next()).await);
+        assert!(is_ready(signals.next()).await && is_ready(signals.next()).await);
+        assert!(!is_ready(signals.next()).await);
         let (next, ()) =
             tokio::join!(tokio::time::timeout(Duration::from_secs(60), signals.next()), async {
                 tokio::task::yield_now().await;
-                signals.come();
+                signals.record();
             });
         assert!(next.is_ok());
     }
 
     #[tokio::test]
-    async fn who_is_told_twice_hears_it_twice() {
+    async fn two_triggers_notify_twice() {
         let stop = Stop::new();
-        assert!(!ends(stop.notified()).await);
+        assert!(!is_ready(stop.notified()).await);
         (0..2).for_each(|_| stop.notify_one());
-        assert!(ends(stop.notified()).await && ends(stop.notified()).await);
-        assert!(!ends(stop.notified()).await);
+        assert!(is_ready(stop.notified()).await && is_ready(stop.notified()).await);
+        assert!(!is_ready(stop.notified()).await);
     }
 
     #[tokio::test]
-    async fn a_watch_sees_what_was_not_heard_when_it_was_made() {
+    async fn a_watch_sees_signals_that_were_pending_at_its_creation() {
         let signals = signals();
-        assert!(Watch::of(signals).quiet());
-        signals.come();
+        assert!(Watch::of(signals).is_quiet());
+        signals.record();
         let (watch, never) = (Watch::of(signals), std::future::pending::<Result<(), Failure>>());
-        assert!(!watch.quiet());
-        let told = watch.unless_told("this", never).await.err().unwrap();
+        assert!(!watch.is_quiet());
+        let result = watch.unless_interrupted("this", never).await.err().unwrap();
         assert_eq!(
-            (told.exit, told.message.contains("stopped during this")),
+            (result.exit, result.message.contains("stopped during this")),
             (Exit::Invalid, true)
         );
         // The signal was consumed.
-        assert!(Watch::of(signals).quiet() && !ends(signals.next()).await);
+        assert!(Watch::of(signals).is_quiet() && !is_ready(signals.next()).await);
         let watch = Watch::of(signals);
-        let (told, ()) = tokio::join!(
-            watch.unless_told("that", std::future::pending::<Result<(), Failure>>()),
+        let (result, ()) = tokio::join!(
+            watch.unless_interrupted("that", std::future::pending::<Result<(), Failure>>()),
             async {
                 tokio::task::yield_now().await;
-                signals.come();
-                signals.come();
+                signals.record();
+                signals.record();
             }
         );
-        assert!(told.is_err());
-        assert!(ends(signals.next()).await && !ends(signals.next()).await, "the second is left");
+        assert!(result.is_err());
+        assert!(
+            is_ready(signals.next()).await && !is_ready(signals.next()).await,
+            "the second is left"
+        );
     }
 
     #[tokio::test]
-    async fn what_a_load_heard_ends_what_runs_beside_it_too() {
+    async fn a_watch_sees_a_signal_that_the_load_consumed() {
         let signals = signals();
         let watch = Watch::of(signals);
-        signals.come();
+        signals.record();
         signals.next().await;
         assert!(watch.check("the load").is_err());
-        assert!(Watch::of(signals).quiet());
+        assert!(Watch::of(signals).is_quiet());
     }
 }

@@ -1,8 +1,8 @@
 //! The key with which a merchant's requests are signed.
 //!
-//! Ed25519 by the library that is in the binary for TLS: it takes half as long as the one of
-//! the protocol crate (8.9 and 17.2 us). Both give the same signature (RFC 8032), which is
-//! tested. Keys have no `Debug`: they cannot be printed by accident.
+//! Ed25519 uses the TLS library, which signs twice as fast as the protocol crate's (8.9 against
+//! 17.2 us) and gives the same signature (RFC 8032). Keys have no `Debug`, so they cannot be
+//! printed by accident.
 
 use aws_lc_rs::signature::Ed25519KeyPair;
 use protocol::sign::HmacKey;
@@ -23,7 +23,7 @@ impl Key {
         Self::Hmac(HmacKey::new(secret))
     }
 
-    /// A private key seed; `None` when it has not 32 bytes.
+    /// Creates a key from a seed, or returns `None` unless the seed has 32 bytes.
     pub(crate) fn ed25519(seed: &[u8]) -> Option<Self> {
         let key = Ed25519KeyPair::from_seed_unchecked(seed).ok()?;
         Some(Self::Ed25519(Arc::new(key)))
@@ -37,7 +37,7 @@ impl Key {
         }
     }
 
-    /// Puts the signature of `message` into `out`, which is as long.
+    /// Writes the signature of `message` to `out`, which must have `signature_len` bytes.
     pub fn sign(&self, message: &[u8], out: &mut [u8]) {
         match self {
             Self::Hmac(key) => out.copy_from_slice(&key.sign(message)),

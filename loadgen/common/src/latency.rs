@@ -1,12 +1,10 @@
 //! A latency distribution, in which failed requests count as infinite values.
-//!
-//! Pure. Tested on its percentiles.
 
 use hdrhistogram::Histogram;
 
 /// Histograms hold 1 us to 200 s with three significant digits.
 pub(crate) const LOWEST_NS: u64 = 1_000;
-/// The top of that range.
+/// The largest value that a histogram holds.
 pub const HIGHEST_NS: u64 = 200_000_000_000;
 
 /// How far rounding may push the product of a share and a count above the true rank.
@@ -92,7 +90,7 @@ impl Latency {
         (self.infinite == 0 && !self.histogram.is_empty()).then(|| self.histogram.max())
     }
 
-    /// The finite values, and how many are not.
+    /// Returns the histogram of the finite values, and the number of infinite ones.
     pub fn parts(&self) -> (&Histogram<u64>, u64) {
         (&self.histogram, self.infinite)
     }
@@ -107,7 +105,7 @@ impl Latency {
         Self { histogram: self.histogram.clone(), infinite: self.infinite.saturating_sub(count) }
     }
 
-    /// Forgets everything.
+    /// Removes all values.
     pub fn clear(&mut self) {
         self.histogram.reset();
         self.infinite = 0;
@@ -119,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unanswered_requests_are_infinitely_slow() {
+    fn requests_without_a_response_are_infinitely_slow() {
         let mut latency = Latency::new();
         (1..=98).for_each(|ms| latency.record(ms * 1_000_000));
         latency.record_infinite();
@@ -144,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_a_hundredth_that_never_came_leaves_the_99th_percentile() {
+    fn p99_is_finite_with_exactly_one_percent_infinite() {
         for hundreds in (1..3_000_u64).chain([12_345, 99_999, 1_234_567]) {
             let of = |infinite| {
                 let mut latency = Latency::with_digits(1);

@@ -1,7 +1,7 @@
 //! Counter-based pseudo-random numbers: draw `n` of a stream is a pure function
 //! of (seed, stream, n), so that any request can be made again at any time.
 //!
-//! Not for secrets. Tested for purity and spread.
+//! Not suitable for secrets.
 
 /// The finaliser of SplitMix64: every input bit reaches every output bit.
 pub const fn mix64(mut x: u64) -> u64 {
@@ -17,9 +17,9 @@ const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 pub struct Stream(u64);
 
 impl Stream {
-    /// Stream number `number` of `seed`.
-    pub const fn new(seed: u64, number: u64) -> Self {
-        Self(mix64(seed ^ mix64(number.wrapping_add(1).wrapping_mul(GOLDEN))))
+    /// Returns stream `index` of `seed`.
+    pub const fn new(seed: u64, index: u64) -> Self {
+        Self(mix64(seed ^ mix64(index.wrapping_add(1).wrapping_mul(GOLDEN))))
     }
 
     /// Draw `n`: 64 random bits.

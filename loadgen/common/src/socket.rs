@@ -1,13 +1,13 @@
-//! UDP endpoints with buffers that take a burst of a whole batch.
+//! UDP endpoints whose buffers can hold a whole batch of requests.
 
 use crate::exit::Failure;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Asked of the kernel; it may give less, and QUIC then resends a little more.
+/// The requested buffer size. The kernel may grant less, and QUIC then resends a little more.
 const BUFFER: usize = 4 << 20;
 
-/// A QUIC endpoint at `address`; a server with `server`, else a client only.
+/// Opens a QUIC endpoint at `address`. Without `server`, it is only a client.
 pub fn endpoint(
     address: SocketAddr,
     server: Option<quinn::ServerConfig>,
@@ -19,7 +19,7 @@ pub fn endpoint(
         drop(state.set_recv_buffer_size((&socket).into(), BUFFER));
         drop(state.set_send_buffer_size((&socket).into(), BUFFER));
         let mut config = quinn::EndpointConfig::default();
-        // Refused only below 1200.
+        // This fails only below 1200 bytes.
         let _ = config.max_udp_payload_size(crate::tls::PAYLOAD_MAX);
         quinn::Endpoint::new(config, server, socket, Arc::new(quinn::TokioRuntime))
     };

@@ -1,7 +1,5 @@
-//! TLS and QUIC settings of the gateway, the simulated channel and the null
-//! server: TLS 1.3 only, both ends show a certificate, no tickets, no early data.
-//!
-//! Knows no payment. Tested by the loopback tests of its users.
+//! TLS and QUIC settings of the gateway, the simulated channel and the null server: TLS 1.3 only,
+//! both ends present a certificate, no tickets, no early data.
 
 use crate::exit::Failure;
 use quinn::congestion::CubicConfig;
@@ -21,10 +19,10 @@ pub const ALPN_GATEWAY: &[u8] = b"payswitch/1";
 /// ALPN of the native channel protocol.
 pub const ALPN_CHANNEL: &[u8] = b"payswitch-channel/1";
 
-/// UDP payload before discovery: what every path carries.
+/// The UDP payload size before MTU discovery, which every path supports.
 const MTU: u16 = 1_200;
 
-/// Certificate chain, private key and trusted authorities of one end.
+/// Certificate chain, private key and trusted CAs of one end.
 pub struct Credentials {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -37,8 +35,8 @@ impl Credentials {
         let private = PrivateKeyDer::from_pem_file(key)
             .map_err(|error| unusable("the private key", key, &error))?;
         let mut roots = RootCertStore::empty();
-        for authority in certificates(ca)? {
-            roots.add(authority).map_err(|error| unusable("the CA certificate", ca, &error))?;
+        for root in certificates(ca)? {
+            roots.add(root).map_err(|error| unusable("the CA certificate", ca, &error))?;
         }
         Ok(Self { chain: certificates(cert)?, key: private, roots: Arc::new(roots) })
     }
@@ -138,8 +136,8 @@ pub(crate) const PAYLOAD_MAX: u16 = 1_472;
 /// in which a small window does not grow.
 const INITIAL_WINDOW: u64 = 1 << 20;
 
-/// Transport parameters. `streams` bounds what the peer may open in both
-/// directions, `uni` its one-way streams; a silent peer is gone after `idle`.
+/// Returns transport parameters. The peer may open `streams` bidirectional and `uni` unidirectional
+/// streams, and times out after `idle`.
 pub fn transport(
     streams: u32,
     uni: u32,

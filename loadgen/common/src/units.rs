@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-/// What a flag's bare number counts: the plural name, and the length in nanoseconds.
+/// The unit of a flag's bare number: its plural name, and its length in nanoseconds.
 #[derive(Clone, Copy)]
 pub struct Unit(&'static str, f64);
 

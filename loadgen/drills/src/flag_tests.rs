@@ -34,8 +34,8 @@ fn every_duration_accepts_a_unit_and_a_bare_number_keeps_its_meaning() {
          --reversal-lag 60|1m --rotate-at 120|2m",
     ] {
         let [bare, with_units] = [0, 1].map(|at| {
-            let words = line.split(' ').map(|word| word.split('|').nth(at).unwrap_or(word));
-            let cli = Cli::try_parse_from(std::iter::once("loadgen").chain(words));
+            let args = line.split(' ').map(|arg| arg.split('|').nth(at).unwrap_or(arg));
+            let cli = Cli::try_parse_from(std::iter::once("loadgen").chain(args));
             format!("{:?}", cli.unwrap_or_else(|error| panic!("{line}: {error}")))
         });
         assert_eq!(bare, with_units);

@@ -1,22 +1,22 @@
-//! The checkout's desktop page, for a payer who has no browser.
+//! Acts as the checkout's desktop page, for a simulated payer without a browser.
 
 use loadgen_simulators::phone::request;
-use loadgen_simulators::web::post::Post;
+use loadgen_simulators::web::client::HttpSender;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-const OFFER_MAX: Duration = Duration::from_secs(30);
+const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Page {
-    post: Post,
+    post: HttpSender,
     origin: String,
     cookies: Vec<String>,
 }
 
 impl Page {
     pub(crate) fn new(origin: String) -> Result<Self, loadgen_common::Failure> {
-        Ok(Self { post: Post::new(Vec::new(), None)?, origin, cookies: Vec::new() })
+        Ok(Self { post: HttpSender::new(Vec::new(), None)?, origin, cookies: Vec::new() })
     }
 
     /// Opens a collection code, and returns the URL of the purchase.
@@ -26,7 +26,7 @@ impl Page {
         Ok(format!("{}{}", self.origin, path.ok_or("the code's page has no purchase")?))
     }
 
-    /// Starts a try of a link or purchase at WeChat Pay, and returns the text of its QR code.
+    /// Starts a WeChat Pay payment for a payment link or purchase. Returns its QR code's text.
     pub(crate) async fn offer(&mut self, url: &str) -> Result<String, String> {
         let started = Instant::now();
         let mut status =
@@ -35,7 +35,7 @@ impl Page {
             if let Some(text) = status["offer"]["text"].as_str() {
                 return Ok(text.to_owned());
             }
-            if status["state"] != "waiting" || started.elapsed() > OFFER_MAX {
+            if status["state"] != "waiting" || started.elapsed() > OFFER_TIMEOUT {
                 return Err(format!("its page has the state {}", status["state"]));
             }
             tokio::time::sleep(POLL).await;

@@ -1,12 +1,12 @@
-//! `loadgen demo` and `loadgen soak`: real load on real processes, the switch
-//! killed with SIGKILL in the middle, and the audit at the end.
+//! `loadgen demo` and `loadgen soak`: put real processes under load, kill a site with SIGKILL in
+//! the middle, and audit at the end.
 //!
 //! Both run the same round: load, a kill under it, a restart, the drain and the audit. The demo is
-//! one narrated round; the soak repeats it with kills at random moments.
+//! one narrated round; the soak repeats it with kills at random times.
 
 use crate::drill::{self, ScenarioResult};
-use crate::space::{self, Work};
-use crate::stage::{Again, Cast, Gear, MERCHANTS, MIX, Stage, StoryArgs};
+use crate::space::{self, Workload};
+use crate::stage::{Extras, MERCHANTS, MIX, Requery, ScenarioArgs, Stage, StageConfig};
 use clap::Args;
 use loadgen_audit::Audit;
 use loadgen_common::config::SITES_MAX;
@@ -16,27 +16,27 @@ use loadgen_common::{Exit, Failure, Stop, Watch, exit, interrupt};
 use loadgen_load::drive::{Outcome, Phase};
 use loadgen_load::measure::live::Progress;
 use loadgen_load::measure::sales::Sales;
-use loadgen_load::report::{self, Events, Mark, Origin, Report};
+use loadgen_load::report::{self, FaultHistory, FaultMark, Origin, Report};
 use loadgen_load::run::FOLLOW_S;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The site that the soak and the single-site demo kill.
 const VICTIM: u8 = 1;
-/// The demo's requests per second. A development build holds its rate beside other programs.
+/// The demo's requests per second, low enough for a debug build on a busy machine.
 const DEMO_RATE: f64 = if cfg!(debug_assertions) { 400.0 } else { 4_000.0 };
 /// The percentage of the demo's sales that must complete, despite its declines and its kill.
 const COMPLETED_MIN: u64 = 80;
-/// Load of one round of the soak.
+/// The duration of the load in one round of the soak.
 const ROUND: Duration = Duration::from_secs(4);
 /// The message for a scenario that ends early.
-const BROKE_OFF: &str = "aborted: auditing the work done so far";
+const ABORTED: &str = "aborted: auditing the work done so far";
 
 /// Arguments of `loadgen demo`.
 #[derive(Args, Clone, Debug)]
 pub struct DemoArgs {
     #[command(flatten)]
-    story: StoryArgs,
+    story: ScenarioArgs,
     /// Requests per second.
     #[arg(long, default_value_t = DEMO_RATE)]
     rate: f64,
@@ -58,7 +58,7 @@ pub struct DemoArgs {
 #[derive(Args, Clone, Debug)]
 pub struct SoakArgs {
     #[command(flatten)]
-    story: StoryArgs,
+    story: ScenarioArgs,
     /// Requests per second.
     #[arg(long, default_value_t = 4_000.0)]
     rate: f64,
@@ -74,35 +74,35 @@ pub struct SoakArgs {
 #[derive(Clone, Copy, Debug)]
 struct Kill {
     at: Duration,
-    back: Duration,
+    downtime: Duration,
 }
 
 /// Runs the demo.
 pub async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
     for path in [&args.json, &args.report].into_iter().flatten() {
-        exit::writable(path)?;
+        exit::check_writable(path)?;
     }
     let faults = ["--drop-reply=1%", "--late=1%:300", "--duplicate=0.5%", "--decline=2%"];
-    let cast = Cast {
+    let config = StageConfig {
         sites: args.sites,
         relay: false,
         rate: args.rate,
         mix: MIX,
         expire: None,
         faults: &faults,
-        gear: Gear::default(),
+        extras: Extras::default(),
     };
     let span = Duration::from_secs(args.seconds);
-    cast.check()?;
-    space::check(args.story.dir.as_deref(), work(&cast, span).bytes())?;
+    config.check()?;
+    space::check(args.story.dir.as_deref(), workload(&config, span).bytes())?;
     let sites = match args.sites {
         1 => "One site".to_owned(),
         sites => format!("{sites} sites, each leading its share of the merchants"),
     };
     println!("1. {sites}, one simulated provider in its own process, {MERCHANTS} merchants.");
     println!("   Injected provider faults: {}.", faults.join(" ").replace("--", ""));
-    let stage = Stage::build(&args.story, &cast).await?;
-    stage.session.follow(Duration::from_secs_f64(FOLLOW_S));
+    let stage = Stage::build(&args.story, &config).await?;
+    stage.session.set_follow(Duration::from_secs_f64(FOLLOW_S));
     println!(
         "2. {} requests/s for {} s, with 2 % retries and 1 % conflicting retries; kill -9 of {} \
          in the middle.",
@@ -110,26 +110,26 @@ pub async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
         args.seconds,
         if args.sites == 1 { "the switch" } else { "one site (then restarted)" },
     );
-    let origin = Origin::now().of_switch(stage.version());
-    let told = match args.sites {
-        1 => killed_and_restarted(&stage, span, stop).await,
-        _ => drill::story(&stage, args.story.seed, span, stop).await,
+    let origin = Origin::now().with_version(stage.version());
+    let result = match args.sites {
+        1 => kill_and_restart(&stage, span, stop).await,
+        _ => drill::run_demo(&stage, args.story.seed, span, stop).await,
     };
-    match told {
-        Ok(told) => summed_up(args, stage, told, origin, stop).await,
-        Err(failure) => Err(broke_off(stage, failure, stop).await),
+    match result {
+        Ok(result) => finish_demo(args, stage, result, origin, stop).await,
+        Err(failure) => Err(audit_aborted(stage, failure, stop).await),
     }
 }
 
 /// Ends the demo, even after a failure: audit, summary, JSON result and page.
-async fn summed_up(
+async fn finish_demo(
     args: &DemoArgs,
     stage: Stage,
-    told: ScenarioResult,
+    result: ScenarioResult,
     origin: Origin,
     stop: &Stop,
 ) -> Result<(), Failure> {
-    let ScenarioResult { outcome, phase, events, unsettled: left, mut broke } = told;
+    let ScenarioResult { outcome, phase, events, not_final: left, failure: mut broke } = result;
     if broke.is_none() {
         println!("3. Drain: queried every open payment until it was final.");
         if left > 0 {
@@ -139,15 +139,15 @@ async fn summed_up(
             "4. Audit: compared the gateway's acknowledgements, the provider's ledger and every \
              log."
         );
-        broke = stage.ask_again(stop).await.and_then(Again::check).err();
+        broke = stage.requery_all(stop).await.and_then(Requery::check).err();
     }
     let report = Report::new(stage.plan.params(), &phase, &outcome, &[]);
-    let mut report = report.with_story(&outcome, origin, events);
+    let mut report = report.with_details(&outcome, origin, events);
     let audit = match broke {
         None => stage.end().await,
         Some(_) => {
-            println!("{BROKE_OFF}");
-            stage.broken_off(stop).await
+            println!("{ABORTED}");
+            stage.audit_aborted(stop).await
         }
     };
     match &audit {
@@ -161,12 +161,14 @@ async fn summed_up(
     let verdict = audit.and_then(|audit| verdict(&outcome, left, &audit));
     let verdict = verdict.and_then(|()| check_completed(outcome.measure.sales()));
     let ended = broke.map_or(Ok(()), Err);
-    report.conclusion = Some(report.conclude(&drill::weighed(verdict.clone(), ended.clone())));
+    report.conclusion =
+        Some(report.conclude(&drill::worst_failure(verdict.clone(), ended.clone())));
     // A failure to write one file does not stop the other.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
-    let page = report::write_page(&report, &args.report.clone().unwrap_or_else(default_page));
+    let page =
+        report::write_page(&report, &args.report.clone().unwrap_or_else(default_report_path));
     report.print_conclusion();
-    drill::weighed(verdict, ended.and(json).and(page))?;
+    drill::worst_failure(verdict, ended.and(json).and(page))?;
     println!("clean: nothing acknowledged was lost, nothing was charged twice, the books agree.");
     Ok(())
 }
@@ -184,31 +186,30 @@ fn check_completed(&Sales { offered, completed, .. }: &Sales) -> Result<(), Fail
 }
 
 /// Audits a scenario that ended early, and returns the failure to report.
-async fn broke_off(stage: Stage, failure: Failure, stop: &Stop) -> Failure {
-    println!("{BROKE_OFF}");
-    let audit = stage.broken_off(stop).await;
+async fn audit_aborted(stage: Stage, failure: Failure, stop: &Stop) -> Failure {
+    println!("{ABORTED}");
+    let audit = stage.audit_aborted(stop).await;
     match &audit {
         Ok(audit) => audit.print(),
         Err(failure) => println!("not audited: {}", failure.message),
     }
     let verdict = audit.and_then(|audit| audit.verdict());
-    drill::weighed(verdict, Err(failure.clone())).err().unwrap_or(failure)
+    drill::worst_failure(verdict, Err(failure.clone())).err().unwrap_or(failure)
 }
 
-/// The workload of a load of this length.
-fn work<'a>(cast: &Cast<'a>, length: Duration) -> Work<'a> {
-    let (seconds, settings) = (length.as_secs_f64(), cast.gear.settings);
-    let requests = cast.rate * seconds;
-    Work { requests, mix: cast.mix, seconds, sites: cast.sites, settings }
+/// Describes a load of this length, for the estimate of disk space.
+fn workload<'a>(config: &StageConfig<'a>, length: Duration) -> Workload<'a> {
+    let (seconds, settings) = (length.as_secs_f64(), config.extras.settings);
+    let requests = config.rate * seconds;
+    Workload { requests, mix: config.mix, seconds, sites: config.sites, settings }
 }
 
-/// Where the demo's page goes.
-fn default_page() -> PathBuf {
+fn default_report_path() -> PathBuf {
     std::env::temp_dir().join(format!("payswitch-demo-{}.html", std::process::id()))
 }
 
 /// The single-site scenario: the site is killed and restarted under load.
-async fn killed_and_restarted(
+async fn kill_and_restart(
     stage: &Stage,
     span: Duration,
     stop: &Stop,
@@ -217,26 +218,26 @@ async fn killed_and_restarted(
     let (outcome, kill) = round(stage, span, span.mul_f64(0.4), live, stop).await?;
     let kill = match kill {
         Ok(kill) => kill,
-        Err(failure) => return Ok(ScenarioResult::broken(outcome, stage.phase(span), failure)),
+        Err(failure) => return Ok(ScenarioResult::aborted(outcome, stage.phase(span), failure)),
     };
     println!(
         "   killed at {:.2} s, ready again {} ms later with every acknowledged payment.",
         kill.at.as_secs_f64(),
-        kill.back.as_millis()
+        kill.downtime.as_millis()
     );
-    let left = match stage.settle(stop).await {
+    let left = match stage.await_final(stop).await {
         Ok(left) => left,
-        Err(failure) => return Ok(ScenarioResult::broken(outcome, stage.phase(span), failure)),
+        Err(failure) => return Ok(ScenarioResult::aborted(outcome, stage.phase(span), failure)),
     };
-    let mark = Mark {
+    let mark = FaultMark {
         at_ms: kill.at.as_millis() as u64,
-        until_ms: Some((kill.at + kill.back).as_millis() as u64),
+        until_ms: Some((kill.at + kill.downtime).as_millis() as u64),
         site: VICTIM,
         text: "kill -9 of the switch".to_owned(),
     };
-    let events = Events { marks: vec![mark], ..Events::default() };
+    let events = FaultHistory { marks: vec![mark], ..FaultHistory::default() };
     let phase = stage.phase(span);
-    Ok(ScenarioResult { outcome, phase, events, unsettled: left, broke: None })
+    Ok(ScenarioResult { outcome, phase, events, not_final: left, failure: None })
 }
 
 /// Runs the soak.
@@ -245,37 +246,37 @@ pub async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
         return Err(Failure::usage("--kills: expected 1 to 10000"));
     }
     let faults = ["--drop-reply=1%", "--late=1%:300", "--duplicate=0.5%"];
-    let cast = Cast {
+    let config = StageConfig {
         sites: args.sites,
         relay: false,
         rate: args.rate,
         mix: MIX,
         expire: None,
         faults: &faults,
-        gear: Gear::default(),
+        extras: Extras::default(),
     };
-    cast.check()?;
-    space::check(args.story.dir.as_deref(), work(&cast, ROUND * args.kills).bytes())?;
-    let stage = Stage::build(&args.story, &cast).await?;
-    let moments = Stream::new(args.story.seed, 200);
+    config.check()?;
+    space::check(args.story.dir.as_deref(), workload(&config, ROUND * args.kills).bytes())?;
+    let stage = Stage::build(&args.story, &config).await?;
+    let kill_times = Stream::new(args.story.seed, 200);
     let mut slowest = Duration::ZERO;
-    for number in 1..=args.kills {
-        let at = Duration::from_millis(300 + moments.below(number.into(), 2_500));
-        let (outcome, kill, left) = match killed(&stage, at, stop).await {
+    for index in 1..=args.kills {
+        let at = Duration::from_millis(300 + kill_times.below(index.into(), 2_500));
+        let (outcome, kill, left) = match soak_round(&stage, at, stop).await {
             Ok(killed) => killed,
-            Err(failure) => return Err(broke_off(stage, failure, stop).await),
+            Err(failure) => return Err(audit_aborted(stage, failure, stop).await),
         };
-        slowest = slowest.max(kill.back);
+        slowest = slowest.max(kill.downtime);
         let audit = stage.audit()?;
         println!(
-            "kill {number:>4}/{}  at {:>5} ms  back after {:>4} ms  ok {:>6}  rejected {:>4}  \
+            "kill {index:>4}/{}  at {:>5} ms  back after {:>4} ms  ok {:>6}  rejected {:>4}  \
              unanswered {:>4}  payments {:>8}  violations {}",
             args.kills,
             kill.at.as_millis(),
-            kill.back.as_millis(),
+            kill.downtime.as_millis(),
             outcome.measure.ok,
-            outcome.measure.refused,
-            outcome.measure.unanswered,
+            outcome.measure.rejected,
+            outcome.measure.timed_out,
             audit.checked.payments,
             audit.violation_count
         );
@@ -284,8 +285,8 @@ pub async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
         }
         verdict(&outcome, left, &audit)?;
     }
-    if let Err(failure) = stage.ask_again(stop).await.and_then(Again::check) {
-        return Err(broke_off(stage, failure, stop).await);
+    if let Err(failure) = stage.requery_all(stop).await.and_then(Requery::check) {
+        return Err(audit_aborted(stage, failure, stop).await);
     }
     let audit = stage.end().await?;
     audit.print();
@@ -299,17 +300,17 @@ pub async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
 }
 
 /// Runs a round of the soak and waits for its payments. Also returns how many are still open.
-async fn killed(
+async fn soak_round(
     stage: &Stage,
     at: Duration,
     stop: &Stop,
 ) -> Result<(Outcome, Kill, usize), Failure> {
     let (outcome, kill) = round(stage, ROUND, at, Progress::Terminal, stop).await?;
     let kill = kill?;
-    Ok((outcome, kill, stage.settle(stop).await?))
+    Ok((outcome, kill, stage.await_final(stop).await?))
 }
 
-/// The audit first, then whether everything came to an end.
+/// Checks the audit first, and then that the load completed and all payments are final.
 fn verdict(outcome: &Outcome, left: usize, audit: &Audit) -> Result<(), Failure> {
     audit.verdict()?;
     if outcome.interrupted {
@@ -341,12 +342,12 @@ async fn round(
         tokio::select! {
             () = tokio::time::sleep(at) => {}
             // The load consumes the signal.
-            () = watch.told() => return Err(interrupt::stopped("the load")),
+            () = watch.interrupted() => return Err(interrupt::stopped("the load")),
         }
         let killed = Instant::now();
         stage.kill(VICTIM).await?;
         stage.start(VICTIM).await?;
-        Ok(Kill { at, back: killed.elapsed() })
+        Ok(Kill { at, downtime: killed.elapsed() })
     };
     let (driven, kill) = tokio::join!(load, fault);
     let (outcome, ended) = driven?;

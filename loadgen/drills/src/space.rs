@@ -1,8 +1,7 @@
-//! Checks up front that the disk has room for a scenario. A run that fills the disk would fail near
-//! its end, without a result.
+//! Checks in advance that the disk has space for a scenario. A run that fills the disk would fail
+//! near its end, without a result.
 //!
-//! The estimates come from measured runs and are generous. Pure except for querying the disk;
-//! tested with made-up disks.
+//! The estimates come from measured runs and are generous.
 
 use loadgen_common::Failure;
 use loadgen_load::plan::Mix;
@@ -11,59 +10,56 @@ use std::path::{Path, PathBuf};
 const MIB: f64 = 1_048_576.0;
 /// Bytes of log and checkpoints per site for each state-changing request. Measured: 36 million
 /// requests, 4.2 million of them changes, took 1.5 GiB in all.
-const LOG_OF_CHANGE: f64 = 400.0;
-/// Overhead of partly filled blocks: their size, and their maximum number per change and per
-/// second.
-const BLOCK: f64 = 4_096.0;
-const BLOCKS_OF_CHANGE: f64 = 3.0;
-const BLOCKS_A_SECOND: f64 = 100.0;
+const LOG_BYTES_PER_CHANGE: f64 = 400.0;
+/// Partly filled log blocks add overhead, which is bounded per change and per second.
+const BLOCK_BYTES: f64 = 4_096.0;
+const BLOCKS_PER_CHANGE: f64 = 3.0;
+const BLOCKS_PER_SECOND: f64 = 100.0;
 /// The space that a site preallocates by default.
 const RESERVE_MIB: f64 = 256.0;
 const SEGMENT_MIB: f64 = 64.0;
 const SEGMENTS: f64 = 3.0;
 /// Size of a record in the acknowledgement log. There is one for each request, one for each
 /// change's event, and one for the final query.
-const ACK: f64 = 48.0;
+const ACK_BYTES: f64 = 48.0;
 /// Bytes in the channel's ledger for each change: a charge, and sometimes its reversal.
-const LEDGER: f64 = 96.0;
+const LEDGER_BYTES: f64 = 96.0;
 
 /// Bytes per site for each payment of a long run: compressed log, history and books.
 const STORED_PAYMENT: f64 = 300.0;
 
-/// Bytes that a load of only payments leaves, without events or final queries.
-pub(crate) fn of_payments(payments: f64, sites: u8) -> f64 {
+/// Estimates the bytes written by a load of only payments, without events or final queries.
+pub(crate) fn for_payments(payments: f64, sites: u8) -> f64 {
     let site = (RESERVE_MIB + SEGMENTS * SEGMENT_MIB) * MIB + payments * STORED_PAYMENT;
-    f64::from(sites) * site + payments * (ACK + LEDGER / 2.0)
+    f64::from(sites) * site + payments * (ACK_BYTES + LEDGER_BYTES / 2.0)
 }
 
 /// The workload of a scenario.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Work<'a> {
-    /// Requests, all in all.
+pub(crate) struct Workload<'a> {
+    /// The total number of requests.
     pub(crate) requests: f64,
-    /// The request mix.
     pub(crate) mix: Mix,
-    /// How long that takes.
+    /// The duration of the load.
     pub(crate) seconds: f64,
-    /// Sites on the same disk.
+    /// The number of sites that share the disk.
     pub(crate) sites: u8,
     /// Lines of the sites' configurations, and their replacements.
     pub(crate) settings: &'a [(String, String)],
 }
 
-impl Work<'_> {
-    /// Bytes that it will write.
+impl Workload<'_> {
+    /// Estimates the bytes that this workload writes.
     pub(crate) fn bytes(&self) -> f64 {
         let all = self.mix.all().max(1.0);
         let changes = self.requests * (all - f64::from(self.mix.query)) / all;
-        let blocks = (changes * BLOCKS_OF_CHANGE).min(self.seconds * BLOCKS_A_SECOND);
-        let log = changes * LOG_OF_CHANGE + blocks * BLOCK;
-        let gateway = (self.requests + 2.0 * changes) * ACK + changes * LEDGER;
-        f64::from(self.sites) * (self.ahead() + log) + gateway
+        let blocks = (changes * BLOCKS_PER_CHANGE).min(self.seconds * BLOCKS_PER_SECOND);
+        let log = changes * LOG_BYTES_PER_CHANGE + blocks * BLOCK_BYTES;
+        let gateway = (self.requests + 2.0 * changes) * ACK_BYTES + changes * LEDGER_BYTES;
+        f64::from(self.sites) * (self.preallocated() + log) + gateway
     }
 
-    /// Bytes that a site preallocates.
-    fn ahead(&self) -> f64 {
+    fn preallocated(&self) -> f64 {
         let reserve = self.setting("reserve_mib").unwrap_or(RESERVE_MIB);
         (reserve + SEGMENTS * self.setting("segment_mib").unwrap_or(SEGMENT_MIB)) * MIB
     }
@@ -81,15 +77,15 @@ impl Work<'_> {
 pub(crate) fn check(dir: Option<&Path>, bytes: f64) -> Result<(), Failure> {
     let dir = dir.map_or_else(std::env::temp_dir, PathBuf::from);
     // The folder itself may not be there yet.
-    let whole = std::path::absolute(&dir).unwrap_or_else(|_| dir.clone());
-    let there = whole.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
-    let facts = rustix::fs::statvfs(there).map_err(|error| {
+    let absolute = std::path::absolute(&dir).unwrap_or_else(|_| dir.clone());
+    let existing = absolute.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
+    let stats = rustix::fs::statvfs(existing).map_err(|error| {
         Failure::environment(format_args!(
             "cannot check the free space in {}: {error}",
-            there.display()
+            existing.display()
         ))
     })?;
-    fits(&dir, bytes, facts.f_bavail as f64 * facts.f_frsize as f64)
+    fits(&dir, bytes, stats.f_bavail as f64 * stats.f_frsize as f64)
 }
 
 fn fits(dir: &Path, needed: f64, free: f64) -> Result<(), Failure> {
@@ -110,51 +106,51 @@ mod tests {
 
     const GIB: f64 = 1024.0 * MIB;
 
-    fn half_an_hour(minutes: f64) -> Work<'static> {
+    fn workload(minutes: f64) -> Workload<'static> {
         let seconds = minutes * 60.0;
         let mix = Mix::of(10, 88, 2);
-        Work { requests: 20_000.0 * seconds, mix, seconds, sites: 3, settings: &[] }
+        Workload { requests: 20_000.0 * seconds, mix, seconds, sites: 3, settings: &[] }
     }
 
     #[test]
-    fn what_was_measured_fits_into_the_estimate_and_not_much_more() {
+    fn the_estimate_is_within_twice_the_measured_size() {
         // 36 million requests: three logs of 1.5 GiB including preallocation, 43 million
         // acknowledgements and 4.2 million charges.
         let measured = 3.0 * 1.5 * GIB + 43e6 * 48.0 + 4.2e6 * 48.0;
-        let estimate = half_an_hour(30.0).bytes();
+        let estimate = workload(30.0).bytes();
         assert!((measured..measured * 2.0).contains(&estimate), "{:.1} GiB", estimate / GIB);
     }
 
     #[test]
-    fn a_long_run_on_a_small_disk_is_refused_and_a_short_one_is_not() {
+    fn a_long_run_on_a_small_disk_is_rejected_and_a_short_one_is_not() {
         let dir = Path::new("/small");
-        let refused = fits(dir, half_an_hour(30.0).bytes(), 5.0 * GIB).err().unwrap();
-        assert_eq!(refused.exit, Exit::Environment);
-        let text = &refused.message;
+        let rejected = fits(dir, workload(30.0).bytes(), 5.0 * GIB).err().unwrap();
+        assert_eq!(rejected.exit, Exit::Environment);
+        let text = &rejected.message;
         assert!(
             text.starts_with("not enough space in /small: about ")
                 && text.contains("5120 MiB are free")
         );
         assert!(!text.contains('\n'));
-        assert_eq!(fits(dir, half_an_hour(30.0).bytes(), 20.0 * GIB), Ok(()));
-        assert_eq!(fits(dir, half_an_hour(0.1).bytes(), 1.6 * GIB), Ok(()));
+        assert_eq!(fits(dir, workload(30.0).bytes(), 20.0 * GIB), Ok(()));
+        assert_eq!(fits(dir, workload(0.1).bytes(), 1.6 * GIB), Ok(()));
         // Not even the sites' preallocation fits.
-        assert!(fits(dir, half_an_hour(0.1).bytes(), 1.0 * GIB).is_err());
+        assert!(fits(dir, workload(0.1).bytes(), 1.0 * GIB).is_err());
     }
 
     #[test]
-    fn sites_that_take_less_ahead_need_less() {
+    fn less_preallocation_needs_less_space() {
         let settings = [("reserve_mib", 16), ("segment_mib", 1)]
             .map(|(key, value)| ("[log]".to_owned(), format!("[log]\n{key} = {value}")));
-        let small = Work { settings: &settings, requests: 0.0, ..half_an_hour(0.0) };
+        let small = Workload { settings: &settings, requests: 0.0, ..workload(0.0) };
         assert!((small.bytes() - 3.0 * 19.0 * MIB).abs() < 1.0);
     }
 
     #[test]
-    fn a_disk_is_looked_at_where_the_folder_will_be() {
+    fn free_space_is_checked_at_the_nearest_existing_folder() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(check(Some(&dir.path().join("not/yet/there")), 0.0), Ok(()));
-        let refused = check(Some(dir.path()), 1e30).err().unwrap();
-        assert!(refused.message.contains(dir.path().to_str().unwrap()), "{}", refused.message);
+        let rejected = check(Some(dir.path()), 1e30).err().unwrap();
+        assert!(rejected.message.contains(dir.path().to_str().unwrap()), "{}", rejected.message);
     }
 }

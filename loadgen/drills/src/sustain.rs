@@ -1,12 +1,12 @@
-//! `loadgen sustain`: whether a new deployment with the defaults of `init` holds a rate.
+//! `loadgen sustain`: tests whether a new deployment with `init`'s defaults can hold a rate.
 
 mod wallets;
 mod webhooks;
 
 use crate::space;
-use crate::stage::{StoryArgs, all_started, all_stopped};
+use crate::stage::{ScenarioArgs, start_all, stop_all};
 use clap::{Args, FromArgMatches};
-use loadgen_audit::{EventsDue, Evidence, Moment, Source};
+use loadgen_audit::{AuditConditions, EventsDue, Evidence, Source};
 use loadgen_cluster::{Deployment, Process, Setup};
 use loadgen_common::config::SITES_MAX;
 use loadgen_common::units::{MICROS, SECONDS, whole};
@@ -22,13 +22,13 @@ use webhooks::Deliveries;
 
 /// The default of `init`.
 const MERCHANTS: u32 = 1_000;
-const SETTLE_MAX: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Arguments of `loadgen sustain`.
 #[derive(Args, Clone, Debug)]
 pub struct SustainArgs {
     #[command(flatten)]
-    story: StoryArgs,
+    story: ScenarioArgs,
     /// Payments per second.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
@@ -88,7 +88,7 @@ fn parse_latency(text: &str) -> Result<String, String> {
     Distribution::parse(text).map(|_| text.to_owned())
 }
 
-/// The uncompressed log that `init` has configured; `None` if all of it is kept.
+/// Returns the MiB of log that stay uncompressed, or `None` if the whole log does.
 fn keep_mib(deployment: &Deployment) -> Result<Option<i64>, Failure> {
     let text = std::fs::read_to_string(deployment.site_file(1)).map_err(Failure::environment)?;
     let file: toml::Table = toml::from_str(&text).map_err(Failure::environment)?;
@@ -105,7 +105,7 @@ impl SustainArgs {
 
     /// The equivalent `loadgen run`, with that command's defaults.
     fn load(&self, deployment: &Deployment) -> Result<RunArgs, Failure> {
-        let mut words = vec![
+        let mut args = vec![
             "run".to_owned(),
             format!("--config={}", deployment.file("gateway.toml").display()),
             format!("--acks={}", deployment.file("acks").display()),
@@ -119,11 +119,11 @@ impl SustainArgs {
             // The deployment is new, and the webhook receiver must know the order IDs.
             "--run-id=1".to_owned(),
         ];
-        words.extend(self.goals.iter().map(|goal| format!("--goal={goal}")));
-        words.extend(keep_mib(deployment)?.map(|mib| format!("--keep-mib={mib}")));
-        words.extend(self.http.then(|| format!("--http={}", deployment.front_address())));
-        words.extend(self.webhooks.then(|| "--notify".to_owned()));
-        let matches = RunArgs::augment_args(clap::Command::new("run")).try_get_matches_from(words);
+        args.extend(self.goals.iter().map(|goal| format!("--goal={goal}")));
+        args.extend(keep_mib(deployment)?.map(|mib| format!("--keep-mib={mib}")));
+        args.extend(self.http.then(|| format!("--http={}", deployment.api_address())));
+        args.extend(self.webhooks.then(|| "--notify".to_owned()));
+        let matches = RunArgs::augment_args(clap::Command::new("run")).try_get_matches_from(args);
         matches.and_then(|matches| RunArgs::from_arg_matches(&matches)).map_err(Failure::usage)
     }
 }
@@ -131,13 +131,13 @@ impl SustainArgs {
 /// Runs the command.
 pub async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
     for path in [&args.json, &args.report].into_iter().flatten() {
-        exit::writable(path)?;
+        exit::check_writable(path)?;
     }
     if args.warmup >= args.duration {
         return Err(Failure::usage("--warmup: must be less than --duration"));
     }
     let payments = f64::from(args.rate) * f64::from(args.duration);
-    space::check(args.story.dir.as_deref(), space::of_payments(payments, args.sites))?;
+    space::check(args.story.dir.as_deref(), space::for_payments(payments, args.sites))?;
     if args.wallets {
         return wallets::run(args).await;
     }
@@ -155,11 +155,12 @@ pub async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
         false => None,
     };
     let latency = args.latency.as_ref().map(|latency| format!("--latency={latency}"));
-    let simulator = deployment.channel(latency.as_slice()).await?;
-    let servers = Watch::new().unless_told("start-up", start(&deployment, args.http)).await?;
+    let simulator = deployment.start_channel(latency.as_slice()).await?;
+    let servers =
+        Watch::new().unless_interrupted("start-up", start(&deployment, args.http)).await?;
     let mut report = run::run(&load, stop).await?;
     let stopping = shut_down(&deployment, servers, args.webhooks);
-    let stopped = Watch::new().unless_told("shutdown", stopping).await;
+    let stopped = Watch::new().unless_interrupted("shutdown", stopping).await;
     // Frees the simulator's memory for the audit.
     drop(simulator);
     let checked = stopped.and_then(|()| check(&deployment, args.full_audit, &mut report));
@@ -179,10 +180,10 @@ pub async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
 
 /// Starts the sites and their HTTP API server, and waits until the leaders have stopped moving.
 async fn start(deployment: &Deployment, is_http: bool) -> Result<Vec<Process>, Failure> {
-    let mut servers = all_started(deployment, None).await?;
-    deployment.balanced(SETTLE_MAX).await?;
+    let mut servers = start_all(deployment, None).await?;
+    deployment.wait_balanced(WAIT_TIMEOUT).await?;
     if is_http && servers.len() > 1 {
-        servers.push(deployment.front().await?);
+        servers.push(deployment.start_api_server().await?);
     }
     Ok(servers)
 }
@@ -193,17 +194,17 @@ async fn shut_down(
     servers: Vec<Process>,
     has_webhooks: bool,
 ) -> Result<(), Failure> {
-    if deployment.settled(SETTLE_MAX).await > 0 {
+    if deployment.wait_final(WAIT_TIMEOUT).await > 0 {
         return Err(Failure::new(Exit::Missed, "payments are still open, or a site is down"));
     }
     if has_webhooks {
-        // The receiver reports those that are still missing then.
-        deployment.delivered(SETTLE_MAX).await;
+        // The receiver reports any events that are still missing after this wait.
+        deployment.wait_delivered(WAIT_TIMEOUT).await;
     }
     for site in deployment.sites() {
-        deployment.booked(site).await?;
+        deployment.wait_booked(site).await?;
     }
-    all_stopped(servers).await
+    stop_all(servers).await
 }
 
 /// Checks that no payment was lost or charged twice, and adds the result to the report.
@@ -230,8 +231,8 @@ fn check(deployment: &Deployment, is_full: bool, report: &mut Report) -> Result<
         return Ok(());
     }
     deployment.sites().try_for_each(|site| deployment.verify_log(site))?;
-    let moment = Moment { settled: true, events: EventsDue::None, at_rest: true };
-    let audit = loadgen_audit::audit(&evidence, moment)?;
+    let state = AuditConditions { drained: true, events: EventsDue::None, stopped: true };
+    let audit = loadgen_audit::audit(&evidence, state)?;
     audit.print();
     report.set_audit(&audit);
     audit.verdict()

@@ -1,9 +1,8 @@
-//! The acknowledgement log: every answer that a gateway received. It is the audit's first source of
-//! evidence, so each answer is recorded before anything can discard it.
+//! The acknowledgement log: every response that a gateway received. It is the audit's first source
+//! of evidence, so each response is recorded before anything can discard it.
 //!
 //! The file is a header with the plan's parameters, then fixed-size checksummed records. The reader
-//! skips a torn last record (the generator was killed); earlier damage is an error. Knows nothing
-//! of a payment beyond its record. Tested on whole, truncated and damaged files.
+//! skips a torn last record (the generator was killed); earlier damage is an error.
 
 use crate::plan::Params;
 use loadgen_common::Failure;
@@ -15,22 +14,21 @@ use std::path::{Path, PathBuf};
 
 const MAGIC: [u8; 8] = *b"PSWACK01";
 /// Maximum header length: enough for the parameters of a million merchants.
-const HEAD_MAX: u32 = 64 << 20;
-/// Bytes of a record.
+const HEADER_MAX: u32 = 64 << 20;
 const RECORD_LEN: usize = 48;
 /// Buffered bytes that are written at once.
 const BUFFER_MAX: usize = 1 << 20;
 
-/// One answer, or the lack of one.
+/// A record of one response, timeout or event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// Number of the request in its plan; of the payment for a later query.
+    /// The request's index in its plan. A later query has the index of its payment.
     pub n: u64,
-    /// Transaction id; 0 if the answer had none.
+    /// The transaction ID, or 0 if the response had none.
     pub transaction: u64,
-    /// Amount in the answer, minor units.
+    /// The amount in the response, in minor units.
     pub amount: i64,
-    /// Total refunded amount in the answer, minor units.
+    /// The total refunded amount in the response, in minor units.
     pub refunded: i64,
     /// Microseconds since the run began.
     pub at_us: u64,
@@ -44,32 +42,33 @@ pub struct Ack {
 
 /// Bits of [`Ack::flags`].
 pub mod flag {
-    /// The answer is marked as a replay of a stored answer.
+    /// The response is marked as a replay of a stored response.
     pub(crate) const REPLAYED: u8 = 1;
-    /// Answer to a query made after the run, not to request `n` itself.
+    /// The response to a query made after the run, not to request `n` itself.
     pub const REQUERY: u8 = 2;
-    /// No answer by the deadline: the outcome is unknown.
+    /// No response arrived by the deadline, so the outcome is unknown.
     pub const UNKNOWN: u8 = 4;
-    /// No answer but an outcome event: `n` is the payment, or the refund's request;
-    /// `refunded` holds the event's id and `code` its sequence.
+    /// The record is an event. `n` is the index of the payment or refund request, `refunded` holds
+    /// the event's ID, and `code` its sequence number.
     pub const EVENT: u8 = 8;
-    /// The event is about a refund; about one of our own when `n` is a payment.
+    /// The event is about a refund. If `n` is a payment, payswitch started that refund itself.
     pub const REFUND: u8 = 16;
-    /// Merchant, currency or refund number of the event are not the plan's.
-    pub const ODD: u8 = 32;
+    /// The event's merchant, currency or refund ID differs from the plan's.
+    pub const MISMATCH: u8 = 32;
 }
 
 impl Ack {
-    /// Whether the request was carried out.
+    /// Whether the request got a response with the code OK.
     pub fn is_ok(&self) -> bool {
         self.code == Code::Ok.wire() && self.flags & flag::UNKNOWN == 0
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        for word in [self.n, self.transaction, self.amount as u64, self.refunded as u64, self.at_us]
+        for field in
+            [self.n, self.transaction, self.amount as u64, self.refunded as u64, self.at_us]
         {
-            out.extend_from_slice(&word.to_le_bytes());
+            out.extend_from_slice(&field.to_le_bytes());
         }
         out.extend_from_slice(&self.code.to_le_bytes());
         out.extend_from_slice(&[self.state, self.flags]);
@@ -82,17 +81,17 @@ impl Ack {
         if crc32c::crc32c(body).to_le_bytes() != crc {
             return None;
         }
-        let word = |at: usize| {
+        let field = |at: usize| {
             let mut bytes = [0; 8];
             bytes.copy_from_slice(&body[at * 8..at * 8 + 8]);
             u64::from_le_bytes(bytes)
         };
         Some(Self {
-            n: word(0),
-            transaction: word(1),
-            amount: word(2) as i64,
-            refunded: word(3) as i64,
-            at_us: word(4),
+            n: field(0),
+            transaction: field(1),
+            amount: field(2) as i64,
+            refunded: field(3) as i64,
+            at_us: field(4),
             code: u16::from_le_bytes([body[40], body[41]]),
             state: body[42],
             flags: body[43],
@@ -100,7 +99,7 @@ impl Ack {
     }
 }
 
-/// Appends answers.
+/// Appends records to an acknowledgement log.
 pub struct AckWriter(GrowingFile);
 
 impl AckWriter {
@@ -132,7 +131,7 @@ impl AckWriter {
     }
 }
 
-/// A run id may be used again: its logs are numbered.
+/// Returns an unused path. A run ID may be reused, so its logs get a numeric suffix.
 fn free_path(dir: &Path, run_id: u64) -> PathBuf {
     let name = |suffix: u32| dir.join(format!("run-{run_id:011x}-{suffix:03}.acks"));
     (0..1_000).map(name).find(|path| !path.exists()).unwrap_or_else(|| name(1_000))
@@ -143,7 +142,7 @@ pub struct AckLog {
     /// The plan's parameters.
     pub params: Params,
     path: PathBuf,
-    /// Where the records begin.
+    /// The file offset of the first record.
     start: u64,
     count: u64,
     /// Bytes of a torn record at the end.
@@ -151,14 +150,14 @@ pub struct AckLog {
 }
 
 impl AckLog {
-    /// Opens a log and reads its head.
+    /// Opens a log and reads its header.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         let failed = |reason: &dyn std::fmt::Display| failed(path, reason);
         let mut file = File::open(path).map_err(|error| failed(&error))?;
         let mut head = [0; 16];
         file.read_exact(&mut head).map_err(|error| failed(&error))?;
         let len = u32::from_le_bytes([head[8], head[9], head[10], head[11]]);
-        if head[..8] != MAGIC || len > HEAD_MAX {
+        if head[..8] != MAGIC || len > HEADER_MAX {
             return Err(failed(&"not an acknowledgement log"));
         }
         let mut json = vec![0; len as usize];
@@ -174,8 +173,8 @@ impl AckLog {
         Ok(Self { params, path: path.to_owned(), start, count, torn })
     }
 
-    /// Passes each record to `take`, in answer order. A damaged record is an error that names it.
-    pub fn each(&self, mut take: impl FnMut(Ack)) -> Result<(), Failure> {
+    /// Passes each record to `visit`, in file order. Fails at a damaged record, with its index.
+    pub fn each(&self, mut visit: impl FnMut(Ack)) -> Result<(), Failure> {
         let failed = |reason: &dyn std::fmt::Display| failed(&self.path, reason);
         let mut file = File::open(&self.path).map_err(|error| failed(&error))?;
         file.seek(SeekFrom::Start(self.start)).map_err(|error| failed(&error))?;
@@ -184,7 +183,7 @@ impl AckLog {
         for at in 0..self.count {
             reader.read_exact(&mut record).map_err(|error| failed(&error))?;
             let ack = Ack::decode(&record);
-            take(ack.ok_or_else(|| failed(&format_args!("record {at} is damaged")))?);
+            visit(ack.ok_or_else(|| failed(&format_args!("record {at} is damaged")))?);
         }
         Ok(())
     }
@@ -206,14 +205,14 @@ pub fn logs_of(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(paths)
 }
 
-/// A multiset of payments.
+/// A summary of a multiset of payments, for comparing two sources cheaply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Tally {
-    /// Their number.
+    /// The number of payments.
     pub payments: u64,
-    /// Minor units.
+    /// The total amount in minor units.
     pub amount: i64,
-    /// The sum of each order's digest times its amount, which does not depend on their order.
+    /// The sum of each order's digest times its amount. It is independent of insertion order.
     #[serde(skip)]
     fingerprint: u128,
 }

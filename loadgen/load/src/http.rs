@@ -1,8 +1,7 @@
-//! `loadgen run --http`: the requests of a plan as JSON, to measure the HTTP front.
+//! `loadgen run --http`: sends a plan's requests as JSON, to measure the HTTP API server.
 //!
 //! A connection carries one request at a time, as in HTTP/1.1. A request that finds the pool empty
-//! waits, and its latency counts from its planned time, as over QUIC. Tested against a mock
-//! front (`tests/http.rs`), and by the system tests against the real one.
+//! waits, and its latency counts from its planned time, as over QUIC.
 
 mod client;
 mod connection;
@@ -12,11 +11,11 @@ mod response;
 pub mod server;
 
 use crate::acks::{Ack, AckWriter, flag};
-use crate::drive::{Answer, Expiry, Known, Options, Outcome, Phase, cpu_seconds};
+use crate::drive::{Expiry, KnownState, Options, Outcome, Phase, SiteResponse, cpu_seconds};
 use crate::measure::host::{CpuTimes, Host};
 use crate::measure::live::{Frame, View};
 use crate::measure::sales::Sale;
-use crate::measure::{Measure, Sample};
+use crate::measure::{Measurements, Sample};
 use crate::pace::Pacer;
 use crate::plan::encode::Encoder;
 use crate::plan::schedule::Schedule;
@@ -29,7 +28,7 @@ use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use json::Call;
 pub use json::event;
-use loadgen_common::config::beside;
+use loadgen_common::config::resolve_path;
 use loadgen_common::{Failure, Stop, output};
 pub(crate) use pool::connections;
 use pool::{Pool, RECONNECT_EVERY, Slot};
@@ -43,10 +42,10 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout};
 
-/// Interval of everything that is not per request.
+/// The interval of periodic work, such as flushing acknowledgements.
 const HOUSEKEEPING: Duration = Duration::from_millis(20);
 /// The longest wait for the first response. It exceeds the server's own wait for the sites.
-const CHECK_MAX: Duration = Duration::from_secs(30);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The HTTP front's address and the caller's token.
 #[derive(Args, Clone, Debug)]
@@ -66,8 +65,8 @@ pub struct HttpArgs {
     pub(crate) notify: bool,
 }
 
-/// The HTTP front under test.
-pub struct Front {
+/// The HTTP API server under test.
+pub struct ApiServer {
     server: Server,
     /// The header lines of every request.
     headers: String,
@@ -75,17 +74,18 @@ pub struct Front {
     waits_for_offer: bool,
 }
 
-type Answered = (StatusCode, Bytes);
+type RawResponse = (StatusCode, Bytes);
 
 impl HttpArgs {
-    /// The front, when one is named.
-    pub fn front(&self, config: &Path) -> Result<Option<Front>, Failure> {
+    /// Returns the HTTP API server that `--http` names, if any.
+    pub fn api_server(&self, config: &Path) -> Result<Option<ApiServer>, Failure> {
         let Some(url) = &self.http else { return Ok(None) };
         if self.ca.is_some() && !url.is_https() {
             return Err(Failure::usage("--ca needs an https:// URL in --http"));
         }
         let server = Server::new(url.clone(), self.ca.as_deref())?;
-        let path = self.token.clone().unwrap_or_else(|| beside(config, Path::new("http.token")));
+        let path =
+            self.token.clone().unwrap_or_else(|| resolve_path(config, Path::new("http.token")));
         let unusable = |why: &dyn std::fmt::Display| {
             Failure::usage(format_args!("cannot use the token in {}: {why}", path.display()))
         };
@@ -93,16 +93,16 @@ impl HttpArgs {
         let (host, token) = (url.authority(), token.trim());
         HeaderValue::from_str(token).map_err(|_| unusable(&"it contains invalid characters"))?;
         let headers = format!("host: {host}\r\nauthorization: Bearer {token}\r\n");
-        Ok(Some(Front { server, headers, notify: self.notify, waits_for_offer: false }))
+        Ok(Some(ApiServer { server, headers, notify: self.notify, waits_for_offer: false }))
     }
 }
 
-impl Front {
-    async fn ask(
+impl ApiServer {
+    async fn send(
         &self,
         connection: &mut Connection,
         call: &Call,
-    ) -> Result<Answered, server::Error> {
+    ) -> Result<RawResponse, server::Error> {
         let prefer = if self.waits_for_offer { "prefer: wait-for-offer=5\r\n" } else { "" };
         // Merchant and order IDs consist of characters that need no escaping.
         let Call { method, path, headers, body } = call;
@@ -118,10 +118,10 @@ impl Front {
         let failed = |why: &dyn std::fmt::Display| {
             Failure::environment(format_args!("cannot pay over HTTP at {url}: {why}"))
         };
-        let asked = async { self.ask(&mut Connection::open(&self.server).await?, query).await };
-        let asked = timeout(CHECK_MAX, asked).await.map_err(|_| failed(&"timed out"))?;
-        let (status, body) = asked.map_err(|error| failed(&error))?;
-        let is_ours = json::told(Op::Query, &body).is_some();
+        let result = async { self.send(&mut Connection::open(&self.server).await?, query).await };
+        let result = timeout(CHECK_TIMEOUT, result).await.map_err(|_| failed(&"timed out"))?;
+        let (status, body) = result.map_err(|error| failed(&error))?;
+        let is_ours = json::parse_response(Op::Query, &body).is_some();
         match (status, json::problem_code(&body).as_deref()) {
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(_)) => {
                 Err(failed(&String::from_utf8_lossy(&body)))
@@ -150,30 +150,30 @@ fn status_name(status: StatusCode) -> &'static str {
 
 /// The state that the connections share.
 struct Load {
-    front: Front,
+    api: ApiServer,
     plan: Rc<Plan>,
     encoder: Encoder,
     deadline: Duration,
     follow: Duration,
     start: Instant,
-    /// Until when a closed loop sends; 0 if requests are due by a schedule.
+    /// The time until which a closed loop sends, or 0 if requests follow a schedule.
     closed_until_ns: Cell<u64>,
-    /// Nothing more may be sent, not even a retry.
+    /// Whether all sending has stopped, including retries.
     is_halted: Cell<bool>,
     pool: RefCell<Pool>,
     /// Requests that wait for a connection, with their planned times.
     due: RefCell<VecDeque<(u64, u64)>>,
     acks: Option<RefCell<AckWriter>>,
-    /// An entry for each request so far.
-    known: RefCell<Vec<Known>>,
+    /// The known state of each request so far.
+    known: RefCell<Vec<KnownState>>,
     expiry: RefCell<Expiry>,
-    measure: RefCell<Measure>,
+    measure: RefCell<Measurements>,
 }
 
 /// Drives a phase to its end; `stop` ends it early, and a second stop also ends all retries. A
 /// failure in mid-phase is returned with the outcome so far.
 pub async fn drive(
-    front: Front,
+    api: ApiServer,
     (plan, encoder): (Rc<Plan>, Encoder),
     (phase, options): (&Phase, Options),
     acks: Option<AckWriter>,
@@ -182,14 +182,15 @@ pub async fn drive(
     let pool = RefCell::new(Pool::new(phase, &options)?);
     let merchant = encoder.merchant(plan.merchant(0));
     let query = json::call(&plan, merchant, (0, Op::Query, 0), (0, 0), false);
-    front.check(&query).await?;
-    let mut known = vec![Known::Paid; plan.params().known as usize];
+    api.check(&query).await?;
+    let mut known = vec![KnownState::Paid; plan.params().known as usize];
     known.reserve(phase.reserved_requests());
     let (from_ns, until_ns) = (phase.warmup.as_nanos() as u64, phase.duration.as_nanos() as u64);
-    let measure = Measure::new(from_ns, until_ns).with_series(0, phase.duration + options.deadline);
+    let measure =
+        Measurements::new(from_ns, until_ns).with_series(0, phase.duration + options.deadline);
     let (cpu_before, before, start) = (cpu_seconds(), CpuTimes::read(), Instant::now());
     let load = Rc::new(Load {
-        front,
+        api,
         known: RefCell::new(known),
         expiry: RefCell::default(),
         plan,
@@ -197,21 +198,21 @@ pub async fn drive(
         deadline: options.deadline,
         follow: options.follow,
         start,
-        closed_until_ns: Cell::new(phase.closed.map_or(0, |_| until_ns)),
+        closed_until_ns: Cell::new(phase.closed_loop.map_or(0, |_| until_ns)),
         is_halted: Cell::new(false),
         pool,
         due: RefCell::default(),
         acks: acks.map(RefCell::new),
         measure: RefCell::new(measure),
     });
-    (0..phase.closed.unwrap_or(0)).for_each(|_| load.dispatch(load.next_number(), 0, 0));
+    (0..phase.closed_loop.unwrap_or(0)).for_each(|_| load.dispatch(load.next_index(), 0, 0));
     let cannot_pace = |error: std::io::Error| {
         Failure::environment(format_args!("cannot start the send timer: {error}"))
     };
     let seed = load.plan.params().seed;
     let schedule = Schedule::new(phase.arrival.clone(), phase.rate, phase.duration, seed);
     let pacer =
-        phase.closed.is_none().then(|| Pacer::start(&schedule, start, options.pacing(phase)));
+        phase.closed_loop.is_none().then(|| Pacer::start(&schedule, start, options.pacing(phase)));
     let pacer = pacer.transpose().map_err(cannot_pace)?;
     let offered = async {
         match &pacer {
@@ -226,11 +227,11 @@ pub async fn drive(
         () = stop.notified() => (true, Ok(())),
     };
     if interrupted {
-        load.measure.borrow_mut().ends(load.now_ns());
+        load.measure.borrow_mut().end_at(load.now_ns());
     }
     let ended = ended.and(load.drain(stop).await);
     let host = Host::new(before, CpuTimes::read(), pacer.map(Pacer::finish));
-    let mut measure = load.measure.replace(Measure::new(0, 0));
+    let mut measure = load.measure.replace(Measurements::new(0, 0));
     measure.close_second(measure.seconds.last().map_or(1, |last| last.at_s + 1));
     let timeline = measure.series.take().unwrap_or_default();
     let cpu_s = cpu_seconds() - cpu_before;
@@ -242,13 +243,13 @@ impl Load {
         self.start.elapsed().as_nanos() as u64
     }
 
-    fn next_number(&self) -> u64 {
+    fn next_index(&self) -> u64 {
         let mut known = self.known.borrow_mut();
-        known.push(Known::Nothing);
+        known.push(KnownState::Nothing);
         known.len() as u64 - 1
     }
 
-    /// Makes each request of the schedule due at its time.
+    /// Dispatches each request of the schedule at its planned time.
     async fn pace(
         self: &Rc<Self>,
         mut schedule: Schedule,
@@ -261,8 +262,8 @@ impl Load {
             while schedule.peek().is_some_and(|planned_ns| planned_ns <= now_ns)
                 && let Some(planned_ns) = schedule.next()
             {
-                self.measure.borrow_mut().pulled(planned_ns, now_ns);
-                self.dispatch(self.next_number(), planned_ns, waiting_max);
+                self.measure.borrow_mut().record_due(planned_ns, now_ns);
+                self.dispatch(self.next_index(), planned_ns, waiting_max);
             }
             pacer.wait_for(schedule.peek())?;
         }
@@ -281,13 +282,13 @@ impl Load {
             let (in_flight, waiting) = (self.pool.borrow().in_use(), self.due.borrow().len());
             let mut measure = self.measure.borrow_mut();
             if let Some(series) = &mut measure.series {
-                series.look(self.now_ns(), in_flight, waiting);
+                series.record_gauges(self.now_ns(), in_flight, waiting);
             }
             if self.start.elapsed().as_secs() > second {
                 second = self.start.elapsed().as_secs();
                 let frame = measure.frame(second, Some(phase.duration));
                 view.show(&Frame { in_flight, waiting, sites: Vec::new(), ..frame });
-                output::look_after();
+                output::stop_if_lost();
             }
         }
     }
@@ -338,7 +339,7 @@ impl Load {
     fn next(&self) -> Option<(u64, u64)> {
         let now_ns = self.now_ns();
         if now_ns < self.closed_until_ns.get() {
-            return Some((self.next_number(), now_ns));
+            return Some((self.next_index(), now_ns));
         }
         self.due.borrow_mut().pop_front()
     }
@@ -348,7 +349,7 @@ impl Load {
         let mut next = Some(first);
         while let Some((n, planned_ns)) = next {
             self.exchange(&mut slot, n, planned_ns).await;
-            // Requests that are left out wait for nothing.
+            // Skipped requests never await anything, so yield to other tasks here.
             tokio::task::consume_budget().await;
             next = self.next();
         }
@@ -363,23 +364,23 @@ impl Load {
         };
         let sample = Sample { op, planned_ns, sent_ns: self.now_ns() };
         self.measure.borrow_mut().sent(sample);
-        let response = timeout(self.deadline, self.ask(slot, &call)).await;
+        let response = timeout(self.deadline, self.send(slot, &call)).await;
         let now_ns = self.now_ns();
         let (response, was_retried) = response.ok().unzip();
-        match response.as_ref().and_then(|(_, body)| json::told(op, body)) {
-            Some(answer) => {
-                self.acknowledge(n, op, &answer, now_ns);
-                if op == Op::Pay && answer.code == Code::Ok {
-                    let took = Duration::from_nanos(now_ns - sample.sent_ns);
-                    self.pool.borrow_mut().record_payment(took);
+        match response.as_ref().and_then(|(_, body)| json::parse_response(op, body)) {
+            Some(parsed) => {
+                self.acknowledge(n, op, &parsed, now_ns);
+                if op == Op::Pay && parsed.code == Code::Ok {
+                    let latency = Duration::from_nanos(now_ns - sample.sent_ns);
+                    self.pool.borrow_mut().record_payment(latency);
                 }
-                let response = (&answer, was_retried == Some(true));
-                let is_open = self.measure.borrow_mut().responded(sample, response, 1, now_ns);
+                let response = (&parsed, was_retried == Some(true));
+                let is_open = self.measure.borrow_mut().first_response(sample, response, 1, now_ns);
                 if is_open {
                     let left =
                         self.follow.saturating_sub(Duration::from_nanos(now_ns - sample.sent_ns));
                     // Boxed, so that the task of each request stays small.
-                    let sale = Box::pin(timeout(left, self.follow(slot, n, &call, answer))).await;
+                    let sale = Box::pin(timeout(left, self.follow(slot, n, &call, parsed))).await;
                     let sale = sale.unwrap_or(Sale::OVERDUE);
                     self.measure.borrow_mut().end_sale(planned_ns, sale, self.now_ns());
                 }
@@ -388,21 +389,22 @@ impl Load {
                 let mut measure = self.measure.borrow_mut();
                 match response.filter(|(_, body)| json::problem_code(body).is_none()) {
                     Some((status, _)) => measure.foreign(sample, status_name(status), now_ns),
-                    None => measure.unanswered(sample),
+                    None => measure.timed_out(sample),
                 }
                 // A proxy's error does not say whether it forwarded the request.
-                self.record(&Answer::bare(Code::Ok).ack(n, now_ns, flag::UNKNOWN));
+                self.record(&SiteResponse::bare(Code::Ok).ack(n, now_ns, flag::UNKNOWN));
             }
         }
     }
 
     /// Retries payment `n` until it has an outcome.
-    async fn follow(&self, slot: &mut Slot, n: u64, call: &Call, mut last: Answer) -> Sale {
+    async fn follow(&self, slot: &mut Slot, n: u64, call: &Call, mut last: SiteResponse) -> Sale {
         while !self.is_halted.get() {
             sleep(last.follow_pause()).await;
-            let ((_, body), _) = self.ask(slot, call).await;
+            let ((_, body), _) = self.send(slot, call).await;
             // A proxy's error gets the same pause as a site's.
-            last = json::told(Op::Pay, &body).unwrap_or(Answer::bare(Code::Overloaded));
+            last = json::parse_response(Op::Pay, &body)
+                .unwrap_or(SiteResponse::bare(Code::Overloaded));
             if let Some(sale) = Sale::of(&last) {
                 self.acknowledge(n, Op::Pay, &last, self.now_ns());
                 return sale;
@@ -411,11 +413,11 @@ impl Load {
         Sale::OVERDUE
     }
 
-    fn acknowledge(&self, n: u64, op: Op, answer: &Answer, now_ns: u64) {
+    fn acknowledge(&self, n: u64, op: Op, response: &SiteResponse, now_ns: u64) {
         if op == Op::Pay {
-            self.known.borrow_mut()[n as usize].learn((answer.code, answer.state), false);
+            self.known.borrow_mut()[n as usize].update((response.code, response.state), false);
         }
-        self.record(&answer.ack(n, now_ns, 0));
+        self.record(&response.ack(n, now_ns, 0));
     }
 
     fn record(&self, ack: &Ack) {
@@ -424,28 +426,29 @@ impl Load {
         }
     }
 
-    /// Request `n`, which counts as sent; `None` if its payment is not in a state for it.
+    /// Builds request `n` and marks it as sent, or returns `None` if its payment's state forbids
+    /// it.
     fn call(&self, n: u64, op: Op) -> Option<Call> {
         let (plan, k) = (&self.plan, self.plan.target(n));
-        self.known.borrow_mut().get_mut(k as usize).filter(|known| known.admits(op))?.sent(op);
+        self.known.borrow_mut().get_mut(k as usize).filter(|known| known.allows(op))?.sent(op);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now_ms = now.as_millis() as u64;
         let times = (now_ms, self.expiry.borrow_mut().of(plan.params(), k, now_ms));
         let merchant = self.encoder.merchant(plan.merchant(k));
-        Some(json::call(plan, merchant, (n, op, k), times, self.front.notify))
+        Some(json::call(plan, merchant, (n, op, k), times, self.api.notify))
     }
 
     async fn connect(&self) -> Option<Connection> {
         self.pool.borrow_mut().may_connect(self.start.elapsed()).then_some(())?;
-        let connection = Connection::open(&self.front.server).await.ok();
+        let connection = Connection::open(&self.api.server).await.ok();
         self.pool.borrow_mut().record_connect(connection.is_some(), self.start.elapsed());
         connection
     }
 
-    /// Resends a request until it is answered; its numbers make that idempotent. The connection is
-    /// put back only then, so a late answer is never matched to another request. Also returns
-    /// whether it was resent.
-    async fn ask(&self, connection: &mut Slot, call: &Call) -> (Answered, bool) {
+    /// Resends a request until it has a response; its IDs make that idempotent. The connection is
+    /// put back only then, so a late response never matches another request. Also returns whether
+    /// it was resent.
+    async fn send(&self, connection: &mut Slot, call: &Call) -> (RawResponse, bool) {
         let mut was_retried = false;
         loop {
             // A proxy may close the connection after any response, which causes no retry.
@@ -460,9 +463,9 @@ impl Load {
                 return std::future::pending().await;
             }
             if let Some(mut taken) = taken {
-                if let Ok(answer) = self.front.ask(&mut taken, call).await {
+                if let Ok(response) = self.api.send(&mut taken, call).await {
                     *connection = Some(taken);
-                    return (answer, was_retried);
+                    return (response, was_retried);
                 }
                 self.measure.borrow_mut().resent += 1;
                 was_retried = true;

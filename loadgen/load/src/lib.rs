@@ -1,4 +1,4 @@
-//! The gateway's side of a load: `loadgen run`, `search`, `report` and `null`.
+//! The load generator, which acts as a gateway: `loadgen run`, `search`, `report` and `null`.
 //!
 //! `plan` makes each request, `drive` and `http` send it, `acks` logs the response, and `measure`
 //! and `report` evaluate the run. It starts no site, and knows wallets only by their barcodes.

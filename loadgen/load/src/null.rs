@@ -1,8 +1,7 @@
-//! `loadgen null`: answers every request at once, to measure what the
-//! generator itself can do.
+//! `loadgen null`: a fake site that responds at once, to measure the generator's own capacity.
 //!
-//! Keeps no state, verifies no signature, writes nothing. A figure measured
-//! against it is the generator's ceiling, never the switch's.
+//! It keeps no state, verifies no signature and writes nothing. A figure measured against it is the
+//! generator's ceiling, never the switch's.
 
 use bytes::{Bytes, BytesMut};
 use loadgen_common::config::SiteFile;
@@ -14,15 +13,15 @@ use protocol::id::{ShortText, TransactionId};
 use protocol::message::{Hello, OrderReply, Pay, Refund, RefundReply, kind};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Requests in flight that a connection may have, unless told otherwise.
+/// The default limit on a connection's requests in flight.
 pub const IN_FLIGHT_MAX: u32 = 65_536;
-const IDLE: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Serves in the place of the site until the process is stopped.
+/// Serves on the site's gateway address until the process is stopped.
 pub async fn serve(site: &SiteFile, window: u32) -> Result<(), Failure> {
     let gateway = &site.gateway;
     let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
-    let config = credentials.server(ALPN_GATEWAY, tls::transport(64, 0, IDLE, None))?;
+    let config = credentials.server(ALPN_GATEWAY, tls::transport(64, 0, IDLE_TIMEOUT, None))?;
     let endpoint = socket::endpoint(gateway.listen, Some(config))?;
     println!("ready: responding to all requests on {}", gateway.listen);
     let shards = site.shards;
@@ -36,14 +35,14 @@ pub async fn serve(site: &SiteFile, window: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Greets and answers one connection.
+/// Sends the HELLO, and then serves the connection.
 pub(crate) async fn connection(quic: quinn::Connection, shards: u16, in_flight_max: u32) {
     if greet(&quic, shards, in_flight_max).await {
         streams(quic).await;
     }
 }
 
-/// Answers everything on every stream of a connection.
+/// Responds to every request on every stream of a connection.
 pub(crate) async fn streams(quic: quinn::Connection) {
     while let Ok((send, recv)) = quic.accept_bi().await {
         tokio::task::spawn_local(stream(send, recv));
@@ -81,7 +80,7 @@ pub(crate) async fn stream(mut send: quinn::SendStream, mut recv: quinn::RecvStr
     }
 }
 
-/// Appends the answer to one request.
+/// Appends the response to one request.
 pub(crate) fn reply(header: Header, body: &[u8], out: &mut Vec<u8>) {
     let transaction_id = Some(TransactionId::new(0, header.correlation >> 20));
     if header.kind == kind::REFUND {

@@ -1,11 +1,10 @@
-//! Wakes the driver when requests are due.
+//! The pacer: a precise timer that wakes the load driver when requests are due.
 //!
 //! The driver's own thread polls a timerfd along with its sockets. This avoids waking through
 //! another thread, which costs an eighth of the generator's time. The driver sets each next
 //! deadline. In spin mode the timer fires early, and the thread alternates between its sockets and
 //! the clock until the deadline. A second thread only sleeps, to measure how late the host wakes
-//! it. The runtime's timers are never used: their median lateness is half a millisecond. Tested,
-//! loosely, by its lateness.
+//! it. The runtime's timers are never used: their median lateness is half a millisecond.
 
 use crate::measure::host::Stalls;
 use crate::plan::schedule::Schedule;
@@ -37,13 +36,13 @@ pub enum Pace {
 /// The default tick. Shorter ones make hypervisors pause a guest's cores, which adds more to the
 /// tail than the wait for the tick does. That wait counts as latency.
 pub const TICK: Duration = Duration::from_micros(TICK_US);
-/// The same in microseconds.
+/// The default tick in microseconds.
 pub const TICK_US: u64 = 1_000;
 const SPIN_NS: u64 = 50_000;
 /// Longest sleep, so that a stopped pacer ends soon.
 const SLEEP_MAX: Duration = Duration::from_millis(20);
 /// Sleep interval of the thread that watches the host. A stall is underreported by at most this.
-const NAP_NS: u64 = 1_000_000;
+const PROBE_NS: u64 = 1_000_000;
 
 /// A running pacer; ends when dropped.
 pub(crate) struct Pacer {
@@ -55,18 +54,17 @@ pub(crate) struct Pacer {
     early_ns: u64,
     /// The current deadline.
     due_ns: Cell<u64>,
-    /// The timer for this deadline has fired.
-    is_near: Cell<bool>,
+    /// Whether the timer for this deadline has fired.
+    has_fired: Cell<bool>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<Stalls>>,
 }
 
-/// How a pacer paces.
+/// A pacer's settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pacing {
-    /// How it waits.
     pub(crate) pace: Pace,
-    /// Its tick.
+    /// The interval between batches in [`Pace::Tick`].
     pub(crate) tick: Duration,
     /// Late wake-ups are recorded from this offset on.
     pub(crate) watch_from: Duration,
@@ -93,13 +91,13 @@ impl Pacer {
         let (from_ns, until_ns) = (nanos(pacing.watch_from), nanos(pacing.watch_until));
         let thread = std::thread::Builder::new().name("pacer".to_owned());
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = registered(timerfd_create(TimerfdClockId::Monotonic, flags)?)?;
-        let run = move || watch(start, (from_ns, until_ns), &stopped);
+        let timer = register(timerfd_create(TimerfdClockId::Monotonic, flags)?)?;
+        let run = move || measure_stalls(start, (from_ns, until_ns), &stopped);
         let thread = Some(thread.spawn(run)?);
         let tick_ns = if pacing.pace == Pace::Tick { nanos(pacing.tick).max(1) } else { 1 };
         let early_ns = if pacing.pace == Pace::Spin { SPIN_NS } else { 0 };
-        let (due_ns, is_near) = (Cell::new(u64::MAX), Cell::new(false));
-        let pacer = Self { timer, start, tick_ns, early_ns, due_ns, is_near, stop, thread };
+        let (due_ns, has_fired) = (Cell::new(u64::MAX), Cell::new(false));
+        let pacer = Self { timer, start, tick_ns, early_ns, due_ns, has_fired, stop, thread };
         pacer.wait_for(schedule.peek())?;
         Ok(pacer)
     }
@@ -108,19 +106,19 @@ impl Pacer {
     /// [`Self::wait_for`]. Cancel-safe.
     pub(crate) async fn due(&self) {
         // Wait for the timer once even if the deadline has passed, or the sockets would starve.
-        while !self.is_near.get() {
+        while !self.has_fired.get() {
             match self.timer.readable().await {
                 Ok(mut readable) => readable.clear_ready(),
                 // The runtime is shutting down and will drop this future.
                 Err(_) => std::future::pending().await,
             }
             // The timer may have fired for the previous deadline.
-            self.is_near.set(self.left_ns() <= self.early_ns);
+            self.has_fired.set(self.left_ns() <= self.early_ns);
         }
         while self.left_ns() > 0 {
             tokio::task::yield_now().await;
         }
-        self.is_near.set(false);
+        self.has_fired.set(false);
     }
 
     fn left_ns(&self) -> u64 {
@@ -129,7 +127,7 @@ impl Pacer {
 
     /// Sets the next deadline: the first tick at or after this offset.
     pub(crate) fn wait_for(&self, planned_ns: Option<u64>) -> io::Result<()> {
-        self.is_near.set(false);
+        self.has_fired.set(false);
         let Some(planned_ns) = planned_ns else {
             self.due_ns.set(u64::MAX);
             return Ok(());
@@ -146,7 +144,7 @@ impl Pacer {
         Ok(())
     }
 
-    /// Stops the pacer; returns how late a thread woke up.
+    /// Stops the pacer, and returns the host stalls that its second thread measured.
     pub(crate) fn finish(mut self) -> Stalls {
         // The thread does not panic. If it did, the stalls are reported as empty.
         self.end().unwrap_or_default()
@@ -169,7 +167,7 @@ impl Drop for Pacer {
     deprecated,
     reason = "its successor is unsafe code; what it asks for an owned descriptor gives"
 )]
-fn registered(timer: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+fn register(timer: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(timer, Interest::READABLE)
 }
 
@@ -177,35 +175,34 @@ fn nanos(duration: Duration) -> u64 {
     duration.as_nanos() as u64
 }
 
-/// Only sleeps, and notes how late it wakes up within a span.
-fn watch(start: Instant, (from_ns, until_ns): (u64, u64), stop: &AtomicBool) -> Stalls {
+/// Sleeps repeatedly, and records how late each wake-up within the span is.
+fn measure_stalls(start: Instant, (from_ns, until_ns): (u64, u64), stop: &AtomicBool) -> Stalls {
     let mut stalls = Stalls::default();
     tighten_timer_slack();
     let mut now_ns = elapsed_ns(start);
     while now_ns < until_ns && !stop.load(Ordering::Relaxed) {
-        let nap_ns = match from_ns.checked_sub(now_ns) {
+        let sleep_ns = match from_ns.checked_sub(now_ns) {
             // Recording has not started yet.
-            Some(left_ns) => left_ns.clamp(NAP_NS, nanos(SLEEP_MAX)),
-            None => NAP_NS,
+            Some(left_ns) => left_ns.clamp(PROBE_NS, nanos(SLEEP_MAX)),
+            None => PROBE_NS,
         };
-        std::thread::sleep(Duration::from_nanos(nap_ns));
-        let due_ns = now_ns + nap_ns;
+        std::thread::sleep(Duration::from_nanos(sleep_ns));
+        let due_ns = now_ns + sleep_ns;
         now_ns = elapsed_ns(start);
         if due_ns >= from_ns {
-            stalls.note(now_ns.saturating_sub(due_ns));
+            stalls.record(now_ns.saturating_sub(due_ns));
         }
     }
     stalls
 }
 
 fn elapsed_ns(start: Instant) -> u64 {
-    // Zero before the start; 584 years fit.
+    // The cast is safe: a u64 holds 584 years of nanoseconds.
     Instant::now().saturating_duration_since(start).as_nanos() as u64
 }
 
-/// Asks the kernel to wake this thread when it is due and not up to 50 us
-/// later. Where it refuses, the pacer is a little later; the lateness
-/// histogram shows it.
+/// Removes this thread's timer slack of 50 us. If the kernel denies that, wake-ups are a little
+/// later, which the lateness histogram shows.
 fn tighten_timer_slack() {
     let thread = std::fs::read_link("/proc/thread-self").unwrap_or_default();
     if let Some(id) = thread.file_name().and_then(|id| id.to_str()) {
@@ -223,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn every_wake_comes_after_its_time_and_the_end_ends_the_thread() {
+    fn the_pacer_never_wakes_early_and_its_thread_ends() {
         for pace in [Pace::Tick, Pace::Sleep, Pace::Spin] {
             runtime().block_on(async {
                 let span = Duration::from_millis(100);
@@ -248,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_already_wakes_at_once_and_nothing_wakes_not_at_all() {
+    fn a_past_deadline_wakes_at_once_and_no_deadline_never_wakes() {
         for pace in [Pace::Tick, Pace::Sleep, Pace::Spin] {
             runtime().block_on(async {
                 let none = Schedule::new(Arrival::Constant, 1.0, Duration::ZERO, 1);
@@ -273,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_that_is_broken_off_loses_nothing() {
+    fn waiting_is_cancel_safe() {
         for pace in [Pace::Tick, Pace::Spin] {
             runtime().block_on(async {
                 let span = Duration::from_millis(20);

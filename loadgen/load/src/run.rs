@@ -1,4 +1,4 @@
-//! `loadgen run`: plan, connect, drive, report.
+//! `loadgen run`: plans a load, sends it to the sites, and reports the result.
 
 use crate::acks::AckWriter;
 use crate::backlog::{Monitor, Scope};
@@ -10,7 +10,7 @@ use crate::pace::{Pace, TICK_US};
 use crate::plan::encode::Encoder;
 use crate::plan::schedule::Arrival;
 use crate::plan::{Mix, Params, Plan, REACH, RUN_ID_MAX};
-use crate::report::{self, Events, Origin, Report};
+use crate::report::{self, FaultHistory, Origin, Report};
 use crate::workers;
 use clap::Args;
 use loadgen_common::config::{GatewayFile, Merchant};
@@ -23,8 +23,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The default of --follow: about as long as a payer waits.
 pub const FOLLOW_S: f64 = 10.0;
 const DAY_MS: u64 = 86_400_000;
-/// Longest wait for the last events: longer than the switch waits before it repeats one.
-const EVENTS_MAX: Duration = Duration::from_secs(15);
+/// How long to wait for the last events. It exceeds the switch's redelivery interval.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The connections at the start, unless --connections is given.
 const CONNECTIONS: usize = 2;
 /// The default of a site's `gateway.connections_per_identity_max`.
@@ -168,14 +168,14 @@ pub struct RunArgs {
 
 impl LoadArgs {
     /// Builds the plan and its encoder. Queries and refunds refer to payments that are at least
-    /// `lag` requests old, so the first `lag` requests are all pays.
+    /// `lag` requests old, so the first `lag` requests are all payments.
     pub fn plan(&self, gateway: &GatewayFile, lag: u64) -> Result<(Rc<Plan>, Encoder), Failure> {
         let mut merchants: Vec<Merchant> = gateway.load_merchants()?;
         if let Some(wanted) = self.merchants {
             if !(1..=merchants.len()).contains(&wanted) {
-                let there = merchants.len();
+                let available = merchants.len();
                 return Err(Failure::usage(format_args!(
-                    "--merchants {wanted}: expected 1 to {there}"
+                    "--merchants {wanted}: expected 1 to {available}"
                 )));
             }
             merchants.truncate(wanted);
@@ -186,7 +186,7 @@ impl LoadArgs {
         let params = Params {
             seed: self.seed,
             run_id: self.run_id.unwrap_or(now_ms % RUN_ID_MAX),
-            // The same for all runs of a day, so that a run can be repeated.
+            // All runs of a day share this expiry, so that a run can be repeated.
             expire_ms: (now_ms / DAY_MS + 3) * DAY_MS,
             expire_after_ms: self.expire.map_or(0, |seconds| (seconds * 1e3).round() as u64),
             mix: self.mix,
@@ -211,7 +211,7 @@ impl LoadArgs {
         Ok((Rc::new(plan), Encoder::new(merchants)))
     }
 
-    /// How to drive.
+    /// Validates the arguments and builds the driver's options.
     pub(crate) fn options(&self) -> Result<Options, Failure> {
         if !(1..=IN_FLIGHT_LIMIT).contains(&self.in_flight) {
             return Err(Failure::usage(format_args!(
@@ -241,20 +241,19 @@ impl LoadArgs {
         })
     }
 
-    /// The acknowledgement log, when one is wanted.
+    /// Creates the acknowledgement log if `--acks` is given.
     pub(crate) fn ack_writer(&self, params: &Params) -> Result<Option<AckWriter>, Failure> {
         self.acks.as_ref().map(|dir| AckWriter::create(dir, params)).transpose()
     }
 }
 
-/// Requests after which a payment can be referred to: half a second at this rate.
+/// Returns [`Params::lag`] for a rate: the requests of half a second.
 pub(crate) fn lag_at(rate: f64) -> u64 {
     (rate / 2.0).ceil().max(1.0) as u64
 }
 
 impl RunArgs {
-    /// Requests after which a payment can be referred to. In a closed loop no more than
-    /// those in flight can be open.
+    /// Returns [`Params::lag`]. In a closed loop, only the requests in flight can still be open.
     pub fn lag(&self) -> u64 {
         let closed = self.closed.map(|in_flight| in_flight.max(1) as u64);
         closed.unwrap_or_else(|| lag_at(self.rate.unwrap_or(1.0)))
@@ -287,7 +286,7 @@ impl RunArgs {
             rate,
             duration,
             warmup,
-            closed: self.closed,
+            closed_loop: self.closed,
             live: Progress::Always,
             traced: false,
         })
@@ -324,22 +323,22 @@ pub fn label(sites: usize, is_http: bool) -> String {
 pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
     let gateway = GatewayFile::load(&args.load.config)?;
     for path in [&args.json, &args.report, &args.hlog].into_iter().flatten() {
-        exit::writable(path)?;
+        exit::check_writable(path)?;
     }
     let (phase, options) = (args.phase()?, args.load.options()?);
     if options.events && args.workers > 1 {
         // A gateway's subscriptions share its events, so a worker could get another's.
         return Err(Failure::usage("--events needs a single worker"));
     }
-    let front = args.http.front(&args.load.config)?;
-    if front.is_some() && (options.events || args.workers > 1) {
+    let api = args.http.api_server(&args.load.config)?;
+    if api.is_some() && (options.events || args.workers > 1) {
         return Err(Failure::usage(
             "--http needs a single worker, and cannot be combined with --events",
         ));
     }
     let (plan, encoder) = args.load.plan(&gateway, args.lag())?;
     let acks = args.load.ack_writer(plan.params())?;
-    let over = match front.as_ref().map(|_| http::connections(&phase, &options)) {
+    let over = match api.as_ref().map(|_| http::connections(&phase, &options)) {
         Some(Some(count)) => format!("{count} HTTP connections"),
         Some(None) => "HTTP connections on demand".to_owned(),
         None => {
@@ -347,11 +346,11 @@ pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
             format!("{}{more} connections x {} streams", options.connections, options.streams)
         }
     };
-    let label = args.label.clone().unwrap_or_else(|| label(gateway.sites.len(), front.is_some()));
+    let label = args.label.clone().unwrap_or_else(|| label(gateway.sites.len(), api.is_some()));
     println!(
         "{}: {} over {over}, seed {}, run {}",
         gateway.name,
-        phase.closed.map_or_else(
+        phase.closed_loop.map_or_else(
             || format!("{} requests/s for {} s", phase.rate, phase.duration.as_secs_f64()),
             |closed| format!("{closed} in flight for {} s", phase.duration.as_secs_f64()),
         ),
@@ -359,13 +358,13 @@ pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
         plan.params().run_id,
     );
     let origin = Origin::now();
-    let pacing = phase.closed.is_none().then(|| options.pacing(&phase));
+    let pacing = phase.closed_loop.is_none().then(|| options.pacing(&phase));
     let mut events = None;
     let monitor = Monitor::start(&gateway.sites, phase.duration)?;
-    let (outcome, ended) = match (front, args.workers) {
-        (Some(front), _) => {
+    let (outcome, ended) = match (api, args.workers) {
+        (Some(api), _) => {
             let planned = (Rc::clone(&plan), encoder);
-            http::drive(front, planned, (&phase, options), acks, stop).await?
+            http::drive(api, planned, (&phase, options), acks, stop).await?
         }
         (None, 1) => {
             let session =
@@ -373,8 +372,8 @@ pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
             let mut driven = session.drive(&phase, stop).await?;
             if session.events().is_some() && driven.1.is_ok() {
                 let watch = Watch::new();
-                session.settle(EVENTS_MAX, stop).await?;
-                driven.0.interrupted |= !watch.quiet();
+                session.await_final(EVENT_TIMEOUT, stop).await?;
+                driven.0.interrupted |= !watch.is_quiet();
             }
             events = session.events();
             session.close().await;
@@ -382,8 +381,8 @@ pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
         }
         _ => workers::drive(args, plan.params(), (&phase, options), acks, stop).await?,
     };
-    let report = Report::new(plan.params(), &phase, &outcome, &args.goals).paced(pacing);
-    let report = report.with_story(&outcome, origin, Events::default()).with_events(events);
+    let report = Report::new(plan.params(), &phase, &outcome, &args.goals).with_pacing(pacing);
+    let report = report.with_details(&outcome, origin, FaultHistory::default()).with_events(events);
     let scope = Scope { keep_mib: args.keep_mib, events: options.events || args.http.notify };
     let mut report = report.with_backlogs(monitor, &outcome, scope);
     report.label = Some(label);
@@ -418,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mix_of_a_closed_loop_begins_when_its_first_payments_can_be_over() {
+    fn the_lag_of_a_closed_loop_is_its_requests_in_flight() {
         let run = args(&["--closed", "64", "--mix", "pay=50,query=50"]);
         assert_eq!(run.lag(), 64);
         let plan = Plan::new(Params { mix: run.load.mix, lag: run.lag(), ..params() }).unwrap();
@@ -440,11 +439,11 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_loop_has_no_rate_to_be_asked_for() {
-        let refused = |more: &[&str]| args(more).phase().err().map(|failure| failure.message);
-        let told = refused(&["--closed", "8", "--goal", "p99=1s", "--goal", "rate=99%"]);
-        assert_eq!(told.as_deref(), Some("--goal rate=99%: a closed loop has no target rate"));
-        assert_eq!(refused(&["--closed", "8", "--goal", "p99=1s"]), None);
-        assert_eq!(refused(&["--rate", "8", "--goal", "rate=99%"]), None);
+    fn a_closed_loop_rejects_a_rate_goal() {
+        let rejected = |more: &[&str]| args(more).phase().err().map(|failure| failure.message);
+        let message = rejected(&["--closed", "8", "--goal", "p99=1s", "--goal", "rate=99%"]);
+        assert_eq!(message.as_deref(), Some("--goal rate=99%: a closed loop has no target rate"));
+        assert_eq!(rejected(&["--closed", "8", "--goal", "p99=1s"]), None);
+        assert_eq!(rejected(&["--rate", "8", "--goal", "rate=99%"]), None);
     }
 }

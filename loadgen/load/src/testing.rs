@@ -1,11 +1,11 @@
 //! Fixtures that the tests of several crates share.
 
 use crate::drive::Outcome;
-use crate::measure::Measure;
+use crate::measure::Measurements;
 use crate::measure::host::Host;
 use crate::plan::{Mix, Params, REACH};
 
-/// A plan with a bit of everything.
+/// Returns a plan's parameters with payments, queries, refunds, duplicates and conflicts.
 pub fn params() -> Params {
     Params {
         seed: 42,
@@ -23,18 +23,18 @@ pub fn params() -> Params {
         lag: 500,
         reach: REACH,
         known: 0,
-        merchants: (1..=100).map(|number| format!("M{number:06}")).collect(),
+        merchants: (1..=100).map(|index| format!("M{index:06}")).collect(),
     }
 }
 
-/// As [`params`], with closes, reverses, bad signatures and a hot merchant too.
+/// Like [`params`], with closes, reversals, bad signatures and a hot merchant too.
 pub fn all_kinds() -> Params {
     let mix = Mix { close: 4, reverse: 2, ..params().mix };
     Params { mix, bad_signatures_ppm: 5_000, hot_ppm: 200_000, ..params() }
 }
 
-/// A load that measured this and nothing else.
-pub fn outcome_of(measure: Measure) -> Outcome {
+/// Wraps measurements in an outcome without a trace or timeline.
+pub fn outcome_of(measure: Measurements) -> Outcome {
     Outcome {
         measure,
         trace: Vec::new(),

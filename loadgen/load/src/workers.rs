@@ -1,8 +1,7 @@
-//! Several threads that drive one load: each with its own connections, its own part
-//! of the plan and its own figures, which are merged at the end.
+//! Drives one load from several threads. Each has its own connections, part of the plan and
+//! measurements, which are merged at the end.
 //!
-//! A thread is a whole generator; nothing is shared while the load runs. They begin
-//! together, when all of them are connected. Tested with real processes.
+//! The threads share nothing while the load runs. They start together, once all are connected.
 
 use crate::acks::AckWriter;
 use crate::drive::{Options, Outcome, Part, Phase, Session};
@@ -15,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Barrier;
 
-/// A worker's outcome, and the failure that ended it.
-type Driven = (Outcome, Result<(), Failure>);
+/// A worker's outcome, and the failure that ended it early, if any.
+type WorkerResult = (Outcome, Result<(), Failure>);
 
 /// The state that the workers share to start together.
 struct Start {
@@ -34,8 +33,8 @@ struct Worker {
 }
 
 impl Worker {
-    /// `None` if another worker could not connect.
-    async fn drive(self) -> Result<Option<Driven>, Failure> {
+    /// Runs this worker's part. Returns `None` if another worker could not connect.
+    async fn drive(self) -> Result<Option<WorkerResult>, Failure> {
         let Self { args, phase, options, acks, start, stop } = self;
         let connected = connect(&args, options, acks).await;
         if connected.is_err() {
@@ -64,15 +63,15 @@ async fn connect(
     Session::connect(&gateway, plan, encoder, acks, options).await
 }
 
-/// Runs the load on `args.workers` threads and merges what they measured. `acks` is
-/// the first one's log; the others get their own beside it.
+/// Runs the load on `args.workers` threads and merges what they measured. `acks` is the first
+/// worker's log; the others get their own beside it.
 pub(crate) async fn drive(
     args: &RunArgs,
     params: &Params,
     (phase, options): (&Phase, Options),
     acks: Option<AckWriter>,
     stop: &Stop,
-) -> Result<Driven, Failure> {
+) -> Result<WorkerResult, Failure> {
     let count = usize::from(args.workers);
     if args.closed.is_some_and(|closed| closed < count) || options.in_flight_max < count {
         return Err(Failure::usage("--workers: must not exceed --closed or --in-flight"));
@@ -88,12 +87,12 @@ pub(crate) async fn drive(
             Some(first) => first,
             None => args.load.ack_writer(params)?,
         };
-        let told = Arc::new(Stop::new());
-        stops.push(Arc::clone(&told));
+        let worker_stop = Arc::new(Stop::new());
+        stops.push(Arc::clone(&worker_stop));
         let worker = Worker {
             args: args.clone(),
             phase: Phase {
-                closed: phase.closed.map(|closed| share(closed, index, count)),
+                closed_loop: phase.closed_loop.map(|closed| share(closed, index, count)),
                 live: Progress::Silent,
                 ..phase.clone()
             },
@@ -101,12 +100,12 @@ pub(crate) async fn drive(
                 connections: options.connections.div_ceil(count),
                 grow_to: options.grow_to.map(|limit| share(limit, index, count)),
                 in_flight_max: share(options.in_flight_max, index, count),
-                part: Part { index: index as u64, of: count as u64 },
+                part: Part { index: index as u64, count: count as u64 },
                 ..options
             },
             acks,
             start: Arc::clone(&start),
-            stop: told,
+            stop: worker_stop,
         };
         ended.spawn_blocking(move || on_runtime(worker.drive()));
     }
@@ -130,8 +129,8 @@ fn share(all: usize, index: usize, count: usize) -> usize {
     all / count + usize::from(index < all % count)
 }
 
-/// One result out of all, or the failure that explains the others.
-fn merged(driven: Vec<Result<Option<Driven>, Failure>>) -> Result<Driven, Failure> {
+/// Merges the workers' results, or returns the failure that stopped them all.
+fn merged(driven: Vec<Result<Option<WorkerResult>, Failure>>) -> Result<WorkerResult, Failure> {
     let driven = driven.into_iter().collect::<Result<Vec<_>, _>>()?;
     let all = driven.into_iter().flatten().reduce(|(mut all, first), (outcome, ended)| {
         all.add(outcome);
@@ -152,9 +151,9 @@ mod tests {
     }
 
     #[test]
-    fn the_failure_that_explains_the_others_is_told() {
+    fn the_original_failure_is_reported() {
         let failed = |message: &str| Err(Failure::environment(message));
-        let told = merged(vec![Ok(None), failed("refused"), Ok(None)]);
-        assert_eq!(told.err().unwrap().message, "refused");
+        let result = merged(vec![Ok(None), failed("refused"), Ok(None)]);
+        assert_eq!(result.err().unwrap().message, "refused");
     }
 }

@@ -1,27 +1,25 @@
-//! Fault injection for the simulated channel. A hash of the operation's number and its request
+//! Fault injection for the simulated providers. A hash of the charge or refund ID and its request
 //! count selects the faults, so runs are repeatable.
-//!
-//! Pure. Tested on parsing, shares and purity.
 
-use super::waiting::Slow;
+use super::pending::Slow;
 use loadgen_common::rng::{Stream, unit};
 use loadgen_common::units::{MILLIS, parse_duration_ns, parse_percent, seconds, whole};
 use std::time::Duration;
 
-/// Streams of the seed, behind those of `waiting`.
+/// IDs of independent random streams. They follow those in `pending`.
 const STRAGGLERS: (u64, u64) = (11, 12);
 const UNCHECKED: u64 = 13;
 
-/// How long the channel takes to answer.
+/// The distribution of a delay, such as the provider's latency.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Distribution {
-    /// At once.
+    /// No delay.
     None,
-    /// Always the same, nanoseconds.
+    /// A fixed delay, in nanoseconds.
     Constant(u64),
-    /// Evenly between the two, nanoseconds.
+    /// Uniform between two bounds, in nanoseconds.
     Uniform(u64, u64),
-    /// Exponential with this mean, nanoseconds.
+    /// Exponential with this mean, in nanoseconds.
     Exponential(u64),
 }
 
@@ -55,7 +53,7 @@ impl Distribution {
     }
 }
 
-/// A share of replies that come late, and how late.
+/// The fraction of replies that are delayed, and their delay.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Late {
     pub(super) share: f64,
@@ -72,7 +70,7 @@ impl Late {
     }
 }
 
-/// A span in which nothing is answered, or nothing done.
+/// A time span in which the provider is silent or rejects all requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Outage {
     from: Duration,
@@ -89,39 +87,38 @@ impl Outage {
         if from < until { Ok(Self { from, until }) } else { Err(usage()) }
     }
 
-    pub(super) fn holds(self, since_start: Duration) -> bool {
+    pub(super) fn contains(self, since_start: Duration) -> bool {
         (self.from..self.until).contains(&since_start)
     }
 }
 
-/// The plan of a channel's faults. Shares are 0 to 1.
+/// A fault plan: the faults to inject into a provider. Each `f64` is a fraction from 0 to 1.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Faults {
     /// Chooses which operations are hit.
     pub(crate) seed: u64,
-    /// How long an answer takes.
     pub(crate) latency: Distribution,
     /// How many requests are worked on at once.
     pub(crate) workers: Option<u32>,
-    /// Charges declined for good.
+    /// Charges that are declined permanently.
     pub(crate) decline: f64,
     /// Requests that are lost before anything happens.
     pub(crate) drop_request: f64,
-    /// Replies that are lost after the request was carried out.
+    /// Replies that are lost after the request was executed.
     pub(crate) drop_reply: f64,
     /// Replies that come late.
     pub(crate) late: Option<Late>,
-    /// Replies that each take their own time, so that they overtake each other.
+    /// Replies with a random delay, so that they overtake each other.
     pub(crate) stragglers: Option<Slow>,
     /// Replies sent twice.
     pub(crate) duplicate: f64,
-    /// Replies to charges that name another amount.
+    /// Replies to charges that report a wrong amount.
     pub(crate) wrong_amount: f64,
-    /// Charges over this amount are carried out, and nothing about them is ever answered.
+    /// Charges of exactly this amount are executed, but no request about them gets a reply.
     pub(crate) mute_amount: Option<i64>,
-    /// A span without any answer.
+    /// A time span without any reply.
     pub(crate) outage: Option<Outage>,
-    /// A span in which everything is refused as unavailable.
+    /// A time span in which all requests are rejected as unavailable.
     pub(crate) unavailable: Option<Outage>,
     /// Charges whose payer must act, and how long the payer takes.
     pub(crate) payers: Option<Slow>,
@@ -129,16 +126,16 @@ pub(crate) struct Faults {
     pub(crate) payers_last: f64,
     /// The share of those payers who never act.
     pub(crate) payers_never: f64,
-    /// Refunds that the service works on.
+    /// Refunds that are pending at first.
     pub(crate) slow_refunds: Option<Slow>,
-    /// Charges whose refunds are paid out unchecked.
+    /// Charges whose refunds are paid out without validation.
     pub(crate) unchecked_refunds: f64,
-    /// Most operations per second; more are answered as unavailable.
+    /// The maximum operations per second. Further ones are rejected as unavailable.
     pub(crate) rate_limit: Option<u64>,
 }
 
 impl Faults {
-    /// An honest and fast channel.
+    /// Returns a plan without faults or latency.
     #[cfg(test)]
     pub(crate) fn none() -> Self {
         Self {
@@ -164,8 +161,8 @@ impl Faults {
         }
     }
 
-    /// Whether faults depend on how often an operation was asked.
-    pub(crate) fn count_operations(&self) -> bool {
+    /// Whether faults depend on how often an operation was requested.
+    pub(crate) fn needs_counts(&self) -> bool {
         self.drop_request > 0.0
             || self.drop_reply > 0.0
             || self.duplicate > 0.0
@@ -175,44 +172,41 @@ impl Faults {
             || self.latency != Distribution::None
     }
 
-    /// Whether charge `number` is declined: a property of the charge, not of
-    /// the request.
-    pub(crate) fn declines(&self, number: u64) -> bool {
-        self.decline > 0.0 && Stream::new(self.seed, 0).unit(number) < self.decline
+    /// Whether the charge with this ID hash is declined. Retries get the same result.
+    pub(crate) fn declines(&self, hash: u64) -> bool {
+        self.decline > 0.0 && Stream::new(self.seed, 0).unit(hash) < self.decline
     }
 
-    /// Whether the refunds of charge `number` are paid out unchecked.
-    pub(super) fn is_unchecked(&self, number: u64) -> bool {
+    /// Whether the refunds of the charge with this ID hash are paid out without validation.
+    pub(super) fn is_unchecked(&self, hash: u64) -> bool {
         let share = self.unchecked_refunds;
-        share > 0.0 && Stream::new(self.seed, UNCHECKED).unit(number) < share
+        share > 0.0 && Stream::new(self.seed, UNCHECKED).unit(hash) < share
     }
 
-    /// Whether everything is refused at this moment.
-    pub(crate) fn refuses(&self, since_start: Duration) -> bool {
-        self.unavailable.is_some_and(|span| span.holds(since_start))
+    pub(crate) fn is_unavailable(&self, since_start: Duration) -> bool {
+        self.unavailable.is_some_and(|span| span.contains(since_start))
     }
 
-    /// Whether nothing is answered at this moment.
-    pub(super) fn is_out(&self, since_start: Duration) -> bool {
-        self.outage.is_some_and(|span| span.holds(since_start))
+    pub(super) fn is_in_outage(&self, since_start: Duration) -> bool {
+        self.outage.is_some_and(|span| span.contains(since_start))
     }
 
-    /// The faults for the `count`-th request about `number`.
-    pub(crate) fn fate(&self, number: u64, count: u32, since_start: Duration) -> Fate {
-        let request = number ^ u64::from(count) << 48;
+    /// Draws the faults for the `count`-th request about the operation with this ID hash.
+    pub(crate) fn draw(&self, hash: u64, count: u32, since_start: Duration) -> Injected {
+        let request = hash ^ u64::from(count) << 48;
         let hit = |kind: u64, share: f64| {
             share > 0.0 && Stream::new(self.seed, kind).unit(request) < share
         };
-        if self.is_out(since_start) {
-            return Fate { request_lost: true, ..Fate::NONE };
+        if self.is_in_outage(since_start) {
+            return Injected { request_lost: true, ..Injected::NONE };
         }
         let late = self.late.filter(|late| hit(4, late.share)).map_or(0, |late| late.delay_ns);
         let latency = match self.latency {
             Distribution::None => 0,
-            law => law.sample(Stream::new(self.seed, 5).draw(request)),
+            distribution => distribution.sample(Stream::new(self.seed, 5).draw(request)),
         };
         let straggles = self.stragglers.and_then(|slow| slow.nanos(self.seed, STRAGGLERS, request));
-        Fate {
+        Injected {
             request_lost: hit(1, self.drop_request),
             reply_lost: hit(2, self.drop_reply),
             reply_twice: hit(3, self.duplicate),
@@ -224,39 +218,39 @@ impl Faults {
 
 /// Counts requests per second.
 #[derive(Default)]
-pub(super) struct Rate {
+pub(super) struct RateCounter {
     second: u64,
-    in_second: u64,
+    count: u64,
 }
 
-impl Rate {
+impl RateCounter {
     /// Counts a request and returns whether it exceeds `limit`.
     pub(super) fn is_over(&mut self, limit: Option<u64>, since_start: Duration) -> bool {
         let Some(limit) = limit else { return false };
         if since_start.as_secs() != self.second {
-            *self = Self { second: since_start.as_secs(), in_second: 0 };
+            *self = Self { second: since_start.as_secs(), count: 0 };
         }
-        self.in_second += 1;
-        self.in_second > limit
+        self.count += 1;
+        self.count > limit
     }
 }
 
 /// The faults that hit one request and its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fate {
+pub(crate) struct Injected {
     /// The request is lost before it has any effect.
     pub(crate) request_lost: bool,
-    /// The request is carried out, but its reply is lost.
+    /// The request is executed, but its reply is lost.
     pub(crate) reply_lost: bool,
     /// The reply is sent twice.
     pub(crate) reply_twice: bool,
-    /// The reply names another amount.
+    /// The reply reports a wrong amount.
     pub(crate) wrong_amount: bool,
-    /// The reply waits this long.
+    /// The reply's delay.
     pub(crate) delay_ns: u64,
 }
 
-impl Fate {
+impl Injected {
     /// Nothing goes wrong.
     pub(crate) const NONE: Self = Self {
         request_lost: false,
@@ -273,17 +267,17 @@ mod tests {
     use loadgen_common::rng::mix64;
 
     #[test]
-    fn fates_repeat_and_hit_the_planned_share() {
+    fn faults_are_repeatable_and_hit_the_planned_fraction() {
         let late = Some(Late::parse("10%:500").unwrap());
         let faults = Faults { drop_reply: 0.05, late, ..Faults::none() };
-        let fate = |n: u64| faults.fate(mix64(n), 0, Duration::ZERO);
-        let lost = (0..100_000).filter(|n| fate(*n).reply_lost).count();
-        let delayed = (0..100_000).filter(|n| fate(*n).delay_ns == 500_000_000).count();
+        let draw = |n: u64| faults.draw(mix64(n), 0, Duration::ZERO);
+        let lost = (0..100_000).filter(|n| draw(*n).reply_lost).count();
+        let delayed = (0..100_000).filter(|n| draw(*n).delay_ns == 500_000_000).count();
         assert!((4_700..5_300).contains(&lost), "{lost}");
         assert!((9_600..10_400).contains(&delayed), "{delayed}");
-        assert_eq!(fate(7), fate(7));
+        assert_eq!(draw(7), draw(7));
         let again = (0..1_000).filter(|n| {
-            fate(*n).reply_lost && faults.fate(mix64(*n), 1, Duration::ZERO).reply_lost
+            draw(*n).reply_lost && faults.draw(mix64(*n), 1, Duration::ZERO).reply_lost
         });
         assert!(again.count() < 15, "asking again must have a new fate");
     }
@@ -291,12 +285,12 @@ mod tests {
     #[test]
     fn an_outage_loses_everything_in_its_span() {
         let faults = Faults { outage: Some(Outage::parse("5:8").unwrap()), ..Faults::none() };
-        let lost = |second| faults.fate(1, 0, Duration::from_secs(second)).request_lost;
+        let lost = |second| faults.draw(1, 0, Duration::from_secs(second)).request_lost;
         assert_eq!([lost(4), lost(5), lost(7), lost(8)], [false, true, true, false]);
     }
 
     #[test]
-    fn laws_are_parsed_and_sampled() {
+    fn distributions_are_parsed_and_sampled() {
         assert_eq!(Distribution::parse("2ms"), Ok(Distribution::Constant(2_000_000)));
         let uniform = Distribution::parse("uniform:1ms..5ms").unwrap();
         let mean = (0..10_000).map(|n| uniform.sample(mix64(n))).sum::<u64>() / 10_000;

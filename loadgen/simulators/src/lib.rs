@@ -1,7 +1,8 @@
 //! Simulated providers (`loadgen channel`), and the payer's phone (`loadgen phone`).
 //!
-//! Each provider has a folder, and `services` lists them. `web` is the frame of those that speak
-//! HTTPS. They write the ledgers that the audit reads, and share no code with the switch's adapters.
+//! Each provider has a folder, and `providers` lists them. `web` has the common code of those that
+//! use HTTPS. Simulators write the ledgers that the audit reads, and share no code with the
+//! switch's adapters.
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -12,12 +13,12 @@ pub mod acquirer;
 pub mod alipay;
 mod faults;
 pub mod native;
+mod pending;
 pub mod phone;
 mod plan;
-pub mod services;
+pub mod providers;
 pub mod test_values;
 pub mod unionpay;
-mod waiting;
 pub mod web;
 pub mod wechatpay;
 mod workers;
@@ -51,7 +52,7 @@ pub struct ChannelArgs {
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
     /// Write the configuration, with new keys for the provider and its merchants, and exit.
-    #[arg(long, value_name = "KIND", value_parser = services::names())]
+    #[arg(long, value_name = "KIND", value_parser = providers::names())]
     pub(crate) init: Option<String>,
     /// Where the provider of --init will listen.
     #[arg(long, requires = "init", default_value = "127.0.0.1:7491")]
@@ -62,16 +63,16 @@ pub struct ChannelArgs {
 }
 
 impl ChannelArgs {
-    /// The plan that counts: the file's, or the command line's.
-    fn planned(&self) -> Result<FaultArgs, Failure> {
+    /// Returns the fault plan from `--plan`, or else from the command line.
+    fn fault_plan(&self) -> Result<FaultArgs, Failure> {
         let planned = self.plan.as_deref().map(FaultArgs::load).transpose()?;
         Ok(planned.unwrap_or_else(|| self.faults.clone()))
     }
 }
 
-/// Serves until `stop`, or writes the files for it.
+/// Runs a simulator until `stop`, or executes `--init` or `--bill`.
 pub async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
-    if let Some(kind) = args.init.as_deref().and_then(services::named) {
+    if let Some(kind) = args.init.as_deref().and_then(providers::by_name) {
         println!("{}", (kind.create)(&args.config, args.listen)?);
         return Ok(());
     }
@@ -80,8 +81,8 @@ pub async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
         return Ok(());
     }
     let Some(name) = channel_kind(&args.config)? else { return native::run(args, stop).await };
-    let kind = services::named(&name).ok_or_else(|| {
-        let (path, known) = (args.config.display(), services::names().join(", "));
+    let kind = providers::by_name(&name).ok_or_else(|| {
+        let (path, known) = (args.config.display(), providers::names().join(", "));
         Failure::usage(format_args!(
             "{path}: unknown kind {name:?}; expected one of native, {known}"
         ))
@@ -89,16 +90,15 @@ pub async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
     (kind.serve)(args, stop).await
 }
 
-/// Hands the plan and its seed to `replan` whenever SIGHUP comes; one that cannot be read
-/// changes nothing.
-fn at_hangup(args: &ChannelArgs, replan: impl Fn(&FaultArgs, u64) + 'static) {
+/// Calls `replan` with the reloaded plan and the seed on SIGHUP. An invalid plan is ignored.
+fn on_sighup(args: &ChannelArgs, replan: impl Fn(&FaultArgs, u64) + 'static) {
     use tokio::signal::unix::{SignalKind, signal};
     let args = args.clone();
     // Register before spawning the task: once "ready" is printed, SIGHUP must not kill us.
     let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
     tokio::task::spawn_local(async move {
         while hangups.recv().await.is_some() {
-            match args.planned() {
+            match args.fault_plan() {
                 Ok(plan) => {
                     replan(&plan, args.seed);
                     println!("{PLAN_LOADED}");

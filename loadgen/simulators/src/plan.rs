@@ -1,10 +1,9 @@
-//! The plan of the channel's faults as arguments, on the command line or in a file.
-//!
-//! Pure but for reading. Tested on good plans and bad ones.
+//! The fault plan: the faults that a simulator injects, as options on the command line or in a
+//! file.
 
 use super::acquirer::CardFaults;
 use super::faults::{Distribution, Faults, Late, Outage};
-use super::waiting::Slow;
+use super::pending::Slow;
 use super::web::bill::BillFaults;
 use super::web::plan::WebFaults;
 use super::wechatpay::WechatFaults;
@@ -103,15 +102,15 @@ struct PlanFile {
     faults: FaultArgs,
 }
 
-/// Largest plan file, bytes.
+/// The maximum size of a plan file, in bytes.
 const PLAN_MAX: u64 = 64 << 10;
 
 impl FaultArgs {
-    /// Reads a plan: arguments as on a command line, lines with `#` left out.
+    /// Parses a plan: command-line options, ignoring lines that begin with `#`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let lines = text.lines().map(str::trim);
-        let words = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        PlanFile::try_parse_from(words.flat_map(str::split_whitespace))
+        let options = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        PlanFile::try_parse_from(options.flat_map(str::split_whitespace))
             .map(|plan| plan.faults)
             .map_err(|error| {
                 let text = error.to_string();
@@ -163,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_file_is_read_as_arguments_and_mistakes_are_told_in_a_line() {
+    fn a_plan_file_is_parsed_as_options_and_errors_fit_one_line() {
         let plan = "# slow\n--latency=2ms\n\n--late=1%:300\n--outage=0:5\n--payers=9%:1s\n";
         let faults = FaultArgs::parse(plan).unwrap().faults(7);
         assert_eq!((faults.seed, faults.latency), (7, Distribution::Constant(2_000_000)));

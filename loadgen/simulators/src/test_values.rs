@@ -3,16 +3,16 @@
 //! Each selects a fault that the simulators already have, so the responses keep the providers' codes.
 
 use super::faults::{Distribution, Faults};
+use super::pending::Slow;
 use super::plan::FaultArgs;
-use super::waiting::Slow;
 
-/// Longer than a site waits before it responds `PROCESSING`.
+/// The delay of a late payer. It is longer than a site waits before it responds `PROCESSING`.
 pub(super) const LATE_NS: u64 = 5_000_000_000;
 
 /// An outcome, whose discriminant is the payment's amount in minor units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TestValue {
-    /// The provider declines it.
+    /// The provider declines the payment.
     Declined = 400_001,
     /// The payer never pays.
     NeverPaid = 400_002,
@@ -20,9 +20,9 @@ pub enum TestValue {
     PaidLate = 400_003,
     /// The provider's response is lost.
     ResponseLost = 400_004,
-    /// It is paid, and its refunds fail.
+    /// The payment succeeds, and its refunds fail.
     RefundFailed = 400_005,
-    /// It is paid, and its payer signs no agreement.
+    /// The payment succeeds, and its payer signs no agreement.
     Unsigned = 400_006,
 }
 

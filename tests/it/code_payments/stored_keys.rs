@@ -338,7 +338,7 @@ fn a_wrong_api_key_is_named_by_its_callbacks_and_disables_nothing() {
 /// Lets the simulator's first platform certificate expire in three days.
 fn shorten_platform_certificate(deployment: &Deployment) {
     let key = rcgen::KeyPair::from_pem(&deployment.read("wechatpay/platform-1.key")).unwrap();
-    let mut params = loadgen_common::authority::dated("WeChat Pay", (-86_400, 3 * 86_400));
+    let mut params = loadgen_common::ca::base_params("WeChat Pay", (-86_400, 3 * 86_400));
     params.serial_number = Some(vec![0x51; 20].into());
     deployment.write("wechatpay/platform-1.pem", &params.self_signed(&key).unwrap().pem());
 }

@@ -1,7 +1,7 @@
-//! Checks the ledger of an acquirer's host against the log.
+//! Checks the ledger of a simulated card acquirer (the "host") against the log.
 //!
-//! The host knows a payment only by terminal and trace number. Its bookings are given their numbers
-//! here, and then pass the rules of every channel. Pure. Tested with the books.
+//! The host knows a payment only by terminal and trace number. This module maps its bookings to
+//! charge and refund IDs, so that the rules for all channels apply to them.
 
 mod lost;
 
@@ -9,30 +9,30 @@ use super::Auditor;
 use super::bookings::CLOCK_SLACK_MS;
 use crate::rule::Rule;
 use crate::table::Attempt;
-use loadgen_common::number::Number;
-use loadgen_simulators::acquirer::ledger::{Did, Entry, Terms};
+use loadgen_common::outbound_id::OutboundId;
+use loadgen_simulators::acquirer::ledger::{BookingKind, Entry, Terms};
 use loadgen_simulators::native::book;
 use protocol::channel::{ChannelStatus, kind};
 use std::collections::{BTreeMap, HashMap};
 
-/// The numbers of the currencies that the audit can tell apart.
+/// The ISO 4217 numeric and letter codes of the currencies that the audit distinguishes.
 const CURRENCIES: [(&str, &[u8; 3]); 5] =
     [("156", b"CNY"), ("392", b"JPY"), ("826", b"GBP"), ("840", b"USD"), ("978", b"EUR")];
 
-/// What became of the purchases by card.
+/// Counts of card purchases, by what happened to them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Purchases {
-    /// They reached the host's connection.
+    /// Purchases that reached the host's connection.
     pub(crate) sent: u64,
-    /// They were paid.
+    /// Purchases that were paid.
     pub paid: u64,
-    /// The host approved only a part of the amount.
+    /// Purchases for which the host approved only part of the amount.
     pub partly_approved: u64,
-    /// The host got a reversal, with or without the purchase.
+    /// Purchases for which the host received a reversal, even if the purchase never arrived.
     pub reversed: u64,
-    /// The first reversal came from another site than the purchase.
+    /// Purchases whose first reversal came from a different site.
     pub reversed_elsewhere: u64,
-    /// They were booked after a reversal had come.
+    /// Purchases that were booked after their reversal had arrived.
     pub overtaken: u64,
 }
 
@@ -51,24 +51,24 @@ impl Purchases {
 /// The attempts and refunds that have a trace number.
 #[derive(Default)]
 pub(crate) struct Cards {
-    /// By trace number, oldest first.
+    /// The uses of each trace number, oldest first.
     traced: HashMap<u32, Vec<Traced>>,
-    /// By payment and attempt.
+    /// The purchases, by payment row and attempt.
     purchases: BTreeMap<(u32, u8), Purchase>,
     /// The unreversed approvals that a restored log lacks, with their times.
-    lost: Vec<(u64, Did, Terms)>,
+    lost: Vec<(u64, BookingKind, Terms)>,
 }
 
 #[derive(Clone, Copy)]
 struct Traced {
-    at: u32,
+    row: u32,
     attempt: u8,
-    /// Its ordinal; `None`: it is the purchase.
+    /// The refund's ordinal, or `None` for the purchase itself.
     refund: Option<u8>,
     begun_ms: u64,
 }
 
-/// What the host has heard of an attempt.
+/// What the host has received for an attempt.
 #[derive(Default)]
 struct Purchase {
     sender: Option<String>,
@@ -78,69 +78,71 @@ struct Purchase {
 }
 
 impl Cards {
-    /// Notes the trace number and time of an attempt, or of one of its refunds. 0 is none.
+    /// Notes the trace number and time of an attempt or refund, unless the number is 0.
     pub(crate) fn note(
         &mut self,
         (trace, at_us): (u32, u64),
-        at: u32,
+        row: u32,
         attempt: u8,
         refund: Option<u8>,
     ) {
         if trace != 0 {
-            let traced = Traced { at, attempt, refund, begun_ms: at_us / 1_000 };
+            let traced = Traced { row, attempt, refund, begun_ms: at_us / 1_000 };
             self.traced.entry(trace).or_default().push(traced);
-            self.purchases.entry((at, attempt)).or_default();
+            self.purchases.entry((row, attempt)).or_default();
         }
     }
 }
 
 impl Auditor {
-    /// Takes a line of the host's ledger.
+    /// Checks an entry of the host's ledger.
     pub(crate) fn host_entry(&mut self, entry: &Entry) {
-        let (at_ms, did, terms) = match entry {
-            Entry::Booking { at_ms, did, terms } => (*at_ms, *did, terms),
+        let (at_ms, action, terms) = match entry {
+            Entry::Booking { at_ms, did: action, terms } => (*at_ms, *action, terms),
             Entry::Breach { sender, breach, .. } => {
                 let detail = format!("{sender} violated the acquirer's protocol: {breach}");
-                return self.about_log(Rule::Cards, detail);
+                return self.report_log(Rule::Cards, detail);
             }
         };
         match self.traced(terms, at_ms) {
-            Some(traced) => self.host_booking(traced, at_ms, did, terms),
-            None if self.may_be_lost(terms, at_ms) => self.cards.note_lost(at_ms, did, terms),
-            None => self.about_log(
+            Some(traced) => self.host_booking(traced, at_ms, action, terms),
+            None if self.may_be_lost(terms, at_ms) => self.cards.note_lost(at_ms, action, terms),
+            None => self.report_log(
                 Rule::LoggedFirst,
                 format!("the acquirer recorded {entry:?}, but the log has no such record"),
             ),
         }
     }
 
-    fn host_booking(&mut self, traced: Traced, at_ms: u64, did: Did, terms: &Terms) {
+    fn host_booking(&mut self, traced: Traced, at_ms: u64, action: BookingKind, terms: &Terms) {
         if traced.refund.is_none() {
-            self.host_purchase(traced, did, &terms.sender);
+            self.host_purchase(traced, action, &terms.sender);
         }
-        let moving = match traced.refund {
+        let request = match traced.refund {
             _ if terms.is_capture => kind::CAPTURE,
             Some(_) => kind::REFUND,
             None if terms.is_authorisation => kind::AUTHORISE,
             None => kind::CHARGE,
         };
-        let (operation, status) = match did {
-            Did::Heard => return,
-            Did::Approved | Did::PartlyApproved if moving == kind::AUTHORISE => {
-                (moving, ChannelStatus::Pending)
+        let (operation, status) = match action {
+            BookingKind::Received => return,
+            BookingKind::Approved | BookingKind::PartlyApproved if request == kind::AUTHORISE => {
+                (request, ChannelStatus::Pending)
             }
-            Did::Approved | Did::PartlyApproved => (moving, ChannelStatus::Success),
-            Did::Declined => (moving, ChannelStatus::Declined),
-            Did::Reversed => (kind::REVERSE, ChannelStatus::Reversed),
-            // It undoes nothing, even if the purchase stands under another time.
-            Did::Unmatched => return,
+            BookingKind::Approved | BookingKind::PartlyApproved => {
+                (request, ChannelStatus::Success)
+            }
+            BookingKind::Declined => (request, ChannelStatus::Declined),
+            BookingKind::Reversed => (kind::REVERSE, ChannelStatus::Reversed),
+            // This undoes nothing, even if the purchase is booked under another time.
+            BookingKind::Unmatched => return,
         };
-        let (charge, refund) = self.numbers_of(traced);
-        let own = self.table.get(traced.at).currency;
+        let (charge, refund) = self.ids_of(traced);
+        let own = self.table.get(traced.row).currency;
         let currency = CURRENCIES.iter().find(|(number, _)| *number == terms.currency);
         let (amount, currency) = (terms.amount, currency.map_or(own, |(_, letters)| **letters));
         let (detail, steps) = (0, 0);
-        self.entry(&book::Entry {
+        self.check_entry(&book::Entry {
             operation,
             charge,
             refund,
@@ -155,52 +157,57 @@ impl Auditor {
 
     /// The digest of the payment that a booking concerns.
     pub(crate) fn digest_of(&self, terms: &Terms, at_ms: u64) -> Option<[u8; 16]> {
-        self.traced(terms, at_ms).map(|traced| self.table.get(traced.at).digest)
+        self.traced(terms, at_ms).map(|traced| self.table.get(traced.row).digest)
     }
 
-    /// The purchase or refund that had a booking's trace numbers at its terminal then.
+    /// Finds the purchase or refund that had a booking's trace number and terminal at that time.
     fn traced(&self, terms: &Terms, at_ms: u64) -> Option<Traced> {
         let fits = |it: &&Traced| {
-            it.begun_ms <= at_ms + CLOCK_SLACK_MS && self.has_terminal(it.at, it.attempt, terms)
+            it.begun_ms <= at_ms + CLOCK_SLACK_MS && self.has_terminal(it.row, it.attempt, terms)
         };
         let newest =
             |trace: u32| self.cards.traced.get(&trace).into_iter().flatten().rev().filter(fits);
         let mut purchases = newest(terms.purchase.trace).filter(|it| it.refund.is_none());
         let Some(refund) = terms.refund else { return purchases.next().copied() };
         let refund = newest(refund.trace).find(|it| it.refund.is_some())?;
-        purchases.any(|it| (it.at, it.attempt) == (refund.at, refund.attempt)).then_some(*refund)
+        purchases.any(|it| (it.row, it.attempt) == (refund.row, refund.attempt)).then_some(*refund)
     }
 
-    fn has_terminal(&self, at: u32, attempt: u8, terms: &Terms) -> bool {
-        let parts = self.accounts.get(&(at, attempt)).and_then(|account| account.rsplit_once('/'));
+    fn has_terminal(&self, row: u32, attempt: u8, terms: &Terms) -> bool {
+        let parts = self.accounts.get(&(row, attempt)).and_then(|account| account.rsplit_once('/'));
         parts.is_some_and(|(terminal, _)| terminal == terms.terminal)
     }
 
-    /// The numbers of charge and refund that another channel would have been told.
-    fn numbers_of(&self, traced: Traced) -> (Number, Option<Number>) {
-        let digest = self.table.get(traced.at).digest;
+    /// Returns the charge and refund IDs that another kind of channel would have been sent.
+    fn ids_of(&self, traced: Traced) -> (OutboundId, Option<OutboundId>) {
+        let digest = self.table.get(traced.row).digest;
         let refund = traced.refund.map(|ordinal| {
-            let hash = self.refunds.get(&(traced.at, ordinal)).map_or(0, |line| line.hash);
-            Number { hash, ..Number::new(digest, b'R', ordinal) }
+            let hash = self.refunds.get(&(traced.row, ordinal)).map_or(0, |it| it.hash);
+            OutboundId { hash, ..OutboundId::new(digest, b'R', ordinal) }
         });
-        (Number::new(digest, b'P', traced.attempt), refund)
+        (OutboundId::new(digest, b'P', traced.attempt), refund)
     }
 
-    fn host_purchase(&mut self, Traced { at, attempt, .. }: Traced, did: Did, sender: &str) {
-        let purchase = self.cards.purchases.entry((at, attempt)).or_default();
+    fn host_purchase(
+        &mut self,
+        Traced { row, attempt, .. }: Traced,
+        action: BookingKind,
+        sender: &str,
+    ) {
+        let purchase = self.cards.purchases.entry((row, attempt)).or_default();
         let counts = &mut self.checked.purchases;
-        match did {
-            Did::Heard if purchase.sender.is_some() => {
+        match action {
+            BookingKind::Received if purchase.sender.is_some() => {
                 let detail = format!("the purchase of attempt {attempt} was sent twice");
-                self.about(Rule::Cards, at, detail);
+                self.report(Rule::Cards, row, detail);
             }
-            Did::Heard => purchase.sender = Some(sender.to_owned()),
-            Did::Declined => purchase.is_declined = true,
-            Did::Approved | Did::PartlyApproved => {
-                purchase.is_partial = did == Did::PartlyApproved;
+            BookingKind::Received => purchase.sender = Some(sender.to_owned()),
+            BookingKind::Declined => purchase.is_declined = true,
+            BookingKind::Approved | BookingKind::PartlyApproved => {
+                purchase.is_partial = action == BookingKind::PartlyApproved;
                 counts.overtaken += u64::from(purchase.has_reversal);
             }
-            Did::Reversed | Did::Unmatched => {
+            BookingKind::Reversed | BookingKind::Unmatched => {
                 let is_other = purchase.sender.as_ref().is_some_and(|first| first != sender);
                 counts.reversed_elsewhere += u64::from(is_other && !purchase.has_reversal);
                 purchase.has_reversal = true;
@@ -208,10 +215,10 @@ impl Auditor {
         }
     }
 
-    /// A purchase that has left ends by the host's word or by a reversal, never by a guess.
+    /// Checks that every sent purchase was ended by the host's response or by a reversal.
     pub(super) fn finish_cards(&mut self) {
-        for ((at, attempt), purchase) in std::mem::take(&mut self.cards.purchases) {
-            let (ended, is_sent) = (self.table.attempt(at, attempt), purchase.sender.is_some());
+        for ((row, attempt), purchase) in std::mem::take(&mut self.cards.purchases) {
+            let (ended, is_sent) = (self.table.attempt(row, attempt), purchase.sender.is_some());
             let counts = &mut self.checked.purchases;
             counts.sent += u64::from(is_sent);
             counts.paid += u64::from(ended == Attempt::Succeeded);
@@ -220,16 +227,16 @@ impl Auditor {
             let needs_reversal = ended == Attempt::Reversed || is_sent && !purchase.is_declined;
             let why = match ended {
                 Attempt::Succeeded if purchase.is_partial => "only part of the amount was approved",
-                _ if ended.clear() && needs_reversal && !purchase.has_reversal => {
+                _ if ended.is_unpaid() && needs_reversal && !purchase.has_reversal => {
                     "the acquirer received no reversal"
                 }
                 _ => continue,
             };
-            self.about(Rule::Cards, at, format!("attempt {attempt} is {ended:?}, but {why}"));
+            self.report(Rule::Cards, row, format!("attempt {attempt} is {ended:?}, but {why}"));
         }
     }
 
-    pub(super) fn is_by_card(&self, at: u32, attempt: u8) -> bool {
-        self.cards.purchases.contains_key(&(at, attempt))
+    pub(super) fn is_by_card(&self, row: u32, attempt: u8) -> bool {
+        self.cards.purchases.contains_key(&(row, attempt))
     }
 }

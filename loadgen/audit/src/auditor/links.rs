@@ -1,17 +1,18 @@
-//! At most one try of a payment link is ever payable or paid, and only on its recorded terms.
+//! Checks that at most one try (payment) of a payment link is payable or paid, on the link's terms.
 //!
 //! Invariants 3 and 24 check against the wallets' ledgers that a FAILED or CLOSED payment is
-//! neither. So it suffices that each try begins after its predecessor has ended that way.
+//! neither. So it suffices that each try begins after its predecessor has ended in one of those
+//! states.
 
 use super::Auditor;
-use crate::log::{Fact, Line};
+use crate::log::{DumpLine, Fact};
 use crate::rule::Rule;
 use crate::table::State;
 use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::HashMap;
 
-/// By the digest of their order ID; `None` closes a link.
+/// The terms of payment links, by the digest of the order ID. `None` marks a closed link.
 pub(super) type Markers = HashMap<[u8; 16], Option<Terms>>;
 
 pub(crate) struct Terms {
@@ -28,9 +29,9 @@ fn digest_of(mch_id: &str, id: &str) -> Option<[u8; 16]> {
 }
 
 impl Auditor {
-    pub(super) fn marker(&mut self, line: &Line<'_>) {
+    pub(super) fn check_marker(&mut self, line: &DumpLine<'_>) {
         let Fact::Marker { mch_id, id, amount, currency, expire_ms } = line.fact else { return };
-        let Line { shard, sequence, .. } = *line;
+        let DumpLine { shard, sequence, .. } = *line;
         if let Err(last) = self.table.skip(shard, sequence) {
             let detail = format!(
                 "shard {shard}: link marker {sequence} follows {last}: records are missing"
@@ -77,14 +78,14 @@ impl Auditor {
         }
     }
 
-    /// Checks a try that begins.
+    /// Checks that a new try follows one that ended unpaid.
     pub(super) fn check_try(&mut self, mch_id: &MchId, id: &OutTradeNo) {
         let fault = match id.as_str().as_bytes() {
             [.., b'*', b'1'] => return,
             [link @ .., b'*', digit @ b'2'..=b'9'] => {
                 let previous = OutTradeNo::parse(&[link, &[b'*', digit - 1]].concat()).ok();
-                let at = previous.and_then(|id| self.table.find(&order_digest(mch_id, &id)));
-                match at.map(|at| self.table.get(at).state) {
+                let row = previous.and_then(|id| self.table.find(&order_digest(mch_id, &id)));
+                match row.map(|row| self.table.get(row).state) {
                     Some(State::Failed | State::Closed) => return,
                     Some(state) => {
                         format!("a link's payment began while its previous one was {state:?}")

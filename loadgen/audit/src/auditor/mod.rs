@@ -1,49 +1,49 @@
-//! Checks every payment in the log, the ledgers and the acknowledgements against the rules of money.
+//! Checks the log, the providers' ledgers and the gateways' acknowledgements against the rules.
 //!
-//! Pure: facts in, violations out. States are derived here from the records by the rules' own
-//! tables. Feed the log first, then the ledger (`bookings`), then the acknowledgements (`told`), then
-//! check the final states (`closing`) and the sites' books (`lines`). Each other file checks one
-//! subject. Tested with doctored histories for every rule, and with clean ones.
+//! The auditor does no I/O, and derives all states from the records, independently of the switch.
+//! Feed it the log, the ledger (`bookings.rs`) and the acknowledgements (`responses.rs`), then
+//! check the final states (`closing.rs`) and the sites' books (`auditor/books.rs`). Throughout,
+//! `row` is a payment's index in the table.
 
 mod accounts;
 mod adopted;
 mod bookings;
+pub(super) mod books;
 mod captures;
 pub(super) mod cards;
 mod closing;
 mod events;
 mod external;
+mod ids;
 mod late;
-pub(super) mod lines;
 mod links;
 mod namespace;
-mod numbers;
+pub(super) mod responses;
 mod shares;
-mod shut;
-pub(super) mod told;
+mod tombstones;
 
 use super::limits::{Edit, Merchants, Pay};
-use super::log::{Ending, Fact, Line, Mode};
+use super::log::{DumpLine, Ending, Fact, Mode};
 use super::table::{ATTEMPTS_MAX, Attempt, Cancel, Payment, State, Table};
 use crate::rule::Rule;
 use adopted::Restored;
+use books::ExpectedBooks;
 use captures::Capture;
 use cards::{Cards, Purchases};
-use events::Noticed;
-use late::Late;
-use lines::Due;
-use loadgen_common::number::REVERSAL_ORDINAL;
-use numbers::Numbers;
+use events::SeenEvent;
+use ids::IdState;
+use late::SlowOperations;
+use loadgen_common::outbound_id::REVERSAL_ORDINAL;
 use protocol::channel::{ChannelStatus, charge_number, order_digest};
 use protocol::code::RefundState;
 use protocol::id::{MchId, OutTradeNo};
 use shares::Share;
-use shut::Shut;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use tombstones::Tombstones;
 
 /// Ordinals above this are refunds of orphan charges.
 pub(super) const ORPHAN_ORDINAL: u8 = 110;
-/// Violations kept with their text; all are counted.
+/// The maximum number of violations that are kept with their text. All are counted.
 const KEPT_MAX: usize = 1_000;
 
 /// A broken rule.
@@ -52,22 +52,22 @@ pub(crate) struct Violation {
     pub(crate) invariant: Rule,
     /// A description of the violation.
     pub(crate) detail: String,
-    /// Digest of the payment, hex; empty when it is about none.
+    /// The payment's digest in hexadecimal, or empty if no payment is concerned.
     pub(crate) payment: String,
     #[serde(skip)]
     pub(super) digest: Option<[u8; 16]>,
 }
 
-/// Money on both sides, minor units.
+/// The totals of the log and of the provider, in minor units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Sums {
-    /// Paid, by the log.
+    /// The amount paid, according to the log.
     pub(crate) log_paid: i64,
-    /// Given back, by the log.
+    /// The amount refunded, according to the log.
     pub(crate) log_refunded: i64,
-    /// Charged and standing, by the channel.
+    /// The amount of the provider's active charges.
     pub(crate) channel_charged: i64,
-    /// Given back, by the channel.
+    /// The amount that the provider refunded.
     pub(crate) channel_refunded: i64,
 }
 
@@ -84,9 +84,9 @@ pub struct Checked {
     pub acks: u64,
     /// Outcome events that gateways got, repeated ones included.
     pub(crate) events: u64,
-    /// Outcome events that the switch gave up.
+    /// Outcome events whose delivery the switch abandoned.
     pub(crate) events_given_up: u64,
-    /// Requests whose answer never came.
+    /// Requests that never received a response.
     pub(crate) unknown: u64,
     /// Refunds in the log.
     pub(crate) refunds: u64,
@@ -106,54 +106,54 @@ pub struct Checked {
     pub purchases: Purchases,
     /// Logs that were compared.
     pub(crate) sites: u64,
-    /// Blocks that most of several sites hold.
+    /// Blocks that a majority holds, if there are several sites.
     pub(crate) blocks: u64,
 }
 
-pub(super) struct RefundLine {
-    /// When it began, Unix milliseconds.
+pub(super) struct LoggedRefund {
+    /// The time at which the refund began, in Unix milliseconds.
     pub(super) begun_ms: u64,
     pub(super) amount: i64,
     pub(super) attempt: u8,
-    /// Of its number at the service; 0 if the ordinal numbers it there.
+    /// The hash in the refund ID sent to the provider, or 0 if that ID uses the ordinal.
     pub(super) hash: u32,
     pub(super) state: RefundState,
-    pub(super) channel: Option<ChannelStatus>,
-    /// It was made at the provider or by a chargeback, so its event is optional.
-    pub(super) is_foreign: bool,
+    pub(super) booked: Option<ChannelStatus>,
+    /// Whether it was made at the provider or by a chargeback, which makes its event optional.
+    pub(super) is_external: bool,
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Totals {
+pub(super) struct RefundTotals {
     pub(super) reserved: i64,
     pub(super) refunded: i64,
     pub(super) channel_refunded: i64,
-    /// The log's refunds at the provider, minus those in the ledger.
+    /// The amount of logged refunds made at the provider, minus those found in its ledger.
     pub(super) unbooked: i64,
-    /// The merchant asked for a refund.
-    wished: bool,
+    /// Whether the merchant requested a refund.
+    requested: bool,
 }
 
 /// The effect of an attempt's end on its payment.
 #[derive(Clone, Copy)]
-struct After {
+struct Effect {
     /// Another attempt follows.
-    goes_on: bool,
+    retries: bool,
     /// A charge of a cancelled payment will be undone.
     undone: bool,
     /// The payment has expired: if it was never charged, it is closed.
     expired: bool,
     /// The payment's new state according to the record.
-    said: State,
+    logged: State,
 }
 
 /// The effect of an operator's decision.
-const OF_OPERATORS: After =
-    After { goes_on: false, undone: true, expired: false, said: State::None };
+const DECISION: Effect =
+    Effect { retries: false, undone: true, expired: false, logged: State::None };
 
 /// The position reached in a shard's log.
 #[derive(Clone, Copy, Default)]
-struct Place {
+struct LogPosition {
     index: u64,
     record: u32,
     term: u64,
@@ -163,35 +163,35 @@ struct Place {
 #[derive(Default)]
 pub(crate) struct Auditor {
     pub(super) table: Table,
-    refunds: HashMap<(u32, u8), RefundLine>,
-    /// Refunds of a run, by the merchant's number.
+    refunds: HashMap<(u32, u8), LoggedRefund>,
+    /// The payment row and ordinal of each refund, by [`refund_key`].
     refund_requests: HashMap<Vec<u8>, (u32, u8)>,
-    totals: HashMap<u32, Totals>,
+    totals: HashMap<u32, RefundTotals>,
     /// Amounts that operators or captures decided; they may differ from the requested ones.
     decided: HashMap<u32, (u8, i64)>,
     /// Events that gateways got.
-    events: Vec<Noticed>,
-    /// Events that the switch gave up: payment, and number within it.
+    events: Vec<SeenEvent>,
+    /// Events whose delivery the switch abandoned, as payment row and event sequence.
     given_up: BTreeSet<(u32, u16)>,
     pub(super) merchants: Merchants,
-    last: HashMap<u16, Place>,
-    /// When attempts behind the first began, Unix milliseconds.
-    later: HashMap<(u32, u8), u64>,
+    positions: HashMap<u16, LogPosition>,
+    /// The start of each attempt after the first, in Unix milliseconds.
+    retry_ms: HashMap<(u32, u8), u64>,
     /// The account that each attempt charges, if the log names one.
     accounts: HashMap<(u32, u8), Box<str>>,
-    /// By payment: whether it is charged without an offer.
+    /// For each payment, whether it is charged without an offer.
     is_direct: Vec<bool>,
-    /// Has an entry for every authorisation.
+    /// The capture state of every authorisation.
     captures: BTreeMap<u32, Capture>,
-    /// Has an entry for every frozen payment.
+    /// The shares of every payment that is frozen for profit sharing.
     shares: BTreeMap<u32, Vec<Share>>,
     pub(super) cards: Cards,
-    pub(super) late: Late,
+    pub(super) late: SlowOperations,
     markers: links::Markers,
-    pub(super) numbers: Numbers,
-    shut: Shut,
+    pub(super) ids: IdState,
+    tombstones: Tombstones,
     pub(super) restored: Restored,
-    due: Due,
+    books: ExpectedBooks,
     checked: Checked,
     violations: Vec<Violation>,
     violation_count: u64,
@@ -203,7 +203,7 @@ impl Auditor {
         Checked { payments: self.table.len() as u64, ..self.checked }
     }
 
-    /// Violations found: their number and the first of them.
+    /// Returns the number of violations, and those that were kept.
     pub(crate) fn violations(&self) -> (u64, &[Violation]) {
         (self.violation_count, &self.violations)
     }
@@ -219,41 +219,40 @@ impl Auditor {
     }
 
     /// A payment's effective amount: the one that operators decided, or else the requested one.
-    pub(super) fn counted(&self, at: u32) -> i64 {
-        self.decided.get(&at).map_or(self.table.get(at).amount, |(_, amount)| *amount)
+    pub(super) fn amount_of(&self, row: u32) -> i64 {
+        self.decided.get(&row).map_or(self.table.get(row).amount, |(_, amount)| *amount)
     }
 
     /// The amount that an attempt should charge.
-    pub(super) fn due_of(&self, at: u32, attempt: u8) -> i64 {
-        let decided = self.decided.get(&at).filter(|(of, _)| *of == attempt);
-        decided.map_or(self.table.get(at).amount, |(_, amount)| *amount)
+    pub(super) fn amount_due(&self, row: u32, attempt: u8) -> i64 {
+        let decided = self.decided.get(&row).filter(|(of, _)| *of == attempt);
+        decided.map_or(self.table.get(row).amount, |(_, amount)| *amount)
     }
 
-    /// The last block of a shard whose records were taken.
+    /// Returns the last block of a shard that was read.
     pub(super) fn last_block(&self, shard: u16) -> u64 {
-        self.last.get(&shard).map_or(0, |place| place.index)
+        self.positions.get(&shard).map_or(0, |it| it.index)
     }
 
-    /// Something is wrong with the logs themselves.
-    pub(super) fn about_log(&mut self, invariant: Rule, detail: String) {
+    /// Reports a violation that concerns no particular payment.
+    pub(super) fn report_log(&mut self, invariant: Rule, detail: String) {
         self.violation(invariant, None, detail);
     }
 
-    /// Logs were compared.
-    pub(super) fn compared(&mut self, sites: usize, blocks: u64) {
+    /// Notes how many sites and blocks were compared.
+    pub(super) fn note_compared(&mut self, sites: usize, blocks: u64) {
         self.checked.sites = sites as u64;
         self.checked.blocks = blocks;
     }
 
-    pub(super) fn about(&mut self, invariant: Rule, at: u32, detail: String) {
-        let digest = self.table.get(at).digest;
+    pub(super) fn report(&mut self, invariant: Rule, row: u32, detail: String) {
+        let digest = self.table.get(row).digest;
         self.violation(invariant, Some(digest), detail);
     }
 
-    /// Takes a record of the log. Records of other replicas that were seen
-    /// already are passed over.
-    pub(crate) fn record(&mut self, line: &Line<'_>) {
-        let last = self.last.entry(line.shard).or_default();
+    /// Checks a log record. A record already seen from another replica is skipped.
+    pub(crate) fn record(&mut self, line: &DumpLine<'_>) {
+        let last = self.positions.entry(line.shard).or_default();
         if (line.index, line.record) <= (last.index, last.record) && last.index > 0 {
             if line.term > last.term {
                 let (shard, index) = (line.shard, line.index);
@@ -261,14 +260,14 @@ impl Auditor {
                     "shard {shard} block {index} was replaced; pass --frames to audit its \
                      replacement"
                 );
-                self.about_log(Rule::LogIntact, detail);
+                self.report_log(Rule::LogIntact, detail);
             }
             return;
         }
         let before = last.term;
-        *last = Place { index: line.index, record: line.record, term: line.term.max(before) };
+        *last = LogPosition { index: line.index, record: line.record, term: line.term.max(before) };
         self.checked.records += 1;
-        self.late.passes(line.at_us / 1_000);
+        self.late.advance(line.at_us / 1_000);
         let (shard, index) = (line.shard, line.index);
         if line.term < before {
             let term = line.term;
@@ -284,16 +283,16 @@ impl Auditor {
         }
         match line.fact {
             Fact::Begin { .. } => return self.begin(line),
-            Fact::Marker { .. } => return self.marker(line),
-            Fact::Shut { .. } => return self.shut(line),
-            Fact::Restored => return self.restored.open(line.at_us),
-            Fact::FirstId(first_id) => return self.moves_ids(shard, first_id),
+            Fact::Marker { .. } => return self.check_marker(line),
+            Fact::Tombstone { .. } => return self.add_tombstone(line),
+            Fact::Restored => return self.restored.note_restore(line.at_us),
+            Fact::FirstId(first_id) => return self.note_id_jump(shard, first_id),
             _ => {}
         }
         if line.sequence == 0 {
-            return self.rule(line);
+            return self.apply_setting(line);
         }
-        let Some(at) = self.table.by_sequence(line.shard, line.sequence) else {
+        let Some(row) = self.table.by_sequence(line.shard, line.sequence) else {
             let detail = format!(
                 "shard {} block {}: a record refers to payment {}, which was never created",
                 line.shard, line.index, line.sequence
@@ -301,71 +300,71 @@ impl Auditor {
             return self.violation(Rule::LoggedFirst, None, detail);
         };
         if !matches!(line.fact, Fact::Other | Fact::EventGivenUp(_)) {
-            self.due.may_end(shard, index);
+            self.books.may_end(shard, index);
         }
-        if self.authorisation_record(at, line) || self.sharing_record(at, line) {
+        if self.authorisation_record(row, line) || self.sharing_record(row, line) {
             return;
         }
         match line.fact {
             Fact::Attempt(attempt) => {
-                self.attempt(at, attempt, line.at_us / 1_000);
-                self.names_account(at, attempt, line.account);
-                self.cards.note((line.trace, line.at_us), at, attempt, None);
+                self.attempt(row, attempt, line.at_us / 1_000);
+                self.note_account(row, attempt, line.account);
+                self.cards.note((line.trace, line.at_us), row, attempt, None);
             }
-            Fact::End { attempt, ending, goes_on, said } => {
+            Fact::End { attempt, ending, retries, logged } => {
                 let (undone, expired) =
-                    (said == State::Processing, self.table.get(at).expired(line.at_us));
+                    (logged == State::Processing, self.table.get(row).expired(line.at_us));
                 // A declined capture fails the payment, however late its void ends.
-                let expired = expired && self.captures.get(&at) != Some(&Capture::Failed);
-                self.end(at, attempt, ending, After { goes_on, undone, expired, said });
+                let expired = expired && self.captures.get(&row) != Some(&Capture::Failed);
+                self.end(row, attempt, ending, Effect { retries, undone, expired, logged });
             }
-            // A charge on a cancelled payment goes back, even if operators decided it. If no money
-            // moved, the payment fails whether or not it has expired.
-            Fact::Decided { attempt, moved, amount, gives_back } => {
+            // A charge on a cancelled payment is refunded, even if operators decided it. If no
+            // money moved, the payment fails whether or not it has expired.
+            Fact::Decided { attempt, moved, amount, refunds } => {
                 let ending = if moved { Ending::Succeeded } else { Ending::Void };
                 if moved && amount > 0 {
-                    self.decided.insert(at, (attempt, amount));
+                    self.decided.insert(row, (attempt, amount));
                 }
-                if gives_back {
-                    self.cancel(at, Cancel::Operators);
+                if refunds {
+                    self.cancel(row, Cancel::Operators);
                 }
-                let undone = !self.had_only_expired(at, attempt);
-                self.end(at, attempt, ending, After { undone, ..OF_OPERATORS });
+                let undone = !self.had_only_expired(row, attempt);
+                self.end(row, attempt, ending, Effect { undone, ..DECISION });
             }
-            Fact::RouteEnd { said } => self.route_end(at, line.at_us, said),
-            Fact::Awaiting => self.awaits(at),
-            Fact::Offered => self.offers(at),
-            Fact::Cancel(cause) => self.cancel(at, cause),
+            Fact::RouteEnd { logged } => self.route_end(row, line.at_us, logged),
+            Fact::Awaiting => self.note_awaiting(row),
+            Fact::Offered => self.note_offer(row),
+            Fact::Cancel(cause) => self.cancel(row, cause),
             Fact::Refund { ordinal, attempt, amount, out_refund_no, refund_no } => {
-                self.cards.note((line.trace, line.at_us), at, attempt, Some(ordinal));
-                let line = RefundLine {
+                self.cards.note((line.trace, line.at_us), row, attempt, Some(ordinal));
+                let line = LoggedRefund {
                     begun_ms: line.at_us / 1_000,
                     amount,
                     attempt,
-                    hash: self.names_refund(at, attempt, ordinal, refund_no),
+                    hash: self.note_refund_id(row, attempt, ordinal, refund_no),
                     state: RefundState::Processing,
-                    channel: None,
-                    is_foreign: false,
+                    booked: None,
+                    is_external: false,
                 };
-                self.refund(at, ordinal, line, out_refund_no);
+                self.refund(row, ordinal, line, out_refund_no);
             }
-            Fact::External { .. } => self.external_record(at, &line.fact),
-            Fact::RefundEnd { ordinal, ending } => self.refund_end(at, ordinal, ending),
-            Fact::EventGivenUp(number) => {
+            Fact::External { .. } => self.external_record(row, &line.fact),
+            Fact::RefundEnd { ordinal, ending } => self.refund_end(row, ordinal, ending),
+            Fact::EventGivenUp(sequence) => {
                 self.checked.events_given_up += 1;
-                self.given_up.insert((at, number));
+                self.given_up.insert((row, sequence));
             }
             _ => {}
         }
     }
 
-    /// A record about a merchant.
-    fn rule(&mut self, line: &Line<'_>) {
+    /// Applies a record about a merchant, the format level or the ID namespace.
+    fn apply_setting(&mut self, line: &DumpLine<'_>) {
         if let Fact::Namespace { namespace, .. } = line.fact {
-            self.names_namespace(line.shard, namespace);
+            self.note_namespace(line.shard, namespace);
         }
         if let Fact::Level(level) | Fact::Namespace { level, .. } = line.fact {
-            return self.merchants.level(line.shard, level);
+            return self.merchants.set_level(line.shard, level);
         }
         let (Fact::Merchant { mch_id, .. }
         | Fact::Suspended { mch_id, .. }
@@ -379,17 +378,17 @@ impl Auditor {
             Fact::Merchant { status, limits, .. } => {
                 return self.merchants.put(line.shard, mch_id, (*status, limits), line.at_us);
             }
-            Fact::Suspended { is, .. } => {
-                return self.merchants.suspend(line.shard, mch_id, *is, line.at_us);
+            Fact::Suspended { suspended, .. } => {
+                return self.merchants.suspend(line.shard, mch_id, *suspended, line.at_us);
             }
             Fact::Limits { limits, until_ms, .. } => (Edit::Whole(limits), *until_ms),
             Fact::LimitsChange { change, until_ms, .. } => (Edit::Part(change), *until_ms),
             _ => return,
         };
-        self.merchants.limit(line.shard, mch_id, (edit, until_ms), line.at_us);
+        self.merchants.set_limits(line.shard, mch_id, (edit, until_ms), line.at_us);
     }
 
-    fn begin(&mut self, line: &Line<'_>) {
+    fn begin(&mut self, line: &DumpLine<'_>) {
         let Fact::Begin {
             mch_id,
             out_trade_no,
@@ -398,7 +397,7 @@ impl Auditor {
             currency,
             mode,
             expire_ms,
-            behind_cancel,
+            after_cancel,
             is_try,
             is_direct,
             adopted,
@@ -418,7 +417,7 @@ impl Auditor {
         }
         let (first, is_new) = (adopted.unwrap_or(1), adopted.is_none());
         if is_new {
-            self.judge_shut(&digest, line.at_us / 1_000, behind_cancel);
+            self.check_tombstone(&digest, line.at_us / 1_000, after_cancel);
         }
         self.check_unmarked(digest);
         if is_try && is_new {
@@ -434,7 +433,7 @@ impl Auditor {
             );
             self.violation(Rule::LoggedFirst, Some(digest), detail);
         }
-        let Line { shard, sequence, at_us, .. } = *line;
+        let DumpLine { shard, sequence, at_us, .. } = *line;
         let pay = Pay { shard, sequence, mch_id, amount, currency, at_us, is_try };
         if is_new && let Some(detail) = self.merchants.pay(pay) {
             self.violation(Rule::Limits, Some(digest), detail);
@@ -456,16 +455,16 @@ impl Auditor {
             ..Payment::default()
         };
         match self.table.add(payment) {
-            Ok(at) => {
-                self.table.set_attempt(at, first, Attempt::Open);
+            Ok(row) => {
+                self.table.set_attempt(row, first, Attempt::Open);
                 if !is_new {
-                    self.adopt(at, first);
+                    self.adopt(row, first);
                 }
-                self.captures.extend((mode == Mode::Authorise).then_some((at, Capture::None)));
-                self.shares.extend((mode == Mode::Freeze).then_some((at, Vec::new())));
-                self.names_account(at, first, line.account);
+                self.captures.extend((mode == Mode::Authorise).then_some((row, Capture::None)));
+                self.shares.extend((mode == Mode::Freeze).then_some((row, Vec::new())));
+                self.note_account(row, first, line.account);
                 self.is_direct.push(is_direct);
-                self.cards.note((line.trace, at_us), at, first, None);
+                self.cards.note((line.trace, at_us), row, first, None);
             }
             Err(last) => {
                 let (shard, sequence) = (line.shard, line.sequence);
@@ -477,33 +476,34 @@ impl Auditor {
         }
     }
 
-    fn attempt(&mut self, at: u32, attempt: u8, at_ms: u64) {
+    fn attempt(&mut self, row: u32, attempt: u8, at_ms: u64) {
         if !(2..=ATTEMPTS_MAX).contains(&attempt) {
             let detail = format!("attempt {attempt} is out of range");
-            return self.about(Rule::AttemptOrder, at, detail);
+            return self.report(Rule::AttemptOrder, row, detail);
         }
-        let mut earlier = (1..attempt).map(|number| self.table.attempt(at, number));
-        if let Some(earlier) = earlier.find(|earlier| !earlier.clear()) {
+        let mut earlier = (1..attempt).map(|it| self.table.attempt(row, it));
+        if let Some(earlier) = earlier.find(|earlier| !earlier.is_unpaid()) {
             let detail = format!("attempt {attempt} began while an earlier one was {earlier:?}");
-            self.about(Rule::AttemptOrder, at, detail);
+            self.report(Rule::AttemptOrder, row, detail);
         }
-        if self.table.attempt(at, attempt) != Attempt::None {
-            return self.about(Rule::OneCharge, at, format!("attempt {attempt} began twice"));
+        if self.table.attempt(row, attempt) != Attempt::None {
+            return self.report(Rule::OneCharge, row, format!("attempt {attempt} began twice"));
         }
-        let state = self.table.get(at).state;
+        let state = self.table.get(row).state;
         if state.is_final() {
             let detail = format!("attempt {attempt} began while the payment was {state:?}");
-            self.about(Rule::StaysFinal, at, detail);
+            self.report(Rule::StaysFinal, row, detail);
         }
-        self.table.set_attempt(at, attempt, Attempt::Open);
-        self.later.insert((at, attempt), at_ms);
-        self.table.get_mut(at).goes_on = false;
+        self.table.set_attempt(row, attempt, Attempt::Open);
+        self.retry_ms.insert((row, attempt), at_ms);
+        self.table.get_mut(row).retries = false;
     }
 
-    fn end(&mut self, at: u32, attempt: u8, ending: Ending, after: After) {
-        let was = self.table.attempt(at, attempt);
-        if ending == Ending::Manual && after.said == State::Processing && was == Attempt::Manual {
-            return self.reopen(at, attempt);
+    fn end(&mut self, row: u32, attempt: u8, ending: Ending, effect: Effect) {
+        let was = self.table.attempt(row, attempt);
+        if ending == Ending::Manual && effect.logged == State::Processing && was == Attempt::Manual
+        {
+            return self.reopen(row, attempt);
         }
         let now = match ending {
             Ending::Succeeded => Attempt::Succeeded,
@@ -518,80 +518,80 @@ impl Auditor {
             _ if was == now => return,
             Attempt::None => {
                 let detail = format!("attempt {attempt} ended but never began");
-                return self.about(Rule::LoggedFirst, at, detail);
+                return self.report(Rule::LoggedFirst, row, detail);
             }
             _ => {
                 let detail = format!("attempt {attempt} was {was:?} and became {now:?}");
-                return self.about(Rule::StaysFinal, at, detail);
+                return self.report(Rule::StaysFinal, row, detail);
             }
         }
-        self.table.set_attempt(at, attempt, now);
-        let payment = self.table.get_mut(at);
-        payment.goes_on = after.goes_on && now.clear();
+        self.table.set_attempt(row, attempt, now);
+        let payment = self.table.get_mut(row);
+        payment.retries = effect.retries && now.is_unpaid();
         let state = match now {
-            Attempt::Succeeded if after.undone && payment.cancelled() => State::Processing,
+            Attempt::Succeeded if effect.undone && payment.cancelled() => State::Processing,
             Attempt::Succeeded => State::Paid,
             Attempt::Manual => State::Manual,
             _ if payment.cancelled() => State::Closed,
-            _ if payment.goes_on => State::Processing,
-            Attempt::Void | Attempt::Reversed if after.expired => State::Closed,
+            _ if payment.retries => State::Processing,
+            Attempt::Void | Attempt::Reversed if effect.expired => State::Closed,
             _ => State::Failed,
         };
-        self.become_state(at, state);
-        self.judge_said(at, after.said, state);
-        let attempts = self.table.attempts(at);
+        self.set_state(row, state);
+        self.check_state(row, effect.logged, state);
+        let attempts = self.table.attempts(row);
         let won = attempts.filter(|(_, attempt, _)| *attempt == Attempt::Succeeded).count();
         if won > 1 {
-            self.about(Rule::OneCharge, at, format!("{won} attempts succeeded"));
+            self.report(Rule::OneCharge, row, format!("{won} attempts succeeded"));
         }
     }
 
     /// Checks that the state that a record names matches the state that the rules derive.
-    fn judge_said(&mut self, at: u32, said: State, state: State) {
-        if said != State::None && said != state {
-            let detail = format!("the logged state is {said:?}, but it should be {state:?}");
-            self.about(Rule::Outcome, at, detail);
+    fn check_state(&mut self, row: u32, logged: State, state: State) {
+        if logged != State::None && logged != state {
+            let detail = format!("the logged state is {logged:?}, but it should be {state:?}");
+            self.report(Rule::Outcome, row, detail);
         }
     }
 
-    fn route_end(&mut self, at: u32, at_us: u64, said: State) {
-        let declined = self.table.attempt(at, self.table.newest(at)) == Attempt::Declined;
-        let payment = self.table.get_mut(at);
-        if !std::mem::take(&mut payment.goes_on) {
+    fn route_end(&mut self, row: u32, at_us: u64, logged: State) {
+        let declined = self.table.attempt(row, self.table.newest(row)) == Attempt::Declined;
+        let payment = self.table.get_mut(row);
+        if !std::mem::take(&mut payment.retries) {
             let detail = "routing ended while an attempt was still open".to_owned();
-            return self.about(Rule::AttemptOrder, at, detail);
+            return self.report(Rule::AttemptOrder, row, detail);
         }
         let closed = payment.cancelled() || payment.expired(at_us) && !declined;
         let state = if closed { State::Closed } else { State::Failed };
         if !payment.state.is_final() {
-            self.become_state(at, state);
+            self.set_state(row, state);
         }
-        self.judge_said(at, said, state);
+        self.check_state(row, logged, state);
     }
 
-    fn become_state(&mut self, at: u32, state: State) {
-        let was = self.table.get(at).state;
+    fn set_state(&mut self, row: u32, state: State) {
+        let was = self.table.get(row).state;
         if was.is_final() && was != state {
             let detail = format!("the payment was {was:?} and became {state:?}");
-            self.about(Rule::StaysFinal, at, detail);
+            self.report(Rule::StaysFinal, row, detail);
         }
-        let payment = self.table.get_mut(at);
+        let payment = self.table.get_mut(row);
         payment.state = state;
         if state.is_final() {
             self.merchants.ended(payment.shard, payment.sequence, state == State::Paid);
         }
     }
 
-    /// A capture has paid an authorisation with this amount.
-    pub(super) fn captured(&mut self, at: u32, amount: i64) {
-        self.decided.insert(at, (1, amount));
-        self.end(at, 1, Ending::Succeeded, OF_OPERATORS);
+    /// Marks an authorisation as paid by a capture of this amount.
+    pub(super) fn captured(&mut self, row: u32, amount: i64) {
+        self.decided.insert(row, (1, amount));
+        self.end(row, 1, Ending::Succeeded, DECISION);
     }
 
-    pub(super) fn cancel(&mut self, at: u32, cause: Cancel) {
-        let payment = self.table.get_mut(at);
+    pub(super) fn cancel(&mut self, row: u32, cause: Cancel) {
+        let payment = self.table.get_mut(row);
         if payment.state.is_final() {
-            // The switch leaves a cancel out that lost the race.
+            // The switch ignores a cancel that lost the race.
             return;
         }
         if cause == Cancel::GaveUp {
@@ -603,37 +603,37 @@ impl Auditor {
         if payment.cancel != Cancel::Merchant {
             payment.cancel = cause;
         }
-        if payment.goes_on {
-            self.become_state(at, State::Closed);
+        if payment.retries {
+            self.set_state(row, State::Closed);
         }
     }
 
-    pub(super) fn refund(&mut self, at: u32, ordinal: u8, line: RefundLine, number: &str) {
+    pub(super) fn refund(&mut self, row: u32, ordinal: u8, refund: LoggedRefund, id: &str) {
         self.checked.refunds += 1;
-        let (amount, attempt) = (line.amount, line.attempt);
-        if self.refunds.insert((at, ordinal), line).is_some() {
-            self.about(Rule::RefundOnce, at, format!("refund {ordinal} began twice"));
+        let (amount, attempt) = (refund.amount, refund.attempt);
+        if self.refunds.insert((row, ordinal), refund).is_some() {
+            self.report(Rule::RefundOnce, row, format!("refund {ordinal} began twice"));
         }
-        if !number.is_empty() {
-            let key = refund_key(&self.table.get(at).digest, number.as_bytes());
-            if self.refund_requests.insert(key, (at, ordinal)).is_some() {
-                self.about(Rule::RefundOnce, at, format!("refund ID {number} was used twice"));
+        if !id.is_empty() {
+            let key = refund_key(&self.table.get(row).digest, id.as_bytes());
+            if self.refund_requests.insert(key, (row, ordinal)).is_some() {
+                self.report(Rule::RefundOnce, row, format!("refund ID {id} was used twice"));
             }
         }
-        let of = self.table.attempt(at, attempt);
+        let of = self.table.attempt(row, attempt);
         if amount <= 0 {
             let detail = format!("refund {ordinal} has the invalid amount {amount}");
-            self.about(Rule::RefundTotal, at, detail);
+            self.report(Rule::RefundTotal, row, detail);
         }
         if ordinal > ORPHAN_ORDINAL {
-            if !of.clear() {
+            if !of.is_unpaid() {
                 let detail =
                     format!("attempt {attempt} was refunded as abandoned, but it is {of:?}");
-                self.about(Rule::RefundTotal, at, detail);
+                self.report(Rule::RefundTotal, row, detail);
             }
             return;
         }
-        let payment = self.table.get(at);
+        let payment = self.table.get(row);
         let undoes = ordinal == REVERSAL_ORDINAL && payment.cancelled();
         if (payment.state != State::Paid && !undoes) || of != Attempt::Succeeded {
             let detail = format!(
@@ -641,74 +641,74 @@ impl Auditor {
                      {:?}",
                 payment.state
             );
-            self.about(Rule::RefundTotal, at, detail);
+            self.report(Rule::RefundTotal, row, detail);
         }
-        let payment = self.table.get(at);
-        // If the channel refused the reversal, the payment stays paid, and the merchant may still
+        let payment = self.table.get(row);
+        // If the channel rejected the reversal, the payment stays paid, and the merchant may still
         // refund it.
-        let reversal = self.refunds.get(&(at, REVERSAL_ORDINAL)).map(|line| line.state);
+        let reversal = self.refunds.get(&(row, REVERSAL_ORDINAL)).map(|refund| refund.state);
         let cancelled = reversal.map_or(payment.cancelled(), |state| state != RefundState::Failed);
         if ordinal < REVERSAL_ORDINAL && cancelled {
             let detail = format!("refund {ordinal} began after the payment was cancelled");
-            self.about(Rule::RefundOrReversal, at, detail);
+            self.report(Rule::RefundOrReversal, row, detail);
         }
-        let totals = self.totals.entry(at).or_default();
-        if ordinal == REVERSAL_ORDINAL && totals.wished {
+        let totals = self.totals.entry(row).or_default();
+        if ordinal == REVERSAL_ORDINAL && totals.requested {
             let detail = "the payment was reversed after a refund".to_owned();
-            self.about(Rule::RefundOrReversal, at, detail);
+            self.report(Rule::RefundOrReversal, row, detail);
         }
-        let totals = self.totals.entry(at).or_default();
-        totals.wished |= ordinal < REVERSAL_ORDINAL;
+        let totals = self.totals.entry(row).or_default();
+        totals.requested |= ordinal < REVERSAL_ORDINAL;
         totals.reserved += amount;
         let taken = totals.reserved + totals.refunded;
-        let paid = self.counted(at);
+        let paid = self.amount_of(row);
         if taken > paid {
             let detail =
                 format!("completed and pending refunds total {taken}, but only {paid} was paid");
-            self.about(Rule::RefundTotal, at, detail);
+            self.report(Rule::RefundTotal, row, detail);
         }
     }
 
-    pub(super) fn refund_end(&mut self, at: u32, ordinal: u8, ending: Ending) {
-        let Some(line) = self.refunds.get_mut(&(at, ordinal)) else {
+    pub(super) fn refund_end(&mut self, row: u32, ordinal: u8, ending: Ending) {
+        let Some(refund) = self.refunds.get_mut(&(row, ordinal)) else {
             let detail = format!("refund {ordinal} ended but never began");
-            return self.about(Rule::RefundOnce, at, detail);
+            return self.report(Rule::RefundOnce, row, detail);
         };
         let state = match ending {
             Ending::Succeeded => RefundState::Success,
             Ending::Manual => RefundState::Manual,
             _ => RefundState::Failed,
         };
-        let (was, amount) = (line.state, line.amount);
+        let (was, amount) = (refund.state, refund.amount);
         if was == state {
             return;
         }
         if matches!(was, RefundState::Success | RefundState::Failed) {
             let detail = format!("refund {ordinal} was {was:?} and became {state:?}");
-            return self.about(Rule::StaysFinal, at, detail);
+            return self.report(Rule::StaysFinal, row, detail);
         }
-        line.state = state;
+        refund.state = state;
         if ordinal <= ORPHAN_ORDINAL && state != RefundState::Manual {
-            let totals = self.totals.entry(at).or_default();
+            let totals = self.totals.entry(row).or_default();
             totals.reserved -= amount;
             if state == RefundState::Success {
                 totals.refunded += amount;
             }
         }
-        let payment = self.table.get(at);
+        let payment = self.table.get(row);
         if ordinal == REVERSAL_ORDINAL && payment.cancelled() && !payment.state.is_final() {
-            // Undone; or it cannot be, and the cancel is refused.
+            // Either the charge was undone, or that failed and the cancel is rejected.
             let state = match state {
                 RefundState::Success => State::Closed,
                 RefundState::Failed => State::Paid,
                 _ => State::Manual,
             };
-            self.become_state(at, state);
+            self.set_state(row, state);
         }
     }
 }
 
-/// Refund numbers are unique per payment; the merchant is in its digest.
-pub(super) fn refund_key(digest: &[u8; 16], number: &[u8]) -> Vec<u8> {
-    [&digest[..], number].concat()
+/// Returns a refund's unique key: its payment's digest, followed by the merchant's refund ID.
+pub(super) fn refund_key(digest: &[u8; 16], refund_id: &[u8]) -> Vec<u8> {
+    [&digest[..], refund_id].concat()
 }

@@ -1,32 +1,33 @@
-//! The log's namespace, which masks the digest in the IDs of every attempt with an account.
-//!
-//! Pure. Tested with the books.
+//! Checks the ID namespace: a mask that is XORed into the IDs of every attempt with an account.
 
 use super::Auditor;
 use super::bookings::is_unpaid_trial;
 use crate::rule::Rule;
-use loadgen_common::number::{EXTERNAL, Number};
+use loadgen_common::outbound_id::{EXTERNAL, OutboundId};
 use loadgen_simulators::native::book::Entry;
 
 impl Auditor {
-    /// A shard's first level record has this namespace.
-    pub(crate) fn names_namespace(&mut self, shard: u16, namespace: u128) {
-        if *self.numbers.namespace.get_or_insert(namespace) != namespace {
+    /// Notes the namespace in a shard's first format level record. All shards must agree.
+    pub(crate) fn note_namespace(&mut self, shard: u16, namespace: u128) {
+        if *self.ids.namespace.get_or_insert(namespace) != namespace {
             let detail =
                 format!("shard {shard} has a different ID namespace from the other shards");
-            self.about_log(Rule::LoggedFirst, detail);
+            self.report_log(Rule::LoggedFirst, detail);
         }
     }
 
     /// The digest that an attempt's provider must get.
     pub(super) fn provider_digest(&self, order: [u8; 16], has_account: bool) -> [u8; 16] {
-        let mask = self.numbers.namespace.filter(|_| has_account).unwrap_or(0);
+        let mask = self.ids.namespace.filter(|_| has_account).unwrap_or(0);
         (u128::from_be_bytes(order) ^ mask).to_be_bytes()
     }
 
-    /// The same for an attempt that has begun.
-    pub(super) fn sent_digest(&self, at: u32, attempt: u8) -> [u8; 16] {
-        self.provider_digest(self.table.get(at).digest, self.accounts.contains_key(&(at, attempt)))
+    /// Returns the digest that the provider must have received for an attempt that has begun.
+    pub(super) fn sent_digest(&self, row: u32, attempt: u8) -> [u8; 16] {
+        self.provider_digest(
+            self.table.get(row).digest,
+            self.accounts.contains_key(&(row, attempt)),
+        )
     }
 
     /// The digest of the order that a provider's ID belongs to.
@@ -35,25 +36,25 @@ impl Auditor {
         if order != sent && self.table.find(&order).is_some() { order } else { sent }
     }
 
-    /// Takes an entry with the IDs that the provider got.
+    /// Unmasks the IDs of a ledger entry, and checks the entry.
     pub(crate) fn provider_entry(&mut self, entry: &Entry) {
-        // Its ID has no namespace.
+        // A trial order's ID has no namespace.
         if is_unpaid_trial(entry) {
             return;
         }
-        if self.numbers.namespace.is_none() {
-            return self.entry(entry);
+        if self.ids.namespace.is_none() {
+            return self.check_entry(entry);
         }
-        let unmask = |id: Number| Number { digest: self.unmasked(id.digest), ..id };
+        let unmask = |id: OutboundId| OutboundId { digest: self.unmasked(id.digest), ..id };
         let (charge, refund) = (unmask(entry.charge), entry.refund.map(unmask));
-        if let Some(at) = self.table.find(&charge.digest) {
-            let due = self.sent_digest(at, charge.ordinal);
+        if let Some(row) = self.table.find(&charge.digest) {
+            let due = self.sent_digest(row, charge.ordinal);
             let own_refund = entry.refund.filter(|it| it.kind != EXTERNAL);
             if entry.charge.digest != due || own_refund.is_some_and(|it| it.digest != due) {
                 let detail = format!("attempt {} has an ID of another namespace", charge.ordinal);
-                self.about(Rule::LoggedFirst, at, detail);
+                self.report(Rule::LoggedFirst, row, detail);
             }
         }
-        self.entry(&Entry { charge, refund, ..*entry });
+        self.check_entry(&Entry { charge, refund, ..*entry });
     }
 }

@@ -1,29 +1,27 @@
 //! Checks profit sharing: each share is paid once, to its receiver, out of a frozen payment.
-//!
-//! Pure. Tested with the books.
 
 use super::bookings::CLOCK_SLACK_MS;
 use super::{Auditor, refund_key};
-use crate::log::{Ending, Fact, Line};
+use crate::log::{DumpLine, Ending, Fact};
 use crate::rule::Rule;
 use crate::table::State;
-use loadgen_common::number::{Number, REVERSAL_ORDINAL};
+use loadgen_common::outbound_id::{OutboundId, REVERSAL_ORDINAL};
 use loadgen_simulators::web::bill::fee;
 use loadgen_simulators::web::{book, entry};
 use protocol::code::RefundState;
 
-/// A share or finish of the log.
+/// A logged share, or a finish, which unfreezes the rest of the payment.
 #[derive(Debug)]
 pub(crate) struct Share {
     pub(crate) ordinal: u8,
-    /// Its ID at the provider.
-    number: String,
-    /// Empty for a finish.
+    /// The ID that was sent to the provider.
+    id: String,
+    /// The receiver, which is empty for a finish.
     pub(crate) receiver: String,
-    /// 0 for a finish.
+    /// The amount in minor units, or 0 for a finish.
     pub(crate) amount: i64,
     begun_ms: u64,
-    /// `None` while it is open.
+    /// The outcome, or `None` while the share is open.
     pub(crate) succeeded: Option<bool>,
     /// How often the provider has paid it.
     payouts: u32,
@@ -36,39 +34,39 @@ impl Share {
 
     /// Each repeat of a finish at Alipay changes the last five of its ID's 32 characters.
     fn has_id(&self, id: &str) -> bool {
-        self.number == id
+        self.id == id
             || self.is_finish()
                 && self.succeeded != Some(false)
-                && id.get(..27).is_some_and(|stem| self.number.starts_with(stem))
+                && id.get(..27).is_some_and(|stem| self.id.starts_with(stem))
     }
 }
 
 impl Auditor {
-    pub(crate) fn share(&self, at: u32, ordinal: u8) -> Option<&Share> {
-        self.shares.get(&at)?.iter().find(|share| share.ordinal == ordinal)
+    pub(crate) fn share(&self, row: u32, ordinal: u8) -> Option<&Share> {
+        self.shares.get(&row)?.iter().find(|share| share.ordinal == ordinal)
     }
 
     /// Checks a record against the payment's shares. Returns whether no other rule applies to it.
-    pub(super) fn sharing_record(&mut self, at: u32, line: &Line<'_>) -> bool {
+    pub(super) fn sharing_record(&mut self, row: u32, line: &DumpLine<'_>) -> bool {
         match line.fact {
             Fact::Share { ordinal, amount, out_share_no, share_no, receiver } => {
                 let share = Share {
                     ordinal,
-                    number: share_no.to_owned(),
+                    id: share_no.to_owned(),
                     receiver: receiver.to_owned(),
                     amount: if receiver.is_empty() { 0 } else { amount },
                     begun_ms: line.at_us / 1_000,
                     succeeded: None,
                     payouts: 0,
                 };
-                self.begin_share(at, share, out_share_no);
+                self.begin_share(row, share, out_share_no);
                 true
             }
-            Fact::RefundEnd { ordinal, ending } => self.end_share(at, ordinal, ending),
+            Fact::RefundEnd { ordinal, ending } => self.end_share(row, ordinal, ending),
             Fact::Refund { ordinal: REVERSAL_ORDINAL, .. } => {
-                if self.shares.get(&at).is_some_and(|all| !all.iter().all(Share::is_finish)) {
+                if self.shares.get(&row).is_some_and(|all| !all.iter().all(Share::is_finish)) {
                     let detail = "the payment was reversed after profit sharing".to_owned();
-                    self.about(Rule::ShareTotal, at, detail);
+                    self.report(Rule::ShareTotal, row, detail);
                 }
                 false
             }
@@ -76,61 +74,61 @@ impl Auditor {
         }
     }
 
-    fn begin_share(&mut self, at: u32, share: Share, id: &str) {
-        if let Some(obstacle) = self.obstacle(at, &share) {
-            self.about(Rule::ShareTotal, at, format!("{id} began although {obstacle}"));
+    fn begin_share(&mut self, row: u32, share: Share, id: &str) {
+        if let Some(obstacle) = self.obstacle(row, &share) {
+            self.report(Rule::ShareTotal, row, format!("{id} began although {obstacle}"));
         }
-        let key = refund_key(&self.table.get(at).digest, id.as_bytes());
-        let all = self.shares.entry(at).or_default();
-        let is_used = self.refund_requests.insert(key, (at, share.ordinal)).is_some()
-            || all.iter().any(|it| it.ordinal == share.ordinal || it.number == share.number);
+        let key = refund_key(&self.table.get(row).digest, id.as_bytes());
+        let all = self.shares.entry(row).or_default();
+        let is_used = self.refund_requests.insert(key, (row, share.ordinal)).is_some()
+            || all.iter().any(|it| it.ordinal == share.ordinal || it.id == share.id);
         all.push(share);
         if is_used {
-            self.about(Rule::ShareOnce, at, format!("{id} began twice"));
+            self.report(Rule::ShareOnce, row, format!("{id} began twice"));
         }
     }
 
-    fn obstacle(&self, at: u32, new: &Share) -> Option<&'static str> {
-        let Some(all) = self.shares.get(&at) else {
+    fn obstacle(&self, row: u32, new: &Share) -> Option<&'static str> {
+        let Some(all) = self.shares.get(&row) else {
             return Some("the payment's funds are not frozen for sharing");
         };
         let live = || all.iter().filter(|it| it.succeeded != Some(false));
-        let refunds = self.totals.get(&at).map_or(0, |totals| totals.reserved + totals.refunded);
+        let refunds = self.totals.get(&row).map_or(0, |totals| totals.reserved + totals.refunded);
         let taken = live().map(|it| it.amount).sum::<i64>() + refunds + new.amount;
-        let reversal = self.refunds.get(&(at, REVERSAL_ORDINAL));
+        let reversal = self.refunds.get(&(row, REVERSAL_ORDINAL));
         let is_reversed = reversal.is_some_and(|it| it.state != RefundState::Failed);
         let obstacles = [
-            (self.table.get(at).state != State::Paid, "the payment is not paid"),
+            (self.table.get(row).state != State::Paid, "the payment is not paid"),
             (live().any(Share::is_finish), "sharing is finished"),
             (new.is_finish() && live().any(|it| it.succeeded.is_none()), "a share is open"),
             (!new.is_finish() && is_reversed, "the payment is reversed"),
-            (!new.is_finish() && taken > self.counted(at), "it exceeds the payment"),
+            (!new.is_finish() && taken > self.amount_of(row), "it exceeds the payment"),
         ];
         obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, text)| text)
     }
 
-    fn end_share(&mut self, at: u32, ordinal: u8, ending: Ending) -> bool {
-        let mut all = self.shares.get_mut(&at).into_iter().flatten();
+    fn end_share(&mut self, row: u32, ordinal: u8, ending: Ending) -> bool {
+        let mut all = self.shares.get_mut(&row).into_iter().flatten();
         let Some(share) = all.find(|it| it.ordinal == ordinal) else { return false };
         let succeeded = (ending != Ending::Manual).then_some(ending == Ending::Succeeded);
         let before = std::mem::replace(&mut share.succeeded, succeeded);
         if before.is_some() && before != succeeded {
             let detail = format!("share {ordinal} was final and became {ending:?}");
-            self.about(Rule::StaysFinal, at, detail);
+            self.report(Rule::StaysFinal, row, detail);
         }
         true
     }
 
-    /// Takes a share of the provider's ledger, which belongs to this charge.
-    pub(crate) fn share_entry(&mut self, charge: Number, booked: &book::Share) {
+    /// Checks a share of this charge in the provider's ledger.
+    pub(crate) fn share_entry(&mut self, charge: OutboundId, booked: &book::Share) {
         self.checked.ledger_entries += 1;
-        let charge = Number { digest: self.unmasked(charge.digest), ..charge };
-        let all = self.table.find(&charge.digest).and_then(|at| self.shares.get_mut(&at));
+        let charge = OutboundId { digest: self.unmasked(charge.digest), ..charge };
+        let all = self.table.find(&charge.digest).and_then(|row| self.shares.get_mut(&row));
         let logged = all.into_iter().flatten().find(|it| {
-            it.has_id(&booked.number)
+            it.has_id(&booked.id)
                 && it.receiver == booked.receiver.as_deref().unwrap_or_default()
                 && (it.is_finish() || it.amount == booked.amount)
-                && it.begun_ms <= booked.taken_ms + CLOCK_SLACK_MS
+                && it.begun_ms <= booked.created_ms + CLOCK_SLACK_MS
         });
         match logged {
             Some(share) => share.payouts += u32::from(booked.end.1 == entry::State::Success),
@@ -141,26 +139,26 @@ impl Auditor {
         }
     }
 
-    pub(super) fn finish_shares(&mut self, settled: bool) {
+    pub(super) fn finish_shares(&mut self, drained: bool) {
         let mut broken = Vec::new();
-        for (at, all) in &self.shares {
+        for (row, all) in &self.shares {
             // A finish leaves no entry if refunds and shares have left nothing but the fee.
-            let refunded = self.totals.get(at).map_or(0, |totals| totals.channel_refunded);
+            let refunded = self.totals.get(row).map_or(0, |totals| totals.channel_refunded);
             let shared: i64 = all.iter().map(|it| it.amount * i64::from(it.payouts)).sum();
-            let is_empty = self.counted(*at) - refunded - shared <= fee(self.counted(*at));
+            let is_empty = self.amount_of(*row) - refunded - shared <= fee(self.amount_of(*row));
             for share in all {
                 self.checked.shares += u64::from(share.payouts > 0 && !share.is_finish());
                 let rule = match (share.succeeded, share.payouts) {
-                    (None, 0 | 1) if settled => Rule::RefundEnds,
+                    (None, 0 | 1) if drained => Rule::RefundEnds,
                     (None | Some(false), 0) | (None | Some(true), 1) => continue,
                     (Some(true), 0) if share.is_finish() && is_empty => continue,
                     _ => Rule::ShareOnce,
                 };
                 let detail =
                     format!("a share is open, or its payouts contradict the log: {share:?}");
-                broken.push((rule, *at, detail));
+                broken.push((rule, *row, detail));
             }
         }
-        broken.into_iter().for_each(|(rule, at, detail)| self.about(rule, at, detail));
+        broken.into_iter().for_each(|(rule, row, detail)| self.report(rule, row, detail));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! From format level 2 on, a cap applies per currency and on the merchant's local day, and a
 //! payment that ends unpaid frees its amount. Where clocks were wrong, this counts less than the
-//! switch does, so it reports only certain violations. Pure.
+//! switch does, so it reports only certain violations.
 
 use std::collections::HashMap;
 
@@ -10,8 +10,8 @@ const MINUTE_US: i64 = 60_000_000;
 const DAY_US: i64 = 86_400_000_000;
 const HOUR_US: i64 = 3_600_000_000;
 
-/// Letters of a currency.
-pub(crate) type Code = [u8; 3];
+/// A three-letter currency code.
+pub(crate) type CurrencyCode = [u8; 3];
 
 /// When a merchant's day began, Unix microseconds.
 pub(super) fn day_of(at_us: u64, utc_offset_min: i64) -> i64 {
@@ -21,18 +21,18 @@ pub(super) fn day_of(at_us: u64, utc_offset_min: i64) -> i64 {
 
 /// The sums of one merchant by day and currency.
 #[derive(Default)]
-pub(super) struct Days(HashMap<(i64, Code), i64>);
+pub(super) struct DailySums(HashMap<(i64, CurrencyCode), i64>);
 
-impl Days {
+impl DailySums {
     /// Adds a payment to a day and returns the day's sum.
-    pub(crate) fn add(&mut self, day: i64, currency: Code, amount: i64) -> i64 {
+    pub(crate) fn add(&mut self, day: i64, currency: CurrencyCode, amount: i64) -> i64 {
         let sum = self.0.entry((day, currency)).or_default();
         *sum = sum.saturating_add(amount);
         *sum
     }
 
-    /// A payment of the day ended without money.
-    pub(crate) fn give_back(&mut self, day: i64, currency: Code, amount: i64) {
+    /// Frees the amount of a payment that ended unpaid.
+    pub(crate) fn release(&mut self, day: i64, currency: CurrencyCode, amount: i64) {
         if let Some(sum) = self.0.get_mut(&(day, currency)) {
             *sum = sum.saturating_sub(amount);
         }

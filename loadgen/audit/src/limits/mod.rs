@@ -2,27 +2,26 @@
 //!
 //! The model is independent of the switch's: a token bucket of `burst` payments that refills at the
 //! rate, and a sum per day, both driven by the log's timestamps. A changed rule does not apply to
-//! requests already in flight, so for a while the old and the new rule may both be in use. Pure.
-//! Tested beside the code.
+//! requests already in flight, so for a while the old and the new rule may both be in use.
 
 mod caps;
 
 use super::log::Status;
-use caps::{Code, Days, day_of};
+use caps::{CurrencyCode, DailySums, day_of};
 use protocol::id::MchId;
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap};
 
-/// A merchant's limits, as far as they bound payments.
+/// Those of a merchant's limits that apply to payments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Limits {
-    /// Payments a minute.
+    /// The sustained rate, in payments per minute.
     pub(crate) pay_per_minute: u32,
-    /// Payments that may come at once.
+    /// The number of payments that may arrive at once.
     pub(crate) burst: u32,
-    /// Sum of a day, minor units; 0: no bound.
+    /// The maximum sum per day in minor units, or 0 for no limit.
     pub(crate) daily_cap: i64,
-    /// Largest payment, minor units; 0: no bound.
+    /// The maximum amount of a payment in minor units, or 0 for no limit.
     pub(crate) single_max: i64,
     /// Limits per currency, which override the two above.
     #[serde(default)]
@@ -32,7 +31,7 @@ pub(crate) struct Limits {
     pub(crate) utc_offset_min: i64,
 }
 
-/// Amounts of one currency, as far as it has its own.
+/// One currency's overrides of the amount limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Amounts {
     daily_cap: Option<i64>,
@@ -95,12 +94,12 @@ pub(super) struct Pay<'a> {
     pub(super) amount: i64,
     pub(super) currency: &'a str,
     pub(super) at_us: u64,
-    /// It comes from the checkout, which does not use the API's rate.
+    /// Whether the payment comes from the checkout, to which the API's rate limit does not apply.
     pub(super) is_try: bool,
 }
 
 /// How long after a rule change payments admitted under the old rule may arrive, microseconds.
-const CHANGE_US: u64 = 10_000_000;
+const GRACE_US: u64 = 10_000_000;
 /// Tolerated payments above the rate, because timestamps are rounded to whole microseconds.
 const SLACK: f64 = 1.0;
 const MINUTE_US: f64 = 60e6;
@@ -114,22 +113,22 @@ struct Merchant {
     /// The limits in force at the last payment.
     limits: Limits,
     /// The base limits, and the later changes in order, each with its expiry in Unix microseconds.
-    put: Limits,
+    base: Limits,
     changes: Vec<(Change, u64)>,
     changed_us: u64,
     tokens: f64,
     last_us: u64,
-    /// Level 1: the latest day, and its sum in all currencies.
+    /// For format level 1: the latest day, and its sum over all currencies.
     day: u64,
     sum: i64,
-    days: Days,
+    days: DailySums,
 }
 
 /// Where a payment under a cap is counted.
 struct Counted {
     mch_id: MchId,
     day: i64,
-    currency: Code,
+    currency: CurrencyCode,
     amount: i64,
 }
 
@@ -140,7 +139,7 @@ struct Shard {
     last_us: u64,
 }
 
-/// All merchants, by shard: a shard's log says what holds in it.
+/// All merchants' limits. They are kept per shard, since each shard's log defines its own.
 #[derive(Default)]
 pub(super) struct Merchants {
     known: HashMap<(u16, MchId), Merchant>,
@@ -150,17 +149,17 @@ pub(super) struct Merchants {
 }
 
 impl Merchants {
-    /// A shard's level so far; 0 if its log has named none.
+    /// Returns a shard's format level, or 0 if its log has not set one yet.
     pub(super) fn level_of(&self, shard: u16) -> u16 {
-        self.shards.get(&shard).map_or(0, |heard| heard.level)
+        self.shards.get(&shard).map_or(0, |state| state.level)
     }
 
-    /// The rules of a level hold from here on.
-    pub(super) fn level(&mut self, shard: u16, level: u16) {
+    /// Sets the format level whose rules apply from now on.
+    pub(super) fn set_level(&mut self, shard: u16, level: u16) {
         self.shards.entry(shard).or_default().level = level;
     }
 
-    /// A merchant record.
+    /// Creates or replaces a merchant.
     pub(super) fn put(
         &mut self,
         shard: u16,
@@ -177,7 +176,7 @@ impl Merchants {
             status,
             suspended,
             limits: limits.clone(),
-            put: limits.clone(),
+            base: limits.clone(),
             changes: Vec::new(),
             changed_us,
             tokens: f64::from(limits.burst.max(1)),
@@ -191,17 +190,17 @@ impl Merchants {
 
     /// Operators suspended or resumed a merchant. A ban in the merchant's own entry is lifted only
     /// by a separate resume.
-    pub(super) fn suspend(&mut self, shard: u16, mch_id: MchId, is: bool, at_us: u64) {
+    pub(super) fn suspend(&mut self, shard: u16, mch_id: MchId, suspended: bool, at_us: u64) {
         let Some(merchant) = self.known.get_mut(&(shard, mch_id)) else { return };
-        let was = std::mem::replace(&mut merchant.suspended, is);
-        if !is && !was && merchant.status == Status::Shut {
+        let was = std::mem::replace(&mut merchant.suspended, suspended);
+        if !suspended && !was && merchant.status == Status::Blocked {
             merchant.status = Status::Active;
         }
         merchant.changed_us = at_us.max(1);
     }
 
-    /// A limits record.
-    pub(super) fn limit(
+    /// Applies a change of limits until `until_ms`, or permanently if that is 0.
+    pub(super) fn set_limits(
         &mut self,
         shard: u16,
         mch_id: MchId,
@@ -215,7 +214,7 @@ impl Merchants {
             Edit::Whole(limits) => {
                 merchant.changes.clear();
                 if until_ms == 0 {
-                    merchant.put = limits.clone();
+                    merchant.base = limits.clone();
                 } else {
                     merchant.changes.push((limits.into(), until_us));
                 }
@@ -224,15 +223,15 @@ impl Merchants {
         merchant.change(merchant.limits_at(at_us), at_us);
     }
 
-    /// Takes an accepted payment and returns the violation, if any.
+    /// Checks an accepted payment and returns the violation, if any.
     pub(super) fn pay(&mut self, pay: Pay<'_>) -> Option<String> {
         let Pay { shard, mch_id, amount, at_us, .. } = pay;
-        let by_currency = self.hear_clock(shard, at_us) >= 2;
+        let by_currency = self.note_time(shard, at_us) >= 2;
         // A log without merchant records says nothing about limits.
         let merchant = self.known.get_mut(&(shard, mch_id))?;
         merchant.expire(at_us);
         let (daily_cap, single_max) = merchant.limits.amounts(pay.currency);
-        let rate = !pay.is_try && merchant.take(at_us);
+        let over_rate = !pay.is_try && merchant.take(at_us);
         let mut sum = merchant.add(amount, at_us);
         if by_currency && daily_cap > 0 {
             let currency = letters(pay.currency);
@@ -240,14 +239,14 @@ impl Merchants {
             sum = merchant.days.add(day, currency, amount);
             self.open.insert((shard, pay.sequence), Counted { mch_id, day, currency, amount });
         }
-        if at_us < merchant.changed_us.saturating_add(CHANGE_US) && merchant.changed_us > 0 {
+        if at_us < merchant.changed_us.saturating_add(GRACE_US) && merchant.changed_us > 0 {
             return None;
         }
-        let most = match merchant.status {
+        let max = match merchant.status {
             _ if merchant.suspended => {
                 return Some(format!("payment accepted from {mch_id}, which is suspended"));
             }
-            Status::Shut => {
+            Status::Blocked => {
                 return Some(format!(
                     "payment accepted from {mch_id}, which is not allowed to take payments"
                 ));
@@ -256,9 +255,9 @@ impl Merchants {
             Status::Limited if single_max > 0 => (single_max / 2).max(1),
             Status::Limited => 0,
         };
-        if most > 0 && amount > most {
+        if max > 0 && amount > max {
             return Some(format!(
-                "{amount} accepted from {mch_id}, whose limit per payment is {most}"
+                "{amount} accepted from {mch_id}, whose limit per payment is {max}"
             ));
         }
         if daily_cap > 0 && sum > daily_cap {
@@ -267,7 +266,7 @@ impl Merchants {
             ));
         }
         let Limits { pay_per_minute, burst, .. } = merchant.limits;
-        rate.then(|| {
+        over_rate.then(|| {
             format!(
                 "{mch_id} exceeded its rate limit of {pay_per_minute} payments a minute (burst \
                  {burst})"
@@ -275,28 +274,27 @@ impl Merchants {
         })
     }
 
-    /// A payment reached its end.
+    /// Notes the end of a payment, and frees its part of the daily cap if it was not paid.
     pub(super) fn ended(&mut self, shard: u16, sequence: u64, paid: bool) {
         let Some(counted) = self.open.remove(&(shard, sequence)).filter(|_| !paid) else { return };
         if let Some(merchant) = self.known.get_mut(&(shard, counted.mch_id)) {
-            merchant.days.give_back(counted.day, counted.currency, counted.amount);
+            merchant.days.release(counted.day, counted.currency, counted.amount);
         }
     }
 
     /// Notes the shard's time, and returns its level.
-    fn hear_clock(&mut self, shard: u16, at_us: u64) -> u16 {
-        let heard = self.shards.entry(shard).or_default();
-        let went_back =
-            at_us.saturating_add(HOUR_US) < std::mem::replace(&mut heard.last_us, at_us);
-        if went_back {
-            let its = self.known.iter_mut().filter(|((of, _), _)| *of == shard);
-            its.for_each(|(_, merchant)| merchant.days.forget_after(at_us));
+    fn note_time(&mut self, shard: u16, at_us: u64) -> u16 {
+        let state = self.shards.entry(shard).or_default();
+        let rewound = at_us.saturating_add(HOUR_US) < std::mem::replace(&mut state.last_us, at_us);
+        if rewound {
+            let in_shard = self.known.iter_mut().filter(|((of, _), _)| *of == shard);
+            in_shard.for_each(|(_, merchant)| merchant.days.forget_after(at_us));
         }
-        heard.level
+        state.level
     }
 }
 
-fn letters(currency: &str) -> Code {
+fn letters(currency: &str) -> CurrencyCode {
     let mut letters = [0; 3];
     letters.iter_mut().zip(currency.bytes()).for_each(|(slot, byte)| *slot = byte);
     letters
@@ -318,7 +316,7 @@ impl Merchant {
     /// The limits at a time: the base limits with all unexpired changes applied in order.
     fn limits_at(&self, at_us: u64) -> Limits {
         let last = self.changes.iter().filter(|(_, until)| at_us < *until);
-        last.fold(self.put.clone(), |limits, (change, _)| limits.with(change))
+        last.fold(self.base.clone(), |limits, (change, _)| limits.with(change))
     }
 
     fn change(&mut self, limits: Limits, at_us: u64) {
@@ -340,23 +338,23 @@ impl Merchant {
 
     /// Takes a token from the bucket, and returns whether the rate is exceeded.
     fn take(&mut self, at_us: u64) -> bool {
-        let most = f64::from(self.limits.burst.max(1));
+        let max = f64::from(self.limits.burst.max(1));
         if at_us < self.last_us {
-            // The clock went back, by a takeover: one payment is let through, and
-            // the rate counts on from there.
+            // The clock went back after a change of leader. One payment is let through, and the
+            // rate counts on from there.
             self.tokens = self.tokens.max(1.0);
         }
         let passed = at_us.saturating_sub(self.last_us) as f64;
         let filled = passed * f64::from(self.limits.pay_per_minute) / MINUTE_US;
         self.last_us = at_us;
-        self.tokens = (self.tokens + filled).min(most) - 1.0;
+        self.tokens = (self.tokens + filled).min(max) - 1.0;
         let over = self.tokens < -SLACK;
         // Cap the deficit, so that an excess is reported only once.
         self.tokens = self.tokens.max(-SLACK);
         over
     }
 
-    /// Adds to the day's sum. A clock that goes back starts no day anew.
+    /// Adds to the day's sum. A clock that goes back never restarts a day.
     fn add(&mut self, amount: i64, at_us: u64) -> i64 {
         let day = at_us / DAY_US;
         if day > self.day {
@@ -402,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_is_a_burst_and_then_one_an_interval() {
+    fn the_rate_allows_a_burst_and_then_one_payment_per_interval() {
         let mut merchants = merchants(Status::Active, limits());
         let mut pay = |at_us| pay(&mut merchants, 1, NOON_US + at_us).is_some();
         assert!((0..5).all(|_| !pay(0)));
@@ -415,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspended_merchant_pays_nothing_whatever_its_entry_says() {
+    fn a_suspension_overrides_the_merchants_status() {
         let mut merchants = merchants(Status::Active, limits());
         let later = |minutes: u64| NOON_US + minutes * 60 * SECOND_US;
         merchants.suspend(3, id(), true, later(1));
@@ -424,14 +422,14 @@ mod tests {
         assert!(pay(&mut merchants, 1, later(3)).is_some());
         merchants.suspend(3, id(), false, later(4));
         assert!(pay(&mut merchants, 1, later(5)).is_none());
-        merchants.put(3, id(), (Status::Shut, &limits()), later(6));
+        merchants.put(3, id(), (Status::Blocked, &limits()), later(6));
         assert!(pay(&mut merchants, 1, later(7)).is_some());
         merchants.suspend(3, id(), false, later(8));
         assert!(pay(&mut merchants, 1, later(9)).is_none());
     }
 
     #[test]
-    fn a_clock_that_goes_back_is_no_violation() {
+    fn a_backward_clock_jump_is_not_a_violation() {
         let mut merchants = merchants(Status::Active, limits());
         let mut pay = |at_us| pay(&mut merchants, 1, at_us).is_some();
         assert!((0..5).all(|_| !pay(NOON_US)));
@@ -452,14 +450,14 @@ mod tests {
     }
 
     #[test]
-    fn who_may_not_pay_and_what_is_too_much_is_told() {
+    fn blocked_merchants_and_excessive_amounts_are_reported() {
         let single = Limits { single_max: 100, ..limits() };
         let pay =
             |status, amount| pay(&mut merchants(status, single.clone()), amount, NOON_US).is_some();
         assert!(!pay(Status::Active, 100) && pay(Status::Active, 101));
         assert!(!pay(Status::Limited, 50) && pay(Status::Limited, 51));
-        assert!(pay(Status::Shut, 1));
-        let mut others = merchants(Status::Shut, single.clone());
+        assert!(pay(Status::Blocked, 1));
+        let mut others = merchants(Status::Blocked, single.clone());
         let (mch_id, currency) = (id(), "CNY");
         let of_another = Pay {
             shard: 4,
@@ -474,20 +472,20 @@ mod tests {
     }
 
     #[test]
-    fn what_was_under_way_when_a_rule_came_is_no_violation() {
+    fn payments_in_flight_during_a_rule_change_are_allowed() {
         let mut merchants = merchants(Status::Active, limits());
         let later = NOON_US + 60 * SECOND_US;
-        merchants.put(3, id(), (Status::Shut, &limits()), later);
+        merchants.put(3, id(), (Status::Blocked, &limits()), later);
         assert_eq!(pay(&mut merchants, 1, later + SECOND_US), None);
-        assert!(pay(&mut merchants, 1, later + CHANGE_US).is_some());
+        assert!(pay(&mut merchants, 1, later + GRACE_US).is_some());
     }
 
     #[test]
-    fn limits_for_a_time_go_and_the_previous_come_back() {
+    fn temporary_limits_expire_and_the_previous_ones_return() {
         let mut merchants = merchants(Status::Active, Limits { single_max: 10, ..limits() });
         let until_ms = (NOON_US + 100 * SECOND_US) / 1_000;
         let wide = Limits { single_max: 50, ..limits() };
-        merchants.limit(3, id(), (Edit::Whole(&wide), until_ms), NOON_US);
+        merchants.set_limits(3, id(), (Edit::Whole(&wide), until_ms), NOON_US);
         let mut pay =
             |amount, second| pay(&mut merchants, amount, NOON_US + second * SECOND_US).is_some();
         assert!(!pay(50, 50) && pay(51, 52));
@@ -495,7 +493,7 @@ mod tests {
         assert!(!pay(10, 120) && pay(50, 125));
     }
 
-    /// A payment of its own number in a currency.
+    /// Makes a payment in a currency, and returns whether it violates a limit.
     fn pay_in(merchants: &mut Merchants, sequence: u64, currency: &str, amount: i64) -> bool {
         let at_us = NOON_US + sequence * 60 * SECOND_US;
         merchants
@@ -504,11 +502,11 @@ mod tests {
     }
 
     #[test]
-    fn caps_are_judged_by_the_level_of_the_log() {
+    fn caps_follow_the_format_level_of_the_log() {
         let cap = Limits { daily_cap: 100, ..limits() };
         for level in [1, 2] {
             let mut merchants = merchants(Status::Active, cap.clone());
-            merchants.level(3, level);
+            merchants.set_level(3, level);
             assert!(!pay_in(&mut merchants, 1, "CNY", 100));
             assert_eq!(pay_in(&mut merchants, 2, "KWD", 100), level == 1);
             merchants.ended(3, 1, false);
@@ -520,10 +518,10 @@ mod tests {
     }
 
     #[test]
-    fn a_day_is_the_merchants_and_a_wrong_clock_spends_none() {
+    fn caps_use_the_merchants_day_and_survive_a_wrong_clock() {
         let cap = Limits { daily_cap: 100, utc_offset_min: 480, ..limits() };
         let mut merchants = merchants(Status::Active, cap);
-        merchants.level(3, 2);
+        merchants.set_level(3, 2);
         let mut pay = |amount, at_us| pay(&mut merchants, amount, at_us).is_some();
         let midnight = NOON_US + 4 * HOUR_US;
         assert!(!pay(100, midnight - SECOND_US) && !pay(100, midnight));
@@ -534,12 +532,12 @@ mod tests {
     }
 
     #[test]
-    fn changes_hold_one_above_the_other_each_until_its_end() {
+    fn limit_changes_stack_until_each_expires() {
         let mut merchants = merchants(Status::Active, Limits { single_max: 10, ..limits() });
         let mut change = |text: &str, hours: u64| {
             let change: Change = serde_json::from_str(text).unwrap();
             let until_ms = if hours == 0 { 0 } else { (NOON_US + hours * HOUR_US) / 1_000 };
-            merchants.limit(3, id(), (Edit::Part(&change), until_ms), NOON_US);
+            merchants.set_limits(3, id(), (Edit::Part(&change), until_ms), NOON_US);
         };
         change(r#"{"single_max":100}"#, 2);
         change(r#"{"single_max":50}"#, 1);

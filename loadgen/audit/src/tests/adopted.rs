@@ -1,25 +1,19 @@
-//! Payments that a restored log has adopted.
+//! Tests adopted payments, which were imported from their providers after a restore.
 
 use super::*;
 
 /// The rules that a paid second attempt breaks, given its charges' ordinals and times.
 fn broken(is_restored: bool, charges: &[(u8, u64)]) -> Vec<u8> {
-    let mut history = History { adopted: Some(2), ..History::new() };
+    let mut test = Scenario { adopted: Some(2), ..Scenario::new() };
     if is_restored {
-        history.record(Fact::Restored);
+        test.record(Fact::Restored);
     }
-    history.begin();
-    history.end(2, Ending::Succeeded, false);
+    test.begin();
+    test.end(2, Ending::Succeeded, false);
     for &(attempt, at_ms) in charges {
-        history.book_at(
-            kind::CHARGE,
-            (attempt, 0),
-            ChannelStatus::Success,
-            history.amount(),
-            at_ms,
-        );
+        test.book_at(kind::CHARGE, (attempt, 0), ChannelStatus::Success, test.amount(), at_ms);
     }
-    history.broken()
+    test.broken()
 }
 
 #[test]

@@ -2,15 +2,15 @@
 
 use super::*;
 
-impl History {
+impl Scenario {
     /// An acknowledged payment of a run that listened for events.
     fn notified() -> Self {
-        let mut history = Self::of(Params { notify: true, ..params() });
-        history.begin();
-        history.end(1, Ending::Succeeded, false);
-        history.charge(1, ChannelStatus::Success, history.amount());
-        history.told(OrderState::Paid);
-        history
+        let mut test = Self::of(Params { notify: true, ..params() });
+        test.begin();
+        test.end(1, Ending::Succeeded, false);
+        test.charge(1, ChannelStatus::Success, test.amount());
+        test.ack_state(OrderState::Paid);
+        test
     }
 
     /// Event `sequence` of the payment, under an id of its own.
@@ -19,7 +19,7 @@ impl History {
         Ack { code: sequence, refunded: 70 + i64::from(sequence), flags: flag::EVENT, ..ack }
     }
 
-    /// Event `sequence`, about the refund that the plan asks for.
+    /// Event `sequence`, about the refund that the plan requests.
     fn refund_event(&self, sequence: u16) -> Ack {
         let (amount, state) = (self.refund_amount(), RefundState::Success.wire());
         let flags = flag::EVENT | flag::REFUND;
@@ -34,12 +34,12 @@ impl History {
 
 #[test]
 fn rule_14_events_that_come_twice_or_in_another_order_are_clean() {
-    let mut history = History::notified();
-    let (number, amount) = (history.refund_number(), history.refund_amount());
-    history.refunded(1, &number, amount);
-    let events = [history.refund_event(2), history.event(1), history.event(1)];
-    assert_eq!(history.with(&events), CLEAN);
-    let mut reversed = History::notified();
+    let mut test = Scenario::notified();
+    let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+    test.refunded(1, &refund_id, amount);
+    let events = [test.refund_event(2), test.event(1), test.event(1)];
+    assert_eq!(test.with(&events), CLEAN);
+    let mut reversed = Scenario::notified();
     let amount = reversed.amount();
     reversed.refunded(100, "", amount);
     let own = Ack { n: reversed.k, amount, ..reversed.refund_event(2) };
@@ -48,30 +48,30 @@ fn rule_14_events_that_come_twice_or_in_another_order_are_clean() {
 }
 
 #[test]
-fn rule_14_every_final_payment_has_its_event_once_the_end_was_waited_for() {
-    assert_eq!(History::notified().broken(), [14]);
-    let mut early = History::notified();
+fn rule_14_every_final_payment_needs_its_event_once_it_is_due() {
+    assert_eq!(Scenario::notified().broken(), [14]);
+    let mut early = Scenario::notified();
     early.auditor.finish(true, EventsDue::None);
     assert_eq!(early.auditor.violations().0, 0);
     // The run did not subscribe to events.
-    let mut silent = History::paid();
-    silent.told(OrderState::Paid);
+    let mut silent = Scenario::paid();
+    silent.ack_state(OrderState::Paid);
     assert_eq!(silent.broken(), CLEAN);
 }
 
 #[test]
-fn rule_14_a_final_refund_has_its_event_when_the_sites_hold_none_back() {
+fn rule_14_a_final_refund_needs_its_event_when_all_are_due() {
     let with = |refund: bool, due| {
-        let mut history = History::notified();
-        let (number, amount) = (history.refund_number(), history.refund_amount());
-        history.refunded(1, &number, amount);
-        let (first, second) = (history.event(1), history.refund_event(2));
-        history.auditor.ack(&history.run, &first);
+        let mut test = Scenario::notified();
+        let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+        test.refunded(1, &refund_id, amount);
+        let (first, second) = (test.event(1), test.refund_event(2));
+        test.auditor.ack(&test.run, &first);
         if refund {
-            history.auditor.ack(&history.run, &second);
+            test.auditor.ack(&test.run, &second);
         }
-        history.auditor.finish(true, due);
-        history.auditor.violations().0
+        test.auditor.finish(true, due);
+        test.auditor.violations().0
     };
     assert_eq!((with(true, EventsDue::All), with(false, EventsDue::All)), (0, 1));
     assert_eq!(with(false, EventsDue::Payments), 0, "it may have ended after the run");
@@ -79,140 +79,143 @@ fn rule_14_a_final_refund_has_its_event_when_the_sites_hold_none_back() {
 
 #[test]
 fn rule_14_a_gap_between_events_is_found() {
-    let mut history = History::notified();
-    let (number, amount) = (history.refund_number(), history.refund_amount());
-    history.refunded(1, &number, amount);
-    let events = [history.refund_event(2)];
-    assert_eq!(history.with(&events), [14]);
-    let history = History::notified();
-    let events = [Ack { code: 0, ..history.event(1) }];
-    assert_eq!(history.with(&events), [14]);
+    let mut test = Scenario::notified();
+    let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+    test.refunded(1, &refund_id, amount);
+    let events = [test.refund_event(2)];
+    assert_eq!(test.with(&events), [14]);
+    let test = Scenario::notified();
+    let events = [Ack { code: 0, ..test.event(1) }];
+    assert_eq!(test.with(&events), [14]);
 }
 
 #[test]
-fn rule_14_what_the_log_says_was_given_up_may_be_missing_and_nothing_else() {
-    let with = |given_up: u16, came: &[u16]| {
-        let mut history = History::notified();
-        let (number, amount) = (history.refund_number(), history.refund_amount());
-        history.refunded(1, &number, amount);
-        history.record(Fact::EventGivenUp(given_up));
-        let events = [history.event(1), history.refund_event(2)];
-        let came = came.iter().map(|number| events[usize::from(*number) - 1]).collect::<Vec<_>>();
-        history.with(&came)
+fn rule_14_only_abandoned_events_may_be_missing() {
+    let with = |given_up: u16, received: &[u16]| {
+        let mut test = Scenario::notified();
+        let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+        test.refunded(1, &refund_id, amount);
+        test.record(Fact::EventGivenUp(given_up));
+        let events = [test.event(1), test.refund_event(2)];
+        let received = received
+            .iter()
+            .map(|refund_id| events[usize::from(*refund_id) - 1])
+            .collect::<Vec<_>>();
+        test.with(&received)
     };
     assert_eq!([with(1, &[2]), with(2, &[1]), with(2, &[1, 2])], [CLEAN; 3]);
     assert_eq!([with(2, &[2]), with(1, &[1])], [[14]; 2]);
 }
 
 #[test]
-fn rule_14_an_event_says_what_the_log_says() {
+fn rule_14_an_event_must_match_the_log() {
     let wrong: [fn(&mut Ack); 6] = [
         |event| event.state = OrderState::Failed.wire(),
         |event| event.state = OrderState::Processing.wire(),
         |event| event.amount += 1,
         |event| event.transaction += 1,
-        |event| event.flags |= flag::ODD,
+        |event| event.flags |= flag::MISMATCH,
         |event| event.flags |= flag::REFUND,
     ];
     for (at, wrong) in wrong.into_iter().enumerate() {
-        let history = History::notified();
-        let mut event = history.event(1);
+        let test = Scenario::notified();
+        let mut event = test.event(1);
         wrong(&mut event);
-        assert_eq!(history.with(&[event]), [14], "{at}");
+        assert_eq!(test.with(&[event]), [14], "{at}");
     }
     for (state, more) in [(RefundState::Failed, 0), (RefundState::Success, 1)] {
-        let mut history = History::notified();
-        let (number, amount) = (history.refund_number(), history.refund_amount());
-        history.refunded(1, &number, amount);
-        let event = history.refund_event(2);
+        let mut test = Scenario::notified();
+        let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+        test.refunded(1, &refund_id, amount);
+        let event = test.refund_event(2);
         let event = Ack { state: state.wire(), amount: event.amount + more, ..event };
-        let events = [history.event(1), event];
-        assert_eq!(history.with(&events), [14]);
+        let events = [test.event(1), event];
+        assert_eq!(test.with(&events), [14]);
     }
 }
 
 #[test]
-fn rule_14_an_id_stands_for_one_outcome_and_an_outcome_for_one_id() {
-    let history = History::notified();
-    let events = [history.event(1), Ack { refunded: 99, ..history.event(1) }];
-    assert_eq!(history.with(&events), [14]);
-    let mut history = History::notified();
-    let (number, amount) = (history.refund_number(), history.refund_amount());
-    history.refunded(1, &number, amount);
-    let events = [history.event(1), Ack { refunded: 71, ..history.refund_event(2) }];
-    assert_eq!(history.with(&events), [14]);
-    // Of a payment that never was.
-    let mut history = History::of(Params { notify: true, ..params() });
-    let event = history.event(1);
-    history.auditor.ack(&history.run, &event);
-    assert_eq!(history.broken(), [14]);
+fn rule_14_event_ids_and_outcomes_correspond_one_to_one() {
+    let test = Scenario::notified();
+    let events = [test.event(1), Ack { refunded: 99, ..test.event(1) }];
+    assert_eq!(test.with(&events), [14]);
+    let mut test = Scenario::notified();
+    let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+    test.refunded(1, &refund_id, amount);
+    let events = [test.event(1), Ack { refunded: 71, ..test.refund_event(2) }];
+    assert_eq!(test.with(&events), [14]);
+    // This event is about a payment that never existed.
+    let mut test = Scenario::of(Params { notify: true, ..params() });
+    let event = test.event(1);
+    test.auditor.ack(&test.run, &event);
+    assert_eq!(test.broken(), [14]);
 }
 
-/// A payment that was charged although it was cancelled, and whose refund the channel refused.
+/// A payment that was charged although it was cancelled, and whose refund the channel rejected.
 /// Returns it with all the events that are due.
-fn refused_cancel() -> (History, Vec<Ack>) {
-    let mut history = History::of(Params { notify: true, ..params() });
-    let amount = history.amount();
-    history.begin();
-    history.record(Fact::Cancel(Cancel::Merchant));
+fn rejected_cancel() -> (Scenario, Vec<Ack>) {
+    let mut test = Scenario::of(Params { notify: true, ..params() });
+    let amount = test.amount();
+    test.begin();
+    test.record(Fact::Cancel(Cancel::Merchant));
     let (attempt, ending) = (1, Ending::Succeeded);
-    history.record(Fact::End { attempt, ending, goes_on: false, said: State::Processing });
-    history.charge(1, ChannelStatus::Success, amount);
-    history.begin_refund(100, amount, "");
-    history.record(Fact::RefundEnd { ordinal: 100, ending: Ending::Declined });
-    history.book(kind::REFUND, 1, 100, ChannelStatus::Declined, amount);
-    history.told(OrderState::Paid);
-    let (number, amount) = (history.refund_number(), history.refund_amount());
-    history.refunded(1, &number, amount);
-    let events = vec![history.event(1), history.refund_event(2)];
-    (history, events)
+    test.record(Fact::End { attempt, ending, retries: false, logged: State::Processing });
+    test.charge(1, ChannelStatus::Success, amount);
+    test.begin_refund(100, amount, "");
+    test.record(Fact::RefundEnd { ordinal: 100, ending: Ending::Declined });
+    test.book(kind::REFUND, 1, 100, ChannelStatus::Declined, amount);
+    test.ack_state(OrderState::Paid);
+    let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+    test.refunded(1, &refund_id, amount);
+    let events = vec![test.event(1), test.refund_event(2)];
+    (test, events)
 }
 
 #[test]
-fn rule_14_what_undoes_a_cancelled_payment_has_no_event() {
-    let (history, events) = refused_cancel();
-    assert_eq!(history.with(&events), CLEAN);
-    let (history, mut events) = refused_cancel();
-    let (n, amount, state) = (history.k, history.amount(), RefundState::Failed.wire());
-    events.push(Ack { n, amount, state, ..history.refund_event(3) });
-    assert_eq!(history.with(&events), [14]);
+fn rule_14_the_refund_of_a_cancelled_payment_has_no_event() {
+    let (test, events) = rejected_cancel();
+    assert_eq!(test.with(&events), CLEAN);
+    let (test, mut events) = rejected_cancel();
+    let (n, amount, state) = (test.k, test.amount(), RefundState::Failed.wire());
+    events.push(Ack { n, amount, state, ..test.refund_event(3) });
+    assert_eq!(test.with(&events), [14]);
     // The events that are due are still required.
     for missing in [0, 1] {
-        let (history, mut events) = refused_cancel();
+        let (test, mut events) = rejected_cancel();
         events.remove(missing);
         events[0].code = 1;
-        assert_eq!(history.with(&events), [14], "{missing}");
+        assert_eq!(test.with(&events), [14], "{missing}");
     }
 }
 
 #[test]
 fn rule_14_one_event_does_not_stand_for_another() {
-    // Two of the payment, none of its refund.
-    let mut history = History::notified();
-    let (number, amount) = (history.refund_number(), history.refund_amount());
-    history.refunded(1, &number, amount);
-    let events = [history.event(1), history.event(2)];
-    assert_eq!(history.with(&events), [14]);
-    // Two of one outcome.
-    let history = History::notified();
-    let events = [history.event(1), history.event(2)];
-    assert_eq!(history.with(&events), [14]);
+    // The payment has two events, and its refund has none.
+    let mut test = Scenario::notified();
+    let (refund_id, amount) = (test.refund_id(), test.refund_amount());
+    test.refunded(1, &refund_id, amount);
+    let events = [test.event(1), test.event(2)];
+    assert_eq!(test.with(&events), [14]);
+    // Two events report the same outcome.
+    let test = Scenario::notified();
+    let events = [test.event(1), test.event(2)];
+    assert_eq!(test.with(&events), [14]);
 }
 
 #[test]
-fn rule_14_what_ended_after_its_run_has_an_event_only_where_the_sites_hold_none_back() {
+fn rule_14_an_outcome_after_the_run_needs_an_event_only_when_all_are_due() {
     let found = |later: bool, due| {
-        let mut history = History::of(Params { notify: true, ..params() });
-        history.begin();
-        history.end(1, Ending::Succeeded, false);
-        history.charge(1, ChannelStatus::Success, history.amount());
+        let mut test = Scenario::of(Params { notify: true, ..params() });
+        test.begin();
+        test.end(1, Ending::Succeeded, false);
+        test.charge(1, ChannelStatus::Success, test.amount());
         let flags = if later { flag::REQUERY } else { 0 };
-        let ack = Ack { flags, ..history.ack(history.k, Code::Ok, OrderState::Paid.wire()) };
-        let unknown = Ack { flags: flag::UNKNOWN, ..history.ack(history.k, Code::Ok, 0) };
-        history.auditor.ack(&history.run, &unknown);
-        history.auditor.ack(&history.run, &ack);
-        history.auditor.finish(true, due);
-        history.auditor.violations().0
+        let ack = Ack { flags, ..test.ack(test.k, Code::Ok, OrderState::Paid.wire()) };
+        let unknown = Ack { flags: flag::UNKNOWN, ..test.ack(test.k, Code::Ok, 0) };
+        test.auditor.ack(&test.run, &unknown);
+        test.auditor.ack(&test.run, &ack);
+        test.auditor.finish(true, due);
+        test.auditor.violations().0
     };
     assert_eq!((found(true, EventsDue::Payments), found(false, EventsDue::Payments)), (0, 1));
     assert_eq!((found(true, EventsDue::All), found(false, EventsDue::All)), (1, 1));

@@ -4,10 +4,10 @@ use super::*;
 use loadgen_simulators::web::{book, entry};
 use protocol::channel::ChannelStatus::{Pending, Reversed, Success};
 
-/// Plays the steps, first those of the log, and checks that this rule is broken; 0: that none is.
+/// Plays the steps, the log's first. Checks that `rule` is broken, or that none is if it is 0.
 #[track_caller]
 fn check(mode: Mode, steps: &str, rule: u8) {
-    let mut it = History { mode, ..History::new() };
+    let mut it = Scenario { mode, ..Scenario::new() };
     it.begin();
     let (whole, half) = (it.amount(), it.amount() / 2);
     for step in steps.split_whitespace() {
@@ -44,16 +44,16 @@ fn share<'a>(ordinal: u8, id: &'a str, receiver: &'a str, amount: i64) -> Fact<'
     Fact::Share { ordinal, amount, out_share_no: id, share_no: id, receiver }
 }
 
-impl History {
+impl Scenario {
     fn payout(&mut self, (id, receiver): (&str, &str), amount: i64) {
         let share = book::Share {
-            number: id.to_owned(),
+            id: id.to_owned(),
             receiver: (!receiver.is_empty()).then(|| receiver.to_owned()),
             amount,
-            taken_ms: AT_US / 1_000,
+            created_ms: AT_US / 1_000,
             end: (0, entry::State::Success),
         };
-        let charge = Number::new(self.digest(), b'P', 1);
+        let charge = OutboundId::new(self.digest(), b'P', 1);
         self.auditor.share_entry(charge, &share);
     }
 }

@@ -1,4 +1,4 @@
-//! The audit of several sites from files: what an acknowledgement rests on.
+//! Tests the audit of several sites' dumps: an acknowledgement needs a majority of the logs.
 
 use crate::*;
 use loadgen_load::acks::Ack;
@@ -9,7 +9,8 @@ use protocol::id::TransactionId;
 use std::fmt::Write;
 
 const SHARD: u16 = 2;
-const AT_REST: Moment = Moment { settled: false, events: EventsDue::None, at_rest: true };
+const STOPPED: AuditConditions =
+    AuditConditions { drained: false, events: EventsDue::None, stopped: true };
 
 /// A block: index, term, and the records in it.
 type Block<'a> = (u64, u64, &'a [String]);
@@ -27,10 +28,10 @@ impl Payment {
     fn acknowledged(dir: &Path) -> Self {
         let run = Run::new(Plan::new(params()).unwrap()).unwrap();
         let (mch_id, amount) = (run.merchant(0), run.plan.amount(0).minor());
-        let number = run.plan.out_trade_no(0);
+        let order_id = run.plan.out_trade_no(0);
         let charge = charge_number(&run.digest(0), 1);
         let begin = format!(
-            r#""at_us":5,"kind":"begin","sequence":1,"attempt":1,"mch_id":"{mch_id}","out_trade_no":"{number}","charge_no":"{}","amount":{amount},"currency":"CNY""#,
+            r#""at_us":5,"kind":"begin","sequence":1,"attempt":1,"mch_id":"{mch_id}","out_trade_no":"{order_id}","charge_no":"{}","amount":{amount},"currency":"CNY""#,
             charge.as_str()
         );
         let cancel = r#""at_us":6,"kind":"cancel","sequence":1,"cause":"merchant""#.to_owned();
@@ -53,24 +54,24 @@ impl Payment {
         Self { begin, cancel, end, acks, ledger }
     }
 
-    /// All that happened to it, one record a block.
+    /// Returns the payment's records, one per block.
     fn records(&self) -> [Vec<String>; 3] {
         [&self.begin, &self.cancel, &self.end].map(|record| vec![record.clone()])
     }
 
     /// The rules found broken when sites hold these blocks.
     fn broken(&self, dir: &Path, sites: &[Vec<Block<'_>>]) -> Vec<u8> {
-        let source = |(at, blocks): (usize, &Vec<Block<'_>>)| written(dir, at, blocks);
+        let source = |(at, blocks): (usize, &Vec<Block<'_>>)| write_dumps(dir, at, blocks);
         let logs = sites.iter().enumerate().map(source).collect();
         let evidence =
             Evidence { cell: 0, acks: self.acks.clone(), ledger: self.ledger.clone(), logs };
-        let audit = audit(&evidence, AT_REST).unwrap();
+        let audit = audit(&evidence, STOPPED).unwrap();
         audit.violations.iter().map(|violation| violation.invariant as u8).collect()
     }
 }
 
 /// Writes a site's dumps. The chain is a sum that differs as a hash would.
-fn written(dir: &Path, site: usize, blocks: &[Block<'_>]) -> Source {
+fn write_dumps(dir: &Path, site: usize, blocks: &[Block<'_>]) -> Source {
     let (mut records, mut frames) = (String::new(), String::new());
     let mut chains = vec![0_u64];
     for (index, term, lines) in blocks {
@@ -93,7 +94,7 @@ fn written(dir: &Path, site: usize, blocks: &[Block<'_>]) -> Source {
 const CLEAN: Vec<u8> = Vec::new();
 
 #[test]
-fn what_a_majority_holds_carries_the_acknowledgement() {
+fn records_on_a_majority_support_the_acknowledgement() {
     let dir = tempfile::tempdir().unwrap();
     let payment = Payment::acknowledged(dir.path());
     let [begin, cancel, end] = payment.records();
@@ -146,7 +147,7 @@ fn one_site_of_several_is_read_without_what_was_replaced() {
 }
 
 #[test]
-fn replaced_blocks_of_a_dump_without_frames_are_told() {
+fn replaced_blocks_in_a_dump_without_frames_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let payment = Payment::acknowledged(dir.path());
     let [begin, cancel, end] = payment.records();
@@ -154,27 +155,27 @@ fn replaced_blocks_of_a_dump_without_frames_are_told() {
     let mut replaced = whole.clone();
     replaced.push((3, 2, &end));
     for (blocks, expected) in [(whole, CLEAN), (replaced, vec![15])] {
-        let Source::File { records, .. } = written(dir.path(), 0, &blocks) else {
+        let Source::File { records, .. } = write_dumps(dir.path(), 0, &blocks) else {
             panic!("a file")
         };
         let logs = vec![Source::File { records, frames: None }];
         let evidence =
             Evidence { cell: 0, acks: payment.acks.clone(), ledger: payment.ledger.clone(), logs };
-        let audit = audit(&evidence, AT_REST).unwrap();
+        let audit = audit(&evidence, STOPPED).unwrap();
         let rules: Vec<u8> = audit.violations.iter().map(|found| found.invariant as u8).collect();
         assert_eq!(rules, expected);
     }
 }
 
 #[test]
-fn several_dumps_without_their_frames_are_refused() {
+fn several_dumps_without_their_frames_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let payment = Payment::acknowledged(dir.path());
-    let Source::File { records, .. } = written(dir.path(), 0, &[]) else { panic!("a file") };
+    let Source::File { records, .. } = write_dumps(dir.path(), 0, &[]) else { panic!("a file") };
     let source = Source::File { records, frames: None };
     let (acks, ledger) = (payment.acks, payment.ledger);
     let evidence = Evidence { cell: 0, acks, ledger, logs: vec![source.clone(), source] };
-    assert_eq!(audit(&evidence, AT_REST).err().unwrap().exit, Exit::Usage);
+    assert_eq!(audit(&evidence, STOPPED).err().unwrap().exit, Exit::Usage);
 }
 
 #[test]

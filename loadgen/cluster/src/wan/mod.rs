@@ -1,12 +1,10 @@
 //! `loadgen wan`: a relay between sites that adds delay, loss, rate limits and partitions. Each
 //! direction has its own settings, which can change at run time.
 //!
-//! In user space, because it has to work without privileges and on kernels
-//! without traffic control. Sites dial the relay's ports in place of each other:
-//! one port per dialling pair, for datagrams and streams alike. Tested on real
-//! sockets, with no assertion about time finer than an order of magnitude.
+//! The relay runs in user space, so it needs neither privileges nor the kernel's traffic control.
+//! Sites dial its ports instead of each other: one port per ordered pair, for UDP and TCP alike.
 
-mod line;
+mod delay;
 mod rules;
 mod tcp;
 #[cfg(test)]
@@ -14,7 +12,7 @@ mod tests;
 mod udp;
 
 use clap::Args;
-use line::Line;
+use delay::DelayQueue;
 use loadgen_common::{Failure, Stop};
 use rules::{Path, Paths};
 use std::cell::RefCell;
@@ -26,14 +24,14 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-/// The control line that changes nothing.
+/// The control command that returns the packet counts.
 pub(crate) const STATS: &str = "stats";
 /// Longest control line, bytes.
 const LINE_MAX: u64 = 1_024;
 
-/// One dialling pair.
+/// The relay's port and target for the connections that one site makes to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Link {
+pub(crate) struct RelayRoute {
     /// The site that dials.
     pub(crate) from: u8,
     /// The site that it wants to reach.
@@ -44,7 +42,7 @@ pub(crate) struct Link {
     pub(crate) target: SocketAddr,
 }
 
-impl Link {
+impl RelayRoute {
     /// Reads `1>2=127.0.0.1:7001=127.0.0.1:7411`.
     fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: FROM>TO=LISTEN=TARGET");
@@ -52,18 +50,18 @@ impl Link {
         let mut part = || parts.next().ok_or_else(usage);
         let (pair, listen, target) = (part()?, part()?, part()?);
         let (from, to) = pair.split_once('>').ok_or_else(usage)?;
-        let site = |text| rules::site(text).ok_or_else(usage);
+        let site = |text| rules::parse_site_id(text).ok_or_else(usage);
         let address = |text: &str| text.parse().map_err(|_| usage());
         let (listen, target) = (address(listen)?, address(target)?);
-        let link = Self { from: site(from)?, to: site(to)?, listen, target };
-        if link.from == link.to || parts.next().is_some() {
+        let route = Self { from: site(from)?, to: site(to)?, listen, target };
+        if route.from == route.to || parts.next().is_some() {
             return Err(usage());
         }
-        Ok(link)
+        Ok(route)
     }
 }
 
-impl std::fmt::Display for Link {
+impl std::fmt::Display for RelayRoute {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}>{}={}={}", self.from, self.to, self.listen, self.target)
     }
@@ -74,8 +72,8 @@ impl std::fmt::Display for Link {
 pub struct WanArgs {
     /// A pair: packets that site FROM sends to LISTEN reach site TO at TARGET, and its responses
     /// come back. May be given several times.
-    #[arg(long = "link", required = true, value_parser = Link::parse, value_name = "FROM>TO=LISTEN=TARGET")]
-    links: Vec<Link>,
+    #[arg(long = "link", required = true, value_parser = RelayRoute::parse, value_name = "FROM>TO=LISTEN=TARGET")]
+    links: Vec<RelayRoute>,
     /// The loopback address for control commands: `set 1>2 delay=5ms jitter=1ms loss=1%
     /// rate=10mbit`, `cut 1>2`, `cut 3-*`, `heal`, `stats`.
     #[arg(long)]
@@ -89,36 +87,36 @@ pub struct WanArgs {
 struct Relay {
     paths: RefCell<Paths>,
     changed: Notify,
-    line: Arc<Line>,
-    base: Instant,
+    delayed: Arc<DelayQueue>,
+    started: Instant,
 }
 
 impl Relay {
-    fn new(seed: u64, links: &[Link]) -> Result<Rc<Self>, Failure> {
-        let pairs = links.iter().map(|link| (link.from, link.to));
+    fn new(seed: u64, routes: &[RelayRoute]) -> Result<Rc<Self>, Failure> {
+        let pairs = routes.iter().map(|route| (route.from, route.to));
         Ok(Rc::new(Self {
             paths: RefCell::new(Paths::new(seed, pairs)),
             changed: Notify::new(),
-            line: Line::start()?,
-            base: Instant::now(),
+            delayed: DelayQueue::start()?,
+            started: Instant::now(),
         }))
     }
 
-    async fn serve(self: &Rc<Self>, links: &[Link]) -> Result<(), Failure> {
-        for link in links {
-            let pair = (link.from, link.to);
-            udp::serve(self, pair, link.listen, link.target)?;
-            tcp::serve(self, pair, link.listen, link.target).await?;
+    async fn serve(self: &Rc<Self>, routes: &[RelayRoute]) -> Result<(), Failure> {
+        for route in routes {
+            let pair = (route.from, route.to);
+            udp::serve(self, pair, route.listen, route.target)?;
+            tcp::serve(self, pair, route.listen, route.target).await?;
         }
         Ok(())
     }
 
     fn now_ns(&self) -> u64 {
-        self.base.elapsed().as_nanos() as u64
+        self.started.elapsed().as_nanos() as u64
     }
 
     fn at(&self, ns: u64) -> Instant {
-        self.base + Duration::from_nanos(ns)
+        self.started + Duration::from_nanos(ns)
     }
 
     fn with_path<T>(&self, pair: (u8, u8), run: impl FnOnce(&mut Path) -> T) -> T {
@@ -127,7 +125,7 @@ impl Relay {
     }
 
     /// Waits until the path from one site to another is not cut.
-    async fn open(&self, pair: (u8, u8)) {
+    async fn wait_open(&self, pair: (u8, u8)) {
         loop {
             let changed = self.changed.notified();
             if !self.with_path(pair, |path| path.is_cut()) {
@@ -138,11 +136,11 @@ impl Relay {
     }
 
     fn command(&self, line: &str) -> String {
-        let answer = self.paths.borrow_mut().command(line);
+        let response = self.paths.borrow_mut().command(line);
         self.changed.notify_waiters();
-        match answer {
-            Ok(stats) if line == STATS => format!("{stats}; dropped={}", self.line.dropped()),
-            Ok(answer) => answer,
+        match response {
+            Ok(stats) if line == STATS => format!("{stats}; dropped={}", self.delayed.dropped()),
+            Ok(response) => response,
             Err(reason) => format!("error: {reason}"),
         }
     }
@@ -174,7 +172,7 @@ pub async fn run(args: &WanArgs, stop: &Stop) -> Result<(), Failure> {
     }
 }
 
-/// Answers control lines until the other end closes.
+/// Responds to control commands until the other end closes.
 async fn control(relay: &Relay, stream: TcpStream) {
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::new(read);
@@ -185,8 +183,8 @@ async fn control(relay: &Relay, stream: TcpStream) {
             Ok(count) if count > 0 => {}
             _ => return,
         }
-        let answer = relay.command(line.trim()) + "\n";
-        if write.write_all(answer.as_bytes()).await.is_err() {
+        let response = relay.command(line.trim()) + "\n";
+        if write.write_all(response.as_bytes()).await.is_err() {
             return;
         }
     }

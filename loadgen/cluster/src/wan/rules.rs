@@ -1,7 +1,6 @@
 //! The rules for packets between two sites, and the control lines that change them.
 //!
-//! Pure: sizes and times in, arrival times or losses out, all randomness from a seed. Tested on its
-//! grammar and on large numbers of packets.
+//! No I/O: a packet's size and time give its arrival time or its loss. Randomness is seeded.
 
 use loadgen_common::rng::Stream;
 use loadgen_common::units::{parse_duration_ns, parse_percent};
@@ -10,7 +9,7 @@ use std::collections::BTreeMap;
 /// Longest queueing delay on a rate-limited link; further packets are dropped.
 const QUEUE_MAX_NS: u64 = 200_000_000;
 const DELAY_MAX_NS: u64 = 10_000_000_000;
-/// Largest site number.
+/// Largest site ID.
 pub(crate) const SITE_MAX: u8 = 9;
 
 /// How one direction between two sites behaves.
@@ -22,19 +21,19 @@ pub(crate) struct Rule {
     jitter_ns: u64,
     /// Share of packets that are lost, 0 to 1.
     loss: f64,
-    /// Bits per second, 0 without bound.
+    /// Bits per second, or 0 for no limit.
     rate: u64,
-    /// Nothing passes.
+    /// Whether all packets are dropped.
     cut: bool,
 }
 
-/// One direction: its rule and what passed so far.
+/// One direction between two sites: its rule and its packet counts.
 #[derive(Debug)]
 pub(crate) struct Path {
     rule: Rule,
-    stream: Stream,
+    rng: Stream,
     draws: u64,
-    free_ns: u64,
+    busy_until_ns: u64,
     /// Packets that passed.
     pub(crate) passed: u64,
     /// Packets that were lost.
@@ -44,28 +43,27 @@ pub(crate) struct Path {
 impl Path {
     /// A path without faults.
     pub(crate) fn new(seed: u64, (from, to): (u8, u8)) -> Self {
-        let stream = Stream::new(seed, 1_000 + u64::from(from) * 16 + u64::from(to));
-        Self { rule: Rule::default(), stream, draws: 0, free_ns: 0, passed: 0, lost: 0 }
+        let rng = Stream::new(seed, 1_000 + u64::from(from) * 16 + u64::from(to));
+        Self { rule: Rule::default(), rng, draws: 0, busy_until_ns: 0, passed: 0, lost: 0 }
     }
 
-    /// Whether nothing passes.
     pub(crate) fn is_cut(&self) -> bool {
         self.rule.cut
     }
 
-    /// Whether packets of one batch may have different fates.
+    /// Whether packets of one batch may be lost individually.
     pub(crate) fn is_lossy(&self) -> bool {
         self.rule.loss > 0.0
     }
 
-    /// How long a stream's bytes take.
+    /// Returns the delay for TCP data.
     pub(crate) fn delay_ns(&self) -> u64 {
         self.rule.delay_ns
     }
 
-    /// When a packet that comes now arrives; `None` when it is lost.
-    pub(crate) fn fate(&mut self, bytes: usize, now_ns: u64) -> Option<u64> {
-        let due_ns = self.judge(bytes, now_ns);
+    /// Counts a packet that is sent now. Returns its arrival time, or `None` if it is lost.
+    pub(crate) fn transmit(&mut self, bytes: usize, now_ns: u64) -> Option<u64> {
+        let due_ns = self.arrival_ns(bytes, now_ns);
         match due_ns {
             Some(_) => self.passed += 1,
             None => self.lost += 1,
@@ -73,28 +71,28 @@ impl Path {
         due_ns
     }
 
-    fn judge(&mut self, bytes: usize, now_ns: u64) -> Option<u64> {
+    fn arrival_ns(&mut self, bytes: usize, now_ns: u64) -> Option<u64> {
         let Rule { delay_ns, jitter_ns, loss, rate, cut } = self.rule;
-        if cut || loss > 0.0 && self.unit() < loss {
+        if cut || loss > 0.0 && self.draw() < loss {
             return None;
         }
         let mut at_ns = now_ns;
         // A rate of 0 means no limit, and the division returns `None`.
         if let Some(on_wire_ns) = (bytes as u64 * 8 * 1_000_000_000).checked_div(rate) {
-            at_ns = self.free_ns.max(now_ns);
+            at_ns = self.busy_until_ns.max(now_ns);
             if at_ns - now_ns > QUEUE_MAX_NS {
                 return None;
             }
             at_ns += on_wire_ns;
-            self.free_ns = at_ns;
+            self.busy_until_ns = at_ns;
         }
-        let jitter_ns = if jitter_ns > 0 { (self.unit() * jitter_ns as f64) as u64 } else { 0 };
+        let jitter_ns = if jitter_ns > 0 { (self.draw() * jitter_ns as f64) as u64 } else { 0 };
         Some(at_ns + delay_ns + jitter_ns)
     }
 
-    fn unit(&mut self) -> f64 {
+    fn draw(&mut self) -> f64 {
         self.draws += 1;
-        self.stream.unit(self.draws)
+        self.rng.unit(self.draws)
     }
 }
 
@@ -102,7 +100,7 @@ impl Path {
 #[derive(Debug)]
 pub(crate) struct Paths(BTreeMap<(u8, u8), Path>);
 
-/// Which paths: numbers or all, one way or both.
+/// Selects paths by site ID (`None` for any site), in one direction or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Selector {
     from: Option<u8>,
@@ -122,12 +120,12 @@ impl Paths {
         self.0.get_mut(&pair)
     }
 
-    /// Carries a control line out; the answer is one line.
+    /// Executes a control command and returns its one-line response.
     pub(crate) fn command(&mut self, line: &str) -> Result<String, String> {
-        let mut words = line.split_whitespace();
-        let verb = words.next().unwrap_or_default();
-        let selector = words.next().map(Selector::parse).transpose()?;
-        let settings: Vec<&str> = words.collect();
+        let mut tokens = line.split_whitespace();
+        let verb = tokens.next().unwrap_or_default();
+        let selector = tokens.next().map(Selector::parse).transpose()?;
+        let settings: Vec<&str> = tokens.collect();
         match (verb, selector, settings.is_empty()) {
             ("stats", None, true) => Ok(self.stats()),
             ("heal", selector, true) => self.change(selector.unwrap_or(Selector::ALL), |rule| {
@@ -150,7 +148,7 @@ impl Paths {
         // A line with a mistake changes nothing.
         change(&mut Rule::default())?;
         let mut any = false;
-        for (_, path) in self.0.iter_mut().filter(|(pair, _)| selector.takes(**pair)) {
+        for (_, path) in self.0.iter_mut().filter(|(pair, _)| selector.matches(**pair)) {
             change(&mut path.rule)?;
             any = true;
         }
@@ -193,18 +191,18 @@ impl Rule {
 impl Selector {
     const ALL: Self = Self { from: None, to: None, both: true };
 
-    /// Reads `1>2`, `1-2` (both ways), `*` for any site.
+    /// Parses `1>2`, or `1-2` for both directions. `*` stands for any site.
     fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: expected FROM>TO, or A-B for both ways; * is any site");
         let (from, to) = text.split_once(['>', '-']).ok_or_else(usage)?;
         let site = |text: &str| match text {
             "*" => Ok(None),
-            _ => site(text).map(Some).ok_or_else(usage),
+            _ => parse_site_id(text).map(Some).ok_or_else(usage),
         };
         Ok(Self { from: site(from)?, to: site(to)?, both: text.contains('-') })
     }
 
-    fn takes(self, (from, to): (u8, u8)) -> bool {
+    fn matches(self, (from, to): (u8, u8)) -> bool {
         let one_way = |from: u8, to: u8| {
             self.from.is_none_or(|wanted| wanted == from)
                 && self.to.is_none_or(|wanted| wanted == to)
@@ -213,8 +211,7 @@ impl Selector {
     }
 }
 
-/// Reads a site's number.
-pub(crate) fn site(text: &str) -> Option<u8> {
+pub(crate) fn parse_site_id(text: &str) -> Option<u8> {
     text.parse().ok().filter(|site| (1..=SITE_MAX).contains(site))
 }
 
@@ -226,13 +223,13 @@ mod tests {
         Paths::new(7, [(1, 2), (1, 3), (2, 3)].into_iter())
     }
 
-    fn fate(paths: &mut Paths, pair: (u8, u8), now_ns: u64) -> Option<u64> {
-        paths.path(pair).unwrap().fate(1_000, now_ns)
+    fn send(paths: &mut Paths, pair: (u8, u8), now_ns: u64) -> Option<u64> {
+        paths.path(pair).unwrap().transmit(1_000, now_ns)
     }
 
     #[test]
     fn a_path_without_faults_adds_nothing() {
-        assert_eq!(fate(&mut paths(), (1, 2), 5), Some(5));
+        assert_eq!(send(&mut paths(), (1, 2), 5), Some(5));
         assert!(paths().path((1, 1)).is_none());
     }
 
@@ -240,14 +237,14 @@ mod tests {
     fn cuts_are_one_way_or_both_and_heal() {
         let mut paths = paths();
         paths.command("cut 1>*").unwrap();
-        assert_eq!((fate(&mut paths, (1, 2), 5), fate(&mut paths, (2, 1), 5)), (None, Some(5)));
+        assert_eq!((send(&mut paths, (1, 2), 5), send(&mut paths, (2, 1), 5)), (None, Some(5)));
         paths.command("heal").unwrap();
-        assert_eq!(fate(&mut paths, (1, 2), 5), Some(5));
+        assert_eq!(send(&mut paths, (1, 2), 5), Some(5));
         paths.command("cut 2-*").unwrap();
-        let fates = [(1, 2), (2, 1), (3, 2), (1, 3)].map(|pair| fate(&mut paths, pair, 5));
-        assert_eq!(fates, [None, None, None, Some(5)]);
+        let arrivals = [(1, 2), (2, 1), (3, 2), (1, 3)].map(|pair| send(&mut paths, pair, 5));
+        assert_eq!(arrivals, [None, None, None, Some(5)]);
         paths.command("heal 2>1").unwrap();
-        assert_eq!((fate(&mut paths, (2, 1), 5), fate(&mut paths, (1, 2), 5)), (Some(5), None));
+        assert_eq!((send(&mut paths, (2, 1), 5), send(&mut paths, (1, 2), 5)), (Some(5), None));
         assert!(paths.command("stats").unwrap().contains("1>2 passed=1 lost=3"));
     }
 
@@ -255,9 +252,9 @@ mod tests {
     fn delay_and_jitter_add_up_within_their_bounds() {
         let mut paths = paths();
         paths.command("set 1>2 delay=5ms jitter=1ms").unwrap();
-        let fates = (0..1_000).map(|_| fate(&mut paths, (1, 2), 0).unwrap());
+        let arrivals = (0..1_000).map(|_| send(&mut paths, (1, 2), 0).unwrap());
         let (mut low, mut high) = (u64::MAX, 0);
-        fates.for_each(|at| (low, high) = (low.min(at), high.max(at)));
+        arrivals.for_each(|at| (low, high) = (low.min(at), high.max(at)));
         assert!((5_000_000..5_100_000).contains(&low), "{low}");
         assert!((5_900_000..6_000_000).contains(&high), "{high}");
     }
@@ -267,7 +264,7 @@ mod tests {
         let lost = |seed: u64| {
             let mut paths = Paths::new(seed, [(1, 2)].into_iter());
             paths.command("set 1-2 loss=20%").unwrap();
-            (0..10_000).map(|_| fate(&mut paths, (1, 2), 0).is_none()).collect::<Vec<_>>()
+            (0..10_000).map(|_| send(&mut paths, (1, 2), 0).is_none()).collect::<Vec<_>>()
         };
         let count = lost(1).into_iter().filter(|lost| *lost).count();
         assert!((1_800..2_200).contains(&count), "{count}");
@@ -276,17 +273,17 @@ mod tests {
     }
 
     #[test]
-    fn a_thin_link_queues_and_then_drops() {
+    fn a_rate_limited_path_queues_and_then_drops() {
         let mut paths = paths();
         paths.command("set 1>2 rate=1mbit").unwrap();
-        assert_eq!(fate(&mut paths, (1, 2), 0), Some(8_000_000));
-        assert_eq!(fate(&mut paths, (1, 2), 0), Some(16_000_000));
-        let passed = (0..100).filter(|_| fate(&mut paths, (1, 2), 0).is_some()).count();
+        assert_eq!(send(&mut paths, (1, 2), 0), Some(8_000_000));
+        assert_eq!(send(&mut paths, (1, 2), 0), Some(16_000_000));
+        let passed = (0..100).filter(|_| send(&mut paths, (1, 2), 0).is_some()).count();
         assert!((20..30).contains(&passed), "{passed}");
     }
 
     #[test]
-    fn bad_lines_are_refused() {
+    fn bad_lines_are_rejected() {
         let mut paths = paths();
         for bad in [
             "",
@@ -306,6 +303,6 @@ mod tests {
         ] {
             assert!(paths.command(bad).is_err(), "{bad:?}");
         }
-        assert_eq!(fate(&mut paths, (1, 2), 9), Some(9));
+        assert_eq!(send(&mut paths, (1, 2), 9), Some(9));
     }
 }

@@ -1,8 +1,8 @@
-//! Relays TCP on the same ports as the datagrams. Sites use these connections to notice that
+//! Relays TCP on the same ports as the datagrams. Sites use these connections to detect that
 //! another site's process has died.
 //!
 //! A cut direction freezes: its bytes and its end of stream wait, and nothing is closed. Otherwise
-//! the relay passes on either side's close. Tested on real sockets in `super`.
+//! the relay passes on either side's close.
 
 use super::Relay;
 use loadgen_common::Failure;
@@ -35,7 +35,7 @@ pub(super) async fn serve(
     let (relay, open) = (Rc::clone(relay), Rc::new(()));
     tokio::task::spawn_local(async move {
         loop {
-            let Ok((inner, _)) = listener.accept().await else {
+            let Ok((client, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
@@ -44,7 +44,7 @@ pub(super) async fn serve(
             }
             let (relay, open) = (Rc::clone(&relay), Rc::clone(&open));
             tokio::task::spawn_local(async move {
-                connection(&relay, pair, inner, target).await;
+                connection(&relay, pair, client, target).await;
                 drop(open);
             });
         }
@@ -52,18 +52,18 @@ pub(super) async fn serve(
     Ok(())
 }
 
-async fn connection(relay: &Relay, pair: (u8, u8), inner: TcpStream, target: SocketAddr) {
+async fn connection(relay: &Relay, pair: (u8, u8), client: TcpStream, target: SocketAddr) {
     let back = (pair.1, pair.0);
-    relay.open(pair).await;
-    relay.open(back).await;
-    let Ok(outer) = TcpStream::connect(target).await else { return };
+    relay.wait_open(pair).await;
+    relay.wait_open(back).await;
+    let Ok(server) = TcpStream::connect(target).await else { return };
     // Best effort: without it, bytes only arrive later.
-    drop((inner.set_nodelay(true), outer.set_nodelay(true)));
-    let ((inner_read, inner_write), (outer_read, outer_write)) =
-        (inner.into_split(), outer.into_split());
+    drop((client.set_nodelay(true), server.set_nodelay(true)));
+    let ((client_read, client_write), (server_read, server_write)) =
+        (client.into_split(), server.into_split());
     tokio::join!(
-        pump(relay, pair, inner_read, outer_write),
-        pump(relay, back, outer_read, inner_write),
+        pump(relay, pair, client_read, server_write),
+        pump(relay, back, server_read, client_write),
     );
 }
 
@@ -75,7 +75,7 @@ async fn pump(relay: &Relay, pair: (u8, u8), mut read: OwnedReadHalf, mut write:
         let mut buffer = vec![0; CHUNK];
         loop {
             let count = read.read(&mut buffer).await.unwrap_or(0);
-            relay.open(pair).await;
+            relay.wait_open(pair).await;
             let delay = Duration::from_nanos(relay.with_path(pair, |path| path.delay_ns()));
             let sent = sender.send((Instant::now() + delay, buffer[..count].to_vec())).await;
             if count == 0 || sent.is_err() {

@@ -1,9 +1,8 @@
-//! Datagrams through the relay: each dialling site's packets come in on a port of
-//! their own, leave towards the site behind it, and answers go the way back.
+//! Relays UDP. Each ordered pair of sites has a port that forwards the dialling site's datagrams to
+//! the target, and the responses back.
 //!
-//! Whole batches pass with one call each, as the kernel hands them over; they
-//! are taken apart only where their packets may have different fates. Tested on
-//! real sockets in `super`.
+//! A batch from the kernel is forwarded with one call. It is split only on a lossy path, where its
+//! datagrams are lost individually.
 
 use super::Relay;
 use loadgen_common::Failure;
@@ -21,8 +20,7 @@ use tokio::net::UdpSocket;
 /// Maximum size of a batch that the kernel coalesces.
 const BATCH: usize = 64 << 10;
 const SOCKET_BUFFER: usize = 4 << 20;
-/// Most addresses that one site dials from at a time; the one that was silent
-/// for longest makes room.
+/// Most source addresses of one site at a time. The least recently used one is evicted.
 const FLOWS_MAX: usize = 32;
 
 /// A socket that sends and receives batches.
@@ -34,14 +32,14 @@ pub(super) struct Port {
 /// Datagrams of one size to one address.
 pub(super) struct Packet {
     to: SocketAddr,
-    /// All of them, one behind the other.
+    /// The datagrams, concatenated. Each but the last has `stride` bytes.
     pub(super) bytes: Vec<u8>,
     stride: usize,
     ecn: Option<EcnCodepoint>,
 }
 
 impl Packet {
-    /// How many datagrams it is.
+    /// Returns the number of datagrams.
     pub(super) fn count(&self) -> u64 {
         self.bytes.len().div_ceil(self.stride.max(1)) as u64
     }
@@ -58,7 +56,7 @@ impl Port {
         Ok(Self { socket: UdpSocket::from_std(socket)?, state })
     }
 
-    /// Sends a packet, or loses it when the kernel has no room; how many were lost.
+    /// Sends a batch. Returns how many datagrams were lost because the kernel took no more.
     pub(super) fn send(&self, packet: &Packet) -> u64 {
         let (stride, mut lost) = (packet.stride.max(1), 0);
         for part in packet.bytes.chunks(stride * self.state.max_gso_segments()) {
@@ -85,11 +83,11 @@ impl Port {
     }
 }
 
-/// Where answers to one dialling address come in.
+/// The port that receives the responses for one source address.
 struct Flow {
     port: Arc<Port>,
     task: tokio::task::AbortHandle,
-    used: Instant,
+    last_used: Instant,
 }
 
 impl Drop for Flow {
@@ -117,7 +115,7 @@ pub(super) fn serve(
             let Some(meta) = received(port.receive(&mut buffer).await).await else { continue };
             let out = flow(&flows, &relay, pair, &port, meta.addr, target);
             if let Some(out) = out {
-                relay.pass(pair, &out, target, &buffer[..meta.len], &meta);
+                relay.forward(pair, &out, target, &buffer[..meta.len], &meta);
             }
         }
     });
@@ -147,11 +145,11 @@ fn flow(
 ) -> Option<Arc<Port>> {
     let mut flows = flows.borrow_mut();
     if let Some(flow) = flows.get_mut(&client) {
-        flow.used = Instant::now();
+        flow.last_used = Instant::now();
         return Some(Arc::clone(&flow.port));
     }
     if flows.len() >= FLOWS_MAX {
-        let oldest = flows.iter().min_by_key(|(_, flow)| flow.used).map(|(client, _)| *client);
+        let oldest = flows.iter().min_by_key(|(_, flow)| flow.last_used).map(|(client, _)| *client);
         oldest.and_then(|client| flows.remove(&client));
     }
     let any = SocketAddr::new(target.ip(), 0);
@@ -163,19 +161,19 @@ fn flow(
             let Some(meta) = received(back.receive(&mut buffer).await).await else { continue };
             // Any local process could send here, so accept only the target's packets.
             if meta.addr == target {
-                let way_back = (pair.1, pair.0);
-                relay.pass(way_back, &inner, client, &buffer[..meta.len], &meta);
+                let reverse = (pair.1, pair.0);
+                relay.forward(reverse, &inner, client, &buffer[..meta.len], &meta);
             }
         }
     });
     let task = task.abort_handle();
-    flows.insert(client, Flow { port: Arc::clone(&port), task, used: Instant::now() });
+    flows.insert(client, Flow { port: Arc::clone(&port), task, last_used: Instant::now() });
     Some(port)
 }
 
 impl Relay {
-    /// Decides about a batch and sends or holds it.
-    fn pass(
+    /// Sends, delays or drops a batch, according to the path's rule.
+    fn forward(
         &self,
         pair: (u8, u8),
         port: &Arc<Port>,
@@ -189,13 +187,14 @@ impl Relay {
         for part in bytes.chunks(size) {
             let packet = Packet { to, bytes: part.to_vec(), stride, ecn: meta.ecn };
             let now_ns = self.now_ns();
-            let Some(due_ns) = self.with_path(pair, |path| path.fate(part.len(), now_ns)) else {
+            let Some(due_ns) = self.with_path(pair, |path| path.transmit(part.len(), now_ns))
+            else {
                 continue;
             };
             if due_ns <= now_ns {
-                self.line.send(port, &packet);
+                self.delayed.send(port, &packet);
             } else {
-                self.line.hold(self.at(due_ns), port, packet);
+                self.delayed.hold(self.at(due_ns), port, packet);
             }
         }
     }

@@ -1,9 +1,9 @@
 //! The faults that a drill can inject, and their prerequisites.
 //!
-//! The names match those in plan files. Pure.
+//! The names match those in plan files.
 
 use super::inject::slow_disk::SlowDisk;
-use loadgen_cluster::{Provider, Served, shim};
+use loadgen_cluster::{Provider, ProviderSetup, shim};
 use loadgen_common::Failure;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use std::time::Duration;
 /// A fault that is injected and then undone.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Action {
-    /// kill -9, and a new start.
+    /// kill -9, and a restart.
     Kill,
-    /// kill -9, and again while it recovers.
+    /// kill -9, repeated while the site recovers.
     KillInRecovery,
-    /// kill -9 while the site leads payments at a service in every state, and a new start.
+    /// kill -9 while the site has payments in every state at a provider, and a restart.
     KillInEveryState,
     /// SIGSTOP and SIGCONT.
     Pause,
     /// `admin drain` and `undrain`.
     Drain,
-    /// SIGTERM and a new start.
+    /// SIGTERM, and a restart.
     Restart,
     /// Cut off from the other sites in both directions.
     Isolate,
@@ -57,13 +57,13 @@ pub(super) enum Action {
     Expire,
     /// Faults of the channel.
     Channel(Vec<String>),
-    /// A share of the channel's replies names another amount: two operators decide.
+    /// A share of the channel's responses has a wrong amount, which two operators resolve.
     WrongAmount(String),
-    /// The channel alternates between answering and silence.
+    /// The channel alternates between responding and silence.
     Flap,
-    /// All addresses of the first service fail in this way of `--down`.
+    /// All addresses of the first provider fail, in this mode of `--down`.
     WalletDown(&'static str),
-    /// Connections of gateways come and go.
+    /// Gateways connect and disconnect repeatedly.
     Reconnect,
     /// Repeated leadership transfers.
     Transfers,
@@ -73,24 +73,23 @@ pub(super) enum Action {
 
 /// A resource, other than the target site, that only one fault may use at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
-    /// Between the sites.
+pub(super) enum Resource {
+    /// The network between the sites.
     Network,
-    /// The channel.
     Channel,
     /// All sites, one after the other.
     Sites,
 }
 
 /// Minimum duration of a WAN fault: a shorter one yields no latencies.
-const WAN_LEAST: Duration = Duration::from_secs(2);
+const WAN_HOLD_MIN: Duration = Duration::from_secs(2);
 /// How long the flapping channel is silent, and how long it then works.
 pub(super) const FLAP: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1_000)];
 /// How long a flapping site is isolated, and how long it is then connected.
 pub(super) const SITE_FLAP: [Duration; 2] =
     [Duration::from_millis(700), Duration::from_millis(2_300)];
 /// Minimum number of silent periods.
-const FLAPS_LEAST: u32 = 2;
+const FLAPS_MIN: u32 = 2;
 
 /// The prerequisites of an action.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -103,20 +102,20 @@ pub(super) struct Needs {
     pub(super) witness: bool,
     /// The gateway reaches only site 1.
     pub(super) local_gateway: bool,
-    /// The fault library.
+    /// The fault injection library.
     pub(super) shim: bool,
     /// A spare site that can replace another.
     pub(super) spare: bool,
     /// The drill's own CA.
-    pub(super) authority: bool,
+    pub(super) ca: bool,
     /// The kernel's block throttle.
     pub(super) throttle: bool,
-    /// The `payswitch` of an earlier version; empty: it is not named yet.
+    /// The `payswitch` of an earlier version. The path is empty until `--from` sets it.
     pub(super) earlier: Option<PathBuf>,
     /// Lines of the sites' configurations, and their replacements.
     pub(super) settings: Vec<(String, String)>,
-    /// The simulated HTTPS services.
-    pub(super) services: Vec<Served>,
+    /// The simulated HTTPS providers.
+    pub(super) providers: Vec<ProviderSetup>,
 }
 
 impl Action {
@@ -137,37 +136,36 @@ impl Action {
     }
 
     /// The resource that the action occupies besides its site.
-    pub(super) fn place(&self) -> Option<Place> {
+    pub(super) fn resource(&self) -> Option<Resource> {
         match self {
             Self::Wan(_)
             | Self::Isolate
             | Self::OneWay
             | Self::SlowSite(_)
             | Self::CutLink
-            | Self::FlapSite => Some(Place::Network),
+            | Self::FlapSite => Some(Resource::Network),
             Self::Channel(_) | Self::WrongAmount(_) | Self::Flap | Self::WalletDown(_) => {
-                Some(Place::Channel)
+                Some(Resource::Channel)
             }
-            Self::Rotate => Some(Place::Sites),
+            Self::Rotate => Some(Resource::Sites),
             _ => None,
         }
     }
 
     /// The minimum duration of the fault.
-    pub(super) fn least_hold(&self) -> Duration {
+    pub(super) fn min_hold(&self) -> Duration {
         match self {
-            Self::Wan(_) | Self::SlowSite(_) => WAN_LEAST,
-            Self::FlapSite => FLAPS_LEAST * (SITE_FLAP[0] + SITE_FLAP[1]),
-            Self::Flap => FLAPS_LEAST * (FLAP[0] + FLAP[1]),
+            Self::Wan(_) | Self::SlowSite(_) => WAN_HOLD_MIN,
+            Self::FlapSite => FLAPS_MIN * (SITE_FLAP[0] + SITE_FLAP[1]),
+            Self::Flap => FLAPS_MIN * (FLAP[0] + FLAP[1]),
             _ => Duration::ZERO,
         }
     }
 
-    /// The action's prerequisites.
     pub(super) fn needs(&self) -> Needs {
         let mut needs = Needs::default();
         match self {
-            _ if self.place() == Some(Place::Network) => needs.relay = true,
+            _ if self.resource() == Some(Resource::Network) => needs.relay = true,
             Self::CutProvider(provider) => needs.relayed = Some(*provider),
             Self::SlowDisk => needs.throttle = true,
             Self::DamagedMiddle => needs.spare = true,
@@ -184,7 +182,7 @@ impl Action {
                 .map(|(from, to)| (from.to_owned(), to.to_owned()))
                 .to_vec();
             }
-            Self::Rotate | Self::Expire => needs.authority = true,
+            Self::Rotate | Self::Expire => needs.ca = true,
             _ => {}
         }
         needs
@@ -193,20 +191,20 @@ impl Action {
 
 impl Needs {
     /// The union of both sets of prerequisites.
-    pub(super) fn and(mut self, other: Self) -> Self {
+    pub(super) fn merge(mut self, other: Self) -> Self {
         self.relay |= other.relay;
         self.relayed = self.relayed.or(other.relayed);
         self.witness |= other.witness;
         self.local_gateway |= other.local_gateway;
         self.shim |= other.shim;
         self.spare |= other.spare;
-        self.authority |= other.authority;
+        self.ca |= other.ca;
         self.throttle |= other.throttle;
         self.earlier = self.earlier.or(other.earlier);
         let new = other.settings.into_iter().filter(|line| !self.settings.contains(line));
         let new: Vec<_> = new.collect();
         self.settings.extend(new);
-        self.services.extend(other.services);
+        self.providers.extend(other.providers);
         self
     }
 
@@ -219,7 +217,7 @@ impl Needs {
             let text = "--from is required: the path to an earlier `payswitch` binary";
             return Err(Failure::usage(text));
         }
-        if self.shim { shim::possible() } else { Ok(()) }
+        if self.shim { shim::check_compiler() } else { Ok(()) }
     }
 }
 
@@ -227,14 +225,14 @@ impl Needs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     /// A random site that leads a shard.
-    Drawn,
-    /// This one.
+    Random,
+    /// The site with this ID.
     Site(u8),
 }
 
 /// A fault with its time.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Planned {
+pub(super) struct PlannedFault {
     /// Start time, from the beginning of the load.
     pub(super) at: Duration,
     /// Duration of the fault.
@@ -247,20 +245,20 @@ pub(super) struct Planned {
 
 /// The sequence of faults in a drill.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Course {
-    /// One fault, at a random moment.
+pub(super) enum Sequence {
+    /// One fault, at a random time.
     One(Action),
     /// A fault, and the same at another site as soon as the first has caught up.
     Twice(Action),
-    /// A kill, and a kill of another site at the moment in which the first has caught up.
-    Second,
+    /// A kill, and a kill of another site as soon as the first has caught up.
+    SecondKill,
     /// No fault, for this duration.
     Steady(Duration),
     /// A fault at one site after the other.
     Each(Action),
     /// A rolling upgrade, followed by a rise of the format level.
     Upgrade,
-    /// The patterns of the risk rules, and a kill between finding and freeze.
+    /// Merchants trigger the risk rules, and a site is killed between detection and freeze.
     Risk,
     /// Captures, voids and shares, and a kill in each of their states.
     Lifecycle,
@@ -268,31 +266,31 @@ pub(super) enum Course {
     TwoAcquirers,
     /// Backups, the loss of all sites, and a restore.
     Restore,
-    /// Tabs that race for payment links, and a kill of their leader.
+    /// Browser tabs that race for payment links, and a kill of their leader.
     Checkout,
     /// Wallet traffic, overloads of one merchant, a drain and a kill.
     PeakDay(super::scenarios::peak_day::Options),
-    /// Many troubles of providers, shops and sites, each with a score.
+    /// Many incidents of providers, shops and sites, each with a score.
     BadDays(super::scenarios::bad_days::Options),
     /// Faults with their times, and the load's length and shape.
     Planned {
-        /// They may overlap.
-        faults: Vec<Planned>,
+        /// The faults, which may overlap.
+        faults: Vec<PlannedFault>,
         /// How long the load lasts.
         length: Duration,
-        /// Its shape, as `--arrival` has it.
+        /// The load's shape, in the syntax of `--arrival`.
         shape: String,
     },
 }
 
-impl Course {
+impl Sequence {
     /// Number of sites that are permanently lost by the end.
-    pub(super) fn left_out(&self) -> usize {
+    pub(super) fn sites_lost(&self) -> usize {
         match self {
             Self::One(action) | Self::Twice(action) | Self::Each(action) => {
                 usize::from(*action == Action::DamagedMiddle)
             }
-            Self::Second
+            Self::SecondKill
             | Self::Steady(_)
             | Self::Upgrade
             | Self::Risk
@@ -305,9 +303,9 @@ impl Course {
         }
     }
 
-    /// Whether it can be played only once.
-    pub(super) fn is_for_good(&self) -> bool {
-        self.left_out() > 0
+    /// Whether it changes the cluster permanently, and so cannot be repeated.
+    pub(super) fn runs_once(&self) -> bool {
+        self.sites_lost() > 0
             || *self == Self::TwoAcquirers
             || matches!(
                 self,
@@ -329,11 +327,11 @@ impl Course {
             Self::TwoAcquirers => super::scenarios::cards::host(&[]),
             Self::BadDays(_) => super::scenarios::bad_days::needs(),
             Self::PeakDay(_) => super::scenarios::peak_day::needs(),
-            Self::Second => Action::Kill.needs(),
+            Self::SecondKill => Action::Kill.needs(),
             Self::Steady(_) => Needs::default(),
             Self::Planned { faults, .. } => {
                 let all = faults.iter().map(|fault| fault.action.needs());
-                all.fold(Needs::default(), Needs::and)
+                all.fold(Needs::default(), Needs::merge)
             }
         }
     }
@@ -344,10 +342,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_need_is_needed_once() {
-        let both = Action::FullDisk.needs().and(Action::FullDisk.needs());
+    fn prerequisites_are_merged_without_duplicates() {
+        let both = Action::FullDisk.needs().merge(Action::FullDisk.needs());
         assert_eq!(both, Action::FullDisk.needs());
-        let many = Action::Isolate.needs().and(Action::Expire.needs());
-        assert!(many.relay && many.authority && !many.shim);
+        let many = Action::Isolate.needs().merge(Action::Expire.needs());
+        assert!(many.relay && many.ca && !many.shim);
     }
 }

@@ -3,16 +3,16 @@
 //! A failed drill does not stop the others. Ctrl-C does, and the summary still covers the drills
 //! that ran.
 
-use super::catalogue::{Case, asked};
+use super::catalogue::{Drill, for_args};
 use super::figures::{Report, Row};
-use super::{DrillArgs, Setting, drill, weighed, work};
+use super::{DrillArgs, DrillRun, estimate, run_drill, worst_failure};
 use crate::space;
 use loadgen_common::{Exit, Failure, Stop, Watch};
 use loadgen_load::report;
 use serde::Serialize;
 use std::time::Instant;
 
-/// A drill that this machine cannot play.
+/// A drill that this machine cannot run.
 #[derive(Serialize)]
 struct Skipped {
     drill: String,
@@ -27,7 +27,7 @@ struct Summary {
     rate: f64,
     seconds: f64,
     passed: usize,
-    /// Not all of the catalogue was played.
+    /// Whether a signal stopped the run before the end of the catalogue.
     interrupted: bool,
     skipped: Vec<Skipped>,
     drills: Vec<Report>,
@@ -44,7 +44,7 @@ pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
         space::check(args.story.dir.as_deref(), bytes(args)?)?;
     }
     let started = Instant::now();
-    // The running drill consumes a signal, but this loop must notice it too.
+    // The running drill consumes a signal, but this loop must see it too.
     let watch = Watch::new();
     let mut summary = Summary {
         version: env!("CARGO_PKG_VERSION"),
@@ -57,73 +57,74 @@ pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
         drills: Vec::new(),
     };
     let mut verdicts = Vec::new();
-    play(args, (stop, watch), &mut summary, &mut verdicts).await;
-    summary.interrupted = !watch.quiet();
+    run_each(args, (stop, watch), &mut summary, &mut verdicts).await;
+    summary.interrupted = !watch.is_quiet();
     summary.seconds = started.elapsed().as_secs_f64();
     let written = finish(args, &summary);
-    let result = weighed(verdict(&summary, verdicts), written);
+    let result = worst_failure(verdict(&summary, verdicts), written);
     let failed = summary.drills.iter().filter(|it| it.verdict().is_err()).map(Report::row);
     let lines = failed.map(|row| format!("{}: {}", row.drill, row.verdict));
     report::Conclusion::new(&result, &Report::sales(&summary.drills), lines).print();
     result
 }
 
-/// Estimated bytes that all playable drills will write.
+/// Estimated bytes that all runnable drills will write.
 fn bytes(args: &DrillArgs) -> Result<f64, Failure> {
     let mut sum = 0.0;
-    for case in asked(args) {
-        if case.needs.check().is_ok() {
-            let own = own(args, &case);
+    for entry in for_args(args) {
+        if entry.needs.check().is_ok() {
+            let own_args = args_for(args, &entry);
             let (sites, rate) = (args.sites, args.full_rate());
-            sum += work(&Setting { case: &case, sites, rate, args: &own })?.bytes();
+            sum += estimate(&DrillRun { drill: &entry, sites, rate, args: &own_args })?.bytes();
         }
     }
     Ok(sum)
 }
 
 /// One drill's arguments.
-fn own(args: &DrillArgs, case: &Case) -> DrillArgs {
-    let mut own = args.clone();
-    own.story.dir = args.story.dir.as_ref().map(|dir| dir.join(&case.name));
-    if case.course.is_for_good() {
-        own.repeat = 1;
+fn args_for(args: &DrillArgs, entry: &Drill) -> DrillArgs {
+    let mut own_args = args.clone();
+    own_args.story.dir = args.story.dir.as_ref().map(|dir| dir.join(&entry.name));
+    if entry.sequence.runs_once() {
+        own_args.repeat = 1;
     }
-    own
+    own_args
 }
 
-/// Whether this machine can play a drill now.
-fn playable(setting: &Setting<'_>) -> Result<(), Failure> {
-    setting.case.needs.check()?;
+/// Fails unless this machine can run a drill now.
+fn check_runnable(setting: &DrillRun<'_>) -> Result<(), Failure> {
+    setting.drill.needs.check()?;
     match setting.args.story.dir {
         // `run` has checked the space for all drills together.
         Some(_) => Ok(()),
-        None => space::check(None, work(setting)?.bytes()),
+        None => space::check(None, estimate(setting)?.bytes()),
     }
 }
 
-async fn play(
+async fn run_each(
     args: &DrillArgs,
     (stop, watch): (&Stop, Watch),
     summary: &mut Summary,
     verdicts: &mut Vec<Failure>,
 ) {
-    let drills = asked(args);
-    for (number, case) in drills.iter().enumerate() {
-        if !watch.quiet() {
+    let drills = for_args(args);
+    for (index, entry) in drills.iter().enumerate() {
+        if !watch.is_quiet() {
             return;
         }
-        println!("\n[{}/{}]", number + 1, drills.len());
-        let own = own(args, case);
-        let setting = Setting { case, sites: args.sites, rate: summary.rate, args: &own };
-        if let Err(failure) = playable(&setting) {
-            println!("{}: SKIPPED: {}", case.name, failure.message);
-            summary.skipped.push(Skipped { drill: case.name.clone(), reason: failure.message });
+        println!("\n[{}/{}]", index + 1, drills.len());
+        let own_args = args_for(args, entry);
+        let setting =
+            DrillRun { drill: entry, sites: args.sites, rate: summary.rate, args: &own_args };
+        if let Err(failure) = check_runnable(&setting) {
+            println!("{}: SKIPPED: {}", entry.name, failure.message);
+            summary.skipped.push(Skipped { drill: entry.name.clone(), reason: failure.message });
             continue;
         }
-        let (report, ended) = drill(&setting, stop).await;
-        if let Err(failure) = weighed(report.verdict(), ended) {
+        let (report, ended) = run_drill(&setting, stop).await;
+        if let Err(failure) = worst_failure(report.verdict(), ended) {
             let first = failure.message.lines().next().unwrap_or_default();
-            println!("{}: FAILED: {first}", case.name);
+            println!("{}: FAILED: {first}", entry.name);
             verdicts.push(failure);
         } else {
             summary.passed += 1;
@@ -141,7 +142,7 @@ fn finish(args: &DrillArgs, summary: &Summary) -> Result<(), Failure> {
     println!(
         "\n{} of {} drills passed, {} skipped, in {:.0} s{}",
         summary.passed,
-        asked(args).len(),
+        for_args(args).len(),
         summary.skipped.len(),
         summary.seconds,
         if summary.interrupted { "; stopped before the end" } else { "" }
@@ -223,34 +224,34 @@ pub(super) mod tests {
     }
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct Cli {
         #[command(flatten)]
         args: DrillArgs,
     }
 
-    pub(in crate::drill) fn args(words: &[&str]) -> DrillArgs {
-        Line::parse_from(["loadgen"].iter().chain(words)).args
+    pub(in crate::drill) fn args(argv: &[&str]) -> DrillArgs {
+        Cli::parse_from(["loadgen"].iter().chain(argv)).args
     }
 
     #[tokio::test]
-    async fn a_drill_for_which_there_is_no_room_is_skipped_and_says_why() {
+    async fn a_drill_without_disk_space_is_skipped_with_the_reason() {
         // More than any disk holds.
         let mut summary = Summary { rate: 1e15, ..summary(false) };
         let (stop, mut verdicts) = ((&Stop::new(), Watch::new()), Vec::new());
         let all = args(&["all"]);
-        play(&all, stop, &mut summary, &mut verdicts).await;
-        assert_eq!((summary.skipped.len(), summary.drills.len()), (asked(&all).len(), 0));
+        run_each(&all, stop, &mut summary, &mut verdicts).await;
+        assert_eq!((summary.skipped.len(), summary.drills.len()), (for_args(&all).len(), 0));
         let kill = summary.skipped.iter().find(|skipped| skipped.drill == "kill-site").unwrap();
         assert!(kill.reason.starts_with("not enough space in "), "{}", kill.reason);
         // With `--dir`, space is checked once for all drills, not for each.
-        let case = named("kill-site", asked(&all)).unwrap();
+        let entry = named("kill-site", for_args(&all)).unwrap();
         let kept = args(&["all", "--dir", "/nowhere"]);
-        let setting = Setting { case: &case, sites: 3, rate: 1e15, args: &kept };
-        assert_eq!(playable(&setting), Ok(()));
+        let setting = DrillRun { drill: &entry, sites: 3, rate: 1e15, args: &kept };
+        assert_eq!(check_runnable(&setting), Ok(()));
     }
 
     #[test]
-    fn a_violation_counts_more_than_a_missed_target_and_nothing_is_no_pass() {
+    fn a_violation_outranks_a_missed_target_and_no_data_fails() {
         let of = |exits: &[Exit]| {
             let failures = exits.iter().map(|exit| Failure::new(*exit, "why\nmore")).collect();
             verdict(&summary(true), failures).err().unwrap()
@@ -264,7 +265,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_table_has_a_line_per_drill_and_says_what_is_missing() {
+    fn the_table_has_a_line_per_drill_and_marks_missing_values() {
         let row = Row {
             drill: "kill-site".to_owned(),
             verdict: "passed".to_owned(),
@@ -279,8 +280,8 @@ pub(super) mod tests {
         let table = table(&[row, none]);
         let lines: Vec<&str> = table.lines().collect();
         assert_eq!(lines.len(), 3);
-        let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert_eq!(words(lines[1]), "kill-site 12345 0 100.0 / 200.0 7 0 5.0 / - / 6.0 passed");
-        assert_eq!(words(lines[2]), "kill-site 12345 - - - 0 5.0 / - / 6.0 passed");
+        let cells = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(cells(lines[1]), "kill-site 12345 0 100.0 / 200.0 7 0 5.0 / - / 6.0 passed");
+        assert_eq!(cells(lines[2]), "kill-site 12345 - - - 0 5.0 / - / 6.0 passed");
     }
 }

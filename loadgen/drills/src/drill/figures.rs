@@ -1,7 +1,7 @@
 //! A drill's measurements per shard and per request, as clients see them, and the verdict on its
 //! targets.
 //!
-//! Pure except for output. Missing data never passes. Tested on hand-made traces.
+//! A target without data never passes.
 
 mod conclusion;
 mod outage;
@@ -12,9 +12,9 @@ mod tests;
 mod verdicts;
 
 use super::DrillArgs;
-use super::before::Prepared;
-use super::catalogue::Case;
+use super::catalogue::Drill;
 use super::losses::{LossGoal, Losses};
+use super::preparation::Prepared;
 use super::targets::Targets;
 use loadgen_audit::Audit;
 use loadgen_common::Failure;
@@ -31,7 +31,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// Placeholder for a missing figure; the reason may follow.
 const NO_DATA: &str = "no data";
 const MORE_LOAD: &str = "raise --rate, or the plan's `rate`";
-/// Names of the stretches of a drill.
+/// Names of a drill's phases, relative to its fault.
 const PHASES: [&str; 3] = ["before", "during", "after"];
 /// Only this many repetitions, the worst, keep their timelines.
 const TIMELINES_MAX: usize = 20;
@@ -48,7 +48,7 @@ struct Spread {
 }
 
 impl Spread {
-    /// `None` without data, or when a shard was never answered.
+    /// Returns `None` without data, or if a shard never responded.
     fn of(values: impl Iterator<Item = Option<f64>>) -> Option<Self> {
         let mut values: Vec<f64> = values.collect::<Option<_>>()?;
         values.sort_unstable_by(f64::total_cmp);
@@ -61,7 +61,7 @@ impl Spread {
     }
 }
 
-/// One target judged.
+/// The result of checking one target.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Verdict {
     #[serde(serialize_with = "released_label")]
@@ -71,10 +71,10 @@ struct Verdict {
     /// Without data, the drill is invalid rather than failed.
     #[serde(skip)]
     has_data: bool,
-    /// A slow machine can explain a miss.
+    /// Whether a slow machine can explain a miss.
     #[serde(skip)]
     is_timing: bool,
-    /// It was missed, and `--waive-timing` excuses that.
+    /// Whether the target was missed, and `--waive-timing` excuses that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     waived: bool,
     /// What to change if there is no data.
@@ -89,7 +89,8 @@ impl Verdict {
         Self { target, met, measured, has_data, is_timing: false, waived: false, remedy }
     }
 
-    /// Marks a time or a throughput. One without data stays binding: its event may never have come.
+    /// Marks a time or throughput as waivable, unless it has no data: its event may never have
+    /// come.
     fn timing(self) -> Self {
         Self { is_timing: self.has_data, ..self }
     }
@@ -102,7 +103,7 @@ impl Verdict {
         !self.met && !self.waived
     }
 
-    fn word(&self) -> &'static str {
+    fn label(&self) -> &'static str {
         match self {
             Self { met: true, .. } => "met",
             Self { waived: true, .. } => "waived",
@@ -137,16 +138,16 @@ pub(super) struct Report {
     sites: u8,
     rate: f64,
     load_rate: f64,
-    /// Per affected shard, every repetition.
+    /// Each affected shard's unavailability in every repetition.
     unavailability_ms: BTreeMap<u16, Vec<Option<f64>>>,
     unavailability: Option<Spread>,
-    /// One entry for each fault of the course, over all repetitions.
+    /// One entry for each fault of the sequence, over all repetitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unavailability_by_fault: Vec<Option<Spread>>,
     /// The failed sales of all repetitions of a site drill.
     #[serde(skip_serializing_if = "Option::is_none")]
     losses: Option<Losses>,
-    /// Its charges that a provider approved and then had to reverse.
+    /// The number of charges that a provider approved and then had to reverse.
     #[serde(skip_serializing_if = "Option::is_none")]
     reversed_approvals: Option<u64>,
     /// The results of the preparation.
@@ -176,16 +177,15 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Nothing measured yet.
-    pub(super) fn new(case: &Case, args: &DrillArgs, sites: u8, rate: f64) -> Self {
+    pub(super) fn new(drill: &Drill, args: &DrillArgs, sites: u8, rate: f64) -> Self {
         Self {
-            drill: case.name.clone(),
-            about: case.about.clone(),
+            drill: drill.name.clone(),
+            about: drill.about.clone(),
             version: env!("CARGO_PKG_VERSION"),
             seed: args.story.seed,
             sites,
             rate,
-            load_rate: rate * case.share,
+            load_rate: rate * drill.share,
             unavailability_ms: BTreeMap::new(),
             unavailability: None,
             unavailability_by_fault: Vec::new(),
@@ -204,7 +204,7 @@ impl Report {
             distribution: BTreeMap::new(),
             origin: Origin::now(),
             ended: None,
-            wanted: case.targets.clone(),
+            wanted: drill.targets.clone(),
             waives_timing: args.waive_timing,
             began: Instant::now(),
         }
@@ -258,8 +258,8 @@ impl Report {
     }
 
     /// Records the version of the switch under test.
-    pub(super) fn of_switch(&mut self, version: Option<String>) {
-        self.origin = std::mem::take(&mut self.origin).of_switch(version);
+    pub(super) fn set_version(&mut self, version: Option<String>) {
+        self.origin = std::mem::take(&mut self.origin).with_version(version);
     }
 
     /// Writes the latency histograms before, during and after the fault of every repetition.
@@ -270,11 +270,11 @@ impl Report {
 
     fn phases(&self) -> Vec<hlog::Part> {
         let mut parts = Vec::new();
-        for (number, repetition) in self.repetitions.iter().enumerate() {
+        for (index, repetition) in self.repetitions.iter().enumerate() {
             let load = repetition.began.saturating_duration_since(self.began);
             let phases = PHASES.iter().zip(repetition.latency.iter().zip(repetition.spans));
             parts.extend(phases.map(|(phase, (latency, (from_ns, until_ns)))| hlog::Part {
-                tag: format!("{}.{phase}.planned", number + 1),
+                tag: format!("{}.{phase}.planned", index + 1),
                 from: load + Duration::from_nanos(from_ns),
                 length: Duration::from_nanos(until_ns.saturating_sub(from_ns)),
                 latency: latency.clone(),
@@ -283,22 +283,21 @@ impl Report {
         parts
     }
 
-    /// Records that the drill ended early.
-    pub(super) fn broke_off(&mut self, failure: &Failure) {
+    pub(super) fn record_abort(&mut self, failure: &Failure) {
         self.ended = Some(failure.message.clone());
     }
 
     /// Records the final audit, or prints why there was none.
-    pub(super) fn last(&mut self, audit: Result<Audit, Failure>) {
+    pub(super) fn record_final_audit(&mut self, audit: Result<Audit, Failure>) {
         match audit {
-            Ok(audit) => self.end(audit),
+            Ok(audit) => self.record_audit(audit),
             Err(failure) => println!("not audited: {}", failure.message),
         }
     }
 
     /// Records an audit, unless an earlier one found more violations. This one may be less strict,
     /// and a violation counts even if it was repaired since.
-    fn end(&mut self, audit: Audit) {
+    fn record_audit(&mut self, audit: Audit) {
         let found = |audit: &Audit| audit.violation_count;
         match self.audit.as_ref().map(found) {
             Some(before) if before > found(&audit) => {
@@ -317,7 +316,7 @@ impl Report {
     }
 
     /// Evaluates the targets over all repetitions.
-    pub(super) fn judge(&mut self) {
+    pub(super) fn evaluate(&mut self) {
         let mut latencies = [Latency::new(), Latency::new(), Latency::new()];
         for repetition in &self.repetitions {
             latencies.iter_mut().zip(&repetition.latency).for_each(|(all, one)| all.add(one));
@@ -343,7 +342,7 @@ impl Report {
             && self.audit.as_ref().is_some_and(|audit| audit.verdict().is_ok());
     }
 
-    /// One spread for each fault of the course; none where that is the same as one for all.
+    /// Returns one spread per fault, or none if that would only repeat the overall spread.
     fn by_fault(&self) -> Vec<Option<Spread>> {
         let faults = self.repetitions.iter().map(|one| one.victims.len()).max().unwrap_or(0);
         if faults < 2 && !self.wanted.each_fault {
@@ -354,15 +353,14 @@ impl Report {
         (1..=faults.max(1)).map(|fault| Spread::of(of(fault))).collect()
     }
 
-    /// Records the results of the preparation.
-    pub(super) fn with(&mut self, prepared: Prepared) {
+    pub(super) fn set_prepared(&mut self, prepared: Prepared) {
         if let Some(maximum) = &prepared.maximum {
-            self.load_rate = maximum.answered;
+            self.load_rate = maximum.goodput;
         }
         self.prepared = prepared;
     }
 
-    /// Requests per second that are driven.
+    /// Returns the load in requests per second.
     pub(super) fn load_rate(&self) -> f64 {
         self.load_rate
     }
@@ -391,8 +389,8 @@ impl Report {
         }
         // An abort explains all missing data.
         for verdict in self.targets.iter().filter(|it| it.has_data || self.ended.is_none()) {
-            let word = verdict.word();
-            println!("target      {word:<6} {} (measured {})", verdict.target, verdict.measured);
+            let label = verdict.label();
+            println!("target      {label:<6} {} (measured {})", verdict.target, verdict.measured);
         }
         if self.prepared.sweep.is_none() {
             println!("audited     {} of {} repetitions", self.audited, self.repetitions.len());

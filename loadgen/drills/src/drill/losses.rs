@@ -1,16 +1,16 @@
 //! Counts a site drill's failed sales, by type.
 //!
-//! A sale fails unless its merchant learns within [`PATIENCE`] that it is paid or payable. A count
-//! of failed requests misses these, because a FAILED payment is reported with code OK. No money or
-//! record is lost, but the released JSON format calls them `lost`.
+//! A sale fails unless its merchant learns within [`PAYER_WAIT`] that it is paid or payable. A
+//! count of failed requests misses these, because a FAILED payment is reported with code OK. No
+//! money or record is lost, but the released JSON format calls them `lost`.
 
 #[cfg(test)]
 mod tests;
 
-use super::sales::{Later, PATIENCE};
-use super::script::{Fault, Home};
+use super::sales::{LaterReports, PAYER_WAIT};
+use super::script::{Failback, Fault};
 use loadgen_load::drive::Outcome;
-use loadgen_load::measure::trace::Done;
+use loadgen_load::measure::trace::TraceEntry;
 use loadgen_load::plan::Op;
 use protocol::code::Method;
 use serde::Serialize;
@@ -26,7 +26,7 @@ const FAILOVER: Duration = Duration::from_millis(500);
 /// Which losses a drill allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LossGoal {
-    /// None.
+    /// No sale may fail.
     Handover,
     /// Cards and barcodes that were in flight at the failed site.
     Crash,
@@ -63,7 +63,7 @@ impl LossGoal {
 
     fn allows(self, payment: &Payment, faults: &[Fault]) -> bool {
         match (self, payment.method) {
-            (Self::Crash, Method::Card | Method::Micropay) => payment.met_crash(faults),
+            (Self::Crash, Method::Card | Method::Micropay) => payment.was_hit_by_crash(faults),
             (Self::Upgrade, Method::QrCode | Method::Micropay) => {
                 // The rise of the level is the only step without a site.
                 faults.iter().any(|fault| fault.site == 0 && payment.begun < fault.at)
@@ -89,11 +89,12 @@ impl Payment {
     /// Whether it was in flight when its shard left the fault's site, or returned there.
     fn was_moved_by(&self, fault: &Fault) -> bool {
         let is_open = |at| (self.begun..self.responded).contains(&at);
-        let at_return = matches!(fault.home, Home::After(after) if is_open(fault.healed + after));
+        let at_return =
+            matches!(fault.failback, Failback::After(after) if is_open(fault.healed + after));
         (fault.site == 0 || fault.affects(self.shard)) && (is_open(fault.at) || at_return)
     }
 
-    fn met_crash(&self, faults: &[Fault]) -> bool {
+    fn was_hit_by_crash(&self, faults: &[Fault]) -> bool {
         // A second victim may still owe responses for shards that it has just returned to the first.
         let mut since_first = faults.iter().skip_while(|fault| !fault.affects(self.shard));
         since_first.any(|fault| self.begun < fault.at + FAILOVER && fault.at <= self.responded)
@@ -104,10 +105,10 @@ impl Payment {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
     pub(super) sent: u64,
-    /// In flight on a shard when it changed its leader.
+    /// The number in flight on a shard when its leader changed.
     pub(super) in_flight: u64,
     pub(super) lost: u64,
-    /// Lost, although the drill's goal forbids it.
+    /// The number that failed although the drill's goal forbids it.
     pub(super) unexpected: u64,
     /// The longest wait of a payment that was not lost.
     pub(super) slowest_ms: u64,
@@ -138,13 +139,13 @@ impl Losses {
     /// Counts all payments of a load, once they are final.
     pub(super) fn count(
         outcome: &Outcome,
-        later: &Later,
+        later: &LaterReports,
         faults: &[Fault],
         goal: LossGoal,
     ) -> Self {
         let pays = outcome.trace.iter().filter(|done| done.op == Op::Pay);
         let at = |ns| outcome.start + Duration::from_nanos(ns);
-        let payment = |done: &Done| Payment {
+        let payment = |done: &TraceEntry| Payment {
             method: done.method,
             shard: done.shard,
             begun: at(done.planned_ns),
@@ -167,7 +168,7 @@ impl Losses {
                 Method::Micropay => &mut all.barcode,
                 Method::Wallet | Method::Bank => &mut all.native,
             };
-            let wait = payment.payable.map(|at| at - payment.begun).filter(|it| *it <= PATIENCE);
+            let wait = payment.payable.map(|at| at - payment.begun).filter(|it| *it <= PAYER_WAIT);
             *tally = tally.plus(Tally {
                 sent: 1,
                 in_flight: faults.iter().any(|fault| payment.was_moved_by(fault)).into(),

@@ -12,27 +12,27 @@ use loadgen_load::drive::{Phase, cpu_of_stat};
 use loadgen_load::measure::live::Progress;
 use loadgen_load::plan::schedule::Arrival;
 use loadgen_load::report::was_bottleneck;
-use loadgen_load::search::{Search, Verdict, Want};
+use loadgen_load::search::{Search, SearchState, Verdict};
 use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
 
 /// A rate counts as sustained when this share of its requests succeeds.
-pub(super) const KEPT: f64 = 0.97;
+pub(super) const SUSTAINED: f64 = 0.97;
 /// Highest rate that is tried.
 const RATE_MAX: f64 = 2_000_000.0;
 /// Share of a step that is not measured.
 const WARM_UP: f64 = 0.25;
 /// The run with delay repeats the lowest rate of the run without, and all rates from this share of
 /// the maximum up. The rates in between add no information.
-const WORTH_IT: f64 = 0.6;
+const REPEAT_FROM: f64 = 0.6;
 /// The run with delay also offers these shares of the undelayed maximum. They decide the result.
 const DECIDING: [f64; 3] = [0.8, 0.9, 1.0];
 
 /// Share of a round trip that client latency must rise by. A short step's median is imprecise.
-const FELT: f64 = 0.5;
+const LATENCY_RISE_MIN: f64 = 0.5;
 /// Share of the round trip that the sites must measure. Their estimate is smoothed.
-const MEASURED: f64 = 0.9;
+const MEASURED_MIN: f64 = 0.9;
 /// A relay that uses more of a core may be the limit.
 const RELAY_CORES_MAX: f64 = 0.9;
 
@@ -42,11 +42,12 @@ pub(super) struct Step {
     /// Requests per second.
     pub(super) offered: f64,
     /// Successful requests per second.
-    pub(super) answered: f64,
+    #[serde(rename = "answered")]
+    pub(super) goodput: f64,
     /// Latency from the planned time; `null` if too few requests succeeded.
     pub(super) p50_ms: Option<f64>,
     pub(super) p99_ms: Option<f64>,
-    /// The rate was not sustained because the generator was late.
+    /// Whether the rate was not sustained because the generator was late.
     pub(super) generator_late: bool,
     /// Cores that the relay between the sites used while requests were offered.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,15 +57,15 @@ pub(super) struct Step {
 /// The highest goodput, and the steps that found it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Maximum {
-    /// Answers per second.
-    pub(super) answered: f64,
-    /// Every step.
+    /// Successful requests per second.
+    #[serde(rename = "answered")]
+    pub(super) goodput: f64,
     pub(super) steps: Vec<Step>,
 }
 
-/// The same offered rates with and without delay between the sites.
+/// The maximum without (`near`) and with (`far`) delay between the sites, at the same rates.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Distance {
+pub(super) struct WanComparison {
     /// The relay setting.
     pub(super) line: String,
     pub(super) near: Maximum,
@@ -81,14 +82,14 @@ pub(super) struct Distance {
 
 impl Maximum {
     fn of(steps: Vec<Step>) -> Self {
-        let answered = steps.iter().map(|step| step.answered).fold(0.0, f64::max);
-        Self { answered, steps }
+        let goodput = steps.iter().map(|step| step.goodput).fold(0.0, f64::max);
+        Self { goodput, steps }
     }
 
     /// The result of a search. Fails if no request succeeded.
-    fn found(steps: Vec<Step>) -> Result<Self, Failure> {
+    fn from_search(steps: Vec<Step>) -> Result<Self, Failure> {
         let maximum = Self::of(steps);
-        match maximum.answered > 0.0 {
+        match maximum.goodput > 0.0 {
             true => Ok(maximum),
             false => {
                 Err(Failure::new(Exit::Invalid, "cannot measure the maximum: no request succeeded"))
@@ -96,33 +97,33 @@ impl Maximum {
         }
     }
 
-    /// Median at the lowest rate that was offered.
-    fn calm_p50_ms(&self) -> Option<f64> {
+    /// Returns the median latency at the lowest offered rate.
+    fn baseline_p50_ms(&self) -> Option<f64> {
         self.steps.iter().min_by(|a, b| a.offered.total_cmp(&b.offered))?.p50_ms
     }
 
-    /// The most that the relay used in any step.
+    /// Returns the relay's highest CPU use in any step, in cores.
     fn relay_cores(&self) -> Option<f64> {
         self.steps.iter().filter_map(|step| step.relay_cores).reduce(f64::max)
     }
 }
 
-impl Distance {
+impl WanComparison {
     /// The share of the maximum that remains with the delay. `None` if the relay may have been the
     /// bottleneck, or if the delay had no effect.
     pub(super) fn share(&self) -> Option<f64> {
-        let says = self.is_of_the_sites() && self.is_felt();
-        says.then(|| self.far.answered / self.near.answered)
+        let is_valid = self.sites_were_limit() && self.had_effect();
+        is_valid.then(|| self.far.goodput / self.near.goodput)
     }
 
     /// Whether the delay had an effect. Either the median at the lowest rate, far from any limit,
     /// rose by half a round trip, or the sites measured most of the round trip. It also counts if
     /// fewer than half of the requests succeeded at that rate with the delay.
-    fn is_felt(&self) -> bool {
+    fn had_effect(&self) -> bool {
         let Some(wanted_ms) = round_trip_ms(&self.line) else { return true };
-        match (self.near.calm_p50_ms(), self.far.calm_p50_ms()) {
+        match (self.near.baseline_p50_ms(), self.far.baseline_p50_ms()) {
             (Some(near), Some(far)) => {
-                far - near >= wanted_ms * FELT
+                far - near >= wanted_ms * LATENCY_RISE_MIN
                     || self.round_trip_ms.is_some_and(|ms| is_measured(ms, wanted_ms))
             }
             (near, None) => near.is_some(),
@@ -132,7 +133,7 @@ impl Distance {
 
     /// Whether the sites, not the relay, limited the maximum. Packets dropped in the run with delay
     /// only count against the sites.
-    fn is_of_the_sites(&self) -> bool {
+    fn sites_were_limit(&self) -> bool {
         self.near_dropped == 0 && self.relay_cores().is_none_or(|cores| cores <= RELAY_CORES_MAX)
     }
 
@@ -143,7 +144,7 @@ impl Distance {
     }
 }
 
-impl fmt::Display for Distance {
+impl fmt::Display for WanComparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1}"));
         let cores = |of: &Maximum| of.relay_cores().unwrap_or(f64::NAN);
@@ -152,12 +153,12 @@ impl fmt::Display for Distance {
             "{:.0}/s without and {:.0}/s with {}: {:.1} %; p50 at the lowest rate {} and {} ms; \
              sites measured a round trip of {} ms; the relay used {:.2} and {:.2} of a core at \
              most and dropped {} and {} packets, {} datagrams overflowed UDP buffers",
-            self.near.answered,
-            self.far.answered,
+            self.near.goodput,
+            self.far.goodput,
             self.line,
-            self.far.answered / self.near.answered * 100.0,
-            ms(self.near.calm_p50_ms()),
-            ms(self.far.calm_p50_ms()),
+            self.far.goodput / self.near.goodput * 100.0,
+            ms(self.near.baseline_p50_ms()),
+            ms(self.far.baseline_p50_ms()),
             ms(self.round_trip_ms),
             cores(&self.near),
             cores(&self.far),
@@ -165,7 +166,7 @@ impl fmt::Display for Distance {
             self.relay_dropped.saturating_sub(self.near_dropped),
             self.udp_buffer_errors,
         )?;
-        match (self.is_of_the_sites(), self.is_felt()) {
+        match (self.sites_were_limit(), self.had_effect()) {
             (true, true) => Ok(()),
             (true, false) => {
                 f.write_str(": inconclusive, because the sites did not see the injected latency")
@@ -176,21 +177,21 @@ impl fmt::Display for Distance {
 }
 
 /// The round trip in milliseconds for the `delay=5ms` in a relay setting; `None` without a delay.
-pub(super) fn round_trip_ms(line: &str) -> Option<f64> {
-    let delay = line.split_whitespace().find_map(|word| word.strip_prefix("delay="))?;
+pub(super) fn round_trip_ms(setting: &str) -> Option<f64> {
+    let delay = setting.split_whitespace().find_map(|part| part.strip_prefix("delay="))?;
     parse_duration_ns(delay).map(|ns| 2.0 * ns as f64 / 1e6).filter(|ms| *ms > 0.0)
 }
 
 /// The median, in milliseconds, of round trips given in seconds. Skips 0, which means unmeasured.
-pub(super) fn middle_ms(mut round_trips: Vec<f64>) -> Option<f64> {
+pub(super) fn median_ms(mut round_trips: Vec<f64>) -> Option<f64> {
     round_trips.retain(|seconds| *seconds > 0.0);
     round_trips.sort_unstable_by(f64::total_cmp);
     round_trips.get(round_trips.len() / 2).map(|seconds| seconds * 1e3)
 }
 
-/// Whether a round trip that sites measured is the one that was asked for.
+/// Whether the round trip that the sites measured is close enough to the injected one.
 pub(super) fn is_measured(ms: f64, wanted_ms: f64) -> bool {
-    ms >= wanted_ms * MEASURED
+    ms >= wanted_ms * MEASURED_MIN
 }
 
 /// Searches for the maximum, starting at rate `first`.
@@ -201,37 +202,37 @@ pub(super) async fn maximum(
     stop: &Stop,
 ) -> Result<Maximum, Failure> {
     let (mut search, mut steps) = (Search::short(first, RATE_MAX), Vec::new());
-    while let Want::Try(rate) = search.want() {
+    while let SearchState::Try(rate) = search.state() {
         let step = run(stage, rate, length, stop).await?;
         steps.push(step);
-        search.tell(if step.is_kept() { Verdict::Kept } else { Verdict::Missed });
+        search.record(if step.is_sustained() { Verdict::Met } else { Verdict::Missed });
     }
-    Maximum::found(steps)
+    Maximum::from_search(steps)
 }
 
 /// Finds the maximum without delay, then measures the same rates with it.
-pub(super) async fn distance(
+pub(super) async fn compare_wan(
     stage: &Stage,
     line: &str,
     (first, length): (f64, Duration),
     stop: &Stop,
-) -> Result<Distance, Failure> {
+) -> Result<WanComparison, Failure> {
     let (errors, dropped) = (udp_buffer_errors(), stage.relay_stats().await?.dropped);
     let near = maximum(stage, first, length, stop).await?;
     let near_dropped = stage.relay_stats().await?.dropped.saturating_sub(dropped);
     let mut offered: Vec<f64> = near.steps.iter().map(|step| step.offered).collect();
     let lowest = offered.iter().copied().fold(f64::INFINITY, f64::min);
-    offered.retain(|rate| *rate >= WORTH_IT * near.answered || *rate <= lowest);
-    offered.extend(DECIDING.map(|share| share * near.answered));
+    offered.retain(|rate| *rate >= REPEAT_FROM * near.goodput || *rate <= lowest);
+    offered.extend(DECIDING.map(|share| share * near.goodput));
     offered.sort_unstable_by(f64::total_cmp);
     stage.relay(&format!("set *-* {line}")).await?;
     let mut steps = Vec::new();
     for rate in offered {
         steps.push(run(stage, rate, length, stop).await?);
     }
-    let round_trip_ms = middle_ms(stage.round_trips().await);
+    let round_trip_ms = median_ms(stage.round_trips().await);
     stage.relay("heal").await?;
-    let distance = Distance {
+    let distance = WanComparison {
         line: line.to_owned(),
         near,
         far: Maximum::of(steps),
@@ -245,8 +246,8 @@ pub(super) async fn distance(
 }
 
 impl Step {
-    fn is_kept(&self) -> bool {
-        self.answered >= self.offered * KEPT
+    fn is_sustained(&self) -> bool {
+        self.goodput >= self.offered * SUSTAINED
     }
 }
 
@@ -285,7 +286,7 @@ async fn run_once(
         live: Progress::Terminal,
         ..stage.phase(length)
     };
-    // Measures the relay's CPU use over the step only, not the wait for the last answers.
+    // Measures the relay's CPU use over the step only, not the wait for the last responses.
     let relay = async {
         let (before, started) = (relay_seconds(stage), Instant::now());
         tokio::time::sleep(length).await;
@@ -300,14 +301,14 @@ async fn run_once(
     let measure = &outcome.measure;
     let (latency, _) = measure.overall();
     let ms = |share| latency.quantile(share).map(|ns| ns as f64 / 1e6);
-    let answered = measure.ok_in_span as f64 * 1e9 / measure.span_ns().max(1) as f64;
+    let goodput = measure.ok_in_span as f64 * 1e9 / measure.span_ns().max(1) as f64;
     let (p50_ms, p99_ms) = (ms(0.5), ms(0.99));
-    let mut step = Step { offered, answered, p50_ms, p99_ms, generator_late: false, relay_cores };
+    let mut step = Step { offered, goodput, p50_ms, p99_ms, generator_late: false, relay_cores };
     // A sustained rate counts even if the generator was late.
-    step.generator_late = !step.is_kept() && was_bottleneck(measure);
+    step.generator_late = !step.is_sustained() && was_bottleneck(measure);
     let text = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1}"));
     println!(
-        "maximum     offered {offered:>8.0}/s  succeeded {answered:>8.0}/s  p50 {} p99 {} ms",
+        "maximum     offered {offered:>8.0}/s  succeeded {goodput:>8.0}/s  p50 {} p99 {} ms",
         text(step.p50_ms),
         text(step.p99_ms)
     );
@@ -337,56 +338,64 @@ fn buffer_errors(snmp: &str) -> u64 {
 mod tests {
     use super::*;
 
-    fn step(offered: f64, answered: f64) -> Step {
+    fn step(offered: f64, goodput: f64) -> Step {
         let p50_ms = Some(offered);
-        Step { offered, answered, p50_ms, p99_ms: None, generator_late: false, relay_cores: None }
+        Step { offered, goodput, p50_ms, p99_ms: None, generator_late: false, relay_cores: None }
     }
 
     #[test]
-    fn the_maximum_is_what_was_answered_at_any_rate() {
+    fn the_maximum_is_the_highest_goodput_at_any_rate() {
         let maximum = Maximum::of(vec![step(100.0, 100.0), step(300.0, 180.0), step(50.0, 49.0)]);
-        assert_eq!((maximum.answered, maximum.calm_p50_ms()), (180.0, Some(50.0)));
-        assert_eq!(Maximum::found(vec![step(9.0, 0.0)]).err().unwrap().exit, Exit::Invalid);
-        let far = Maximum { answered: 90.0, steps: vec![step(70.0, 70.0)] };
+        assert_eq!((maximum.goodput, maximum.baseline_p50_ms()), (180.0, Some(50.0)));
+        assert_eq!(Maximum::from_search(vec![step(9.0, 0.0)]).err().unwrap().exit, Exit::Invalid);
+        let far = Maximum { goodput: 90.0, steps: vec![step(70.0, 70.0)] };
         let distance = of(maximum, far);
-        assert_eq!((distance.share(), distance.far.calm_p50_ms()), (Some(0.5), Some(70.0)));
+        assert_eq!((distance.share(), distance.far.baseline_p50_ms()), (Some(0.5), Some(70.0)));
         assert!(distance.to_string().contains(": 50.0 %; p50 at the lowest rate 50.0 and 70.0 ms"));
     }
 
-    fn of(near: Maximum, far: Maximum) -> Distance {
+    fn of(near: Maximum, far: Maximum) -> WanComparison {
         let (line, relay_dropped, near_dropped, udp_buffer_errors) = (String::new(), 0, 0, 0);
         let round_trip_ms = None;
-        Distance { line, near, far, round_trip_ms, relay_dropped, near_dropped, udp_buffer_errors }
+        WanComparison {
+            line,
+            near,
+            far,
+            round_trip_ms,
+            relay_dropped,
+            near_dropped,
+            udp_buffer_errors,
+        }
     }
 
     #[test]
-    fn nothing_answered_with_the_distance_is_no_share_and_a_busy_relay_is_no_answer() {
+    fn no_goodput_is_a_zero_share_and_a_busy_relay_is_inconclusive() {
         let busy = |cores| Step { relay_cores: Some(cores), ..step(100.0, 100.0) };
         let near = Maximum::of(vec![busy(0.5)]);
         let none = of(near.clone(), Maximum::of(vec![step(100.0, 0.0)]));
         assert_eq!(none.share(), Some(0.0));
-        for (near_cores, far_cores, says) in
+        for (near_cores, far_cores, is_valid) in
             [(0.5, 0.9, true), (0.5, 0.91, false), (0.91, 0.1, false)]
         {
             let [near, far] = [near_cores, far_cores].map(|cores| Maximum::of(vec![busy(cores)]));
             let distance = of(near, far);
-            assert_eq!(distance.share().is_some(), says, "{distance}");
-            assert_eq!(distance.to_string().contains("inconclusive"), !says, "{distance}");
+            assert_eq!(distance.share().is_some(), is_valid, "{distance}");
+            assert_eq!(distance.to_string().contains("inconclusive"), !is_valid, "{distance}");
         }
         let lossless = of(near.clone(), near);
-        assert_eq!(Distance { relay_dropped: 3, ..lossless.clone() }.share(), Some(1.0));
-        let lossy = Distance { relay_dropped: 3, near_dropped: 3, ..lossless };
+        assert_eq!(WanComparison { relay_dropped: 3, ..lossless.clone() }.share(), Some(1.0));
+        let lossy = WanComparison { relay_dropped: 3, near_dropped: 3, ..lossless };
         assert_eq!(lossy.share(), None);
     }
 
     #[test]
-    fn a_distance_that_nobody_felt_proves_nothing() {
+    fn a_delay_without_effect_proves_nothing() {
         let far_by = |near: Option<f64>, far: Option<f64>| {
             let of = |p50_ms| Maximum::of(vec![Step { p50_ms, ..step(100.0, 100.0) }]);
             let line = "delay=5ms jitter=1ms".to_owned();
-            Distance { line, ..super::tests::of(of(near), of(far)) }
+            WanComparison { line, ..super::tests::of(of(near), of(far)) }
         };
-        for (near, far, says) in [
+        for (near, far, is_valid) in [
             (Some(2.0), Some(7.0), true),
             (Some(2.0), Some(6.9), false),
             (Some(2.0), None, true),
@@ -394,27 +403,27 @@ mod tests {
             (None, None, false),
         ] {
             let distance = far_by(near, far);
-            assert_eq!(distance.share().is_some(), says, "{distance}");
+            assert_eq!(distance.share().is_some(), is_valid, "{distance}");
             assert_eq!(
                 distance.to_string().contains("did not see the injected latency"),
-                !says,
+                !is_valid,
                 "{distance}"
             );
         }
         // The sites' measurement suffices when client latency does not show the delay.
-        for (ms, says) in [(9.0, true), (8.9, false)] {
+        for (ms, is_valid) in [(9.0, true), (8.9, false)] {
             let distance = far_by(Some(9.0), Some(6.0));
-            let distance = Distance { round_trip_ms: Some(ms), ..distance };
-            assert_eq!(distance.share().is_some(), says, "{distance}");
+            let distance = WanComparison { round_trip_ms: Some(ms), ..distance };
+            assert_eq!(distance.share().is_some(), is_valid, "{distance}");
         }
-        assert_eq!(middle_ms(vec![0.0, 0.5, 0.0625, 0.25]), Some(250.0));
-        assert_eq!(middle_ms(vec![0.0]), None);
+        assert_eq!(median_ms(vec![0.0, 0.5, 0.0625, 0.25]), Some(250.0));
+        assert_eq!(median_ms(vec![0.0]), None);
         assert_eq!(round_trip_ms("loss=1% delay=2500us"), Some(5.0));
         assert_eq!((round_trip_ms("loss=1%"), round_trip_ms("delay=0ms")), (None, None));
     }
 
     #[test]
-    fn errors_of_buffers_are_found_by_their_names() {
+    fn buffer_errors_are_found_by_column_name() {
         let snmp = "Tcp: A B\nTcp: 1 2\nUdp: InDatagrams RcvbufErrors SndbufErrors InCsumErrors\n\
                     Udp: 100 7 3 1\nUdpLite: RcvbufErrors\nUdpLite: 50\n";
         assert_eq!((buffer_errors(snmp), buffer_errors("")), (10, 0));

@@ -1,30 +1,29 @@
 //! `loadgen drill`: injects faults into a real cluster under load, heals it and audits it.
 //!
-//! `script` injects and heals, `figures` judges. The verdict rests on what clients saw: the outcome
-//! and timing of each shard's requests, to the millisecond.
+//! `script` injects and heals, and `figures` evaluates. The verdict rests on what clients saw: the
+//! outcome and timing of each shard's requests, to the millisecond.
 
 mod action;
 mod all;
-mod before;
 mod catalogue;
 mod figures;
 mod inject;
+mod locks;
 mod losses;
 mod maximum;
 pub(crate) mod operators;
 mod plan;
+mod preparation;
 mod sales;
 mod scenarios;
 mod script;
 mod sweep;
 mod targets;
-mod turns;
 
-use crate::space::{self, Work};
-use crate::stage::{Again, Cast, Gear, Stage, StoryArgs};
-use action::{Action, Course};
-use before::Before;
-use catalogue::{Case, HALF};
+use crate::space::{self, Workload};
+use crate::stage::{Extras, Requery, ScenarioArgs, Stage, StageConfig};
+use action::{Action, Sequence};
+use catalogue::{DEFAULT_SHARE, Drill};
 use clap::Args;
 use figures::{Repetition, Report};
 use loadgen_common::config::SITES_MAX;
@@ -34,12 +33,13 @@ use loadgen_load::drive::{Outcome, Phase};
 use loadgen_load::measure::live::Progress;
 use loadgen_load::plan::Mix;
 use loadgen_load::plan::schedule::Arrival;
-use loadgen_load::report::{self, Events};
+use loadgen_load::report::{self, FaultHistory};
 use losses::Losses;
 use plan::PlanFile;
+use preparation::Preparation;
 use scenarios::{
-    checkout, lifecycle, peak_day, providers, restore, risk, services, steady, two_acquirers,
-    wallet_down,
+    checkout, lifecycle, open_payments, peak_day, restore, risk, slow_providers, steady,
+    two_acquirers, wallet_down,
 };
 use script::Script;
 use std::cell::Cell;
@@ -59,8 +59,8 @@ const AUDIT_FACTOR: u32 = 3;
 const STEP: Duration = Duration::from_secs(2);
 const QUICK_STEP: Duration = Duration::from_millis(1_000);
 /// Approximate time that a repetition adds to its duration: lead, recovery and tail.
-const ITS_TIME: Duration = Duration::from_secs(5);
-/// Longest stretch without a fault: a day.
+const OVERHEAD: Duration = Duration::from_secs(5);
+/// The limit of `--minutes`: a day.
 const MINUTES_MAX: f64 = 1_440.0;
 
 /// Arguments of `loadgen drill`.
@@ -74,7 +74,7 @@ pub struct DrillArgs {
     #[arg(long)]
     plan: Option<PathBuf>,
     #[command(flatten)]
-    story: StoryArgs,
+    story: ScenarioArgs,
     /// Number of sites.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=i64::from(SITES_MAX)))]
     sites: u8,
@@ -177,7 +177,7 @@ impl DrillArgs {
         Ok(())
     }
 
-    /// Whether the whole catalogue is played.
+    /// Whether the whole catalogue is run.
     fn is_all(&self) -> bool {
         self.name.as_deref() == Some("all")
     }
@@ -193,10 +193,10 @@ impl DrillArgs {
 }
 
 /// A drill with its cluster and its load.
-struct Setting<'a> {
-    case: &'a Case,
+struct DrillRun<'a> {
+    drill: &'a Drill,
     sites: u8,
-    /// The full load, of which the drill drives its share.
+    /// The full load, of which the drill sends its share.
     rate: f64,
     args: &'a DrillArgs,
 }
@@ -207,8 +207,8 @@ pub async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
         args.check()?;
         let plan = PlanFile::load(path)?;
         let rate = if args.quick { plan.rate.min(QUICK_RATE / 2.0) } else { plan.rate };
-        let setting = Setting { case: &plan.case, sites: plan.sites, rate, args };
-        return single(&setting, stop).await;
+        let job = DrillRun { drill: &plan.drill, sites: plan.sites, rate, args };
+        return run_single(&job, stop).await;
     }
     match args.name.as_deref().unwrap_or_default() {
         "list" => {
@@ -217,44 +217,44 @@ pub async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
         }
         "all" => all::run(args, stop).await,
         name => {
-            let case = catalogue::named(name, catalogue::asked(args))?;
+            let drill = catalogue::named(name, catalogue::for_args(args))?;
             args.check()?;
             let rate = args.full_rate();
-            if args.minutes.is_some() && !matches!(case.course, Course::Steady(_)) {
+            if args.minutes.is_some() && !matches!(drill.sequence, Sequence::Steady(_)) {
                 return Err(Failure::usage(format_args!("--minutes does not apply to {name}")));
             }
-            if args.history.is_some() && !matches!(case.before, Before::History(_)) {
+            if args.history.is_some() && !matches!(drill.preparation, Preparation::History(_)) {
                 return Err(Failure::usage(format_args!("--history does not apply to {name}")));
             }
-            if args.sales.is_some() && !matches!(case.course, Course::PeakDay(_)) {
+            if args.sales.is_some() && !matches!(drill.sequence, Sequence::PeakDay(_)) {
                 return Err(Failure::usage(format_args!("--sales does not apply to {name}")));
             }
-            if !args.only.is_empty() && !case.targets.bad_days {
+            if !args.only.is_empty() && !drill.targets.bad_days {
                 return Err(Failure::usage(format_args!("--only does not apply to {name}")));
             }
-            if args.from.is_some() && case.needs.earlier.is_none() {
+            if args.from.is_some() && drill.needs.earlier.is_none() {
                 return Err(Failure::usage(format_args!("--from does not apply to {name}")));
             }
-            single(&Setting { case: &case, sites: args.sites, rate, args }, stop).await
+            run_single(&DrillRun { drill: &drill, sites: args.sites, rate, args }, stop).await
         }
     }
 }
 
-/// Plays one drill and writes the requested result files.
-async fn single(setting: &Setting<'_>, stop: &Stop) -> Result<(), Failure> {
-    let args = setting.args;
-    space::check(args.story.dir.as_deref(), work(setting)?.bytes())?;
-    let (report, ended) = drill(setting, stop).await;
+/// Runs one drill and writes the requested result files.
+async fn run_single(job: &DrillRun<'_>, stop: &Stop) -> Result<(), Failure> {
+    let args = job.args;
+    space::check(args.story.dir.as_deref(), estimate(job)?.bytes())?;
+    let (report, ended) = run_drill(job, stop).await;
     // A failure to write one file does not stop the others.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&report, path));
     let hlog = args.hlog.as_ref().map_or(Ok(()), |path| report.write_hlog(path));
     let plot = args.plot.as_ref().map_or(Ok(()), |path| report::write_plot(&report, path));
-    weighed(report.verdict(), ended.and(json).and(page).and(hlog).and(plot))
+    worst_failure(report.verdict(), ended.and(json).and(page).and(hlog).and(plot))
 }
 
 /// Picks the failure to report: a violation first, then an early end, then the rest of the verdict.
-pub(crate) fn weighed(
+pub(crate) fn worst_failure(
     verdict: Result<(), Failure>,
     ended: Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -264,187 +264,191 @@ pub(crate) fn weighed(
     }
 }
 
-/// Plays one drill. Returns the report so far, even after a failure.
-async fn drill(setting: &Setting<'_>, stop: &Stop) -> (Report, Result<(), Failure>) {
-    let Setting { case, sites, rate, args } = *setting;
-    let load_rate = rate * case.share;
+/// Runs one drill. Returns the report so far, even after a failure.
+async fn run_drill(job: &DrillRun<'_>, stop: &Stop) -> (Report, Result<(), Failure>) {
+    let DrillRun { drill, sites, rate, args } = *job;
+    let load_rate = rate * drill.share;
     println!(
         "{}: {}\n{sites} sites, {load_rate:.0} requests/s, repetitions {}, seed {}",
-        case.name, case.about, args.repeat, args.story.seed
+        drill.name, drill.about, args.repeat, args.story.seed
     );
-    let mut report = Report::new(case, args, sites, rate);
-    let ended = told(setting, &mut report, stop).await;
+    let mut report = Report::new(drill, args, sites, rate);
+    let ended = deploy_and_run(job, &mut report, stop).await;
     if let Err(failure) = &ended {
-        report.broke_off(failure);
+        report.record_abort(failure);
     }
-    report.judge();
+    report.evaluate();
     report.conclude(ended.clone());
     report.print();
     (report, ended)
 }
 
-async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result<(), Failure> {
-    let Setting { case, sites, rate, args } = *setting;
-    case.needs.check()?;
-    if args.repeat > 1 && case.course.is_for_good() {
+async fn deploy_and_run(
+    job: &DrillRun<'_>,
+    report: &mut Report,
+    stop: &Stop,
+) -> Result<(), Failure> {
+    let DrillRun { drill, sites, rate, args } = *job;
+    drill.needs.check()?;
+    if args.repeat > 1 && drill.sequence.runs_once() {
         let text = "--repeat: this drill can run only once, because it changes the cluster \
              permanently (it uses the spare site, raises the format level, freezes a \
              merchant, fills the day's bills or teaches the sites a quota)";
         return Err(Failure::usage(text));
     }
-    let faults: Vec<&str> = case.channel.iter().map(String::as_str).collect();
-    let needs = &case.needs;
+    let faults: Vec<&str> = drill.channel.iter().map(String::as_str).collect();
+    let needs = &drill.needs;
     let (shim, spare) = (needs.shim, needs.spare);
-    let (authority, earlier) = (needs.authority, needs.earlier.as_deref());
-    let (settings, services) = (&needs.settings, &needs.services);
-    let mut gear = Gear { shim, spare, authority, earlier, settings, services, ..Gear::default() };
+    let (ca, earlier) = (needs.ca, needs.earlier.as_deref());
+    let (settings, providers) = (&needs.settings, &needs.providers);
+    let mut gear = Extras { shim, spare, ca, earlier, settings, providers, ..Extras::default() };
     (gear.relayed, gear.witness) = (needs.relayed, needs.witness);
     // Each site delivers only the events of the shards that it leads.
-    (gear.local_gateway, gear.is_deaf) = (needs.local_gateway, needs.local_gateway);
+    (gear.local_gateway, gear.no_events) = (needs.local_gateway, needs.local_gateway);
     gear.port_base = args.port_base;
-    gear.rejects_excess = matches!(case.before, Before::Sweep(_));
-    if case.targets.losses.is_some() {
-        gear.configure = Some(providers::configure);
+    gear.rejects_excess = matches!(drill.preparation, Preparation::Sweep(_));
+    if drill.targets.losses.is_some() {
+        gear.configure = Some(slow_providers::configure);
         gear.one_account = true;
     }
-    if case.name == loadgen_simulators::wechatpay::KIND.name {
-        gear.configure = Some(scenarios::services::add_wechat_v2);
+    if drill.name == loadgen_simulators::wechatpay::KIND.name {
+        gear.configure = Some(scenarios::open_payments::add_wechat_v2);
     }
-    if case.course == Course::Restore {
-        // The old gateway takes no events of the new cluster.
-        (gear.no_accounts, gear.is_deaf, gear.idle_merchants) = (true, true, restore::MERCHANTS);
+    if drill.sequence == Sequence::Restore {
+        // The old gateway must not consume the new cluster's events.
+        (gear.no_accounts, gear.no_events, gear.idle_merchants) = (true, true, restore::MERCHANTS);
         gear.checkout = true;
     }
-    if case.course == Course::TwoAcquirers {
+    if drill.sequence == Sequence::TwoAcquirers {
         (gear.merchants, gear.second_acquirer, gear.one_account) = (Some(1), true, true);
         gear.configure = Some(two_acquirers::configure);
     }
-    if matches!(case.course, Course::Restore | Course::TwoAcquirers) {
+    if matches!(drill.sequence, Sequence::Restore | Sequence::TwoAcquirers) {
         tokio::select! {
-            () = restore::avoid_change_of_day(services) => {}
+            () = restore::avoid_change_of_day(providers) => {}
             () = stop.notified() => return Err(stopped()),
         }
     }
-    if case.course == Course::Checkout {
+    if drill.sequence == Sequence::Checkout {
         (gear.checkout, gear.idle_merchants) = (true, checkout::SHOPS);
     }
-    if case.course == Course::Lifecycle {
+    if drill.sequence == Sequence::Lifecycle {
         gear.configure = Some(lifecycle::configure);
-        gear.is_deaf = true;
+        gear.no_events = true;
     }
     if args.is_sweep() {
-        (gear.cores, gear.is_deaf, gear.one_account) = (Some(args.cores), true, true);
+        (gear.cores, gear.no_events, gear.one_account) = (Some(args.cores), true, true);
         gear.configure = args.wallets.then_some(crate::peak::configure);
         // A failed barcode payment can stay open for minutes.
         gear.leaves_open = args.wallets;
     }
     let routes;
-    if let Course::BadDays(options) = &case.course {
+    if let Sequence::BadDays(options) = &drill.sequence {
         routes = options.routes();
-        options.equip(&mut gear, &routes);
+        options.configure(&mut gear, &routes);
     }
     let tuning;
-    if let Course::PeakDay(options) = case.course {
+    if let Sequence::PeakDay(options) = drill.sequence {
         tuning = peak_day::Scale::new(options)?.tuning();
         gear.tuning = &tuning;
         gear.configure = Some(peak_day::configure);
-        (gear.is_deaf, gear.one_account, gear.leaves_open) = (true, true, options.is_quick);
+        (gear.no_events, gear.one_account, gear.leaves_open) = (true, true, options.is_quick);
     }
-    if case.course == Course::Risk {
+    if drill.sequence == Sequence::Risk {
         (gear.merchants, gear.idle_merchants) = (Some(risk::ORDINARY), risk::SHOPS);
         tokio::select! {
             () = risk::avoid_midnight() => {}
             () = stop.notified() => return Err(stopped()),
         }
     }
-    let (relay, rate, mix, expire) = (needs.relay, rate * case.share, case.mix, case.expire);
-    let cast = Cast { sites, relay, rate, mix, expire, faults: &faults, gear };
+    let (relay, rate, mix, expire) = (needs.relay, rate * drill.share, drill.mix, drill.expire);
+    let cast = StageConfig { sites, relay, rate, mix, expire, faults: &faults, extras: gear };
     let stage = tokio::select! {
         stage = Stage::build(&args.story, &cast) => stage?,
         () = stop.notified() => return Err(stopped()),
     };
-    report.of_switch(stage.version());
+    report.set_version(stage.version());
     let program = |path: &Path| std::fs::read(path).ok();
     if earlier.is_some_and(|it| program(it) == program(&stage.deployment.payswitch)) {
         println!("warning     --from is the program under test, so it is upgraded from itself");
     }
-    if case.course == Course::Restore {
-        return restore::run(setting, stage, report, stop).await;
+    if drill.sequence == Sequence::Restore {
+        return restore::run(job, stage, report, stop).await;
     }
-    match loaded(setting, &stage, report, stop).await {
-        Ok(again) => {
-            // The sites run and are settled, so the strict audit applies even if a final query went
-            // unanswered.
-            let (audit, ended) = stage.ended().await;
-            report.last(audit);
-            ended.and(again.check())
+    match run_load(job, &stage, report, stop).await {
+        Ok(requeries) => {
+            // The sites run and all payments are final, so the strict audit applies even if a last
+            // query got no response.
+            let (audit, ended) = stage.finish().await;
+            report.record_final_audit(audit);
+            ended.and(requeries.check())
         }
         Err(failure) => {
             println!("aborted: auditing the work done so far");
-            report.last(stage.broken_off(stop).await);
+            report.record_final_audit(stage.audit_aborted(stop).await);
             Err(failure)
         }
     }
 }
 
 /// Estimates a drill's workload.
-fn work<'a>(setting: &'a Setting<'_>) -> Result<Work<'a>, Failure> {
-    let Setting { case, sites, rate, args } = *setting;
-    let load = rate * case.share;
-    let usual = args.duration + ITS_TIME.as_secs_f64();
-    let (seconds, requests) = match &case.course {
-        Course::Planned { length, shape, .. } => {
+fn estimate<'a>(job: &'a DrillRun<'_>) -> Result<Workload<'a>, Failure> {
+    let DrillRun { drill, sites, rate, args } = *job;
+    let load = rate * drill.share;
+    let usual = args.duration + OVERHEAD.as_secs_f64();
+    let (seconds, requests) = match &drill.sequence {
+        Sequence::Planned { length, shape, .. } => {
             let arrival = Arrival::parse(shape).map_err(Failure::usage)?;
             (length.as_secs_f64(), arrival.expected(load, *length))
         }
-        Course::Steady(length) => {
-            let seconds = length.as_secs_f64() + ITS_TIME.as_secs_f64();
+        Sequence::Steady(length) => {
+            let seconds = length.as_secs_f64() + OVERHEAD.as_secs_f64();
             (seconds, seconds * load)
         }
-        Course::One(Action::Load(times)) => (usual, usual * load * times),
+        Sequence::One(Action::Load(times)) => (usual, usual * load * times),
         _ => (usual, usual * load),
     };
-    let (before_s, before) = case.before.work(&case.mix, (load, step(args)));
-    Ok(Work {
+    let (before_s, before) = drill.preparation.estimate(&drill.mix, (load, step_length(args)));
+    Ok(Workload {
         requests: requests * f64::from(args.repeat) + before,
-        mix: case.mix,
+        mix: drill.mix,
         seconds: seconds * f64::from(args.repeat) + before_s,
-        sites: sites + u8::from(case.needs.spare),
-        settings: &case.needs.settings,
+        sites: sites + u8::from(drill.needs.spare),
+        settings: &drill.needs.settings,
     })
 }
 
 /// Length of a step of a search for the maximum.
-fn step(args: &DrillArgs) -> Duration {
+fn step_length(args: &DrillArgs) -> Duration {
     if args.quick { QUICK_STEP } else { STEP }
 }
 
 /// Runs the preparation, the repetitions and the final queries, whose counts it returns.
-async fn loaded(
-    setting: &Setting<'_>,
+async fn run_load(
+    job: &DrillRun<'_>,
     stage: &Stage,
     report: &mut Report,
     stop: &Stop,
-) -> Result<Again, Failure> {
-    let Setting { case, rate, args, .. } = *setting;
-    let first = rate * case.share * HALF;
-    report.with(case.before.prepare(stage, (first, step(args)), stop).await?);
+) -> Result<Requery, Failure> {
+    let DrillRun { drill, rate, args, .. } = *job;
+    let first = rate * drill.share * DEFAULT_SHARE;
+    report.set_prepared(drill.preparation.prepare(stage, (first, step_length(args)), stop).await?);
     if let Some(sweep) = &report.prepared.sweep {
         sweep.check(args.waive_timing)?;
-        stage.settle(stop).await?;
-        return stage.ask_again(stop).await;
+        stage.await_final(stop).await?;
+        return stage.requery_all(stop).await;
     }
-    let mut case = case.clone();
-    if let Some(goal) = &mut case.targets.losses {
-        providers::warm_up(stage, stop).await?;
+    let mut drill = drill.clone();
+    if let Some(goal) = &mut drill.targets.losses {
+        slow_providers::warm_up(stage, stop).await?;
         *goal = goal.at_level(stage.deployment.levels().await.into_iter().max());
         report.set_loss_goal(*goal);
     }
-    if matches!(case.course, Course::Steady(_)) {
-        providers::await_balance(stage).await?;
+    if matches!(drill.sequence, Sequence::Steady(_)) {
+        slow_providers::await_balance(stage).await?;
     }
-    repeat(stage, &case, args, report, stop).await?;
-    stage.ask_again(stop).await
+    repeat(stage, &drill, args, report, stop).await?;
+    stage.requery_all(stop).await
 }
 
 fn stopped() -> Failure {
@@ -453,7 +457,7 @@ fn stopped() -> Failure {
 
 async fn repeat(
     stage: &Stage,
-    case: &Case,
+    drill: &Drill,
     args: &DrillArgs,
     report: &mut Report,
     stop: &Stop,
@@ -463,18 +467,18 @@ async fn repeat(
     for number in 1..=args.repeat {
         let script = Script::new(stage, args.story.seed, (number - 1).into(), duration);
         let load = (report.load_rate(), Progress::Terminal);
-        let played = play(stage, case, script, load, stop).await?;
-        let due = played.unsettled > 0 || audit_is_due(number, audited, args.repeat);
-        // Unsettled sites can begin a refund between the audit's reading of their logs and of the
-        // ledgers. The final audit applies the same rules after they have stopped.
+        let finished = run_repetition(stage, drill, script, load, stop).await?;
+        let due = finished.not_final > 0 || audit_is_due(number, audited, args.repeat);
+        // Sites with open payments can begin a refund between the audit's reading of their logs and
+        // of the ledgers. The final audit applies the same rules after they have stopped.
         let due = args.audit_each || due && !stage.leaves_open;
         let audit = if due { Some(stage.audit()?) } else { None };
         if due {
             audited = number;
         }
-        report.add(number, played.repetition, audit);
+        report.add(number, finished.repetition, audit);
         if report.has_violations() {
-            // More load would only hide it.
+            // More load would only hide the violation.
             break;
         }
     }
@@ -487,143 +491,146 @@ async fn repeat(
 /// longer than the drill. Acknowledgements, ledger and logs are append-only. So the next audit
 /// checks the skipped repetitions by the same rules, while the sites run, and the final audit
 /// checks them again.
-fn audit_is_due(number: u32, audited: u32, of: u32) -> bool {
-    number == of || number >= audited.saturating_mul(AUDIT_FACTOR)
+fn audit_is_due(number: u32, audited: u32, total: u32) -> bool {
+    number == total || number >= audited.saturating_mul(AUDIT_FACTOR)
 }
 
 /// A load and the result of the script that ran under it.
-struct Driven {
+struct ScriptedLoad {
     outcome: Outcome,
     phase: Phase,
     /// The script's record and its end time.
-    told: Result<(script::ScriptRecord, Instant), Failure>,
+    record: Result<(script::ScriptRecord, Instant), Failure>,
 }
 
-/// A script that was played under load.
-struct Played {
+/// A finished repetition: its load and its figures.
+struct Finished {
     outcome: Outcome,
     phase: Phase,
     repetition: Repetition,
-    unsettled: usize,
+    not_final: usize,
 }
 
-/// Plays a script under load, and waits until every payment has ended.
-async fn play(
+/// Runs a script under load, and waits until every payment is final.
+async fn run_repetition(
     stage: &Stage,
-    case: &Case,
+    drill: &Drill,
     script: Script<'_>,
     load: (f64, Progress),
     stop: &Stop,
-) -> Result<Played, Failure> {
-    let Driven { outcome, phase, told } = drive(stage, &case.course, script, load, stop).await?;
-    let mut told = told?;
+) -> Result<Finished, Failure> {
+    let ScriptedLoad { outcome, phase, record } =
+        drive(stage, &drill.sequence, script, load, stop).await?;
+    let mut record = record?;
     // After a site fault alone, every payment must end without operators.
-    let has_operators = !case.needs.services.is_empty()
-        && case.targets.losses.is_none()
-        && !case.targets.peak_day
-        && !case.targets.bad_days;
-    let unsettled = tokio::select! {
-        unsettled = stage.settle(stop) => unsettled?,
-        never = services::attend(stage), if has_operators => match never {},
+    let has_operators = !drill.needs.providers.is_empty()
+        && drill.targets.losses.is_none()
+        && !drill.targets.peak_day
+        && !drill.targets.bad_days;
+    let not_final = tokio::select! {
+        not_final = stage.await_final(stop) => not_final?,
+        never = open_payments::act_as_operators(stage), if has_operators => match never {},
     };
     let later = sales::payable_later(stage, &outcome)?;
-    told.0.found.sales.add(&sales::of_load(&outcome, &later));
-    if let Some(goal) = case.targets.losses {
-        told.0.found.losses = Some(Losses::count(&outcome, &later, &told.0.faults, goal));
+    record.0.found.sales.add(&sales::of_load(&outcome, &later));
+    if let Some(goal) = drill.targets.losses {
+        record.0.found.losses = Some(Losses::count(&outcome, &later, &record.0.faults, goal));
     }
-    if case.targets.wallets {
-        told.0.found.wallets = Some(wallet_down::judge(stage, &told.0.faults)?);
+    if drill.targets.wallets {
+        record.0.found.wallets = Some(wallet_down::evaluate(stage, &record.0.faults)?);
     }
-    if let Some(phases) = told.0.found.phases.take() {
-        told.0.found.goals = tokio::select! {
-            goals = two_acquirers::judge(stage, phases) => goals?,
+    if let Some(phases) = record.0.found.phases.take() {
+        record.0.found.goals = tokio::select! {
+            goals = two_acquirers::evaluate(stage, phases) => goals?,
             () = stop.notified() => return Err(stopped()),
         };
     }
-    if let Some(planted) = told.0.found.planted.take() {
-        told.0.found.freezes = Some(planted.judge(stage).await?);
+    if let Some(planted) = record.0.found.planted.take() {
+        record.0.found.freezes = Some(planted.evaluate(stage).await?);
     }
-    Ok(played(stage, (outcome, phase), told, unsettled))
+    Ok(summarize(stage, (outcome, phase), record, not_final))
 }
 
-/// Plays a script under load. Returns the load's outcome even if the script failed.
+/// Runs a script under load. Returns the load's outcome even if the script failed.
 async fn drive(
     stage: &Stage,
-    course: &Course,
+    sequence: &Sequence,
     script: Script<'_>,
     (rate, live): (f64, Progress),
     stop: &Stop,
-) -> Result<Driven, Failure> {
-    let (halt, over, again) = (Stop::new(), Notify::new(), Cell::new(false));
-    let arrival = script.timing().arrival(course)?;
-    let phase = match course {
+) -> Result<ScriptedLoad, Failure> {
+    let (halt, done, stop_seen) = (Stop::new(), Notify::new(), Cell::new(false));
+    let arrival = script.timing().arrival(sequence)?;
+    let phase = match sequence {
         // Too long to keep a trace of every request.
-        Course::Steady(length) => Phase { arrival, rate, live, ..stage.phase(LOAD_MAX + *length) },
+        Sequence::Steady(length) => {
+            Phase { arrival, rate, live, ..stage.phase(LOAD_MAX + *length) }
+        }
         _ => Phase { arrival, rate, traced: true, live, ..stage.phase(LOAD_MAX) },
     };
     let load = async {
         tokio::select! {
             biased;
             driven = stage.session.drive(&phase, &halt) => driven,
-            never = pass_on((stop, &over), (&halt, &again)) => match never {},
+            never = forward_signals((stop, &done), (&halt, &stop_seen)) => match never {},
         }
     };
     let fault = async {
-        let told = tokio::select! {
-            told = script.play(course) => told,
+        let record = tokio::select! {
+            record = script.run(sequence) => record,
             () = stop.notified() => Err(stopped()),
         };
         let ended = Instant::now();
         halt.notify_one();
-        over.notify_one();
-        told.map(|told| (told, ended))
+        done.notify_one();
+        record.map(|record| (record, ended))
     };
-    let (outcome, told) = under(load, fault).await?;
-    let told = if again.get() { told.and(Err(stopped())) } else { told };
-    let length = match &told {
+    let (outcome, record) = under_load(load, fault).await?;
+    let record = if stop_seen.get() { record.and(Err(stopped())) } else { record };
+    let length = match &record {
         Ok((_, ended)) => ended.saturating_duration_since(outcome.start),
         Err(_) => outcome.start.elapsed(),
     };
-    Ok(Driven { outcome, phase: Phase { duration: length, ..phase }, told })
+    Ok(ScriptedLoad { outcome, phase: Phase { duration: length, ..phase }, record })
 }
 
-/// Forwards signals to a load that waits for its last answers, once the script has ended and no
+/// Forwards signals to a load that waits for its last responses, once the script has ended and no
 /// longer listens for them.
-async fn pass_on(
-    (stop, over): (&Stop, &Notify),
-    (halt, again): (&Stop, &Cell<bool>),
+async fn forward_signals(
+    (stop, done): (&Stop, &Notify),
+    (halt, stop_seen): (&Stop, &Cell<bool>),
 ) -> Infallible {
-    over.notified().await;
+    done.notified().await;
     loop {
         stop.notified().await;
-        again.set(true);
+        stop_seen.set(true);
         halt.notify_one();
     }
 }
 
-/// The figures of a script that was played to its end.
-fn played(
+/// Computes the figures of a script that ran to its end.
+fn summarize(
     stage: &Stage,
     (mut outcome, phase): (Outcome, Phase),
-    (mut told, ended): (script::ScriptRecord, Instant),
-    unsettled: usize,
-) -> Played {
+    (mut record, ended): (script::ScriptRecord, Instant),
+    not_final: usize,
+) -> Finished {
     // The script stopped the load, which is no interruption.
     outcome.interrupted = false;
     let shards = stage.deployment.gateway.shards;
     if !phase.traced {
-        told.found.sizes = Some(steady::sizes(stage));
+        record.found.sizes = Some(steady::sizes(stage));
     }
-    let mut repetition = Repetition::new(&outcome, &told, ended, shards, unsettled);
+    let mut repetition = Repetition::new(&outcome, &record, ended, shards, not_final);
     if !phase.traced {
-        repetition.of_measure(&outcome.measure);
+        repetition.fill_from(&outcome.measure);
     }
-    Played { outcome, phase, repetition, unsettled }
+    Finished { outcome, phase, repetition, not_final }
 }
 
 /// Runs a load and the script that ends it. Returns the load's outcome and the script's result. If
 /// the load fails first, the script is cancelled.
-async fn under<T>(
+async fn under_load<T>(
     load: impl Future<Output = Result<(Outcome, Result<(), Failure>), Failure>>,
     script: impl Future<Output = Result<T, Failure>>,
 ) -> Result<(Outcome, Result<T, Failure>), Failure> {
@@ -638,9 +645,9 @@ async fn under<T>(
                 Err(failure) => Ok((outcome, Err(failure))),
             }
         }
-        told = &mut script => {
+        result = &mut script => {
             let (outcome, ended) = load.await?;
-            Ok((outcome, ended.and(told)))
+            Ok((outcome, ended.and(result)))
         }
     }
 }
@@ -652,49 +659,51 @@ pub(crate) struct ScenarioResult {
     /// The load.
     pub(crate) phase: Phase,
     /// The faults and the shards they affected.
-    pub(crate) events: Events,
-    /// Payments that have no final answer.
-    pub(crate) unsettled: usize,
+    pub(crate) events: FaultHistory,
+    /// The number of payments that are not final.
+    pub(crate) not_final: usize,
     /// The failure, if the scenario ended early.
-    pub(crate) broke: Option<Failure>,
+    pub(crate) failure: Option<Failure>,
 }
 
 impl ScenarioResult {
     /// The result of a scenario that ended early.
-    pub(crate) fn broken(outcome: Outcome, phase: Phase, why: Failure) -> Self {
-        Self { outcome, phase, events: Events::default(), unsettled: 0, broke: Some(why) }
+    pub(crate) fn aborted(outcome: Outcome, phase: Phase, why: Failure) -> Self {
+        Self { outcome, phase, events: FaultHistory::default(), not_final: 0, failure: Some(why) }
     }
 }
 
 /// The scenario of `loadgen demo` with several sites: one is killed under load and restarted.
-pub(crate) async fn story(
+pub(crate) async fn run_demo(
     stage: &Stage,
     seed: u64,
     span: Duration,
     stop: &Stop,
 ) -> Result<ScenarioResult, Failure> {
     let script = Script::new(stage, seed, 0, span);
-    let (load, course) = ((stage.phase(span).rate, Progress::Always), Course::One(Action::Kill));
-    let Driven { outcome, phase, told } = drive(stage, &course, script, load, stop).await?;
-    let settled = match told {
-        Ok(told) => stage.settle(stop).await.map(|unsettled| (told, unsettled)),
+    let (load, sequence) =
+        ((stage.phase(span).rate, Progress::Always), Sequence::One(Action::Kill));
+    let ScriptedLoad { outcome, phase, record } =
+        drive(stage, &sequence, script, load, stop).await?;
+    let result = match record {
+        Ok(record) => stage.await_final(stop).await.map(|not_final| (record, not_final)),
         Err(failure) => Err(failure),
     };
-    let (told, unsettled) = match settled {
-        Ok(settled) => settled,
-        Err(failure) => return Ok(ScenarioResult::broken(outcome, phase, failure)),
+    let (record, not_final) = match result {
+        Ok(result) => result,
+        Err(failure) => return Ok(ScenarioResult::aborted(outcome, phase, failure)),
     };
-    let played = played(stage, (outcome, phase), told, unsettled);
-    println!("   {}", played.repetition);
-    let events = played.repetition.events();
-    let Played { outcome, phase, unsettled, .. } = played;
-    Ok(ScenarioResult { outcome, phase, events, unsettled, broke: None })
+    let finished = summarize(stage, (outcome, phase), record, not_final);
+    println!("   {}", finished.repetition);
+    let events = finished.repetition.events();
+    let Finished { outcome, phase, not_final, .. } = finished;
+    Ok(ScenarioResult { outcome, phase, events, not_final, failure: None })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use loadgen_load::measure::Measure;
+    use loadgen_load::measure::Measurements;
     use loadgen_load::testing::outcome_of;
 
     fn audits(of: u32) -> Vec<u32> {
@@ -710,7 +719,7 @@ mod tests {
     #[test]
     fn a_violation_outweighs_how_a_drill_ended() {
         let failed = |exit| Err(Failure::new(exit, "why"));
-        let exit = |verdict, ended| weighed(verdict, ended).err().map(|failure| failure.exit);
+        let exit = |verdict, ended| worst_failure(verdict, ended).err().map(|failure| failure.exit);
         assert_eq!(exit(failed(Exit::Audit), failed(Exit::Invalid)), Some(Exit::Audit));
         assert_eq!(exit(failed(Exit::Missed), failed(Exit::Environment)), Some(Exit::Environment));
         assert_eq!(exit(failed(Exit::Missed), Ok(())), Some(Exit::Missed));
@@ -719,29 +728,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_that_waits_for_its_last_answers_is_told_again() {
-        let (stop, over) = (Stop::new(), Notify::new());
-        let (halt, again) = (Stop::new(), Cell::new(false));
+    async fn a_signal_reaches_a_load_that_waits_for_its_last_responses() {
+        let (stop, done) = (Stop::new(), Notify::new());
+        let (halt, stop_seen) = (Stop::new(), Cell::new(false));
         let load = async {
             tokio::select! {
                 biased;
                 () = halt.notified() => {}
-                never = pass_on((&stop, &over), (&halt, &again)) => match never {},
+                never = forward_signals((&stop, &done), (&halt, &stop_seen)) => match never {},
             }
         };
         let signals = async {
             stop.notify_one();
             tokio::task::yield_now().await;
-            assert!(!again.get(), "the script hears it");
-            over.notify_one();
+            assert!(!stop_seen.get(), "the script hears it");
+            done.notify_one();
         };
         tokio::join!(load, signals);
-        assert!(again.get());
+        assert!(stop_seen.get());
     }
 
     #[tokio::test]
-    async fn what_was_driven_is_told_however_the_script_ended() {
-        let outcome = || Outcome { interrupted: true, ..outcome_of(Measure::new(0, 0)) };
+    async fn the_outcome_of_a_load_is_returned_however_the_script_ends() {
+        let outcome = || Outcome { interrupted: true, ..outcome_of(Measurements::new(0, 0)) };
         let halt = Notify::new();
         let load = async {
             halt.notified().await;
@@ -751,15 +760,15 @@ mod tests {
             halt.notify_one();
             Err::<(), _>(stopped())
         };
-        let (driven, told) = under(load, script).await.ok().unwrap();
+        let (driven, result) = under_load(load, script).await.ok().unwrap();
         assert!(driven.interrupted);
-        assert_eq!(told, Err(stopped()));
-        // The acknowledgement log's disk is full, so `under` does not wait for the script.
+        assert_eq!(result, Err(stopped()));
+        // The acknowledgement log's disk is full, so `under_load` does not wait for the script.
         let full = || Failure::environment("full");
         let load = async { Ok((outcome(), Err(full()))) };
-        let (_, told) =
-            under(load, std::future::pending::<Result<(), Failure>>()).await.ok().unwrap();
-        assert_eq!(told, Err(full()));
+        let (_, result) =
+            under_load(load, std::future::pending::<Result<(), Failure>>()).await.ok().unwrap();
+        assert_eq!(result, Err(full()));
     }
 
     #[test]

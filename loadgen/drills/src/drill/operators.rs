@@ -7,36 +7,41 @@ use serde::Deserialize;
 /// The state of an attempt or refund that waits for an operator.
 pub(crate) const MANUAL: &str = "MANUAL";
 
-/// A line of `admin in-doubt --json`, as far as it matters here.
+/// The fields of an entry of `admin in-doubt --json` that drills need.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Doubt {
+pub(crate) struct InDoubtEntry {
     pub(crate) mch_id: String,
     pub(crate) out_trade_no: String,
     pub(crate) out_refund_no: Option<String>,
     pub(crate) shard: u16,
-    /// Of the attempt or the refund.
+    /// The state of the attempt or refund.
     pub(crate) state: String,
-    /// The channel's number.
+    /// The channel ID.
     pub(crate) channel: String,
     pub(crate) amount: i64,
-    pub(crate) said: Option<Said>,
+    #[serde(rename = "said")]
+    pub(crate) response: Option<LastResponse>,
 }
 
-/// The channel's last answer, if the log keeps it.
+/// The channel's last response, if the log keeps it.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Said {
+pub(crate) struct LastResponse {
     pub(crate) moved: Option<i64>,
 }
 
 /// The payments and refunds in doubt in all shards, queried through one site.
-pub(crate) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doubt>, Failure> {
-    let answer = deployment.ask(site, &["in-doubt", "--limit", "5000", "--json"]).await?;
-    serde_json::from_str(&answer).map_err(|error| {
+pub(crate) async fn list_in_doubt(
+    deployment: &Deployment,
+    site: u8,
+) -> Result<Vec<InDoubtEntry>, Failure> {
+    let response =
+        deployment.admin_output(site, &["in-doubt", "--limit", "5000", "--json"]).await?;
+    serde_json::from_str(&response).map_err(|error| {
         Failure::environment(format_args!("cannot read the in-doubt list of site {site}: {error}"))
     })
 }
 
-impl Doubt {
+impl InDoubtEntry {
     /// Two operators submit the same decision.
     pub(crate) async fn decide(
         &self,
@@ -46,10 +51,10 @@ impl Doubt {
     ) -> Result<(), Failure> {
         let file = |name: &str| deployment.file(name).to_string_lossy().into_owned();
         let (cert, key) = (file("certs/admin-2.pem"), file("certs/admin-2.key"));
-        let mut words = vec!["decide", &self.mch_id, &self.out_trade_no, "--note", "drill"];
-        words.extend(decision);
-        deployment.operate(site, &words).await?;
-        words.extend(["--cert", &cert, "--key", &key]);
-        deployment.operate(site, &words).await
+        let mut args = vec!["decide", &self.mch_id, &self.out_trade_no, "--note", "drill"];
+        args.extend(decision);
+        deployment.run_admin(site, &args).await?;
+        args.extend(["--cert", &cert, "--key", &key]);
+        deployment.run_admin(site, &args).await
     }
 }

@@ -1,12 +1,10 @@
 //! Custom drills: a TOML file with load phases, timed faults and goals. The parser reports every
 //! mistake, one line each.
-//!
-//! Pure except for reading the file. Tested on the shipped example and on mistakes.
 
-use super::action::{Action, Course, Place, Planned, Target};
-use super::before::Before;
-use super::catalogue::Case;
-use super::script::LEAD;
+use super::action::{Action, PlannedFault, Resource, Sequence, Target};
+use super::catalogue::Drill;
+use super::preparation::Preparation;
+use super::script::LEAD_IN;
 use super::targets::Targets;
 use crate::stage::MIX;
 use loadgen_cluster::Provider;
@@ -36,8 +34,8 @@ const NAMES: &str = "kill, kill-in-recovery, pause, drain, restart, isolate, one
 #[derive(Debug)]
 pub(super) struct PlanFile {
     /// The drill that the file describes.
-    pub(super) case: Case,
-    /// Sites.
+    pub(super) drill: Drill,
+    /// Number of sites.
     pub(super) sites: u8,
     /// Requests per second where the phases' factor is 1.
     pub(super) rate: f64,
@@ -71,17 +69,17 @@ impl PlanFile {
             vec![format!("line {line}: {}", error.message())]
         })?;
         let mut mistakes = Vec::new();
-        let mut file = Reader { place: String::new(), table, mistakes: &mut mistakes };
+        let mut file = Reader { prefix: String::new(), table, mistakes: &mut mistakes };
         let name = file.text("name").unwrap_or_else(|| "plan".to_owned());
         let about = file.text("about").unwrap_or_else(|| "a custom plan".to_owned());
         let sites = file.number("sites", 3.0, f64::from(SITES_MAX)).unwrap_or(3.0) as u8;
         let rate = file.number("rate", 50.0, 200_000.0).unwrap_or(2_000.0);
         let expire = file.number("expire", 1.0, 86_400.0).map(Duration::from_secs_f64);
-        let channel = file.words("channel").unwrap_or_default();
+        let channel = file.strings("channel").unwrap_or_default();
         file.check_faults(&channel);
         let (phases, faults, goals) =
             (file.entries("phases"), file.entries("faults"), file.table("goals"));
-        file.end();
+        file.reject_unknown();
         let (shape, length) = phases_of(phases, &mut mistakes);
         let faults = faults_of(faults, sites, length, &mut mistakes);
         let targets = goals_of(goals, &mut mistakes);
@@ -89,41 +87,41 @@ impl PlanFile {
             return Err(mistakes);
         }
         let length = Duration::from_secs_f64(length);
-        let course = Course::Planned { faults, length, shape };
-        if course.left_out() > 1 {
+        let sequence = Sequence::Planned { faults, length, shape };
+        if sequence.sites_lost() > 1 {
             return Err(vec![
                 "damaged-middle: allowed at most once, because there is one spare site".to_owned(),
             ]);
         }
-        let needs = course.needs();
-        let case = Case {
+        let needs = sequence.needs();
+        let drill = Drill {
             name,
             about,
             measures: "",
-            course,
+            sequence,
             needs,
             channel,
             share: 1.0,
             targets,
-            before: Before::Nothing,
+            preparation: Preparation::Nothing,
             mix: MIX,
             expire,
         };
-        Ok(Self { case, sites, rate })
+        Ok(Self { drill, sites, rate })
     }
 }
 
 /// Removes keys from a table as it reads them. Any key left over is a mistake.
 struct Reader<'a> {
     /// The prefix for a key in an error message.
-    place: String,
+    prefix: String,
     table: Table,
     mistakes: &'a mut Vec<String>,
 }
 
 impl Reader<'_> {
     fn mistake(&mut self, text: impl std::fmt::Display) {
-        self.mistakes.push(format!("{}{text}", self.place));
+        self.mistakes.push(format!("{}{text}", self.prefix));
     }
 
     fn number(&mut self, key: &str, low: f64, high: f64) -> Option<f64> {
@@ -157,12 +155,12 @@ impl Reader<'_> {
         value
     }
 
-    fn words(&mut self, key: &str) -> Option<Vec<String>> {
+    fn strings(&mut self, key: &str) -> Option<Vec<String>> {
         let value = self.table.remove(key)?;
-        let word = |value: &Value| value.as_str().map(str::to_owned);
-        let words = value.as_array().map(|all| all.iter().map(word).collect::<Option<Vec<_>>>());
-        match words.flatten() {
-            Some(words) if words.len() <= ENTRIES_MAX => Some(words),
+        let string = |value: &Value| value.as_str().map(str::to_owned);
+        let items = value.as_array().map(|all| all.iter().map(string).collect::<Option<Vec<_>>>());
+        match items.flatten() {
+            Some(items) if items.len() <= ENTRIES_MAX => Some(items),
             _ => {
                 self.mistake(format_args!("{key}: expected a list of strings"));
                 None
@@ -202,13 +200,13 @@ impl Reader<'_> {
         }
     }
 
-    fn check_faults(&mut self, words: &[String]) {
-        if let Err(reason) = FaultArgs::parse(&words.join("\n")) {
+    fn check_faults(&mut self, options: &[String]) {
+        if let Err(reason) = FaultArgs::parse(&options.join("\n")) {
             self.mistake(format_args!("channel: {reason}"));
         }
     }
 
-    fn end(mut self) {
+    fn reject_unknown(mut self) {
         for key in std::mem::take(&mut self.table).keys() {
             self.mistake(format_args!("{key}: unknown key"));
         }
@@ -222,15 +220,15 @@ fn phases_of(phases: Vec<Table>, mistakes: &mut Vec<String>) -> (String, f64) {
             .push("no [[phases]]: add at least one, to set the load and its duration".to_owned());
     }
     let (mut steps, mut at) = (Vec::new(), 0.0);
-    for (number, table) in phases.into_iter().enumerate() {
-        let place = format!("phase {}: ", number + 1);
-        let mut phase = Reader { place, table, mistakes };
+    for (index, table) in phases.into_iter().enumerate() {
+        let prefix = format!("phase {}: ", index + 1);
+        let mut phase = Reader { prefix, table, mistakes };
         let load = phase.number("load", 0.001, 100.0).unwrap_or(1.0);
         if !phase.table.contains_key("seconds") {
             phase.mistake("seconds: the phase's duration is required");
         }
         let seconds = phase.number("seconds", 0.1, LENGTH_MAX_S).unwrap_or(0.0);
-        phase.end();
+        phase.reject_unknown();
         steps.push(format!("{at}={load}"));
         at += seconds;
     }
@@ -245,22 +243,22 @@ fn faults_of(
     sites: u8,
     length_s: f64,
     mistakes: &mut Vec<String>,
-) -> Vec<Planned> {
-    let mut planned: Vec<Planned> = Vec::new();
-    for (number, table) in faults.into_iter().enumerate() {
-        let place = format!("fault {}: ", number + 1);
-        let mut fault = Reader { place, table, mistakes };
-        let lead = LEAD.as_secs_f64();
+) -> Vec<PlannedFault> {
+    let mut planned: Vec<PlannedFault> = Vec::new();
+    for (index, table) in faults.into_iter().enumerate() {
+        let prefix = format!("fault {}: ", index + 1);
+        let mut fault = Reader { prefix, table, mistakes };
+        let lead = LEAD_IN.as_secs_f64();
         if !fault.table.contains_key("at") {
             fault.mistake("at: the start time in seconds is required");
         }
         let at = fault.number("at", lead, LENGTH_MAX_S).unwrap_or(lead);
-        let asked = fault.number("hold", 0.1, LENGTH_MAX_S);
+        let given = fault.number("hold", 0.1, LENGTH_MAX_S);
         let action = action_of(&mut fault);
-        let least = action.as_ref().map_or(0.0, |action| action.least_hold().as_secs_f64());
-        let hold = asked.unwrap_or(HOLD_S.max(least));
-        if hold < least {
-            fault.mistake(format_args!("hold: must be at least {least} s for this fault"));
+        let min = action.as_ref().map_or(0.0, |action| action.min_hold().as_secs_f64());
+        let hold = given.unwrap_or(HOLD_S.max(min));
+        if hold < min {
+            fault.mistake(format_args!("hold: must be at least {min} s for this fault"));
         }
         if length_s > 0.0 && at + hold > length_s {
             let end = at + hold;
@@ -269,16 +267,16 @@ fn faults_of(
             ));
         }
         let target = target_of(&mut fault, action.as_ref(), sites);
-        fault.end();
+        fault.reject_unknown();
         let seconds = Duration::from_secs_f64;
-        planned.extend(action.map(|action| Planned {
+        planned.extend(action.map(|action| PlannedFault {
             at: seconds(at),
             hold: seconds(hold),
             target,
             action,
         }));
     }
-    overlaps(&planned, mistakes);
+    check_overlaps(&planned, mistakes);
     planned
 }
 
@@ -292,9 +290,9 @@ fn target_of(fault: &mut Reader<'_>, action: Option<&Action>, sites: u8) -> Targ
         Some(site) if site.fract() == 0.0 => Target::Site(site as u8),
         Some(_) => {
             fault.mistake(format_args!("site: expected a whole number from 1 to {sites}"));
-            Target::Drawn
+            Target::Random
         }
-        None => Target::Drawn,
+        None => Target::Random,
     }
 }
 
@@ -311,8 +309,8 @@ fn action_of(fault: &mut Reader<'_>) -> Option<Action> {
         "restart" => Action::Restart,
         "isolate" => Action::Isolate,
         "one-way" => Action::OneWay,
-        "wan" => return line_of(fault, "wan").map(Action::Wan),
-        "slow-site" => return line_of(fault, "slow-site").map(Action::SlowSite),
+        "wan" => return relay_setting(fault, "wan").map(Action::Wan),
+        "slow-site" => return relay_setting(fault, "slow-site").map(Action::SlowSite),
         "cut-provider" => Action::CutProvider(Provider::Native),
         "cut-link" => Action::CutLink,
         "flap-site" => Action::FlapSite,
@@ -328,12 +326,12 @@ fn action_of(fault: &mut Reader<'_>) -> Option<Action> {
         "rotate-certificates" => Action::Rotate,
         "expire-certificate" => Action::Expire,
         "channel" => {
-            let words = fault.words("faults").unwrap_or_default();
-            if words.is_empty() {
+            let options = fault.strings("faults").unwrap_or_default();
+            if options.is_empty() {
                 fault.mistake("faults: expected a list of `loadgen channel` options");
             }
-            fault.check_faults(&words);
-            Action::Channel(words)
+            fault.check_faults(&options);
+            Action::Channel(options)
         }
         "channel-flap" => Action::Flap,
         "wrong-amounts" => {
@@ -351,7 +349,7 @@ fn action_of(fault: &mut Reader<'_>) -> Option<Action> {
 }
 
 /// Delay and loss, in the relay's syntax.
-fn line_of(fault: &mut Reader<'_>, what: &str) -> Option<String> {
+fn relay_setting(fault: &mut Reader<'_>, what: &str) -> Option<String> {
     let delay = fault.number("delay_ms", 0.0, 10_000.0);
     let jitter = fault.number("jitter_ms", 0.0, 10_000.0);
     let loss = fault.number("loss_percent", 0.0, 100.0);
@@ -369,12 +367,12 @@ fn line_of(fault: &mut Reader<'_>, what: &str) -> Option<String> {
 }
 
 /// One site cannot have two faults at a time, nor can the network or the channel.
-fn overlaps(planned: &[Planned], mistakes: &mut Vec<String>) {
+fn check_overlaps(planned: &[PlannedFault], mistakes: &mut Vec<String>) {
     for (at, one) in planned.iter().enumerate() {
-        for (behind, other) in planned.iter().enumerate().skip(at + 1) {
+        for (later, other) in planned.iter().enumerate().skip(at + 1) {
             let apart = one.at + one.hold <= other.at || other.at + other.hold <= one.at;
-            if !apart && meet(one, other) {
-                let (one, other) = (at + 1, behind + 1);
+            if !apart && conflict(one, other) {
+                let (one, other) = (at + 1, later + 1);
                 mistakes.push(format!("faults {one} and {other} overlap on the same target"));
             }
         }
@@ -383,24 +381,25 @@ fn overlaps(planned: &[Planned], mistakes: &mut Vec<String>) {
 
 /// Whether two faults share a site, the network or the channel. A random target is not known yet;
 /// if it collides at run time, the later fault waits.
-fn meet(one: &Planned, other: &Planned) -> bool {
-    let site = |fault: &Planned| match fault.target {
+fn conflict(one: &PlannedFault, other: &PlannedFault) -> bool {
+    let site = |fault: &PlannedFault| match fault.target {
         Target::Site(site) if fault.action.hits_a_site() => Some(site),
         _ => None,
     };
-    let every_site = |fault: &Planned| fault.action.place() == Some(Place::Sites);
-    let (places, sites) = ([one, other].map(|fault| fault.action.place()), [one, other].map(site));
-    places[0].is_some() && places[0] == places[1]
+    let every_site = |fault: &PlannedFault| fault.action.resource() == Some(Resource::Sites);
+    let (resources, sites) =
+        ([one, other].map(|fault| fault.action.resource()), [one, other].map(site));
+    resources[0].is_some() && resources[0] == resources[1]
         || sites[0].is_some() && sites[0] == sites[1]
         || every_site(one) && other.action.hits_a_site()
         || every_site(other) && one.action.hits_a_site()
 }
 
 fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
-    let mut goals = Reader { place: "goals: ".to_owned(), table, mistakes };
+    let mut goals = Reader { prefix: "goals: ".to_owned(), table, mistakes };
     let mut ms = |key: &str| goals.number(key, 0.0, 1e6);
     let (p50_ms, p99_ms) = (ms("unavailable_p50_ms"), ms("unavailable_p99_ms"));
-    let (max_ms, level_ms) = (ms("unavailable_max_ms"), ms("level_ms"));
+    let (max_ms, catch_up_ms) = (ms("unavailable_max_ms"), ms("level_ms"));
     let (added_p50_ms, cannot_pay_ms) = (ms("added_p50_ms"), ms("cannot_pay_ms"));
     let mut share = |key: &str| goals.number(key, 0.0, 10_000.0).map(|percent| percent / 100.0);
     let (throughput, recovered) = (share("throughput_percent"), share("recovered_percent"));
@@ -413,17 +412,17 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         elections: None,
         leader_changes: None,
         waited: None,
-        far_maximum: None,
-        hinted: goals.flag("retry_after").unwrap_or(false),
+        wan_maximum: None,
+        retry_hints: goals.flag("retry_after").unwrap_or(false),
         each_fault: goals.flag("each_fault").unwrap_or(false),
         no_failure: goals.flag("no_failure").unwrap_or(false),
         no_failure_elsewhere: goals.flag("no_failure_elsewhere").unwrap_or(false),
-        only: goals.words("only"),
+        only: goals.strings("only"),
         throughput,
         recovered,
         added_p50_ms,
         admitted_p99,
-        level_ms,
+        catch_up_ms,
         wallets: false,
         cards: None,
         losses: None,
@@ -434,7 +433,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         peak_day: false,
         bad_days: false,
     };
-    goals.end();
+    goals.reject_unknown();
     targets
 }
 
@@ -451,7 +450,7 @@ mod tests {
     #[test]
     fn the_example_is_a_plan() {
         let plan = PlanFile::parse(EXAMPLE).unwrap();
-        let Course::Planned { faults, length, shape } = &plan.case.course else { panic!() };
+        let Sequence::Planned { faults, length, shape } = &plan.drill.sequence else { panic!() };
         assert_eq!((plan.sites, plan.rate), (3, 2_000.0));
         assert_eq!(*length, Duration::from_secs(14));
         assert_eq!(shape, "poisson+step:0=1,4=1.5,10=0.5");
@@ -461,9 +460,9 @@ mod tests {
             (faults[0].at, faults[0].hold),
             (Duration::from_millis(4_500), Duration::from_secs(2))
         );
-        assert!(matches!(&faults[1].action, Action::Channel(words) if words.len() == 2));
-        assert_eq!(plan.case.targets.p99_ms, Some(250.0));
-        assert!(plan.case.targets.no_failure_elsewhere && !plan.case.needs.relay);
+        assert!(matches!(&faults[1].action, Action::Channel(items) if items.len() == 2));
+        assert_eq!(plan.drill.targets.p99_ms, Some(250.0));
+        assert!(plan.drill.targets.no_failure_elsewhere && !plan.drill.needs.relay);
         assert!(loadgen_load::plan::schedule::Arrival::parse(shape).is_ok());
     }
 
@@ -513,13 +512,13 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_no_toml_is_told_with_its_line() {
+    fn invalid_toml_is_reported_with_its_line() {
         assert!(mistakes("sites = 3\nrate = = 4")[0].starts_with("line 2: "));
         assert!(mistakes("")[0].contains("[[phases]]"));
     }
 
     #[test]
-    fn one_place_has_one_fault_at_a_time() {
+    fn a_site_has_one_fault_at_a_time() {
         let plan = |second: &str, at: f64| {
             format!(
                 "[[phases]]\nseconds = 20\n[[faults]]\nat = 3\nhold = 2\nwhat = \"kill\"\n\
@@ -539,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_at_its_site_and_in_the_network_and_every_fault_has_its_length() {
+    fn a_partition_occupies_its_site_and_the_network_and_holds_have_minimums() {
         let two = |first: &str, hold: &str, second: &str, at: f64| {
             mistakes(&format!(
                 "[[phases]]\nseconds = 20\n[[faults]]\nat = 3\n{hold}\nwhat = {first}\n[[faults]]\n\

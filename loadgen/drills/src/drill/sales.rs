@@ -16,11 +16,11 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// How long a payer waits.
-pub(super) const PATIENCE: Duration = Duration::from_secs(6);
+pub(super) const PAYER_WAIT: Duration = Duration::from_secs(6);
 
 /// For each payment that its response did not report as paid or payable: when an event or a later
 /// response first did, and whether it was paid then.
-pub(super) type Later = HashMap<u64, Option<(Instant, bool)>>;
+pub(super) type LaterReports = HashMap<u64, Option<(Instant, bool)>>;
 
 /// The sales of a scenario's HTTP traffic.
 pub(super) fn of_counts(counts: impl Iterator<Item = Counts>) -> Sales {
@@ -38,8 +38,8 @@ pub(super) fn of_counts(counts: impl Iterator<Item = Counts>) -> Sales {
     all
 }
 
-/// The sales of a load, as their merchants knew them after [`PATIENCE`].
-pub(super) fn of_load(outcome: &Outcome, later: &Later) -> Sales {
+/// The sales of a load, as their merchants knew them after [`PAYER_WAIT`].
+pub(super) fn of_load(outcome: &Outcome, later: &LaterReports) -> Sales {
     let first = outcome.measure.sales();
     if outcome.trace.is_empty() {
         return first.clone();
@@ -53,11 +53,11 @@ pub(super) fn of_load(outcome: &Outcome, later: &Later) -> Sales {
             if done.is_payable { Some((at(done.done_ns), true)) } else { later[&done.payment] };
         sales.offered += 1;
         match (report, done.end) {
-            (Some((when, is_paid)), _) if when <= at(done.planned_ns) + PATIENCE => {
+            (Some((when, is_paid)), _) if when <= at(done.planned_ns) + PAYER_WAIT => {
                 payable += 1;
                 unpaid += u64::from(!is_paid);
             }
-            (None, End::Answered(code)) if code != Code::Ok => sales.rejected += 1,
+            (None, End::Responded(code)) if code != Code::Ok => sales.rejected += 1,
             _ => sales.failed += 1,
         }
     }
@@ -68,10 +68,10 @@ pub(super) fn of_load(outcome: &Outcome, later: &Later) -> Sales {
     sales
 }
 
-pub(super) fn payable_later(stage: &Stage, outcome: &Outcome) -> Result<Later, Failure> {
+pub(super) fn payable_later(stage: &Stage, outcome: &Outcome) -> Result<LaterReports, Failure> {
     let unpaid = outcome.trace.iter().filter(|done| done.op == Op::Pay && !done.is_payable);
     let epoch = Instant::now() - Duration::from_micros(stage.session.now_us());
-    let mut first: Later = unpaid.map(|done| (done.payment, None)).collect();
+    let mut first: LaterReports = unpaid.map(|done| (done.payment, None)).collect();
     for path in acks::logs_of(&stage.deployment.file("acks"))? {
         AckLog::open(&path)?.each(|ack| {
             if let Some(first) = first.get_mut(&ack.n).filter(|_| reports_payable(&ack)) {
@@ -93,32 +93,40 @@ fn reports_payable(ack: &Ack) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use loadgen_load::measure::Measure;
-    use loadgen_load::measure::trace::Done;
+    use loadgen_load::measure::Measurements;
+    use loadgen_load::measure::trace::TraceEntry;
     use loadgen_load::testing::outcome_of;
     use protocol::code::Method;
 
     #[test]
     fn a_sale_counts_by_what_its_merchant_learns_in_time() {
-        let mut outcome = outcome_of(Measure::new(0, 0));
+        let mut outcome = outcome_of(Measurements::new(0, 0));
         let after =
             |seconds, is_paid| Some((outcome.start + Duration::from_secs(seconds), is_paid));
-        let ok = End::Answered(Code::Ok);
+        let ok = End::Responded(Code::Ok);
         let cases = [
             (ok, after(6, true)),
-            (End::Unanswered, after(3, true)),
+            (End::TimedOut, after(3, true)),
             (ok, after(3, false)),
-            (End::Answered(Code::Overloaded), None),
+            (End::Responded(Code::Overloaded), None),
             (ok, after(7, true)),
             (ok, None),
             (End::NotSent, None),
         ];
-        let mut later = Later::new();
+        let mut later = LaterReports::new();
         for (payment, (end, report)) in (0..).zip(cases) {
             let (method, op, is_payable) = (Method::Card, Op::Pay, false);
-            let done =
-                Done { planned_ns: 0, done_ns: 1, shard: 0, payment, method, op, end, is_payable };
-            outcome.trace.extend([done, Done { op: Op::Query, ..done }]);
+            let done = TraceEntry {
+                planned_ns: 0,
+                done_ns: 1,
+                shard: 0,
+                payment,
+                method,
+                op,
+                end,
+                is_payable,
+            };
+            outcome.trace.extend([done, TraceEntry { op: Op::Query, ..done }]);
             later.insert(payment, report);
         }
         let it = of_load(&outcome, &later);

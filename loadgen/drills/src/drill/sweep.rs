@@ -1,19 +1,19 @@
 //! `overload --wallets` and `--sweep`: fills the sites' own cores with multiples of their peak.
 //!
-//! The search raises the rate in short probes until the sites fall behind. A full step slightly
-//! above what they completed then must overload them too, and what it completes is the peak.
+//! The *peak* is the rate of sales that the sites complete when just overloaded. Short probes raise
+//! the rate until the sites fall behind, and a full step slightly above that measures it.
 
 mod step;
 
-use super::before::Before;
-use super::catalogue::{self, Case};
-use super::scenarios::{peak_day, providers::BALANCED_MAX, steady::Baseline};
+use super::catalogue::{self, Drill};
+use super::preparation::Preparation;
+use super::scenarios::{peak_day, slow_providers::BALANCED_MAX, steady::Baseline};
 use super::{DrillArgs, stopped};
-use crate::peak::{self, Day, Fate, Sample, Stream, Traffic, now_ms};
+use crate::peak::{self, Day, SaleStream, Sample, SampleOutcome, Traffic, now_ms};
 use crate::stage::Stage;
 use loadgen_common::{Exit, Failure, Stop};
 use loadgen_load::drive::Phase;
-use loadgen_load::measure::trace::{Done, End};
+use loadgen_load::measure::trace::{End, TraceEntry};
 use loadgen_load::plan::{Mix, Op};
 use loadgen_load::report::was_bottleneck;
 use protocol::code::Code;
@@ -24,13 +24,13 @@ pub(super) use step::Step;
 
 /// Multiples of the peak, and the length of each step.
 const FULL: (&[f64], Duration) = (&[0.5, 1.0, 1.5, 2.0, 3.0, 5.0, 10.0], Duration::from_secs(15));
-/// Beyond these, rejections alone can fill the core of a development build.
+/// The same for `--quick`. Above these, rejections alone can fill the core of a debug build.
 const QUICK: (&[f64], Duration) = (&[2.0, 3.0], Duration::from_secs(9));
 const PROBE: Duration = Duration::from_secs(2);
 /// The peak is at least this share of a sustained probe, so that a collapse cannot lower the goals.
 const PROBE_SHARE: f64 = 0.85;
 const PROBES_MAX: usize = 30;
-/// All must be normal this long after the overload.
+/// Sales must be back to normal this long after the overload.
 const RECOVERY: Duration = Duration::from_secs(2);
 /// The small merchants' part of the peak, in every step.
 const SMALL_SHARE: f64 = 0.1;
@@ -48,32 +48,32 @@ pub(super) struct Options {
     label: Option<String>,
 }
 
-pub(super) fn case(args: &DrillArgs) -> Case {
+pub(super) fn drill(args: &DrillArgs) -> Drill {
     let about = ["overload", "multiples of the peak of sites that have their own cores", ""];
-    let mut case = catalogue::case(about, catalogue::planned(&[], 0), Default::default());
+    let mut base = catalogue::drill(about, catalogue::planned(&[], 0), Default::default());
     if args.quick {
-        case.needs.settings = peak_day::needs().settings;
+        base.needs.settings = peak_day::needs().settings;
     }
     if args.wallets {
         // Payers are prompt, so that each step bears the cost of its own callbacks.
         let latency = format!("--latency={}", peak::LATENCY);
         let faults = [latency.as_str(), "--payers=uniform:1s..3s", "--barcode-payers=0%:1s"];
-        case.needs.services = peak::wallets_with(&faults);
+        base.needs.providers = peak::wallets_with(&faults);
     }
     let first_rate = if args.wallets { 20.0 } else { args.full_rate() / 4.0 };
     let (is_quick, peak, label) = (args.quick, args.peak, args.label.clone());
-    let before = Before::Sweep(Options { is_quick, first_rate, peak, label });
+    let preparation = Preparation::Sweep(Options { is_quick, first_rate, peak, label });
     let share = first_rate / args.full_rate();
-    Case { before, share, mix: Mix::of(1, 0, 0), channel: Vec::new(), ..case }
+    Drill { preparation, share, mix: Mix::of(1, 0, 0), channel: Vec::new(), ..base }
 }
 
-/// The result.
+/// The result of a sweep.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Sweep {
     pub(super) label: String,
     /// Completed sales per second.
     pub(super) peak: f64,
-    /// A second more than the provider takes.
+    /// The limit on response times: the provider's latency plus a second.
     pub(super) response_max_ms: f64,
     pub(super) search: Vec<Step>,
     pub(super) steps: Vec<Step>,
@@ -141,7 +141,7 @@ pub(super) async fn run(stage: &Stage, options: &Options, stop: &Stop) -> Result
         recovery.span_ms.start.max(overload_end_ms + RECOVERY.as_millis() as u64);
     let leader_changes = baseline.changes(stage).await?.elections;
     let wallets = match load.wallets {
-        Some((traffic, _)) => Some(unless(stop, traffic.finish(None, None)).await??),
+        Some((traffic, _)) => Some(unless_stopped(stop, traffic.finish(None, None)).await??),
         None => None,
     };
     println!("{}", step::HEADER);
@@ -154,7 +154,7 @@ pub(super) async fn run(stage: &Stage, options: &Options, stop: &Stop) -> Result
     Ok(Sweep { label, peak, response_max_ms, search, steps, recovery, leader_changes, wallets })
 }
 
-async fn unless<T>(stop: &Stop, work: impl Future<Output = T>) -> Result<T, Failure> {
+async fn unless_stopped<T>(stop: &Stop, work: impl Future<Output = T>) -> Result<T, Failure> {
     tokio::select! {
         done = work => Ok(done),
         () = stop.notified() => Err(stopped()),
@@ -164,18 +164,18 @@ async fn unless<T>(stop: &Stop, work: impl Future<Output = T>) -> Result<T, Fail
 struct Load<'a> {
     stage: &'a Stage,
     stop: &'a Stop,
-    /// With the large and the small merchants. `None`: the gateway sends native payments.
-    wallets: Option<(Traffic<'a>, [Rc<Stream>; 2])>,
+    /// Wallet traffic with its large and small merchants, or `None` for native payments.
+    wallets: Option<(Traffic<'a>, [Rc<SaleStream>; 2])>,
     samples: Vec<Sample>,
     search: Vec<Step>,
 }
 
 impl<'a> Load<'a> {
     async fn open(stage: &'a Stage, stop: &'a Stop) -> Result<Self, Failure> {
-        stage.deployment.balanced(BALANCED_MAX).await?;
+        stage.deployment.wait_balanced(BALANCED_MAX).await?;
         let mut wallets = None;
-        if !stage.services.is_empty() {
-            let traffic = Traffic::open(stage, peak::ORDER_LIFE).await?;
+        if !stage.providers.is_empty() {
+            let traffic = Traffic::open(stage, peak::ORDER_EXPIRY).await?;
             let merchants = traffic.large_and_small()?;
             wallets = Some((traffic, merchants));
         }
@@ -213,11 +213,11 @@ impl<'a> Load<'a> {
         let span_ms = from_ms..from_ms + length.as_millis() as u64;
         let mut step = Step { times_peak: times, span_ms, ..Step::default() };
         if let Some((traffic, [large, small])) = &self.wallets {
-            traffic.begin("step", None);
+            traffic.begin_phase("step", None);
             let few = SMALL_SHARE * peak;
             let both =
                 async { tokio::join!(large.sell(rate - few, length), small.sell(few, length)) };
-            unless(self.stop, both).await?;
+            unless_stopped(self.stop, both).await?;
         } else {
             let phase = Phase { rate, traced: true, ..self.stage.phase(length) };
             let outcome = self.stage.session.run(&phase, self.stop).await?;
@@ -237,15 +237,15 @@ impl<'a> Load<'a> {
 
 /// The provider responds at once, so `PROCESSING` is a failure. A throttled gateway rejects a
 /// payment without sending it.
-fn native_sample(done: &Done, from_ms: u64) -> Sample {
+fn native_sample(done: &TraceEntry, from_ms: u64) -> Sample {
     use Code::{ChannelUnavailable, Overloaded, TooManyInFlight};
-    let fate = match done.end {
-        _ if done.is_payable => Fate::Completed,
-        End::NotSent | End::Answered(Overloaded | TooManyInFlight | ChannelUnavailable) => {
-            Fate::Rejected
+    let outcome = match done.end {
+        _ if done.is_payable => SampleOutcome::Completed,
+        End::NotSent | End::Responded(Overloaded | TooManyInFlight | ChannelUnavailable) => {
+            SampleOutcome::Rejected
         }
-        _ => Fate::Failed,
+        _ => SampleOutcome::Failed,
     };
     let wait_ms = done.done_ns.saturating_sub(done.planned_ns).div_ceil(1_000_000) as u32;
-    Sample { sent_ms: from_ms + done.planned_ns / 1_000_000, wait_ms, fate, is_bystander: false }
+    Sample { sent_ms: from_ms + done.planned_ns / 1_000_000, wait_ms, outcome, is_bystander: false }
 }

@@ -2,20 +2,20 @@
 
 use super::losses::LossGoal;
 use super::scenarios::cards::CardGoal;
-use super::scenarios::wallet_down::MOVED_IN_MS;
+use super::scenarios::wallet_down::REROUTE_MAX_MS;
 use std::fmt;
 
-/// A drill's pass criteria. In addition, the audit must always be clean and every payment must have
-/// ended.
+/// A drill's pass criteria. In addition, the audit must always be clean and every payment must be
+/// final.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Targets {
-    /// Unavailability of the affected shards over all repetitions, milliseconds.
+    /// Median unavailability of the affected shards over all repetitions, in milliseconds.
     pub(super) p50_ms: Option<f64>,
     /// Its 99th percentile.
     pub(super) p99_ms: Option<f64>,
     /// Its maximum.
     pub(super) max_ms: Option<f64>,
-    /// Those three hold for each fault of a repetition by itself.
+    /// Whether those three bounds apply to each fault of a repetition separately.
     pub(super) each_fault: bool,
     /// Longest time for which any shard's merchants cannot pay, milliseconds.
     pub(super) cannot_pay_ms: Option<f64>,
@@ -34,9 +34,9 @@ pub(super) struct Targets {
     /// Minimum throughput during the fault, as a share of the throughput before.
     pub(super) throughput: Option<f64>,
     /// Minimum share of the sites' maximum throughput that remains with a WAN delay.
-    pub(super) far_maximum: Option<f64>,
-    /// Every refusal for lack of capacity says when to try again.
-    pub(super) hinted: bool,
+    pub(super) wan_maximum: Option<f64>,
+    /// Every rejection for lack of capacity says when to try again.
+    pub(super) retry_hints: bool,
     /// Minimum throughput at the end, as a share of the throughput before.
     pub(super) recovered: Option<f64>,
     /// Maximum rise of the median latency during the fault, milliseconds.
@@ -44,7 +44,7 @@ pub(super) struct Targets {
     /// Maximum factor by which the 99th percentile of successful requests rises during the fault.
     pub(super) admitted_p99: Option<f64>,
     /// Maximum catch-up time of a healed site, milliseconds.
-    pub(super) level_ms: Option<f64>,
+    pub(super) catch_up_ms: Option<f64>,
     /// The other wallet takes the QR orders of one that is down, and nothing else.
     pub(super) wallets: bool,
     /// Which payments may be lost. A drill with this goal also uses the slow providers.
@@ -61,7 +61,7 @@ pub(super) struct Targets {
     pub(super) two_acquirers: bool,
     /// The goals of each phase of a peak day.
     pub(super) peak_day: bool,
-    /// The aims of each scenario of the scorecard.
+    /// The targets of each scenario of the scorecard.
     pub(super) bad_days: bool,
 }
 
@@ -86,17 +86,17 @@ impl fmt::Display for Targets {
         let far = |share: f64| {
             format!("maximum throughput >= {:.0} % of that without the delay", share * 100.0)
         };
-        parts.extend(self.far_maximum.map(far));
-        parts.extend(self.hinted.then(|| "every rejection has a retry delay".to_owned()));
+        parts.extend(self.wan_maximum.map(far));
+        parts.extend(self.retry_hints.then(|| "every rejection has a retry delay".to_owned()));
         let again = |share: f64| format!("throughput >= {:.0} % at the end", share * 100.0);
         parts.extend(self.recovered.map(again));
         parts.extend(self.added_p50_ms.map(|ms| format!("at most {ms} ms added to p50")));
         parts.extend(
             self.admitted_p99.map(|times| format!("p99 increase of admitted requests <= {times}x")),
         );
-        parts.extend(self.level_ms.map(|ms| format!("caught up in {ms} ms")));
+        parts.extend(self.catch_up_ms.map(|ms| format!("caught up in {ms} ms")));
         parts.extend(self.wallets.then(|| format!(
-"no QR order fails, orders are rerouted and return within {MOVED_IN_MS} ms, an alarm is raised, \
+"no QR order fails, orders are rerouted and return within {REROUTE_MAX_MS} ms, an alarm is raised, \
  the other wallet's barcodes are paid, no barcode goes to the wrong wallet")));
         parts.extend(self.losses.and_then(LossGoal::forbidden).map(|what| format!("no {what}")));
         parts

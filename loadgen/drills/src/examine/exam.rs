@@ -1,6 +1,6 @@
-//! The switch's part in an examination: the five calls, and a note of every number that was sent.
+//! The switch's side of an examination: builds and sends the five calls, and records every ID.
 
-use super::answer::{Answer, Status};
+use super::response::{Response, Status};
 use super::target::{Call, Target};
 use super::{ExamineArgs, Product};
 use serde_json::{Value, json};
@@ -15,36 +15,36 @@ use tokio::time::{Instant, sleep, timeout};
 /// The pause before a request is sent again.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a test charge can be paid, milliseconds.
-pub(super) const LIFE_MS: u64 = 600_000;
+pub(super) const EXPIRY_MS: u64 = 600_000;
 
-/// Why a trial did not show that a promise is kept.
+/// Why a trial did not confirm a guarantee.
 #[derive(Clone, Debug)]
 pub(super) enum Finding {
-    /// The service broke the promise.
+    /// The provider violated the guarantee.
     Broken(String),
-    /// An answer is not as the OpenAPI file says.
+    /// A response does not match the OpenAPI file.
     Malformed(String),
-    /// The service refused a request with this HTTP status.
-    Refused(u16, String),
-    /// The service did not let the trial come to its end.
+    /// The provider rejected a request with this HTTP status.
+    Rejected(u16, String),
+    /// The provider did not let the trial finish.
     Stuck(String),
-    /// The trial is not possible with this service and these options.
-    Unseen(&'static str),
+    /// The trial is not possible with this provider and these options.
+    Untested(&'static str),
 }
 
-pub(super) type Found<T = ()> = Result<T, Finding>;
+pub(super) type TrialResult<T = ()> = Result<T, Finding>;
 
 pub(super) struct Exam {
     pub(super) args: ExamineArgs,
     target: Target,
     token: String,
-    /// The random beginning of all numbers of this examination.
-    pub(super) run: String,
+    /// The random prefix of all IDs of this examination.
+    pub(super) id_prefix: String,
     count: Cell<u32>,
     /// The paths of all charges and refunds that were sent.
     sent: RefCell<BTreeSet<String>>,
-    /// The newest answer to a query, by path.
-    pub(super) told: RefCell<BTreeMap<String, Answer>>,
+    /// The newest response to a query, by path.
+    pub(super) queried: RefCell<BTreeMap<String, Response>>,
 }
 
 pub(super) fn now_ms() -> u64 {
@@ -52,25 +52,25 @@ pub(super) fn now_ms() -> u64 {
 }
 
 impl Exam {
-    pub(super) fn new(args: ExamineArgs, target: Target, token: String, run: String) -> Self {
-        let (count, sent, told) = Default::default();
-        Self { args, target, token, run, count, sent, told }
+    pub(super) fn new(args: ExamineArgs, target: Target, token: String, id_prefix: String) -> Self {
+        let (count, sent, queried) = Default::default();
+        Self { args, target, token, id_prefix, count, sent, queried }
     }
 
-    /// A new number, as long as the switch's: 29 characters for a charge, 32 for a refund.
-    fn number(&self, end: &str) -> String {
+    /// Returns a new ID, as long as the switch's: 29 characters for a charge, 32 for a refund.
+    fn new_id(&self, suffix: &str) -> String {
         self.count.set(self.count.get() + 1);
-        format!("{}{:06}{end}", self.run, self.count.get())
+        format!("{}{:06}{suffix}", self.id_prefix, self.count.get())
     }
 
     /// The path of a new charge.
     pub(super) fn new_charge(&self) -> String {
-        format!("/charges/{}", self.number("P01"))
+        format!("/charges/{}", self.new_id("P01"))
     }
 
     /// The path of a new refund of a charge.
     pub(super) fn new_refund(&self, charge: &str) -> String {
-        format!("{charge}/refunds/{}", self.number("R00001"))
+        format!("{charge}/refunds/{}", self.new_id("R00001"))
     }
 
     fn call(&self, method: &'static str, path: String, body: String) -> Call {
@@ -91,8 +91,8 @@ impl Exam {
         self.put(path, &self.charge_body(path, changes))
     }
 
-    pub(super) fn authorisation(&self, path: &str, life_ms: u64) -> Call {
-        let mut body = self.charge_body(path, &[("time_expire", now_ms() + life_ms)]);
+    pub(super) fn authorisation(&self, path: &str, expiry_ms: u64) -> Call {
+        let mut body = self.charge_body(path, &[("time_expire", now_ms() + expiry_ms)]);
         body["product"] = "authorise".into();
         self.put(path, &body)
     }
@@ -111,7 +111,7 @@ impl Exam {
         let mut body = json!({
             "product": product, "amount": args.amount, "currency": args.currency,
             "method": args.method.as_deref().unwrap_or(method), "scene": scene,
-            "time_expire": now_ms() + LIFE_MS, "sent_at": now_ms(), "mch_id": args.mch_id,
+            "time_expire": now_ms() + EXPIRY_MS, "sent_at": now_ms(), "mch_id": args.mch_id,
             "out_trade_no": path.rsplit('/').next(), "tags": {"subject": "examination 检查"},
         });
         let usual = (args.product == Product::Charge).then_some("examination");
@@ -136,86 +136,91 @@ impl Exam {
         self.call("GET", path.to_owned(), String::new())
     }
 
-    /// Sends a request once. `Stuck`: the answer settles nothing.
-    pub(super) async fn once(&self, call: &Call) -> Found<Answer> {
-        let said = |what: &dyn std::fmt::Display| format!("{} {}: {what}", call.method, call.path);
-        let heard = timeout(self.args.patience(), self.target.exchange(call)).await;
-        let heard = heard.map_err(|_| Finding::Stuck(said(&"no response")))?;
-        let (status, body) = heard.map_err(|error| Finding::Stuck(said(&error)))?;
-        let http = || said(&format_args!("HTTP status {status}"));
+    /// Sends a request once. Returns `Stuck` if the response is missing or inconclusive.
+    pub(super) async fn send_once(&self, call: &Call) -> TrialResult<Response> {
+        let describe =
+            |what: &dyn std::fmt::Display| format!("{} {}: {what}", call.method, call.path);
+        let result = timeout(self.args.patience(), self.target.exchange(call)).await;
+        let result = result.map_err(|_| Finding::Stuck(describe(&"no response")))?;
+        let (status, body) = result.map_err(|error| Finding::Stuck(describe(&error)))?;
+        let http = || describe(&format_args!("HTTP status {status}"));
         match status {
-            200 => match Answer::read(&call.path, &body) {
-                Ok(answer) if answer.status == Status::Unavailable => {
-                    Err(Finding::Stuck(said(&answer)))
+            200 => match Response::read(&call.path, &body) {
+                Ok(response) if response.status == Status::Unavailable => {
+                    Err(Finding::Stuck(describe(&response)))
                 }
-                read => read.map_err(|fault| Finding::Malformed(said(&fault))),
+                read => read.map_err(|fault| Finding::Malformed(describe(&fault))),
             },
             408 | 429 | 500.. => Err(Finding::Stuck(http())),
-            _ => Err(Finding::Refused(status, http())),
+            _ => Err(Finding::Rejected(status, http())),
         }
     }
 
-    /// Repeats a request while the service is busy.
-    pub(super) async fn send(&self, call: &Call) -> Found<Answer> {
+    /// Repeats a request while the provider is busy.
+    pub(super) async fn send(&self, call: &Call) -> TrialResult<Response> {
         let until = Instant::now() + self.args.patience();
         loop {
-            match self.once(call).await {
+            match self.send_once(call).await {
                 Err(Finding::Stuck(_)) if Instant::now() < until => sleep(PAUSE).await,
-                heard => return heard,
+                result => return result,
             }
         }
     }
 
-    /// Sends a request that must start nothing. The service may also refuse it by an HTTP status.
-    pub(super) async fn attempt(&self, call: &Call) -> Found<Option<Answer>> {
+    /// Sends a request that must start nothing. Returns `None` if an HTTP status rejects it.
+    pub(super) async fn attempt(&self, call: &Call) -> TrialResult<Option<Response>> {
         match self.send(call).await {
-            Err(Finding::Refused(..)) => Ok(None),
-            heard => heard.map(Some),
+            Err(Finding::Rejected(..)) => Ok(None),
+            result => result.map(Some),
         }
     }
 
-    /// Sends requests at the same moment, each on its own connection.
-    pub(super) async fn together(self: &Rc<Self>, calls: Vec<Call>) -> Found<Vec<Answer>> {
+    /// Sends requests concurrently, each on its own connection.
+    pub(super) async fn send_all(self: &Rc<Self>, calls: Vec<Call>) -> TrialResult<Vec<Response>> {
         let start = |call: Call| {
             let exam = Rc::clone(self);
             spawn_local(async move { exam.send(&call).await })
         };
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for task in calls.into_iter().map(start).collect::<Vec<_>>() {
-            answers.push(task.await.unwrap_or_else(|error| Err(Finding::Stuck(error.to_string()))));
+            responses
+                .push(task.await.unwrap_or_else(|error| Err(Finding::Stuck(error.to_string()))));
         }
-        // The service may refuse a request that collides with another.
-        answers.into_iter().filter(|heard| !matches!(heard, Err(Finding::Refused(..)))).collect()
+        // The provider may reject a request that collides with another.
+        responses
+            .into_iter()
+            .filter(|result| !matches!(result, Err(Finding::Rejected(..))))
+            .collect()
     }
 
-    /// Sends a request whose answer is lost.
-    pub(super) async fn lose(&self, call: &Call) -> Found {
+    /// Sends a request and disconnects, so that its response is lost.
+    pub(super) async fn send_and_hang_up(&self, call: &Call) -> TrialResult {
         let sent = timeout(self.args.patience(), self.target.hang_up(call)).await;
         let sent = sent.unwrap_or_else(|elapsed| Err(elapsed.into()));
         sent.map_err(|error| Finding::Stuck(format!("{} {}: {error}", call.method, call.path)))
     }
 
-    pub(super) async fn query(&self, path: &str) -> Found<Answer> {
-        let answer = self.send(&self.get(path)).await?;
-        self.told.borrow_mut().insert(path.to_owned(), answer.clone());
-        Ok(answer)
+    pub(super) async fn query(&self, path: &str) -> TrialResult<Response> {
+        let response = self.send(&self.get(path)).await?;
+        self.queried.borrow_mut().insert(path.to_owned(), response.clone());
+        Ok(response)
     }
 
-    /// Queries until the state is not `status` any more, or patience ends.
-    pub(super) async fn query_past(&self, path: &str, status: Status) -> Found<Answer> {
+    /// Queries until the status is no longer `status`, or `--patience` has passed.
+    pub(super) async fn query_while(&self, path: &str, status: Status) -> TrialResult<Response> {
         let until = Instant::now() + self.args.patience();
         loop {
-            let answer = self.query(path).await?;
-            if answer.status != status || Instant::now() >= until {
-                return Ok(answer);
+            let response = self.query(path).await?;
+            if response.status != status || Instant::now() >= until {
+                return Ok(response);
             }
             sleep(PAUSE).await;
         }
     }
 
     /// Lets the payer act on an offer. Only a query tells whether that paid.
-    pub(super) async fn pay(&self, offered: &Answer) -> Found {
-        let payer = self.args.payer.as_ref().ok_or(Finding::Unseen("it needs --payer"))?;
+    pub(super) async fn pay(&self, offered: &Response) -> TrialResult {
+        let payer = self.args.payer.as_ref().ok_or(Finding::Untested("it needs --payer"))?;
         let Some(offer) = &offered.offer else {
             return Err(Finding::Malformed("the response to an order has no offer".into()));
         };
@@ -231,8 +236,8 @@ impl Exam {
         self.sent.borrow().iter().filter(|path| !path.contains("/refunds/")).cloned().collect()
     }
 
-    /// Ends a test charge without money, and says whether that worked.
-    pub(super) async fn give_back(&self, charge: &str) -> Found<bool> {
+    /// Reverses or refunds a test charge. Returns whether no money remains charged.
+    pub(super) async fn undo(&self, charge: &str) -> TrialResult<bool> {
         let mut state = self.query(charge).await?;
         if matches!(state.status, Status::Pending | Status::Authorised) && !self.args.irreversible {
             state = self.send(&self.reversal(charge)).await?;
@@ -243,9 +248,9 @@ impl Exam {
         let (mut left, prefix) = (state.amount.unwrap_or_default(), format!("{charge}/"));
         let sent = self.sent.borrow().clone();
         for refund in sent.iter().filter(|path| path.starts_with(&prefix)) {
-            let answer = self.query_past(refund, Status::Pending).await?;
-            if answer.status == Status::Success {
-                left = left.saturating_sub(answer.amount.unwrap_or_default());
+            let response = self.query_while(refund, Status::Pending).await?;
+            if response.status == Status::Success {
+                left = left.saturating_sub(response.amount.unwrap_or_default());
             }
         }
         if left == 0 {
@@ -253,6 +258,6 @@ impl Exam {
         }
         let refund = self.new_refund(charge);
         self.send(&self.refund(&refund, left)).await?;
-        Ok(self.query_past(&refund, Status::Pending).await?.status == Status::Success)
+        Ok(self.query_while(&refund, Status::Pending).await?.status == Status::Success)
     }
 }

@@ -1,18 +1,17 @@
-//! `loadgen examine`: plays the switch at a service of `kind = "http"`, and says which promises of
-//! docs/providers/own-service.md the service breaks.
+//! `loadgen examine`: acts as the switch towards a provider of `kind = "http"`, and reports which
+//! guarantees of `docs/providers/own-service.md` it violates. A *trial* tests one guarantee.
 //!
-//! Written from that page and its OpenAPI file; it shares no code with the switch's adapter. Tested
-//! by the system tests, against the example service and variants of it that have one fault each.
+//! It follows that page and its OpenAPI file, and shares no code with the switch's adapter.
 
-mod answer;
 mod captures;
 mod exam;
+mod response;
 mod target;
 mod trials;
 
 use clap::{Args, ValueEnum, value_parser};
 use data_encoding::HEXUPPER;
-use exam::{Exam, Finding, Found};
+use exam::{Exam, Finding, TrialResult};
 use loadgen_common::units::{SECONDS, whole};
 use loadgen_common::{Exit, Failure, Stop};
 use loadgen_load::http::server::Url;
@@ -20,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 use target::Target;
-use trials::{FORM, HIDDEN, TRIALS};
+use trials::{TRIALS, UNTESTABLE, WELL_FORMED};
 
 /// The service, and the test charges that it gets.
 #[derive(Args, Clone, Debug)]
@@ -81,13 +80,13 @@ impl ExamineArgs {
         Duration::from_secs(self.patience)
     }
 
-    /// Whether a test charge can come to be paid.
+    /// Whether a test charge can be paid.
     fn can_pay(&self) -> bool {
         self.product == Product::Charge || self.payer.is_some()
     }
 }
 
-/// Examines the service, then gives back what the trials have charged.
+/// Examines the provider, then undoes the trials' charges.
 pub async fn run(args: &ExamineArgs, stop: &Stop) -> Result<(), Failure> {
     if !args.url.is_loopback() && !args.moves_money {
         return Err(Failure::usage(format_args!(
@@ -108,7 +107,7 @@ pub async fn run(args: &ExamineArgs, stop: &Stop) -> Result<(), Failure> {
         () = stop.notified() => Err(interrupted()),
     };
     tokio::select! {
-        () = give_back(&exam) => verdict,
+        () = undo_charges(&exam) => verdict,
         () = stop.notified() => Err(interrupted()),
     }
 }
@@ -127,44 +126,44 @@ fn token(path: &Path) -> Result<String, Failure> {
 
 async fn examine(exam: &Rc<Exam>) -> Result<(), Failure> {
     let mut tally = Tally::default();
-    if let Err(finding) = is_ready(exam).await? {
-        tally.note(FORM, Err(finding));
+    if let Err(finding) = check_ready(exam).await? {
+        tally.record(WELL_FORMED, Err(finding));
         return tally.verdict();
     }
     let mut form = Ok(());
     let captures = captures::TRIALS.into_iter().filter(|_| exam.args.authorise);
-    for (promise, trial) in captures.chain(TRIALS) {
-        let mut found = trial(exam).await;
-        if let Err(Finding::Malformed(why) | Finding::Refused(_, why)) = &found {
+    for (guarantee, trial) in captures.chain(TRIALS) {
+        let mut result = trial(exam).await;
+        if let Err(Finding::Malformed(why) | Finding::Rejected(_, why)) = &result {
             form = form.and(Err(Finding::Broken(why.clone())));
-            found = Err(Finding::Stuck(why.clone()));
+            result = Err(Finding::Stuck(why.clone()));
         }
-        tally.note(promise, found);
+        tally.record(guarantee, result);
     }
-    tally.note(FORM, form);
-    for (promise, why) in HIDDEN {
-        tally.note(promise, Err(Finding::Unseen(why)));
+    tally.record(WELL_FORMED, form);
+    for (guarantee, why) in UNTESTABLE {
+        tally.record(guarantee, Err(Finding::Untested(why)));
     }
     tally.verdict()
 }
 
-/// Sends the switch's probe and one charge. A service that declines everything would seem to keep
-/// most promises. The inner error is a first answer that the switch could not use.
-async fn is_ready(exam: &Exam) -> Result<Found, Failure> {
-    match exam.once(&exam.get(&exam.new_charge())).await {
+/// Sends the switch's probe and one charge, since a provider that declines everything would pass
+/// most trials. The inner error is a first response that the switch could not use.
+async fn check_ready(exam: &Exam) -> Result<TrialResult, Failure> {
+    match exam.send_once(&exam.get(&exam.new_charge())).await {
         Ok(_) => {}
         Err(Finding::Stuck(why)) => {
-            let service = exam.args.url.authority();
-            return Err(Failure::environment(format_args!("cannot examine {service}: {why}")));
+            let provider = exam.args.url.authority();
+            return Err(Failure::environment(format_args!("cannot examine {provider}: {why}")));
         }
-        Err(Finding::Refused(401 | 403, why)) => {
+        Err(Finding::Rejected(401 | 403, why)) => {
             return Err(Failure::usage(format_args!("the provider rejected the token: {why}")));
         }
         Err(finding) => return Ok(Err(finding)),
     }
-    println!("All IDs in this examination begin with {}.", exam.run);
+    println!("All IDs in this examination begin with {}.", exam.id_prefix);
     match trials::start(exam, &exam.charge(&exam.new_charge())).await {
-        Err(Finding::Stuck(why) | Finding::Refused(_, why)) => Err(Failure::new(
+        Err(Finding::Stuck(why) | Finding::Rejected(_, why)) => Err(Failure::new(
             Exit::Invalid,
             format_args!("{why}; check --payer-token, --amount, --method and the provider's clock"),
         )),
@@ -172,13 +171,13 @@ async fn is_ready(exam: &Exam) -> Result<Found, Failure> {
     }
 }
 
-async fn give_back(exam: &Exam) {
+async fn undo_charges(exam: &Exam) {
     let (charges, mut open) = (exam.charges(), 0);
-    // After a silence, each further charge would cost the whole patience again.
-    let mut answers = true;
+    // After one timeout, each further charge would wait as long again.
+    let mut responds = true;
     for charge in &charges {
-        let ended = if answers { exam.give_back(charge).await } else { Ok(false) };
-        answers &= !matches!(ended, Err(Finding::Stuck(_)));
+        let ended = if responds { exam.undo(charge).await } else { Ok(false) };
+        responds &= !matches!(ended, Err(Finding::Stuck(_)));
         if !matches!(ended, Ok(true)) {
             println!("May still need a refund: {charge}");
             open += 1;
@@ -200,17 +199,17 @@ struct Tally {
 }
 
 impl Tally {
-    fn note(&mut self, promise: &str, found: Found) {
-        match found {
-            Ok(()) => println!("passed    {promise}"),
-            Err(Finding::Unseen(why)) => println!("untested  {promise}: {why}"),
+    fn record(&mut self, guarantee: &str, result: TrialResult) {
+        match result {
+            Ok(()) => println!("passed    {guarantee}"),
+            Err(Finding::Untested(why)) => println!("untested  {guarantee}: {why}"),
             Err(Finding::Stuck(why)) => {
                 self.stuck += 1;
-                println!("STUCK     {promise}: {why}");
+                println!("STUCK     {guarantee}: {why}");
             }
-            Err(Finding::Broken(why) | Finding::Malformed(why) | Finding::Refused(_, why)) => {
+            Err(Finding::Broken(why) | Finding::Malformed(why) | Finding::Rejected(_, why)) => {
                 self.broken += 1;
-                println!("BROKEN    {promise}: {why}");
+                println!("BROKEN    {guarantee}: {why}");
             }
         }
     }

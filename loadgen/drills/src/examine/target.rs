@@ -1,4 +1,4 @@
-//! The service under examination: its address, and one HTTP exchange on a connection of its own.
+//! An HTTP client for the provider under examination. Each request has its own connection.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -10,7 +10,7 @@ use loadgen_load::http::server::{Server, Url};
 use std::path::Path;
 use tokio::io::AsyncWriteExt;
 
-/// Parses the service's URL, which needs its scheme.
+/// Parses the provider's URL, which needs its scheme.
 pub(super) fn parse(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).ok().filter(|_| text.contains("://"));
     let url = url.ok_or("expected https://HOST[:PORT] or http://127.0.0.1:PORT")?;
@@ -29,18 +29,17 @@ pub(super) struct Call {
     pub(super) body: String,
 }
 
-/// A client of the service.
 pub(super) struct Target {
     server: Server,
 }
 
 impl Target {
-    /// Trusts the authorities in `ca`, or else the public ones.
+    /// Trusts the CAs in `ca`, or else the public ones.
     pub(super) fn new(url: Url, ca: Option<&Path>) -> Result<Self, Failure> {
         Ok(Self { server: Server::trusting(url, Server::roots(ca)?)? })
     }
 
-    /// The HTTP status and the body of the answer.
+    /// Sends a request, and returns the response's HTTP status and body.
     pub(super) async fn exchange(&self, call: &Call) -> Result<(u16, Bytes), Broke> {
         let mut request = Request::builder().method(call.method).uri(&call.path);
         for (name, value) in self.headers(call) {
@@ -51,7 +50,7 @@ impl Target {
         Ok((status.as_u16(), body))
     }
 
-    /// Sends a whole request and hangs up, as a site does that dies.
+    /// Sends a whole request and hangs up, like a site that crashes.
     pub(super) async fn hang_up(&self, call: &Call) -> Result<(), Broke> {
         let mut text = format!("{} {} HTTP/1.1\r\n", call.method, call.path);
         for (name, value) in self.headers(call) {
@@ -86,14 +85,14 @@ mod tests {
         for other in ["https://127.0.0.1.invalid", "https://localhost.invalid", "https://0.0.0.0"] {
             assert_eq!(is_loopback(other), Some(false), "{other}");
         }
-        for refused in [
+        for rejected in [
             "http://pay.invalid",
             "https://127.0.0.1@pay.invalid",
             "127.0.0.1:1",
             "http://127.0.0.1:99999",
             "http://127.0.0.1:1/path",
         ] {
-            assert_eq!(is_loopback(refused), None, "{refused}");
+            assert_eq!(is_loopback(rejected), None, "{rejected}");
         }
     }
 }

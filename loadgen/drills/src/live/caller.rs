@@ -5,8 +5,8 @@ use loadgen_common::config::{GatewayFile, Merchant};
 use loadgen_common::key::Key;
 use loadgen_common::{Failure, Stop};
 use loadgen_load::acks::{AckWriter, flag};
-use loadgen_load::drive::{Answer, Options, Outcome, Part, Phase, Session};
-use loadgen_load::http::{self, Client, Front};
+use loadgen_load::drive::{Options, Outcome, Part, Phase, Session, SiteResponse};
+use loadgen_load::http::{self, ApiServer, Client};
 use loadgen_load::pace::{Pace, TICK};
 use loadgen_load::plan::encode::Encoder;
 use loadgen_load::plan::{Op, Plan};
@@ -63,7 +63,7 @@ impl<'a> Caller<'a> {
         Ok(Self { args, plan, session, acks, start_us: 0 })
     }
 
-    /// A second `stop` also ends all retries.
+    /// Sends a phase's payments. A second `stop` also ends all retries.
     pub(super) async fn pay(
         &mut self,
         phase: &Phase,
@@ -74,7 +74,7 @@ impl<'a> Caller<'a> {
             return session.drive(phase, stop).await;
         }
         let planned = (self.plan.clone(), Encoder::new(without_keys(&self.plan)));
-        http::drive(self.front()?, planned, (phase, OPTIONS), self.acks.take(), stop).await
+        http::drive(self.api_server()?, planned, (phase, OPTIONS), self.acks.take(), stop).await
     }
 
     /// Queries each payment once, and logs the responses in `dir`. It may be cancelled.
@@ -82,7 +82,7 @@ impl<'a> Caller<'a> {
         if let Some(session) = &self.session {
             return session.query(payments, &Stop::new()).await.map(drop);
         }
-        let shared = Rc::new((Client::from(self.front()?), without_keys(&self.plan)));
+        let shared = Rc::new((Client::from(self.api_server()?), without_keys(&self.plan)));
         let acks = match &mut self.acks {
             Some(acks) => acks,
             none => none.insert(AckWriter::create(dir, self.plan.params())?),
@@ -94,9 +94,9 @@ impl<'a> Caller<'a> {
                 queries
                     .spawn_local(async move { (k, query(&shared.0, &plan, &shared.1, k).await) });
             }
-            while let Some(Ok((k, answer))) = queries.join_next().await {
-                let flags = flag::REQUERY | if answer.is_none() { flag::UNKNOWN } else { 0 };
-                acks.push(&answer.unwrap_or(Answer::bare(Code::Ok)).ack(k, 0, flags));
+            while let Some(Ok((k, response))) = queries.join_next().await {
+                let flags = flag::REQUERY | if response.is_none() { flag::UNKNOWN } else { 0 };
+                acks.push(&response.unwrap_or(SiteResponse::bare(Code::Ok)).ack(k, 0, flags));
                 acks.flush()?;
             }
         }
@@ -109,18 +109,23 @@ impl<'a> Caller<'a> {
         }
     }
 
-    fn front(&self) -> Result<Front, Failure> {
-        let front = self.args.http.front(&self.args.profile)?;
-        front.ok_or_else(|| Failure::usage("give --http or --config"))
+    fn api_server(&self) -> Result<ApiServer, Failure> {
+        let server = self.args.http.api_server(&self.args.profile)?;
+        server.ok_or_else(|| Failure::usage("give --http or --config"))
     }
 }
 
-async fn query(client: &Client, plan: &Plan, merchants: &[Merchant], k: u64) -> Option<Answer> {
+async fn query(
+    client: &Client,
+    plan: &Plan,
+    merchants: &[Merchant],
+    k: u64,
+) -> Option<SiteResponse> {
     let sent = client.send((plan, &merchants[plan.merchant(k) as usize]), (k, Op::Query, k), 0);
     match timeout(OPTIONS.deadline, sent).await.ok()?? {
-        Ok(answer) => Some(answer),
+        Ok(response) => Some(response),
         Err(problem) => {
-            Code::ALL.iter().find(|it| it.name() == problem.code).map(|it| Answer::bare(*it))
+            Code::ALL.iter().find(|it| it.name() == problem.code).map(|it| SiteResponse::bare(*it))
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Derives interruptions and the leaders' terms from what a live drill observed. Pure.
+//! Derives interruptions and periods of leadership from what a live drill observed.
 
 use super::guard::Leadership;
-use loadgen_load::measure::trace::{Availability, Done};
-use loadgen_load::report::Window;
+use loadgen_load::measure::trace::{Availability, TraceEntry};
+use loadgen_load::report::ShardOutage;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -22,7 +22,7 @@ pub(super) struct Interruption {
 
 /// A period in which a site led the same shards.
 #[derive(Debug, PartialEq, Serialize)]
-pub(super) struct Term {
+pub(super) struct LeaderPeriod {
     from_ms: u64,
     until_ms: u64,
     site: u16,
@@ -30,24 +30,27 @@ pub(super) struct Term {
 }
 
 /// Each shard's long pauses in a load that ended at `end_ns`, and the interruptions that they form.
-pub(super) fn interruptions(trace: &[Done], end_ns: u64) -> (Vec<Window>, Vec<Interruption>) {
+pub(super) fn interruptions(
+    trace: &[TraceEntry],
+    end_ns: u64,
+) -> (Vec<ShardOutage>, Vec<Interruption>) {
     let paid = trace.iter().filter(|done| done.is_payable);
     let mut times = Vec::from_iter(paid.map(|done| done.done_ns.saturating_sub(done.planned_ns)));
     times.sort_unstable();
-    let least_ns = MARGIN_NS + 2 * times.get(times.len() / 2).unwrap_or(&0);
+    let min_ns = MARGIN_NS + 2 * times.get(times.len() / 2).unwrap_or(&0);
     let mut pauses = Vec::new();
     for shard in BTreeSet::from_iter(trace.iter().map(|done| done.shard)) {
         let own = trace.iter().filter(|done| done.shard == shard);
         let last_ns = own.clone().filter(|done| done.is_payable).map(|done| done.done_ns).max();
         let availability = Availability::of(own, |done| done.is_payable, end_ns);
-        for gap in availability.gaps().filter(|gap| gap.length_ns() >= least_ns) {
+        for gap in availability.gaps().filter(|gap| gap.length_ns() >= min_ns) {
             let [from_ms, until_ms] = [gap.from_ns, gap.until_ns].map(|ns| ns as f64 / 1e6);
-            pauses.push((Window { shard, from_ms, until_ms }, last_ns >= Some(gap.until_ns)));
+            pauses.push((ShardOutage { shard, from_ms, until_ms }, last_ns >= Some(gap.until_ns)));
         }
     }
     pauses.sort_by(|a, b| a.0.from_ms.total_cmp(&b.0.from_ms));
     let mut all: Vec<Interruption> = Vec::new();
-    for &(Window { shard, from_ms, until_ms }, recovered) in &pauses {
+    for &(ShardOutage { shard, from_ms, until_ms }, recovered) in &pauses {
         match all.last_mut().filter(|last| from_ms <= last.until_ms) {
             Some(last) => {
                 last.until_ms = last.until_ms.max(until_ms);
@@ -61,22 +64,22 @@ pub(super) fn interruptions(trace: &[Done], end_ns: u64) -> (Vec<Window>, Vec<In
 }
 
 /// Who led during a load that began at `start` and took `end_ms`, in order of time.
-pub(super) fn terms(
+pub(super) fn leader_periods(
     leaders: &BTreeMap<u16, Vec<Leadership>>,
     start: Instant,
     end_ms: u64,
-) -> Vec<Term> {
+) -> Vec<LeaderPeriod> {
     let ms = |at: &Instant| (at.saturating_duration_since(start).as_millis() as u64).min(end_ms);
-    let mut terms = Vec::new();
+    let mut periods = Vec::new();
     for (&site, history) in leaders {
         let ends = history.iter().skip(1).map(|(at, _)| ms(at)).chain([end_ms]);
         for ((at, shards), until_ms) in history.iter().zip(ends) {
-            terms.push(Term { from_ms: ms(at), until_ms, site, shards: shards.clone() });
+            periods.push(LeaderPeriod { from_ms: ms(at), until_ms, site, shards: shards.clone() });
         }
     }
-    terms.retain(|term| term.from_ms < term.until_ms && !term.shards.is_empty());
-    terms.sort_by_key(|term| term.from_ms);
-    terms
+    periods.retain(|period| period.from_ms < period.until_ms && !period.shards.is_empty());
+    periods.sort_by_key(|period| period.from_ms);
+    periods
 }
 
 #[cfg(test)]
@@ -90,14 +93,14 @@ mod tests {
     /// Ten seconds with a payment every 10 ms for each of three shards. Each takes 30 ms.
     fn interrupted(fails: impl Fn(u16, u64) -> bool) -> Vec<(f64, f64, Vec<u16>, bool)> {
         let all = (0..3).flat_map(|shard| (0..1_000).map(move |n| (shard, n * 10)));
-        let trace = Vec::from_iter(all.map(|(shard, ms)| Done {
+        let trace = Vec::from_iter(all.map(|(shard, ms)| TraceEntry {
             planned_ns: ms * 1_000_000,
             done_ns: (ms + 30) * 1_000_000,
             shard,
             payment: 0,
             method: Method::Wallet,
             op: Op::Pay,
-            end: End::Unanswered,
+            end: End::TimedOut,
             is_payable: !fails(shard, ms),
         }));
         let found = interruptions(&trace, 10_000_000_000).1.into_iter();
@@ -121,13 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_cut_to_the_load() {
+    fn leader_periods_are_clipped_to_the_load() {
         let zero = Instant::now();
         let at = |s| zero + Duration::from_secs(s);
         let first = vec![(at(0), vec![1]), (at(1), vec![0, 1]), (at(5), vec![])];
         let second = vec![(at(0), vec![]), (at(6), vec![0, 1]), (at(20), vec![1])];
-        let term = |from_ms, until_ms, site| Term { from_ms, until_ms, site, shards: vec![0, 1] };
-        let found = terms(&[(1, first), (2, second)].into(), at(2), 8_000);
-        assert_eq!(found, [term(0, 3_000, 1), term(4_000, 8_000, 2)]);
+        let period =
+            |from_ms, until_ms, site| LeaderPeriod { from_ms, until_ms, site, shards: vec![0, 1] };
+        let found = leader_periods(&[(1, first), (2, second)].into(), at(2), 8_000);
+        assert_eq!(found, [period(0, 3_000, 1), period(4_000, 8_000, 2)]);
     }
 }

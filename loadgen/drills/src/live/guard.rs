@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 /// The pause between two checks of a site.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit of a check.
-const CHECK_MAX: Duration = Duration::from_secs(4);
-/// How long the simulator's end of a handshake may take longer than the site's.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+/// How much later than the site the simulator may finish a handshake.
 const HANDSHAKE_LAG: Duration = Duration::from_secs(1);
 /// How long a site may stay unchecked at the start, or while it processes payments.
 const UNCHECKED_MAX: Duration = Duration::from_secs(10);
@@ -50,7 +50,8 @@ struct Shard {
 
 #[derive(Deserialize)]
 struct Channel {
-    number: u16,
+    #[serde(rename = "number")]
+    id: u16,
     name: String,
     up: bool,
     tls_binding: Option<String>,
@@ -61,7 +62,7 @@ struct RoutesStatus {
     digest: String,
 }
 
-/// The shards that a site has led since a moment.
+/// A time, and the shards that a site has led since then.
 pub(super) type Leadership = (Instant, Vec<u16>);
 
 pub(super) struct Guard {
@@ -95,7 +96,7 @@ impl Guard {
     }
 
     /// Waits until every member has passed. Returns the number of shards.
-    pub(super) async fn cleared(&self) -> Result<u16, Failure> {
+    pub(super) async fn wait_until_safe(&self) -> Result<u16, Failure> {
         let started = Instant::now();
         loop {
             if let Some(danger) = self.danger.take() {
@@ -151,7 +152,7 @@ impl Guard {
     fn unchecked_leader(&self) -> Option<String> {
         let sites = self.sites.borrow();
         if sites.values().all(Result::is_err) {
-            self.simulator.last_charge().filter(|at| at.elapsed() < CHECK_MAX)?;
+            self.simulator.last_charge().filter(|at| at.elapsed() < CHECK_TIMEOUT)?;
             let why = self.why_unchecked(*sites.keys().next()?);
             return Some(format!("payments continue, but no site responds to checks; {why}"));
         }
@@ -173,7 +174,7 @@ impl Guard {
         let mut routes = Routes::default();
         loop {
             let began = Instant::now();
-            let checked = timeout(CHECK_MAX, self.check(&mut site, &mut routes)).await;
+            let checked = timeout(CHECK_TIMEOUT, self.check(&mut site, &mut routes)).await;
             let status = checked.unwrap_or_else(|_| Err("no response".into()));
             let shards = status.iter().flat_map(|status| &status.shards);
             let led = shards.filter(|it| it.role == "leader").map(|it| it.shard).collect();
@@ -198,7 +199,7 @@ impl Guard {
             *routes = site.get("/v1/routes").await?;
         }
         let simulated = self.simulated(&status.channels).await;
-        if let Err(why) = simulated.and_then(|it| routes.isolate(&self.merchants, &it)) {
+        if let Err(why) = simulated.and_then(|it| routes.check_isolation(&self.merchants, &it)) {
             self.danger.borrow_mut().get_or_insert(format!("at site {}, {why}", site.id));
         }
         Ok(status)
@@ -225,6 +226,6 @@ impl Guard {
             }
         }
         let simulated = channels.iter().filter(|it| it.name == *name || is_ours(it));
-        Ok(simulated.map(|it| it.number).collect())
+        Ok(simulated.map(|it| it.id).collect())
     }
 }

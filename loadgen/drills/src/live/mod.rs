@@ -1,7 +1,9 @@
-//! `loadgen live-drill`: pays for test merchants at a deployed cluster that operators disrupt.
+//! `loadgen live-drill`: sends payments of test merchants at a deployed cluster that operators
+//! disrupt.
 //!
-//! The simulated provider runs in this process. `guard` keeps the load away from real providers,
-//! `caller` sends it, and `figures` and `verdict` evaluate it. Nothing here can change the cluster.
+//! The simulated provider runs in this process. `guard` ensures that no load reaches a real
+//! provider, `caller` sends it, and `figures` and `verdict` evaluate it. Nothing here can change
+//! the cluster.
 
 mod caller;
 mod figures;
@@ -21,10 +23,10 @@ use loadgen_load::acks::AckWriter;
 use loadgen_load::drive::{Outcome, Phase};
 use loadgen_load::http::HttpArgs;
 use loadgen_load::measure::live::Progress;
-use loadgen_load::measure::trace::{Done, End};
+use loadgen_load::measure::trace::{End, TraceEntry};
 use loadgen_load::plan::schedule::{Arrival, Schedule};
 use loadgen_load::plan::{Mix, Op, Params, Plan, REACH};
-use loadgen_load::report::{self, Events, Origin, Report};
+use loadgen_load::report::{self, FaultHistory, Origin, Report};
 use loadgen_simulators::native::confined::Simulator;
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method};
@@ -38,7 +40,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout};
 use verdict::{Findings, list};
 
-/// The audit needs about 300 bytes of memory for each.
+/// The most payments in a drill. The audit needs about 300 bytes of memory for each.
 const PAYMENTS_MAX: u64 = 2_000_000;
 /// The audit counts its progress at least this often.
 const ROUND_MAX: Duration = Duration::from_secs(30);
@@ -96,7 +98,7 @@ struct LiveReport {
     live: Findings,
 }
 
-struct Drill<'a> {
+struct LiveDrill<'a> {
     args: &'a LiveArgs,
     plan: Rc<Plan>,
     /// For each merchant, a plan of which only the first payment is sent.
@@ -109,7 +111,10 @@ struct Drill<'a> {
 
 /// Runs the command.
 pub async fn run(args: &LiveArgs, stop: &Stop) -> Result<(), Failure> {
-    [&args.json, &args.report].into_iter().flatten().try_for_each(|path| exit::writable(path))?;
+    [&args.json, &args.report]
+        .into_iter()
+        .flatten()
+        .try_for_each(|path| exit::check_writable(path))?;
     let count = u64::from(args.rate) * u64::from(args.duration);
     if count > PAYMENTS_MAX {
         let text = format_args!("--rate times --duration must be at most {PAYMENTS_MAX}");
@@ -129,7 +134,7 @@ pub async fn run(args: &LiveArgs, stop: &Stop) -> Result<(), Failure> {
     let simulator = Rc::new(Simulator::open(&file, orders.chain(first))?);
     let guard = Guard::start(sites, simulator.clone(), file.name, plan.params().merchants.clone());
     let (acks, ledger) = (file.ledger_dir.join(format!("acks-{now_ms}")), file.ledger_dir);
-    let drill = Drill { args, plan, probes, simulator, guard, ledger, acks };
+    let drill = LiveDrill { args, plan, probes, simulator, guard, ledger, acks };
     drill.simulator.serve_during(drill.run(stop)).await
 }
 
@@ -164,10 +169,10 @@ impl LiveArgs {
 
 fn phase(rate: u32, duration: Duration, live: Progress) -> Phase {
     let (arrival, rate, warmup) = (Arrival::Constant, rate.into(), Duration::ZERO);
-    Phase { arrival, rate, duration, warmup, closed: None, live, traced: false }
+    Phase { arrival, rate, duration, warmup, closed_loop: None, live, traced: false }
 }
 
-impl Drill<'_> {
+impl LiveDrill<'_> {
     async fn run(&self, stop: &Stop) -> Result<(), Failure> {
         let Self { args, plan, .. } = self;
         let (shards, mut caller) = tokio::select! {
@@ -193,7 +198,7 @@ impl Drill<'_> {
             coverage,
             spacing_ms: args.merchants.len() as f64 * 1e3 / phase.rate,
             interruptions,
-            leaders: figures::terms(
+            leaders: figures::leader_periods(
                 &self.guard.leaders.borrow(),
                 outcome.start,
                 end_ns / 1_000_000,
@@ -207,7 +212,11 @@ impl Drill<'_> {
         live.failure = verdict.clone().err().map(|failure| failure.message);
         live.print();
         let load = Report::new(plan.params(), &phase, &outcome, &[]);
-        let load = load.with_story(&outcome, origin, Events { windows, ..Events::default() });
+        let load = load.with_details(
+            &outcome,
+            origin,
+            FaultHistory { windows, ..FaultHistory::default() },
+        );
         let result = LiveReport { load, live };
         // A failure to write one file does not stop the other.
         let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&result, path));
@@ -217,7 +226,7 @@ impl Drill<'_> {
 
     /// Returns the number of shards and the load's caller, once it is safe to pay.
     async fn prepare(&self) -> Result<(u16, Caller<'_>), Failure> {
-        let shards = self.guard.cleared().await?;
+        let shards = self.guard.wait_until_safe().await?;
         let connect = async {
             for (id, plan) in self.args.merchants.iter().zip(&self.probes) {
                 self.probe(id, plan).await?;
@@ -285,7 +294,7 @@ impl Drill<'_> {
                 failure = &mut tripped, if safe.is_ok() => {
                     // The second stop ends the retries too.
                     (0..2).for_each(|_| halt.notify_one());
-                    exit::tell(&failure.message);
+                    exit::print_error(&failure.message);
                     safe = Err(failure);
                 }
             }
@@ -299,7 +308,7 @@ impl Drill<'_> {
         count: u64,
         stop: &Stop,
     ) -> Result<Comparison, Failure> {
-        let patience = Duration::from_secs_f64(self.args.audit_timeout);
+        let stall_max = Duration::from_secs_f64(self.args.audit_timeout);
         let (mut fewest, mut progressed, mut is_stopped) = (usize::MAX, Instant::now(), false);
         let mut pause = Duration::ZERO;
         loop {
@@ -310,12 +319,12 @@ impl Drill<'_> {
             } else if left.len() < fewest {
                 println!("querying  {} payments", left.len());
                 (fewest, progressed) = (left.len(), Instant::now());
-            } else if progressed.elapsed() > patience {
+            } else if progressed.elapsed() > stall_max {
                 return Ok(comparison);
             }
             let round = async {
                 sleep(pause).await;
-                let queried = timeout(ROUND_MAX.min(patience), caller.query(left, &self.acks));
+                let queried = timeout(ROUND_MAX.min(stall_max), caller.query(left, &self.acks));
                 queried.await.unwrap_or(Ok(()))
             };
             tokio::select! {
@@ -333,16 +342,16 @@ impl Drill<'_> {
         phase: &Phase,
         shards: u16,
         paid_ns: impl Iterator<Item = Option<u64>>,
-    ) -> Vec<Done> {
+    ) -> Vec<TraceEntry> {
         let schedule = Schedule::new(Arrival::Constant, phase.rate, phase.duration, 0);
-        let done = |(payment, (planned_ns, paid_ns)): (u64, (u64, Option<u64>))| Done {
+        let done = |(payment, (planned_ns, paid_ns)): (u64, (u64, Option<u64>))| TraceEntry {
             planned_ns,
             done_ns: paid_ns.unwrap_or(planned_ns),
             shard: self.args.merchant(&self.plan, payment).shard(shards),
             payment,
             method: Method::Wallet,
             op: Op::Pay,
-            end: paid_ns.map_or(End::Unanswered, |_| End::Answered(Code::Ok)),
+            end: paid_ns.map_or(End::TimedOut, |_| End::Responded(Code::Ok)),
             is_payable: paid_ns.is_some(),
         };
         (0..).zip(schedule.zip(paid_ns)).map(done).collect()

@@ -1,10 +1,10 @@
-//! Reads the sites' admin API with the certificate of a profile.
+//! Reads the sites' admin API with a *profile*: a staff member's certificate and settings.
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper::header::HOST;
 use loadgen_common::Failure;
-use loadgen_common::config::{self, beside};
+use loadgen_common::config::{self, resolve_path};
 use loadgen_common::tls::Credentials;
 use loadgen_load::http::server::{Connection, Error, Server, Url};
 use serde::Deserialize;
@@ -46,7 +46,7 @@ pub(super) struct Site {
 pub(super) fn load(path: &Path) -> Result<Vec<Site>, Failure> {
     let File { profile, sites } = config::read(path)?;
     let [cert, key, ca] =
-        [profile.admin_cert, profile.admin_key, profile.ca].map(|file| beside(path, &file));
+        [profile.admin_cert, profile.admin_key, profile.ca].map(|file| resolve_path(path, &file));
     let tls = Credentials::load(&cert, &key, &ca)?.tls_client()?;
     let site = |Entry { id, server_name, admin }| {
         let url = Url::parse(&format!("https://{admin}")).map_err(|_| {
@@ -58,7 +58,7 @@ pub(super) fn load(path: &Path) -> Result<Vec<Site>, Failure> {
 }
 
 impl Site {
-    /// The caller limits the time. A connection is reused only after a complete response.
+    /// Sends a GET, without a timeout. A connection is reused only after a complete response.
     pub(super) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, Error> {
         let mut connection = match self.idle.take().filter(|it| !it.is_closed()) {
             Some(connection) => connection,

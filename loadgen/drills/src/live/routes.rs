@@ -1,4 +1,4 @@
-//! Decides whether a site's routes keep test merchants and real merchants apart. Pure.
+//! Decides whether a site's routes keep test merchants and real merchants apart.
 
 use serde::Deserialize;
 
@@ -24,7 +24,8 @@ struct Rule {
 
 #[derive(Deserialize)]
 struct Channel {
-    number: u16,
+    #[serde(rename = "number")]
+    id: u16,
 }
 
 impl Rule {
@@ -40,14 +41,18 @@ impl Rule {
 
 impl Routes {
     /// Checks that `merchants` reach only the `simulated` channels, and nobody else reaches those.
-    /// Weights, drains and health are ignored, because a standby is one failure away from use.
-    pub(super) fn isolate(&self, merchants: &[String], simulated: &[u16]) -> Result<(), String> {
+    /// Weights, drains and health are ignored, because one failure puts a standby into use.
+    pub(super) fn check_isolation(
+        &self,
+        merchants: &[String],
+        simulated: &[u16],
+    ) -> Result<(), String> {
         let mut unmatched: Vec<&String> = merchants.iter().collect();
         for rule in &self.rules {
             let applies = |id: &&String| rule.merchants.is_empty() || rule.merchants.contains(*id);
             let find = |is_simulated: bool| {
-                let mut numbers = rule.channels.iter().map(|it| it.number);
-                numbers.find(|number| simulated.contains(number) == is_simulated)
+                let mut ids = rule.channels.iter().map(|it| it.id);
+                ids.find(|channel_id| simulated.contains(channel_id) == is_simulated)
             };
             if let (Some(id), Some(real)) = (unmatched.iter().copied().find(applies), find(false)) {
                 return Err(format!(
@@ -87,7 +92,7 @@ mod tests {
             serde_json::from_value(rule).unwrap()
         });
         let routes = Routes { rules: rules.collect(), ..Routes::default() };
-        routes.isolate(&["T1".to_owned(), "T2".to_owned()], &[2])
+        routes.check_isolation(&["T1".to_owned(), "T2".to_owned()], &[2])
     }
 
     fn own() -> Value {

@@ -1,13 +1,13 @@
 //! A live drill's result: the summary, the JSON and the exit status.
 
-use super::figures::{Interruption, Term};
+use super::figures::{Interruption, LeaderPeriod};
 use loadgen_audit::live::Comparison;
 use loadgen_common::{Exit, Failure};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// Violations that are printed.
+/// The most violations to print.
 const PRINTED_MAX: usize = 5;
 
 /// What a live drill adds to the result of its load. Times count from the load's start.
@@ -18,7 +18,7 @@ pub(super) struct Findings {
     /// The mean time between the payments of a shard with one merchant.
     pub(super) spacing_ms: f64,
     pub(super) interruptions: Vec<Interruption>,
-    pub(super) leaders: Vec<Term>,
+    pub(super) leaders: Vec<LeaderPeriod>,
     /// When the first and the last lost payment were acknowledged.
     pub(super) lost_between_ms: Option<[u64; 2]>,
     /// Charges that the simulator declined because they were not the drill's.

@@ -1,18 +1,17 @@
-//! Decides what became of each sale, and adds up each phase.
-//!
-//! Pure. Tested on hand-made sales.
+//! Classifies each sale, and adds up each phase. *Bystanders* are the merchants other than the busy
+//! one that causes the overload.
 
 use super::LEARNING;
-use super::evidence::{Evidence, Seen};
+use super::evidence::{Evidence, WalletView};
 use protocol::code::{OrderState, RefundState};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// A payer leaves who has neither a QR code nor a result after this time.
-pub(super) const PATIENCE_MS: u64 = 10_000;
-/// A payment that begins so soon after a kill may still reach the dying leader.
+/// A payer leaves after this time without a QR code or a result.
+pub(super) const PAYER_WAIT_MS: u64 = 10_000;
+/// A payment that begins this soon after a kill may still reach the dying leader.
 const FAILOVER_MS: u64 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +37,7 @@ pub(super) struct Sale {
     pub(super) state: OrderState,
     /// The code that ended it, and whether that was a retryable rejection of its first request.
     pub(super) error: Option<(Box<str>, bool)>,
-    /// A webhook event has reported its final state.
+    /// Whether a webhook event has reported its final state.
     pub(super) is_reported: bool,
     pub(super) refund: Option<Refund>,
 }
@@ -59,17 +58,17 @@ pub(super) enum Outcome<'a> {
     Failed(&'a str),
 }
 
-/// What a sweep needs to know of a sale. It keeps millions.
+/// The part of a sale that an overload sweep needs. It is small, as a sweep keeps millions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     pub(crate) sent_ms: u64,
     pub(crate) wait_ms: u32,
-    pub(crate) fate: Fate,
+    pub(crate) outcome: SampleOutcome,
     pub(crate) is_bystander: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum SampleOutcome {
     Completed,
     Rejected,
     Failed,
@@ -77,28 +76,28 @@ pub(crate) enum Fate {
 
 impl Sale {
     fn wait_ms(&self) -> u64 {
-        self.responded_ms.map_or(PATIENCE_MS, |ms| ms.saturating_sub(self.sent_ms))
+        self.responded_ms.map_or(PAYER_WAIT_MS, |ms| ms.saturating_sub(self.sent_ms))
     }
 
     /// Without the wallets' evidence, an order that awaits its payer counts as completed.
-    pub(super) fn sample(&self, seen: Option<Seen>) -> Sample {
-        let fate = match self.outcome(seen.unwrap_or_default()) {
-            Outcome::Completed => Fate::Completed,
-            Outcome::Rejected(_) => Fate::Rejected,
-            _ if seen.is_none() && self.state == OrderState::WaitPayer => Fate::Completed,
-            _ => Fate::Failed,
+    pub(super) fn sample(&self, seen: Option<WalletView>) -> Sample {
+        let outcome = match self.outcome(seen.unwrap_or_default()) {
+            Outcome::Completed => SampleOutcome::Completed,
+            Outcome::Rejected(_) => SampleOutcome::Rejected,
+            _ if seen.is_none() && self.state == OrderState::WaitPayer => SampleOutcome::Completed,
+            _ => SampleOutcome::Failed,
         };
         let Self { sent_ms, is_bystander, .. } = *self;
-        Sample { sent_ms, wait_ms: self.wait_ms() as u32, fate, is_bystander }
+        Sample { sent_ms, wait_ms: self.wait_ms() as u32, outcome, is_bystander }
     }
 
     /// When the payer confirmed its barcode, if that was needed. Until then it has no result.
-    fn confirmed_ms(&self, seen: Seen) -> Option<u64> {
+    fn confirmed_ms(&self, seen: WalletView) -> Option<u64> {
         seen.confirmed_ms.filter(|_| self.product != Product::QrOrder)
     }
 
-    pub(super) fn outcome(&self, seen: Seen) -> Outcome<'_> {
-        let due_ms = self.confirmed_ms(seen).unwrap_or(self.sent_ms) + PATIENCE_MS;
+    pub(super) fn outcome(&self, seen: WalletView) -> Outcome<'_> {
+        let due_ms = self.confirmed_ms(seen).unwrap_or(self.sent_ms) + PAYER_WAIT_MS;
         let is_in_time = self.responded_ms.is_some_and(|ms| ms <= due_ms);
         let is_unwanted = self.product == Product::QrOrder && !seen.has_payer;
         match (&self.error, self.state) {
@@ -117,7 +116,7 @@ impl Sale {
     }
 
     /// Whether its merchant still expects a webhook event, other than that of an abandoned order.
-    pub(super) fn awaits_event(&self, seen: Seen) -> bool {
+    pub(super) fn awaits_event(&self, seen: WalletView) -> bool {
         let is_due = self.state.is_final() || seen.has_payer;
         let is_refunding = |it: Refund| it.reported_ms.is_none() && it.state != RefundState::Failed;
         is_due && !self.is_reported || self.refund.is_some_and(is_refunding)
@@ -145,9 +144,9 @@ pub(crate) struct Capacity {
 impl Capacity {
     /// The share that became sales, once the switch could know the limit. It goes by the
     /// wallet's clock, so that a long queue adds nothing.
-    fn used(&self, from_ms: u64, sales: &[(&Sale, Seen)]) -> f64 {
+    fn used(&self, from_ms: u64, sales: &[(&Sale, WalletView)]) -> f64 {
         let [from, until] = [LEARNING, self.length].map(|it| from_ms + it.as_millis() as u64);
-        let counts = |(sale, seen): &&(&Sale, Seen)| {
+        let counts = |(sale, seen): &&(&Sale, WalletView)| {
             let is_covered = match &self.scope {
                 Scope::Shards(shards) => shards.contains(&sale.shard),
                 Scope::BusyMerchant => !sale.is_bystander,
@@ -167,7 +166,7 @@ impl Capacity {
 pub(super) struct Phase {
     pub(super) name: &'static str,
     pub(super) from_ms: u64,
-    /// Of all sites. `None` if one restarted.
+    /// The CPU seconds of all sites, or `None` if one restarted.
     pub(super) cpu_s: Option<f64>,
     pub(super) capacity: Option<Capacity>,
 }
@@ -182,7 +181,7 @@ pub(crate) struct Kill {
 impl Kill {
     fn hits(&self, sale: &Sale) -> bool {
         self.shards.contains(&sale.shard)
-            && (self.at_ms - PATIENCE_MS..self.at_ms + FAILOVER_MS).contains(&sale.sent_ms)
+            && (self.at_ms - PAYER_WAIT_MS..self.at_ms + FAILOVER_MS).contains(&sale.sent_ms)
             && sale.responded_ms.is_none_or(|ms| ms >= self.at_ms)
     }
 }
@@ -194,7 +193,7 @@ pub(crate) struct Counts {
     pub(crate) abandoned: u64,
     pub(crate) rejected: u64,
     pub(crate) failed: u64,
-    /// Of those failed.
+    /// The failed sales that were in flight at the kill.
     pub(crate) in_flight_at_kill: u64,
 }
 
@@ -217,12 +216,12 @@ pub(crate) struct PhaseFigures {
     pub(crate) capacity_used: Option<f64>,
     pub(crate) refunds: u64,
     pub(crate) refunds_succeeded: u64,
-    /// From the phase's start until the last of them was reported.
+    /// From the phase's start until the last refund was reported.
     refunds_finished_s: Option<f64>,
 }
 
 impl PhaseFigures {
-    fn new(at: usize, phase: &Phase, all: &[(&Sale, Seen)], kill: Option<&Kill>) -> Self {
+    fn new(at: usize, phase: &Phase, all: &[(&Sale, WalletView)], kill: Option<&Kill>) -> Self {
         let mut it = Self { name: phase.name, ..Self::default() };
         let own = || all.iter().filter(|(sale, _)| sale.phase == at);
         own().for_each(|(sale, seen)| it.count(sale, *seen, kill));
@@ -251,7 +250,7 @@ impl PhaseFigures {
         it
     }
 
-    fn count(&mut self, sale: &Sale, seen: Seen, kill: Option<&Kill>) {
+    fn count(&mut self, sale: &Sale, seen: WalletView, kill: Option<&Kill>) {
         let counts = if sale.is_bystander { &mut self.bystanders } else { &mut self.busy_merchant };
         counts.offered += 1;
         self.throttled_requests += seen.throttled;

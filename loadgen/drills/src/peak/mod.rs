@@ -1,19 +1,21 @@
 //! The traffic of a peak day: QR orders and barcodes at two wallets over HTTP, with callbacks,
 //! webhooks, slow payers, abandoned orders and refunds.
 //!
-//! `traffic` plays the merchants, `evidence` reads what the wallets saw, and `figures` counts.
+//! `traffic` simulates the merchants, `evidence` reads what the wallets saw, and `figures` counts.
 //! `loadgen drill peak-day` adds faults to it, and `loadgen sustain --wallets` holds one rate.
 
 mod evidence;
 mod figures;
 mod traffic;
 
-pub(crate) use figures::{Capacity, Counts, Day, Fate, Kill, PhaseFigures, Product, Sample, Scope};
-pub(crate) use traffic::shop::{Receipt, Then};
-pub(crate) use traffic::{Stream, Traffic};
+pub(crate) use figures::{
+    Capacity, Counts, Day, Kill, PhaseFigures, Product, Sample, SampleOutcome, Scope,
+};
+pub(crate) use traffic::shop::{SaleOutcome, WhileOpen};
+pub(crate) use traffic::{SaleStream, Traffic};
 
 use crate::stage::Stage;
-use loadgen_cluster::{Deployment, Served};
+use loadgen_cluster::{Deployment, ProviderSetup};
 use loadgen_common::Failure;
 use loadgen_simulators::web::Kind;
 use loadgen_simulators::{alipay, wechatpay};
@@ -26,11 +28,11 @@ pub(crate) const LATENCY_S: f64 = 0.3;
 /// The share of QR orders that nobody pays.
 pub(crate) const ABANDONED: &str = "10%";
 /// The usual time for which a QR order can be paid.
-pub(crate) const ORDER_LIFE: Duration = Duration::from_secs(30 * 60);
-/// A switch needs this long to notice a change of a provider's capacity.
+pub(crate) const ORDER_EXPIRY: Duration = Duration::from_secs(30 * 60);
+/// A switch needs this long to detect a change of a provider's capacity.
 pub(crate) const LEARNING: Duration = Duration::from_secs(2);
 
-pub(crate) fn wallets() -> Vec<Served> {
+pub(crate) fn wallets() -> Vec<ProviderSetup> {
     wallets_with(&[
         "--payers=uniform:3s..20s",
         "--barcode-payers=10%:uniform:3s..20s",
@@ -38,9 +40,9 @@ pub(crate) fn wallets() -> Vec<Served> {
     ])
 }
 
-pub(crate) fn wallets_with(faults: &[&str]) -> Vec<Served> {
+pub(crate) fn wallets_with(faults: &[&str]) -> Vec<ProviderSetup> {
     let faults = || faults.iter().chain(&["--log-requests"]).map(ToString::to_string).collect();
-    WALLETS.map(|kind| Served { kind, faults: faults() }).into()
+    WALLETS.map(|kind| ProviderSetup { kind, faults: faults() }).into()
 }
 
 /// Restores the default polling plans, which other drills shorten, and gives both wallets QR orders.
@@ -60,7 +62,7 @@ pub(crate) async fn set_wallet(
 ) -> Result<(), Failure> {
     let mut faults = vec![format!("--latency={latency}"), format!("--payers-never={abandoned}")];
     faults.extend(quota.map(|quota| format!("--quota={quota}")));
-    stage.spoil_service(kind, &faults).await
+    stage.set_provider_faults(kind, &faults).await
 }
 
 /// Unix milliseconds, which the simulators' records use too.

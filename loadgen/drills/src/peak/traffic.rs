@@ -1,12 +1,13 @@
-//! The merchants of a peak day. Each sale is a task that behaves as a till does: it retries while
-//! the outcome is unknown, waits for the offer, and learns the rest from the webhook.
+//! Generates the merchants' traffic for the peak-day drill. Each sale is a task that acts like a
+//! POS terminal: it retries while the outcome is unknown, waits for the offer, and gets the result
+//! by webhook.
 //!
 //! Every response and event about a payment goes into an acknowledgement log, for the audit.
 
 pub(super) mod shop;
 
 use super::evidence;
-use super::figures::{Capacity, Day, Kill, PATIENCE_MS, Phase, Product, Refund, Sale, Sample};
+use super::figures::{Capacity, Day, Kill, PAYER_WAIT_MS, Phase, Product, Refund, Sale, Sample};
 use super::{WALLETS, now_ms};
 use crate::sandbox::webhook::Webhook;
 use crate::stage::Stage;
@@ -14,9 +15,9 @@ use loadgen_cluster::Process;
 use loadgen_common::Failure;
 use loadgen_common::config::Merchant;
 use loadgen_load::acks::{AckWriter, flag};
-use loadgen_load::drive::{Answer, cpu_of_stat};
+use loadgen_load::drive::{SiteResponse, cpu_of_stat};
 use loadgen_load::http::{self, Client};
-use loadgen_load::measure::Business;
+use loadgen_load::measure::BusinessState;
 use loadgen_load::plan::schedule::{Arrival, Schedule};
 use loadgen_load::plan::{Mix, Op, Params, Plan};
 use loadgen_simulators::alipay;
@@ -29,26 +30,26 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until, timeout};
 
-/// With this `lag` and a `reach` of 1, a plan's first requests are all payments, and request
-/// `k + REFUND_OFFSET` is the refund of payment `k`.
+/// The plan's `lag`. With a `reach` of 1, it makes the first requests all payments, and request
+/// `k + REFUND_OFFSET` the refund of payment `k`.
 const REFUND_OFFSET: u64 = 1 << 32;
-/// Bystanders refund one sale in so many.
+/// Bystanders, the merchants that take no part in the surge, refund one sale in this many.
 const REFUNDED_ONE_IN: u64 = 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A sale that is sent later than this shows that the generator is overloaded.
-const LATE: Duration = Duration::from_millis(250);
+const LATE_AFTER: Duration = Duration::from_millis(250);
 /// Longest wait for the last payers and refunds. A throttled refund is retried after a minute.
-const EVENTS_MAX: Duration = Duration::from_secs(120);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(250);
 
-/// The sales of one plan.
-pub(crate) struct Stream {
+/// The sales of one group of merchants, generated from one load plan.
+pub(crate) struct SaleStream {
     shared: Rc<Shared>,
     plan: Plan,
     merchants: Vec<Merchant>,
     is_bystanders: bool,
     acks: RefCell<AckWriter>,
-    /// By their request numbers.
+    /// The sales, indexed by their request's index in the plan.
     sales: RefCell<Vec<Sale>>,
 }
 
@@ -57,8 +58,8 @@ struct Shared {
     plain_client: Client,
     start: Instant,
     shards: u16,
-    /// From an order's creation to its `time_expire`.
-    life: Duration,
+    /// The time from an order's creation to its `time_expire`.
+    lifetime: Duration,
     phase: Cell<usize>,
     /// Sales without a result, whose tasks still run.
     in_flight: Cell<u64>,
@@ -70,7 +71,7 @@ struct Shared {
 pub(crate) struct Traffic<'a> {
     stage: &'a Stage,
     shared: Rc<Shared>,
-    streams: Rc<RefCell<Vec<Rc<Stream>>>>,
+    streams: Rc<RefCell<Vec<Rc<SaleStream>>>>,
     phases: RefCell<Vec<Phase>>,
     /// Each site's process ID and CPU seconds when the current phase began.
     cpu: RefCell<Vec<Option<(u32, f64)>>>,
@@ -80,21 +81,21 @@ pub(crate) struct Traffic<'a> {
 
 impl<'a> Traffic<'a> {
     /// Starts the webhook receiver and the HTTP API server.
-    pub(crate) async fn open(stage: &'a Stage, life: Duration) -> Result<Self, Failure> {
+    pub(crate) async fn open(stage: &'a Stage, lifetime: Duration) -> Result<Self, Failure> {
         let deployment = &stage.deployment;
-        let client = || Client::new(deployment.front_address(), &deployment.file("gateway.toml"));
+        let client = || Client::new(deployment.api_address(), &deployment.file("gateway.toml"));
         let shared = Rc::new(Shared {
             client: client()?,
             plain_client: client()?.plain(),
             start: Instant::now(),
             shards: deployment.gateway.shards,
-            life,
+            lifetime,
             phase: Cell::new(0),
             in_flight: Cell::new(0),
             late: Cell::new(0),
             is_over: Cell::new(false),
         });
-        let streams: Rc<RefCell<Vec<Rc<Stream>>>> = Rc::default();
+        let streams: Rc<RefCell<Vec<Rc<SaleStream>>>> = Rc::default();
         let receivers = Rc::downgrade(&streams);
         let webhook = Webhook::listen_with(move |body| {
             let event: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -104,22 +105,22 @@ impl<'a> Traffic<'a> {
         })
         .await?;
         deployment.add_webhook("peak", "*", &webhook.url, &webhook.secret)?;
-        let server = match deployment.places().count() {
+        let server = match deployment.all_sites().count() {
             // A single site serves HTTP itself.
             1 => stage.reload(1, async || Ok(())).await.map(|()| None)?,
-            _ => Some(deployment.front().await?),
+            _ => Some(deployment.start_api_server().await?),
         };
         let (phases, cpu) = Default::default();
         Ok(Self { stage, shared, streams, phases, cpu, webhook, _server: server })
     }
 
-    /// All merchants but the first.
-    pub(crate) fn bystanders(&self) -> Result<Rc<Stream>, Failure> {
+    /// Returns a stream for all merchants except the first, which is the busy one.
+    pub(crate) fn bystanders(&self) -> Result<Rc<SaleStream>, Failure> {
         self.stream(true, ordinary_mix())
     }
 
-    /// One merchant of each shard, and all others as bystanders.
-    pub(crate) fn large_and_small(&self) -> Result<[Rc<Stream>; 2], Failure> {
+    /// Returns a stream for one merchant per shard, and one for all others as bystanders.
+    pub(crate) fn large_and_small(&self) -> Result<[Rc<SaleStream>; 2], Failure> {
         let all = self.stage.deployment.gateway.load_merchants()?.into_iter();
         let mut shards = std::collections::HashSet::new();
         let (large, small) = all.partition(|it| shards.insert(it.id.shard(self.shared.shards)));
@@ -127,24 +128,24 @@ impl<'a> Traffic<'a> {
         Ok([self.stream_of(large, false, mix, 1)?, self.stream_of(small, true, mix, 2)?])
     }
 
-    /// The first merchant, selling one product.
-    pub(crate) fn busy_merchant(&self, product: Product) -> Result<Rc<Stream>, Failure> {
+    /// Returns a stream in which the first merchant sells one product.
+    pub(crate) fn busy_merchant(&self, product: Product) -> Result<Rc<SaleStream>, Failure> {
         self.stream(false, mix_of(product))
     }
 
-    /// These merchants, selling one product. Their order IDs follow from `run_id`.
+    /// Returns a stream in which merchants `ids` sell one product. `run_id` sets the order IDs.
     pub(crate) fn shop(
         &self,
         ids: &[String],
         product: Product,
         run_id: u64,
-    ) -> Result<Rc<Stream>, Failure> {
+    ) -> Result<Rc<SaleStream>, Failure> {
         let mut merchants = self.stage.deployment.gateway.load_merchants()?;
         merchants.retain(|merchant| ids.iter().any(|id| id == merchant.id.as_str()));
         self.stream_of(merchants, false, mix_of(product), run_id)
     }
 
-    fn stream(&self, is_bystanders: bool, mix: Mix) -> Result<Rc<Stream>, Failure> {
+    fn stream(&self, is_bystanders: bool, mix: Mix) -> Result<Rc<SaleStream>, Failure> {
         let mut first = self.stage.deployment.gateway.load_merchants()?;
         let others = first.split_off(1);
         let merchants = if is_bystanders { others } else { first };
@@ -158,7 +159,7 @@ impl<'a> Traffic<'a> {
         is_bystanders: bool,
         mix: Mix,
         run_id: u64,
-    ) -> Result<Rc<Stream>, Failure> {
+    ) -> Result<Rc<SaleStream>, Failure> {
         let (deployment, base) = (&self.stage.deployment, self.stage.plan.params());
         let params = Params {
             seed: base.seed.wrapping_add(run_id),
@@ -177,13 +178,13 @@ impl<'a> Traffic<'a> {
         let acks = RefCell::new(AckWriter::create(&deployment.file("acks"), &params)?);
         let plan = Plan::new(params).ok_or_else(|| Failure::usage("invalid load parameters"))?;
         let (shared, sales) = (Rc::clone(&self.shared), RefCell::default());
-        let stream = Rc::new(Stream { shared, plan, merchants, is_bystanders, acks, sales });
+        let stream = Rc::new(SaleStream { shared, plan, merchants, is_bystanders, acks, sales });
         self.streams.borrow_mut().push(Rc::clone(&stream));
         Ok(stream)
     }
 
-    /// Counts the sales from now on for a new phase.
-    pub(crate) fn begin(&self, name: &'static str, capacity: Option<Capacity>) {
+    /// Starts a new phase, towards which all later sales count.
+    pub(crate) fn begin_phase(&self, name: &'static str, capacity: Option<Capacity>) {
         self.end_phase();
         let mut phases = self.phases.borrow_mut();
         self.shared.phase.set(phases.len());
@@ -213,8 +214,8 @@ impl<'a> Traffic<'a> {
         streams.iter().flat_map(|it| it.sales.borrow().clone()).map(|it| it.sample(None)).collect()
     }
 
-    /// Waits for the last payers and refunds, and counts. Abandoned orders and payments in doubt
-    /// get `open_max` to end too.
+    /// Waits for the last payers and refunds, and returns the day's counts. Abandoned orders and
+    /// payments in doubt get `open_max` to become final.
     pub(crate) async fn finish(
         self,
         kill: Option<Kill>,
@@ -229,7 +230,7 @@ impl<'a> Traffic<'a> {
         let waits =
             |it: &Sale| it.awaits_event(payers.get(&it.digest).copied().unwrap_or_default());
         let is_waiting = || streams.iter().any(|stream| stream.sales.borrow().iter().any(waits));
-        while is_waiting() && started.elapsed() < EVENTS_MAX {
+        while is_waiting() && started.elapsed() < EVENT_TIMEOUT {
             sleep(POLL).await;
         }
         self.close(open_max).await?;
@@ -239,17 +240,17 @@ impl<'a> Traffic<'a> {
         Ok(Day::new((&phases, &sales), &evidence, kill.as_ref(), self.shared.late.get()))
     }
 
-    /// Gives open payments `open_max` to end, and writes the acknowledgement logs.
+    /// Gives open payments `open_max` to become final, and writes the acknowledgement logs.
     pub(crate) async fn close(&self, open_max: Option<Duration>) -> Result<(), Failure> {
         if let Some(bound) = open_max {
-            self.stage.deployment.settled(bound).await;
-            self.stage.deployment.delivered(EVENTS_MAX).await;
+            self.stage.deployment.wait_final(bound).await;
+            self.stage.deployment.wait_delivered(EVENT_TIMEOUT).await;
         }
         self.streams.take().iter().try_for_each(|stream| stream.acks.borrow_mut().flush())
     }
 }
 
-/// Six QR orders for two barcodes at each wallet.
+/// Returns the everyday mix: six QR orders to two barcode payments at each wallet.
 fn ordinary_mix() -> Mix {
     Mix { qr: 6, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, [2, 2])
 }
@@ -260,7 +261,7 @@ fn mix_of(product: Product) -> Mix {
     Mix { qr, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, barcodes)
 }
 
-impl Stream {
+impl SaleStream {
     /// Begins sales at random times, at `rate` per second.
     pub(crate) async fn sell(self: &Rc<Self>, rate: f64, length: Duration) {
         let start = Instant::now();
@@ -268,13 +269,13 @@ impl Stream {
         for at_ns in Schedule::new(Arrival::Poisson, rate, length, seed) {
             let due = start + Duration::from_nanos(at_ns);
             sleep_until(due.into()).await;
-            self.shared.late.update(|late| late + u64::from(due.elapsed() > LATE));
+            self.shared.late.update(|late| late + u64::from(due.elapsed() > LATE_AFTER));
             self.shared.in_flight.update(|count| count + 1);
             let (stream, k) = (Rc::clone(self), self.new_sale());
             spawn_local(async move {
-                let paid = timeout(Duration::from_millis(PATIENCE_MS), stream.pay(k)).await;
+                let paid = timeout(Duration::from_millis(PAYER_WAIT_MS), stream.pay(k)).await;
                 if paid.is_err() && stream.with(k, |sale| sale.state == OrderState::None) {
-                    stream.record(k, &Answer::bare(Code::Ok), flag::UNKNOWN);
+                    stream.record(k, &SiteResponse::bare(Code::Ok), flag::UNKNOWN);
                 }
                 stream.shared.in_flight.update(|count| count - 1);
             });
@@ -328,13 +329,13 @@ impl Stream {
 
     /// Returns once the sale has an offer, a result or an error.
     async fn pay(&self, k: u64) {
-        let expire_ms = now_ms() + self.shared.life.as_millis() as u64;
+        let expire_ms = now_ms() + self.shared.lifetime.as_millis() as u64;
         let (mut op, mut is_first) = (Op::Pay, true);
         while self.with(k, |sale| sale.responded_ms.is_none()) {
             let request = (&self.plan, self.merchant(k));
             match self.shared.client.send(request, (k, op, k), expire_ms).await {
-                Some(Ok(answer)) => {
-                    self.learn(k, &answer, if op == Op::Pay { 0 } else { flag::REQUERY });
+                Some(Ok(response)) => {
+                    self.on_response(k, &response, if op == Op::Pay { 0 } else { flag::REQUERY });
                     op = Op::Query;
                 }
                 // After a request with an unknown outcome, a rejection proves nothing.
@@ -349,12 +350,12 @@ impl Stream {
     }
 
     fn start_refund(self: &Rc<Self>, k: u64) {
-        // A plan draws a payment instead once in a billion requests.
+        // Once in a billion requests, the plan generates a payment here instead of a refund.
         if self.plan.op(k + REFUND_OFFSET) == Op::Refund {
             let (phase, stream) = (self.shared.phase.get(), Rc::clone(self));
             let refund = Refund { phase, state: RefundState::None, reported_ms: None };
             self.with(k, |sale| sale.refund = Some(refund));
-            spawn_local(async move { timeout(EVENTS_MAX, stream.refund(k)).await });
+            spawn_local(async move { timeout(EVENT_TIMEOUT, stream.refund(k)).await });
         }
     }
 
@@ -363,7 +364,7 @@ impl Stream {
         let (n, request) = (k + REFUND_OFFSET, (&self.plan, self.merchant(k)));
         loop {
             let pause_ms = match self.shared.client.send(request, (n, Op::Refund, k), 0).await {
-                Some(Ok(answer)) => return self.record(n, &answer, 0),
+                Some(Ok(response)) => return self.record(n, &response, 0),
                 Some(Err(it)) if !it.is_retryable() => {
                     return self.end_refund(k, RefundState::Failed, None);
                 }
@@ -380,14 +381,14 @@ impl Stream {
         });
     }
 
-    fn record(&self, n: u64, answer: &Answer, flags: u8) {
+    fn record(&self, n: u64, response: &SiteResponse, flags: u8) {
         let at_ns = self.shared.start.elapsed().as_nanos() as u64;
-        self.acks.borrow_mut().push(&answer.ack(n, at_ns, flags));
+        self.acks.borrow_mut().push(&response.ack(n, at_ns, flags));
     }
 
-    fn learn(&self, k: u64, answer: &Answer, flags: u8) {
-        self.record(k, answer, flags);
-        let Business::Order(state) = answer.state else { return };
+    fn on_response(&self, k: u64, response: &SiteResponse, flags: u8) {
+        self.record(k, response, flags);
+        let BusinessState::Order(state) = response.state else { return };
         // An event can overtake the response.
         self.with(k, |sale| sale.state = if sale.state.is_final() { sale.state } else { state });
         if state.is_final() {
@@ -398,21 +399,21 @@ impl Stream {
         }
     }
 
-    /// Takes a webhook event. `None`: it is not about a sale of this stream.
+    /// Handles a webhook event. Returns `None` if it is not about a sale of this stream.
     fn receive(self: &Rc<Self>, data: &Value) -> Option<()> {
         let k = self.plan.request_of(data["out_trade_no"].as_str()?.as_bytes())?;
         self.sales.borrow().get(k as usize)?;
-        let answer = http::event(data)?;
-        if let Business::Refund(state) = answer.state {
-            self.record(k + REFUND_OFFSET, &answer, 0);
+        let response = http::event(data)?;
+        if let BusinessState::Refund(state) = response.state {
+            self.record(k + REFUND_OFFSET, &response, 0);
             self.end_refund(k, state, Some(now_ms()));
             return Some(());
         }
-        self.learn(k, &answer, flag::REQUERY);
+        self.on_response(k, &response, flag::REQUERY);
         let is_new = !self.with(k, |sale| std::mem::replace(&mut sale.is_reported, true));
-        let is_returned = self.is_bystanders && k.is_multiple_of(REFUNDED_ONE_IN);
-        let is_paid = answer.state == Business::Order(OrderState::Paid);
-        if is_new && is_paid && is_returned && !self.shared.is_over.get() {
+        let wants_refund = self.is_bystanders && k.is_multiple_of(REFUNDED_ONE_IN);
+        let is_paid = response.state == BusinessState::Order(OrderState::Paid);
+        if is_new && is_paid && wants_refund && !self.shared.is_over.get() {
             self.start_refund(k);
         }
         Some(())

@@ -1,9 +1,9 @@
 //! The sandbox's payment links, its collection code, and the phone that pays them.
 
 use super::WALLETS;
-use super::saved::Saved;
+use super::saved::SavedState;
 use super::setup::{admin, retry};
-use super::shops::{FIRST, Shops};
+use super::shops::{FIRST_SHOP, Shops};
 use loadgen_cluster::Deployment;
 use loadgen_common::Failure;
 use loadgen_simulators::phone;
@@ -16,16 +16,22 @@ pub(super) struct Checkout {
 }
 
 impl Checkout {
-    /// Creates the code and the shopkeeper's page, and returns their URLs.
+    /// Creates the collection code and the shopkeeper's page, and returns their URLs.
     pub(super) async fn create(deployment: &Deployment) -> Result<[String; 2], Failure> {
-        admin(deployment, &["merchant", "rename", FIRST, "Harbour Coffee"]).await?;
+        admin(deployment, &["merchant", "rename", FIRST_SHOP, "Harbour Coffee"]).await?;
         let printed =
-            admin(deployment, &["merchant", "code", "create", FIRST, "--store", "harbour"]).await?;
+            admin(deployment, &["merchant", "code", "create", FIRST_SHOP, "--store", "harbour"])
+                .await?;
         let store = retry(async || {
             // If the first response is lost, only a reset shows a URL again.
-            match deployment.ask(1, &["merchant", "store", "create", FIRST, "harbour"]).await {
+            match deployment
+                .admin_output(1, &["merchant", "store", "create", FIRST_SHOP, "harbour"])
+                .await
+            {
                 Err(_) => {
-                    deployment.ask(1, &["merchant", "store", "reset", FIRST, "harbour"]).await
+                    deployment
+                        .admin_output(1, &["merchant", "store", "reset", FIRST_SHOP, "harbour"])
+                        .await
                 }
                 created => created,
             }
@@ -34,7 +40,7 @@ impl Checkout {
         Ok([printed, store].map(|it| it.lines().last().unwrap_or_default().to_owned()))
     }
 
-    pub(super) async fn open(deployment: &Deployment, saved: &Saved) -> Result<Self, Failure> {
+    pub(super) async fn open(deployment: &Deployment, saved: &SavedState) -> Result<Self, Failure> {
         let wallets = Vec::from_iter(WALLETS.iter().map(|wallet| wallet.kind));
         let apps = phone::start(&deployment.phone(&wallets)).await?;
         Ok(Self { code_url: saved.code_url.clone(), store_url: saved.store_url.clone(), apps })

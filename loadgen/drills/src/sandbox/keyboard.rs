@@ -1,16 +1,15 @@
-//! The lines of standard input, which may be a terminal, a pipe or nothing.
+//! Reads lines from standard input, which may be a terminal, a pipe or closed.
 
 use std::io::{BufRead, IsTerminal, Read};
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, channel};
 
-/// Longest line, bytes. The rest counts as another line.
+/// The maximum line length in bytes. The rest counts as another line.
 const LINE_MAX: u64 = 4096;
-/// Between two looks at an input that has nothing to give.
+/// The pause between reads while no input is available.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Reads on a thread of its own. The end of the input ends nothing: a named pipe may get another
-/// writer.
+/// Reads lines on a thread, and continues after EOF: a named pipe may get another writer.
 pub(super) fn lines() -> Receiver<String> {
     let (sender, receiver) = channel(1);
     let read = move || {
@@ -27,12 +26,12 @@ pub(super) fn lines() -> Receiver<String> {
             }
         }
     };
-    // Without the thread the sandbox only takes no commands.
+    // If the thread cannot start, the sandbox still runs but accepts no commands.
     drop(std::thread::Builder::new().name("keyboard".to_owned()).spawn(read));
     receiver
 }
 
-/// A job in the background that reads its terminal is stopped, with all its load.
+/// Whether this is a background job, which would be suspended if it read from its terminal.
 fn is_in_background() -> bool {
     if !std::io::stdin().is_terminal() {
         return false;
@@ -40,6 +39,6 @@ fn is_in_background() -> bool {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<&str> =
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    // Its process group, and the one that has the terminal; -1: it has none.
-    matches!(fields[..], [_, _, own, _, _, first, ..] if own != first && first != "-1")
+    // Compare our process group with the terminal's foreground group (-1 if there is none).
+    matches!(fields[..], [_, _, own, _, _, foreground, ..] if own != foreground && foreground != "-1")
 }

@@ -1,12 +1,12 @@
 //! `loadgen sandbox`: a whole deployment to play with, until Ctrl-C.
 //!
-//! A drill without an end, whose faults are typed: `keyboard` reads them and `orders` carries them
-//! out. `shops` buy over the front, and `webhook` hears the outcomes. Knows no rule of the switch.
-//! Tested with real processes.
+//! The sandbox is an endless drill whose faults the user types: `keyboard` reads commands and
+//! `commands` runs them. `shops` send payments to the HTTP API server, and `webhook` receives the
+//! outcomes.
 
 mod checkout;
+mod commands;
 mod keyboard;
-mod orders;
 mod payer;
 mod ready;
 mod saved;
@@ -15,18 +15,18 @@ mod shops;
 pub(crate) mod webhook;
 
 use crate::drill;
-use crate::stage::{Cast, Gear, Stage, StoryArgs};
+use crate::stage::{Extras, ScenarioArgs, Stage, StageConfig};
 use checkout::Checkout;
 use clap::Args;
-use loadgen_cluster::{Deployment, Process, Served, shim};
+use loadgen_cluster::{Deployment, Process, ProviderSetup, shim};
 use loadgen_common::{Failure, Stop, Watch};
 use loadgen_load::drive::Phase;
 use loadgen_load::measure::live::Progress;
 use loadgen_load::plan::Mix;
-use loadgen_simulators::services::{self, WALLETS};
+use loadgen_simulators::providers::{self, WALLETS};
 use loadgen_simulators::web::Kind;
 use ready::ReadyFile;
-use saved::Saved;
+use saved::SavedState;
 use shops::Shops;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -35,40 +35,40 @@ use webhook::Webhook;
 
 const SITES: u8 = 3;
 /// The first port of the manual's examples.
-const WELL_KNOWN: u16 = 7400;
+const DEFAULT_PORT_BASE: u16 = 7400;
 const DAY_S: i64 = 86_400;
-/// The time lapse lets a payment be shared after a second, and not after a minute.
-const WALLET: [&str; 5] = [
+/// `--time-lapse` allows profit sharing a second after a payment, instead of a minute.
+const WALLET_ARGS: [&str; 5] = [
     "--latency=exp:30ms",
     "--test-values",
     "--time-lapse=100",
     "--bill-early",
     loadgen_cluster::MANUAL_PAYERS,
 ];
-const HOST: [&str; 2] = ["--latency=exp:30ms", "--test-values"];
-/// The native channel keeps silent about a charge over this amount. No other payment is so large.
-const IN_DOUBT: i64 = 444_444;
-/// Beside the shops a gateway sends a request a second, whose answers the audit holds against the
-/// logs.
+const ACQUIRER_ARGS: [&str; 2] = ["--latency=exp:30ms", "--test-values"];
+/// The native channel never responds to a charge of this amount. No other payment is so large.
+const IN_DOUBT_AMOUNT: i64 = 444_444;
+/// The mix of a gateway that sends one request per second alongside the shops. The audit compares
+/// its responses with the logs.
 const MIX: Mix = Mix { card: 25, ..Mix::of(0, 70, 5) };
-/// The gateway leaves the shops and the application's merchant alone.
+/// The merchants that get no load from the gateway: the four shops and the application's.
 const IDLE_MERCHANTS: u32 = 5;
-/// Its figures are dropped so often.
-const STRETCH: Duration = Duration::from_secs(600);
-/// How long open payments have to end.
-const SETTLE: Duration = Duration::from_secs(8);
+/// The gateway's load runs in phases of this length, whose measurements are discarded.
+const PHASE_DURATION: Duration = Duration::from_secs(600);
+/// How long to wait for open payments to become final.
+const FINAL_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long the sites have to share the shards evenly.
-const BALANCE: Duration = Duration::from_secs(30);
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the first payments of a resumed sandbox are retried.
-const PROBE: Duration = Duration::from_secs(30);
-const RESET: &str =
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const RESUME_NOTE: &str =
     "Outages have ended, and the simulated\nWeChat Pay has forgotten the receivers that you added.";
 
 /// Arguments of `loadgen sandbox`.
 #[derive(Args, Clone, Debug)]
 pub struct SandboxArgs {
     #[command(flatten)]
-    story: StoryArgs,
+    story: ScenarioArgs,
     /// The first of the 100 ports to use, or 0 for any free range. Default: 7400 if those are free.
     #[arg(long)]
     port_base: Option<u16>,
@@ -86,12 +86,12 @@ pub struct SandboxArgs {
 }
 
 struct Sandbox {
-    front: Process,
+    api_server: Process,
     shops: Rc<Shops>,
     webhook: Webhook,
     checkout: Checkout,
-    saved: Saved,
-    /// Last, because it removes the folder.
+    saved: SavedState,
+    /// Must be dropped last, because it removes the folder.
     stage: Stage,
 }
 
@@ -103,56 +103,56 @@ pub async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
     if let Some(file) = &ready_file {
         file.publish(&sandbox.describe()?)?;
     }
-    let played = sandbox.play(stop, ready_file).await;
-    drill::weighed(sandbox.end(stop).await, played)
+    let result = sandbox.interact(stop, ready_file).await;
+    drill::worst_failure(sandbox.end(stop).await, result)
 }
 
 impl Sandbox {
     async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
-        let saved = Saved::next(args.story.dir.as_deref(), args.port_base).await?;
+        let saved = SavedState::next(args.story.dir.as_deref(), args.port_base).await?;
         let resumes = saved.run > 0;
         if resumes {
-            println!("Resuming with the same ports, credentials and payments. {RESET}");
+            println!("Resuming with the same ports, credentials and payments. {RESUME_NOTE}");
         }
         println!("Starting three sites, an HTTP API server, and simulated wallets and cards ...");
         let has_yesterday = !resumes && !args.no_yesterday && can_turn_back_the_clock();
-        let services = services::all().map(|kind| {
-            let faults = if kind.is_wallet() { &WALLET[..] } else { &HOST };
-            Served { kind, faults: faults.iter().map(ToString::to_string).collect() }
+        let providers = providers::all().map(|kind| {
+            let faults = if kind.is_wallet() { &WALLET_ARGS[..] } else { &ACQUIRER_ARGS };
+            ProviderSetup { kind, faults: faults.iter().map(ToString::to_string).collect() }
         });
-        let mute = format!("--mute-amount={IN_DOUBT}");
-        let gear = Gear {
+        let mute = format!("--mute-amount={IN_DOUBT_AMOUNT}");
+        let gear = Extras {
             resumes,
             configure: if resumes { None } else { Some(setup::configure) },
-            services: &Vec::from_iter(services),
+            providers: &Vec::from_iter(providers),
             port_base: if resumes { Some(saved.port_base) } else { port_base(args.port_base)? },
             ahead_s: if has_yesterday { -DAY_S } else { 0 },
-            is_deaf: true,
+            no_events: true,
             no_accounts: true,
             idle_merchants: IDLE_MERCHANTS,
             checkout: !resumes,
-            ..Gear::default()
+            ..Extras::default()
         };
-        let cast = Cast {
+        let cast = StageConfig {
             sites: SITES,
             relay: false,
             rate: 1.0,
             mix: MIX,
-            expire: Some(STRETCH),
+            expire: Some(PHASE_DURATION),
             faults: &["--latency=exp:30ms", &mute],
-            gear,
+            extras: gear,
         };
         // The seed decides the gateway's order IDs and the payers' barcodes.
         let seed = args.story.seed ^ (u64::from(saved.run) << 32);
-        let stage = Stage::build(&StoryArgs { seed, ..args.story.clone() }, &cast).await?;
+        let stage = Stage::build(&ScenarioArgs { seed, ..args.story.clone() }, &cast).await?;
         let opened = Self::open(stage, saved, has_yesterday, args);
-        Watch::new().unless_told("start-up", opened).await
+        Watch::new().unless_interrupted("start-up", opened).await
     }
 
-    /// Adds the front and its callers, and lets yesterday pass.
+    /// Starts the HTTP API server and its clients, and creates yesterday's sample sales.
     async fn open(
         stage: Stage,
-        mut saved: Saved,
+        mut saved: SavedState,
         has_yesterday: bool,
         args: &SandboxArgs,
     ) -> Result<Self, Failure> {
@@ -169,18 +169,18 @@ impl Sandbox {
             saved.webhook = Some(url.clone());
         }
         let shops = Rc::new(Shops::new(deployment, args.story.seed, saved.run.into())?);
-        let mut front = deployment.front().await?;
+        let mut api_server = deployment.start_api_server().await?;
         if has_yesterday {
             println!("Creating sample sales for yesterday ...");
             // A site on the true clock would book them today.
             deployment.faults(1)?;
             saved.samples_s = Some(shops::now_s() - DAY_S);
             shops.sell_yesterday().await;
-            deployment.settled(SETTLE).await;
-            deployment.delivered(SETTLE).await;
-            front.kill().await;
+            deployment.wait_final(FINAL_TIMEOUT).await;
+            deployment.wait_delivered(FINAL_TIMEOUT).await;
+            api_server.kill().await;
             stage.restart_in_the_present().await?;
-            front = deployment.front().await?;
+            api_server = deployment.start_api_server().await?;
         }
         if is_new {
             [saved.code_url, saved.store_url] = Checkout::create(deployment).await?;
@@ -188,22 +188,22 @@ impl Sandbox {
         }
         saved.write(deployment)?;
         let checkout = Checkout::open(deployment, &saved).await?;
-        deployment.balanced(BALANCE).await?;
+        deployment.wait_balanced(BALANCE_TIMEOUT).await?;
         let probe =
             setup::retry(async || shops.probe().await.and(check_channels(deployment).await));
         if is_new {
             probe.await?;
-        } else if tokio::time::timeout(PROBE, probe).await != Ok(Ok(())) {
-            // Only a running sandbox can undo these.
+        } else if tokio::time::timeout(PROBE_TIMEOUT, probe).await != Ok(Ok(())) {
+            // Start anyway: the user needs a running sandbox to undo these causes.
             println!("Some payments fail. Did an earlier run leave a drain, limit or suspension?");
         }
-        Ok(Self { front, shops, webhook, checkout, saved, stage })
+        Ok(Self { api_server, shops, webhook, checkout, saved, stage })
     }
 
-    /// Gives a wallet its usual plan, and perhaps one fault more.
-    async fn replan(&self, kind: &Kind, fault: Option<&str>) -> Result<(), Failure> {
+    /// Resets a wallet to its default faults, plus `fault` if there is one.
+    async fn set_fault(&self, kind: &Kind, fault: Option<&str>) -> Result<(), Failure> {
         let more: Vec<String> = fault.into_iter().map(str::to_owned).collect();
-        self.stage.spoil_service(kind, &more).await
+        self.stage.set_provider_faults(kind, &more).await
     }
 
     async fn greet(&self) {
@@ -213,27 +213,27 @@ impl Sandbox {
         if let Err(failure) = self.login().await {
             println!("{}", failure.message);
         }
-        let merchant = if webhook_url.is_some() { shops::APPLICATION } else { shops::FIRST };
+        let merchant = if webhook_url.is_some() { shops::APPLICATION } else { shops::FIRST_SHOP };
         println!("\nTake a payment by QR code:\n{}", self.shops.curl_to_pay(merchant));
         println!("A simulated payer scans the code and pays within seconds. Wait for that:");
         println!("{}\n", self.shops.curl_to_wait(merchant));
         self.checkout.print(&self.shops).await;
         if let (Some(url), Some(secret)) = (webhook_url, secret) {
             println!("Events of {} go to {url}. Your application needs:", shops::APPLICATION);
-            let front = self.stage.deployment.front_address();
-            println!("  export PAYSWITCH_URL=http://{front}");
+            let api_server = self.stage.deployment.api_address();
+            println!("  export PAYSWITCH_URL=http://{api_server}");
             println!("  export PAYSWITCH_MERCHANT={}", shops::APPLICATION);
             println!("  export PAYSWITCH_TOKEN=\"{}\"", self.shops.token_in_shell());
             println!("  export PAYSWITCH_WEBHOOK_SECRET={secret}\n");
         }
-        println!("Type a command here:\n{}", orders::help());
+        println!("Type a command here:\n{}", commands::help());
     }
 
-    /// Sells and obeys until it is stopped.
-    async fn play(&self, stop: &Stop, ready_file: Option<ReadyFile>) -> Result<(), Failure> {
+    /// Generates sales and runs the user's commands until stopped.
+    async fn interact(&self, stop: &Stop, ready_file: Option<ReadyFile>) -> Result<(), Failure> {
         let (gateway_stop, shops_stop, failed) = (Stop::new(), Stop::new(), Stop::new());
         let gateway = async {
-            let phase = Phase { live: Progress::Silent, ..self.stage.phase(STRETCH) };
+            let phase = Phase { live: Progress::Silent, ..self.stage.phase(PHASE_DURATION) };
             loop {
                 match self.stage.session.run(&phase, &gateway_stop).await {
                     Ok(outcome) if outcome.interrupted => return Ok(()),
@@ -245,7 +245,7 @@ impl Sandbox {
                 }
             }
         };
-        let person = async {
+        let commands = async {
             let mut typed = keyboard::lines();
             loop {
                 // A command is never cut short: it would leave a site half started.
@@ -254,7 +254,7 @@ impl Sandbox {
                     () = stop.notified() => break,
                     () = failed.notified() => break,
                 };
-                if self.obey(&line).await.is_break() {
+                if self.handle_line(&line).await.is_break() {
                     break;
                 }
             }
@@ -264,40 +264,42 @@ impl Sandbox {
             shops_stop.notify_one();
             self.heal().await
         };
-        let (driven, healed, ()) = tokio::join!(gateway, person, self.shops.sell(&shops_stop));
+        let (driven, healed, ()) = tokio::join!(gateway, commands, self.shops.sell(&shops_stop));
         driven.and(healed)
     }
 
-    /// Brings back whatever is away.
+    /// Ends all wallet outages and restarts all stopped sites.
     async fn heal(&self) -> Result<(), Failure> {
         for wallet in WALLETS {
-            self.replan(wallet.kind, None).await?;
+            self.set_fault(wallet.kind, None).await?;
         }
-        for site in self.stage.deployment.sites().filter(|site| self.stage.runs(*site).is_err()) {
-            self.bring_back(site).await?;
+        for site in
+            self.stage.deployment.sites().filter(|site| self.stage.check_running(*site).is_err())
+        {
+            self.restart(site).await?;
         }
         Ok(())
     }
 
     async fn end(self, stop: &Stop) -> Result<(), Failure> {
-        let settled = async {
-            self.decide_what_is_left().await?;
-            self.stage.settle_within(SETTLE, stop).await
+        let still_open = async {
+            self.decide_remaining().await?;
+            self.stage.await_final_within(FINAL_TIMEOUT, stop).await
         };
-        let settled = settled.await;
-        match &settled {
+        let still_open = still_open.await;
+        match &still_open {
             Ok(0) => {}
             Ok(open) => println!("{open} payments are still open, which the audit allows."),
             Err(failure) => println!("{}", failure.message),
         }
         self.print_sales();
-        self.front.kill().await;
-        let (audit, ended) = self.stage.ended_as(settled == Ok(0)).await;
+        self.api_server.kill().await;
+        let (audit, ended) = self.stage.finish_with(still_open == Ok(0)).await;
         let audit = audit?;
         audit.print();
-        // The gateway may not have had its first turn.
+        // The gateway may not have sent anything yet, so only violations fail the audit.
         let verdict = if audit.violation_count > 0 { audit.verdict() } else { Ok(()) };
-        drill::weighed(verdict, ended)?;
+        drill::worst_failure(verdict, ended)?;
         println!("clean: nothing acknowledged was lost, and nothing was charged twice.");
         Ok(())
     }
@@ -314,20 +316,20 @@ async fn check_channels(deployment: &Deployment) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Says so if it cannot.
+/// Whether the clock can be set back. Prints the reason if it cannot.
 fn can_turn_back_the_clock() -> bool {
-    let possible = shim::possible();
+    let possible = shim::check_compiler();
     if let Err(failure) = &possible {
         println!("No sample sales for yesterday: turning the clock back {}", failure.message);
     }
     possible.is_ok()
 }
 
-fn port_base(asked: Option<u16>) -> Result<Option<u16>, Failure> {
-    match asked.unwrap_or(WELL_KNOWN) {
+fn port_base(requested: Option<u16>) -> Result<Option<u16>, Failure> {
+    match requested.unwrap_or(DEFAULT_PORT_BASE) {
         0 => Ok(None),
-        base if loadgen_cluster::are_free(base, SITES) => Ok(Some(base)),
-        base if asked.is_none() => {
+        base if loadgen_cluster::ports_are_free(base, SITES) => Ok(Some(base)),
+        base if requested.is_none() => {
             println!("Ports from {base} on are in use; using other ports.");
             Ok(None)
         }

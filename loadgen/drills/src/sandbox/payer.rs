@@ -1,4 +1,4 @@
-//! The command `pay`: a payer for the links of a test that has no browser.
+//! The `pay` command, which pays a payment link for tests that have no browser.
 
 use crate::page::Page;
 use loadgen_cluster::Deployment;

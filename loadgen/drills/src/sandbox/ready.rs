@@ -1,10 +1,10 @@
-//! `--ready-file`: what a test needs to call the sandbox. The file exists only while it can.
+//! `--ready-file`: addresses and credentials for tests. It exists only while the sandbox is up.
 
 use super::shops::APPLICATION;
 use super::{Sandbox, WALLETS};
 use loadgen_cluster::Deployment;
 use loadgen_common::config::{self, SiteEntry};
-use loadgen_common::interrupt::apart;
+use loadgen_common::interrupt::in_own_group;
 use loadgen_common::{Failure, exit};
 use serde_json::{Map, Value, json};
 use std::fs;
@@ -13,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Waits for the end of its input, and removes file `$0` unless another sandbox has replaced it.
+/// A script that waits for EOF, then removes file `$0` unless another sandbox has replaced it.
 const REMOVER: &str = r#"read -r _; grep -qF -- "$1" "$0" && rm -f -- "$0""#;
 
 pub(super) struct ReadyFile {
@@ -25,7 +25,7 @@ pub(super) struct ReadyFile {
 impl ReadyFile {
     /// Removes the file of an earlier run.
     pub(super) fn claim(path: &Path) -> Result<Self, Failure> {
-        exit::writable(path)?;
+        exit::check_writable(path)?;
         let cleared = match fs::symlink_metadata(path) {
             Ok(found) if found.is_file() => fs::remove_file(path),
             Ok(_) => Err(io::Error::other("it is not a regular file")),
@@ -37,7 +37,8 @@ impl ReadyFile {
         let mut command = Command::new("sh");
         command.args(["-c", REMOVER]).arg(path).arg(format!("\"pid\": {},", std::process::id()));
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        let remover = apart(&mut command).spawn().map_err(|error| cannot_write(path, &error))?;
+        let remover =
+            in_own_group(&mut command).spawn().map_err(|error| cannot_write(path, &error))?;
         Ok(Self { path: path.to_owned(), remover })
     }
 
@@ -87,10 +88,10 @@ impl Sandbox {
             "pid": std::process::id(),
             "dir": absolute(&deployment.file(".")),
             "http": {
-                "url": format!("http://{}", deployment.front_address()),
+                "url": format!("http://{}", deployment.api_address()),
                 "token": self.shops.token,
                 "config": absolute(&deployment.file("http.toml")),
-                "pid": self.front.id(),
+                "pid": self.api_server.id(),
             },
             "merchant": merchant(deployment)?,
             "webhook_secret": self.saved.secrets.get(APPLICATION),

@@ -1,26 +1,26 @@
-//! What a sandbox needs to resume. Sites and simulators keep their own data, but show secrets once.
+//! The state needed to resume a sandbox, such as the secrets that sites show only once.
 
 use super::{SITES, setup};
-use loadgen_cluster::{Deployment, are_free};
+use loadgen_cluster::{Deployment, ports_are_free};
 use loadgen_common::Failure;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-/// It exists once the first start has succeeded.
+/// The state file, which exists once the first start has succeeded.
 const FILE: &str = "resume.json";
-const DRAFT: &str = "resume.json.new";
+const TEMP_FILE: &str = "resume.json.new";
 /// The processes of a killed sandbox need a moment to release their ports.
 const PORT_TRIES: u32 = 30;
 const PORT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Saved {
-    /// How often it has resumed. Each run has its own order IDs.
+pub(super) struct SavedState {
+    /// How often the sandbox has resumed. Each run has its own order IDs.
     pub(super) run: u32,
     pub(super) port_base: u16,
-    /// The time of the sample sales, Unix seconds.
+    /// The time of the sample sales, in Unix seconds.
     pub(super) samples_s: Option<i64>,
     pub(super) code_url: String,
     pub(super) store_url: String,
@@ -30,8 +30,8 @@ pub(super) struct Saved {
     pub(super) secrets: BTreeMap<String, String>,
 }
 
-impl Saved {
-    /// The state for the next run in a folder, once its ports are free.
+impl SavedState {
+    /// Loads the state for the next run in `dir`, and waits until its ports are free.
     pub(super) async fn next(dir: Option<&Path>, port_base: Option<u16>) -> Result<Self, Failure> {
         let Some(dir) = dir.filter(|it| it.join("site-1.toml").exists()) else {
             return Ok(Self::default());
@@ -47,7 +47,7 @@ impl Saved {
             return Err(Failure::usage(cannot(format!("its --port-base is {base}"))));
         }
         for _ in 0..PORT_TRIES {
-            if are_free(base, SITES) {
+            if ports_are_free(base, SITES) {
                 return Ok(Self { run: saved.run.saturating_add(1), ..saved });
             }
             tokio::time::sleep(PORT_PAUSE).await;
@@ -58,12 +58,12 @@ impl Saved {
     }
 
     pub(super) fn write(&self, deployment: &Deployment) -> Result<(), Failure> {
-        deployment.write(DRAFT, &serde_json::json!(self).to_string())?;
-        std::fs::rename(deployment.file(DRAFT), deployment.file(FILE))
+        deployment.write(TEMP_FILE, &serde_json::json!(self).to_string())?;
+        std::fs::rename(deployment.file(TEMP_FILE), deployment.file(FILE))
             .map_err(|error| Failure::environment(format_args!("cannot write {FILE}: {error}")))
     }
 
-    /// Sets a merchant's webhook, and returns its secret, which is the earlier one if there is any.
+    /// Sets a merchant's webhook and returns its secret. An existing secret is kept.
     pub(super) async fn set_webhook(
         &mut self,
         deployment: &Deployment,

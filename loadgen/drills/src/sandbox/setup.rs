@@ -1,26 +1,26 @@
 //! The sandbox's configuration: every product of the manual, with timeouts for a busy machine.
 
 use super::WALLETS;
-use super::shops::{APPLICATION, FIRST};
+use super::shops::{APPLICATION, FIRST_SHOP};
 use crate::stage::Stage;
-use loadgen_cluster::{Channels, Deployment};
+use loadgen_cluster::{ChannelIds, Deployment};
 use loadgen_common::Failure;
 use loadgen_simulators::{acquirer, alipay};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
 /// How long one step of the start-up is retried.
-const STEP_MAX: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Replacements in the sites' files, which are written for drills.
+/// Text replacements in the sites' configuration files, whose defaults suit drills.
 const SETTINGS: [(&str, &str); 15] = [
     // Small segments save a gigabyte of disk.
     ("[log]", "[log]\nsegment_mib = 8\nexpect_backups = false"),
     // A site that waits for a core is neither dead nor overloaded.
     ("[replication]", "[replication]\nelection_ms = 500"),
     ("[worker]", "[worker]\nqueue_delay_max_ms = 10000"),
-    // The bank's payment in doubt waits for operators after seconds, and not after hours.
+    // The bank's payment in doubt goes to operators after seconds instead of hours.
     (
         "kind = \"native\"",
         "kind = \"native\"\nauthorise_max_h = 168\nreverse_after_ms = 0\n\
@@ -31,7 +31,7 @@ const SETTINGS: [(&str, &str); 15] = [
     ("kind = \"iso8583\"", "kind = \"iso8583\"\nauthorise_max_h = 168"),
     ("keys = \"channels/acquirer-", "keys = \"channels/acquirer-authorise-"),
     ("CNY = 156", "CNY = 156, EUR = 978, USD = 840"),
-    // Cards and UnionPay's barcodes must outwait a payer who is late.
+    // The timeouts for cards and UnionPay barcodes must allow for a slow payer.
     ("reply_timeout_ms = 2000", "reply_timeout_ms = 9000"),
     ("reverse_after_ms = 4000", "reverse_after_ms = 15000"),
     ("max_msg_life_ms = 4000", "max_msg_life_ms = 3000"),
@@ -62,15 +62,15 @@ pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     edit("http.toml", "['127.0.0.1']", WEBHOOK_NETWORKS)
 }
 
-/// The channel and route of recurring charges.
+/// Returns the TOML for the channel and route of recurring charges.
 fn agreements(deployment: &Deployment) -> String {
     let ([address, _], ca) = (deployment.addresses(&alipay::KIND), alipay::KIND.ca);
-    // After the wallets' channels and the acquirer's.
-    let number = Channels::at(WALLETS.len()).order + 1;
+    // Use the first ID after those of the wallets' and the acquirer's channels.
+    let channel_id = ChannelIds::at(WALLETS.len()).order + 1;
     format!(
         r#"
 [[channels]]
-number = {number}
+number = {channel_id}
 name = "alipay-agreement"
 kind = "alipay"
 product = "agreement"
@@ -83,20 +83,20 @@ refund_plan_ms = [1000, 3000]
 [[routes]]
 methods = ["WALLET"]
 scenes = ["RECURRING"]
-channels = [{number}]
+channels = [{channel_id}]
 "#
     )
 }
 
 /// Gives all merchants the first account of each provider.
 pub(super) async fn assign_accounts(stage: &Stage) -> Result<(), Failure> {
-    for kind in stage.services.iter().map(|(served, _)| served.kind) {
+    for kind in stage.providers.iter().map(|(served, _)| served.kind) {
         let Some((_, account)) = stage.deployment.accounts(kind)?.into_iter().next() else {
             continue;
         };
         // The default account takes no recurring charges.
         let merchants: &[&str] =
-            if *kind == alipay::KIND { &["*", FIRST, APPLICATION] } else { &["*"] };
+            if *kind == alipay::KIND { &["*", FIRST_SHOP, APPLICATION] } else { &["*"] };
         for merchant in merchants {
             admin(&stage.deployment, &["account", merchant, kind.name, &account]).await?;
         }
@@ -135,14 +135,14 @@ pub(super) async fn webhook(
     deployment: &Deployment,
     action: &[&str],
 ) -> Result<Option<String>, Failure> {
-    let words = [&["--json", "merchant", "webhook"][..], action].concat();
-    let response: Value = admin(deployment, &words).await?.parse().unwrap_or_default();
+    let args = [&["--json", "merchant", "webhook"][..], action].concat();
+    let response: Value = admin(deployment, &args).await?.parse().unwrap_or_default();
     Ok(response["webhook_secret"].as_str().map(str::to_owned))
 }
 
 /// Runs `payswitch admin` until it succeeds, and returns its output.
-pub(super) async fn admin(deployment: &Deployment, words: &[&str]) -> Result<String, Failure> {
-    retry(async || deployment.ask(1, words).await).await
+pub(super) async fn admin(deployment: &Deployment, args: &[&str]) -> Result<String, Failure> {
+    retry(async || deployment.admin_output(1, args).await).await
 }
 
 /// Retries a step of the start-up, during which leaders still change.
@@ -150,7 +150,7 @@ pub(crate) async fn retry<T>(step: impl AsyncFn() -> Result<T, Failure>) -> Resu
     let started = Instant::now();
     loop {
         match step().await {
-            Err(_) if started.elapsed() < STEP_MAX => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(_) if started.elapsed() < STEP_TIMEOUT => tokio::time::sleep(RETRY_PAUSE).await,
             result => return result,
         }
     }

@@ -1,14 +1,14 @@
-//! Four shops that sell over the HTTP front, as the manual tells merchants to.
+//! Four simulated shops that take payments through the HTTP API, as the manual recommends.
 
-use super::saved::Saved;
+use super::saved::SavedState;
 use super::webhook::Webhook;
-use super::{DAY_S, IN_DOUBT, setup};
+use super::{DAY_S, IN_DOUBT_AMOUNT, setup};
 use hyper::Method;
 use loadgen_cluster::Deployment;
 use loadgen_common::rng::Stream;
 use loadgen_common::{Failure, Stop};
 use loadgen_simulators::test_values::TestValue;
-use loadgen_simulators::web::post::Post;
+use loadgen_simulators::web::client::HttpSender;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -16,36 +16,35 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
-/// How the shops' order numbers begin.
-pub(super) const SALE: &str = "sale-";
-/// The merchant of the person's own payments.
-pub(super) const FIRST: &str = SHOPS[0].mch_id;
-/// The merchant of the application under test. Nothing else pays there.
+/// The prefix of the shops' order IDs.
+pub(super) const SALE_PREFIX: &str = "sale-";
+/// The merchant for the payments that the user makes by hand.
+pub(super) const FIRST_SHOP: &str = SHOPS[0].mch_id;
+/// The merchant of the application under test. It gets no other payments.
 pub(super) const APPLICATION: &str = "M000005";
 const SALES_OF_YESTERDAY: u64 = 80;
-/// The order IDs of one run, which last for three years.
-const SALES_OF_RUN: u64 = 100_000_000;
-/// The mean time between two sales, milliseconds.
+/// The number of order IDs reserved for each run, which is enough for three years.
+const SALES_PER_RUN: u64 = 100_000_000;
+/// The mean time between two sales.
 const GAP_MS: u64 = 1_000;
-/// How often a request is sent before a shop gives it up, and the pause between.
+/// How often a shop sends a request before it gives up.
 const TRIES: u32 = 3;
-const PAUSE: Duration = Duration::from_secs(1);
-/// An order's life. Simulated payers skip those that are as short as the checkout's.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// An order's lifetime. Simulated payers skip orders as short-lived as the checkout's.
 const PAYABLE_S: i64 = 300;
-/// How long a shop waits for its payer, seconds.
-const PATIENCE_S: u32 = 10;
-/// One paid sale in so many gets money back.
-const REFUNDS: u64 = 10;
-/// One sale by barcode or card in so many is declined.
-const DECLINES: u64 = 20;
-const REASONS: [&str; 3] = ["returned unopened", "rung up twice", "顾客退货"];
-/// The first of the seed's streams that are drawn from here.
-const STREAMS: u64 = 500;
+const PAYER_TIMEOUT_S: u32 = 10;
+/// One paid sale in this many is refunded.
+const REFUNDED_ONE_IN: u64 = 10;
+/// One sale by barcode or card in this many is declined.
+const DECLINED_ONE_IN: u64 = 20;
+const REFUND_REASONS: [&str; 3] = ["returned unopened", "rung up twice", "顾客退货"];
+/// The index of the first random stream that this module uses.
+const FIRST_STREAM: u64 = 500;
 
 struct Shop {
     mch_id: &'static str,
     stores: &'static [&'static str],
-    /// With their prices, fen.
+    /// Product names and their prices in fen.
     goods: [(&'static str, i64); 3],
 }
 
@@ -73,7 +72,7 @@ const SHOPS: [Shop; 4] = [
 ];
 
 const BEIJING: &str = "--utc-offset=+08:00";
-/// Limits as a small chain has them, in place of those for load tests.
+/// Limits that suit a small chain of shops. They replace those for load tests.
 const LIMITS: [&str; 6] = [
     "--pay-per-minute=600",
     "--query-per-minute=3000",
@@ -86,8 +85,8 @@ const LIMITS: [&str; 6] = [
 pub(super) async fn set_limits(deployment: &Deployment) -> Result<(), Failure> {
     setup::admin(deployment, &["limit", "set", APPLICATION, BEIJING]).await?;
     for shop in &SHOPS {
-        let words = [&["limit", "set", shop.mch_id, BEIJING], LIMITS.as_slice()].concat();
-        setup::admin(deployment, &words).await?;
+        let args = [&["limit", "set", shop.mch_id, BEIJING], LIMITS.as_slice()].concat();
+        setup::admin(deployment, &args).await?;
     }
     Ok(())
 }
@@ -97,7 +96,7 @@ pub(super) async fn set_limits(deployment: &Deployment) -> Result<(), Failure> {
 pub(super) async fn subscribe(
     deployment: &Deployment,
     webhook: &Webhook,
-    saved: &mut Saved,
+    saved: &mut SavedState,
 ) -> Result<(), Failure> {
     for shop in &SHOPS {
         webhook.accept(&saved.set_webhook(deployment, shop.mch_id, &webhook.url).await?)?;
@@ -105,15 +104,15 @@ pub(super) async fn subscribe(
     Ok(())
 }
 
-/// What the shops have been told.
+/// Counts of the outcomes that the shops have seen.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Tally {
     pub(super) paid: u64,
-    /// Declined, or left by their payers.
+    /// Sales that were declined, or abandoned by their payers.
     pub(super) unpaid: u64,
     pub(super) refunds: u64,
     pub(super) requests: u64,
-    /// Requests that got no answer, or a server's error.
+    /// Requests that got no response, or a 5xx status.
     pub(super) failed: u64,
 }
 
@@ -122,7 +121,7 @@ pub(super) struct Shops {
     api: String,
     token_file: PathBuf,
     pub(super) token: String,
-    post: Post,
+    post: HttpSender,
     seed: u64,
     run: u64,
     sales: Cell<u64>,
@@ -136,18 +135,18 @@ impl Shops {
             Failure::environment(format_args!("cannot read {}: {error}", token_file.display()))
         })?;
         Ok(Self {
-            api: format!("http://{}/v1", deployment.front_address()),
+            api: format!("http://{}/v1", deployment.api_address()),
             token_file,
             token: token.trim().to_owned(),
-            post: Post::new(Vec::new(), None)?,
+            post: HttpSender::new(Vec::new(), None)?,
             seed,
             run,
-            sales: Cell::new(run * SALES_OF_RUN),
+            sales: Cell::new(run * SALES_PER_RUN),
             tally: Cell::default(),
         })
     }
 
-    /// The command for a QR order. Its expiry is a fixed time, so that it can be sent again.
+    /// Returns the `curl` command for a QR order. Its expiry is fixed, so it can be retried.
     pub(super) fn curl_to_pay(&self, merchant: &str) -> String {
         let expires_ms = (now_s() / DAY_S + 3) * DAY_S * 1_000;
         format!(
@@ -169,7 +168,8 @@ impl Shops {
 
     fn curl(&self, merchant: &str) -> String {
         let token = self.token_in_shell();
-        let url = format!("{}/payments/{merchant}/order-{}", self.api, self.run * SALES_OF_RUN + 1);
+        let url =
+            format!("{}/payments/{merchant}/order-{}", self.api, self.run * SALES_PER_RUN + 1);
         format!("  curl {url} \\\n    -H \"Authorization: Bearer {token}\"")
     }
 
@@ -180,18 +180,20 @@ impl Shops {
         for (method, prefix) in
             [("CARD", "tok_"), ("MICROPAY", "13"), ("MICROPAY", "28"), ("MICROPAY", "620")]
         {
-            let n = self.next();
+            let n = self.next_index();
             let order = json!({
                 "amount": amount, "currency": "CNY", "method": method, "scene": "POS",
                 "payer_token": format!("{prefix}{n:016}"), "time_expire": (now_s() + PAYABLE_S) * 1_000,
                 "tags": {"store": SHOPS[0].stores[0], "subject": subject},
             });
-            if !self.is_paid(&format!("payments/{FIRST}/{SALE}{n:06}"), &order).await {
+            if !self.pay(&format!("payments/{FIRST_SHOP}/{SALE_PREFIX}{n:06}"), &order).await {
                 return Err(Failure::environment(format_args!("a payment is not paid: {order}")));
             }
             self.count(|tally| tally.paid += 1);
         }
-        match self.ask(Method::GET, &format!("payments/{APPLICATION}/{SALE}0"), &Value::Null).await
+        match self
+            .send(Method::GET, &format!("payments/{APPLICATION}/{SALE_PREFIX}0"), &Value::Null)
+            .await
         {
             Some(response) if response["code"] == "ORDER_NOT_FOUND" => Ok(()),
             _ => Err(Failure::environment(format_args!("{APPLICATION} cannot be queried"))),
@@ -202,7 +204,7 @@ impl Shops {
     pub(super) async fn sell_yesterday(self: &Rc<Self>) {
         let mut sales = JoinSet::new();
         for _ in 0..SALES_OF_YESTERDAY {
-            sales.spawn_local(Rc::clone(self).sale(self.next(), -DAY_S));
+            sales.spawn_local(Rc::clone(self).sale(self.next_index(), -DAY_S));
         }
         sales.join_all().await;
     }
@@ -211,27 +213,28 @@ impl Shops {
     pub(super) async fn sell(self: &Rc<Self>, stop: &Stop) {
         let mut sales = JoinSet::new();
         loop {
-            let n = self.next();
+            let n = self.next_index();
             sales.spawn_local(Rc::clone(self).sale(n, 0));
             while sales.try_join_next().is_some() {}
             tokio::select! {
-                () = tokio::time::sleep(Duration::from_millis(self.lot(0, n, 2 * GAP_MS))) => {}
+                () = tokio::time::sleep(Duration::from_millis(self.draw(0, n, 2 * GAP_MS))) => {}
                 () = stop.notified() => break,
             }
         }
         sales.join_all().await;
     }
 
-    /// Pays what the native channel keeps silent about. Returns the number, unless it is refused.
+    /// Makes a payment that stays in doubt. Returns its order ID, unless it is rejected.
     pub(super) async fn pay_into_doubt(&self) -> Option<String> {
-        let number = format!("doubt-{}", self.next());
+        let order_id = format!("doubt-{}", self.next_index());
         let order = json!({
-            "amount": IN_DOUBT, "currency": "CNY", "method": "BANK", "scene": "POS",
+            "amount": IN_DOUBT_AMOUNT, "currency": "CNY", "method": "BANK", "scene": "POS",
             "payer_token": "tok_doubt", "time_expire": (now_s() + DAY_S) * 1_000, "notify": true,
             "tags": {"store": SHOPS[0].stores[0], "subject": "Espresso machine"},
         });
-        let answer = self.ask(Method::PUT, &format!("payments/{FIRST}/{number}"), &order).await?;
-        answer["state"].is_string().then_some(number)
+        let response =
+            self.send(Method::PUT, &format!("payments/{FIRST_SHOP}/{order_id}"), &order).await?;
+        response["state"].is_string().then_some(order_id)
     }
 
     /// Creates a payment link, and returns its URL.
@@ -239,29 +242,29 @@ impl Shops {
         let (subject, amount) = SHOPS[0].goods[0];
         let time_expire = (now_s() + DAY_S / 2) * 1_000;
         let link = json!({"amount": amount, "currency": "CNY", "subject": subject, "time_expire": time_expire});
-        let path = format!("links/{FIRST}/link-{}", self.next());
-        Some(self.ask(Method::PUT, &path, &link).await?["url"].as_str()?.to_owned())
+        let path = format!("links/{FIRST_SHOP}/link-{}", self.next_index());
+        Some(self.send(Method::PUT, &path, &link).await?["url"].as_str()?.to_owned())
     }
 
-    fn next(&self) -> u64 {
+    fn next_index(&self) -> u64 {
         self.sales.replace(self.sales.get() + 1) + 1
     }
 
-    /// Draws something below `bound` for sale `n`. Each `purpose` has lots of its own.
-    fn lot(&self, purpose: u64, n: u64, bound: u64) -> u64 {
-        Stream::new(self.seed, STREAMS + purpose).below(n, bound)
+    /// Draws a number below `bound` for sale `n`. Each `purpose` has its own random stream.
+    fn draw(&self, purpose: u64, n: u64, bound: u64) -> u64 {
+        Stream::new(self.seed, FIRST_STREAM + purpose).below(n, bound)
     }
 
     fn pick<'a, T>(&self, purpose: u64, n: u64, all: &'a [T]) -> &'a T {
-        &all[self.lot(purpose, n, all.len() as u64) as usize]
+        &all[self.draw(purpose, n, all.len() as u64) as usize]
     }
 
-    /// Sale `n`, on a clock that is so many seconds ahead.
+    /// Makes sale `n`, with the clock shifted by `ahead_s` seconds.
     async fn sale(self: Rc<Self>, n: u64, ahead_s: i64) {
         let shop = &SHOPS[*self.pick(1, n, &[0, 0, 0, 1, 1, 2, 3])];
         let (subject, price) = *self.pick(2, n, &shop.goods);
-        let payer = self.lot(3, n, 10_u64.pow(16));
-        let (method, scene, token) = match self.lot(4, n, 12) {
+        let payer = self.draw(3, n, 10_u64.pow(16));
+        let (method, scene, token) = match self.draw(4, n, 12) {
             0..4 => ("QR_CODE", "WEB", None),
             4..6 => ("MICROPAY", "POS", Some(format!("13{payer:016}"))),
             6..8 => ("MICROPAY", "POS", Some(format!("28{payer:016}"))),
@@ -276,44 +279,44 @@ impl Shops {
         });
         if let Some(token) = token {
             order["payer_token"] = token.into();
-            if self.lot(9, n, DECLINES) == 0 {
+            if self.draw(9, n, DECLINED_ONE_IN) == 0 {
                 order["amount"] = (TestValue::Declined as i64).into();
                 order["tags"]["subject"] = "Gift card".into();
             }
         }
-        let path = format!("payments/{}/{SALE}{n:06}", shop.mch_id);
-        if !self.is_paid(&path, &order).await {
+        let path = format!("payments/{}/{SALE_PREFIX}{n:06}", shop.mch_id);
+        if !self.pay(&path, &order).await {
             return self.count(|tally| tally.unpaid += 1);
         }
         self.count(|tally| tally.paid += 1);
-        if self.lot(7, n, REFUNDS) == 0 {
-            let reason = self.pick(8, n, &REASONS);
+        if self.draw(7, n, REFUNDED_ONE_IN) == 0 {
+            let reason = self.pick(8, n, &REFUND_REASONS);
             let refund = json!({"amount": price, "currency": "CNY", "reason": reason});
-            let answer = self.ask(Method::PUT, &format!("{path}/refunds/back-1"), &refund).await;
-            let is_taken = answer.is_some_and(|answer| answer["state"].is_string());
-            self.count(|tally| tally.refunds += u64::from(is_taken));
+            let response = self.send(Method::PUT, &format!("{path}/refunds/back-1"), &refund).await;
+            let is_accepted = response.is_some_and(|response| response["state"].is_string());
+            self.count(|tally| tally.refunds += u64::from(is_accepted));
         }
     }
 
-    /// Pays, waits for the payer, and closes the payment if the payer does not come.
-    async fn is_paid(&self, path: &str, order: &Value) -> bool {
+    /// Pays, waits for the payer, and closes the payment on timeout. Returns whether it is paid.
+    async fn pay(&self, path: &str, order: &Value) -> bool {
         let is_open =
-            |answer: &Option<Value>| answer.as_ref().is_some_and(|it| it["final"] == false);
-        let mut answer = self.ask(Method::PUT, path, order).await;
-        for _ in 0..PATIENCE_S {
-            if is_open(&answer) {
-                answer = self.ask(Method::GET, path, &Value::Null).await;
+            |response: &Option<Value>| response.as_ref().is_some_and(|it| it["final"] == false);
+        let mut response = self.send(Method::PUT, path, order).await;
+        for _ in 0..PAYER_TIMEOUT_S {
+            if is_open(&response) {
+                response = self.send(Method::GET, path, &Value::Null).await;
             }
         }
-        if is_open(&answer) {
-            self.ask(Method::POST, &format!("{path}/close"), &Value::Null).await;
-            answer = self.ask(Method::GET, path, &Value::Null).await;
+        if is_open(&response) {
+            self.send(Method::POST, &format!("{path}/close"), &Value::Null).await;
+            response = self.send(Method::GET, path, &Value::Null).await;
         }
-        answer.is_some_and(|answer| answer["state"] == "PAID")
+        response.is_some_and(|response| response["state"] == "PAID")
     }
 
-    /// Sends a request, and the same again if it fails. An answer waits a second for the outcome.
-    async fn ask(&self, method: Method, path: &str, body: &Value) -> Option<Value> {
+    /// Sends a request, with retries. The server waits up to a second for the outcome.
+    async fn send(&self, method: Method, path: &str, body: &Value) -> Option<Value> {
         let url = format!("{}/{path}", self.api);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let headers = vec![
@@ -321,10 +324,10 @@ impl Shops {
             ("Prefer", "wait=1".to_owned()),
         ];
         for tried in 0..TRIES {
-            tokio::time::sleep(PAUSE * tried).await;
+            tokio::time::sleep(RETRY_PAUSE * tried).await;
             self.count(|tally| tally.requests += 1);
-            match self.post.ask((method.clone(), &url), headers.clone(), &body).await {
-                Some((..500, answer)) => return serde_json::from_slice(&answer).ok(),
+            match self.post.request((method.clone(), &url), headers.clone(), &body).await {
+                Some((..500, response)) => return serde_json::from_slice(&response).ok(),
                 _ => self.count(|tally| tally.failed += 1),
             }
         }

@@ -1,4 +1,4 @@
-//! The shops' webhook: it verifies each message as Standard Webhooks says, and counts it.
+//! The shops' webhook receiver, which verifies Standard Webhooks signatures and counts events.
 
 use super::shops;
 use aws_lc_rs::hmac;
@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use tokio::net::TcpListener;
 
-/// Longest message, bytes.
+/// The maximum body length in bytes.
 const BODY_MAX: usize = 64 << 10;
 
 /// Validates `--webhook` by the HTTP API server's rules, before any site has started.
@@ -49,14 +49,14 @@ type Handler = Box<dyn Fn(&[u8])>;
 
 struct Receiver {
     keys: RefCell<Vec<hmac::Key>>,
-    taken: Cell<u64>,
+    received: Cell<u64>,
     handler: Handler,
     /// The merchant whose refund events get no response.
     hanging: RefCell<Option<String>>,
 }
 
 impl Webhook {
-    /// Receives at a free port of this machine.
+    /// Listens on a free loopback port.
     pub(super) async fn listen() -> Result<Self, Failure> {
         Self::listen_with(show).await
     }
@@ -71,7 +71,7 @@ impl Webhook {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let receiver = Rc::new(Receiver {
             keys: RefCell::new(vec![key]),
-            taken: Cell::new(0),
+            received: Cell::new(0),
             handler: Box::new(handler),
             hanging: RefCell::default(),
         });
@@ -92,9 +92,9 @@ impl Webhook {
         self.receiver.hanging.replace(merchant.map(str::to_owned));
     }
 
-    /// Messages with a good signature until now.
-    pub(super) fn taken(&self) -> u64 {
-        self.receiver.taken.get()
+    /// Returns the number of events received with a valid signature.
+    pub(super) fn received(&self) -> u64 {
+        self.receiver.received.get()
     }
 }
 
@@ -103,14 +103,14 @@ impl Receiver {
         while let Ok((stream, _)) = listener.accept().await {
             let receiver = Rc::clone(&self);
             tokio::task::spawn_local(async move {
-                let service = service_fn(|request| receiver.answer(request));
-                // The front sends again what a broken connection has lost.
+                let service = service_fn(|request| receiver.respond(request));
+                // The HTTP API server redelivers events that are lost on a broken connection.
                 drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
             });
         }
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         request: Request<Incoming>,
     ) -> Result<Response<Empty<Bytes>>, Infallible> {
@@ -120,7 +120,7 @@ impl Receiver {
         match body.ok().filter(|body| self.is_signed(&head.headers, body)) {
             Some(body) if self.hangs_on(&body) => std::future::pending().await,
             Some(body) => {
-                self.taken.set(self.taken.get() + 1);
+                self.received.set(self.received.get() + 1);
                 (self.handler)(&body);
             }
             None => *response.status_mut() = StatusCode::UNAUTHORIZED,
@@ -147,13 +147,13 @@ impl Receiver {
     }
 }
 
-/// Shows only the messages about payments that the person has made.
+/// Prints an event if it is about a payment that the user made.
 fn show(body: &[u8]) {
     let message: Value = serde_json::from_slice(body).unwrap_or_default();
     let text = |at| message.pointer(at).and_then(Value::as_str).unwrap_or_default();
-    let number = text("/data/out_trade_no");
-    if !number.starts_with(shops::SALE) {
-        println!("webhook: {} {} {number}", text("/type"), text("/data/mch_id"));
+    let order_id = text("/data/out_trade_no");
+    if !order_id.starts_with(shops::SALE_PREFIX) {
+        println!("webhook: {} {} {order_id}", text("/type"), text("/data/mch_id"));
     }
 }
 

@@ -1,9 +1,9 @@
 //! `loadgen sustain --wallets`: the ordinary traffic of a peak day, at one rate.
 
-use super::{SETTLE_MAX, SustainArgs, keep_mib};
-use crate::drill::weighed;
+use super::{SustainArgs, WAIT_TIMEOUT, keep_mib};
+use crate::drill::worst_failure;
 use crate::peak::{self, ABANDONED, Day, LATENCY, Traffic};
-use crate::stage::{Cast, Gear, MIX, Stage};
+use crate::stage::{Extras, MIX, Stage, StageConfig};
 use loadgen_common::{Exit, Failure, Watch};
 use loadgen_load::backlog::{Load, Monitor, Scope, Sustained};
 use loadgen_load::measure::sales::Sales;
@@ -12,28 +12,29 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 
 pub(super) async fn run(args: &SustainArgs) -> Result<(), Failure> {
-    let gear = Gear {
-        services: &peak::wallets(),
+    let extras = Extras {
+        providers: &peak::wallets(),
         configure: Some(peak::configure),
         port_base: args.port_base,
-        is_deaf: true,
+        no_events: true,
         one_account: true,
         leaves_open: true,
-        ..Gear::default()
+        ..Extras::default()
     };
     let (sites, rate) = (args.sites, args.rate.into());
-    let cast = Cast { sites, relay: false, rate, mix: MIX, expire: None, faults: &[], gear };
-    let stage = Stage::build(&args.story, &cast).await?;
-    let (day, sustained) = Watch::new().unless_told("the load", sell(args, &stage)).await?;
+    let config =
+        StageConfig { sites, relay: false, rate, mix: MIX, expire: None, faults: &[], extras };
+    let stage = Stage::build(&args.story, &config).await?;
+    let (day, sustained) = Watch::new().unless_interrupted("the load", sell(args, &stage)).await?;
     println!("{day}");
     sustained.print();
     let kept = args.story.dir.as_ref().map(|dir| dir.join("result.json"));
-    let (audit, ended) = stage.ended().await;
+    let (audit, ended) = stage.finish().await;
     let audit = audit?;
     audit.print();
-    let verdict = audit.verdict().and(complete(&day)).and(sustained.require());
+    let verdict = audit.verdict().and(check_complete(&day)).and(sustained.require());
     let sales = sales(&day);
-    let conclusion = Conclusion::new(&weighed(verdict.clone(), ended.clone()), &sales, []);
+    let conclusion = Conclusion::new(&worst_failure(verdict.clone(), ended.clone()), &sales, []);
     conclusion.print();
     let result = json!({
         "rate": rate, "wallets": day, "sustained": sustained, "audit": audit,
@@ -41,7 +42,7 @@ pub(super) async fn run(args: &SustainArgs) -> Result<(), Failure> {
     });
     let path = args.json.clone().or(kept);
     let written = path.map_or(Ok(()), |path| report::write_json(&result, &path));
-    weighed(verdict, ended.and(written))
+    worst_failure(verdict, ended.and(written))
 }
 
 /// The sales after the warm-up.
@@ -62,13 +63,13 @@ async fn sell(args: &SustainArgs, stage: &Stage) -> Result<(Day, Sustained), Fai
     for wallet in peak::WALLETS {
         peak::set_wallet(stage, wallet, (latency, ABANDONED), None).await?;
     }
-    stage.deployment.balanced(SETTLE_MAX).await?;
-    let traffic = Traffic::open(stage, peak::ORDER_LIFE).await?;
+    stage.deployment.wait_balanced(WAIT_TIMEOUT).await?;
+    let traffic = Traffic::open(stage, peak::ORDER_EXPIRY).await?;
     let [warmup, all] = [args.warmup, args.duration].map(|it| Duration::from_secs(it.into()));
     let merchants = traffic.bystanders()?;
     let monitor = Monitor::start(&stage.deployment.gateway.sites, all)?;
     for (phase, length) in [("warm-up", warmup), ("ordinary", all - warmup)] {
-        traffic.begin(phase, None);
+        traffic.begin_phase(phase, None);
         merchants.sell(args.rate.into(), length).await;
     }
     let rounds = monitor.finish(Instant::now());
@@ -85,7 +86,7 @@ async fn sell(args: &SustainArgs, stage: &Stage) -> Result<(Day, Sustained), Fai
     Ok((day, Sustained::evaluate(rounds, load)))
 }
 
-fn complete(day: &Day) -> Result<(), Failure> {
+fn check_complete(day: &Day) -> Result<(), Failure> {
     let refunds: u64 = day.phases.iter().map(|it| it.refunds - it.refunds_succeeded).sum();
     match (day.missing_events, refunds) {
         (0, 0) => Ok(()),

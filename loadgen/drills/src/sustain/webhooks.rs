@@ -41,7 +41,7 @@ impl Deliveries {
         Self { plan, paid: RefCell::new(vec![false; payments + 1]), counts: Cell::default() }
     }
 
-    /// Becomes the webhook of all merchants. The deployment must not run yet.
+    /// Registers as the webhook of all merchants. The deployment must not be running yet.
     pub(super) async fn listen(
         deployment: &Deployment,
         run: &RunArgs,
@@ -64,7 +64,7 @@ impl Deliveries {
         self.counts.set(counts);
     }
 
-    /// `None` unless the event has a planned payment with its amount.
+    /// Records an event. Returns `None` unless it matches a planned payment and its amount.
     fn mark(&self, body: &[u8]) -> Option<()> {
         let Event { data } = serde_json::from_slice(body).ok()?;
         let n = self.plan.request_of(data.out_trade_no.as_bytes())?;
@@ -92,8 +92,8 @@ impl Deliveries {
 mod tests {
     use super::*;
     use loadgen_load::acks::AckWriter;
-    use loadgen_load::drive::Answer;
-    use loadgen_load::measure::Business;
+    use loadgen_load::drive::SiteResponse;
+    use loadgen_load::measure::BusinessState;
     use loadgen_load::testing::params;
     use protocol::code::Code;
     use serde_json::json;
@@ -102,9 +102,12 @@ mod tests {
     fn repeated_and_wrong_events_do_not_replace_missing_ones() {
         let dir = tempfile::tempdir().unwrap();
         let mut acks = AckWriter::create(dir.path(), &params()).unwrap();
-        let paid = Answer { state: Business::Order(OrderState::Paid), ..Answer::bare(Code::Ok) };
+        let paid = SiteResponse {
+            state: BusinessState::Order(OrderState::Paid),
+            ..SiteResponse::bare(Code::Ok)
+        };
         (0..4).for_each(|n| acks.push(&paid.ack(n, 0, 0)));
-        acks.push(&Answer::bare(Code::Overloaded).ack(4, 0, 0));
+        acks.push(&SiteResponse::bare(Code::Overloaded).ack(4, 0, 0));
         acks.flush().unwrap();
         let deliveries = Deliveries::new(Rc::new(Plan::new(params()).unwrap()), 5);
         for (n, state, excess) in

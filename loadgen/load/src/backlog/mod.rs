@@ -1,4 +1,4 @@
-//! Whether a rate is sustained: the sites serve it, and none of their background work falls behind.
+//! Decides whether a rate is sustained: the sites serve it, and no background work falls behind.
 //!
 //! Payments have priority over that work, so a site can respond quickly for minutes at a rate that
 //! it cannot hold. `monitor` samples the sites' metrics, and this module evaluates them. Missing
@@ -10,7 +10,7 @@ mod sample;
 pub(crate) mod tests;
 
 pub use monitor::Monitor;
-pub(crate) use monitor::drained;
+pub(crate) use monitor::wait_until_drained;
 
 use loadgen_common::{Exit, Failure};
 use sample::{Round, Sample};
@@ -28,9 +28,9 @@ const ROUNDS_MIN: usize = 3;
 struct Work {
     name: &'static str,
     unit: &'static str,
-    /// Backlogs rise and fall. This level must be reached in the last fifth of the run.
+    /// Backlogs rise and fall, but the lag must drop to this level in the run's last fifth.
     caught_up: f64,
-    /// This level must never be exceeded.
+    /// The lag that must never be exceeded.
     limit: f64,
     lag: fn(&Sample) -> Option<f64>,
 }
@@ -78,7 +78,7 @@ const EVENTS: Work =
 pub struct Scope {
     /// The sites' `log.keep_mib`, which their metrics do not show.
     pub keep_mib: Option<u32>,
-    /// The load requests events, by webhook or subscription.
+    /// Whether the load requests events, by webhook or subscription.
     pub events: bool,
 }
 
@@ -88,7 +88,7 @@ impl Scope {
     }
 }
 
-/// From best to worst.
+/// Whether one kind of work kept up, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum State {
@@ -97,7 +97,7 @@ enum State {
     Behind,
 }
 
-/// One kind of work at the site where it fared worst.
+/// The lag of one kind of work, at the site where it was worst.
 #[derive(Clone, Debug, Serialize)]
 struct Backlog {
     name: &'static str,
@@ -161,7 +161,7 @@ fn requests_seen(rounds: &[Round]) -> Result<u64, String> {
     sites(rounds).into_iter().map(of_site).sum()
 }
 
-/// What the generator saw of a run.
+/// A run's result as the load generator saw it.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// How long the load lasted.
@@ -170,7 +170,7 @@ pub struct Load {
     pub ok: u64,
     /// Requests that ended in an error.
     pub failed: u64,
-    /// The run reached its end, and the generator was not the bottleneck.
+    /// Whether the run completed, and the generator was not the bottleneck.
     pub is_valid: bool,
     /// The background work that applies to this run.
     pub scope: Scope,
@@ -179,18 +179,18 @@ pub struct Load {
 /// The verdict on a run's rate.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Sustained {
-    /// `None`: not known.
+    /// Whether the rate is sustained, or `None` if that is unknown.
     pub(crate) verdict: Option<bool>,
     reason: String,
     /// The work that fell behind, and `requests` if too many of them failed.
     limited_by: Vec<&'static str>,
     backlogs: Vec<Backlog>,
-    /// The most resident memory of any site.
+    /// The peak resident memory of any site.
     memory_peak_bytes: Option<u64>,
 }
 
 impl Sustained {
-    /// Judges a run by the rounds of its [`Monitor`].
+    /// Evaluates a run from the rounds of samples that its [`Monitor`] took.
     pub fn evaluate(mut rounds: Vec<Round>, load: Load) -> Self {
         sample::derive_lags(&mut rounds, load.scope.keep_mib);
         let unusable = unusable(&rounds, load);
@@ -211,9 +211,9 @@ impl Sustained {
             result.limited_by.push("requests");
             causes.push(format!("{:.2} % of the requests failed", failed * 100.0));
         }
-        (result.verdict, result.reason) = match unusable.or_else(|| result.doubt(load)) {
+        (result.verdict, result.reason) = match unusable.or_else(|| result.inconclusive(load)) {
             _ if !causes.is_empty() => (Some(false), causes.join("; ")),
-            Some(doubt) => (None, doubt),
+            Some(reason) => (None, reason),
             None => (Some(true), format!("nothing fell behind in {:.0} s", load.duration_s)),
         };
         result
@@ -229,7 +229,7 @@ impl Sustained {
         (!names.is_empty()).then(|| format!("{} fell behind", names.join(", ")))
     }
 
-    fn doubt(&self, load: Load) -> Option<String> {
+    fn inconclusive(&self, load: Load) -> Option<String> {
         let unknown = self.names(State::Unknown);
         if !unknown.is_empty() {
             Some(format!("metrics are missing for {}", unknown.join(", ")))
@@ -275,7 +275,7 @@ fn too_short() -> String {
     format!("the run is shorter than {DURATION_MIN_S} s; let it run longer")
 }
 
-/// Why the samples say nothing about this load.
+/// Returns the reason if the samples cannot be used to evaluate this load.
 fn unusable(rounds: &[Round], load: Load) -> Option<String> {
     if rounds.iter().flat_map(Round::samples).next().is_none() {
         return Some("no metrics at the `admin` addresses of the gateway's sites".to_owned());
@@ -293,7 +293,7 @@ fn unusable(rounds: &[Round], load: Load) -> Option<String> {
 
 impl fmt::Display for Sustained {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = self.verdict.map_or("unknown", |is| if is { "yes" } else { "NO" });
-        write!(f, "{word}: {}", self.reason)
+        let verdict = self.verdict.map_or("unknown", |is| if is { "yes" } else { "NO" });
+        write!(f, "{verdict}: {}", self.reason)
     }
 }

@@ -10,20 +10,21 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Longer than the age of a site's indexes, so that a healthy follower shows no lag.
+/// The sampling interval. It exceeds the age of the Raft indexes in a site's metrics, so that a
+/// healthy follower shows no lag.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Longer runs are sampled less often.
 const ROUNDS_MAX: u32 = 10_000;
 const DRAIN_ROUNDS_MAX: usize = 60;
 
-/// Samples until it is finished or dropped.
+/// A thread that samples metrics until this handle is finished or dropped.
 pub struct Monitor {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<Vec<Round>, Failure>>,
 }
 
 impl Monitor {
-    /// Starts its thread, for a run of this duration.
+    /// Starts sampling for a run of this duration.
     pub fn start(sites: &[SiteEntry], duration: Duration) -> Result<Self, Failure> {
         let (stop, stopped) = oneshot::channel();
         let (sites, interval) = (sites.to_vec(), INTERVAL.max(duration / ROUNDS_MAX));
@@ -33,7 +34,7 @@ impl Monitor {
         Ok(Self { stop, thread: thread.map_err(failed)? })
     }
 
-    /// The rounds up to the end of the load. Later ones would show idle sites catching up.
+    /// Returns the rounds up to `end`. Later ones would show idle sites catching up.
     pub fn finish(self, end: Instant) -> Vec<Round> {
         drop(self.stop);
         // Without rounds, the verdict is "unknown".
@@ -71,7 +72,7 @@ async fn read(entries: &[SiteEntry]) -> Round {
 }
 
 /// Waits up to a minute for idle sites to catch up, so that a run does not inherit a backlog.
-pub(crate) async fn drained(entries: &[SiteEntry]) {
+pub(crate) async fn wait_until_drained(entries: &[SiteEntry]) {
     let mut rounds = vec![read(entries).await];
     while rounds.len() < DRAIN_ROUNDS_MAX {
         tokio::time::sleep(INTERVAL).await;

@@ -1,10 +1,10 @@
-//! The metrics that show a site's backlogs. Pure.
+//! Parses the metrics that show a site's backlogs, and derives lags from them.
 
 use loadgen_common::admin::{total, values};
 use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 
-/// One site at one moment. `None`: the site does not report the metric.
+/// One reading of a site's metrics. A field is `None` if the site does not report it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sample {
     pub(super) requests: u64,
@@ -24,13 +24,13 @@ pub(super) struct Sample {
     pub(super) excess_log_mib: Option<f64>,
     log_mib: Option<u64>,
     merge_keys: Option<u64>,
-    /// By shard.
+    /// The commit index of each shard.
     committed: Vec<u64>,
     applied: Vec<u64>,
 }
 
 impl Sample {
-    /// `None` if the page is not a site's.
+    /// Parses a metrics page. Returns `None` if it does not come from a site.
     pub(super) fn parse(page: &str) -> Option<Self> {
         let gauge = |name| values::<f64>(page, name).next().filter(|value| value.is_finite());
         Some(Self {

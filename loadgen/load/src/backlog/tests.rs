@@ -26,7 +26,7 @@ fn healthy(second: u64) -> Metrics {
     ])
 }
 
-/// `change` edits a site's metrics at a second.
+/// Evaluates a healthy run, after `change` has edited each site's metrics at each second.
 fn run(load: Load, change: impl Fn(u8, u64, &mut Metrics)) -> Sustained {
     let start = Instant::now();
     let sample = |site, second| {
@@ -115,7 +115,7 @@ fn missing_evidence_is_never_sustained() {
 }
 
 #[test]
-fn a_log_that_is_kept_and_the_events_of_other_loads_are_no_backlog() {
+fn work_outside_the_scope_is_not_a_backlog() {
     let result = run(Load { scope: Scope::default(), ..LOAD }, |_, second, metrics| {
         metrics.extend([("log_bytes", second << 30), ("outbox_age_seconds", second)]);
     });

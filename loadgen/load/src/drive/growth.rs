@@ -4,7 +4,7 @@
 //! connections would therefore limit the rate, however idle the site is.
 
 use super::Session;
-use super::link::Link;
+use super::link::SiteLink;
 use std::rc::Rc;
 
 impl Session {
@@ -14,8 +14,8 @@ impl Session {
         let mut state = self.state.borrow_mut();
         for site in &self.sites {
             if needs_another(&state.links, site.id, limit) {
-                let link = Link::new(state.links.len(), site, self.options.streams);
-                link.keep_up(&self.state, &self.client);
+                let link = SiteLink::new(state.links.len(), site, self.options.streams);
+                link.keep_connected(&self.state, &self.client);
                 state.links.push(link);
                 state.sites.iter_mut().for_each(|sites| sites.add_link());
             }
@@ -25,7 +25,7 @@ impl Session {
 
 /// Whether the site's connections are over half full, which leaves time for a handshake. A site
 /// that throttles or rejects a connection gets no more.
-fn needs_another(links: &[Rc<Link>], site: u8, limit: usize) -> bool {
+fn needs_another(links: &[Rc<SiteLink>], site: u8, limit: usize) -> bool {
     let links = || links.iter().filter(|link| link.site == site);
     let in_flight: u64 = links().map(|link| u64::from(link.in_flight.get())).sum();
     let capacity: Option<u64> = links().map(|link| link.capacity().map(u64::from)).sum();

@@ -1,99 +1,98 @@
-//! The driver's record of the payments of its session.
-//!
-//! Pure.
+//! Tracks what the driver knows about each payment of its session: its state and its expiry.
 
-use crate::measure::Business;
+use crate::measure::BusinessState;
 use crate::plan::{Op, Params};
 use protocol::code::{Code, OrderState};
 
 /// The known state of each request of the run, for later requests that refer to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Known {
-    /// Not sent, or not about a payment of its own.
+pub enum KnownState {
+    /// The request was not sent, or does not create a payment.
     Nothing,
-    /// A payment whose outcome is not known: sent, and not answered finally.
+    /// The payment was sent, and has had no final response.
     Open,
-    /// As [`Self::Open`], and the last answer said that the payer must act.
-    Waits,
-    /// As [`Self::Open`], and it was rejected for lack of a channel, so it may not exist.
+    /// Like [`Self::Open`], but the last response said that the payer must act.
+    WaitPayer,
+    /// Like [`Self::Open`], but rejected for lack of a channel, so the payment may not exist.
     Rejected,
     /// A payment that was acknowledged as paid.
     Paid,
-    /// A payment with another final answer, refused before it existed, or being reversed.
-    Over,
+    /// The payment has another final state, was rejected outright, or is being reversed.
+    Ended,
 }
 
-impl Known {
-    /// Whether a final answer is still to come.
+impl KnownState {
+    /// Whether a final response is still to come.
     pub(crate) fn is_open(self) -> bool {
-        matches!(self, Self::Open | Self::Waits | Self::Rejected)
+        matches!(self, Self::Open | Self::WaitPayer | Self::Rejected)
     }
 
-    /// Whether `op` on such a payment has an answer that can be expected.
-    pub(crate) fn admits(self, op: Op) -> bool {
+    /// Whether the response to `op` is predictable in this state, so that `op` may be sent.
+    pub(crate) fn allows(self, op: Op) -> bool {
         match op {
             Op::Conflict | Op::Refund => self == Self::Paid,
-            Op::Query | Op::Reverse => matches!(self, Self::Paid | Self::Waits),
+            Op::Query | Op::Reverse => matches!(self, Self::Paid | Self::WaitPayer),
             Op::Close => self != Self::Nothing,
             Op::Pay | Op::Duplicate | Op::BadSignature => true,
         }
     }
 
-    /// A request about the payment has left.
+    /// Updates the state after a request about the payment has been sent.
     pub(crate) fn sent(&mut self, op: Op) {
         *self = match op {
             Op::Pay => Self::Open,
-            Op::Reverse if *self == Self::Waits => Self::Open,
-            // Nothing more is asked about it: what it will say is not known.
-            Op::Reverse => Self::Over,
+            Op::Reverse if *self == Self::WaitPayer => Self::Open,
+            // The payment's state is now unpredictable, so it is not queried again.
+            Op::Reverse => Self::Ended,
             _ => return,
         };
     }
 
-    /// Its pay was answered, or the query that stands in for the pay.
-    pub(crate) fn learn(&mut self, told: (Code, Business), requery: bool) {
-        *self = match told {
-            (Code::Ok, Business::Order(OrderState::Paid)) => Self::Paid,
-            (Code::Ok, Business::Order(state)) if state.is_final() => Self::Over,
-            (Code::Ok, Business::Order(OrderState::WaitPayer)) => Self::Waits,
+    /// Applies the response to the payment request, or to a later query if `requery` is set.
+    pub(crate) fn update(&mut self, response: (Code, BusinessState), requery: bool) {
+        *self = match response {
+            (Code::Ok, BusinessState::Order(OrderState::Paid)) => Self::Paid,
+            (Code::Ok, BusinessState::Order(state)) if state.is_final() => Self::Ended,
+            (Code::Ok, BusinessState::Order(OrderState::WaitPayer)) => Self::WaitPayer,
             (Code::Ok, _) if *self == Self::Rejected => Self::Open,
             (Code::Ok, _) => return,
-            // A refusal of the pay is final, one of the query only when it says
-            // that the payment never came to be.
-            (Code::OrderNotFound, _) => Self::Over,
-            (code, _) if !requery && !code.retryable() => Self::Over,
+            // A rejected payment request is final. A rejected query is final only if it says that
+            // the payment does not exist.
+            (Code::OrderNotFound, _) => Self::Ended,
+            (code, _) if !requery && !code.retryable() => Self::Ended,
             (Code::ChannelUnavailable, _) if !requery && *self == Self::Open => Self::Rejected,
             _ => return,
         };
     }
 }
 
-/// `time_expire` of payments that each have their own.
+/// The `time_expire` of each payment, for plans in which it depends on the send time.
 #[derive(Default)]
 pub(crate) struct Expiry {
-    /// When the first of them was sent, Unix milliseconds.
+    /// The time at which the first payment was sent, in Unix milliseconds.
     since_ms: u64,
-    /// Milliseconds from then; 0: it was never sent.
-    of: Vec<u32>,
+    /// Each payment's expiry in milliseconds after `since_ms`, or 0 if it was never sent.
+    offsets: Vec<u32>,
 }
 
 impl Expiry {
-    /// The expiry of payment `k`, fixed when it is first sent, so that every resend has the same.
+    /// Returns payment `k`'s expiry. It is fixed at the first send, so retries are identical.
     pub(crate) fn of(&mut self, params: &Params, k: u64, now_ms: u64) -> u64 {
         if params.expire_after_ms == 0 {
             return params.expire_ms;
         }
-        if self.of.is_empty() {
+        if self.offsets.is_empty() {
             self.since_ms = now_ms;
         }
         let at = k as usize;
-        if self.of.len() <= at {
-            self.of.resize(at + 1, 0);
+        if self.offsets.len() <= at {
+            self.offsets.resize(at + 1, 0);
         }
-        if self.of[at] == 0 {
-            self.of[at] = (now_ms + params.expire_after_ms).saturating_sub(self.since_ms) as u32;
+        if self.offsets[at] == 0 {
+            self.offsets[at] =
+                (now_ms + params.expire_after_ms).saturating_sub(self.since_ms) as u32;
         }
-        self.since_ms + u64::from(self.of[at])
+        self.since_ms + u64::from(self.offsets[at])
     }
 
     /// Whether payment `k` has less than half of its time left.
@@ -108,11 +107,11 @@ mod tests {
 
     #[test]
     fn a_payment_counts_as_rejected_until_it_is_known_to_exist() {
-        let (mut known, state) = (Known::Open, Business::Order(OrderState::Processing));
-        known.learn((Code::ChannelUnavailable, state), false);
-        assert!(known == Known::Rejected && known.is_open());
-        known.learn((Code::Ok, state), true);
-        assert!(known == Known::Open);
+        let (mut known, state) = (KnownState::Open, BusinessState::Order(OrderState::Processing));
+        known.update((Code::ChannelUnavailable, state), false);
+        assert!(known == KnownState::Rejected && known.is_open());
+        known.update((Code::Ok, state), true);
+        assert!(known == KnownState::Open);
     }
 
     #[test]

@@ -1,7 +1,6 @@
-//! One connection to a site: connects, waits for the HELLO, writes buffers,
-//! reads answers, and connects again when it is lost.
+//! A link: one QUIC connection from the load generator to a site, which reconnects when lost.
 //!
-//! Moves bytes only; `state` decides which requests to resend after a loss.
+//! A link only moves bytes; `state` decides which requests to resend after a loss.
 
 use super::events;
 use super::state::State;
@@ -16,46 +15,43 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A handshake that takes longer starts over: probes of a fresh one come
-/// sooner than those of one that has backed off.
-const HANDSHAKE_MAX: Duration = Duration::from_millis(400);
-/// Longest wait for the HELLO.
-const HELLO_MAX: Duration = Duration::from_secs(2);
+/// A slower handshake is restarted, because a new one retransmits sooner than one in backoff.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(400);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_MIN: Duration = Duration::from_millis(10);
 const RECONNECT_MAX: Duration = Duration::from_millis(200);
-/// Bytes that a stream's write buffer is sized for.
+/// The initial capacity of a stream's write buffer, in bytes.
 const WRITE_BUFFER: usize = 64 << 10;
 
 /// The write buffer of one stream.
 pub(super) struct Outgoing {
-    /// Frames.
+    /// Encoded frames that wait to be written.
     pub(super) buffer: RefCell<Vec<u8>>,
     wake: Notify,
 }
 
-/// A connection slot.
-pub(super) struct Link {
-    /// Its place among the links.
-    pub(super) number: usize,
-    /// The site it leads to.
+/// A connection to one site, with the state that survives reconnects.
+pub(super) struct SiteLink {
+    /// The index among the session's links.
+    pub(super) index: usize,
+    /// The site's ID.
     pub(super) site: u8,
     address: SocketAddr,
     server_name: String,
     up: Cell<bool>,
-    /// Whether outcome events are subscribed to here.
-    pub(super) listens: Cell<bool>,
+    /// Whether this link subscribes to outcome events.
+    pub(super) subscribes: Cell<bool>,
     /// Whether the site has sent no packet since the driver wrote to it.
     pub(super) quiet: Cell<bool>,
     /// The site's concurrency limit, from its HELLO.
     window: Cell<u32>,
-    /// The site's throttle: most requests in flight, and until when.
+    /// The site's throttle: the maximum requests in flight, and its end in session nanoseconds.
     pub(super) throttle: Cell<Option<(u32, u64)>>,
     /// Requests in flight.
     pub(super) in_flight: Cell<u32>,
-    /// Streams.
     pub(super) streams: Vec<Outgoing>,
     quic: RefCell<Option<quinn::Connection>>,
-    /// That of the last attempt to connect.
+    /// The endpoint of the last connection attempt.
     endpoint: RefCell<Option<quinn::Endpoint>>,
     error: RefCell<Option<LinkError>>,
     /// Set when the link is closed permanently: it does not reconnect.
@@ -66,7 +62,7 @@ pub(super) struct Link {
 #[derive(Clone, Debug)]
 pub(super) struct LinkError {
     pub(super) text: String,
-    /// The TLS handshake failed, or the certificate is not a site's.
+    /// Whether the TLS handshake failed, or the certificate is not a site's.
     pub(super) is_tls: bool,
 }
 
@@ -82,20 +78,20 @@ impl LinkError {
     }
 }
 
-impl Link {
-    /// A link that is down until [`Link::keep_up`] connects it.
-    pub(super) fn new(number: usize, site: &SiteEntry, streams: usize) -> Rc<Self> {
+impl SiteLink {
+    /// A link that is down until [`SiteLink::keep_connected`] connects it.
+    pub(super) fn new(index: usize, site: &SiteEntry, streams: usize) -> Rc<Self> {
         let outgoing = |_| Outgoing {
             buffer: RefCell::new(Vec::with_capacity(WRITE_BUFFER)),
             wake: Notify::new(),
         };
         Rc::new(Self {
-            number,
+            index,
             site: site.id,
             address: site.address,
             server_name: site.server_name.clone(),
             up: Cell::new(false),
-            listens: Cell::new(false),
+            subscribes: Cell::new(false),
             quiet: Cell::new(false),
             window: Cell::new(0),
             throttle: Cell::new(None),
@@ -114,7 +110,7 @@ impl Link {
     }
 
     /// Whether one more request may be sent.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         let window = self.throttle.get().map_or(u32::MAX, |(window, _)| window);
         self.up.get() && self.in_flight.get() < window.min(self.window.get())
     }
@@ -135,7 +131,7 @@ impl Link {
         self.streams[stream].wake.notify_one();
     }
 
-    /// Packets that came on the present connection.
+    /// Returns the number of packets received on the current connection.
     pub(super) fn packets(&self) -> u64 {
         self.quic.borrow().as_ref().map_or(0, |quic| quic.stats().udp_rx.datagrams)
     }
@@ -153,8 +149,8 @@ impl Link {
         self.endpoint.take().inspect(|endpoint| endpoint.close(0_u32.into(), b"done"))
     }
 
-    /// Connects now and after every loss.
-    pub(super) fn keep_up(
+    /// Spawns a task that connects now, and again after every loss.
+    pub(super) fn keep_connected(
         self: &Rc<Self>,
         state: &Rc<RefCell<State>>,
         client: &quinn::ClientConfig,
@@ -189,7 +185,7 @@ impl Link {
         let connecting = endpoint
             .connect_with(client.clone(), self.address, &self.server_name)
             .map_err(|error| LinkError::new(error.to_string(), None))?;
-        let quic = tokio::time::timeout(HANDSHAKE_MAX, connecting)
+        let quic = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)
             .await
             .map_err(|_| LinkError::new(format!("no response from {}", self.address), None))?
             .map_err(|error| LinkError::new(format!("{}: {error}", self.address), Some(&error)))?;
@@ -221,7 +217,7 @@ impl Link {
             let (link, state, quic) = (Rc::clone(self), state.clone(), quic.clone());
             tokio::task::spawn_local(async move { link.read(&state, recv, &quic).await });
         }
-        if self.listens.get() {
+        if self.subscribes.get() {
             tokio::task::spawn_local(events::listen(state.clone(), quic.clone()));
         }
         *self.quic.borrow_mut() = Some(quic.clone());
@@ -229,9 +225,9 @@ impl Link {
         if let Some(state) = state.upgrade() {
             state.borrow_mut().link_up();
         }
-        if let Some(away) = go_away(self, &mut control, state).await {
+        if let Some(goaway) = read_control(self, &mut control, state).await {
             self.up.set(false);
-            self.drain(Duration::from_millis(away.deadline_ms.into())).await;
+            self.drain(Duration::from_millis(goaway.deadline_ms.into())).await;
             quic.close(0_u32.into(), b"gone");
         }
         let reason = quic.closed().await;
@@ -246,11 +242,11 @@ impl Link {
         self.in_flight.set(0);
         self.throttle.take();
         if let Some(state) = state.upgrade() {
-            state.borrow_mut().link_lost(self.number);
+            state.borrow_mut().link_lost(self.index);
         }
     }
 
-    /// Waits until everything in flight is answered, at most `bound`.
+    /// Waits at most `bound` until every request in flight has a response.
     async fn drain(&self, bound: Duration) {
         let step = Duration::from_millis(5);
         let mut waited = Duration::ZERO;
@@ -277,7 +273,7 @@ impl Link {
             }
             if chunk.is_empty() {
                 outgoing.wake.notified().await;
-                // Woken by the loss of this connection.
+                // The loss of the connection also wakes this task.
                 if quic.close_reason().is_some() {
                     return;
                 }
@@ -303,14 +299,14 @@ impl Link {
             let now_ns = state.now_ns();
             for chunk in &mut chunks[..count] {
                 let bytes = std::mem::take(chunk);
-                if splitter.push(&bytes, |header, body| state.take(header, body)).is_err() {
-                    state.count_answers(self, now_ns);
+                if splitter.push(&bytes, |header, body| state.receive(header, body)).is_err() {
+                    state.process_responses(self, now_ns);
                     quic.close(2_u32.into(), b"not a frame of this protocol");
                     return;
                 }
             }
-            state.count_answers(self, now_ns);
-            state.answers_taken();
+            state.process_responses(self, now_ns);
+            state.after_responses();
         }
     }
 }
@@ -318,35 +314,35 @@ impl Link {
 async fn hello(quic: &quinn::Connection) -> Result<(Hello, quinn::RecvStream), String> {
     let read = async {
         let mut control = quic.accept_uni().await.map_err(|error| error.to_string())?;
-        let (header, body) = frame(&mut control).await.ok_or("the control stream ended")?;
+        let (header, body) = read_frame(&mut control).await.ok_or("the control stream ended")?;
         if header.kind != kind::HELLO {
             return Err("the first frame is not a HELLO".to_owned());
         }
         let hello = Hello::decode(&body).map_err(|error| error.to_string())?;
         Ok((hello, control))
     };
-    let bounded = tokio::time::timeout(HELLO_MAX, read).await;
+    let bounded = tokio::time::timeout(HELLO_TIMEOUT, read).await;
     bounded.unwrap_or_else(|_| Err("no HELLO".to_owned()))
 }
 
 /// Handles control frames until a GOAWAY; `None` if the connection ended without one.
-async fn go_away(
-    link: &Link,
+async fn read_control(
+    link: &SiteLink,
     control: &mut quinn::RecvStream,
     state: &Weak<RefCell<State>>,
 ) -> Option<GoAway> {
     loop {
-        let (header, body) = frame(control).await?;
+        let (header, body) = read_frame(control).await?;
         match header.kind {
             kind::GOAWAY => return GoAway::decode(&body).ok(),
             kind::LEADER => {
                 if let (Some(state), Ok(leaders)) = (state.upgrade(), Leaders::decode(&body)) {
-                    state.borrow_mut().leaders_told(&leaders);
+                    state.borrow_mut().on_leaders(&leaders);
                 }
             }
             kind::THROTTLE => {
                 if let (Some(state), Ok(throttle)) = (state.upgrade(), Throttle::decode(&body)) {
-                    state.borrow_mut().throttle_told(link, throttle);
+                    state.borrow_mut().on_throttle(link, throttle);
                 }
             }
             _ => {}
@@ -354,7 +350,7 @@ async fn go_away(
     }
 }
 
-async fn frame(control: &mut quinn::RecvStream) -> Option<(Header, Vec<u8>)> {
+async fn read_frame(control: &mut quinn::RecvStream) -> Option<(Header, Vec<u8>)> {
     let mut head = [0; HEADER_LEN];
     control.read_exact(&mut head).await.ok()?;
     let header = Header::decode(&head).ok()?;

@@ -1,11 +1,9 @@
-//! Drives the load: connections to the sites, a table of requests in flight, and the loop that
-//! sends due requests and reads answers.
+//! The driver, which sends a plan's requests to the sites over QUIC when they are due, and reads
+//! the responses.
 //!
-//! One thread does it all (a current-thread runtime); the pacer wakes it. `state` decides, `link`
-//! moves bytes, `slots` holds the requests. Never judges the figures. Tested against in-process
-//! servers over loopback.
+//! It runs on one thread, which a timer (the pacer) wakes. `state` makes the decisions, `link` owns
+//! the connections, and `slots` holds the requests in flight.
 
-mod answer;
 #[cfg(test)]
 mod cluster_tests;
 mod events;
@@ -13,6 +11,7 @@ mod growth;
 mod known;
 mod link;
 mod multi;
+mod response;
 mod sites;
 mod slots;
 mod state;
@@ -21,23 +20,23 @@ mod tests;
 mod throttle;
 
 use crate::acks::AckWriter;
-use crate::measure::Measure;
+use crate::measure::Measurements;
 use crate::measure::host::{CpuTimes, Host};
 use crate::measure::live::{Progress, View};
 use crate::measure::series::Timeline;
-use crate::measure::trace::Done;
+use crate::measure::trace::TraceEntry;
 use crate::pace::{Pace, Pacer, Pacing};
 use crate::plan::Plan;
 use crate::plan::encode::Encoder;
 use crate::plan::schedule::{Arrival, Schedule};
-pub use answer::Answer;
 pub use events::EventCounts;
 pub(crate) use known::Expiry;
-pub use known::Known;
-use link::Link;
+pub use known::KnownState;
+use link::SiteLink;
 use loadgen_common::config::{GatewayFile, SiteEntry};
 use loadgen_common::tls::{self, ALPN_GATEWAY, Credentials};
 use loadgen_common::{Failure, Stop, Watch, interrupt, output};
+pub use response::SiteResponse;
 use state::State;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -46,34 +45,34 @@ use std::time::{Duration, Instant};
 pub(crate) use slots::IN_FLIGHT_LIMIT;
 pub(crate) use state::DURATION_MAX;
 
-/// How to drive.
+/// The driver's settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Connections, spread over the sites; at least one to each.
+    /// The number of connections, spread over the sites. Each site gets at least one.
     pub connections: usize,
-    /// More are opened on demand, up to this many to each site. `None`: the number is fixed.
+    /// The limit per site up to which connections are added on demand, or `None` to add none.
     pub grow_to: Option<usize>,
-    /// Streams of each.
+    /// The number of streams per connection.
     pub streams: usize,
-    /// Most requests in flight or waiting to be sent.
+    /// The maximum number of requests in flight or waiting to be sent.
     pub in_flight_max: usize,
-    /// Send and queue requests even beyond a site's throttle.
+    /// Whether to send and queue requests even beyond a site's throttle.
     pub ignores_throttle: bool,
-    /// A request that finds no room on its connection is not queued, as in the client libraries.
+    /// Whether to reject a request when its connection is full, as the client libraries do.
     pub rejects_excess: bool,
-    /// A request without answer for this long is given up as unknown.
+    /// How long to wait for a response before the outcome counts as unknown.
     pub deadline: Duration,
-    /// A `PROCESSING` payment is retried until it has an outcome, or was first sent this long ago.
+    /// How long after its first send a `PROCESSING` payment is retried to get its outcome.
     pub follow: Duration,
     /// How the pacer waits.
     pub pace: Pace,
-    /// Its tick.
+    /// The interval between the pacer's batches.
     pub tick: Duration,
-    /// Which of the plan's requests are sent here.
+    /// The part of the plan that this driver sends.
     pub part: Part,
-    /// Phases may be stopped long before their nominal duration, as in a drill.
+    /// Whether phases may be stopped long before their nominal duration, as in a drill.
     pub stops_early: bool,
-    /// Subscribe to outcome events, at every site.
+    /// Whether to subscribe to outcome events at every site.
     pub events: bool,
 }
 
@@ -89,33 +88,33 @@ impl Options {
 /// requests about a payment go to the worker that has the payment.
 #[derive(Clone, Copy, Debug)]
 pub struct Part {
-    /// Which, from 0.
+    /// The worker's index, from 0.
     pub(crate) index: u64,
-    /// Of how many.
-    pub(crate) of: u64,
+    /// The number of workers.
+    pub(crate) count: u64,
 }
 
 impl Part {
-    /// All of it.
-    pub const ALL: Self = Self { index: 0, of: 1 };
+    /// The whole plan.
+    pub const ALL: Self = Self { index: 0, count: 1 };
 }
 
-/// One stretch of load.
+/// A period of load with one set of parameters.
 #[derive(Clone, Debug)]
 pub struct Phase {
     /// How requests arrive.
     pub arrival: Arrival,
     /// Requests per second.
     pub rate: f64,
-    /// How long.
+    /// The length of the phase, including the warm-up.
     pub duration: Duration,
     /// The initial part that is not measured.
     pub warmup: Duration,
-    /// Instead of a rate: this many always in flight.
-    pub closed: Option<usize>,
+    /// For a closed loop, the number of requests to keep in flight. It replaces `rate`.
+    pub closed_loop: Option<usize>,
     /// The progress display.
     pub live: Progress,
-    /// Keep the outcome of every request.
+    /// Whether to keep the outcome of every request.
     pub traced: bool,
 }
 
@@ -128,11 +127,11 @@ impl Phase {
 
 /// The result of a phase.
 pub struct Outcome {
-    /// Figures.
-    pub measure: Measure,
+    /// The counters and latencies of the whole phase.
+    pub measure: Measurements,
     /// The outcome of every request, if the phase was traced.
-    pub trace: Vec<Done>,
-    /// Figures over time.
+    pub trace: Vec<TraceEntry>,
+    /// The measurements over time.
     pub timeline: Timeline,
     /// When the phase began.
     pub start: Instant,
@@ -144,23 +143,21 @@ pub struct Outcome {
     pub interrupted: bool,
 }
 
-/// The idle time-out of a connection, and the keep-alive interval.
-const IDLE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_millis(100);
-/// Wait for the sites that are still missing when most are connected.
-const CONNECT_MOST: Duration = Duration::from_secs(2);
+/// How long to wait for all sites before a majority is enough.
+const CONNECT_ALL_WAIT: Duration = Duration::from_secs(2);
 /// Longest wait for the first connections.
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// Interval of everything that is not per request. With several sites this is how
-/// soon a silent one is noticed.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval of periodic work, which determines how soon a silent site is detected.
 const HOUSEKEEPING: Duration = Duration::from_millis(10);
 
-/// Queries in flight at once when many payments are asked for.
+/// The maximum number of queries in flight during a bulk query.
 const QUERIES_AT_ONCE: usize = 1_000;
-/// Pause before payments that are still open are asked for again.
-const SETTLE_PAUSE: Duration = Duration::from_millis(200);
+/// The pause before payments that are still open are queried again.
+const REQUERY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Connected gateway; runs phases one after the other.
+/// A gateway's connections to the sites, over which phases run one after the other.
 pub struct Session {
     state: Rc<RefCell<State>>,
     client: quinn::ClientConfig,
@@ -179,22 +176,22 @@ impl Session {
         options: Options,
     ) -> Result<Self, Failure> {
         let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
-        let transport = tls::transport(0, 4, IDLE, Some(KEEP_ALIVE));
+        let transport = tls::transport(0, 4, IDLE_TIMEOUT, Some(KEEP_ALIVE));
         let client = credentials.client(ALPN_GATEWAY, transport)?;
         let seed = plan.params().seed;
         let sites: &[SiteEntry] = &gateway.sites;
         let links = (0..options.connections.max(sites.len()))
-            .map(|number| Link::new(number, &sites[number % sites.len()], options.streams))
+            .map(|index| SiteLink::new(index, &sites[index % sites.len()], options.streams))
             .collect();
         let state = State::new(plan, encoder, acks, links, gateway.shards, options);
         let state = Rc::new(RefCell::new(state));
-        for (number, link) in state.borrow().links().iter().enumerate() {
-            // One to each site is enough: subscriptions share the events.
-            link.listens.set(options.events && number < sites.len());
-            link.keep_up(&state, &client);
+        for (index, link) in state.borrow().links().iter().enumerate() {
+            // One subscription per site is enough, because subscriptions share the events.
+            link.subscribes.set(options.events && index < sites.len());
+            link.keep_connected(&state, &client);
         }
         let session = Self { state, client, sites: sites.to_vec(), options, seed };
-        Watch::new().unless_told("start-up", session.wait_connected()).await?;
+        Watch::new().unless_interrupted("start-up", session.wait_connected()).await?;
         Ok(session)
     }
 
@@ -207,24 +204,23 @@ impl Session {
                 (up, state.links().len(), state.links().iter().find_map(|link| link.last_error()))
             };
             // A majority of the sites can serve everything, so the rest get only a short wait.
-            let most = self.state.borrow().sites.is_some() && up * 2 > all;
-            if up == all || most && started.elapsed() > CONNECT_MOST {
+            let majority = self.state.borrow().sites.is_some() && up * 2 > all;
+            if up == all || majority && started.elapsed() > CONNECT_ALL_WAIT {
                 return Ok(());
             }
-            if started.elapsed() > CONNECT_MAX {
+            if started.elapsed() > CONNECT_TIMEOUT {
                 let hint = hint(error.as_ref().is_some_and(|error| error.is_tls));
                 let reason = error.map_or_else(|| "no response".to_owned(), |error| error.text);
                 return Err(Failure::environment(format_args!(
                     "cannot connect to a majority of sites within {} s: {reason}; {hint}",
-                    CONNECT_MAX.as_secs()
+                    CONNECT_TIMEOUT.as_secs()
                 )));
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 
-    /// Runs a phase to its end, every request answered or given up. `stop`
-    /// ends it early.
+    /// Runs a phase until every request has a response or has timed out. `stop` ends it early.
     pub async fn run(&self, phase: &Phase, stop: &Stop) -> Result<Outcome, Failure> {
         let (outcome, ended) = self.drive(phase, stop).await?;
         ended.map(|()| outcome)
@@ -239,7 +235,7 @@ impl Session {
         let cpu_before = cpu_seconds();
         let start = Instant::now();
         let schedule = Schedule::new(phase.arrival.clone(), phase.rate, phase.duration, self.seed);
-        let pacer = match phase.closed {
+        let pacer = match phase.closed_loop {
             Some(_) => None,
             None => Some(
                 Pacer::start(&schedule, start, self.options.pacing(phase)).map_err(cannot_pace)?,
@@ -260,7 +256,7 @@ impl Session {
                     self.state.borrow_mut().stop();
                     // A second stop abandons the open requests.
                     if std::mem::replace(&mut interrupted, true) {
-                        self.state.borrow_mut().give_all_up();
+                        self.state.borrow_mut().abandon_all();
                     }
                 }
                 _ = housekeeping.tick() => {
@@ -279,7 +275,7 @@ impl Session {
                         // A drill stops its phase long before the nominal duration.
                         let duration = (!phase.traced).then_some(phase.duration);
                         view.show(&state.close_second(second, duration));
-                        output::look_after();
+                        output::stop_if_lost();
                     }
                     if state.is_done() {
                         break;
@@ -290,7 +286,7 @@ impl Session {
         if ended.is_err() {
             interrupted = true;
             self.state.borrow_mut().stop();
-            self.state.borrow_mut().give_all_up();
+            self.state.borrow_mut().abandon_all();
         }
         let after = after.unwrap_or_else(CpuTimes::read);
         let host = Host::new(before.flatten(), after, pacer.map(Pacer::finish));
@@ -311,7 +307,7 @@ impl Session {
     }
 
     /// Changes [`Options::follow`].
-    pub fn follow(&self, limit: Duration) {
+    pub fn set_follow(&self, limit: Duration) {
         self.state.borrow_mut().options.follow = limit;
     }
 
@@ -325,7 +321,7 @@ impl Session {
         self.state.borrow().now_ns() / 1_000
     }
 
-    /// The options that it was connected with.
+    /// Returns the session's current options.
     pub fn options(&self) -> Options {
         self.state.borrow().options
     }
@@ -335,32 +331,36 @@ impl Session {
         self.state.borrow().planned()
     }
 
-    /// Notices of this phase that named another leader of a shard than before.
+    /// Returns how many changes of leader the sites have announced in this phase.
     pub fn leader_changes(&self) -> u64 {
         self.state.borrow().measure.leader_changes
     }
 
     /// The session's payments whose known state matches `wanted`.
-    pub fn payments(&self, wanted: impl Fn(Known) -> bool) -> Vec<u64> {
+    pub fn payments(&self, wanted: impl Fn(KnownState) -> bool) -> Vec<u64> {
         self.state.borrow().payments(wanted)
     }
 
-    /// Tells the session about payments of an earlier run.
+    /// Registers the payments of an earlier run as open.
     pub fn remember(&self, payments: impl Iterator<Item = u64>) {
         self.state.borrow_mut().remember(payments);
     }
 
     /// Queries each of these payments once. Fails if it is stopped before the end.
-    pub async fn query(&self, payments: &[u64], stop: &Stop) -> Result<Measure, Failure> {
+    pub async fn query(&self, payments: &[u64], stop: &Stop) -> Result<Measurements, Failure> {
         let watch = Watch::new();
-        let (measure, told) = self.queried(payments, stop).await?;
+        let (measure, stopped) = self.run_queries(payments, stop).await?;
         let what = "the payment queries";
-        if told { Err(interrupt::stopped(what)) } else { watch.check(what).map(|()| measure) }
+        if stopped { Err(interrupt::stopped(what)) } else { watch.check(what).map(|()| measure) }
     }
 
-    /// As [`Session::query`], but returns whether it was stopped along with the figures.
-    async fn queried(&self, payments: &[u64], stop: &Stop) -> Result<(Measure, bool), Failure> {
-        let mut told = false;
+    /// Like [`Session::query`], but also returns whether it was stopped, instead of failing.
+    async fn run_queries(
+        &self,
+        payments: &[u64],
+        stop: &Stop,
+    ) -> Result<(Measurements, bool), Failure> {
+        let mut stopped = false;
         self.state.borrow_mut().begin_queries(payments, QUERIES_AT_ONCE);
         self.state.borrow_mut().pump()?;
         let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
@@ -368,31 +368,31 @@ impl Session {
             tokio::select! {
                 _ = housekeeping.tick() => self.state.borrow_mut().sweep()?,
                 () = stop.notified() => {
-                    told = true;
+                    stopped = true;
                     self.state.borrow_mut().stop();
-                    self.state.borrow_mut().give_all_up();
+                    self.state.borrow_mut().abandon_all();
                 }
             }
         }
         self.state.borrow_mut().flush()?;
-        Ok((self.state.borrow_mut().take_measure(), told))
+        Ok((self.state.borrow_mut().take_measure(), stopped))
     }
 
-    /// Queries every open payment until it has a final answer, and waits for the events that are
-    /// due. Gives up after `bound` or when stopped. Returns how many payments and events are left.
-    pub async fn settle(&self, bound: Duration, stop: &Stop) -> Result<usize, Failure> {
-        let (started, watch, mut told) = (Instant::now(), Watch::new(), false);
+    /// Queries every open payment until it is final, and waits for the events that are due. Gives
+    /// up after `bound` or when stopped. Returns how many payments and events are left.
+    pub async fn await_final(&self, bound: Duration, stop: &Stop) -> Result<usize, Failure> {
+        let (started, watch, mut stopped) = (Instant::now(), Watch::new(), false);
         loop {
-            let open = self.payments(Known::is_open);
+            let open = self.payments(KnownState::is_open);
             let missing = self.events().map_or(0, |events| events.missing);
             let done = open.is_empty() && missing == 0;
-            if done || told || started.elapsed() > bound || !watch.quiet() {
+            if done || stopped || started.elapsed() > bound || !watch.is_quiet() {
                 return Ok(open.len() + missing as usize);
             }
             if !open.is_empty() {
-                told = self.queried(&open, stop).await?.1;
+                stopped = self.run_queries(&open, stop).await?.1;
             }
-            tokio::time::sleep(SETTLE_PAUSE).await;
+            tokio::time::sleep(REQUERY_PAUSE).await;
         }
     }
 
@@ -415,7 +415,7 @@ impl Session {
     }
 }
 
-/// A closed loop waits for answers only.
+/// Waits until a request is due. A closed loop has no pacer, and only responses drive it.
 async fn due(pacer: Option<&Pacer>) {
     match pacer {
         Some(pacer) => pacer.due().await,
@@ -456,7 +456,7 @@ pub(crate) fn cpu_seconds() -> f64 {
 
 /// User and system time of a `/proc/PID/stat` line, in seconds.
 pub fn cpu_of_stat(stat: &str) -> Option<f64> {
-    // The name in parentheses may hold anything; fields count from behind it.
+    // The name in parentheses may contain anything, so count the fields after it.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
     let user: f64 = fields.next()?.parse().ok()?;
     let system: f64 = fields.next()?.parse().ok()?;

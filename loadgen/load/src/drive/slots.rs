@@ -1,36 +1,31 @@
-//! The requests in flight: a table of fixed size with a free list, and the
-//! correlation ids that lead back into it.
-//!
-//! Pure. Tested for stale ids and exhaustion.
+//! The requests in flight: a fixed-size table with a free list. A correlation ID encodes a slot.
 
 use crate::measure::Sample;
 use crate::plan::Op;
 
 const INDEX_BITS: u32 = 17;
-/// Largest table.
+/// The maximum size of the table.
 pub(crate) const IN_FLIGHT_LIMIT: usize = 1 << INDEX_BITS;
 const FREE: u64 = u64::MAX;
 
-/// Not on a link: waits to be sent again.
+/// The link index of a request that is waiting to be resent.
 pub(super) const NO_LINK: u16 = u16::MAX;
 
-/// A request in flight, in half a cache line: an answer touches one, and thousands are in flight.
-/// It omits fields that the plan can recompute.
+/// A request in flight. It fits into half a cache line, because each response touches one of
+/// thousands. Fields that the plan can recompute are omitted.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(32))]
 pub(super) struct Slot {
-    /// Its number in the plan.
+    /// The request's index in the plan.
     pub(super) n: u64,
-    /// When it should have left, nanoseconds since the driver began.
+    /// The scheduled send time, in nanoseconds since the driver started.
     pub(super) planned_ns: u64,
-    /// When it left first. Also the moment it was signed at, which is needed to
-    /// make the same bytes again.
+    /// The time of the first send. It is part of the signature, so retries reuse it.
     pub(super) sent_ns: u64,
-    /// Its operation.
     pub(super) op: Op,
-    /// Whether it is about the payment of its own number.
+    /// Whether the request is about payment `n` itself, rather than an earlier payment.
     pub(super) own: bool,
-    /// Which link carries it.
+    /// The index of the link that carries the request.
     pub(super) link: u16,
     pub(super) attempt: Attempt,
 }
@@ -39,25 +34,25 @@ pub(super) struct Slot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
     First,
-    /// It has had no response, or only redirects.
+    /// The request has had no response, or only redirects.
     Retry,
-    /// Its response was `PROCESSING`, and has been counted.
+    /// The response was `PROCESSING` and has been counted. The retry waits for the outcome.
     Follow,
 }
 
 const _: () = assert!(size_of::<Slot>() == 32);
 
 impl Slot {
-    /// Its figures.
+    /// Returns the fields needed to measure latency.
     pub(super) fn sample(&self) -> Sample {
         Sample { op: self.op, planned_ns: self.planned_ns, sent_ns: self.sent_ns }
     }
 }
 
-/// The table.
+/// The table of requests in flight.
 pub(super) struct Slots {
     slots: Vec<Slot>,
-    /// Last freed, first used: the table stays dense at its beginning.
+    /// A stack of free indexes, so that the slots in use stay near the start.
     free: Vec<u32>,
     /// A bit for each slot in use. A stall scatters the free list for good, and every sweep would
     /// then read megabytes of free slots.
@@ -78,17 +73,15 @@ impl Slots {
         }
     }
 
-    /// Number of requests in the table.
     pub(super) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Whether no more fit.
     pub(super) fn is_full(&self) -> bool {
         self.free.is_empty()
     }
 
-    /// Takes a request in; `None` when full.
+    /// Inserts a request and returns its index, or `None` if the table is full.
     pub(super) fn insert(&mut self, slot: Slot) -> Option<u32> {
         let index = self.free.pop()?;
         self.taken[index as usize / 64] |= 1 << (index % 64);
@@ -96,12 +89,11 @@ impl Slots {
         Some(index)
     }
 
-    /// The request with this number at this index.
+    /// Returns slot `index` if it still holds request `n`.
     pub(super) fn get_mut(&mut self, index: u32, n: u64) -> Option<&mut Slot> {
         self.slots.get_mut(index as usize).filter(|slot| slot.n == n)
     }
 
-    /// Takes a request out.
     pub(super) fn remove(&mut self, index: u32) {
         self.slots[index as usize].n = FREE;
         self.free.push(index);
@@ -129,8 +121,8 @@ pub(super) fn correlation(index: u32, n: u64) -> u64 {
     n << INDEX_BITS | u64::from(index)
 }
 
-/// Index and number of a correlation id.
-pub(super) fn uncorrelate(correlation: u64) -> (u32, u64) {
+/// Splits a correlation ID into the slot's index and the request's index in the plan.
+pub(super) fn split_correlation(correlation: u64) -> (u32, u64) {
     ((correlation & (IN_FLIGHT_LIMIT as u64 - 1)) as u32, correlation >> INDEX_BITS)
 }
 
@@ -151,10 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn ids_lead_back_and_stale_ones_do_not() {
+    fn a_correlation_id_finds_its_slot_unless_it_is_stale() {
         let mut slots = Slots::new(2);
         let index = slots.insert(slot(70_000)).unwrap();
-        let (found, n) = uncorrelate(correlation(index, 70_000));
+        let (found, n) = split_correlation(correlation(index, 70_000));
         assert_eq!(slots.get_mut(found, n).unwrap().n, 70_000);
         slots.remove(index);
         assert!(slots.get_mut(found, n).is_none());

@@ -1,22 +1,22 @@
-//! The driver's decisions about due requests and requests in flight, without a socket or a task.
+//! The driver's state machine, without sockets or tasks. Throughout, `n` is a request's index in
+//! the plan, and `k` is the index of the payment that it is about.
 //!
-//! Bounded: requests in flight and waiting together stay below one limit;
-//! beyond it a planned request is shed and counted, never queued.
+//! One limit covers requests in flight and waiting. Beyond it, a request is shed and counted.
 
-mod answers;
+mod responses;
 
-use super::answer::{Answer, Arrived};
 use super::events::Events;
-use super::known::{Expiry, Known};
-use super::link::Link;
+use super::known::{Expiry, KnownState};
+use super::link::SiteLink;
+use super::response::{Received, SiteResponse};
 use super::sites::Sites;
 use super::slots::{Attempt, NO_LINK, Slot, Slots, correlation};
 use super::{Options, Part, Phase};
 use crate::acks::{AckWriter, flag};
-use crate::measure::Measure;
+use crate::measure::Measurements;
 use crate::measure::live::Frame;
 use crate::measure::sales::Sale;
-use crate::measure::trace::{Done, End};
+use crate::measure::trace::{End, TraceEntry};
 use crate::plan::encode::Encoder;
 use crate::plan::schedule::Schedule;
 use crate::plan::{Op, Plan};
@@ -27,60 +27,58 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Bytes in a stream's buffer after which a batch goes on with the next stream.
+/// The buffered bytes after which a batch continues on the next stream.
 const STREAM_BATCH: usize = 48 << 10;
-/// Bytes in a stream's buffer above which it takes no more.
+/// The buffered bytes above which a stream accepts no more requests.
 const STREAM_FULL: usize = 1 << 20;
 
-/// The driver's state.
 pub(super) struct State {
     pub(super) plan: Rc<Plan>,
     pub(super) encoder: Encoder,
     pub(super) acks: Option<AckWriter>,
-    /// Outcome events, when they are wanted.
+    /// Tracks outcome events, if the driver subscribes to them.
     pub(super) events: Option<Events>,
-    pub(super) links: Vec<Rc<Link>>,
-    /// One of them has a throttle.
+    pub(super) links: Vec<Rc<SiteLink>>,
+    /// Whether any link is throttled.
     pub(super) is_throttling: bool,
     /// Leaders and the sites' health, when links lead to several sites.
     pub(super) sites: Option<Box<Sites>>,
-    /// Answers of one batch, decoded; kept for its memory.
-    arrived: Vec<Arrived>,
+    /// The decoded responses of one batch. The allocation is reused.
+    received: Vec<Received>,
     pub(super) options: Options,
-    base: Instant,
-    base_ms: u64,
+    start: Instant,
+    start_ms: u64,
     pub(super) slots: Slots,
-    known: Vec<Known>,
+    known: Vec<KnownState>,
     expiry: Expiry,
     pub(super) next_n: u64,
     schedule: Option<Schedule>,
-    phase_ns: u64,
-    pub(super) closed: Option<usize>,
+    phase_start_ns: u64,
+    pub(super) closed_loop: Option<usize>,
     closed_until_ns: u64,
     backlog: VecDeque<(u64, u64)>,
     /// Payments to be queried, in place of a schedule.
     queries: VecDeque<u64>,
-    /// When, place and number of what is sent again, the next first.
+    /// The due time, slot index and plan index of each request to resend, earliest first.
     pub(super) resend: BinaryHeap<Reverse<(u64, u32, u64)>>,
-    /// Shards of the cluster.
+    /// The number of shards in the cluster.
     pub(super) shards: u16,
-    turn: usize,
+    cursor: usize,
     dirty: Vec<(usize, usize)>,
-    pub(super) measure: Measure,
-    /// The outcome of every request, when that is wanted.
-    trace: Option<Vec<Done>>,
+    pub(super) measure: Measurements,
+    /// The outcome of every request, if the phase is traced.
+    trace: Option<Vec<TraceEntry>>,
     failure: Option<Failure>,
     /// The drill's latest action, for the live view.
     note: Option<String>,
 }
 
 impl State {
-    /// A state without load.
     pub(super) fn new(
         plan: Rc<Plan>,
         encoder: Encoder,
         acks: Option<AckWriter>,
-        links: Vec<Rc<Link>>,
+        links: Vec<Rc<SiteLink>>,
         shards: u16,
         options: Options,
     ) -> Self {
@@ -98,80 +96,79 @@ impl State {
             }),
             links,
             is_throttling: false,
-            arrived: Vec::new(),
+            received: Vec::new(),
             options,
-            base: Instant::now(),
-            base_ms: wall.as_millis() as u64,
+            start: Instant::now(),
+            start_ms: wall.as_millis() as u64,
             slots: Slots::new(options.in_flight_max),
-            known: vec![Known::Paid; known as usize],
+            known: vec![KnownState::Paid; known as usize],
             expiry: Expiry::default(),
             next_n: known,
             schedule: None,
-            phase_ns: 0,
-            closed: None,
+            phase_start_ns: 0,
+            closed_loop: None,
             closed_until_ns: 0,
             backlog: VecDeque::new(),
             queries: VecDeque::new(),
             resend: BinaryHeap::new(),
             shards,
-            turn: 0,
+            cursor: 0,
             dirty: Vec::new(),
-            measure: Measure::new(0, 0),
+            measure: Measurements::new(0, 0),
             trace: None,
             failure: None,
             note: None,
         }
     }
 
-    /// The links.
-    pub(super) fn links(&self) -> &[Rc<Link>] {
+    pub(super) fn links(&self) -> &[Rc<SiteLink>] {
         &self.links
     }
 
-    /// Nanoseconds of the session.
+    /// Returns the nanoseconds since the session started.
     pub(super) fn now_ns(&self) -> u64 {
-        self.base.elapsed().as_nanos() as u64
+        self.start.elapsed().as_nanos() as u64
     }
 
     fn now_ms(&self, now_ns: u64) -> u64 {
-        self.base_ms + now_ns / 1_000_000
+        self.start_ms + now_ns / 1_000_000
     }
 
     /// Starts a phase whose schedule counts from `start`.
     pub(super) fn begin(&mut self, phase: &Phase, schedule: Schedule, start: Instant) {
-        let start_ns = start.saturating_duration_since(self.base).as_nanos() as u64;
+        let start_ns = start.saturating_duration_since(self.start).as_nanos() as u64;
         let end_ns = start_ns + phase.duration.as_nanos() as u64;
         let from_ns = start_ns + phase.warmup.as_nanos() as u64;
         let length = if self.options.stops_early { Duration::ZERO } else { phase.duration };
-        self.measure =
-            Measure::new(from_ns, end_ns).with_series(start_ns, length + self.options.deadline);
-        self.phase_ns = start_ns;
+        self.measure = Measurements::new(from_ns, end_ns)
+            .with_series(start_ns, length + self.options.deadline);
+        self.phase_start_ns = start_ns;
         self.note = None;
         self.trace = phase.traced.then(Vec::new);
-        self.closed = phase.closed;
+        self.closed_loop = phase.closed_loop;
         self.closed_until_ns = end_ns;
-        self.schedule = phase.closed.is_none().then_some(schedule);
+        self.schedule = phase.closed_loop.is_none().then_some(schedule);
         self.known.reserve(phase.reserved_requests());
     }
 
-    /// Asks for the state of these payments, at most `at_once` at a time.
+    /// Starts to query these payments, at most `at_once` at a time.
     pub(super) fn begin_queries(&mut self, payments: &[u64], at_once: usize) {
         let now_ns = self.now_ns();
-        self.measure = Measure::new(now_ns, u64::MAX);
+        self.measure = Measurements::new(now_ns, u64::MAX);
         self.trace = None;
         self.schedule = None;
-        self.closed = Some(at_once);
+        self.closed_loop = Some(at_once);
         self.closed_until_ns = 0;
         self.queries = payments.iter().copied().collect();
     }
 
-    /// Tells the state about payments of an earlier run.
+    /// Registers the payments of an earlier run as open.
     pub(super) fn remember(&mut self, payments: impl Iterator<Item = u64>) {
         for k in payments {
             if self.known.len() as u64 <= k {
-                self.known.resize(k as usize + 1, Known::Nothing);
+                self.known.resize(k as usize + 1, KnownState::Nothing);
             }
-            self.known[k as usize] = Known::Open;
+            self.known[k as usize] = KnownState::Open;
         }
     }
 
@@ -180,8 +177,8 @@ impl State {
         self.next_n
     }
 
-    /// Payments of the session in this state of knowledge.
-    pub(super) fn payments(&self, wanted: impl Fn(Known) -> bool) -> Vec<u64> {
+    /// Returns the payments whose known state matches `wanted`.
+    pub(super) fn payments(&self, wanted: impl Fn(KnownState) -> bool) -> Vec<u64> {
         let known = self.known.iter().enumerate();
         known.filter(|(_, known)| wanted(**known)).map(|(k, _)| k as u64).collect()
     }
@@ -189,43 +186,42 @@ impl State {
     /// Plans no more requests.
     pub(super) fn stop(&mut self) {
         self.schedule = None;
-        self.closed = None;
+        self.closed_loop = None;
         self.queries.clear();
         let now_ns = self.now_ns();
-        self.measure.ends(now_ns);
+        self.measure.end_at(now_ns);
         while let Some((n, planned_ns)) = self.backlog.pop_front() {
             self.not_sent(n, planned_ns);
         }
     }
 
-    /// Whether everything planned was sent and answered, or given up.
+    /// Whether every planned request has a response or has been abandoned.
     pub(super) fn is_done(&self) -> bool {
         let ended = self.schedule.as_ref().is_none_or(|schedule| schedule.peek().is_none())
-            && self.closed.is_none_or(|_| self.now_ns() >= self.closed_until_ns);
+            && self.closed_loop.is_none_or(|_| self.now_ns() >= self.closed_until_ns);
         ended && self.backlog.is_empty() && self.queries.is_empty() && self.slots.len() == 0
     }
 
-    /// Waits for nothing any more: what is in flight counts as never answered.
-    pub(super) fn give_all_up(&mut self) {
+    /// Abandons all requests in flight, and counts them as having no response.
+    pub(super) fn abandon_all(&mut self) {
         let now_ns = self.now_ns();
-        for (index, slot) in self.slots_on(|_| true) {
-            self.give_up(index, &slot, now_ns);
+        for (index, slot) in self.slots_where(|_| true) {
+            self.abandon(index, &slot, now_ns);
         }
     }
 
-    /// The phase's figures.
-    pub(super) fn take_measure(&mut self) -> Measure {
-        std::mem::replace(&mut self.measure, Measure::new(0, 0))
+    pub(super) fn take_measure(&mut self) -> Measurements {
+        std::mem::replace(&mut self.measure, Measurements::new(0, 0))
     }
 
-    /// Sends everything that is due and has room.
+    /// Sends all due requests, as far as the links have capacity.
     pub(super) fn pump(&mut self) -> Result<(), Failure> {
         let now_ns = self.now_ns();
         self.end_throttles(now_ns);
-        self.pull_due(now_ns);
-        self.send_again(now_ns);
+        self.enqueue_due(now_ns);
+        self.send_retries(now_ns);
         self.send_backlog(now_ns);
-        self.send_closed(now_ns);
+        self.fill_closed_loop(now_ns);
         self.send_queries(now_ns);
         self.wake_streams();
         self.failure.take().map_or(Ok(()), Err)
@@ -236,19 +232,19 @@ impl State {
         self.schedule.as_ref().and_then(Schedule::peek)
     }
 
-    fn pull_due(&mut self, now_ns: u64) {
-        let elapsed_ns = now_ns.saturating_sub(self.phase_ns);
+    fn enqueue_due(&mut self, now_ns: u64) {
+        let elapsed_ns = now_ns.saturating_sub(self.phase_start_ns);
         let due = |schedule: &mut Schedule| {
             schedule.peek().filter(|offset| *offset <= elapsed_ns).inspect(|_| schedule.skip())
         };
         while let Some(offset) = self.schedule.as_mut().and_then(due) {
-            let (n, planned_ns) = (self.next_n, self.phase_ns + offset);
+            let (n, planned_ns) = (self.next_n, self.phase_start_ns + offset);
             self.next_n += 1;
-            self.known.push(Known::Nothing);
+            self.known.push(KnownState::Nothing);
             if !self.is_ours(n) {
                 continue;
             }
-            self.measure.pulled(planned_ns, now_ns);
+            self.measure.record_due(planned_ns, now_ns);
             if self.backlog.len() + self.slots.len() < self.options.in_flight_max {
                 self.backlog.push_back((n, planned_ns));
             } else {
@@ -259,52 +255,52 @@ impl State {
 
     /// Whether request `n` belongs to this part of the plan.
     fn is_ours(&self, n: u64) -> bool {
-        let Part { index, of } = self.options.part;
-        of == 1 || self.about(n) % of == index
+        let Part { index, count } = self.options.part;
+        count == 1 || self.payment_of(n) % count == index
     }
 
     /// The payment that request `n` is about.
-    fn about(&self, n: u64) -> u64 {
+    fn payment_of(&self, n: u64) -> u64 {
         if self.plan.op(n) == Op::Pay { n } else { self.plan.target(n) }
     }
 
-    fn send_again(&mut self, now_ns: u64) {
+    fn send_retries(&mut self, now_ns: u64) {
         while let Some(&Reverse((due_ns, index, n))) = self.resend.peek() {
             if due_ns > now_ns {
                 return;
             }
             let waiting = self.slots.get_mut(index, n).map(|slot| *slot);
             let Some(slot) = waiting.filter(|slot| slot.link == NO_LINK) else {
-                // Answered, given up or sent in the meantime.
+                // The request has since been completed, abandoned or sent.
                 self.resend.pop();
                 continue;
             };
             let k = self.payment(&slot);
-            let Some(place) = self.place(k) else { return };
+            let Some(route) = self.route(k) else { return };
             self.resend.pop();
-            self.resend_at(place, index, &slot, now_ns);
+            self.resend_at(route, index, &slot, now_ns);
         }
     }
 
-    /// Sends a request once more.
+    /// Resends a request on the given link and stream.
     pub(super) fn resend_at(
         &mut self,
-        place: (usize, usize),
+        route: (usize, usize),
         index: u32,
         slot: &Slot,
         now_ns: u64,
     ) {
-        if !self.move_copy(place.0, index, slot, now_ns) {
+        if !self.move_copy(route.0, index, slot, now_ns) {
             return;
         }
         if let Some(slot) = self.slots.get_mut(index, slot.n) {
-            slot.link = place.0 as u16;
+            slot.link = route.0 as u16;
             if slot.attempt != Attempt::Follow {
                 slot.attempt = Attempt::Retry;
                 self.measure.resent += 1;
             }
         }
-        self.write(place, index, slot, self.payment(slot), now_ns);
+        self.write(route, index, slot, self.payment(slot), now_ns);
     }
 
     /// The payment that a request is about.
@@ -314,7 +310,7 @@ impl State {
 
     fn send_backlog(&mut self, now_ns: u64) {
         while let Some(&(n, planned_ns)) = self.backlog.front() {
-            if self.is_throttling && self.is_throttled(self.about(n)) {
+            if self.is_throttling && self.is_throttled(self.payment_of(n)) {
                 self.measure.throttled(planned_ns);
                 self.not_sent(n, planned_ns);
             } else if !self.send(n, planned_ns, now_ns) {
@@ -327,12 +323,14 @@ impl State {
         }
     }
 
-    fn send_closed(&mut self, now_ns: u64) {
-        let Some(wanted) = self.closed.filter(|_| now_ns < self.closed_until_ns) else { return };
+    fn fill_closed_loop(&mut self, now_ns: u64) {
+        let Some(wanted) = self.closed_loop.filter(|_| now_ns < self.closed_until_ns) else {
+            return;
+        };
         while self.slots.len() < wanted {
             let n = self.next_n;
             if self.known.len() as u64 == n {
-                self.known.push(Known::Nothing);
+                self.known.push(KnownState::Nothing);
             }
             if self.is_ours(n) && !self.send(n, now_ns, now_ns) {
                 return;
@@ -342,7 +340,7 @@ impl State {
     }
 
     fn send_queries(&mut self, now_ns: u64) {
-        let at_once = self.closed.unwrap_or(0);
+        let at_once = self.closed_loop.unwrap_or(0);
         while let Some(&k) = self.queries.front() {
             if self.slots.len() >= at_once || !self.transmit(k, Op::Query, k, now_ns, now_ns) {
                 return;
@@ -351,15 +349,15 @@ impl State {
         }
     }
 
-    /// Sends or skips request `n`. False: no room, try again later.
+    /// Sends or skips request `n`. Returns false if there is no capacity yet.
     fn send(&mut self, n: u64, planned_ns: u64, now_ns: u64) -> bool {
         let op = self.plan.op(n);
         let k = if op == Op::Pay { n } else { self.plan.target(n) };
-        let known = self.known.get(k as usize).copied().unwrap_or(Known::Nothing);
+        let known = self.known.get(k as usize).copied().unwrap_or(KnownState::Nothing);
         // This would create the payment, but with the original's expiry.
-        let is_too_late = (op, known) == (Op::Duplicate, Known::Rejected)
+        let is_too_late = (op, known) == (Op::Duplicate, KnownState::Rejected)
             && self.expiry.is_near(self.plan.params(), k, self.now_ms(now_ns));
-        if !known.admits(op) || is_too_late {
+        if !known.allows(op) || is_too_late {
             self.measure.skipped(planned_ns);
             return true;
         }
@@ -372,13 +370,13 @@ impl State {
         true
     }
 
-    /// Sends a request. False: no room.
+    /// Sends a request. Returns false if there is no capacity.
     fn transmit(&mut self, n: u64, op: Op, k: u64, planned_ns: u64, now_ns: u64) -> bool {
         if self.slots.is_full() || self.is_throttling && self.is_throttled(k) {
             return false;
         }
-        let Some(place) = self.place(k) else { return false };
-        let link = place.0 as u16;
+        let Some(route) = self.route(k) else { return false };
+        let link = route.0 as u16;
         let slot =
             Slot { n, planned_ns, sent_ns: now_ns, op, own: n == k, link, attempt: Attempt::First };
         let Some(index) = self.slots.insert(slot) else { return false };
@@ -387,27 +385,27 @@ impl State {
             let shard = self.shard(k);
             self.sites.iter_mut().for_each(|sites| sites.begin(index, shard, now_ns));
         }
-        self.write(place, index, &slot, k, now_ns);
+        self.write(route, index, &slot, k, now_ns);
         true
     }
 
-    /// Link and stream for a request about payment `k`: those of this batch as
-    /// long as they have room, so that a batch leaves in one write.
-    fn place(&self, k: u64) -> Option<(usize, usize)> {
+    /// Chooses the link and stream for a request about payment `k`. A batch keeps them while they
+    /// have capacity, so that it leaves in one write.
+    fn route(&self, k: u64) -> Option<(usize, usize)> {
         match &self.sites {
-            None => self.links().iter().enumerate().find_map(|(offset, _)| self.turn_at(offset)),
-            Some(sites) => self.place_among(sites, self.shard(k), 0),
+            None => self.links().iter().enumerate().find_map(|(offset, _)| self.route_at(offset)),
+            Some(sites) => self.route_among(sites, self.shard(k), 0),
         }
     }
 
-    /// Link and stream that are next after `offset` others, if there is room.
-    pub(super) fn turn_at(&self, offset: usize) -> Option<(usize, usize)> {
+    /// Returns the link and stream `offset` steps ahead in the round robin, unless they are full.
+    pub(super) fn route_at(&self, offset: usize) -> Option<(usize, usize)> {
         let count = self.links.len();
-        let number = (self.turn + offset) % count;
-        let link = &self.links[number];
-        let stream = (self.turn / count) % link.streams.len();
-        let room = link.has_room() && link.streams[stream].buffer.borrow().len() <= STREAM_FULL;
-        room.then_some((number, stream))
+        let link_id = (self.cursor + offset) % count;
+        let link = &self.links[link_id];
+        let stream = (self.cursor / count) % link.streams.len();
+        let fits = link.has_capacity() && link.streams[stream].buffer.borrow().len() <= STREAM_FULL;
+        fits.then_some((link_id, stream))
     }
 
     /// The shard of payment `k`.
@@ -418,28 +416,28 @@ impl State {
 
     fn write(
         &mut self,
-        (number, stream): (usize, usize),
+        (link_id, stream): (usize, usize),
         index: u32,
         slot: &Slot,
         k: u64,
         now_ns: u64,
     ) {
         if let Some(sites) = &mut self.sites {
-            sites.wrote(number, now_ns);
+            sites.wrote(link_id, now_ns);
         }
         let timestamp_ms = self.now_ms(slot.sent_ns);
         let expire_ms = self.expiry.of(self.plan.params(), k, timestamp_ms);
-        let link = &self.links[number];
+        let link = &self.links[link_id];
         link.in_flight.set(link.in_flight.get() + 1);
         let mut buffer = link.streams[stream].buffer.borrow_mut();
         if buffer.is_empty() {
-            self.dirty.push((number, stream));
+            self.dirty.push((link_id, stream));
         }
         let request = (slot.n, slot.op, k);
         let id = correlation(index, slot.n);
         self.encoder.request(&self.plan, request, id, (timestamp_ms, expire_ms), &mut buffer);
         if buffer.len() > STREAM_BATCH {
-            self.turn = self.turn.wrapping_add(1);
+            self.cursor = self.cursor.wrapping_add(1);
         }
     }
 
@@ -447,10 +445,10 @@ impl State {
         for (link, stream) in self.dirty.drain(..) {
             self.links[link].wake(stream);
         }
-        self.turn = self.turn.wrapping_add(1);
+        self.cursor = self.cursor.wrapping_add(1);
     }
 
-    /// Writes the acknowledgements that were taken in.
+    /// Writes the buffered acknowledgements to their log.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         if let Some(acks) = &mut self.acks {
             acks.flush()?;
@@ -458,15 +456,15 @@ impl State {
         self.failure.take().map_or(Ok(()), Err)
     }
 
-    /// Writes them ahead of their time; false: that failed, and ends the phase.
-    pub(super) fn written(&mut self) -> bool {
+    /// Flushes early. Returns false on failure, which ends the phase.
+    pub(super) fn try_flush(&mut self) -> bool {
         let flushed = self.flush();
         let written = flushed.is_ok();
-        self.keep(|_| flushed);
+        self.defer_failure(|_| flushed);
         written
     }
 
-    /// Puts a request that is on no link aside until `due_ns`.
+    /// Schedules a request to be resent at `due_ns`.
     pub(super) fn send_later(&mut self, index: u32, slot: &Slot, due_ns: u64) {
         if let Some(slot) = self.slots.get_mut(index, slot.n) {
             slot.link = NO_LINK;
@@ -474,44 +472,44 @@ impl State {
         self.resend.push(Reverse((due_ns, index, slot.n)));
     }
 
-    /// A batch of answers was taken: there may be room for what waits.
-    pub(super) fn answers_taken(&mut self) {
-        if self.closed.is_some()
+    /// Sends waiting requests, for which a batch of responses may have freed capacity.
+    pub(super) fn after_responses(&mut self) {
+        if self.closed_loop.is_some()
             || !self.queries.is_empty()
             || !self.backlog.is_empty()
             || !self.resend.is_empty()
         {
-            self.keep(|state| state.pump());
+            self.defer_failure(|state| state.pump());
         }
     }
 
-    /// A link came up.
+    /// Sends waiting requests after a link has connected.
     pub(super) fn link_up(&mut self) {
-        self.keep(|state| state.pump());
+        self.defer_failure(|state| state.pump());
     }
 
-    /// A link was lost: what it carried is sent again, the same bytes.
-    pub(super) fn link_lost(&mut self, number: usize) {
+    /// Resends the requests of a lost link, byte for byte.
+    pub(super) fn link_lost(&mut self, link_id: usize) {
         let now_ns = self.now_ns();
-        let lost = self.slots_on(|slot| usize::from(slot.link) == number);
+        let lost = self.slots_where(|slot| usize::from(slot.link) == link_id);
         for (index, slot) in lost {
-            if !self.other_copy(index, &slot) {
+            if !self.fall_back_to_copy(index, &slot) {
                 self.send_later(index, &slot, now_ns);
             }
         }
-        self.link_forgotten(number);
-        self.keep(|state| state.pump());
+        self.forget_link(link_id);
+        self.defer_failure(|state| state.pump());
     }
 
-    /// Runs something whose failure ends the phase at the next pump.
-    pub(super) fn keep(&mut self, run: impl FnOnce(&mut Self) -> Result<(), Failure>) {
+    /// Calls `run`, and stores any failure so that the next `pump` ends the phase.
+    pub(super) fn defer_failure(&mut self, run: impl FnOnce(&mut Self) -> Result<(), Failure>) {
         if let Err(failure) = run(self) {
             self.failure = Some(failure);
         }
     }
 
-    /// Requests in flight that are wanted, with their place.
-    pub(super) fn slots_on(&self, wanted: impl Fn(&Slot) -> bool) -> Vec<(u32, Slot)> {
+    /// Returns the requests in flight that match `wanted`, with their slot indexes.
+    pub(super) fn slots_where(&self, wanted: impl Fn(&Slot) -> bool) -> Vec<(u32, Slot)> {
         let found = self.slots.iter().filter(|(_, slot)| wanted(slot));
         found.map(|(index, slot)| (index, *slot)).collect()
     }
@@ -523,16 +521,16 @@ impl State {
         }
     }
 
-    /// Looks after silent sites, gives up what is past its deadline, and writes acknowledgements.
+    /// Handles silent sites, abandons requests past their deadline, and flushes acknowledgements.
     pub(super) fn sweep(&mut self) -> Result<(), Failure> {
         let now_ns = self.now_ns();
         if let Some(series) = &mut self.measure.series {
-            series.look(now_ns, self.slots.len(), self.backlog.len());
+            series.record_gauges(now_ns, self.slots.len(), self.backlog.len());
         }
         self.watch_sites(now_ns);
-        let expired = self.slots_on(|slot| self.deadline(slot) <= now_ns);
+        let expired = self.slots_where(|slot| self.deadline(slot) <= now_ns);
         for (index, slot) in expired {
-            self.give_up(index, &slot, now_ns);
+            self.abandon(index, &slot, now_ns);
         }
         let deadline_ns = self.options.deadline.as_nanos() as u64;
         while self.backlog.front().is_some_and(|(_, planned)| planned + deadline_ns <= now_ns) {
@@ -544,7 +542,7 @@ impl State {
         self.flush()
     }
 
-    /// A planned request is never sent.
+    /// Counts a planned request that will never be sent.
     fn not_sent(&mut self, n: u64, planned_ns: u64) {
         let (op, now_ns) = (self.plan.op(n), self.now_ns());
         self.measure.not_sent(op, planned_ns);
@@ -556,19 +554,19 @@ impl State {
             return;
         }
         let shard = self.shard(k);
-        let since = |ns: u64| ns.saturating_sub(self.phase_ns);
+        let since = |ns: u64| ns.saturating_sub(self.phase_start_ns);
         let (planned_ns, done_ns) = (since(planned_ns), since(done_ns));
         let method = self.plan.method(k);
-        let done = Done { planned_ns, done_ns, shard, payment: k, method, op, end, is_payable };
+        let done =
+            TraceEntry { planned_ns, done_ns, shard, payment: k, method, op, end, is_payable };
         self.trace.iter_mut().for_each(|trace| trace.push(done));
     }
 
-    /// The phase's trace.
-    pub(super) fn take_trace(&mut self) -> Vec<Done> {
+    pub(super) fn take_trace(&mut self) -> Vec<TraceEntry> {
         self.trace.take().unwrap_or_default()
     }
 
-    fn give_up(&mut self, index: u32, slot: &Slot, now_ns: u64) {
+    fn abandon(&mut self, index: u32, slot: &Slot, now_ns: u64) {
         if let Some(link) = self.links.get(usize::from(slot.link)) {
             link.in_flight.set(link.in_flight.get().saturating_sub(1));
         }
@@ -577,11 +575,11 @@ impl State {
         if slot.attempt == Attempt::Follow {
             return self.measure.end_sale(slot.planned_ns, Sale::OVERDUE, now_ns);
         }
-        self.measure.unanswered(slot.sample());
-        self.trace(slot.op, self.payment(slot), slot.planned_ns, End::Unanswered, false, now_ns);
+        self.measure.timed_out(slot.sample());
+        self.trace(slot.op, self.payment(slot), slot.planned_ns, End::TimedOut, false, now_ns);
         let requery = slot.own && slot.op == Op::Query;
         let flags = flag::UNKNOWN | if requery { flag::REQUERY } else { 0 };
-        let unknown = Answer::bare(Code::Ok);
+        let unknown = SiteResponse::bare(Code::Ok);
         self.record(slot.n, &unknown, now_ns, flags);
     }
 
@@ -602,5 +600,5 @@ impl State {
     }
 }
 
-/// Longest phase that makes sense, a guard against typing errors.
+/// The maximum length of a phase, which guards against typing errors.
 pub(crate) const DURATION_MAX: Duration = Duration::from_secs(7 * 86_400);

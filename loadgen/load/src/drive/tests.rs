@@ -1,4 +1,4 @@
-//! The driver against in-process servers over loopback.
+//! Tests the driver against in-process servers over loopback.
 
 use super::*;
 use crate::acks;
@@ -23,16 +23,16 @@ use std::sync::mpsc;
 
 pub(super) const SHARDS: u16 = 12;
 
-/// Certificates of both ends in a folder.
+/// Writes the certificates of a CA, a site and a gateway to `dir`.
 pub(super) fn certificates(dir: &Path) {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
-    std::fs::write(dir.join("ca.pem"), authority.pem()).unwrap();
+    let mut ca = CertificateParams::default();
+    ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
+    std::fs::write(dir.join("ca.pem"), ca.pem()).unwrap();
     for (name, dns) in [("site", "site-1.site.payswitch"), ("gw", "gw-1.gateway.payswitch")] {
         let key = KeyPair::generate().unwrap();
         let party = CertificateParams::new(vec![dns.to_owned()]).unwrap();
-        let certificate = party.signed_by(&key, &authority).unwrap();
+        let certificate = party.signed_by(&key, &ca).unwrap();
         std::fs::write(dir.join(format!("{name}.pem")), certificate.pem()).unwrap();
         std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
     }
@@ -43,8 +43,8 @@ fn credentials(dir: &Path, name: &str) -> Credentials {
     Credentials::load(&file("pem"), &file("key"), &dir.join("ca.pem")).ok().unwrap()
 }
 
-/// A server on a thread of its own, so that its stalls are its own; `serve`
-/// handles each connection, numbered from 0.
+/// Starts a server on its own thread, so that its stalls do not block the driver. `serve` gets each
+/// connection and its index.
 pub(super) fn server<F, S>(dir: &Path, serve: S) -> SocketAddr
 where
     F: Future<Output = ()> + 'static,
@@ -53,27 +53,27 @@ where
     let config = credentials(dir, "site")
         .server(ALPN_GATEWAY, tls::transport(64, 0, Duration::from_secs(5), None))
         .unwrap();
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         loadgen_common::on_runtime(async {
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
             let endpoint = socket::endpoint(any, Some(config))?;
-            tell.send(endpoint.local_addr().unwrap()).unwrap();
-            let mut number = 0;
+            sender.send(endpoint.local_addr().unwrap()).unwrap();
+            let mut index = 0;
             while let Some(incoming) = endpoint.accept().await {
                 if let Ok(quic) = incoming.await {
-                    tokio::task::spawn_local(serve(quic, number));
-                    number += 1;
+                    tokio::task::spawn_local(serve(quic, index));
+                    index += 1;
                 }
             }
             Ok(())
         })
         .unwrap();
     });
-    told.recv().unwrap()
+    receiver.recv().unwrap()
 }
 
-/// A gateway of these sites, numbered from 1.
+/// Returns a gateway configuration for these sites, whose IDs start at 1.
 pub(super) fn gateway_of(dir: &Path, sites: &[SocketAddr]) -> GatewayFile {
     let site = |(at, address): (usize, &SocketAddr)| SiteEntry {
         id: at as u8 + 1,
@@ -98,7 +98,7 @@ fn drive(dir: &Path, address: SocketAddr, phase: &Phase, deadline: Duration) -> 
     drive_to(gateway_of(dir, &[address]), phase, deadline, None)
 }
 
-/// Drives a phase of pays.
+/// Drives a phase of payments.
 pub(super) fn drive_to(
     gateway: GatewayFile,
     phase: &Phase,
@@ -115,7 +115,7 @@ pub(super) fn drive_to(
     .unwrap()
 }
 
-/// The plan, encoder and options for a load of pays, with or without events.
+/// The plan, encoder and options for a load of payments, with or without events.
 fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
     let params = Params { mix: crate::plan::Mix::of(1, 0, 0), notify: events, ..params() };
     let params = Params { duplicates_ppm: 0, conflicts_ppm: 0, expire_after_ms: 60_000, ..params };
@@ -153,7 +153,7 @@ pub(super) fn phase(rate: f64, duration: Duration) -> Phase {
         rate,
         duration,
         warmup,
-        closed: None,
+        closed_loop: None,
         live: crate::measure::live::Progress::Silent,
         traced: false,
     }
@@ -175,11 +175,11 @@ fn a_stall_shows_in_planned_latency_and_hides_in_raw() {
     let started = Instant::now();
     let outcome = drive(dir.path(), address, &phase(1_000.0, STALL), Duration::from_secs(60));
     let (measure, elapsed_ns) = (outcome.measure, started.elapsed().as_nanos() as f64);
-    assert_eq!((measure.ok, measure.not_sent, measure.unanswered), (500, 0, 0));
+    assert_eq!((measure.ok, measure.not_sent, measure.timed_out), (500, 0, 0));
     let (planned, raw) = measure.overall();
     let planned = Duration::from_nanos(planned.quantile(0.99).unwrap());
     assert!(planned > STALL * 9 / 10, "planned p99 {planned:?} hides the stall");
-    // By Little's law, at any speed. Planned latencies would give about 250.
+    // Little's law holds at any speed. Latencies from planned times would give about 250.
     let in_flight = raw.parts().0.mean() * raw.count() as f64 / elapsed_ns;
     assert!(in_flight.round() <= WINDOW.into(), "raw latencies imply {in_flight} in flight");
 }
@@ -213,9 +213,8 @@ fn after_a_lost_connection_the_same_bytes_are_sent_again() {
     let seen: Arc<Mutex<HashMap<u64, Vec<u8>>>> = Arc::default();
     let (lost, again) = (Arc::clone(&seen), Arc::new(Mutex::new(0)));
     let repeated = Arc::clone(&again);
-    // The first connection swallows a hundred requests and closes; the second
-    // answers and compares.
-    let address = server(dir.path(), move |quic, number| {
+    // The first connection reads 100 requests and closes. The second compares and responds.
+    let address = server(dir.path(), move |quic, index| {
         let (seen, repeated) = (Arc::clone(&lost), Arc::clone(&repeated));
         async move {
             null::greet(&quic, SHARDS, 10_000).await;
@@ -223,21 +222,21 @@ fn after_a_lost_connection_the_same_bytes_are_sent_again() {
                 let (seen, repeated) = (Arc::clone(&seen), Arc::clone(&repeated));
                 let quic = quic.clone();
                 tokio::task::spawn_local(async move {
-                    compare(number, (send, recv), &quic, &seen, &repeated).await;
+                    compare(index, (send, recv), &quic, &seen, &repeated).await;
                 });
             }
         }
     });
     let phase = phase(1_000.0, Duration::from_millis(600));
     let measure = drive(dir.path(), address, &phase, Duration::from_secs(10)).measure;
-    assert_eq!((measure.ok, measure.unanswered), (600, 0));
+    assert_eq!((measure.ok, measure.timed_out), (600, 0));
     let repeated = *again.lock().unwrap();
     assert!(repeated >= 100, "{repeated} requests came again");
     assert!(measure.resent >= 100, "{}", measure.resent);
 }
 
 async fn compare(
-    number: usize,
+    index: usize,
     (mut send, mut recv): (quinn::SendStream, quinn::RecvStream),
     quic: &quinn::Connection,
     seen: &Mutex<HashMap<u64, Vec<u8>>>,
@@ -251,7 +250,7 @@ async fn compare(
             let key = protocol::sign::MerchantKey::hmac(b"secret");
             assert!(key.verify(&canonical, pay.auth.signature), "left unsigned");
             let mut seen = seen.lock().unwrap();
-            if number == 0 {
+            if index == 0 {
                 seen.insert(header.correlation, body.to_vec());
                 return;
             }
@@ -262,7 +261,7 @@ async fn compare(
             null::reply(header, body, &mut frames);
         });
         split.unwrap();
-        if number == 0 && seen.lock().unwrap().len() >= 100 {
+        if index == 0 && seen.lock().unwrap().len() >= 100 {
             quic.close(0_u32.into(), b"lost");
             return;
         }
@@ -273,13 +272,13 @@ async fn compare(
     }
 }
 
-/// A site whose payers must act: a pay answers that, a query answers paid, a reverse closed.
+/// A site that responds WAIT_PAYER to a payment, PAID to a query and CLOSED to a reversal.
 async fn with_payers(mut send: quinn::SendStream, mut recv: quinn::RecvStream) -> Option<()> {
     let (mut splitter, mut replies, mut out) = (Splitter::new(), Vec::new(), Vec::new());
     while let Some(chunk) = recv.read_chunk(1 << 16, true).await.ok()? {
         splitter.push(&chunk.bytes, |header, body| null::reply(header, body, &mut replies)).ok()?;
-        let mut told = Splitter::new();
-        let told = told.push(&replies, |header, body| {
+        let mut split = Splitter::new();
+        let split = split.push(&replies, |header, body| {
             let state = match header.kind & !kind::REPLY {
                 kind::PAY => OrderState::WaitPayer,
                 kind::REVERSE => OrderState::Closed,
@@ -288,7 +287,7 @@ async fn with_payers(mut send: quinn::SendStream, mut recv: quinn::RecvStream) -
             let reply = message::OrderReply { state, ..message::OrderReply::decode(body).unwrap() };
             reply.encode_frame(header.kind, header.correlation, &mut out);
         });
-        told.ok()?;
+        split.ok()?;
         send.write_all(&out).await.ok()?;
         replies.clear();
         out.clear();
@@ -297,7 +296,7 @@ async fn with_payers(mut send: quinn::SendStream, mut recv: quinn::RecvStream) -
 }
 
 #[test]
-fn a_payment_that_waits_for_its_payer_is_no_error_is_asked_for_and_can_be_given_up() {
+fn a_waiting_payment_is_no_error_and_can_be_queried_and_reversed() {
     let dir = tempfile::tempdir().unwrap();
     certificates(dir.path());
     let address = server(dir.path(), |quic, _| async move {
@@ -314,11 +313,11 @@ fn a_payment_that_waits_for_its_payer_is_no_error_is_asked_for_and_can_be_given_
         let session = Session::connect(&gateway, Rc::new(plan), encoder, None, options).await?;
         let phase = phase(500.0, Duration::from_secs(1));
         let measure = session.run(&phase, &Stop::new()).await?.measure;
-        assert_eq!((measure.ok, measure.refused), (measure.sent, 0));
+        assert_eq!((measure.ok, measure.rejected), (measure.sent, 0));
         let states = measure.by_state();
         assert!(states["WAIT_PAYER"] > 300 && states["CLOSED"] > 30, "{states:?}");
-        assert!(session.payments(Known::is_open).len() > 300);
-        assert_eq!(session.settle(Duration::from_secs(10), &Stop::new()).await?, 0);
+        assert!(session.payments(KnownState::is_open).len() > 300);
+        assert_eq!(session.await_final(Duration::from_secs(10), &Stop::new()).await?, 0);
         session.close().await;
         Ok(())
     })
@@ -326,7 +325,7 @@ fn a_payment_that_waits_for_its_payer_is_no_error_is_asked_for_and_can_be_given_
 }
 
 #[test]
-fn questions_that_are_stopped_are_no_answers() {
+fn a_stopped_bulk_query_fails() {
     let dir = tempfile::tempdir().unwrap();
     certificates(dir.path());
     let address = server(dir.path(), |quic, _| async move {
@@ -335,20 +334,20 @@ fn questions_that_are_stopped_are_no_answers() {
     });
     let gateway = gateway_of(dir.path(), &[address]);
     let (plan, encoder, options) = pays(Duration::from_secs(3_600), false);
-    let (told, left) = loadgen_common::on_runtime(async {
+    let (queried, left) = loadgen_common::on_runtime(async {
         let session = Session::connect(&gateway, plan, encoder, None, options).await?;
         session.remember(0..5);
         let stop = Stop::new();
         stop.notify_one();
-        let told = session.query(&[0, 1, 2, 3, 4], &stop).await.map(|measure| measure.answered);
-        // A stopped `settle` does not fail: it returns how many are left.
+        let queried = session.query(&[0, 1, 2, 3, 4], &stop).await.map(|measure| measure.responded);
+        // A stopped `await_final` does not fail: it returns how many are left.
         stop.notify_one();
-        let left = session.settle(Duration::from_secs(3_600), &stop).await?;
+        let left = session.await_final(Duration::from_secs(3_600), &stop).await?;
         session.close().await;
-        Ok((told, left))
+        Ok((queried, left))
     })
     .unwrap();
-    assert_eq!(told.map_err(|failure| failure.exit), Err(loadgen_common::Exit::Invalid));
+    assert_eq!(queried.map_err(|failure| failure.exit), Err(loadgen_common::Exit::Invalid));
     assert_eq!(left, 5);
 }
 
@@ -363,7 +362,7 @@ fn a_silent_switch_leaves_everything_unknown_and_infinitely_slow() {
     });
     let phase = phase(500.0, Duration::from_millis(400));
     let measure = drive(dir.path(), address, &phase, Duration::from_millis(300)).measure;
-    assert_eq!((measure.ok, measure.unanswered, measure.sent), (0, 200, 200));
+    assert_eq!((measure.ok, measure.timed_out, measure.sent), (0, 200, 200));
     assert_eq!(measure.overall().0.quantile(0.5), None);
 }
 
@@ -378,33 +377,32 @@ fn what_exceeds_the_limit_is_shed_and_counted() {
     });
     let phase = phase(2_000_000.0, Duration::from_millis(100));
     let measure = drive(dir.path(), address, &phase, Duration::from_millis(200)).measure;
-    // Abandoned requests make room for a few more of the backlog.
+    // Abandoned requests free capacity for a few more of the backlog.
     assert!((10..=100).contains(&measure.sent), "{}", measure.sent);
-    assert_eq!(measure.sent, measure.unanswered);
+    assert_eq!(measure.sent, measure.timed_out);
     assert_eq!(measure.sent + measure.not_sent, 200_000);
     // All of them count as infinitely slow, in each operation's figures too.
     let (all, _) = measure.overall();
     assert_eq!((all.count(), all.infinite()), (200_000, 200_000));
-    assert_eq!(measure.admitted().count(), measure.unanswered);
+    assert_eq!(measure.admitted().count(), measure.timed_out);
 }
 
 #[test]
-fn cpu_time_is_read_from_the_kernels_line() {
+fn cpu_time_is_parsed_from_proc_stat() {
     let line = "12 (a) b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20";
     assert_eq!(cpu_of_stat(line), Some(2.0));
     assert!(cpu_of_stat("12 (x").is_none());
     assert!(cpu_seconds() >= 0.0);
 }
 
-/// Pays that were answered and whose event is not acknowledged.
-type Unheard = Arc<Mutex<HashMap<u64, Event>>>;
+/// The events that the gateway has not acknowledged yet.
+type Unacked = Arc<Mutex<HashMap<u64, Event>>>;
 
-/// Answers pays; repeats the events of all that are not acknowledged on the stream
-/// that subscribes.
+/// Responds to payments, and repeats unacknowledged events on the subscription's stream.
 async fn with_events(
     mut send: quinn::SendStream,
     mut recv: quinn::RecvStream,
-    unheard: Unheard,
+    unacked: Unacked,
 ) -> Option<()> {
     let (mut splitter, mut listens) = (Splitter::new(), None);
     loop {
@@ -415,14 +413,14 @@ async fn with_events(
                 message::Subscribe::reply_frame(header.correlation, &mut out);
             }
             kind::ACK => {
-                unheard.lock().unwrap().remove(&message::Ack::decode(body).unwrap().event_id);
+                unacked.lock().unwrap().remove(&message::Ack::decode(body).unwrap().event_id);
             }
             _ => {
                 let pay = Pay::decode(body).unwrap();
                 assert!(!pay.notify.is_empty());
-                let mut unheard = unheard.lock().unwrap();
-                let event = event(&pay, unheard.len() as u64);
-                unheard.insert(header.correlation, Event { event_id: header.correlation, ..event });
+                let mut unacked = unacked.lock().unwrap();
+                let event = event(&pay, unacked.len() as u64);
+                unacked.insert(header.correlation, Event { event_id: header.correlation, ..event });
                 null::reply(header, body, &mut out);
             }
         };
@@ -431,8 +429,8 @@ async fn with_events(
             splitter.push(&chunk.ok()??.bytes, &mut take).unwrap();
         }
         if let Some(correlation) = listens {
-            let unheard = unheard.lock().unwrap();
-            unheard.values().for_each(|event| event.encode_frame(correlation, &mut out));
+            let unacked = unacked.lock().unwrap();
+            unacked.values().for_each(|event| event.encode_frame(correlation, &mut out));
         }
         send.write_all(&out).await.ok()?;
     }
@@ -456,11 +454,11 @@ fn event(pay: &Pay<'_>, n: u64) -> Event {
 }
 
 #[test]
-fn events_are_written_down_and_acknowledged_and_the_end_waits_for_them() {
+fn events_are_logged_acknowledged_and_awaited() {
     let dir = tempfile::tempdir().unwrap();
     certificates(dir.path());
-    let unheard = Unheard::default();
-    let events = Arc::clone(&unheard);
+    let unacked = Unacked::default();
+    let events = Arc::clone(&unacked);
     let address = server(dir.path(), move |quic, _| {
         let events = Arc::clone(&events);
         async move {
@@ -477,30 +475,30 @@ fn events_are_written_down_and_acknowledged_and_the_end_waits_for_them() {
     pays(Duration::from_secs(1), true).1.request(&other, (1, Op::Pay, 1), 7, (1, 2), &mut frame);
     let foreign = event(&Pay::decode(&frame[16..]).unwrap(), 0);
     let foreign = Event { event_id: u64::MAX, ..foreign };
-    unheard.lock().unwrap().insert(u64::MAX, foreign);
+    unacked.lock().unwrap().insert(u64::MAX, foreign);
     // An event for a payment of this run that was never sent. The audit must see it.
-    let unasked = 1_u64 << 30;
+    let unsent = 1_u64 << 30;
     let mut frame = Vec::new();
     pays(Duration::from_secs(1), true).1.request(
         &plan,
-        (unasked, Op::Pay, unasked),
+        (unsent, Op::Pay, unsent),
         7,
         (1, 2),
         &mut frame,
     );
     let invented = event(&Pay::decode(&frame[16..]).unwrap(), 0);
     let invented = Event { event_id: u64::MAX - 1, ..invented };
-    unheard.lock().unwrap().insert(u64::MAX - 1, invented);
+    unacked.lock().unwrap().insert(u64::MAX - 1, invented);
     let acks = AckWriter::create(dir.path(), plan.params()).ok().unwrap();
     let gateway = gateway_of(dir.path(), &[address]);
     let counts = loadgen_common::on_runtime(async {
         let session =
             Session::connect(&gateway, Rc::clone(&plan), encoder, Some(acks), options).await?;
         session.run(&phase(200.0, Duration::from_secs(1)), &Stop::new()).await?;
-        assert_eq!(session.settle(Duration::from_secs(20), &Stop::new()).await?, 0);
+        assert_eq!(session.await_final(Duration::from_secs(20), &Stop::new()).await?, 0);
         let counts = session.events();
         let until = std::time::Instant::now() + Duration::from_secs(20);
-        while !unheard.lock().unwrap().is_empty() {
+        while !unacked.lock().unwrap().is_empty() {
             assert!(std::time::Instant::now() < until, "never acknowledged");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -512,12 +510,12 @@ fn events_are_written_down_and_acknowledged_and_the_end_waits_for_them() {
     assert_eq!((counts.missing, counts.malformed), (0, 0));
     assert!(counts.others >= 1 && counts.received >= 200, "{counts:?}");
     let log = acks::AckLog::open(&acks::logs_of(dir.path()).ok().unwrap()[0]).ok().unwrap();
-    let (mut heard, mut plain) = (std::collections::BTreeSet::new(), 0);
+    let (mut logged, mut plain) = (std::collections::BTreeSet::new(), 0);
     log.each(|ack| {
         if ack.flags == acks::flag::EVENT {
             assert_eq!((ack.code, ack.state), (1, OrderState::Paid.wire()));
             assert_eq!(ack.amount, plan.amount(ack.n).minor());
-            heard.insert(ack.n);
+            logged.insert(ack.n);
         } else {
             assert_eq!(ack.flags, 0);
             plain += 1;
@@ -525,6 +523,6 @@ fn events_are_written_down_and_acknowledged_and_the_end_waits_for_them() {
     })
     .ok()
     .unwrap();
-    assert!(heard.into_iter().eq((0..200).chain([unasked])));
+    assert!(logged.into_iter().eq((0..200).chain([unsent])));
     assert_eq!(plain, 200);
 }

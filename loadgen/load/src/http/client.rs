@@ -1,11 +1,11 @@
-//! Single requests of a plan, for callers that decide their next request by the response.
+//! Sends a plan's requests one by one, for callers whose next request depends on the response.
 
 use super::connection::Connection;
 use super::json;
-use super::pool::allow_files;
+use super::pool::raise_file_limit;
 use super::server::Url;
-use super::{Front, HttpArgs};
-use crate::drive::Answer;
+use super::{ApiServer, HttpArgs};
+use crate::drive::SiteResponse;
 use crate::plan::{Op, Plan};
 use loadgen_common::Failure;
 use loadgen_common::config::Merchant;
@@ -14,12 +14,12 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Callers wait for seconds, so they need about as many as their peak rate.
+/// The connections to allow for. Callers wait for seconds, so this is about their peak rate.
 const CONNECTIONS: u64 = 3_500;
 
-/// Keeps its connections to a deployment's HTTP API server.
+/// A client that reuses its connections to a deployment's HTTP API server.
 pub struct Client {
-    front: Front,
+    api: ApiServer,
     idle: RefCell<Vec<Connection>>,
 }
 
@@ -38,51 +38,51 @@ impl Problem {
         self.again == "same"
     }
 
-    /// The request had no effect, and may be retried.
+    /// Whether the request had no effect, and may be retried.
     pub fn is_rejection(&self) -> bool {
         self.is_retryable() && self.money == "no"
     }
 }
 
-impl From<Front> for Client {
-    fn from(front: Front) -> Self {
-        Self { front, idle: RefCell::default() }
+impl From<ApiServer> for Client {
+    fn from(api: ApiServer) -> Self {
+        Self { api, idle: RefCell::default() }
     }
 }
 
 impl Client {
-    /// The API token is found beside the gateway's file.
+    /// Creates a client, with the API token from the folder of `gateway_file`.
     pub fn new(address: SocketAddr, gateway_file: &Path) -> Result<Self, Failure> {
-        allow_files(CONNECTIONS)?;
+        raise_file_limit(CONNECTIONS)?;
         let url = Url::parse(&address.to_string()).map_err(Failure::usage)?;
         let args = HttpArgs { http: Some(url), ca: None, token: None, notify: true };
-        let front = args.front(gateway_file)?.expect("it has an address");
-        Ok(Front { waits_for_offer: true, ..front }.into())
+        let api = args.api_server(gateway_file)?.expect("it has an address");
+        Ok(ApiServer { waits_for_offer: true, ..api }.into())
     }
 
     /// Sends plain requests, which do not ask the server to wait for an offer.
     pub fn plain(self) -> Self {
-        Front { waits_for_offer: false, ..self.front }.into()
+        ApiServer { waits_for_offer: false, ..self.api }.into()
     }
 
-    /// Sends request `n`, which does `op` to payment `k`, once. `None`: there was no response.
+    /// Sends request `n`, which applies `op` to payment `k`, once. `None` means no response.
     pub async fn send(
         &self,
         (plan, merchant): (&Plan, &Merchant),
         (n, op, k): (u64, Op, u64),
         expire_ms: u64,
-    ) -> Option<Result<Answer, Problem>> {
+    ) -> Option<Result<SiteResponse, Problem>> {
         let call = json::call(plan, merchant, (n, op, k), (0, expire_ms), true);
         // The server closes idle connections.
         let mut idle = std::iter::from_fn(|| self.idle.borrow_mut().pop());
         let mut connection = match idle.find_map(|mut it| it.is_open().then_some(it)) {
             Some(open) => open,
-            None => Connection::open(&self.front.server).await.ok()?,
+            None => Connection::open(&self.api.server).await.ok()?,
         };
-        let (status, body) = self.front.ask(&mut connection, &call).await.ok()?;
+        let (status, body) = self.api.send(&mut connection, &call).await.ok()?;
         self.idle.borrow_mut().push(connection);
         match status.is_success() {
-            true => json::told(op, &body).map(Ok),
+            true => json::parse_response(op, &body).map(Ok),
             false => serde_json::from_slice(&body).ok().map(Err),
         }
     }

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Waker};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 
-/// The free bytes that each read gets. A payment's response fits in them.
+/// The buffer space reserved for each read. A payment's response fits into it.
 const READ_BYTES: usize = 1_024;
 
 pub(super) struct Connection {
@@ -20,7 +20,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// The caller limits the time.
+    /// Opens a connection. The caller must apply a timeout.
     pub(super) async fn open(server: &Server) -> Result<Self, Error> {
         Ok(Self { stream: server.open().await?, buffer: Vec::new(), is_reusable: true })
     }

@@ -1,7 +1,7 @@
-//! A plan's requests as the HTTP front takes them, and its answers. Pure.
+//! Encodes a plan's requests for the HTTP API, and parses the responses.
 
-use crate::drive::Answer;
-use crate::measure::Business;
+use crate::drive::SiteResponse;
+use crate::measure::BusinessState;
 use crate::plan::{Op, Plan, encode};
 use loadgen_common::config::Merchant;
 use protocol::code::{Code, OrderState, Reason, RefundState};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 pub(super) struct Call {
     pub(super) method: &'static str,
     pub(super) path: String,
-    /// Its own header lines. A merchant's signature among them counts in place of the token.
+    /// The request's own header lines. A merchant's signature here overrides the token.
     pub(super) headers: String,
     pub(super) body: String,
 }
@@ -30,8 +30,7 @@ struct Payment<'a> {
     notify: bool,
 }
 
-/// Request `n`, which does `op` to payment `k` of this merchant. Times are those of the request and
-/// of the payment's expiry, Unix milliseconds.
+/// Builds request `n`, which applies `op` to payment `k`. Times are in Unix milliseconds.
 pub(super) fn call(
     plan: &Plan,
     merchant: &Merchant,
@@ -77,12 +76,12 @@ pub(super) fn call(
 }
 
 /// Reads a webhook event's `data` as the response to a query of its payment or refund.
-pub fn event(data: &Value) -> Option<Answer> {
+pub fn event(data: &Value) -> Option<SiteResponse> {
     let (mut body, mut op) = (data.clone(), Op::Query);
     if let Some(state) = data.get("refund_state") {
         (body["state"], op) = (state.clone(), Op::Refund);
     }
-    told(op, body.to_string().as_bytes())
+    parse_response(op, body.to_string().as_bytes())
 }
 
 /// The code of an error response from payswitch; `None` for any other body.
@@ -91,8 +90,8 @@ pub(super) fn problem_code(body: &[u8]) -> Option<String> {
     Some(problem["type"].as_str()?.strip_prefix("urn:payswitch:code:")?.to_owned())
 }
 
-/// Parses the answer to `op`; `None` if it does not give an outcome.
-pub(super) fn told(op: Op, body: &[u8]) -> Option<Answer> {
+/// Parses the response to `op`; `None` if it does not give an outcome.
+pub(super) fn parse_response(op: Op, body: &[u8]) -> Option<SiteResponse> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Body<'a> {
@@ -107,22 +106,26 @@ pub(super) fn told(op: Op, body: &[u8]) -> Option<Answer> {
     let Body { state, reason, code, transaction_id, amount, refunded, replayed } =
         serde_json::from_slice(body).ok()?;
     if let Some(code) = code {
-        return Code::ALL.iter().copied().find(|known| known.name() == code).map(Answer::bare);
+        return Code::ALL
+            .iter()
+            .copied()
+            .find(|known| known.name() == code)
+            .map(SiteResponse::bare);
     }
-    let is_named = |known: &Business| Some(known.name()) == state;
+    let is_named = |known: &BusinessState| Some(known.name()) == state;
     let state = match op {
-        Op::Refund => RefundState::ALL.iter().copied().map(Business::Refund).find(is_named),
-        _ => OrderState::ALL.iter().copied().map(Business::Order).find(is_named),
+        Op::Refund => RefundState::ALL.iter().copied().map(BusinessState::Refund).find(is_named),
+        _ => OrderState::ALL.iter().copied().map(BusinessState::Order).find(is_named),
     };
     let transaction = transaction_id.map_or(Ok(0), str::parse::<u64>).ok()?;
     let reason = Reason::ALL.iter().copied().find(|known| Some(known.name()) == reason);
-    Some(Answer {
+    Some(SiteResponse {
         state: state?,
         reason: reason.unwrap_or(Reason::None),
         transaction,
         amount,
         refunded,
         replayed,
-        ..Answer::bare(Code::Ok)
+        ..SiteResponse::bare(Code::Ok)
     })
 }

@@ -1,9 +1,9 @@
 //! The generator's HTTP connections. Each request in flight holds one slot of the pool.
 //!
-//! A pool on demand may at once have what its rate needs at the fastest payment's response time.
-//! Beyond that, it grows at a limited rate. Otherwise, every request that is due during a stall
-//! would open a connection, and accepting those would prolong the stall. A request that waits for a
-//! slot still counts its latency from its planned time.
+//! An on-demand pool grows at once to the size that the request rate needs at the fastest response
+//! time seen. Beyond that, it grows at a limited rate. Otherwise, every request that is due during
+//! a stall would open a connection, and accepting those would prolong the stall. A request that
+//! waits for a slot still counts its latency from its planned time.
 
 use super::connection::Connection;
 use crate::drive::{Options, Phase};
@@ -12,27 +12,27 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Below the server's default `connections_max`, and below half of Linux's ephemeral ports, beyond
-/// which connecting gets slow.
+/// The maximum size of an on-demand pool. It is below the server's default `connections_max`, and
+/// below half of Linux's ephemeral ports, beyond which connecting gets slow.
 const ON_DEMAND_MAX: u64 = 12_000;
-/// A pool on demand gains a slot at this interval, so up to 1,000 requests a second never wait.
+/// An on-demand pool gains a slot at this interval, so up to 1,000 requests a second never wait.
 const GROW_EVERY: Duration = Duration::from_millis(1);
-/// After a pause in its growth, it gains so many at once.
+/// The number of slots that a pool may gain at once, after a pause in its growth.
 const GROWTH_BURST: u32 = 256;
-/// The slots for a slow provider, as a multiple of those that its fastest response needs.
+/// The pool's size as a multiple of rate times fastest response time, for slow providers.
 const HEADROOM: f64 = 2.0;
 /// While the server accepts no connections, all slots together try to connect at this interval.
 pub(super) const RECONNECT_EVERY: Duration = Duration::from_millis(10);
 /// Open files that the generator needs beside its connections.
 const OTHER_FILES: u64 = 64;
-/// Files that a pool on demand leaves to a webhook receiver in this process.
+/// Files that an on-demand pool leaves to a webhook receiver in this process.
 const RECEIVER_FILES: u64 = 256;
 
-/// `None` until a request connects it.
+/// A pooled connection, or `None` until a request opens it.
 pub(super) type Slot = Option<Connection>;
 
 pub(super) struct Pool {
-    /// The one used last is at the back.
+    /// The idle slots, with the most recently used at the back.
     free: VecDeque<Slot>,
     size: usize,
     size_max: usize,
@@ -47,9 +47,9 @@ pub(super) struct Pool {
     reconnect_at: Option<Duration>,
 }
 
-/// How many connections a phase uses; `None`: as many as it needs.
+/// Returns the number of connections for a phase, or `None` if they are opened on demand.
 pub(crate) fn connections(phase: &Phase, options: &Options) -> Option<usize> {
-    phase.closed.or(options.grow_to.is_none().then_some(options.connections * options.streams))
+    phase.closed_loop.or(options.grow_to.is_none().then_some(options.connections * options.streams))
 }
 
 impl Pool {
@@ -63,11 +63,11 @@ impl Pool {
                 (left.clamp(32, ON_DEMAND_MAX) as usize).min(options.in_flight_max)
             }
         };
-        allow_files(size as u64)?;
-        Ok(Self::of(size, fixed.is_some(), phase.rate))
+        raise_file_limit(size as u64)?;
+        Ok(Self::with_size(size, fixed.is_some(), phase.rate))
     }
 
-    fn of(size_max: usize, is_fixed: bool, rate: f64) -> Self {
+    fn with_size(size_max: usize, is_fixed: bool, rate: f64) -> Self {
         let size = if is_fixed { size_max } else { 0 };
         let free = (0..size).map(|_| None).collect();
         let grown_until = Duration::ZERO;
@@ -83,7 +83,7 @@ impl Pool {
         }
     }
 
-    /// A fixed pool uses all its connections in turn. Any other grows only if none is idle.
+    /// Takes a slot. A fixed pool rotates through them; an on-demand pool grows if none is idle.
     pub(super) fn take(&mut self, elapsed: impl FnOnce() -> Duration) -> Option<Slot> {
         let idle = if self.is_fixed { self.free.pop_front() } else { self.free.pop_back() };
         idle.or_else(|| self.grow(elapsed()).then_some(None))
@@ -104,8 +104,8 @@ impl Pool {
     }
 
     /// Records the response time of a payment that the server has accepted.
-    pub(super) fn record_payment(&mut self, took: Duration) {
-        self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
+    pub(super) fn record_payment(&mut self, latency: Duration) {
+        self.fastest = Some(self.fastest.map_or(latency, |fastest| fastest.min(latency)));
     }
 
     /// Whether a slot may try to connect now. If so, it uses up the turn.
@@ -131,8 +131,8 @@ impl Pool {
     }
 }
 
-/// Without enough files, the generator's own failures to connect would count against the server.
-pub(super) fn allow_files(connections: u64) -> Result<(), Failure> {
+/// Raises the open file limit, so that the generator's own failures do not count as the server's.
+pub(super) fn raise_file_limit(connections: u64) -> Result<(), Failure> {
     let (limit, needed) = (getrlimit(Resource::Nofile), connections + OTHER_FILES);
     let wanted = (needed + RECEIVER_FILES).min(limit.maximum.unwrap_or(u64::MAX)).max(needed);
     let current = limit.current.map(|current| current.max(wanted));
@@ -155,17 +155,17 @@ mod tests {
 
     #[test]
     fn a_stall_opens_connections_at_a_limited_rate() {
-        let pool = &mut Pool::of(700, false, 0.0);
+        let pool = &mut Pool::with_size(700, false, 0.0);
         let taken = [0, 0, 100, 5_000, 9_000].map(|at_ms| take_all(pool, at_ms));
         assert_eq!((taken, pool.in_use()), ([256, 0, 100, 256, 88], 700));
     }
 
     #[test]
     fn a_slow_provider_gets_its_connections_at_once_but_a_growing_queue_gets_no_more() {
-        let pool = &mut Pool::of(12_000, false, 8_000.0);
+        let pool = &mut Pool::with_size(12_000, false, 8_000.0);
         take_all(pool, 0);
-        for took_ms in [250, 500] {
-            pool.record_payment(Duration::from_millis(took_ms));
+        for latency_ms in [250, 500] {
+            pool.record_payment(Duration::from_millis(latency_ms));
             take_all(pool, 0);
             assert_eq!(pool.in_use(), 4_000);
         }
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_slot_whose_connection_was_closed_is_reused_at_once() {
-        let pool = &mut Pool::of(700, false, 0.0);
+        let pool = &mut Pool::with_size(700, false, 0.0);
         take_all(pool, 0);
         pool.put(None);
         assert_eq!(take_all(pool, 0), 1);
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn slots_take_turns_to_connect_to_a_server_that_is_down() {
-        let (pool, ms) = (&mut Pool::of(700, false, 0.0), Duration::from_millis);
+        let (pool, ms) = (&mut Pool::with_size(700, false, 0.0), Duration::from_millis);
         pool.record_connect(false, ms(0));
         assert_eq!([5, 10, 10, 20].map(|at| pool.may_connect(ms(at))), [false, true, false, true]);
         pool.record_connect(true, ms(21));
@@ -190,6 +190,6 @@ mod tests {
 
     #[test]
     fn a_fixed_pool_has_all_its_slots_from_the_start() {
-        assert_eq!(take_all(&mut Pool::of(700, true, 0.0), 0), 700);
+        assert_eq!(take_all(&mut Pool::with_size(700, true, 0.0), 0), 700);
     }
 }

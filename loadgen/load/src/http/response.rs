@@ -1,4 +1,4 @@
-//! Finds the status and the body of an HTTP/1.1 response, as payswitch or a proxy sends it. Pure.
+//! Parses the status and body of an HTTP/1.1 response from payswitch or a proxy.
 
 use super::server::{Error, RESPONSE_MAX};
 use bytes::Bytes;
@@ -12,11 +12,11 @@ const LINE_END: &[u8] = b"\r\n";
 pub(super) struct Response {
     pub(super) status: StatusCode,
     pub(super) body: Bytes,
-    /// The connection can carry no further request.
+    /// Whether the connection cannot be reused after this response.
     pub(super) is_last: bool,
 }
 
-/// Reads the bytes that have arrived since a request. `None`: more must arrive.
+/// Parses the bytes received since a request. Returns `None` if the response is incomplete.
 pub(super) fn parse(received: &[u8], has_ended: bool) -> Result<Option<Response>, Error> {
     match parse_final(received, has_ended)? {
         None if has_ended => Err("the connection ended before the response did".into()),
@@ -39,7 +39,7 @@ fn parse_final(mut rest: &[u8], has_ended: bool) -> Result<Option<Response>, Err
         let Some(body) = take_body(status, head.headers, &mut rest, has_ended)? else {
             return Ok(None);
         };
-        let closes = head.version == Some(0) || lists(head.headers, "connection", "close");
+        let closes = head.version == Some(0) || has_token(head.headers, "connection", "close");
         // Further bytes would be taken for the next request's response.
         return Ok(Some(Response {
             status,
@@ -57,7 +57,7 @@ fn take_body(
 ) -> Result<Option<Bytes>, Error> {
     let length = match values(headers, "content-length").next() {
         _ if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) => 0,
-        _ if lists(headers, "transfer-encoding", "chunked") => return take_chunks(rest),
+        _ if has_token(headers, "transfer-encoding", "chunked") => return take_chunks(rest),
         Some(length) => str::from_utf8(length)?.parse()?,
         None if has_ended => rest.len(),
         None => return Ok(None),
@@ -94,9 +94,9 @@ fn values<'a>(headers: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u
     headers.iter().filter(move |it| it.name.eq_ignore_ascii_case(name)).map(|it| it.value)
 }
 
-fn lists(headers: &[Header<'_>], name: &str, word: &str) -> bool {
-    let mut words = values(headers, name).flat_map(|value| value.split(|byte| *byte == b','));
-    words.any(|it| it.trim_ascii().eq_ignore_ascii_case(word.as_bytes()))
+fn has_token(headers: &[Header<'_>], name: &str, token: &str) -> bool {
+    let mut tokens = values(headers, name).flat_map(|value| value.split(|byte| *byte == b','));
+    tokens.any(|it| it.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_says_whether_its_connection_can_be_reused() {
+    fn a_response_shows_whether_its_connection_is_reusable() {
         for (text, has_ended, expected) in [
             ("HTTP/1.1 202 x\r\ncontent-length: 2\r\n\r\n{}", false, response(202, b"{}", false)),
             ("HTTP/1.1 200 x\r\ncontent-length: 1\r\n\r\n{}", false, response(200, b"{", true)),

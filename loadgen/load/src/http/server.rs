@@ -24,10 +24,10 @@ use tokio_rustls::TlsConnector;
 
 /// The longest response that is read, in bytes. The switch has the same limit for providers.
 pub(super) const RESPONSE_MAX: usize = 256 << 10;
-/// A load opens thousands of connections at once, which share a lookup for this long.
-const LOOKUP_LIFE: Duration = Duration::from_secs(1);
-/// How long an address is tried before the name's next one.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// How long a DNS lookup is cached, because a load opens thousands of connections at once.
+const LOOKUP_TTL: Duration = Duration::from_secs(1);
+/// How long to try one address of a name before the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An HTTP/1.1 connection, for one request at a time.
 pub type Connection = SendRequest<Full<Bytes>>;
@@ -38,7 +38,7 @@ pub type Error = Box<dyn std::error::Error + Send + Sync>;
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// Where a server is. Parsing looks no name up.
+/// A server's scheme, host and port. Parsing does not resolve the name.
 #[derive(Clone, Debug)]
 pub struct Url {
     is_https: bool,
@@ -59,7 +59,7 @@ impl Url {
             _ => return Err(invalid()),
         };
         let authority = uri.authority().ok_or_else(invalid)?;
-        // What follows the host must be a port: `Uri` takes a malformed one for none.
+        // What follows the host must be a port: `Uri` treats a malformed one as absent.
         let port = match authority.as_str().strip_prefix(authority.host()) {
             Some("") if is_https => 443,
             Some("") => 80,
@@ -79,7 +79,7 @@ impl Url {
         self.is_https
     }
 
-    /// Whether it is on this machine.
+    /// Whether the server is on this machine.
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
@@ -93,7 +93,7 @@ impl Url {
         if self.host != "localhost" {
             return Ok(lookup_host((&*self.host, self.port)).await?.collect());
         }
-        // No resolver may lead this name away from the machine.
+        // Bypass the resolver, so that `localhost` can never point to another machine.
         let own = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
         Ok(own.map(|ip| SocketAddr::new(ip, self.port)).into())
     }
@@ -159,12 +159,12 @@ impl Server {
         })
     }
 
-    /// Where it is.
+    /// Returns the server's URL.
     pub fn url(&self) -> &Url {
         &self.url
     }
 
-    /// Opens an HTTP connection. The caller limits the time.
+    /// Opens an HTTP connection. The caller must apply a timeout.
     pub async fn connect(&self) -> Result<Connection, Error> {
         let (sender, connection) = handshake(TokioIo::new(self.open().await?)).await?;
         // The request in flight reports any error of the connection.
@@ -186,7 +186,7 @@ impl Server {
 
     /// Opens a connection on which nothing has been sent yet.
     pub async fn open(&self) -> Result<Box<dyn Stream>, Error> {
-        let stream = self.reach().await?;
+        let stream = self.connect_tcp().await?;
         stream.set_nodelay(true)?;
         if !self.url.is_https {
             return Ok(Box::new(stream));
@@ -195,12 +195,12 @@ impl Server {
         Ok(Box::new(self.tls.connect(name, stream).await?))
     }
 
-    async fn reach(&self) -> io::Result<TcpStream> {
+    async fn connect_tcp(&self) -> io::Result<TcpStream> {
         let mut addresses = self.addresses().await?;
         addresses.sort_by_key(|address| Some(*address) != self.last_reached.get());
         let last = addresses.pop().ok_or_else(|| io::Error::other("the name has no address"))?;
         for address in addresses {
-            if let Ok(Ok(stream)) = timeout(CONNECT_MAX, TcpStream::connect(address)).await {
+            if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                 self.last_reached.set(Some(address));
                 return Ok(stream);
             }
@@ -210,7 +210,7 @@ impl Server {
 
     async fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
         let is_known = !self.addresses.borrow().is_empty();
-        if !is_known || self.looked_up.get().is_none_or(|at| at.elapsed() > LOOKUP_LIFE) {
+        if !is_known || self.looked_up.get().is_none_or(|at| at.elapsed() > LOOKUP_TTL) {
             self.looked_up.set(Some(Instant::now()));
             match self.url.look_up().await {
                 Ok(found) => *self.addresses.borrow_mut() = found,

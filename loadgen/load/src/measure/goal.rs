@@ -1,6 +1,6 @@
 //! Goals of a run: `p99=10ms`, `p50@pay=2ms`, `errors=0.1%`, `rate=99%`.
 //!
-//! Pure. No data never meets a goal. Tested on its grammar and verdicts.
+//! A goal without any data counts as missed.
 
 use crate::measure::Latency;
 use crate::plan::Op;
@@ -12,34 +12,34 @@ const NO_DATA: &str = "no data";
 /// A goal of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Goal {
-    /// A percentile of the time to the outcome is at most this. Errors count as infinitely slow.
+    /// An upper bound on a percentile of the time to the outcome. Errors count as infinitely slow.
     Latency {
-        /// Which, 1.0 for the maximum.
+        /// The quantile, where 1.0 is the maximum.
         quantile: f64,
-        /// Of which operation; all when absent.
+        /// The operation, or `None` for all of them.
         op: Option<Op>,
         /// Bound in nanoseconds.
         at_most_ns: u64,
-        /// As it was written.
+        /// The goal as the user wrote it.
         text: String,
     },
-    /// Share of requests that ended in an error is at most this.
+    /// An upper bound on the share of requests that ended in an error.
     Errors {
         /// Bound, 0 to 1.
         at_most: f64,
-        /// As it was written.
+        /// The goal as the user wrote it.
         text: String,
     },
-    /// Achieved over offered rate is at least this.
+    /// A lower bound on the ratio of the achieved rate to the offered rate.
     Rate {
         /// Bound, 0 to 1.
         at_least: f64,
-        /// As it was written.
+        /// The goal as the user wrote it.
         text: String,
     },
 }
 
-/// The figures that goals are judged on.
+/// The measurements that goals are checked against.
 pub(crate) struct Figures<'a> {
     /// Latency over all operations.
     pub(crate) overall: &'a Latency,
@@ -47,16 +47,15 @@ pub(crate) struct Figures<'a> {
     pub(crate) of: &'a dyn Fn(Op) -> &'a Latency,
     /// Share of errors; `None` without data.
     pub(crate) errors: Option<f64>,
-    /// Achieved over offered rate; `None` without data.
+    /// The ratio of the achieved rate to the offered rate, or `None` without data.
     pub(crate) rate: Option<f64>,
 }
 
-/// One goal judged.
+/// The result of checking one goal.
 #[derive(Clone, Debug, PartialEq, serde::Serialize)]
 pub(crate) struct Verdict {
     /// The goal as it was written.
     pub(crate) goal: String,
-    /// Whether it was met.
     pub(crate) met: bool,
     /// The measured value.
     pub(crate) measured: String,
@@ -64,8 +63,8 @@ pub(crate) struct Verdict {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = if self.met { "met   " } else { "MISSED" };
-        write!(f, "{word} {} (measured {})", self.goal, self.measured)?;
+        let label = if self.met { "met   " } else { "MISSED" };
+        write!(f, "{label} {} (measured {})", self.goal, self.measured)?;
         if self.measured == NO_DATA {
             f.write_str(": raise --rate or --duration, or add its operation to --mix")?;
         }
@@ -74,7 +73,7 @@ impl fmt::Display for Verdict {
 }
 
 impl Goal {
-    /// Reads a goal.
+    /// Parses a goal such as `p99=10ms`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: expected p99=10ms, p50@pay=2ms, errors=0.1% or rate=99%");
         let (name, bound) = text
@@ -108,8 +107,8 @@ impl Goal {
         }
     }
 
-    /// Judges a run.
-    pub(crate) fn judge(&self, figures: &Figures<'_>) -> Verdict {
+    /// Checks a run's measurements against this goal.
+    pub(crate) fn evaluate(&self, figures: &Figures<'_>) -> Verdict {
         let share = |value: Option<f64>| {
             value.map_or_else(|| NO_DATA.to_owned(), |share| format!("{:.3} %", share * 100.0))
         };
@@ -154,51 +153,51 @@ impl fmt::Display for Goal {
 mod tests {
     use super::*;
 
-    fn judged(goal: &str, latency: &Latency) -> bool {
+    fn is_met(goal: &str, latency: &Latency) -> bool {
         let of = |_: Op| latency;
         let figures = Figures { overall: latency, of: &of, errors: Some(0.001), rate: Some(0.995) };
-        Goal::parse(goal).unwrap().judge(&figures).met
+        Goal::parse(goal).unwrap().evaluate(&figures).met
     }
 
     #[test]
-    fn goals_are_judged_from_the_figures() {
+    fn goals_are_checked_against_the_measurements() {
         let mut latency = Latency::new();
         (1..=100).for_each(|ms| latency.record(ms * 1_000_000));
-        assert!(judged("p50=51ms", &latency) && !judged("p50=49ms", &latency));
-        assert!(judged("p99@pay<=100ms", &latency) && !judged("max<99ms", &latency));
-        assert!(judged("p99.9=101ms", &latency) && !judged("p99.9=99.5ms", &latency));
-        assert!(judged("errors=0.1%", &latency) && !judged("errors<0.05%", &latency));
-        assert!(judged("rate>=99%", &latency) && !judged("rate=99.9%", &latency));
+        assert!(is_met("p50=51ms", &latency) && !is_met("p50=49ms", &latency));
+        assert!(is_met("p99@pay<=100ms", &latency) && !is_met("max<99ms", &latency));
+        assert!(is_met("p99.9=101ms", &latency) && !is_met("p99.9=99.5ms", &latency));
+        assert!(is_met("errors=0.1%", &latency) && !is_met("errors<0.05%", &latency));
+        assert!(is_met("rate>=99%", &latency) && !is_met("rate=99.9%", &latency));
     }
 
     #[test]
-    fn no_data_and_missing_answers_never_pass() {
-        assert!(!judged("p50=10s", &Latency::new()));
+    fn no_data_and_missing_responses_never_pass() {
+        assert!(!is_met("p50=10s", &Latency::new()));
         let mut latency = Latency::new();
         latency.record(1_000_000);
         latency.record_infinite();
-        assert!(judged("p50=2ms", &latency) && !judged("max=100s", &latency));
+        assert!(is_met("p50=2ms", &latency) && !is_met("max=100s", &latency));
         let none = Latency::new();
         let figures = Figures { overall: &none, of: &|_| &none, errors: None, rate: None };
         for goal in ["errors=100%", "rate=0%", "p50=1s"] {
-            let verdict = Goal::parse(goal).unwrap().judge(&figures);
+            let verdict = Goal::parse(goal).unwrap().evaluate(&figures);
             assert_eq!((verdict.met, verdict.measured.as_str()), (false, "no data"));
         }
     }
 
     #[test]
-    fn what_failed_is_told_where_it_decides() {
+    fn an_infinite_percentile_reports_the_share_of_failures() {
         let mut latency = Latency::new();
         (0..96).for_each(|_| latency.record(1_000_000));
         (0..4).for_each(|_| latency.record_infinite());
         let figures = Figures { overall: &latency, of: &|_| &latency, errors: None, rate: None };
-        let verdict = Goal::parse("p99=10ms").unwrap().judge(&figures);
+        let verdict = Goal::parse("p99=10ms").unwrap().evaluate(&figures);
         assert_eq!((verdict.met, verdict.measured.as_str()), (false, "infinite: 4.000 % failed"));
-        assert!(judged("p90=10ms", &latency));
+        assert!(is_met("p90=10ms", &latency));
     }
 
     #[test]
-    fn bad_goals_are_refused() {
+    fn bad_goals_are_rejected() {
         for bad in ["", "p99", "p99=10", "p98=1ms", "p99@void=1ms", "errors=x", "rate=101%"] {
             assert!(Goal::parse(bad).is_err(), "{bad}");
         }

@@ -1,10 +1,9 @@
-//! Latency histograms as a log that other HDR tools read (HdrHistogram's interval
-//! log, histograms compressed V2): one line per interval without a tag, and one per
-//! operation and phase with one.
+//! Writes latency histograms in HdrHistogram's interval log format (compressed V2). Each interval
+//! gets an untagged line, and each operation and phase a tagged one.
 //!
-//! Values are nanoseconds. Refused, unanswered and unsent requests are recorded at the top of the
+//! Values are nanoseconds. Rejected, timed-out and unsent requests are recorded at the top of the
 //! range, so that no percentile looks too good. The untagged intervals are the measured ones;
-//! together they cover the whole phase. Tested by reading the log back.
+//! together they cover the whole phase.
 
 use crate::measure::series::Timeline;
 use hdrhistogram::Histogram;
@@ -20,29 +19,28 @@ use std::time::{Duration, SystemTime};
 /// Tag of the intervals that were not measured.
 const WARM_UP: &str = "warmup";
 
-/// The latencies of one phase.
+/// The latencies of one phase, which become a tagged line.
 pub struct Part {
     /// The tag, without blanks or commas.
     pub tag: String,
-    /// Since the beginning of the log.
+    /// The start of the phase, relative to the start of the log.
     pub from: Duration,
     /// How long the phase was.
     pub length: Duration,
-    /// The values.
+    /// The latency histogram.
     pub latency: Latency,
 }
 
-/// The figures over time of a load that began with the log.
+/// The per-interval measurements of a load that started at the same time as the log.
 pub struct Intervals<'a> {
-    /// The whole timeline.
     pub(crate) timeline: &'a Timeline,
     /// The end of the warm-up.
     pub(crate) from: Duration,
-    /// The end of the load; only answers came later.
+    /// The end of the load, after which no new requests were sent.
     pub(crate) until: Duration,
 }
 
-/// Writes the log of something that began at `started`.
+/// Writes the log of a run that began at `started`.
 pub fn write(
     path: &Path,
     started: SystemTime,
@@ -102,19 +100,19 @@ fn write_to(
 impl Part {
     fn line(&self) -> Line<'_> {
         let (from, length) = (self.from, self.length);
-        Line { histogram: complete(&self.latency), from, length, tag: Some(&self.tag) }
+        Line { histogram: with_infinite(&self.latency), from, length, tag: Some(&self.tag) }
     }
 }
 
 impl Intervals<'_> {
     fn lines(&self) -> impl Iterator<Item = Line<'_>> {
         let interval_ns = self.timeline.interval_ns();
-        let at = move |number: u64| Duration::from_nanos(number * interval_ns);
-        let spans = (0..).map(move |number| (at(number), at(number + 1).min(self.until)));
+        let at = move |index: u64| Duration::from_nanos(index * interval_ns);
+        let spans = (0..).map(move |index| (at(index), at(index + 1).min(self.until)));
         let latencies = self.timeline.latencies().zip(spans);
         let within = latencies.take_while(|(_, (from, _))| *from < self.until);
         within.map(|(latency, (from, until))| {
-            let histogram = complete(latency);
+            let histogram = with_infinite(latency);
             // The interval in which the warm-up ends counts as warm-up.
             let tag = (from < self.from).then_some(WARM_UP);
             Line { histogram, from, length: until.saturating_sub(from), tag }
@@ -123,7 +121,7 @@ impl Intervals<'_> {
 }
 
 /// The histogram, with the infinite values at the top of the range.
-fn complete(latency: &Latency) -> Histogram<u64> {
+fn with_infinite(latency: &Latency) -> Histogram<u64> {
     let (finite, infinite) = latency.parts();
     let mut all = finite.clone();
     // Recording a count of zero would still raise the maximum.
@@ -163,9 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_tag_is_what_was_measured() {
-        // Requests every 10 ms for 550 ms, of which 200 are warm-up; the last is answered
-        // long after the load, and one that was planned in time is refused.
+    fn untagged_lines_cover_exactly_the_measured_span() {
+        // Requests every 10 ms for 550 ms, of which 200 are warm-up. The last response comes long
+        // after the load, and one measured request is rejected.
         let (mut series, mut measured) = (Timeline::new(0), Latency::new());
         for ms in (0..550).step_by(10) {
             let late = if ms == 540 { 300 } else { 3 };
@@ -184,7 +182,7 @@ mod tests {
         let all = Intervals { timeline: &timeline, from, until };
         write_to(&mut log, started(), Some(&all), &[part]).unwrap();
         let lines = lines(&log);
-        let told: Vec<_> = lines
+        let actual: Vec<_> = lines
             .iter()
             .map(|line| {
                 let (from, length) = (line.start_timestamp(), line.duration());
@@ -200,7 +198,7 @@ mod tests {
             (None, 400, 100),
             (None, 500, 50),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(actual, expected);
         let mut merged = Histogram::<u64>::new(3).unwrap();
         let untagged = lines.iter().filter(|line| line.tag().is_none());
         untagged.for_each(|line| merged.add(decode(line.encoded_histogram())).unwrap());
@@ -252,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_made_is_said() {
+    fn an_unwritable_file_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let failure = write(dir.path(), started(), None, &[]).unwrap_err();
         assert!(failure.message.contains("cannot write"), "{}", failure.message);

@@ -1,7 +1,7 @@
 //! Interference from the host during a run: CPU time stolen by other guests, and late wake-ups.
 //!
 //! On a throttled machine, latency percentiles measure the machine. These figures identify such a
-//! run. Judges nothing. Tested on sample kernel output and made-up lateness.
+//! run.
 
 use serde::Serialize;
 use std::fmt;
@@ -19,20 +19,20 @@ pub(crate) struct CpuTimes {
 }
 
 impl CpuTimes {
-    /// The present state; `None` where the kernel does not tell.
+    /// Reads the current times. Returns `None` if the kernel does not report them.
     pub(crate) fn read() -> Option<Self> {
         let times = Self::of_stat(&std::fs::read_to_string("/proc/stat").ok()?)?;
         // PM QoS: a read returns the strictest limit among the processes that hold the file open.
         let mut bound = [0; 4];
         let read = File::open("/dev/cpu_dma_latency").and_then(|mut it| it.read_exact(&mut bound));
-        Some(Self { wake_up_us: read.ok().and_then(|()| asked_for(bound)), ..times })
+        Some(Self { wake_up_us: read.ok().and_then(|()| parse_limit(bound)), ..times })
     }
 
     /// Reads the lines `cpu` (all together) and `cpu0`, `cpu1`, .. of `/proc/stat`.
     fn of_stat(text: &str) -> Option<Self> {
         let mut lines = text.lines().take_while(|line| line.starts_with("cpu"));
-        // user, nice, system, idle, iowait, irq, softirq, steal; guests' time,
-        // which follows, is part of user time already.
+        // The fields are user, nice, system, idle, iowait, irq, softirq and steal. Guest time
+        // follows, but is already included in user time.
         let fields = lines.next()?.strip_prefix("cpu ")?.split_ascii_whitespace().take(8);
         let ticks = fields.map(str::parse).collect::<Result<Vec<u64>, _>>().ok()?;
         let (steal, cpus) = (*ticks.get(7)?, lines.count());
@@ -48,15 +48,15 @@ impl CpuTimes {
     }
 }
 
-/// The limit; `None` for the kernel's default of 2,000 seconds, which means no limit is set.
-fn asked_for(bound: [u8; 4]) -> Option<u32> {
+/// Parses the wake-up limit. The kernel's default of 2,000 seconds means that none is set.
+fn parse_limit(bound: [u8; 4]) -> Option<u32> {
     u32::try_from(i32::from_ne_bytes(bound)).ok().filter(|us| *us < 1_000_000)
 }
 
 /// Late wake-ups of a thread that only sleeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Stalls {
-    /// Wake-ups that were looked at.
+    /// The total number of wake-ups measured.
     wake_ups: u64,
     over_1ms: u64,
     over_5ms: u64,
@@ -66,7 +66,7 @@ pub(crate) struct Stalls {
 
 impl Stalls {
     /// Records one wake-up that was `late_ns` late.
-    pub(crate) fn note(&mut self, late_ns: u64) {
+    pub(crate) fn record(&mut self, late_ns: u64) {
         self.wake_ups += 1;
         self.worst_us = self.worst_us.max(late_ns / 1_000);
         self.over_1ms += u64::from(late_ns > 1_000_000);
@@ -78,19 +78,19 @@ impl Stalls {
 /// The host's figures over a measured window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Host {
-    /// CPUs of the machine.
+    /// The number of CPUs.
     cpus: Option<u32>,
     /// Share of all CPUs' time that went to other guests of the host, percent.
     steal_percent: Option<f64>,
-    /// Late wake-ups of the pacing thread; none are known of a closed loop.
+    /// Late wake-ups of the pacer's thread, or `None` for a closed loop, which has no pacer.
     stalls: Option<Stalls>,
-    /// The limit on an idle CPU's wake-up latency that a process has set (a loaded switch does),
-    /// microseconds. 0: idle CPUs spin. `None`: no limit is set, or it cannot be read.
+    /// The limit on an idle CPU's wake-up latency, which a loaded switch sets. At 0, idle CPUs
+    /// spin. It is `None` if no process has set a limit, or it cannot be read.
     wake_up_us: Option<u32>,
 }
 
 impl Host {
-    /// Takes in the stalls of another pacing thread.
+    /// Adds the stalls of another pacing thread.
     pub(crate) fn add(&mut self, other: &Self) {
         if let (Some(all), Some(one)) = (&mut self.stalls, &other.stalls) {
             all.wake_ups += one.wake_ups;
@@ -101,7 +101,7 @@ impl Host {
         }
     }
 
-    /// From the CPU times at both ends of the window.
+    /// Computes the figures from the CPU times at both ends of the window.
     pub(crate) fn new(
         before: Option<CpuTimes>,
         after: Option<CpuTimes>,
@@ -162,22 +162,22 @@ mod tests {
     }
 
     #[test]
-    fn bounds_on_waking_up_are_told() {
-        for (bound, known, told) in [
+    fn wake_up_limits_are_reported() {
+        for (bound, known, suffix) in [
             (0, Some(0), "; idle CPUs asked to stay awake"),
             (2, Some(2), "; idle CPUs asked to wake within 2 us"),
             (2_000_000_000, None, "known"),
             (-1, None, "known"),
         ] {
-            let wake_up_us = asked_for(i32::to_ne_bytes(bound));
+            let wake_up_us = parse_limit(i32::to_ne_bytes(bound));
             assert_eq!(wake_up_us, known);
             let line = Host { wake_up_us, ..Host::default() }.to_string();
-            assert!(line.ends_with(told), "{line}");
+            assert!(line.ends_with(suffix), "{line}");
         }
     }
 
     #[test]
-    fn other_texts_are_not_known() {
+    fn malformed_stat_files_give_no_times() {
         for text in ["", "cpu", "cpu 1 2 3", "cpu  1 2 3 4 5 6 7 x 9 9\ncpu0 1\n", "intr 5"] {
             assert_eq!(CpuTimes::of_stat(text), None, "{text:?}");
         }
@@ -189,13 +189,13 @@ mod tests {
     fn stalls_are_counted_by_their_length() {
         let mut stalls = Stalls::default();
         for late in [0, 1_000_000, 1_000_001, 6_000_000, 11_234_000] {
-            stalls.note(late);
+            stalls.record(late);
         }
         let expected =
             Stalls { wake_ups: 5, over_1ms: 3, over_5ms: 2, over_10ms: 1, worst_us: 11_234 };
         assert_eq!(stalls, expected);
         let line = Host { stalls: Some(stalls), ..Host::default() }.to_string();
-        let told = "3 stalls over 1 ms, 2 over 5 ms, 1 over 10 ms, worst 11.2 ms";
-        assert_eq!(line, format!("CPU steal not known; {told}"));
+        let suffix = "3 stalls over 1 ms, 2 over 5 ms, 1 over 10 ms, worst 11.2 ms";
+        assert_eq!(line, format!("CPU steal not known; {suffix}"));
     }
 }

@@ -1,22 +1,20 @@
-//! The view of a load that runs: redrawn in place on a terminal, one plain line per
-//! second elsewhere.
+//! The live display of a running load: redrawn on a terminal, one line per second elsewhere.
 //!
-//! On a terminal it writes over its own lines and changes no mode, neither the cursor nor the
-//! screen: there is nothing to restore, however the process ends. Frames are rendered to text.
-//! Tested on frames, and on a pseudo terminal.
+//! It overwrites its own lines and changes no terminal mode, so there is nothing to restore,
+//! however the process ends.
 
 use crate::measure::Second;
 use loadgen_common::output;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::IsTerminal;
 
-/// Seconds of the small curve.
+/// The number of seconds that the sparkline shows.
 const HISTORY: usize = 40;
 /// Maximum number of codes shown.
 const CODES_MAX: usize = 6;
 const WIDTH_DEFAULT: usize = 80;
 
-/// How much a phase says while it runs.
+/// How much progress a running phase shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// Nothing.
@@ -32,23 +30,23 @@ pub enum Progress {
 pub(crate) struct Frame {
     /// The second that has ended.
     pub(crate) second: Second,
-    /// How long it will last, when that is known.
+    /// The duration of the phase, if it is known.
     pub(crate) duration_s: Option<u64>,
-    /// Requests without an answer yet.
+    /// Requests without a response yet.
     pub(crate) in_flight: usize,
     /// Requests that wait to be sent.
     pub(crate) waiting: usize,
-    /// Lateness of the generator, 99th percentile of all.
+    /// The 99th percentile of the generator's own send delay so far.
     pub(crate) late_us: u64,
     /// Whether any link is up.
     pub(crate) connected: bool,
-    /// Answers by code, of all.
+    /// The responses so far, by result code.
     pub(crate) codes: BTreeMap<&'static str, u64>,
-    /// Answers of the last second by site.
+    /// The last second's responses, by site.
     pub(crate) sites: Vec<(u8, u64)>,
-    /// Requests given up without an answer: their outcome is in doubt.
-    pub(crate) unanswered: u64,
-    /// Planned and not sent.
+    /// Requests abandoned without a response, whose outcome is unknown.
+    pub(crate) timed_out: u64,
+    /// Requests that were planned but not sent.
     pub(crate) not_sent: u64,
     /// The latest note about a fault.
     pub(crate) note: Option<String>,
@@ -60,7 +58,7 @@ pub(crate) struct View {
     terminal: bool,
     colour: bool,
     history: VecDeque<u64>,
-    /// Lines of the last frame.
+    /// The number of lines in the last frame.
     drawn: usize,
 }
 
@@ -78,7 +76,7 @@ impl View {
         }
     }
 
-    /// Shows a second.
+    /// Displays one second's frame.
     pub(crate) fn show(&mut self, frame: &Frame) {
         match (self.progress, self.terminal) {
             (Progress::Silent, _) | (Progress::Terminal, false) => {}
@@ -91,7 +89,7 @@ impl View {
         }
     }
 
-    /// The text that takes the last frame's place.
+    /// Returns the text, with escape codes, that overwrites the last frame.
     fn redraw(&mut self, frame: &Frame, width: usize) -> String {
         if self.history.len() == HISTORY {
             self.history.pop_front();
@@ -113,26 +111,27 @@ impl View {
     }
 }
 
-/// Colours of words, as the terminal's own palette has them.
+/// Text styles, with the colours of the terminal's own palette.
 #[derive(Clone, Copy)]
-enum Tint {
+enum Style {
     Faint,
     Strong,
     Red,
     Yellow,
 }
 
-fn tinted(text: &str, tint: Tint, colour: bool) -> String {
-    let code = match tint {
-        Tint::Faint => 2,
-        Tint::Strong => 1,
-        Tint::Red => 31,
-        Tint::Yellow => 33,
+fn styled(text: &str, style: Style, colour: bool) -> String {
+    let code = match style {
+        Style::Faint => 2,
+        Style::Strong => 1,
+        Style::Red => 31,
+        Style::Yellow => 33,
     };
     if colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
-/// Formats a percentile of a second. It is missing if too many requests failed or there were none.
+/// Formats one second's latency percentile. It is missing if too many requests failed or there were
+/// none.
 fn ms(us: Option<u64>, second: &Second) -> String {
     match us {
         Some(us) => format!("{:.2}", us as f64 / 1_000.0),
@@ -141,7 +140,7 @@ fn ms(us: Option<u64>, second: &Second) -> String {
     }
 }
 
-/// A second in one plain line.
+/// Formats a frame as one plain line.
 fn line(frame: &Frame) -> String {
     let second = &frame.second;
     format!(
@@ -150,7 +149,7 @@ fn line(frame: &Frame) -> String {
         second.at_s,
         second.sent,
         second.ok,
-        second.refused,
+        second.rejected,
         ms(second.p50_us, second),
         ms(second.p99_us, second),
         frame.in_flight,
@@ -160,23 +159,23 @@ fn line(frame: &Frame) -> String {
     )
 }
 
-/// The lines of a frame.
+/// Formats a frame for a terminal.
 fn lines(frame: &Frame, history: &VecDeque<u64>, colour: bool) -> Vec<String> {
     let second = &frame.second;
-    let faint = |text: &str| tinted(text, Tint::Faint, colour);
-    let strong = |text: String| tinted(&text, Tint::Strong, colour);
+    let faint = |text: &str| styled(text, Style::Faint, colour);
+    let strong = |text: String| styled(&text, Style::Strong, colour);
     let mut lines = vec![format!(
         "{} {}{}",
         strong(format!("{:>5} s", second.at_s)),
         bar(second.at_s, frame.duration_s),
-        if frame.connected { String::new() } else { tinted("  NOT CONNECTED", Tint::Red, colour) },
+        if frame.connected { String::new() } else { styled("  NOT CONNECTED", Style::Red, colour) },
     )];
-    let failed = format!("failed {}/s", second.refused);
+    let failed = format!("failed {}/s", second.rejected);
     lines.push(format!(
         "  {}   sent {}/s   {}   {}",
         strong(format!("ok {}/s", second.ok)),
         second.sent,
-        if second.refused > 0 { tinted(&failed, Tint::Red, colour) } else { failed },
+        if second.rejected > 0 { styled(&failed, Style::Red, colour) } else { failed },
         faint(&sparkline(history)),
     ));
     lines.push(format!(
@@ -198,7 +197,7 @@ fn lines(frame: &Frame, history: &VecDeque<u64>, colour: bool) -> Vec<String> {
     }
     lines.push(format!("  {}", codes(frame, colour)));
     if let Some(note) = &frame.note {
-        lines.push(format!("  {}", tinted(note, Tint::Yellow, colour)));
+        lines.push(format!("  {}", styled(note, Style::Yellow, colour)));
     }
     lines
 }
@@ -241,10 +240,10 @@ fn codes(frame: &Frame, colour: bool) -> String {
     }
     let mut bad = |name: &str, count: u64| {
         if count > 0 {
-            parts.push(tinted(&format!("{name} {count}"), Tint::Red, colour));
+            parts.push(styled(&format!("{name} {count}"), Style::Red, colour));
         }
     };
-    bad("in doubt", frame.unanswered);
+    bad("in doubt", frame.timed_out);
     bad("not sent", frame.not_sent);
     parts.join("   ")
 }
@@ -252,7 +251,7 @@ fn codes(frame: &Frame, colour: bool) -> String {
 /// Truncates a line to `width`, not counting colour codes. The result always ends with the colour
 /// reset.
 fn clip(line: &str, width: usize) -> String {
-    let (mut clipped, mut room, mut coloured) = (String::new(), width, false);
+    let (mut clipped, mut remaining, mut coloured) = (String::new(), width, false);
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
         if character == '\x1b' {
@@ -264,9 +263,9 @@ fn clip(line: &str, width: usize) -> String {
                     break;
                 }
             }
-        } else if room > 0 {
+        } else if remaining > 0 {
             clipped.push(character);
-            room -= 1;
+            remaining -= 1;
         }
     }
     if coloured && !clipped.ends_with("\x1b[0m") {
@@ -285,7 +284,7 @@ mod tests {
                 at_s: 6,
                 sent: 1_000,
                 ok: 990,
-                refused: 4,
+                rejected: 4,
                 p50_us: Some(1_620),
                 p90_us: Some(4_100),
                 p99_us: Some(12_300),
@@ -299,7 +298,7 @@ mod tests {
             connected: true,
             codes: BTreeMap::from([("OK", 5_000), ("NO_LEADER", 4)]),
             sites: vec![(2, 250), (1, 750)],
-            unanswered: 3,
+            timed_out: 3,
             not_sent: 0,
             note: Some("kill -9 of site 2".to_owned()),
         }
@@ -311,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_shows_rates_percentiles_codes_sites_doubts_and_the_fault() {
+    fn a_frame_shows_rates_percentiles_codes_sites_timeouts_and_the_fault() {
         let text = lines(&frame(), &VecDeque::from([10, 0, 990]), false).join("\n");
         for part in [
             "6 s ████████████░░░░░░░░░░░░ of 12 s",
@@ -330,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_frame_takes_the_place_of_the_last_and_no_mode_is_changed() {
+    fn a_frame_overwrites_the_last_and_changes_no_terminal_mode() {
         let mut view = view(true);
         let first = view.redraw(&frame(), 100);
         assert!(!first.contains("\x1b[7A") && first.matches('\n').count() == 7, "{first:?}");
@@ -365,14 +364,14 @@ mod tests {
     }
 
     #[test]
-    fn without_colours_only_the_place_is_controlled() {
+    fn without_colours_only_erase_codes_are_written() {
         let text = view(false).redraw(&frame(), 100);
         assert!(!text.contains('m') || !text.contains("\x1b[1m") && !text.contains("\x1b[31m"));
         assert!(!text.replace("\x1b[K", "").replace("\x1b[J", "").contains('\x1b'), "{text:?}");
     }
 
     #[test]
-    fn a_percentile_that_failures_decide_is_never() {
+    fn a_percentile_among_failures_is_shown_as_never() {
         let mut failing = frame();
         (failing.second.p99_us, failing.second.never) = (None, 4);
         let text = lines(&failing, &VecDeque::new(), false).join("\n");
@@ -381,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn elsewhere_it_is_a_line() {
+    fn without_a_terminal_a_frame_is_one_line() {
         let text = line(&frame());
         assert!(text.starts_with("   6 s  sent    1000/s  ok     990/s"), "{text}");
         assert!(!text.contains('\x1b') && !text.contains('\n'));

@@ -1,6 +1,6 @@
 //! The machine and the command line of a measurement, which a reader needs to repeat it.
 //!
-//! Reads the data from Linux; missing fields stay empty. Tested on sample kernel output.
+//! Reads the data from Linux; missing fields stay empty.
 
 use serde::Serialize;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,7 +17,7 @@ pub(crate) struct Machine {
     cores: usize,
     memory_mib: u64,
     kernel: String,
-    /// Distribution.
+    /// The Linux distribution.
     system: String,
 }
 
@@ -51,13 +51,13 @@ fn kib(text: &str) -> u64 {
 
 /// The command that this process was started with, to be pasted into a shell.
 pub(crate) fn command() -> String {
-    let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let program = words.next().unwrap_or_default();
+    let mut args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
+    let program = args.next().unwrap_or_default();
     let name = program.rsplit('/').next().unwrap_or_default().to_owned();
     let mut command = quoted(&name);
-    for word in words {
+    for arg in args {
         command.push(' ');
-        command.push_str(&quoted(&word));
+        command.push_str(&quoted(&arg));
     }
     if command.len() > COMMAND_MAX {
         let end = (0..=COMMAND_MAX).rev().find(|at| command.is_char_boundary(*at)).unwrap_or(0);
@@ -67,12 +67,12 @@ pub(crate) fn command() -> String {
     command
 }
 
-fn quoted(word: &str) -> String {
+fn quoted(arg: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./=:,%@+".contains(&byte);
-    if !word.is_empty() && word.bytes().all(plain) {
-        return word.to_owned();
+    if !arg.is_empty() && arg.bytes().all(plain) {
+        return arg.to_owned();
     }
-    format!("'{}'", word.replace('\'', "'\\''"))
+    format!("'{}'", arg.replace('\'', "'\\''"))
 }
 
 /// Seconds since 1970.
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_quoted_for_a_shell() {
+    fn arguments_are_quoted_for_a_shell() {
         assert_eq!(quoted("--goal=p99@pay=10ms"), "--goal=p99@pay=10ms");
         assert_eq!(quoted("p99<=10ms"), "'p99<=10ms'");
         assert_eq!(quoted("it's"), "'it'\\''s'");

@@ -1,10 +1,8 @@
-//! A run's measurements: latency from the planned time (the headline), latency from the actual
-//! send, lateness, and counts of every outcome.
+//! A run's measurements. *Planned* latency, the main figure, counts from a request's scheduled
+//! time, and *raw* latency from its actual send. *Lateness* is the delay between those times.
 //!
-//! A refused, unanswered or unsent request counts as infinitely slow, because its client never got
-//! the result. Knows no socket. Tested on its percentiles.
-//!
-//! The files beside it judge (`goal`), record and display them, and read the host's state.
+//! A rejected, timed-out or unsent request counts as infinitely slow, because its client never got
+//! the result. A request is *admitted* if it was sent and not rejected.
 
 pub mod goal;
 pub mod hlog;
@@ -24,29 +22,27 @@ use series::Timeline;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// One operation's figures.
+/// The measurements of one operation.
 #[derive(Default)]
-pub(crate) struct OpFigures {
-    /// From the planned time to the expected answer; infinite for refused, unanswered and unsent
-    /// requests.
+pub(crate) struct OpStats {
+    /// Latency from the planned time. It is infinite for rejected, timed-out and unsent requests.
     pub(crate) planned: Latency,
-    /// From the actual send to the answer, for admitted requests.
+    /// Latency from the actual send, for admitted requests.
     pub(crate) raw: Latency,
-    /// Sent.
     pub(crate) sent: u64,
-    /// Requests that got the expected answer.
+    /// Requests that got the expected response.
     pub(crate) ok: u64,
-    /// Refusals and other unexpected answers.
-    pub(crate) refused: u64,
-    /// Planned, but not sent: the concurrency limit was reached or no link was up.
+    /// Rejections and other unexpected responses.
+    pub(crate) rejected: u64,
+    /// Requests not sent because the concurrency limit was reached or no link was up.
     pub(crate) not_sent: u64,
 }
 
-impl OpFigures {
-    /// Planned-time latency of the admitted requests, by which an overload is judged. It favours a
-    /// switch that sheds load, so it is never the headline.
+impl OpStats {
+    /// Returns the planned latency of admitted requests, for evaluating an overload. It favours a
+    /// switch that sheds load, so it is never the main figure.
     pub(crate) fn admitted(&self) -> Latency {
-        self.planned.without_infinite(self.refused + self.not_sent)
+        self.planned.without_infinite(self.rejected + self.not_sent)
     }
 
     fn add(&mut self, other: &Self) {
@@ -54,7 +50,7 @@ impl OpFigures {
         self.raw.add(&other.raw);
         self.sent += other.sent;
         self.ok += other.ok;
-        self.refused += other.refused;
+        self.rejected += other.rejected;
         self.not_sent += other.not_sent;
     }
 }
@@ -64,45 +60,41 @@ impl OpFigures {
 pub(crate) struct Second {
     /// Seconds from the start of the run.
     pub(crate) at_s: u64,
-    /// Requests sent.
     pub(crate) sent: u64,
-    /// Requests that got the expected answer.
+    /// Requests that got the expected response.
     pub(crate) ok: u64,
-    /// Refused.
-    pub(crate) refused: u64,
-    /// Planned-time latency, microseconds.
+    #[serde(rename = "refused")]
+    pub(crate) rejected: u64,
+    /// This and the next three fields are percentiles of the planned latency.
     pub(crate) p50_us: Option<u64>,
-    /// Planned-time latency, microseconds.
     pub(crate) p90_us: Option<u64>,
-    /// Planned-time latency, microseconds.
     pub(crate) p99_us: Option<u64>,
-    /// Planned-time latency, microseconds.
     pub(crate) max_us: Option<u64>,
-    /// Requests that were found refused, unanswered or not sent: infinite in the above.
+    /// Rejected, timed-out and unsent requests, which count as infinite in the percentiles.
     pub(crate) never: u64,
 }
 
-/// A request as far as its figures are concerned; nanoseconds on the run's clock.
+/// A request's operation and send times, in nanoseconds on the run's clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
-    /// Its operation.
+    /// The request's operation.
     pub op: Op,
-    /// When it should have left.
+    /// The scheduled send time.
     pub planned_ns: u64,
-    /// When it left.
+    /// The actual send time.
     pub sent_ns: u64,
 }
 
-/// The state in an answer.
+/// The payment or refund state in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Business {
-    /// Of a payment.
+pub enum BusinessState {
+    /// The state of a payment.
     Order(OrderState),
-    /// Of a refund.
+    /// The state of a refund.
     Refund(RefundState),
 }
 
-impl Business {
+impl BusinessState {
     /// Name in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -117,76 +109,75 @@ type Counts = BTreeMap<&'static str, u64>;
 
 /// Everything one run measured.
 #[derive(Default)]
-pub struct Measure {
-    /// Only requests planned from here on are measured.
+pub struct Measurements {
+    /// The start of the measured span. Requests planned earlier are warm-up.
     from_ns: u64,
-    /// Only answers until here count into rates.
+    /// The end of the measured span. Later responses do not count towards rates.
     until_ns: u64,
     /// Per operation, indexed by [`Op`].
-    pub(crate) ops: Vec<OpFigures>,
-    /// All other figures describe first responses.
+    pub(crate) ops: Vec<OpStats>,
+    /// The final outcomes of sales. All other fields describe first responses.
     pub(crate) outcomes: Outcomes,
-    /// Real send minus planned send.
+    /// The delay from the planned to the actual send time.
     pub(crate) lateness: Latency,
     /// Time at which the generator was ready to send, minus the planned time. Unlike `lateness`, it
     /// excludes waiting for the switch's concurrency limit.
     pub own_lateness: Latency,
-    /// Latency of refusals, which are infinite in the other histograms.
-    pub(crate) refusals: Latency,
+    /// Latency of rejections, which are infinite in the other histograms.
+    pub(crate) rejections: Latency,
     codes: Counts,
-    /// Failed requests by cause, which is not always the answer's code.
+    /// Failed requests by cause, which is not always the response's code.
     failed: Counts,
     states: Counts,
-    /// Sent.
     pub(crate) sent: u64,
-    /// Answered, with any code.
-    pub answered: u64,
-    /// Requests that got the expected answer.
+    /// Requests that got a response, with any result code.
+    pub responded: u64,
+    /// Requests that got the expected response.
     pub ok: u64,
-    /// Refusals and other unexpected answers.
-    pub refused: u64,
-    /// Expected answers within the measured span.
+    /// Rejections and other unexpected responses.
+    pub rejected: u64,
+    /// Expected responses within the measured span.
     pub ok_in_span: u64,
-    /// Sent, and no answer by the deadline.
-    pub unanswered: u64,
-    /// Planned, but not sent: the concurrency limit was reached or no link was up.
+    /// Requests that were sent, but had no response by the deadline.
+    pub timed_out: u64,
+    /// Requests not sent because the concurrency limit was reached or no link was up.
     pub(crate) not_sent: u64,
-    /// Those of them that a site's throttle kept back.
+    /// The part of `not_sent` that a site's throttle held back.
     pub(crate) throttled: u64,
-    /// Left out: the payment it refers to was not acknowledged.
+    /// Requests skipped because the payment that they refer to was not acknowledged.
     pub(crate) skipped: u64,
-    /// Answers that came after the deadline or twice.
+    /// Responses that came after the deadline or twice.
     pub(crate) late_replies: u64,
-    /// Answers that could not be decoded.
+    /// Responses that could not be decoded.
     pub(crate) malformed: u64,
-    /// Sent again after a lost connection or to another site.
+    /// Requests resent after a lost connection, or to another site.
     pub resent: u64,
-    /// Second answers to requests that were sent to two sites.
-    pub second_answers: u64,
-    /// Those of them that were not the same as the first.
-    pub differing_answers: u64,
+    /// Second responses to requests that were sent to two sites.
+    pub second_responses: u64,
+    /// Second responses that differed from the first.
+    pub differing_responses: u64,
     /// Times that a link was found silent.
     pub silences: u64,
-    /// Notices that named another leader of a shard than the one before.
+    /// Changes of leader that the sites announced.
     pub(crate) leader_changes: u64,
-    /// Refusals for lack of capacity that say when to try again, and those that do not.
+    /// The counts of overload rejections with a retry hint, and without one.
     pub hints: [u64; 2],
     retried: Counts,
-    /// Per second.
+    /// The figures of each completed second.
     pub(crate) seconds: Vec<Second>,
-    /// Per tenth of a second, when that is wanted.
+    /// The figures of each tenth of a second, if they are enabled.
     pub(crate) series: Option<Timeline>,
     second: Latency,
-    marks: (u64, u64, u64),
+    last_totals: (u64, u64, u64),
     all_sent: u64,
     all_ok: u64,
-    all_refused: u64,
+    all_rejected: u64,
 }
 
-impl Measure {
+impl Measurements {
     /// A measurement of requests planned in this span of the run's clock.
     pub fn new(from_ns: u64, until_ns: u64) -> Self {
-        let ops = Op::ALL.iter().map(|_| OpFigures::default()).collect();
+        let ops = Op::ALL.iter().map(|_| OpStats::default()).collect();
         Self { from_ns, until_ns, ops, second: Latency::small(), ..Self::default() }
     }
 
@@ -197,7 +188,7 @@ impl Measure {
         self.outcomes.add(&other.outcomes);
         self.lateness.add(&other.lateness);
         self.own_lateness.add(&other.own_lateness);
-        self.refusals.add(&other.refusals);
+        self.rejections.add(&other.rejections);
         for (all, one) in [
             (&mut self.codes, &other.codes),
             (&mut self.failed, &other.failed),
@@ -212,31 +203,31 @@ impl Measure {
         }
         for (all, one) in [
             (&mut self.sent, other.sent),
-            (&mut self.answered, other.answered),
+            (&mut self.responded, other.responded),
             (&mut self.ok, other.ok),
-            (&mut self.refused, other.refused),
+            (&mut self.rejected, other.rejected),
             (&mut self.ok_in_span, other.ok_in_span),
-            (&mut self.unanswered, other.unanswered),
+            (&mut self.timed_out, other.timed_out),
             (&mut self.not_sent, other.not_sent),
             (&mut self.throttled, other.throttled),
             (&mut self.skipped, other.skipped),
             (&mut self.late_replies, other.late_replies),
             (&mut self.malformed, other.malformed),
             (&mut self.resent, other.resent),
-            (&mut self.second_answers, other.second_answers),
-            (&mut self.differing_answers, other.differing_answers),
+            (&mut self.second_responses, other.second_responses),
+            (&mut self.differing_responses, other.differing_responses),
             (&mut self.silences, other.silences),
             (&mut self.leader_changes, other.leader_changes),
             (&mut self.all_sent, other.all_sent),
             (&mut self.all_ok, other.all_ok),
-            (&mut self.all_refused, other.all_refused),
+            (&mut self.all_rejected, other.all_rejected),
         ] {
             *all += one;
         }
     }
 
-    /// The span ends early.
-    pub(crate) fn ends(&mut self, now_ns: u64) {
+    /// Ends the measured span early.
+    pub(crate) fn end_at(&mut self, now_ns: u64) {
         self.until_ns = self.until_ns.min(now_ns).max(self.from_ns);
     }
 
@@ -250,14 +241,14 @@ impl Measure {
         self.sent + self.not_sent
     }
 
-    /// Keeps figures over time too, from the beginning of the phase on.
+    /// Enables the timeline, which starts at `from_ns`.
     pub(crate) fn with_series(self, from_ns: u64, expected: Duration) -> Self {
         let mut series = Timeline::new(from_ns);
         series.reserve(expected);
         Self { series: Some(series), ..self }
     }
 
-    fn counts(&self, planned_ns: u64) -> bool {
+    fn is_measured(&self, planned_ns: u64) -> bool {
         planned_ns >= self.from_ns
     }
 
@@ -265,59 +256,58 @@ impl Measure {
         (self.from_ns..self.until_ns).contains(&now_ns)
     }
 
-    /// A request became due and the generator was there to send it.
-    pub(crate) fn pulled(&mut self, planned_ns: u64, now_ns: u64) {
+    /// Records when the generator picked up a request that was due.
+    pub(crate) fn record_due(&mut self, planned_ns: u64, now_ns: u64) {
         if let Some(series) = &mut self.series {
-            series.pulled(planned_ns, now_ns);
+            series.record_due(planned_ns, now_ns);
         }
-        if self.counts(planned_ns) {
+        if self.is_measured(planned_ns) {
             self.own_lateness.record(now_ns.saturating_sub(planned_ns));
         }
     }
 
-    /// A request left for the first time.
+    /// Records the first send of a request.
     pub(crate) fn sent(&mut self, sample: Sample) {
         self.all_sent += 1;
         if let Some(series) = &mut self.series {
             series.sent(sample.sent_ns);
         }
-        if self.counts(sample.planned_ns) {
+        if self.is_measured(sample.planned_ns) {
             self.sent += 1;
             self.ops[sample.op as usize].sent += 1;
             self.lateness.record(sample.sent_ns.saturating_sub(sample.planned_ns));
         }
     }
 
-    /// A request was planned and not sent.
+    /// Records a planned request that was not sent.
     pub fn not_sent(&mut self, op: Op, planned_ns: u64) {
         self.lose_sale(op, planned_ns, Sale::Failed("DROPPED"));
         self.second.record_infinite();
         if let Some(series) = &mut self.series {
             series.failed(planned_ns, "NOT_SENT");
         }
-        if self.counts(planned_ns) {
+        if self.is_measured(planned_ns) {
             self.not_sent += 1;
-            let figures = &mut self.ops[op as usize];
-            figures.not_sent += 1;
-            figures.planned.record_infinite();
+            let stats = &mut self.ops[op as usize];
+            stats.not_sent += 1;
+            stats.planned.record_infinite();
         }
     }
 
-    /// The reason why a request is not sent is a site's throttle.
+    /// Records that an unsent request was held back by a site's throttle.
     pub(crate) fn throttled(&mut self, planned_ns: u64) {
-        self.throttled += u64::from(self.counts(planned_ns));
+        self.throttled += u64::from(self.is_measured(planned_ns));
     }
 
-    /// A request was left out.
     pub(crate) fn skipped(&mut self, planned_ns: u64) {
-        self.skipped += u64::from(self.counts(planned_ns));
+        self.skipped += u64::from(self.is_measured(planned_ns));
     }
 
-    /// An answer came from a site.
-    pub fn answered(
+    /// Records a site's response.
+    pub fn record_response(
         &mut self,
         sample: Sample,
-        (code, state): (Code, Business),
+        (code, state): (Code, BusinessState),
         site: u8,
         now_ns: u64,
     ) {
@@ -326,12 +316,12 @@ impl Measure {
         } else {
             self.succeeded(sample, code, site, now_ns);
         }
-        if code == Code::Ok && self.counts(sample.planned_ns) {
+        if code == Code::Ok && self.is_measured(sample.planned_ns) {
             *self.states.entry(state.name()).or_default() += 1;
         }
     }
 
-    /// A response came from something else than payswitch, such as a load balancer.
+    /// Records a response that did not come from payswitch, such as a load balancer's.
     pub(crate) fn foreign(&mut self, sample: Sample, name: &'static str, now_ns: u64) {
         self.rejected(sample, (name, name), now_ns);
     }
@@ -345,14 +335,14 @@ impl Measure {
         self.second.record(latency);
         self.ok_in_span += u64::from(self.is_in_span(now_ns));
         self.outcomes.served_in_span += u64::from(sample.op != Op::Pay && self.is_in_span(now_ns));
-        if self.counts(sample.planned_ns) {
-            self.answered += 1;
+        if self.is_measured(sample.planned_ns) {
+            self.responded += 1;
             *self.codes.entry(code.name()).or_default() += 1;
             self.ok += 1;
-            let figures = &mut self.ops[sample.op as usize];
-            figures.ok += 1;
-            figures.planned.record(latency);
-            figures.raw.record(now_ns.saturating_sub(sample.sent_ns));
+            let stats = &mut self.ops[sample.op as usize];
+            stats.ok += 1;
+            stats.planned.record(latency);
+            stats.raw.record(now_ns.saturating_sub(sample.sent_ns));
         }
     }
 
@@ -366,69 +356,69 @@ impl Measure {
             series.failed(sample.planned_ns, cause);
         }
         self.lose_sale(sample.op, sample.planned_ns, Sale::Rejected(cause));
-        self.all_refused += 1;
+        self.all_rejected += 1;
         self.second.record_infinite();
-        if self.counts(sample.planned_ns) {
-            self.answered += 1;
+        if self.is_measured(sample.planned_ns) {
+            self.responded += 1;
             *self.codes.entry(code).or_default() += 1;
-            self.refused += 1;
-            let figures = &mut self.ops[sample.op as usize];
-            figures.refused += 1;
-            figures.planned.record_infinite();
+            self.rejected += 1;
+            let stats = &mut self.ops[sample.op as usize];
+            stats.rejected += 1;
+            stats.planned.record_infinite();
             *self.failed.entry(cause).or_default() += 1;
-            self.refusals.record(now_ns.saturating_sub(sample.planned_ns));
+            self.rejections.record(now_ns.saturating_sub(sample.planned_ns));
         }
     }
 
-    /// Counts whether a final overload refusal carries the required retry hint.
+    /// Counts whether a final overload rejection carries the required retry hint.
     pub(crate) fn hint(&mut self, code: Code, retry_after_ms: u32) {
         if matches!(code, Code::Overloaded | Code::RateLimited) {
             self.hints[usize::from(retry_after_ms == 0)] += 1;
         }
     }
 
-    /// Counts an answer after which the request is retried, elsewhere or later.
+    /// Counts a response after which the request is retried, elsewhere or later.
     pub(crate) fn retried(&mut self, code: Code) {
         *self.retried.entry(code.name()).or_default() += 1;
     }
 
-    /// Answers after which the request went out again, by code name.
+    /// Returns the responses that caused a retry, by result code.
     pub fn retried_by_code(&self) -> Counts {
         self.retried.clone()
     }
 
-    /// The deadline passed without an answer.
-    pub(crate) fn unanswered(&mut self, sample: Sample) {
+    /// Records a request whose deadline passed without a response.
+    pub(crate) fn timed_out(&mut self, sample: Sample) {
         self.lose_sale(sample.op, sample.planned_ns, Sale::Failed("UNANSWERED"));
         self.second.record_infinite();
         if let Some(series) = &mut self.series {
             series.failed(sample.planned_ns, "UNANSWERED");
-            series.never(sample.planned_ns);
+            series.timed_out(sample.planned_ns);
         }
-        if self.counts(sample.planned_ns) {
-            self.unanswered += 1;
-            let figures = &mut self.ops[sample.op as usize];
-            figures.planned.record_infinite();
-            figures.raw.record_infinite();
+        if self.is_measured(sample.planned_ns) {
+            self.timed_out += 1;
+            let stats = &mut self.ops[sample.op as usize];
+            stats.planned.record_infinite();
+            stats.raw.record_infinite();
         }
     }
 
     /// Closes a second of the live view.
     pub(crate) fn close_second(&mut self, at_s: u64) -> Second {
-        let (sent, ok, refused) = self.marks;
+        let (sent, ok, rejected) = self.last_totals;
         let us = |ns: Option<u64>| ns.map(|ns| ns / 1_000);
         let second = Second {
             at_s,
             sent: self.all_sent - sent,
             ok: self.all_ok - ok,
-            refused: self.all_refused - refused,
+            rejected: self.all_rejected - rejected,
             p50_us: us(self.second.quantile(0.5)),
             p90_us: us(self.second.quantile(0.9)),
             p99_us: us(self.second.quantile(0.99)),
             max_us: us(self.second.max()),
             never: self.second.infinite(),
         };
-        self.marks = (self.all_sent, self.all_ok, self.all_refused);
+        self.last_totals = (self.all_sent, self.all_ok, self.all_rejected);
         self.second.clear();
         self.seconds.push(second);
         second
@@ -445,30 +435,30 @@ impl Measure {
             connected: true,
             codes: self.by_code(),
             sites: self.series.as_ref().map_or_else(Vec::new, Timeline::last_second),
-            unanswered: self.unanswered,
+            timed_out: self.timed_out,
             not_sent: self.not_sent,
             note: None,
         }
     }
 
-    /// Requests sent with those of the warm-up, which the CPU time covers too.
+    /// Returns the requests sent including the warm-up, which the CPU time covers too.
     pub(crate) fn all_sent(&self) -> u64 {
         self.all_sent
     }
 
-    /// Answers by code name.
+    /// Returns the response counts by result code.
     pub(crate) fn by_code(&self) -> Counts {
         self.codes.clone()
     }
 
-    /// Counts of unexpected answers, and of unanswered and unsent requests.
+    /// Returns the counts of unexpected responses, and of timed-out and unsent requests.
     pub fn failed_by_code(&self) -> Counts {
-        let without = [("UNANSWERED", self.unanswered), ("NOT_SENT", self.not_sent)];
+        let without = [("UNANSWERED", self.timed_out), ("NOT_SENT", self.not_sent)];
         let failed = self.failed.clone().into_iter().chain(without);
         failed.filter(|(_, count)| *count > 0).collect()
     }
 
-    /// Answers with code OK by business state.
+    /// Returns the counts of OK responses by payment or refund state.
     pub fn by_state(&self) -> Counts {
         self.states.clone()
     }
@@ -476,9 +466,9 @@ impl Measure {
     /// Planned-time and raw latency over all operations.
     pub fn overall(&self) -> (Latency, Latency) {
         let mut all = (Latency::new(), Latency::new());
-        for figures in &self.ops {
-            all.0.add(&figures.planned);
-            all.1.add(&figures.raw);
+        for stats in &self.ops {
+            all.0.add(&stats.planned);
+            all.1.add(&stats.raw);
         }
         all
     }
@@ -486,14 +476,14 @@ impl Measure {
     /// Planned-time latency of the admitted requests, over all operations.
     pub(crate) fn admitted(&self) -> Latency {
         let mut all = Latency::new();
-        self.ops.iter().for_each(|figures| all.add(&figures.admitted()));
+        self.ops.iter().for_each(|stats| all.add(&stats.admitted()));
         all
     }
 }
 
-/// Whether an answer is the expected one. A conflict and a bad signature must be refused, and a
+/// Whether a response is the expected one. A conflict and a bad signature must be rejected, and a
 /// close may arrive before the payment exists or after it is paid.
-pub(crate) fn as_asked(op: Op, code: Code) -> bool {
+pub(crate) fn is_expected(op: Op, code: Code) -> bool {
     match op {
         Op::Conflict => code == Code::IdempotencyConflict,
         Op::BadSignature => code == Code::BadSignature,
@@ -503,10 +493,10 @@ pub(crate) fn as_asked(op: Op, code: Code) -> bool {
     }
 }
 
-/// The name of the failure; `None` for an expected answer.
+/// Returns the name of the failure, or `None` for an expected response.
 pub(crate) fn failure(op: Op, code: Code) -> Option<&'static str> {
     match code {
-        _ if as_asked(op, code) => None,
+        _ if is_expected(op, code) => None,
         // A conflict that was accepted.
         Code::Ok => Some("ACCEPTED"),
         code => Some(code.name()),
@@ -523,46 +513,46 @@ mod tests {
 
     #[test]
     fn warm_up_is_left_out_and_latency_counts_from_the_plan() {
-        let mut measure = Measure::new(1_000_000, 100_000_000);
+        let mut measure = Measurements::new(1_000_000, 100_000_000);
         for planned in [0, 2_000_000] {
             measure.sent(sample(planned));
-            let paid = Business::Order(OrderState::Paid);
-            measure.answered(sample(planned), (Code::Ok, paid), 1, planned + 3_000_000);
+            let paid = BusinessState::Order(OrderState::Paid);
+            measure.record_response(sample(planned), (Code::Ok, paid), 1, planned + 3_000_000);
         }
-        assert_eq!((measure.sent, measure.answered, measure.ok_in_span), (1, 1, 2));
+        assert_eq!((measure.sent, measure.responded, measure.ok_in_span), (1, 1, 2));
         let pay = &measure.ops[0];
         assert!(pay.planned.quantile(1.0).unwrap() > pay.raw.quantile(1.0).unwrap());
         assert_eq!(measure.by_state()["PAID"], 1);
     }
 
     #[test]
-    fn refusals_do_not_flatter_latency_and_conflicts_want_one() {
-        let mut measure = Measure::new(0, 1_000_000_000);
-        let none = Business::Order(OrderState::None);
-        measure.answered(sample(0), (Code::Overloaded, none), 1, 50_000);
+    fn a_rejection_is_infinitely_slow_unless_it_is_expected() {
+        let mut measure = Measurements::new(0, 1_000_000_000);
+        let none = BusinessState::Order(OrderState::None);
+        measure.record_response(sample(0), (Code::Overloaded, none), 1, 50_000);
         let pay = &measure.ops[0];
         assert_eq!((pay.planned.count(), pay.planned.quantile(0.01)), (1, None));
-        assert_eq!((pay.admitted().count(), measure.refusals.count()), (0, 1));
+        assert_eq!((pay.admitted().count(), measure.rejections.count()), (0, 1));
         let conflict = Sample { op: Op::Conflict, ..sample(0) };
-        measure.answered(conflict, (Code::IdempotencyConflict, none), 1, 50_000);
-        assert_eq!((measure.ok, measure.refused), (1, 1));
+        measure.record_response(conflict, (Code::IdempotencyConflict, none), 1, 50_000);
+        assert_eq!((measure.ok, measure.rejected), (1, 1));
         assert_eq!(measure.by_code()["OVERLOADED"], 1);
         assert_eq!(measure.failed_by_code(), BTreeMap::from([("OVERLOADED", 1)]));
     }
 
     #[test]
-    fn what_was_refused_or_never_sent_is_infinite_and_admitted_is_told_beside_it() {
-        let mut measure = Measure::new(1_000_000, 1_000_000_000);
-        let told = (Code::Ok, Business::Order(OrderState::Paid));
+    fn rejected_and_unsent_requests_are_infinite_and_not_admitted() {
+        let mut measure = Measurements::new(1_000_000, 1_000_000_000);
+        let paid = (Code::Ok, BusinessState::Order(OrderState::Paid));
         for n in 0..98 {
-            measure.answered(sample(2_000_000 + n), told, 1, 3_000_000 + n);
+            measure.record_response(sample(2_000_000 + n), paid, 1, 3_000_000 + n);
         }
-        measure.answered(sample(2_000_000), (Code::Overloaded, told.1), 1, 2_050_000);
+        measure.record_response(sample(2_000_000), (Code::Overloaded, paid.1), 1, 2_050_000);
         measure.not_sent(Op::Query, 2_000_000);
         // The warm-up counts in neither.
         measure.not_sent(Op::Query, 0);
-        measure.answered(sample(0), (Code::Overloaded, told.1), 1, 50_000);
-        let mut both = Measure::new(0, 1_000_000_000);
+        measure.record_response(sample(0), (Code::Overloaded, paid.1), 1, 50_000);
+        let mut both = Measurements::new(0, 1_000_000_000);
         both.add(&measure);
         both.add(&measure);
         for (measure, times) in [(&measure, 1), (&both, 2)] {
@@ -580,47 +570,47 @@ mod tests {
     }
 
     #[test]
-    fn a_second_of_the_live_view_is_infinite_where_nothing_was_got() {
-        let mut measure = Measure::new(0, 1_000_000_000);
-        let told = (Code::Ok, Business::Order(OrderState::Paid));
-        (0..9).for_each(|_| measure.answered(sample(0), told, 1, 1_000_000));
+    fn the_live_view_counts_failures_as_infinite() {
+        let mut measure = Measurements::new(0, 1_000_000_000);
+        let paid = (Code::Ok, BusinessState::Order(OrderState::Paid));
+        (0..9).for_each(|_| measure.record_response(sample(0), paid, 1, 1_000_000));
         measure.not_sent(Op::Pay, 0);
         let second = measure.close_second(1);
         assert!(second.p90_us.is_some());
         assert_eq!((second.p99_us, second.max_us, second.never), (None, None, 1));
-        measure.answered(sample(0), (Code::Overloaded, told.1), 1, 1_000_000);
+        measure.record_response(sample(0), (Code::Overloaded, paid.1), 1, 1_000_000);
         let second = measure.close_second(2);
-        assert_eq!((second.p50_us, second.refused, second.never), (None, 1, 1));
+        assert_eq!((second.p50_us, second.rejected, second.never), (None, 1, 1));
         assert_eq!(measure.close_second(3).never, 0);
     }
 
     #[test]
-    fn a_failure_is_what_the_request_was_not_entitled_to() {
-        let none = Business::Order(OrderState::None);
-        let told = [
+    fn only_unexpected_responses_are_failures() {
+        let none = BusinessState::Order(OrderState::None);
+        let responses = [
             (Op::Close, Code::OrderPaid),
             (Op::Reverse, Code::HasRefund),
             (Op::Conflict, Code::IdempotencyConflict),
             (Op::Conflict, Code::Ok),
             (Op::Pay, Code::OrderPaid),
         ];
-        let mut measure = Measure::new(0, 1_000_000_000);
-        for (op, code) in told {
-            measure.answered(Sample { op, ..sample(0) }, (code, none), 1, 50_000);
+        let mut measure = Measurements::new(0, 1_000_000_000);
+        for (op, code) in responses {
+            measure.record_response(Sample { op, ..sample(0) }, (code, none), 1, 50_000);
         }
-        measure.unanswered(sample(0));
+        measure.timed_out(sample(0));
         measure.not_sent(Op::Pay, 0);
         let failed =
             [("ACCEPTED", 1), (Code::OrderPaid.name(), 1), ("UNANSWERED", 1), ("NOT_SENT", 1)];
         assert_eq!(measure.failed_by_code(), BTreeMap::from(failed));
-        let mut both = Measure::new(0, 1_000_000_000);
+        let mut both = Measurements::new(0, 1_000_000_000);
         both.add(&measure);
         both.add(&measure);
         assert_eq!(both.failed_by_code()["ACCEPTED"], 2);
     }
 
     #[test]
-    fn every_kind_of_request_has_its_own_right_answers() {
+    fn each_operation_has_its_own_expected_responses() {
         let right = [
             (Op::Pay, vec![Code::Ok]),
             (Op::Duplicate, vec![Code::Ok]),
@@ -633,7 +623,7 @@ mod tests {
         ];
         for (op, codes) in right {
             let found: Vec<Code> =
-                Code::ALL.iter().copied().filter(|code| as_asked(op, *code)).collect();
+                Code::ALL.iter().copied().filter(|code| is_expected(op, *code)).collect();
             assert_eq!(found, codes, "{op:?}");
         }
     }

@@ -1,8 +1,8 @@
-//! What became of each new payment. A response is not a sale: it may say `PROCESSING`, report a
-//! payment that never reached a provider, or replay an earlier run.
+//! Counts the outcomes of sales, that is, of new payments. An OK response does not prove a sale: it
+//! may say `PROCESSING`, report a payment that never reached a provider, or replay an earlier run.
 
-use super::{Business, Counts, Latency, Measure, Sample};
-use crate::drive::Answer;
+use super::{BusinessState, Counts, Latency, Measurements, Sample};
+use crate::drive::SiteResponse;
 use crate::plan::Op;
 use protocol::code::{Code, OrderState, Reason};
 use serde::Serialize;
@@ -11,23 +11,23 @@ use std::fmt;
 /// New payments by outcome. The other counts add up to `offered`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Sales {
-    /// Planned, whether sent or not.
+    /// All planned sales, whether sent or not.
     pub offered: u64,
-    /// Paid.
+    /// Sales that were paid.
     pub completed: u64,
-    /// Only the payer has yet to act.
+    /// Sales that only wait for the payer to act.
     pub awaiting_payer: u64,
-    /// Closed by the load's own request.
+    /// Sales that the load itself closed.
     pub cancelled: u64,
-    /// Declined by a provider.
+    /// Sales that a provider declined.
     pub declined: u64,
-    /// Got an error response.
+    /// Sales that got an error response.
     pub rejected: u64,
-    /// Failed technically, or had no outcome in time.
+    /// Sales that failed for a technical reason, or had no outcome in time.
     pub failed: u64,
-    /// Got the stored result of an earlier run.
+    /// Sales that got the stored result of an earlier run.
     pub replayed: u64,
-    /// Why they were rejected or failed.
+    /// The rejected and failed sales, by cause.
     pub causes: Counts,
 }
 
@@ -45,7 +45,7 @@ impl Sales {
         other.causes.iter().for_each(|(name, more)| *self.causes.entry(name).or_default() += more);
     }
 
-    /// Why these sales meet no goal, however fast the responses were.
+    /// Returns the reason if these sales can meet no goal, however fast the responses were.
     pub(crate) fn warning(&self) -> Option<&'static str> {
         if self.replayed > 0 {
             Some("this run replays an earlier run: use another --run-id, or an empty cluster")
@@ -108,18 +108,20 @@ pub(crate) enum Sale {
 }
 
 impl Sale {
-    /// It was still `PROCESSING` when the generator stopped following it.
+    /// A sale that was still `PROCESSING` when the generator stopped following it.
     pub(crate) const OVERDUE: Self = Self::Failed("PROCESSING");
 
     /// The outcome of an accepted payment, if this response has one. An error has none: rejecting
     /// a retry does not end the payment.
-    pub(crate) fn of(answer: &Answer) -> Option<Self> {
-        let (Code::Ok, Business::Order(state)) = (answer.code, answer.state) else { return None };
-        Some(match (state, answer.reason) {
+    pub(crate) fn of(response: &SiteResponse) -> Option<Self> {
+        let (Code::Ok, BusinessState::Order(state)) = (response.code, response.state) else {
+            return None;
+        };
+        Some(match (state, response.reason) {
             (OrderState::Processing, _) => return None,
             (OrderState::Paid, _) => Self::Completed,
             (_, Reason::NotSent | Reason::Expired | Reason::Operator) => {
-                Self::Failed(answer.reason.name())
+                Self::Failed(response.reason.name())
             }
             (OrderState::WaitPayer, _) => Self::AwaitingPayer,
             (OrderState::Closed, Reason::Cancelled) => Self::Cancelled,
@@ -129,11 +131,11 @@ impl Sale {
     }
 }
 
-/// The measurements that go by outcomes instead of first responses.
+/// The measurements that count outcomes instead of first responses.
 #[derive(Default)]
 pub(crate) struct Outcomes {
     sales: Sales,
-    /// From a sale's planned time to its outcome; infinite for an error.
+    /// The time from a sale's planned start to its outcome, which is infinite for an error.
     latency: Latency,
     /// Requests of any kind that ended without an error within the measured span.
     pub(crate) served_in_span: u64,
@@ -153,8 +155,9 @@ impl Outcomes {
         self.completed_with_warmup += other.completed_with_warmup;
     }
 
-    /// A few new payments are marked too: a site retries them in a failover, or their duplicate
-    /// overtakes them. Only in a rerun are the marked ones ever the majority.
+    /// Whether a response replays an earlier run. A few new payments are marked as replays too,
+    /// after a failover or if their duplicate overtakes them. Only in a rerun are they the
+    /// majority.
     fn is_replay(&mut self, is_marked: bool) -> bool {
         self.replay_lead += if is_marked { 1 } else { -1 };
         self.is_rerun |= self.replay_lead > 0;
@@ -162,7 +165,7 @@ impl Outcomes {
     }
 }
 
-impl Measure {
+impl Measurements {
     /// The sales that were planned in the measured span.
     pub fn sales(&self) -> &Sales {
         &self.outcomes.sales
@@ -170,19 +173,19 @@ impl Measure {
 
     /// Counts a request's first response. Returns true if that leaves a sale open, which the caller
     /// must pass to [`Self::end_sale`] later.
-    pub(crate) fn responded(
+    pub(crate) fn first_response(
         &mut self,
         sample: Sample,
-        (answer, was_retried): (&Answer, bool),
+        (response, was_retried): (&SiteResponse, bool),
         site: u8,
         now_ns: u64,
     ) -> bool {
-        self.answered(sample, (answer.code, answer.state), site, now_ns);
-        if sample.op != Op::Pay || answer.code != Code::Ok {
+        self.record_response(sample, (response.code, response.state), site, now_ns);
+        if sample.op != Op::Pay || response.code != Code::Ok {
             return false;
         }
-        let is_replay = !was_retried && self.outcomes.is_replay(answer.replayed);
-        let sale = if is_replay { Some(Sale::Replayed) } else { Sale::of(answer) };
+        let is_replay = !was_retried && self.outcomes.is_replay(response.replayed);
+        let sale = if is_replay { Some(Sale::Replayed) } else { Sale::of(response) };
         let Some(sale) = sale else { return true };
         self.end_sale(sample.planned_ns, sale, now_ns);
         false
@@ -196,7 +199,7 @@ impl Measure {
         self.outcomes.served_in_span += u64::from(is_in_span);
         self.outcomes.completed_in_span += u64::from(is_in_span && is_completed);
         self.outcomes.completed_with_warmup += u64::from(is_completed);
-        if self.counts(planned_ns) {
+        if self.is_measured(planned_ns) {
             self.outcomes.sales.count(sale);
             self.outcomes.latency.record(now_ns.saturating_sub(planned_ns));
         }
@@ -204,7 +207,7 @@ impl Measure {
 
     /// Counts an error, if the request was a sale.
     pub(super) fn lose_sale(&mut self, op: Op, planned_ns: u64, sale: Sale) {
-        if op == Op::Pay && self.counts(planned_ns) {
+        if op == Op::Pay && self.is_measured(planned_ns) {
             self.outcomes.sales.count(sale);
             self.outcomes.latency.record_infinite();
         }
@@ -215,7 +218,7 @@ impl Measure {
         if op == Op::Pay { &self.outcomes.latency } else { &self.ops[op as usize].planned }
     }
 
-    /// The same over all operations.
+    /// Returns the outcome latency over all operations.
     pub(crate) fn overall_outcome_latency(&self) -> Latency {
         let mut all = Latency::new();
         Op::ALL.into_iter().for_each(|op| all.add(self.outcome_latency(op)));
@@ -227,33 +230,33 @@ impl Measure {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn answer(state: OrderState, reason: Reason) -> Answer {
-        Answer { state: Business::Order(state), reason, ..Answer::bare(Code::Ok) }
+    pub(crate) fn ok_response(state: OrderState, reason: Reason) -> SiteResponse {
+        SiteResponse { state: BusinessState::Order(state), reason, ..SiteResponse::bare(Code::Ok) }
     }
 
     const PAY: Sample = Sample { op: Op::Pay, planned_ns: 10, sent_ns: 10 };
 
     #[test]
     fn every_sale_has_one_outcome_and_only_errors_are_infinite() {
-        let mut measure = Measure::new(10, 1_000);
-        for answer in [
-            answer(OrderState::Paid, Reason::None),
-            answer(OrderState::WaitPayer, Reason::None),
-            answer(OrderState::Closed, Reason::Cancelled),
-            answer(OrderState::Failed, Reason::InsufficientFunds),
-            answer(OrderState::Failed, Reason::NotSent),
-            answer(OrderState::Closed, Reason::Expired),
-            answer(OrderState::Manual, Reason::BudgetSpent),
-            Answer::bare(Code::Overloaded),
+        let mut measure = Measurements::new(10, 1_000);
+        for response in [
+            ok_response(OrderState::Paid, Reason::None),
+            ok_response(OrderState::WaitPayer, Reason::None),
+            ok_response(OrderState::Closed, Reason::Cancelled),
+            ok_response(OrderState::Failed, Reason::InsufficientFunds),
+            ok_response(OrderState::Failed, Reason::NotSent),
+            ok_response(OrderState::Closed, Reason::Expired),
+            ok_response(OrderState::Manual, Reason::BudgetSpent),
+            SiteResponse::bare(Code::Overloaded),
         ] {
             let no_sales = [Sample { op: Op::Duplicate, ..PAY }, Sample { planned_ns: 0, ..PAY }];
             for sample in no_sales.into_iter().chain([PAY]) {
-                assert!(!measure.responded(sample, (&answer, false), 1, 20));
+                assert!(!measure.first_response(sample, (&response, false), 1, 20));
             }
         }
-        measure.unanswered(PAY);
+        measure.timed_out(PAY);
         measure.not_sent(Op::Pay, 10);
-        let mut merged = Measure::new(10, 1_000);
+        let mut merged = Measurements::new(10, 1_000);
         merged.add(&measure);
         assert_eq!(
             merged.sales().to_string(),
@@ -267,12 +270,15 @@ pub(crate) mod tests {
 
     #[test]
     fn only_a_rerun_has_replays() {
-        // New, Marked, or marked after the generator's own Retry.
+        // N is new, M is marked as a replay, and R is marked after the generator's own retry.
         let replays = |responses: &str| {
-            let mut measure = Measure::new(0, 1_000);
+            let mut measure = Measurements::new(0, 1_000);
             for it in responses.chars() {
-                let paid = Answer { replayed: it != 'N', ..answer(OrderState::Paid, Reason::None) };
-                measure.responded(PAY, (&paid, it == 'R'), 1, 20);
+                let paid = SiteResponse {
+                    replayed: it != 'N',
+                    ..ok_response(OrderState::Paid, Reason::None)
+                };
+                measure.first_response(PAY, (&paid, it == 'R'), 1, 20);
             }
             measure.sales().replayed
         };

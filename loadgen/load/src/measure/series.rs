@@ -2,22 +2,22 @@
 //!
 //! Latencies and failures are recorded at the request's planned time, everything else when it
 //! happened. When a phase needs too many points, the interval doubles. Histograms merge, so the
-//! percentiles stay correct. Pure. Tested on hand-made times.
+//! percentiles stay correct.
 
 use loadgen_common::latency::Latency;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Length of an interval, as long as the phase is short.
+/// The initial length of an interval.
 const INTERVAL_NS: u64 = 100_000_000;
-/// Most intervals.
+/// The maximum number of intervals.
 const POINTS_MAX: usize = 3_000;
-/// A longer phase is likely to be stopped early, and should still have a detailed timeline.
+/// Longer phases get no preset interval: they often stop early, and should keep their detail.
 const RESERVED_MAX: Duration = Duration::from_secs(3_600);
-/// With fewer requests in an interval, a chart shows chance and not the switch.
+/// The requests that an interval needs on average, so that a chart does not show mere noise.
 const REQUESTS_MIN: usize = 50;
-/// No intervals are merged for that reason if fewer than these would be left.
+/// Smoothing leaves at least this many intervals.
 const POINTS_MIN: usize = 10;
 
 /// One interval.
@@ -28,7 +28,7 @@ struct Point {
     ok: u32,
     by_site: BTreeMap<u8, u32>,
     failed: BTreeMap<&'static str, u32>,
-    never: u32,
+    timed_out: u32,
     in_flight: u32,
     waiting: u32,
     late: Latency,
@@ -39,7 +39,7 @@ struct Point {
 #[derive(Clone, Default)]
 pub struct Timeline {
     from_ns: u64,
-    /// Zero for one that was never begun.
+    /// The length of an interval, or 0 in a default timeline that was never started.
     interval_ns: u64,
     points: Vec<Point>,
 }
@@ -47,21 +47,20 @@ pub struct Timeline {
 /// A timeline as written to the JSON: one array per figure, one value per interval.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Columns {
-    /// Length of an interval.
     interval_ms: u64,
     planned: Vec<u32>,
     sent: Vec<u32>,
     ok: Vec<u32>,
-    /// Expected answers, by the site that answered.
+    /// Expected responses, by the responding site.
     by_site: BTreeMap<String, Vec<u32>>,
-    /// By their planned time.
+    /// Failed requests by cause, at their planned time.
     failed: BTreeMap<String, Vec<u32>>,
-    /// By planned time; `null` without data or if infinite. Failed requests count as infinite.
+    /// Latency by planned time, or `null` if there is no data or failures make it infinite.
     p50_us: Vec<Option<u64>>,
     p90_us: Vec<Option<u64>>,
     p99_us: Vec<Option<u64>>,
     max_us: Vec<Option<u64>>,
-    /// Never answered, by planned time.
+    /// Requests that never got a response, by planned time.
     never: Vec<u32>,
     in_flight: Vec<u32>,
     waiting: Vec<u32>,
@@ -77,7 +76,7 @@ impl Point {
             ok: 0,
             by_site: BTreeMap::new(),
             failed: BTreeMap::new(),
-            never: 0,
+            timed_out: 0,
             in_flight: 0,
             waiting: 0,
             late: Latency::growing(),
@@ -89,7 +88,7 @@ impl Point {
         self.planned += other.planned;
         self.sent += other.sent;
         self.ok += other.ok;
-        self.never += other.never;
+        self.timed_out += other.timed_out;
         other.by_site.iter().for_each(|(site, n)| *self.by_site.entry(*site).or_default() += n);
         other.failed.iter().for_each(|(cause, n)| *self.failed.entry(*cause).or_default() += n);
         // These are gauges, so keep the peak, not the sum.
@@ -110,12 +109,12 @@ impl Timeline {
     /// under load would stall the generator.
     pub(crate) fn reserve(&mut self, length: Duration) {
         if length < RESERVED_MAX {
-            self.make_room(length.as_nanos() as u64);
+            self.coarsen_to_fit(length.as_nanos() as u64);
         }
         self.points.reserve(POINTS_MAX);
     }
 
-    fn make_room(&mut self, since_ns: u64) {
+    fn coarsen_to_fit(&mut self, since_ns: u64) {
         while since_ns / self.interval_ns >= POINTS_MAX as u64 {
             self.coarsen();
         }
@@ -123,7 +122,7 @@ impl Timeline {
 
     fn at(&mut self, ns: u64) -> &mut Point {
         let since_ns = ns.saturating_sub(self.from_ns);
-        self.make_room(since_ns);
+        self.coarsen_to_fit(since_ns);
         let at = (since_ns / self.interval_ns) as usize;
         if self.points.len() <= at {
             self.points.resize_with(at + 1, Point::new);
@@ -140,18 +139,17 @@ impl Timeline {
         self
     }
 
-    /// A request became due, and the generator was there to send it at `now_ns`.
-    pub(crate) fn pulled(&mut self, planned_ns: u64, now_ns: u64) {
+    /// Records that the generator picked up a due request at `now_ns`.
+    pub(crate) fn record_due(&mut self, planned_ns: u64, now_ns: u64) {
         self.at(planned_ns).planned += 1;
         self.at(now_ns).late.record(now_ns.saturating_sub(planned_ns));
     }
 
-    /// A request left.
     pub(crate) fn sent(&mut self, sent_ns: u64) {
         self.at(sent_ns).sent += 1;
     }
 
-    /// This site gave a request the expected answer.
+    /// Records an expected response from `site`.
     pub(crate) fn ok(&mut self, planned_ns: u64, now_ns: u64, site: u8) {
         let point = self.at(now_ns);
         point.ok += 1;
@@ -159,26 +157,24 @@ impl Timeline {
         self.at(planned_ns).latency.record(now_ns.saturating_sub(planned_ns));
     }
 
-    /// A request failed in this way.
     pub(crate) fn failed(&mut self, planned_ns: u64, cause: &'static str) {
         let point = self.at(planned_ns);
         *point.failed.entry(cause).or_default() += 1;
         point.latency.record_infinite();
     }
 
-    /// A request was never answered.
-    pub(crate) fn never(&mut self, planned_ns: u64) {
-        self.at(planned_ns).never += 1;
+    pub(crate) fn timed_out(&mut self, planned_ns: u64) {
+        self.at(planned_ns).timed_out += 1;
     }
 
-    /// How many requests are in flight and wait to be sent at this moment.
-    pub(crate) fn look(&mut self, now_ns: u64, in_flight: usize, waiting: usize) {
+    /// Records how many requests are currently in flight and waiting to be sent.
+    pub(crate) fn record_gauges(&mut self, now_ns: u64, in_flight: usize, waiting: usize) {
         let point = self.at(now_ns);
         point.in_flight = point.in_flight.max(in_flight as u32);
         point.waiting = point.waiting.max(waiting as u32);
     }
 
-    /// Answers of the last second's full intervals by site.
+    /// Returns the responses by site in the last second's complete intervals.
     pub(crate) fn last_second(&self) -> Vec<(u8, u64)> {
         let count = (1_000_000_000 / self.interval_ns).max(1) as usize;
         let full = self.points.len().saturating_sub(1);
@@ -191,7 +187,7 @@ impl Timeline {
         sites.into_iter().collect()
     }
 
-    /// Takes in the figures of another worker of the same phase.
+    /// Merges the figures of another worker of the same phase.
     pub(crate) fn add(&mut self, mut other: Self) {
         if self.interval_ns == 0 {
             *self = other;
@@ -214,7 +210,7 @@ impl Timeline {
         }
     }
 
-    /// Doubles the intervals.
+    /// Doubles the length of the intervals by merging them in pairs.
     fn coarsen(&mut self) {
         let pairs = self.points.chunks(2).map(|pair| {
             let mut first = pair[0].clone();
@@ -226,13 +222,13 @@ impl Timeline {
     }
 
     /// Drops the intervals after `end_ns`, counted from the start.
-    pub fn until(&mut self, end_ns: u64) {
+    pub fn truncate(&mut self, end_ns: u64) {
         if self.interval_ns > 0 {
             self.points.truncate(end_ns.div_ceil(self.interval_ns) as usize);
         }
     }
 
-    /// As arrays.
+    /// Converts the timeline into one array per figure.
     pub fn columns(&self) -> Columns {
         let points = &self.points;
         let of = |value: &dyn Fn(&Point) -> u32| points.iter().map(value).collect::<Vec<u32>>();
@@ -253,13 +249,13 @@ impl Timeline {
             planned: of(&|point| point.planned),
             sent: of(&|point| point.sent),
             ok: of(&|point| point.ok),
-            by_site: sites.into_iter().map(|number| (number.to_string(), site(number))).collect(),
+            by_site: sites.into_iter().map(|id| (id.to_string(), site(id))).collect(),
             failed: causes.into_iter().map(|name| (name.to_owned(), cause(name))).collect(),
             p50_us: quantile(0.5),
             p90_us: quantile(0.9),
             p99_us: quantile(0.99),
             max_us: quantile(1.0),
-            never: of(&|point| point.never),
+            never: of(&|point| point.timed_out),
             in_flight: of(&|point| point.in_flight),
             waiting: of(&|point| point.waiting),
             late_p99_us: late(0.99),
@@ -267,7 +263,6 @@ impl Timeline {
         }
     }
 
-    /// Length of an interval, nanoseconds.
     pub(crate) fn interval_ns(&self) -> u64 {
         self.interval_ns
     }
@@ -302,7 +297,7 @@ mod tests {
     fn a_low_rate_gets_longer_intervals_and_a_high_one_keeps_them() {
         let interval_ms = |every_ms: usize, seconds: u64| {
             let mut series = Timeline::new(START);
-            (0..seconds * 1_000).step_by(every_ms).for_each(|ms| series.pulled(at(ms), at(ms)));
+            (0..seconds * 1_000).step_by(every_ms).for_each(|ms| series.record_due(at(ms), at(ms)));
             let columns = series.smoothed().columns();
             let planned = u64::from(columns.planned.iter().sum::<u32>());
             assert_eq!(planned, seconds * 1_000 / every_ms as u64);
@@ -314,15 +309,15 @@ mod tests {
     }
 
     #[test]
-    fn latency_and_failures_stand_at_the_plan_and_answers_where_they_came() {
+    fn latency_and_failures_count_at_the_planned_time_and_responses_on_arrival() {
         let mut series = Timeline::new(START);
-        series.pulled(at(50), at(51));
+        series.record_due(at(50), at(51));
         series.sent(at(52));
         series.ok(at(50), at(250), 2);
         series.failed(at(60), "NO_LEADER");
-        series.never(at(60));
-        series.look(at(220), 7, 3);
-        series.look(at(230), 4, 9);
+        series.timed_out(at(60));
+        series.record_gauges(at(220), 7, 3);
+        series.record_gauges(at(230), 4, 9);
         let columns = series.columns();
         assert_eq!((&columns.planned, &columns.sent), (&vec![1, 0, 0], &vec![1, 0, 0]));
         assert_eq!(columns.ok, [0, 0, 1]);
@@ -341,12 +336,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_or_never_sent_is_the_slowest_of_its_interval() {
+    fn a_failed_request_is_the_slowest_of_its_interval() {
         for cause in ["OVERLOADED", "NOT_SENT", "UNANSWERED"] {
             let mut series = Timeline::new(START);
             (0..9).for_each(|n| series.ok(at(n), at(n + 5), 1));
             series.failed(at(9), cause);
-            // The next interval is not concerned.
+            // The next interval is not affected.
             series.ok(at(110), at(115), 1);
             let columns = series.columns();
             assert!(columns.p90_us[0].is_some() && columns.max_us[1].is_some(), "{cause}");
@@ -360,7 +355,7 @@ mod tests {
         for second in 0..seconds {
             for n in 0..10 {
                 let planned = at(second * 1_000 + n * 100);
-                series.pulled(planned, planned);
+                series.record_due(planned, planned);
                 series.sent(planned);
                 series.ok(planned, planned + (n + 1) * MS, (second % 3) as u8 + 1);
             }
@@ -373,13 +368,13 @@ mod tests {
         assert_eq!(columns.planned.iter().sum::<u32>(), 10_000);
         let by_site: u32 = columns.by_site.values().flatten().sum();
         assert_eq!((columns.by_site.len(), by_site), (3, 10_000));
-        // Requests 0 to 3 of a second: the percentile of the merged interval is true.
+        // The merged interval holds requests 0 to 3, and has their exact percentiles.
         assert!((4_000..=4_050).contains(&columns.max_us[0].unwrap()));
         assert!((2_000..=2_050).contains(&columns.p50_us[0].unwrap()));
     }
 
     #[test]
-    fn a_far_moment_cannot_make_it_large() {
+    fn a_distant_time_does_not_exceed_the_size_limit() {
         let mut series = Timeline::new(0);
         series.ok(0, MS, 1);
         series.failed(u64::MAX / 4, "UNANSWERED");
@@ -393,31 +388,31 @@ mod tests {
         let mut series = Timeline::new(0);
         (0..10).for_each(|n| series.sent(n * 100 * MS));
         let mut timeline = series;
-        timeline.until(250 * MS);
+        timeline.truncate(250 * MS);
         assert_eq!(timeline.columns().sent.len(), 3);
     }
 
-    /// A worker's timeline: answers by (planned, answered) in milliseconds.
-    fn timeline(answers: &[(u64, u64)]) -> Timeline {
+    /// Builds a worker's timeline from pairs of planned and response times, in milliseconds.
+    fn timeline(responses: &[(u64, u64)]) -> Timeline {
         let mut series = Timeline::new(START);
-        for (planned, answered) in answers {
-            series.pulled(at(*planned), at(*planned));
+        for (planned, done) in responses {
+            series.record_due(at(*planned), at(*planned));
             series.sent(at(*planned));
-            series.ok(at(*planned), at(*answered), 1);
+            series.ok(at(*planned), at(*done), 1);
         }
         series
     }
 
     #[test]
     fn workers_add_up_interval_by_interval_at_its_boundaries() {
-        // The last and the first moment of an interval, in one worker each.
+        // One worker has the last millisecond of an interval, and the other has the first.
         let mut all = timeline(&[(99, 100), (200, 299)]);
         all.add(timeline(&[(100, 199), (299, 300), (450, 460)]));
         let columns = all.columns();
         assert_eq!(columns.interval_ms, 100);
         assert_eq!(columns.planned, [1, 1, 2, 0, 1]);
         assert_eq!(columns.ok, [0, 2, 1, 1, 1]);
-        // A percentile is that of both together.
+        // Percentiles cover both workers.
         let (p50, max) = (columns.p50_us[2].unwrap(), columns.max_us[2].unwrap());
         assert!((1_000..=1_010).contains(&p50), "{p50}");
         assert!((99_000..=99_999).contains(&max), "{max}");
@@ -425,15 +420,15 @@ mod tests {
     }
 
     #[test]
-    fn the_sum_does_not_depend_on_the_order_of_workers_or_answers() {
+    fn the_sum_is_independent_of_the_order_of_workers_and_responses() {
         let (one, other) = ([(10, 250), (20, 30), (240, 260)], [(5, 6), (110, 390), (330, 340)]);
         let (mut forth, mut back) = (timeline(&one), timeline(&other));
         forth.add(timeline(&other));
         back.add(timeline(&one));
-        let mut answers = [one, other].concat();
-        // Answers arrive in a different order than planned.
-        answers.sort_unstable_by_key(|(planned, answered)| (planned % 7, *answered));
-        let together = timeline(&answers);
+        let mut responses = [one, other].concat();
+        // Responses arrive in a different order than planned.
+        responses.sort_unstable_by_key(|(planned, done)| (planned % 7, *done));
+        let together = timeline(&responses);
         for sum in [forth, back] {
             let (sum, whole) = (sum.columns(), together.columns());
             assert_eq!(
@@ -446,40 +441,40 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_without_answers_leaves_the_figures_and_counts_its_failures() {
-        let answers = [(10, 20), (310, 320)];
-        let mut all = timeline(&answers);
+    fn a_worker_without_responses_adds_only_its_failures() {
+        let responses = [(10, 20), (310, 320)];
+        let mut all = timeline(&responses);
         let before = all.columns();
-        // Nothing at all, not even an interval.
+        // Empty timelines change nothing.
         all.add(Timeline::default());
         all.add(Timeline::new(START));
         assert_eq!((all.columns().ok, all.columns().max_us), (before.ok, before.max_us));
         let mut empty = Timeline::default();
-        empty.add(timeline(&answers));
+        empty.add(timeline(&responses));
         assert_eq!(empty.columns().ok, all.columns().ok);
-        // Everything failed over the whole time and longer.
+        // This worker's requests all failed, over a longer time.
         let mut gap = Timeline::new(START);
         for ms in (0..500).step_by(50) {
-            gap.pulled(at(ms), at(ms));
+            gap.record_due(at(ms), at(ms));
             gap.failed(at(ms), "UNANSWERED");
-            gap.never(at(ms));
+            gap.timed_out(at(ms));
         }
-        gap.look(at(10), 4, 2);
+        gap.record_gauges(at(10), 4, 2);
         all.add(gap);
         let columns = all.columns();
         assert_eq!(columns.planned, [3, 2, 2, 3, 2]);
         assert_eq!((columns.ok, columns.never), (vec![1, 0, 0, 1, 0], vec![2; 5]));
         assert_eq!(columns.failed["UNANSWERED"], [2; 5]);
-        // The only answer is the first of three, the median is none.
+        // At most one of three requests succeeded, so the median is infinite.
         assert_eq!((columns.p50_us, columns.max_us), (vec![None; 5], vec![None; 5]));
         assert_eq!((columns.in_flight[0], columns.waiting[0]), (4, 2));
     }
 
     #[test]
-    fn workers_of_different_intervals_meet_at_the_longer_one() {
+    fn merged_timelines_take_the_longer_interval() {
         let long = || {
             let mut series = Timeline::new(START);
-            // Beyond the points of the shortest interval: doubled once.
+            // This exceeds `POINTS_MAX`, so the interval doubles once.
             series.ok(at(50), at(60), 2);
             series.ok(at(POINTS_MAX as u64 * 100 + 50), at(POINTS_MAX as u64 * 100 + 60), 2);
             series
@@ -498,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_workers_are_matched() {
+    fn sites_and_causes_are_merged_across_workers() {
         let of = |sites: std::ops::Range<u8>, cause| {
             let mut series = Timeline::new(START);
             sites.for_each(|site| series.ok(at(1), at(2), site));

@@ -1,24 +1,23 @@
-//! Signed frames of planned requests, written into the caller's buffer.
+//! Encodes a plan's requests as signed frames, into the caller's buffer.
 //!
-//! The same arguments give the same bytes, so a lost request is made again
-//! instead of being kept. Allocates nothing after its buffer has grown. Tested by
-//! decoding and verifying what it writes.
+//! The same arguments give the same bytes, so a retry is encoded again instead of being stored.
+//! Nothing is allocated once the buffers have grown.
 
 use crate::plan::{Op, Plan};
 use loadgen_common::config::Merchant;
 use protocol::code::{Method, Scene};
 use protocol::message::{Auth, OrderRef, OrderRequest, Pay, Refund, Tags, kind};
 
-/// How long the switch may take before it answers PROCESSING. 0 selects the switch's own limit.
+/// How long a site may wait before it responds PROCESSING, where 0 selects its own limit.
 const WAIT_MS: u32 = 0;
 
 /// Target of outcome events, when they are wanted: this gateway's subscription.
 const NOTIFY: &[u8] = b"subscription";
 
-/// Bytes of the second signature's fields, behind the first one, where there is none.
-const NO_SECOND: usize = 21;
+/// The size in bytes of an empty second signature, which follows the first in a payment.
+const EMPTY_AUTH_LEN: usize = 21;
 
-/// Writes requests.
+/// Encodes and signs requests with the merchants' keys.
 pub struct Encoder {
     merchants: Vec<Merchant>,
     /// Buffer for the canonical form that is signed.
@@ -28,7 +27,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// An encoder for these merchants, in the order of the plan's.
+    /// Creates an encoder. `merchants` must be in the same order as in the plan.
     pub fn new(merchants: Vec<Merchant>) -> Self {
         Self { merchants, canonical: Vec::with_capacity(1024), tags: Vec::with_capacity(64) }
     }
@@ -39,8 +38,7 @@ impl Encoder {
         &self.merchants[index as usize]
     }
 
-    /// Appends the frame of request `n`, which does `op` to payment `k`. Times are those of the
-    /// request and of the payment's expiry, Unix milliseconds.
+    /// Appends request `n`, which applies `op` to payment `k`. Times are in Unix milliseconds.
     pub(crate) fn request(
         &mut self,
         plan: &Plan,
@@ -55,7 +53,7 @@ impl Encoder {
         let auth = Auth { key_id, timestamp_ms, nonce, signature: &[0; 64][..len] };
         let canonical = &mut self.canonical;
         canonical.clear();
-        let behind = match op {
+        let trailing = match op {
             Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
                 let token = &mut [0; 19];
                 let mut pay = pay(plan, k, merchant, (token, expire_ms), auth);
@@ -65,7 +63,7 @@ impl Encoder {
                 }
                 pay.canonical(canonical);
                 pay.encode_frame(correlation, out);
-                NO_SECOND
+                EMPTY_AUTH_LEN
             }
             Op::Query | Op::Close | Op::Reverse => {
                 let kind = match op {
@@ -100,7 +98,7 @@ impl Encoder {
                 0
             }
         };
-        let at = out.len() - behind - len;
+        let at = out.len() - trailing - len;
         merchant.key.sign(canonical, &mut out[at..at + len]);
         if op == Op::BadSignature {
             out[at] ^= 1;
@@ -108,7 +106,7 @@ impl Encoder {
     }
 }
 
-/// Payment `k`, without its tags.
+/// Builds payment `k`, without its tags.
 pub(crate) fn pay<'a>(
     plan: &Plan,
     k: u64,
@@ -145,7 +143,7 @@ fn tags<'a>(tag: Option<(&str, &str)>, encoded: &'a mut Vec<u8>) -> Tags<'a> {
     Tags { count: tag.is_some().into(), encoded }
 }
 
-/// The payer's number: behind `P` in six hex digits, or in the digits of a code for tills.
+/// Encodes the payer's ID as `P` and six hex digits, or as a wallet's barcode.
 fn payer_token<'a>(plan: &Plan, (k, method): (u64, Method), token: &'a mut [u8; 19]) -> &'a [u8] {
     let payer = plan.payer(k);
     let wallet = if method == Method::Micropay { plan.barcode_wallet(k) } else { None };
@@ -221,14 +219,14 @@ mod tests {
     }
 
     #[test]
-    fn tills_scan_the_codes_of_all_wallets_by_their_weights() {
+    fn barcodes_follow_the_weights_of_their_wallets() {
         let mix = Mix::parse("qr=5,card=5,code=20,alipay_code=60,unionpay_code=10").unwrap();
         let plan = Plan::new(Params { mix, ..params() }).unwrap();
         let mut counts = std::collections::BTreeMap::<u64, u32>::new();
         for k in (0..10_000).filter(|k| plan.method(*k) == Method::Micropay) {
-            let code = payer_token(&plan, (k, Method::Micropay), &mut [0; 19]).to_vec();
-            let code: u64 = String::from_utf8(code).unwrap().parse().unwrap();
-            *counts.entry(code / 10_u64.pow(16)).or_default() += 1;
+            let barcode = payer_token(&plan, (k, Method::Micropay), &mut [0; 19]).to_vec();
+            let barcode: u64 = String::from_utf8(barcode).unwrap().parse().unwrap();
+            *counts.entry(barcode / 10_u64.pow(16)).or_default() += 1;
         }
         assert!((1_850..2_150).contains(&counts.remove(&13).unwrap()));
         assert!((880..1_120).contains(&counts.remove(&620).unwrap()), "19 digits");

@@ -1,9 +1,8 @@
-//! Request `n` of a run, as a pure function of the parameters and `n`.
+//! The load plan, which defines request `n` of a run as a pure function of the parameters and `n`.
+//! A payment is identified by `k`, the index of the request that creates it.
 //!
-//! The generator sends from it and the audit makes every request again from
-//! it, so neither stores one. It never knows the answers: a plan that asks
-//! for an earlier payment names it, and the driver leaves the request out when
-//! that payment was not acknowledged. Tested for purity, shares and references.
+//! The generator and the audit both derive requests from the plan, so neither stores them. The plan
+//! does not depend on responses: the driver skips a request whose payment was not acknowledged.
 //!
 //! `schedule` says when a request is due, and `encode` signs it. The whole folder is pure.
 
@@ -13,7 +12,7 @@ mod shape;
 mod zipf;
 
 use loadgen_common::rng::{Stream, below};
-use loadgen_simulators::services::{WALLETS, WalletKind};
+use loadgen_simulators::providers::{WALLETS, WalletKind};
 use loadgen_simulators::web::Kind;
 use protocol::code::Method;
 use protocol::id::{OutRefundNo, OutTradeNo};
@@ -22,60 +21,59 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use zipf::Zipf;
 
-/// Run ids are below this: 11 hex digits, enough for Unix milliseconds.
+/// The exclusive limit of run IDs: 11 hex digits, enough for Unix milliseconds.
 pub(crate) const RUN_ID_MAX: u64 = 1 << 44;
-/// Run ids below this were drawn; from here on (2004) they are the time of a run's start.
+/// Smaller run IDs come from a seed. Larger ones are start times, since 2^40 ms is in 2004.
 pub const SEEDED_BELOW: u64 = 1 << 40;
-/// Request numbers are below this: 9 hex digits.
+/// The exclusive limit of request indexes: 9 hex digits.
 pub(crate) const REQUESTS_MAX: u64 = 1 << 36;
 
 /// Smallest amount of a payment, minor units.
 const AMOUNT_MIN: u64 = 100;
 /// Largest amount of a payment, minor units.
 const AMOUNT_MAX: u64 = 100_000;
-/// Refunds are at most this part of their payment: so many fit.
+/// A refund is at most its payment's amount divided by this, so that this many refunds fit.
 const REFUND_PARTS: u64 = 20;
-/// How far back a query or refund reaches beyond the lag, unless a run says otherwise.
+/// The default of [`Params::reach`].
 pub const REACH: u64 = 65_536;
-/// How far back a duplicate of a payment in flight reaches.
+/// How many requests back a duplicate or close looks for a payment that is still in flight.
 const NEAR: u64 = 32;
 
-/// Everything a plan depends on; stored in the head of the acknowledgement log.
+/// Everything a plan depends on; stored in the header of the acknowledgement log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Params {
-    /// Chooses everything that looks random.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// Makes the numbers of two runs differ; below [`RUN_ID_MAX`].
+    /// The prefix that makes this run's order IDs unique. It is below [`RUN_ID_MAX`].
     pub run_id: u64,
     /// `time_expire` of every payment, Unix milliseconds.
     pub expire_ms: u64,
-    /// Unless it is 0: `time_expire` is so long after a payment was first sent, milliseconds.
+    /// The time from a payment's first send to its `time_expire`, or 0 to use `expire_ms`.
     #[serde(default)]
     pub expire_after_ms: u64,
     /// Weights of the operations.
     pub mix: Mix,
-    /// Of a million pays: how many repeat an earlier one.
+    /// The payment requests per million that repeat an earlier one.
     pub duplicates_ppm: u32,
-    /// Of a million pays: how many reuse a number with another amount.
+    /// The payment requests per million that reuse an order ID with another amount.
     pub conflicts_ppm: u32,
-    /// Of a million pays: how many carry a signature that does not fit.
+    /// The payment requests per million that have an invalid signature.
     #[serde(default)]
     pub bad_signatures_ppm: u32,
-    /// Of a million payments: how many are the first merchant's before the others
-    /// get their shares.
+    /// The payments per million that go to the first merchant, before `zipf` spreads the rest.
     #[serde(default)]
     pub hot_ppm: u32,
-    /// Every payment asks for its outcome's event.
+    /// Whether every payment requests an outcome event.
     #[serde(default)]
     pub notify: bool,
-    /// One payment in four has a tag.
+    /// Whether one payment in four has a tag.
     #[serde(default)]
     pub tags: bool,
-    /// Exponent of the merchants' shares.
+    /// The exponent of the Zipf distribution of payments over merchants.
     pub zipf: f64,
-    /// Queries and refunds name payments at least this many requests back.
+    /// Queries and refunds refer to payments at least this many requests back.
     pub lag: u64,
-    /// And at most so many further back.
+    /// How many requests further back than `lag` those payments may be.
     #[serde(default = "reach")]
     pub reach: u64,
     /// Requests that an earlier run has sent: their payments count as paid.
@@ -90,11 +88,11 @@ fn reach() -> u64 {
 }
 
 impl Params {
-    /// How many requests have about so many new payments among them.
+    /// Returns the number of requests that contain about this many new payments.
     pub fn requests_for(&self, payments: u64) -> u64 {
         let others = u64::from(self.duplicates_ppm + self.conflicts_ppm + self.bad_signatures_ppm);
-        let pays = self.mix.pays() * 1_000_000_u64.saturating_sub(others);
-        let all = (self.mix.pays() + self.mix.others()) * 1_000_000;
+        let pays = self.mix.payments() * 1_000_000_u64.saturating_sub(others);
+        let all = (self.mix.payments() + self.mix.others()) * 1_000_000;
         (u128::from(payments) * u128::from(all)).div_ceil(u128::from(pays.max(1))) as u64
     }
 }
@@ -102,7 +100,7 @@ impl Params {
 /// Weights of the operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mix {
-    /// Pays.
+    /// Payments, half by card and half from a wallet's balance.
     pub pay: u32,
     /// Queries.
     pub query: u32,
@@ -111,25 +109,25 @@ pub struct Mix {
     /// Closes.
     #[serde(default)]
     pub close: u32,
-    /// Reverses.
+    /// Reversals.
     #[serde(default)]
     pub reverse: u32,
-    /// Pays whose payer scans a code.
+    /// QR code payments.
     #[serde(default)]
     pub qr: u32,
-    /// Pays whose payer shows a barcode at a till, for each of [`WALLETS`].
+    /// Barcode payments, for each of [`WALLETS`].
     #[serde(flatten, serialize_with = "write_barcodes", deserialize_with = "read_barcodes")]
     pub barcodes: Barcodes,
-    /// Pays by card. Half of `pay` are, too.
+    /// Card payments, in addition to those of `pay`.
     #[serde(default)]
     pub card: u32,
-    /// Pays from a wallet's balance, like the other half of `pay`.
+    /// Payments from a wallet's balance, in addition to those of `pay`.
     #[serde(default)]
     pub wallet: u32,
 }
 
 impl Mix {
-    /// Only these.
+    /// Creates a mix of only payments, queries and refunds.
     pub const fn of(pay: u32, query: u32, refund: u32) -> Self {
         let barcodes = [0; WALLETS.len()];
         Self { pay, query, refund, close: 0, reverse: 0, qr: 0, barcodes, card: 0, wallet: 0 }
@@ -144,24 +142,24 @@ impl Mix {
         self
     }
 
-    /// Sum of the pays.
-    pub fn pays(self) -> u64 {
+    /// Returns the total weight of all kinds of payment.
+    pub fn payments(self) -> u64 {
         u64::from(self.pay) + u64::from(self.card) + u64::from(self.wallet) + self.scanned()
     }
 
-    /// Sum of the pays with a code.
+    /// Returns the total weight of QR code and barcode payments.
     fn scanned(self) -> u64 {
         self.barcodes.into_iter().chain([self.qr]).map(u64::from).sum()
     }
 
-    /// Sum of everything but the pays.
+    /// Returns the total weight of all operations except payments.
     fn others(self) -> u64 {
         [self.query, self.refund, self.close, self.reverse].into_iter().map(u64::from).sum()
     }
 
     /// Sum of all weights.
     pub fn all(self) -> f64 {
-        (self.pays() + self.others()) as f64
+        (self.payments() + self.others()) as f64
     }
 
     /// Reads `pay=80,query=15,refund=5`. Each weight is named after its field or wallet.
@@ -201,10 +199,10 @@ impl Mix {
             *slot = weight.ok_or_else(|| format!("{part:?}: expected a weight up to 1000000"))?;
         }
         // Everything else needs payments to refer to.
-        if mix.pays() == 0 {
+        if mix.payments() == 0 {
             return Err("pay, card, qr or a barcode operation needs a weight".to_owned());
         }
-        if mix.others() / mix.pays() > 1_000 {
+        if mix.others() / mix.payments() > 1_000 {
             return Err("the mix allows at most 1000 other requests per payment".to_owned());
         }
         Ok(mix)
@@ -228,19 +226,19 @@ fn read_barcodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Barcodes,
 pub enum Op {
     /// A new payment.
     Pay = 0,
-    /// The same payment once more: same number, same content.
+    /// A retry of an earlier payment, with the same order ID and content.
     Duplicate = 1,
-    /// A used number with another amount: must be refused.
+    /// A used order ID with another amount, which must be rejected.
     Conflict = 2,
-    /// The state of an earlier payment.
+    /// A query of an earlier payment.
     Query = 3,
-    /// A part of an earlier payment back.
+    /// A partial refund of an earlier payment.
     Refund = 4,
-    /// A new payment whose signature does not fit: must be refused, unseen.
+    /// A new payment with an invalid signature, which must be rejected without any effect.
     BadSignature = 5,
-    /// An earlier payment closed, if it is not paid yet.
+    /// A request to close an earlier payment, if it is not paid yet.
     Close = 6,
-    /// An earlier payment given back as a whole.
+    /// A reversal of an earlier payment.
     Reverse = 7,
 }
 
@@ -275,8 +273,8 @@ impl Op {
 /// A run's plan.
 pub struct Plan {
     params: Params,
-    /// The run's part of every number.
-    run: u128,
+    /// The run ID as hex text, with which every order ID begins.
+    run_prefix: u128,
     zipf: Zipf,
     currency: Currency,
     ops: Stream,
@@ -303,10 +301,10 @@ impl Plan {
                 <= 1_000_000
             && params.hot_ppm <= 1_000_000
             && (0.0..=10.0).contains(&params.zipf)
-            && params.mix.pays() > 0
+            && params.mix.payments() > 0
             && params.lag > 0;
         let seed = params.seed;
-        let stream = |number| Stream::new(seed, number);
+        let stream = |order_id| Stream::new(seed, order_id);
         fits.then(|| Self {
             zipf: Zipf::new(merchants, params.zipf),
             currency: Currency::new(CNY).expect("three capitals"),
@@ -318,7 +316,7 @@ impl Plan {
             nonces: stream(5),
             hot: stream(6),
             methods: stream(7),
-            run: hex(params.run_id, RUN_LEN),
+            run_prefix: hex(params.run_id, RUN_LEN),
             params,
         })
     }
@@ -339,11 +337,11 @@ impl Plan {
             return Op::Pay;
         }
         let mix = self.params.mix;
-        let mut draw = self.ops.below(n, mix.pays() + mix.others());
-        if draw < mix.pays() {
+        let mut draw = self.ops.below(n, mix.payments() + mix.others());
+        if draw < mix.payments() {
             return self.kind_of_pay(n);
         }
-        draw -= mix.pays();
+        draw -= mix.payments();
         let others = [
             (mix.query, Op::Query),
             (mix.refund, Op::Refund),
@@ -359,7 +357,7 @@ impl Plan {
         Op::Pay
     }
 
-    /// A pay, or one that is not what it should be.
+    /// Chooses between a new payment, a duplicate, a conflict and a bad signature.
     fn kind_of_pay(&self, n: u64) -> Op {
         let Params { duplicates_ppm, conflicts_ppm, bad_signatures_ppm, .. } = self.params;
         let kinds = [
@@ -380,8 +378,8 @@ impl Plan {
         Op::Pay
     }
 
-    /// The new payment that request `n` is about: itself for a pay, whether its
-    /// signature fits or not.
+    /// Returns the payment that request `n` is about: `n` itself for a new one, even if badly
+    /// signed.
     pub fn target(&self, n: u64) -> u64 {
         let op = self.op(n);
         if matches!(op, Op::Pay | Op::BadSignature) {
@@ -389,13 +387,13 @@ impl Plan {
         }
         let bits = self.targets.draw(n);
         let mut k = if matches!(op, Op::Duplicate | Op::Close) && bits & 1 == 0 {
-            // Probably still in flight: the switch must join the two.
+            // Pick a payment that is probably still in flight, so that the two requests race.
             n - 1 - below(bits, NEAR.min(n))
         } else {
             let last = n - self.params.lag;
             last - below(bits, self.params.reach.min(last + 1))
         };
-        // Request 0 is a pay, so this ends.
+        // Request 0 is always a payment, so this loop ends.
         while self.op(k) != Op::Pay {
             k -= 1;
         }
@@ -416,13 +414,13 @@ impl Plan {
         amount(AMOUNT_MIN + self.amounts.below(k, AMOUNT_MAX - AMOUNT_MIN + 1))
     }
 
-    /// Amount that request `n`, a conflict about payment `k`, asks instead.
+    /// Returns the different amount that a conflict with payment `k` carries.
     pub(crate) fn conflicting_amount(&self, k: u64) -> Amount {
         amount(self.amount(k).minor().unsigned_abs() + 1)
     }
 
-    /// Amount that request `n`, a refund, gives back of payment `k`: at most a
-    /// twentieth, so that all refunds of one payment fit, also where there are many.
+    /// Returns the amount of refund request `n`. It is at most a twentieth of payment `k`, so that
+    /// even many refunds of one payment fit.
     pub fn refund_amount(&self, n: u64, k: u64) -> Amount {
         let part = self.amount(k).minor().unsigned_abs() / REFUND_PARTS;
         amount(1 + self.amounts.below(n, part.max(1)))
@@ -446,7 +444,7 @@ impl Plan {
         let scanned = mix.scanned();
         let cards = scanned + u64::from(mix.card);
         let named = cards + u64::from(mix.wallet);
-        match (named > 0).then(|| self.methods.below(k, mix.pays())) {
+        match (named > 0).then(|| self.methods.below(k, mix.payments())) {
             Some(draw) if draw < mix.qr.into() => Method::QrCode,
             Some(draw) if draw < scanned => Method::Micropay,
             Some(draw) if draw < cards => Method::Card,
@@ -459,7 +457,7 @@ impl Plan {
     /// The wallet whose barcode the payer of payment `k` shows; `None` for other methods.
     pub(crate) fn barcode_wallet(&self, k: u64) -> Option<&'static WalletKind> {
         let mix = self.params.mix;
-        let mut draw = self.methods.below(k, mix.pays()).checked_sub(mix.qr.into())?;
+        let mut draw = self.methods.below(k, mix.payments()).checked_sub(mix.qr.into())?;
         for (wallet, weight) in WALLETS.iter().zip(mix.barcodes) {
             let Some(rest) = draw.checked_sub(weight.into()) else { return Some(wallet) };
             draw = rest;
@@ -472,50 +470,50 @@ impl Plan {
         self.barcode_wallet(k).is_some_and(|wallet| wallet.kind == kind)
     }
 
-    /// Nonce of request `n`: 32 bits, which are signed as half the digits of 64.
+    /// Returns the nonce of request `n`. It has only 32 bits, which halves the digits to sign.
     pub(crate) fn nonce(&self, n: u64) -> u64 {
         self.nonces.draw(n) >> 32
     }
 
-    /// The merchant's number of payment `k`.
+    /// Returns the order ID of payment `k`.
     pub fn out_trade_no(&self, k: u64) -> OutTradeNo {
         OutTradeNo::parse_padded(self.padded(k)).expect("hex digits are allowed")
     }
 
-    /// The request whose number this is; `None` for another run's.
-    pub fn request_of(&self, number: &[u8]) -> Option<u64> {
-        let digits = number.strip_prefix(&self.run.to_le_bytes()[..RUN_LEN])?;
+    /// Returns the request index in an order ID, or `None` if the ID is not from this run.
+    pub fn request_of(&self, order_id: &[u8]) -> Option<u64> {
+        let digits = order_id.strip_prefix(&self.run_prefix.to_le_bytes()[..RUN_LEN])?;
         let value = |byte: &u8| match byte {
             b'0'..=b'9' => Some(u64::from(byte - b'0')),
             b'a'..=b'f' => Some(u64::from(byte - b'a') + 10),
             _ => None,
         };
-        let fits = digits.len() == NUMBER_LEN - RUN_LEN;
+        let fits = digits.len() == ORDER_ID_LEN - RUN_LEN;
         fits.then_some(())?;
         digits.iter().try_fold(0, |n, byte| Some(n << 4 | value(byte)?))
     }
 
-    fn number(&self, n: u64) -> [u8; NUMBER_LEN] {
+    fn id_digits(&self, n: u64) -> [u8; ORDER_ID_LEN] {
         self.padded(n).first_chunk().copied().expect("it is not longer")
     }
 
-    /// The run's digits and the request's, then zeros: put together in registers, since it is
-    /// read at once and in other pieces than bytes.
+    /// Returns an order ID padded with zeros. It is assembled in registers, because the caller
+    /// reads it at once in pieces wider than a byte.
     fn padded(&self, n: u64) -> [u8; 32] {
         const SHIFT: u32 = 8 * RUN_LEN as u32;
-        let digits = hex(n, NUMBER_LEN - RUN_LEN);
-        let words = [self.run | digits << SHIFT, digits >> (128 - SHIFT)];
+        let digits = hex(n, ORDER_ID_LEN - RUN_LEN);
+        let halves = [self.run_prefix | digits << SHIFT, digits >> (128 - SHIFT)];
         let mut text = [0; 32];
-        for (bytes, word) in text.as_chunks_mut().0.iter_mut().zip(words) {
-            *bytes = word.to_le_bytes();
+        for (bytes, half) in text.as_chunks_mut().0.iter_mut().zip(halves) {
+            *bytes = half.to_le_bytes();
         }
         text
     }
 
-    /// The merchant's number of refund request `n`.
+    /// Returns the refund ID of request `n`.
     pub fn out_refund_no(&self, n: u64) -> OutRefundNo {
-        let mut text = [b'R'; NUMBER_LEN + 1];
-        text[1..].copy_from_slice(&self.number(n));
+        let mut text = [b'R'; ORDER_ID_LEN + 1];
+        text[1..].copy_from_slice(&self.id_digits(n));
         OutRefundNo::parse(&text).expect("hex digits are allowed")
     }
 }
@@ -524,27 +522,27 @@ fn amount(minor: u64) -> Amount {
     Amount::new(minor as i64).expect("planned amounts are small and positive")
 }
 
-/// Hex digits of the run.
+/// The number of hex digits of a run ID.
 const RUN_LEN: usize = 11;
-/// Those and 9 of the request.
-const NUMBER_LEN: usize = RUN_LEN + 9;
+/// The length of an order ID: the run ID, then 9 hex digits of the request's index.
+const ORDER_ID_LEN: usize = RUN_LEN + 9;
 
 const _: () = assert!(RUN_ID_MAX == 1 << (4 * RUN_LEN));
-const _: () = assert!(REQUESTS_MAX == 1 << (4 * (NUMBER_LEN - RUN_LEN)));
+const _: () = assert!(REQUESTS_MAX == 1 << (4 * (ORDER_ID_LEN - RUN_LEN)));
 
-/// The lowest `count` hex digits, at most 16, the first in the lowest byte; zeros above.
+/// Formats the lowest `count` hex digits (at most 16) as little-endian ASCII, padded with zeros.
 fn hex(value: u64, count: usize) -> u128 {
     let [high, low] = [value >> 32, value & 0xffff_ffff].map(eight_hex_digits);
     (u128::from(low) << 64 | u128::from(high)) >> (8 * (16 - count))
 }
 
-/// The hex digits of a number below 2^32, the first in the lowest byte: halves, quarters and
-/// eighths are moved apart, then all become text at once.
+/// Formats a 32-bit value as little-endian ASCII hex. It spreads the nibbles to one per byte, and
+/// then converts all bytes at once.
 fn eight_hex_digits(value: u64) -> u64 {
     let fours = value >> 16 | (value & 0xffff) << 32;
     let twos = fours >> 8 & 0x0000_00ff_0000_00ff | (fours & 0x0000_00ff_0000_00ff) << 16;
     let ones = twos >> 4 & 0x000f_000f_000f_000f | (twos & 0x000f_000f_000f_000f) << 8;
-    // 1 where the digit is a letter.
+    // Each byte is 1 if its digit is a letter.
     let letters = (ones + 0x0606_0606_0606_0606) >> 4 & 0x0101_0101_0101_0101;
     ones + 0x3030_3030_3030_3030 + letters * u64::from(b'a' - b'0' - 10)
 }
@@ -565,16 +563,16 @@ mod tests {
     }
 
     #[test]
-    fn a_number_leads_back_to_its_request_and_another_run_s_does_not() {
+    fn an_order_id_maps_back_to_its_request_only_in_its_own_run() {
         let plan = plan();
         for n in [0, 1, 77_777, REQUESTS_MAX - 1] {
             assert_eq!(plan.request_of(plan.out_trade_no(n).as_bytes()), Some(n));
         }
         let other = Plan::new(Params { run_id: 7, ..params() }).unwrap();
-        let number = plan.out_trade_no(5);
-        assert_eq!(other.request_of(number.as_bytes()), None);
+        let order_id = plan.out_trade_no(5);
+        assert_eq!(other.request_of(order_id.as_bytes()), None);
         for text in
-            [&number.as_bytes()[1..], &number.as_bytes()[..19], b"", b"123456789ab00000000G"]
+            [&order_id.as_bytes()[1..], &order_id.as_bytes()[..19], b"", b"123456789ab00000000G"]
         {
             assert_eq!(plan.request_of(text), None);
         }
@@ -602,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn references_name_earlier_pays_beyond_the_lag() {
+    fn requests_refer_to_payments_older_than_the_lag() {
         let plan = plan();
         for n in 0..50_000 {
             let (op, k) = (plan.op(n), plan.target(n));
@@ -643,7 +641,7 @@ mod tests {
     }
 
     #[test]
-    fn closes_and_reverses_are_about_earlier_pays_and_bad_signatures_about_none() {
+    fn closes_and_reversals_refer_to_earlier_payments_and_bad_signatures_do_not() {
         let plan = Plan::new(all_kinds()).unwrap();
         let mut near = 0;
         for n in 0..50_000 {
@@ -662,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn scanned_payments_have_their_share_of_the_pays_and_change_nothing_else() {
+    fn qr_payments_get_their_share_and_change_nothing_else() {
         let mixed = Params { mix: Mix { qr: 30, ..Mix::of(50, 15, 5) }, ..params() };
         let (plan, plain) = (Plan::new(mixed).unwrap(), plan());
         let pays = || (0..100_000).filter(|n| plan.op(*n) == Op::Pay);
@@ -685,7 +683,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_beyond_all_are_refused() {
+    fn shares_above_100_percent_are_rejected() {
         for params in [
             Params { duplicates_ppm: 600_000, bad_signatures_ppm: 400_001, ..params() },
             Params { hot_ppm: 1_000_001, ..params() },
@@ -708,7 +706,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_tell_requests_and_runs_apart() {
+    fn ids_are_unique_across_requests_and_runs() {
         let plan = plan();
         assert_eq!(plan.out_trade_no(77_777).as_str(), "123456789ab000012fd1");
         assert_eq!(plan.out_trade_no(REQUESTS_MAX - 1).as_str(), "123456789abfffffffff");
@@ -730,23 +728,23 @@ mod tests {
     #[test]
     fn many_refunds_of_few_payments_fit_as_well() {
         let plan = Plan::new(Params { mix: Mix::of(10, 0, 10), ..params() }).unwrap();
-        let mut given_back = std::collections::HashMap::<u64, i64>::new();
+        let mut refunded = std::collections::HashMap::<u64, i64>::new();
         for n in (0..1_000_000).filter(|n| plan.op(*n) == Op::Refund) {
             let k = plan.target(n);
-            let sum = given_back.entry(k).or_default();
+            let sum = refunded.entry(k).or_default();
             *sum += plan.refund_amount(n, k).minor();
             assert!(*sum <= plan.amount(k).minor(), "payment {k}");
         }
     }
 
     #[test]
-    fn mixes_are_parsed_and_bad_ones_refused() {
+    fn mixes_are_parsed_and_bad_ones_rejected() {
         let mix = Mix::parse("pay=80,query=15,refund=5").unwrap();
         assert_eq!(mix, Mix::of(80, 15, 5));
         let mix = Mix::parse("pay=80,close=4,reverse=2").unwrap();
         assert_eq!(mix, Mix { close: 4, reverse: 2, ..Mix::of(80, 0, 0) });
         let mix = Mix::parse("qr=30,query=5").unwrap();
-        assert_eq!((mix.pays(), mix.others()), (30, 5));
+        assert_eq!((mix.payments(), mix.others()), (30, 5));
         let bad = ["", "pay", "pay=x", "close=1", "query=5", "pay=1,query=5000"];
         for bad in bad.into_iter().chain(["pay=1,pay=2", "pay=1,void=1", "pay=1,close=1000001"]) {
             assert!(Mix::parse(bad).is_err(), "{bad}");

@@ -1,25 +1,24 @@
-//! When request `n` should leave: planned times, decided before the run.
+//! The planned send time of each request, which is fixed before the run.
 //!
-//! An endless iterator of offsets from the start, cut by the caller. Pure: two
-//! copies give the same times, so the pacer and the driver each own one and
-//! hand nothing over. Tested for rates, purity and parsing.
+//! A schedule iterates over offsets from the start. It is deterministic, so copies of it give the
+//! same times without sharing any state.
 
-use crate::plan::shape::{Shape, Walk};
+use crate::plan::shape::{Shape, ShapeCursor};
 use loadgen_common::rng::Stream;
 use std::time::Duration;
 
 /// How requests arrive.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Arrival {
-    /// Evenly.
+    /// At equal intervals.
     Constant,
     /// Independently of each other: exponential gaps.
     Poisson,
     /// At a rate that changes.
     Shaped {
-        /// The factor on the rate.
+        /// The multiplier of the rate over time.
         shape: Shape,
-        /// Independently of each other instead of evenly.
+        /// Whether arrivals are a Poisson process instead of evenly spaced.
         poisson: bool,
     },
 }
@@ -38,7 +37,7 @@ impl Arrival {
         Ok(Self::Shaped { shape, poisson: drawn.is_some() })
     }
 
-    /// Requests planned in `duration` at `rate`, in expectation.
+    /// Returns the expected number of requests in `duration` at `rate`.
     pub fn expected(&self, rate: f64, duration: Duration) -> f64 {
         match self {
             Self::Constant | Self::Poisson => rate * duration.as_secs_f64(),
@@ -56,24 +55,24 @@ pub struct Schedule {
     count: u64,
     at_ns: f64,
     /// The position along the shape, if any, and the progress in requests (random for Poisson).
-    walk: Option<Walk>,
+    cursor: Option<ShapeCursor>,
     area: f64,
     next: u64,
     end_ns: u64,
 }
 
 impl Schedule {
-    /// `rate` per second (above zero) for `duration`.
+    /// Plans `rate` requests per second for `duration`. The rate must be positive.
     pub fn new(arrival: Arrival, rate: f64, duration: Duration, seed: u64) -> Self {
         let end_ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let stream = Stream::new(seed, 100);
         let gap_ns = 1e9 / rate;
-        let walk = match &arrival {
-            Arrival::Shaped { shape, .. } => Some(Walk::new(shape.clone())),
+        let cursor = match &arrival {
+            Arrival::Shaped { shape, .. } => Some(ShapeCursor::new(shape.clone())),
             Arrival::Constant | Arrival::Poisson => None,
         };
         let (count, at_ns, area, next) = (0, 0.0, 0.0, 0);
-        Self { arrival, gap_ns, stream, count, at_ns, walk, area, next, end_ns }
+        Self { arrival, gap_ns, stream, count, at_ns, cursor, area, next, end_ns }
     }
 
     /// The next planned time without taking it; `None` after the end.
@@ -89,11 +88,11 @@ impl Schedule {
         }
     }
 
-    /// Takes the next time.
+    /// Advances to the next planned time.
     pub(crate) fn skip(&mut self) {
         self.count += 1;
         match &self.arrival {
-            // Multiplied, not summed: no drift over a long run.
+            // Multiply instead of adding up the gaps, so that a long run does not drift.
             Arrival::Constant => self.at_ns = self.count as f64 * self.gap_ns,
             Arrival::Poisson => {
                 let uniform = 1.0 - self.stream.unit(self.count);
@@ -104,16 +103,16 @@ impl Schedule {
                 self.area -= (1.0 - self.stream.unit(self.count)).ln();
             }
         }
-        self.follow();
+        self.follow_shape();
         self.next = self.at_ns as u64;
     }
 
     /// Advances to the time at which the shape has planned `area` requests.
-    fn follow(&mut self) {
-        if let Some(walk) = &mut self.walk {
-            // Requests are the rate times the seconds at factor one. An area that the shape never
-            // reaches gives an infinite time.
-            self.at_ns = walk.time_of(self.area * self.gap_ns / 1e9) * 1e9;
+    fn follow_shape(&mut self) {
+        if let Some(cursor) = &mut self.cursor {
+            // Dividing by the rate converts requests into the shape's integral. If the shape never
+            // reaches that integral, the time is infinite.
+            self.at_ns = cursor.time_of(self.area * self.gap_ns / 1e9) * 1e9;
         }
     }
 }
@@ -165,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn shaped_arrivals_are_as_many_as_their_integral_says() {
+    fn the_number_of_shaped_arrivals_matches_the_integral() {
         let length = Duration::from_secs(10);
         for text in ["step:0=0.5,4=2", "ramp:0=0,5=2,10=1", "spike:3+1=8", "daily:4"] {
             let arrival = Arrival::parse(text).unwrap();
@@ -173,7 +172,7 @@ mod tests {
             let times: Vec<u64> = schedule(arrival.clone(), 2_000.0).collect();
             assert!((times.len() as f64 - expected).abs() <= 1.0, "{text}: {}", times.len());
             assert!(times.is_sorted());
-            // At every second, not only at the end.
+            // The count must match at every second, not only at the end.
             for second in 1..10 {
                 let until = Duration::from_secs(second);
                 let found = times.iter().filter(|at| **at < until.as_nanos() as u64).count();
@@ -207,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_arrivals_are_refused() {
+    fn bad_arrivals_are_rejected() {
         for bad in ["", "sine", "step:", "step:1=1", "step:0=0", "step:0=1,0=2", "step:0=x"] {
             assert!(Arrival::parse(bad).is_err(), "{bad}");
         }

@@ -1,20 +1,17 @@
-//! How a rate changes over time: a factor that is piecewise linear, and where the
-//! load planned so far adds up to a given amount.
+//! A load shape: a piecewise linear factor by which the request rate is multiplied over time.
 //!
-//! Pure. The same integral says how many requests are planned and when each of
-//! them is, so that the two never differ. Tested on both against each other.
+//! Its integral gives both the number of requests and the time of each, so the two always agree.
 
 use loadgen_common::units;
 use std::time::Duration;
 
-/// Largest factor.
 const FACTOR_MAX: f64 = 1_000.0;
 /// Smallest factor of a step; a ramp may touch zero.
 const FACTOR_MIN: f64 = 0.001;
-/// Points at most.
+/// The maximum number of points that define a shape.
 const POINTS_MAX: usize = 1_000;
 
-/// A piece: from a time on, a factor that changes evenly.
+/// A linear piece, which starts with `factor` at `from_s` and changes by `slope` per second.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Piece {
     from_s: f64,
@@ -26,12 +23,12 @@ struct Piece {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Shape {
     pieces: Vec<Piece>,
-    /// After so long it begins again.
+    /// The period after which the shape repeats, if it does.
     period_s: Option<f64>,
 }
 
-/// The load of a day by hours, its busiest at one: quiet nights, a noon and an
-/// evening peak, as shops see them.
+/// A shop's load in each hour, relative to the busiest: quiet at night, with peaks at noon and in
+/// the evening.
 const DAY: [f64; 24] = [
     0.18, 0.12, 0.08, 0.06, 0.06, 0.09, 0.18, 0.34, 0.50, 0.62, 0.72, 0.88, 0.95, 0.80, 0.70, 0.68,
     0.72, 0.82, 0.94, 1.00, 0.97, 0.82, 0.55, 0.32,
@@ -58,7 +55,7 @@ impl Shape {
         Ok(Self { pieces: points.iter().map(piece).collect(), period_s: None })
     }
 
-    /// Straight lines between the points; the last factor stays.
+    /// Interpolates linearly between the points, and keeps the last factor afterwards.
     fn ramps(points: &[(f64, f64)]) -> Result<Self, String> {
         if points[0].0 > 0.0 {
             return Err("the first point must be at second 0".to_owned());
@@ -74,7 +71,7 @@ impl Shape {
         Ok(Self { pieces: points.iter().enumerate().map(piece).collect(), period_s: None })
     }
 
-    /// One, with another factor for a while: `SECOND+LENGTH=FACTOR,..`.
+    /// Parses `SECOND+LENGTH=FACTOR,..`. The factor is 1 outside these spikes.
     fn spikes(numbers: &str) -> Result<Self, String> {
         let mut pieces = vec![Piece { from_s: 0.0, factor: 1.0, slope: 0.0 }];
         let mut free_s = 0.0;
@@ -101,7 +98,7 @@ impl Shape {
         Ok(Self { pieces, period_s: None })
     }
 
-    /// A day in so many seconds, again and again.
+    /// Compresses [`DAY`] into the given number of seconds, and repeats it.
     fn daily(numbers: &str) -> Result<Self, String> {
         let period_s = seconds(numbers, 1.0, 604_800.0)
             .ok_or_else(|| format!("{numbers:?}: a day must last 1 to 604800 seconds"))?;
@@ -143,7 +140,7 @@ impl Piece {
         if self.factor == 0.0 { grown } else { self.factor * for_s + grown }
     }
 
-    /// After how many seconds its integral is `area`, which it reaches.
+    /// Returns the seconds after which the integral is `area`. The piece must reach that area.
     fn time_of(&self, area: f64) -> f64 {
         if area <= 0.0 {
             return 0.0;
@@ -154,25 +151,24 @@ impl Piece {
     }
 }
 
-/// Walks along a shape.
+/// A position in a shape that only moves forward, for inverting the integral.
 #[derive(Clone, Debug)]
-pub(crate) struct Walk {
+pub(crate) struct ShapeCursor {
     shape: Shape,
     at: usize,
-    /// When the running period began.
+    /// When the current period began.
     period_start_s: f64,
-    /// The integral up to the running piece.
+    /// The integral up to the current piece.
     area: f64,
 }
 
-impl Walk {
-    /// Starts at the beginning.
+impl ShapeCursor {
     pub(crate) fn new(shape: Shape) -> Self {
         Self { shape, at: 0, period_start_s: 0.0, area: 0.0 }
     }
 
-    /// When the integral is `area`, in seconds; asked with rising areas only.
-    /// Infinite when it never is.
+    /// Returns the second at which the integral reaches `area`, or infinity if it never does.
+    /// `area` must not decrease between calls.
     pub(crate) fn time_of(&mut self, area: f64) -> f64 {
         loop {
             let piece = self.shape.pieces[self.at];
@@ -238,25 +234,25 @@ mod tests {
         Shape::parse(text).unwrap().integral(Duration::from_secs_f64(seconds))
     }
 
-    fn close(found: f64, expected: f64) {
+    fn assert_close(found: f64, expected: f64) {
         assert!((found - expected).abs() < 1e-6 * expected.max(1.0), "{found} {expected}");
     }
 
     #[test]
-    fn integrals_are_the_areas_below() {
-        close(integral("step:0=0.5,10=2", 15.0), 5.0 + 10.0);
-        close(integral("ramp:0=0,10=2", 5.0), 2.5);
-        close(integral("ramp:0=0,10=2", 15.0), 10.0 + 10.0);
-        close(integral("ramp:0=1,10=0,20=1", 20.0), 10.0);
-        close(integral("spike:10+2=5", 20.0), 18.0 + 10.0);
-        close(integral("spike:0+2=3,2+1=5", 10.0), 6.0 + 5.0 + 7.0);
+    fn an_integral_is_the_area_under_the_shape() {
+        assert_close(integral("step:0=0.5,10=2", 15.0), 5.0 + 10.0);
+        assert_close(integral("ramp:0=0,10=2", 5.0), 2.5);
+        assert_close(integral("ramp:0=0,10=2", 15.0), 10.0 + 10.0);
+        assert_close(integral("ramp:0=1,10=0,20=1", 20.0), 10.0);
+        assert_close(integral("spike:10+2=5", 20.0), 18.0 + 10.0);
+        assert_close(integral("spike:0+2=3,2+1=5", 10.0), 6.0 + 5.0 + 7.0);
         let day: f64 = DAY.iter().sum::<f64>() / 24.0;
-        close(integral("daily:60", 60.0), day * 60.0);
-        close(integral("daily:60", 150.0), 2.0 * day * 60.0 + integral("daily:60", 30.0));
+        assert_close(integral("daily:60", 60.0), day * 60.0);
+        assert_close(integral("daily:60", 150.0), 2.0 * day * 60.0 + integral("daily:60", 30.0));
     }
 
     #[test]
-    fn the_walk_finds_the_time_of_every_area() {
+    fn the_cursor_inverts_the_integral() {
         for text in [
             "step:0=0.5,3=2,4=0.001,6=7",
             "ramp:0=0,5=3,7=0.2",
@@ -265,7 +261,7 @@ mod tests {
             "ramp:0=2,1=0,2=0,3=1",
         ] {
             let shape = Shape::parse(text).unwrap();
-            let mut walk = Walk::new(shape.clone());
+            let mut walk = ShapeCursor::new(shape.clone());
             let whole = shape.integral(Duration::from_secs(20));
             let mut last = -1.0;
             for step in 1..5_000 {
@@ -273,20 +269,20 @@ mod tests {
                 let time = walk.time_of(area);
                 assert!(time >= last, "{text} {area}");
                 last = time;
-                close(shape.integral(Duration::from_secs_f64(time)), area);
+                assert_close(shape.integral(Duration::from_secs_f64(time)), area);
             }
         }
     }
 
     #[test]
     fn a_ramp_to_zero_ends() {
-        let mut walk = Walk::new(Shape::parse("ramp:0=1,10=0").unwrap());
-        close(walk.time_of(5.0 - 1e-9), 10.0 - 1.414e-4);
+        let mut walk = ShapeCursor::new(Shape::parse("ramp:0=1,10=0").unwrap());
+        assert_close(walk.time_of(5.0 - 1e-9), 10.0 - 1.414e-4);
         assert!(walk.time_of(5.1).is_infinite());
     }
 
     #[test]
-    fn impossible_shapes_are_refused_in_a_line() {
+    fn invalid_shapes_get_a_one_line_error() {
         for bad in [
             "",
             "sine",
@@ -309,8 +305,8 @@ mod tests {
             "daily:0",
             "daily:inf",
         ] {
-            let refused = Shape::parse(bad).unwrap_err();
-            assert!(!refused.is_empty() && !refused.contains('\n'), "{bad}");
+            let rejected = Shape::parse(bad).unwrap_err();
+            assert!(!rejected.is_empty() && !rejected.contains('\n'), "{bad}");
         }
         let many: Vec<String> = (0..2_000).map(|at| format!("{at}=1")).collect();
         assert!(Shape::parse(&format!("step:{}", many.join(","))).is_err());

@@ -1,7 +1,5 @@
 //! Zipf-distributed choice in constant time (Walker's alias method): rank k
 //! gets a share proportional to 1 / k^s.
-//!
-//! Pure. Tested against the exact shares.
 
 use loadgen_common::rng::{below, mix64, unit};
 
@@ -12,7 +10,7 @@ pub(crate) struct Zipf {
 }
 
 impl Zipf {
-    /// `n` ranks (at least one), exponent `s` (0: all alike).
+    /// Prepares `n` ranks (at least one) with exponent `s`, where 0 is uniform.
     pub(crate) fn new(n: u32, s: f64) -> Self {
         let n = n.max(1);
         let mut weights: Vec<f64> = (1..=n).map(|rank| f64::from(rank).powf(-s)).collect();
@@ -37,7 +35,7 @@ impl Zipf {
     pub(crate) fn sample(&self, bits: u64) -> u32 {
         let column = below(bits, self.columns.len() as u64);
         let (own, other) = self.columns[column as usize];
-        // The high bits chose the column; a second mix makes the bits fresh.
+        // The high bits chose the column, so mix again to get independent bits.
         if unit(mix64(bits)) < own { column as u32 } else { other }
     }
 }

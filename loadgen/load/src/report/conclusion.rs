@@ -1,13 +1,13 @@
-//! The plain verdict that ends a command's text and begins its page.
+//! The verdict that ends a command's output and begins its HTML report.
 
 use crate::measure::sales::Sales;
 use loadgen_common::{Exit, Failure};
 use serde::Serialize;
 
-/// The page shows it if a result has it as its field `conclusion`.
+/// A verdict with its explanation. The HTML report reads it from a result's `conclusion` field.
 #[derive(Clone, Debug, Serialize)]
 pub struct Conclusion {
-    /// `None`: nothing was required.
+    /// Whether the run passed, or `None` if it had no goals.
     passed: Option<bool>,
     headline: String,
     lines: Vec<String>,
@@ -37,7 +37,7 @@ impl Conclusion {
         }
     }
 
-    /// Prints it.
+    /// Prints the verdict and its explanation.
     pub fn print(&self) {
         println!("\nverdict   {}", self.headline);
         self.lines.iter().for_each(|line| println!("          {line}"));

@@ -1,18 +1,15 @@
-//! Whether the generator kept up: a run in which it was the bottleneck says nothing about
-//! the switch.
-//!
-//! Pure. Tested on its verdicts.
+//! Checks that the load generator kept up. If it was the bottleneck, the run is invalid.
 
 use super::Percentiles;
 use crate::drive::Outcome;
-use crate::measure::{Latency, Measure};
+use crate::measure::{Latency, Measurements};
 use serde::Serialize;
 
-/// Up to this the generator's own lateness (99th percentile) is noise.
+/// The generator's own p99 send delay counts as noise up to this value.
 const OWN_LATENESS_FINE_NS: u64 = 5_000_000;
 /// The report adds a note if the generator's lateness exceeds the switch's p99 divided by this.
 const OWN_SHARE_MAX: u64 = 4;
-/// Above this the run is invalid, however slow the switch.
+/// Above this p99 send delay the run is invalid, however slow the switch is.
 const OWN_LATENESS_MAX_NS: u64 = 100_000_000;
 
 /// Whether the generator kept up.
@@ -26,25 +23,25 @@ pub(super) struct Health {
 }
 
 /// Whether the generator was the bottleneck of a phase.
-pub fn was_bottleneck(measure: &Measure) -> bool {
+pub fn was_bottleneck(measure: &Measurements) -> bool {
     let (_, raw) = measure.overall();
     let p99 = |latency: &Latency| latency.quantile(0.99);
-    outweighs(p99(&measure.own_lateness).unwrap_or(0), p99(&raw).unwrap_or(u64::MAX))
+    is_too_late(p99(&measure.own_lateness).unwrap_or(0), p99(&raw).unwrap_or(u64::MAX))
 }
 
 /// The generator is the bottleneck when its own lateness exceeds the switch's latency. Both are
 /// 99th percentiles.
-fn outweighs(late_ns: u64, raw_ns: u64) -> bool {
+fn is_too_late(late_ns: u64, raw_ns: u64) -> bool {
     late_ns > OWN_LATENESS_MAX_NS || late_ns > raw_ns.max(OWN_LATENESS_FINE_NS)
 }
 
-/// Judges whether the generator kept up.
-pub(super) fn health(measure: &Measure, raw: &Latency, outcome: &Outcome) -> Health {
+/// Evaluates whether the generator kept up.
+pub(super) fn health(measure: &Measurements, raw: &Latency, outcome: &Outcome) -> Health {
     let late = measure.own_lateness.quantile(0.99).unwrap_or(0);
     let raw = raw.quantile(0.99).unwrap_or(u64::MAX);
     let reason = if measure.ok == 0 {
         Some("no data: no request succeeded".to_owned())
-    } else if outweighs(late, raw) {
+    } else if is_too_late(late, raw) {
         let ms = |ns: u64| match ns {
             u64::MAX => "infinite (no response)".to_owned(),
             ns => format!("{:.1} ms", ns as f64 / 1e6),
@@ -79,9 +76,9 @@ mod tests {
     use crate::testing::outcome_of;
 
     #[test]
-    fn lateness_that_colours_the_tail_is_told_and_spoils_nothing() {
+    fn a_delay_that_skews_the_tail_is_noted_but_the_run_is_valid() {
         let health = |late_ms: u64, raw_ms: u64| {
-            let mut measure = Measure::new(0, 1_000_000_000);
+            let mut measure = Measurements::new(0, 1_000_000_000);
             let mut raw = Latency::new();
             measure.own_lateness.record(late_ms * 1_000_000);
             raw.record(raw_ms * 1_000_000);

@@ -1,10 +1,9 @@
-//! A run's result: the summary and the page for people, the JSON for scripts.
+//! A run's result: a text summary and an HTML page for people, and JSON for scripts.
 //!
-//! `text` prints it, `page` puts pages together from the JSON of this and other results.
+//! `text` prints the summary, and `page` builds pages from the JSON of one or more results.
 //!
-//! Judges too: the generator's health first, then the goals. A run in which
-//! the generator was the bottleneck says nothing about the switch and is
-//! invalid. Tested on its verdicts.
+//! The verdict checks the generator's health first, then the goals. A run in which the generator
+//! was the bottleneck says nothing about the switch and is invalid.
 
 mod conclusion;
 mod health;
@@ -46,7 +45,7 @@ pub struct Percentiles {
 }
 
 impl Percentiles {
-    /// 99th percentile, microseconds; `None`: not even that share was answered.
+    /// Returns the 99th percentile, or `None` if it is infinite or there is no data.
     pub fn p99_us(&self) -> Option<u64> {
         self.p99
     }
@@ -66,7 +65,7 @@ impl Percentiles {
 }
 
 impl Percentiles {
-    /// The slowest, microseconds.
+    /// Returns the maximum in microseconds.
     pub(crate) fn max(&self) -> Option<u64> {
         self.max
     }
@@ -82,8 +81,8 @@ impl std::fmt::Display for Percentiles {
     }
 }
 
-/// Steps of a distribution within one nine.
-const STEPS: u32 = 20;
+/// The number of points on a curve per "nine", such as from p90 to p99.
+const STEPS_PER_NINE: u32 = 20;
 
 /// A distribution as pairs of quantile and microseconds; `null` where the value is infinite.
 pub type Curve = Vec<(f64, Option<u64>)>;
@@ -92,8 +91,8 @@ pub type Curve = Vec<(f64, Option<u64>)>;
 pub fn curve(latency: &Latency) -> Curve {
     let count = latency.count();
     let point = |share: f64| (share, latency.quantile(share).map(|ns| ns / 1_000));
-    let shares = (0..9 * STEPS)
-        .map(|step| 1.0 - 10_f64.powf(-f64::from(step) / f64::from(STEPS)))
+    let shares = (0..9 * STEPS_PER_NINE)
+        .map(|step| 1.0 - 10_f64.powf(-f64::from(step) / f64::from(STEPS_PER_NINE)))
         .take_while(|share| (1.0 - share) * count as f64 >= 1.0);
     let mut curve: Curve = shares.map(point).collect();
     if count > 0 {
@@ -104,25 +103,25 @@ pub fn curve(latency: &Latency) -> Curve {
 
 /// A fault on the timeline, with times since the load began.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Mark {
-    /// When it was injected.
+pub struct FaultMark {
+    /// When the fault was injected.
     pub at_ms: u64,
-    /// When it was undone.
+    /// When the fault was removed.
     pub until_ms: Option<u64>,
-    /// The site that it hit; 0 for none in particular.
+    /// The affected site, or 0 if there is no particular one.
     pub site: u8,
-    /// Its description.
+    /// A description of the fault.
     pub text: String,
 }
 
-/// A stretch in which a shard had requests but answered none.
+/// A period in which a shard had requests but served none.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Window {
+pub struct ShardOutage {
     /// The shard.
     pub shard: u16,
-    /// Since the load began.
+    /// The start of the outage, relative to the start of the load.
     pub from_ms: f64,
-    /// When it answered again.
+    /// The time at which the shard served a request again.
     pub until_ms: f64,
 }
 
@@ -132,7 +131,7 @@ pub struct Origin {
     command: String,
     started_unix: u64,
     machine: Machine,
-    /// Version of the switch, where this program started it.
+    /// The version of payswitch, if this program started it.
     payswitch: Option<String>,
 }
 
@@ -148,17 +147,18 @@ impl Origin {
     }
 
     /// Adds the switch's version.
-    pub fn of_switch(self, payswitch: Option<String>) -> Self {
+    pub fn with_version(self, payswitch: Option<String>) -> Self {
         Self { payswitch, ..self }
     }
 }
 
-/// One operation.
+/// The results of one operation.
 #[derive(Debug, Serialize)]
 struct Operation {
     sent: u64,
     ok: u64,
-    refused: u64,
+    #[serde(rename = "refused")]
+    rejected: u64,
     not_sent: u64,
     latency_us: Percentiles,
     latency_admitted_us: Percentiles,
@@ -169,15 +169,15 @@ struct Operation {
 #[derive(Debug, Serialize)]
 pub struct Report {
     version: &'static str,
-    /// Its series in a plot.
+    /// The name of this run's series in a plot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) label: Option<String>,
     seed: u64,
     run_id: u64,
     closed_loop: bool,
-    /// Requests per second asked for, without those left out.
+    /// Planned requests per second, excluding skipped ones.
     pub(crate) offered_rate: f64,
-    /// Requests per second that got the expected answer.
+    /// Requests per second that got the expected response.
     pub(crate) achieved_rate: f64,
     /// Requests per second that ended without an error.
     pub(crate) served_rate: f64,
@@ -187,9 +187,9 @@ pub struct Report {
     pub(crate) sales: Sales,
     /// Rejected, failed and replayed sales, and other requests without their expected response.
     pub(crate) errors: u64,
-    /// What goals use: `latency_us`, but to each sale's outcome instead of its first response.
+    /// Like `latency_us`, but up to each sale's outcome, not its first response. Goals use this.
     pub(crate) outcome_latency_us: Percentiles,
-    /// Absent from a part of a larger result.
+    /// The verdict, or `None` if this report is part of a larger result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conclusion: Option<Conclusion>,
     duration_s: f64,
@@ -197,28 +197,33 @@ pub struct Report {
     sent: u64,
     acked: u64,
     ok: u64,
-    refused: u64,
-    unanswered: u64,
+    #[serde(rename = "refused")]
+    rejected: u64,
+    #[serde(rename = "unanswered")]
+    timed_out: u64,
     not_sent: u64,
-    /// Those of them that a site's throttle kept back.
+    /// The part of `not_sent` that a site's throttle held back.
     throttled: u64,
     skipped: u64,
     resent: u64,
     retried_by_code: BTreeMap<&'static str, u64>,
-    second_answers: u64,
-    differing_answers: u64,
+    #[serde(rename = "second_answers")]
+    second_responses: u64,
+    #[serde(rename = "differing_answers")]
+    differing_responses: u64,
     silences: u64,
     late_replies: u64,
     malformed_replies: u64,
     by_code: BTreeMap<&'static str, u64>,
     by_state: BTreeMap<&'static str, u64>,
-    /// Planned-time latency; infinite for refused, unanswered and unsent requests.
+    /// Planned-time latency; infinite for rejected, timed-out and unsent requests.
     pub(crate) latency_us: Percentiles,
-    /// The same without refused and unsent requests.
+    /// Like `latency_us`, but without rejected and unsent requests.
     latency_admitted_us: Percentiles,
     latency_raw_us: Percentiles,
     lateness_us: Percentiles,
-    refusal_latency_us: Percentiles,
+    #[serde(rename = "refusal_latency_us")]
+    rejection_latency_us: Percentiles,
     operations: BTreeMap<&'static str, Operation>,
     cpu_s: f64,
     cpu_us_per_request: f64,
@@ -238,8 +243,8 @@ pub struct Report {
     /// Figures over time; those of a search are left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     timeline: Option<Columns>,
-    marks: Vec<Mark>,
-    windows: Vec<Window>,
+    marks: Vec<FaultMark>,
+    windows: Vec<ShardOutage>,
     leaders_before: Vec<u8>,
     distribution: BTreeMap<&'static str, Curve>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -247,33 +252,33 @@ pub struct Report {
     /// The payments on which acknowledgements, charges and books agree.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tally: Option<Tally>,
-    /// Absent where faults are injected.
+    /// Whether the rate was sustained, or `None` if faults were injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sustained: Option<Sustained>,
 }
 
 /// The faults and outages of a run, as the drill or demo recorded them.
 #[derive(Clone, Debug, Default)]
-pub struct Events {
+pub struct FaultHistory {
     /// The injected faults.
-    pub marks: Vec<Mark>,
+    pub marks: Vec<FaultMark>,
     /// When shards were unavailable.
-    pub windows: Vec<Window>,
+    pub windows: Vec<ShardOutage>,
     /// The leader of each shard before the first fault.
     pub leaders_before: Vec<u8>,
 }
 
 impl Report {
-    /// Judges a phase.
+    /// Evaluates a phase against `goals`.
     pub fn new(params: &Params, phase: &Phase, outcome: &Outcome, goals: &[Goal]) -> Self {
         let measure = &outcome.measure;
-        // Shorter than planned when it was stopped.
+        // The span is shorter than planned if the run was stopped.
         let span = measure.span_ns() as f64 / 1e9;
         let per_second = |count: u64| if span > 0.0 { count as f64 / span } else { 0.0 };
         let (overall, raw) = measure.overall();
         let planned = measure.planned();
         let achieved_rate = per_second(measure.ok_in_span);
-        let offered_rate = match phase.closed {
+        let offered_rate = match phase.closed_loop {
             Some(_) => achieved_rate,
             None => per_second(planned),
         };
@@ -285,7 +290,7 @@ impl Report {
             of: &|op| measure.outcome_latency(op),
             errors: (planned > 0).then(|| errors as f64 / planned as f64),
             // A closed loop has no offered rate to compare with.
-            rate: (offered_rate > 0.0 && phase.closed.is_none())
+            rate: (offered_rate > 0.0 && phase.closed_loop.is_none())
                 .then(|| served_rate / offered_rate),
         };
         let operation = |op: Op| {
@@ -293,7 +298,7 @@ impl Report {
             let value = Operation {
                 sent: figures.sent,
                 ok: figures.ok,
-                refused: figures.refused,
+                rejected: figures.rejected,
                 not_sent: figures.not_sent,
                 latency_us: Percentiles::of(&figures.planned),
                 latency_admitted_us: Percentiles::of(&figures.admitted()),
@@ -307,7 +312,7 @@ impl Report {
             label: None,
             seed: params.seed,
             run_id: params.run_id,
-            closed_loop: phase.closed.is_some(),
+            closed_loop: phase.closed_loop.is_some(),
             offered_rate,
             achieved_rate,
             served_rate,
@@ -320,17 +325,17 @@ impl Report {
             duration_s: phase.warmup.as_secs_f64() + span,
             warmup_s: phase.warmup.as_secs_f64(),
             sent: measure.sent,
-            acked: measure.answered,
+            acked: measure.responded,
             ok: measure.ok,
-            refused: measure.refused,
-            unanswered: measure.unanswered,
+            rejected: measure.rejected,
+            timed_out: measure.timed_out,
             not_sent: measure.not_sent,
             throttled: measure.throttled,
             skipped: measure.skipped,
             resent: measure.resent,
             retried_by_code: measure.retried_by_code(),
-            second_answers: measure.second_answers,
-            differing_answers: measure.differing_answers,
+            second_responses: measure.second_responses,
+            differing_responses: measure.differing_responses,
             silences: measure.silences,
             late_replies: measure.late_replies,
             malformed_replies: measure.malformed,
@@ -340,13 +345,13 @@ impl Report {
             latency_admitted_us: Percentiles::of(&measure.admitted()),
             latency_raw_us: Percentiles::of(&raw),
             lateness_us: Percentiles::of(&measure.lateness),
-            refusal_latency_us: Percentiles::of(&measure.refusals),
+            rejection_latency_us: Percentiles::of(&measure.rejections),
             operations: Op::ALL.into_iter().filter(used).map(operation).collect(),
             cpu_s: outcome.cpu_s,
             cpu_us_per_request: outcome.cpu_s * 1e6 / measure.all_sent().max(1) as f64,
             generator: health::health(measure, &raw, outcome),
             host: outcome.host,
-            goals: goals.iter().map(|goal| goal.judge(&figures)).collect(),
+            goals: goals.iter().map(|goal| goal.evaluate(&figures)).collect(),
             events: None,
             interrupted: outcome.interrupted,
             pace: None,
@@ -364,25 +369,25 @@ impl Report {
     }
 
     /// Adds the details that a report page shows beyond the totals.
-    pub fn with_story(mut self, outcome: &Outcome, origin: Origin, events: Events) -> Self {
+    pub fn with_details(mut self, outcome: &Outcome, origin: Origin, faults: FaultHistory) -> Self {
         let outcomes = outcome.measure.overall_outcome_latency();
         let (planned, raw) = outcome.measure.overall();
         let admitted = outcome.measure.admitted();
         let all =
             [("outcome", &outcomes), ("planned", &planned), ("admitted", &admitted), ("raw", &raw)];
         self.distribution = all.map(|(name, latency)| (name, curve(latency))).into();
-        // The wait for the last answers is no part of the picture.
+        // The charts leave out the wait for the last responses.
         let mut timeline = outcome.timeline.clone();
-        timeline.until((self.duration_s * 1e9) as u64);
+        timeline.truncate((self.duration_s * 1e9) as u64);
         self.timeline = Some(timeline.smoothed().columns());
         self.origin = origin;
-        (self.marks, self.windows) = (events.marks, events.windows);
-        self.leaders_before = events.leaders_before;
+        (self.marks, self.windows) = (faults.marks, faults.windows);
+        self.leaders_before = faults.leaders_before;
         self
     }
 
     /// Adds how its sends were paced.
-    pub(crate) fn paced(self, pacing: Option<Pacing>) -> Self {
+    pub(crate) fn with_pacing(self, pacing: Option<Pacing>) -> Self {
         Self { pace: pacing.map(|pacing| pacing.to_string()), ..self }
     }
 
@@ -399,7 +404,7 @@ impl Report {
     /// Adds whether the rate was sustained.
     pub(crate) fn with_backlogs(self, monitor: Monitor, outcome: &Outcome, scope: Scope) -> Self {
         let rounds = monitor.finish(outcome.start + Duration::from_secs_f64(self.duration_s));
-        // Declines are no errors, but nothing but declines sustains no rate.
+        // Declines are not errors, but a run with only declines does not sustain its rate.
         let failed = self.errors + self.sales.warning().map_or(0, |_| self.sales.declined);
         let load = Load {
             duration_s: self.duration_s,
@@ -421,7 +426,7 @@ impl Report {
         self.goals.iter().all(|verdict| verdict.met)
     }
 
-    /// Served over offered rate.
+    /// Returns the ratio of the served rate to the offered rate.
     pub(crate) fn rate_share(&self) -> f64 {
         if self.offered_rate > 0.0 { self.served_rate / self.offered_rate } else { 0.0 }
     }
@@ -431,18 +436,18 @@ impl Report {
         (self.outcome_latency_us.p50, self.outcome_latency_us.p99)
     }
 
-    /// Whether payments were refused for lack of room at the sites.
+    /// Whether payments were rejected because the sites' capacity or storage was exhausted.
     pub(crate) fn is_full(&self) -> bool {
         let full = [Code::CapacityReached, Code::StorageFull];
         full.iter().any(|code| self.by_code.contains_key(code.name()))
     }
 
-    /// Requests that succeeded, were refused, went unanswered and were not sent.
+    /// Returns the counts of successful, rejected, timed-out and unsent requests.
     pub(crate) fn counts(&self) -> (u64, u64, u64, u64) {
-        (self.ok, self.refused, self.unanswered, self.not_sent)
+        (self.ok, self.rejected, self.timed_out, self.not_sent)
     }
 
-    /// A backlog, a missed goal or a lost event outranks doubt about the others.
+    /// Also requires a sustained rate. A definite failure takes precedence over an unknown result.
     pub fn sustained_verdict(&self) -> Result<(), Failure> {
         let sustained = self.sustained.clone().unwrap_or_default().require();
         let failures = [sustained, self.verdict()].into_iter().filter_map(Result::err);
@@ -511,7 +516,7 @@ pub fn write_json(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
 /// for every interval.
 pub(crate) fn write_hlog(path: &Path, phase: &Phase, outcome: &Outcome) -> Result<(), Failure> {
     let (measure, from) = (&outcome.measure, phase.warmup);
-    // Shorter than planned when it was stopped.
+    // The span is shorter than planned if the run was stopped.
     let length = Duration::from_nanos(measure.span_ns());
     let part = |name: &str, kind: &str, latency: &Latency| hlog::Part {
         tag: format!("{name}.{kind}"),
@@ -540,38 +545,38 @@ pub(crate) fn write_hlog(path: &Path, phase: &Phase, outcome: &Outcome) -> Resul
 pub(crate) mod tests {
     use super::*;
     use crate::backlog::tests::with;
-    use crate::drive::Answer;
-    use crate::measure::sales::{Sale, tests::answer};
-    use crate::measure::{Measure, Sample};
+    use crate::drive::SiteResponse;
+    use crate::measure::sales::{Sale, tests::ok_response};
+    use crate::measure::{Measurements, Sample};
     use crate::plan::schedule::Arrival;
     use crate::testing::{outcome_of, params};
     use protocol::code::{OrderState, Reason};
 
-    fn report(late_ns: u64, goals: &[&str], answers: u64) -> Report {
-        report_of(late_ns, goals, &vec![Code::Ok; answers as usize])
+    fn report(late_ns: u64, goals: &[&str], responses: u64) -> Report {
+        report_of(late_ns, goals, &vec![Code::Ok; responses as usize])
     }
 
-    /// A run in which one pay after the other was answered so.
-    pub(crate) fn report_of(late_ns: u64, goals: &[&str], answers: &[Code]) -> Report {
-        let mut measure = Measure::new(0, 1_000_000_000);
-        for (n, code) in (0..).zip(answers) {
+    /// Returns the report of a run whose payments got these result codes in turn.
+    pub(crate) fn report_of(late_ns: u64, goals: &[&str], responses: &[Code]) -> Report {
+        let mut measure = Measurements::new(0, 1_000_000_000);
+        for (n, code) in (0..).zip(responses) {
             let planned_ns = n * 1_000_000;
             let sample = Sample { op: Op::Pay, planned_ns, sent_ns: planned_ns + late_ns };
-            measure.pulled(planned_ns, planned_ns + late_ns);
+            measure.record_due(planned_ns, planned_ns + late_ns);
             measure.sent(sample);
-            let paid = Answer { code: *code, ..answer(OrderState::Paid, Reason::None) };
-            measure.responded(sample, (&paid, false), 1, planned_ns + late_ns + 500_000);
+            let paid = SiteResponse { code: *code, ..ok_response(OrderState::Paid, Reason::None) };
+            measure.first_response(sample, (&paid, false), 1, planned_ns + late_ns + 500_000);
         }
         report_of_measure(measure, goals)
     }
 
-    fn report_of_measure(measure: Measure, goals: &[&str]) -> Report {
+    fn report_of_measure(measure: Measurements, goals: &[&str]) -> Report {
         let phase = Phase {
             arrival: Arrival::Constant,
             rate: 100.0,
             duration: Duration::from_secs(1),
             warmup: Duration::ZERO,
-            closed: None,
+            closed_loop: None,
             live: crate::measure::live::Progress::Silent,
             traced: false,
         };
@@ -584,12 +589,12 @@ pub(crate) mod tests {
     }
 
     /// A run with these immediate responses. Those without an outcome never get one.
-    pub(crate) fn report_of_sales(goals: &[&str], answers: &[&Answer]) -> Report {
-        let mut measure = Measure::new(0, 1_000_000_000);
+    pub(crate) fn report_of_sales(goals: &[&str], responses: &[&SiteResponse]) -> Report {
+        let mut measure = Measurements::new(0, 1_000_000_000);
         let sample = Sample { op: Op::Pay, planned_ns: 0, sent_ns: 0 };
-        for answer in answers {
+        for response in responses {
             measure.sent(sample);
-            if measure.responded(sample, (answer, false), 1, 1_000) {
+            if measure.first_response(sample, (response, false), 1, 1_000) {
                 measure.end_sale(0, Sale::OVERDUE, 2_000);
             }
         }
@@ -598,19 +603,19 @@ pub(crate) mod tests {
 
     #[test]
     fn goals_count_sales_and_a_run_without_goals_only_warns() {
-        let paid = answer(OrderState::Paid, Reason::None);
-        let declined = answer(OrderState::Failed, Reason::ChannelDeclined);
-        let waiting = answer(OrderState::WaitPayer, Reason::None);
-        for (answers, is_missed, warns) in [
+        let paid = ok_response(OrderState::Paid, Reason::None);
+        let declined = ok_response(OrderState::Failed, Reason::ChannelDeclined);
+        let waiting = ok_response(OrderState::WaitPayer, Reason::None);
+        for (responses, is_missed, warns) in [
             ([&paid, &declined], false, false),
             ([&waiting, &waiting], false, false),
-            ([&paid, &answer(OrderState::Processing, Reason::None)], true, false),
-            ([&paid, &answer(OrderState::Failed, Reason::NotSent)], true, false),
+            ([&paid, &ok_response(OrderState::Processing, Reason::None)], true, false),
+            ([&paid, &ok_response(OrderState::Failed, Reason::NotSent)], true, false),
             ([&declined, &declined], true, true),
-            ([&Answer { replayed: true, ..paid }, &paid], true, true),
+            ([&SiteResponse { replayed: true, ..paid }, &paid], true, true),
         ] {
             for goal in ["errors=1%", "rate=99%", "p99=1s", "p99@pay=1s"] {
-                let report = report_of_sales(&[goal], &answers);
+                let report = report_of_sales(&[goal], &responses);
                 assert_eq!(
                     exit(&report),
                     is_missed.then_some(Exit::Missed),
@@ -618,14 +623,14 @@ pub(crate) mod tests {
                     report.sales
                 );
             }
-            let report = report_of_sales(&[], &answers);
+            let report = report_of_sales(&[], &responses);
             assert_eq!((exit(&report), report.ok), (None, 2));
             assert_eq!(format!("{:?}", report.conclude(&Ok(()))).contains("warning"), warns);
         }
     }
 
     #[test]
-    fn a_run_without_data_says_what_to_change() {
+    fn a_run_without_data_suggests_a_fix() {
         let failure = report(0, &["p99=1s"], 0).verdict().unwrap_err();
         assert!(failure.message.contains("raise --rate"), "{}", failure.message);
         assert!(report(0, &["p99@refund=1s"], 9).goals[0].to_string().contains("--mix"));
@@ -640,38 +645,38 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn events_that_did_not_come_or_cannot_be_read_are_a_failure() {
+    fn missing_or_malformed_events_fail_the_run() {
         let events = |missing, malformed| {
             let counts = EventCounts { received: 100, others: 3, malformed, missing };
             exit(&report(0, &[], 100).with_events(Some(counts)))
         };
         assert_eq!(events(0, 0), None);
         assert_eq!((events(1, 0), events(0, 1)), (Some(Exit::Missed), Some(Exit::Missed)));
-        let told = report(0, &[], 100).with_events(Some(EventCounts::default()));
-        assert_eq!(serde_json::to_value(told).unwrap()["events"]["missing"], 0);
+        let subscribed = report(0, &[], 100).with_events(Some(EventCounts::default()));
+        assert_eq!(serde_json::to_value(subscribed).unwrap()["events"]["missing"], 0);
     }
 
-    /// Pays in one second, and what was refused and never sent beside them.
-    fn with_failures(goals: &[&str], ok: u64, refused: u64, not_sent: u64) -> Report {
-        let mut measure = Measure::new(0, 1_000_000_000);
-        let paid = answer(OrderState::Paid, Reason::None);
-        for n in 0..ok + refused {
+    /// Returns the report of one second with these numbers of OK, rejected and unsent requests.
+    fn with_failures(goals: &[&str], ok: u64, rejected: u64, not_sent: u64) -> Report {
+        let mut measure = Measurements::new(0, 1_000_000_000);
+        let paid = ok_response(OrderState::Paid, Reason::None);
+        for n in 0..ok + rejected {
             let sample = Sample { op: Op::Pay, planned_ns: n, sent_ns: n };
             let code = if n < ok { Code::Ok } else { Code::Overloaded };
             measure.sent(sample);
-            measure.responded(sample, (&Answer { code, ..paid }, false), 1, n + 500_000);
+            measure.first_response(sample, (&SiteResponse { code, ..paid }, false), 1, n + 500_000);
         }
         (0..not_sent).for_each(|n| measure.not_sent(Op::Query, n));
         report_of_measure(measure, goals)
     }
 
     #[test]
-    fn a_goal_is_not_met_by_the_rest_after_what_was_refused_or_never_sent() {
+    fn rejected_and_unsent_requests_count_against_latency_goals() {
         for goal in ["p99=10ms", "max=10ms"] {
             assert_eq!(exit(&with_failures(&[goal], 1_000, 0, 0)), None, "{goal}");
-            for (refused, not_sent) in [(3_000, 0), (0, 3_000), (20, 20)] {
-                let report = with_failures(&[goal], 1_000, refused, not_sent);
-                assert_eq!(exit(&report), Some(Exit::Missed), "{goal} {refused} {not_sent}");
+            for (rejected, not_sent) in [(3_000, 0), (0, 3_000), (20, 20)] {
+                let report = with_failures(&[goal], 1_000, rejected, not_sent);
+                assert_eq!(exit(&report), Some(Exit::Missed), "{goal} {rejected} {not_sent}");
             }
         }
         // With 1 % failed, the 99th percentile is still finite and the error goal is just met.
@@ -685,7 +690,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_was_admitted_is_told_beside_the_latency_of_all() {
+    fn admitted_latency_is_reported_separately() {
         let report = with_failures(&[], 1_000, 3_000, 500);
         let rows = report.latencies();
         let names: Vec<&str> = rows.iter().map(|(name, _)| name.as_str()).collect();
@@ -714,7 +719,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn curves_reach_as_deep_as_there_are_values() {
+    fn curves_extend_as_far_as_the_data() {
         let mut latency = Latency::new();
         (1..=1_000).for_each(|ms| latency.record(ms * 1_000_000));
         let of_thousand = curve(&latency);

@@ -1,7 +1,7 @@
-//! `loadgen report`: pages made from the JSON of results.
+//! `loadgen report`: builds HTML pages from the JSON of results.
 //!
-//! A page is one file that needs no network: the JSON, uPlot, and the scripts in `page/`, which judge, tell
-//! and draw it in the browser. Tested in a real one.
+//! A page is one file that needs no network: the JSON, uPlot, and the scripts in `page/`, which
+//! evaluate and display the results in the browser.
 
 use super::plot;
 use aws_lc_rs::digest::{SHA256, digest};
@@ -12,10 +12,10 @@ use serde::Serialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-/// Most files on one page.
+/// The maximum number of results on one page.
 const FILES_MAX: usize = 100;
-/// Largest file that is read.
-const FILE_MAX: u64 = 256 << 20;
+/// The maximum size of a result file in bytes.
+const FILE_SIZE_MAX: u64 = 256 << 20;
 
 const STYLE: &str =
     concat!(include_str!("../../../../web/vendor/uplot.css"), include_str!("page/style.css"));
@@ -63,7 +63,7 @@ pub fn run(args: &ReportArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format_args!("at most {FILES_MAX} files")));
     }
     check_format(&args.out)?;
-    exit::writable(&args.out)?;
+    exit::check_writable(&args.out)?;
     let results = args.files.iter().map(|file| load(file)).collect::<Result<Vec<_>, _>>()?;
     if args.out.extension().is_some_and(|extension| extension == "svg") {
         let svg = plot::render(args.files.iter().map(PathBuf::as_path).zip(&results))?;
@@ -98,18 +98,18 @@ fn check_format(out: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes the page of a result that was just made, and tells where.
+/// Writes the HTML page of one result, and prints its path.
 pub fn write_page(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
     save(&PageData { results: &[result], files: None, summary: false }, path)
 }
 
-/// Plots a result that was just made.
+/// Writes the SVG plot of one result.
 pub fn write_plot(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
     let result = serde_json::to_value(result).map_err(Failure::environment)?;
     write(Ok(plot::render([(path, &result)].into_iter())?), path)
 }
 
-/// Writes the page that sums up drills that were just played, and tells where.
+/// Writes the summary page of several drills, and prints its path.
 pub fn write_summary(drills: &[impl Serialize], path: &Path) -> Result<(), Failure> {
     save(&PageData { results: drills, files: None, summary: true }, path)
 }
@@ -131,8 +131,8 @@ fn load(path: &Path) -> Result<Value, Failure> {
         Failure::usage(format_args!("cannot read {}: {reason}", path.display()))
     };
     let size = std::fs::metadata(path).map_err(|error| failed(&error))?.len();
-    if size > FILE_MAX {
-        return Err(failed(&format_args!("larger than {} MiB", FILE_MAX >> 20)));
+    if size > FILE_SIZE_MAX {
+        return Err(failed(&format_args!("larger than {} MiB", FILE_SIZE_MAX >> 20)));
     }
     let text = std::fs::read(path).map_err(|error| failed(&error))?;
     let result = serde_json::from_slice(&text).map_err(|error| failed(&error))?;
@@ -142,8 +142,8 @@ fn load(path: &Path) -> Result<Value, Failure> {
     }
 }
 
-fn save(told: &PageData<'_, impl Serialize>, path: &Path) -> Result<(), Failure> {
-    write(render(told).map_err(std::io::Error::from), path)
+fn save(data: &PageData<'_, impl Serialize>, path: &Path) -> Result<(), Failure> {
+    write(render(data).map_err(std::io::Error::from), path)
 }
 
 fn write(page: std::io::Result<String>, path: &Path) -> Result<(), Failure> {
@@ -155,9 +155,9 @@ fn write(page: std::io::Result<String>, path: &Path) -> Result<(), Failure> {
 }
 
 /// Renders the page. Its Content Security Policy allows only the two scripts, by hash.
-fn render(told: &PageData<'_, impl Serialize>) -> Result<String, serde_json::Error> {
+fn render(data: &PageData<'_, impl Serialize>) -> Result<String, serde_json::Error> {
     // In JSON `<` occurs only in strings. Escaping it keeps them from closing the element.
-    let json = serde_json::to_string(told)?.replace('<', "\\u003c");
+    let json = serde_json::to_string(data)?.replace('<', "\\u003c");
     let [uplot, script] =
         [UPLOT, SCRIPT].map(|script| BASE64.encode(digest(&SHA256, script.as_bytes()).as_ref()));
     // The embedded library must come with its licence.

@@ -1,4 +1,4 @@
-//! Plots runs or overload sweeps as an SVG without scripts, which a README can show. Pure.
+//! Plots runs or overload sweeps as an SVG without scripts, which a README can show.
 
 use loadgen_common::Failure;
 use serde_json::Value;
@@ -15,12 +15,12 @@ const LEGEND_ROW: f64 = 20.0;
 /// From Okabe and Ito's palette for colour-blind readers.
 const COLOURS: [&str; 6] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9"];
 
-/// One figure against the rate.
+/// A chart of one metric against the request rate.
 struct Panel {
     title: &'static str,
-    /// The figure's key in a sweep's steps. `None`: the results are runs.
+    /// The metric's key in a sweep's steps, or `None` if the results are runs.
     key: Option<&'static str>,
-    /// The axis is logarithmic, and begins here or lower. `None`: it is linear.
+    /// The highest value at which the logarithmic axis may start, or `None` for a linear axis.
     log_from: Option<f64>,
 }
 
@@ -41,10 +41,10 @@ const SWEEPS: &[Panel] = &[
 /// One run, or one step of a sweep.
 struct Point {
     rate: f64,
-    /// Infinite if over 1% of the requests failed.
+    /// The metric, which is infinite if over 1% of the requests failed.
     value: f64,
-    /// The generator or the sites' background work fell behind, or a step's sales failed.
-    is_doubtful: bool,
+    /// Whether the generator or the sites' background work fell behind, or a step's sales failed.
+    is_suspect: bool,
 }
 
 struct Series<'a> {
@@ -57,8 +57,8 @@ impl Point {
         let point = |step: &Value| {
             let number = |it: &Value| it.as_f64().filter(|it| (0.0..1e9).contains(it));
             let (rate, sales) = (number(&step["offered_rate"])?, &step["sales"]);
-            let is_doubtful = number(&sales["failed"])? * 999.0 > number(&sales["completed"])?;
-            Some(Self { rate, value: number(&step[key]).unwrap_or(f64::INFINITY), is_doubtful })
+            let is_suspect = number(&sales["failed"])? * 999.0 > number(&sales["completed"])?;
+            Some(Self { rate, value: number(&step[key]).unwrap_or(f64::INFINITY), is_suspect })
         };
         let steps = drill["sweep"]["steps"].as_array().filter(|_| drill["ended"].is_null());
         steps.and_then(|it| it.iter().map(point).collect()).ok_or("it is not a valid sweep")
@@ -80,13 +80,13 @@ impl Point {
         Ok(Self {
             rate,
             value: p99.as_u64().map_or(f64::INFINITY, |us| us.max(1) as f64 / 1e3),
-            is_doubtful: run["generator"]["valid"] != true || run["sustained"]["verdict"] == false,
+            is_suspect: run["generator"]["valid"] != true || run["sustained"]["verdict"] == false,
         })
     }
 }
 
 impl Series<'_> {
-    /// The median at each rate. Of two in the middle, the higher counts.
+    /// Returns the median at each rate, or the upper median for an even count.
     fn medians(&self) -> Vec<(f64, f64)> {
         let mut points: Vec<&Point> = self.points.iter().collect();
         points.sort_by(|a, b| a.rate.total_cmp(&b.rate));
@@ -135,7 +135,7 @@ impl Axes {
         LEFT + (RIGHT - LEFT) * rate / self.rates[self.rates.len() - 1]
     }
 
-    /// Infinity lies just above the grid.
+    /// Maps a value to its y coordinate. Infinity lies just above the grid.
     fn y(&self, value: f64) -> f64 {
         let (low, high) = (self.values[0], self.values[self.values.len() - 1]);
         let share = if low > 0.0 { (value / low).max(1.0).log(high / low) } else { value / high };
@@ -165,7 +165,7 @@ impl Axes {
         svg.push(format!("<polyline points='{line}' fill='none'/>"));
         for point in &series.points {
             let (x, y) = (self.x(point.rate), self.y(point.value));
-            let fill = if point.is_doubtful { " fill='#fff'" } else { "" };
+            let fill = if point.is_suspect { " fill='#fff'" } else { "" };
             svg.push(match point.value.is_finite() {
                 true => format!("<circle cx='{x:.1}' cy='{y:.1}' r='3'{fill}/>"),
                 false => format!("<path d='M{x:.1} {y:.1}m-5 -5l10 10m0 -10l-10 10'/>"),
@@ -175,7 +175,7 @@ impl Axes {
     }
 }
 
-/// With thousands separators.
+/// Formats a number with thousands separators.
 fn number(value: f64) -> String {
     if value < 1e3 {
         return value.to_string();
@@ -245,7 +245,7 @@ pub(super) fn render<'a>(
         svg.push(format!("<path d='M{LEFT} {y}h22' stroke='{colour}' stroke-width='3'/>"));
         svg.push(text(LEFT + 30.0, row(at), "start", series.label));
     }
-    if points.iter().any(|point| point.is_doubtful && point.value.is_finite()) {
+    if points.iter().any(|point| point.is_suspect && point.value.is_finite()) {
         svg.push(text(RIGHT, row(0), "end", hollow));
     }
     if points.iter().any(|point| point.value.is_infinite()) {

@@ -1,4 +1,4 @@
-//! A run's result in lines for people.
+//! Prints a run's result as text.
 
 use super::{Conclusion, Percentiles, Report};
 use crate::measure::sales::joined;
@@ -24,8 +24,8 @@ impl Report {
             "sent {}, accepted {}, rejected {}, unanswered {}, not sent {}, skipped {}, retried {}",
             self.sent,
             self.ok,
-            self.refused,
-            self.unanswered,
+            self.rejected,
+            self.timed_out,
             self.not_sent,
             self.skipped,
             self.resent
@@ -93,18 +93,18 @@ impl Report {
             ("outcome".to_owned(), &self.outcome_latency_us),
             ("planned, all".to_owned(), &self.latency_us),
         ];
-        if self.refused + self.not_sent > 0 {
+        if self.rejected + self.not_sent > 0 {
             rows.push(("planned, admitted".to_owned(), &self.latency_admitted_us));
         }
         rows.push(("raw, admitted".to_owned(), &self.latency_raw_us));
         rows.push(("send delay".to_owned(), &self.lateness_us));
-        if self.refused > 0 {
-            rows.push(("time to rejection".to_owned(), &self.refusal_latency_us));
+        if self.rejected > 0 {
+            rows.push(("time to rejection".to_owned(), &self.rejection_latency_us));
         }
         if self.operations.len() > 1 {
             for (name, operation) in &self.operations {
                 rows.push((format!("planned, {name}"), &operation.latency_us));
-                if operation.refused + operation.not_sent > 0 {
+                if operation.rejected + operation.not_sent > 0 {
                     rows.push(("  admitted".to_owned(), &operation.latency_admitted_us));
                 }
             }

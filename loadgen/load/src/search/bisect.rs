@@ -1,51 +1,51 @@
-//! The search as a pure state machine: it asks for a rate, is told whether the goals were kept,
-//! and ends with the highest confirmed rate. Drills use a shorter setting of it.
+//! The rate search as a pure state machine: it proposes a rate, learns whether the goals were met,
+//! and ends with the highest confirmed rate. Drills use a faster, less precise setting.
 //!
-//! A shared host spoils single runs, so two runs decide. A rate is missed when two runs missed the
-//! goals, and confirmed when two of at most three kept them. A run in which the generator was the
-//! bottleneck says nothing about the switch, and is repeated once. A second such run ends the
-//! search without a result, and so do full sites.
+//! Single runs on a shared host are noisy, so two runs decide. A rate is missed when two runs
+//! missed the goals, and confirmed when two of at most three met them. A run in which the generator
+//! was the bottleneck says nothing about the switch, and is repeated once. A second such run ends
+//! the search without a result, and so do full sites.
 
-/// Runs that must keep the goals at the found rate.
+/// The number of runs that must meet the goals to confirm a rate.
 pub(super) const CONFIRMATIONS: u32 = 2;
-/// The bracket is this narrow when bisection ends.
+/// Bisection ends once the failing rate is at most this multiple of the passing rate.
 pub(super) const PRECISION: f64 = 1.03;
-/// Factor on the rate when a confirmation fails.
+/// The factor by which the rate is multiplied when a confirmation fails.
 const STEP_DOWN: f64 = 0.97;
-/// Rates that are tried at most.
+/// The maximum number of runs in one search.
 pub(super) const TRIES_MAX: u32 = 60;
-/// Slowest rate that is tried.
+/// The lowest rate that is tried, in requests per second.
 pub(super) const RATE_MIN: f64 = 1.0;
 
 /// The search's next rate, or its end.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Want {
+pub enum SearchState {
     /// Try this rate.
     Try(f64),
-    /// Confirmed.
+    /// This rate is confirmed.
     Found(f64),
-    /// Not even the slowest rate keeps the goals.
+    /// Not even the lowest rate meets the goals.
     NotFound,
-    /// The tries are used up.
-    Spent {
-        /// The highest rate that kept the goals, unconfirmed.
+    /// The maximum number of runs was reached.
+    Exhausted {
+        /// The highest rate that met the goals, unconfirmed.
         good: Option<f64>,
     },
     /// At this rate the generator was the bottleneck, twice: the switch's limit is not known.
     Limited {
-        /// The rate.
+        /// The rate that the generator could not send.
         rate: f64,
-        /// The highest one that kept the goals, unconfirmed.
+        /// The highest rate that met the goals, unconfirmed.
         good: Option<f64>,
     },
-    /// It was stopped before its end.
+    /// The search was stopped early.
     Stopped {
-        /// The highest rate that kept the goals, unconfirmed.
+        /// The highest rate that met the goals, unconfirmed.
         good: Option<f64>,
     },
-    /// The sites hold all that they can: no rate would be kept any more.
+    /// The sites are full, so no further run could meet the goals.
     Full {
-        /// The highest rate that kept the goals, unconfirmed.
+        /// The highest rate that met the goals, unconfirmed.
         good: Option<f64>,
     },
 }
@@ -53,20 +53,20 @@ pub enum Want {
 /// A run's verdict on its rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The goals were kept.
-    Kept,
-    /// They were not.
+    /// The goals were met.
+    Met,
+    /// A goal was missed.
     Missed,
     /// The generator was the bottleneck.
     Generator,
-    /// The sites have no room left for payments.
+    /// The sites have no capacity left for payments.
     Full,
 }
 
 /// How thorough a search is.
 #[derive(Clone, Copy, Debug)]
-struct Care {
-    /// Factor of the climb.
+struct Settings {
+    /// The factor by which the rate grows until a run misses the goals.
     climb: f64,
     precision: f64,
     confirmations: u32,
@@ -74,29 +74,29 @@ struct Care {
     misses: u32,
 }
 
-/// The search.
+/// A search between the highest passing rate, `good`, and the lowest failing one, `bad`.
 #[derive(Clone, Debug)]
 pub struct Search {
-    care: Care,
+    settings: Settings,
     good: Option<f64>,
     bad: Option<f64>,
     max: f64,
     trying: f64,
     confirming: bool,
     tries: u32,
-    /// Runs at the rate being tried that kept the goals, and that missed them.
-    kept: u32,
+    /// The numbers of runs at the current rate that met the goals, and that missed them.
+    met: u32,
     missed: u32,
-    /// The last run said nothing: this one repeats it.
-    again: bool,
-    ended: Option<Want>,
+    /// Whether the current run repeats an inconclusive one.
+    is_repeat: bool,
+    ended: Option<SearchState>,
 }
 
 impl Search {
     /// Starts at a rate, never above `max`.
     pub(crate) fn new(start: f64, max: f64) -> Self {
         Self {
-            care: Care {
+            settings: Settings {
                 climb: 2.0,
                 precision: PRECISION,
                 confirmations: CONFIRMATIONS,
@@ -108,22 +108,22 @@ impl Search {
             trying: start.clamp(RATE_MIN, max),
             confirming: false,
             tries: 0,
-            kept: 0,
+            met: 0,
             missed: 0,
-            again: false,
+            is_repeat: false,
             ended: None,
         }
     }
 
-    /// One that believes every run, and ends some percent below the limit.
+    /// Starts a quick search that trusts single runs, and ends a few percent below the limit.
     pub fn short(start: f64, max: f64) -> Self {
-        let care = Care { climb: 1.6, precision: 1.07, confirmations: 0, misses: 1 };
-        Self { care, ..Self::new(start, max) }
+        let settings = Settings { climb: 1.6, precision: 1.07, confirmations: 0, misses: 1 };
+        Self { settings, ..Self::new(start, max) }
     }
 
     /// The next rate, or the end.
-    pub fn want(&self) -> Want {
-        self.ended.unwrap_or(Want::Try(self.trying))
+    pub fn state(&self) -> SearchState {
+        self.ended.unwrap_or(SearchState::Try(self.trying))
     }
 
     /// Whether the current try is a confirmation.
@@ -131,59 +131,59 @@ impl Search {
         self.confirming
     }
 
-    /// Ends it as far as it is.
+    /// Ends the search early, keeping the best rate so far.
     pub(crate) fn stop(&mut self) {
-        self.ended = Some(Want::Stopped { good: self.good });
+        self.ended = Some(SearchState::Stopped { good: self.good });
     }
 
-    /// Takes the result of the rate that was wanted.
-    pub fn tell(&mut self, verdict: Verdict) {
+    /// Records the result of a run at the current rate.
+    pub fn record(&mut self, verdict: Verdict) {
         self.tries += 1;
-        let again = std::mem::replace(&mut self.again, verdict == Verdict::Generator);
+        let was_repeat = std::mem::replace(&mut self.is_repeat, verdict == Verdict::Generator);
         match verdict {
-            Verdict::Kept => self.kept += 1,
+            Verdict::Met => self.met += 1,
             Verdict::Missed => self.missed += 1,
-            Verdict::Generator if again => {
-                self.ended = Some(Want::Limited { rate: self.trying, good: self.good });
+            Verdict::Generator if was_repeat => {
+                self.ended = Some(SearchState::Limited { rate: self.trying, good: self.good });
             }
             Verdict::Generator => {}
-            Verdict::Full => self.ended = Some(Want::Full { good: self.good }),
+            Verdict::Full => self.ended = Some(SearchState::Full { good: self.good }),
         }
         if self.ended.is_none() {
             self.decide();
         }
         if self.tries >= TRIES_MAX && self.ended.is_none() {
-            self.ended = Some(Want::Spent { good: self.good });
+            self.ended = Some(SearchState::Exhausted { good: self.good });
         }
     }
 
-    /// Goes on when enough runs at this rate say the same.
+    /// Moves to the next rate once enough runs at this one agree.
     fn decide(&mut self) {
-        if self.confirming && self.kept == self.care.confirmations {
-            self.ended = Some(Want::Found(self.trying));
-        } else if self.confirming && self.missed == self.care.misses {
+        if self.confirming && self.met == self.settings.confirmations {
+            self.ended = Some(SearchState::Found(self.trying));
+        } else if self.confirming && self.missed == self.settings.misses {
             let lower = self.trying * STEP_DOWN;
             if lower < RATE_MIN {
-                self.ended = Some(Want::NotFound);
+                self.ended = Some(SearchState::NotFound);
             }
             self.try_next(lower);
-        } else if !self.confirming && self.kept > 0 {
+        } else if !self.confirming && self.met > 0 {
             self.good = Some(self.trying);
             self.narrow();
-        } else if !self.confirming && self.missed == self.care.misses {
+        } else if !self.confirming && self.missed == self.settings.misses {
             self.bad = Some(self.trying);
             self.narrow();
         }
     }
 
     fn narrow(&mut self) {
-        let Care { climb, precision, .. } = self.care;
+        let Settings { climb, precision, .. } = self.settings;
         match (self.good, self.bad) {
             (Some(good), _) if good >= self.max => self.confirm(good),
             (Some(good), None) => self.try_next((good * climb).min(self.max)),
             (Some(good), Some(bad)) if bad / good <= precision => self.confirm(good),
             (Some(good), Some(bad)) => self.try_next((good * bad).sqrt()),
-            (None, Some(bad)) if bad <= RATE_MIN => self.ended = Some(Want::NotFound),
+            (None, Some(bad)) if bad <= RATE_MIN => self.ended = Some(SearchState::NotFound),
             (None, Some(bad)) => self.try_next((bad / (climb * climb)).max(RATE_MIN)),
             (None, None) => {}
         }
@@ -191,13 +191,13 @@ impl Search {
 
     fn confirm(&mut self, rate: f64) {
         self.confirming = true;
-        if self.care.confirmations == 0 {
-            self.ended = Some(Want::Found(rate));
+        if self.settings.confirmations == 0 {
+            self.ended = Some(SearchState::Found(rate));
         }
         self.try_next(rate);
     }
 
     fn try_next(&mut self, rate: f64) {
-        (self.trying, self.kept, self.missed) = (rate, 0, 0);
+        (self.trying, self.met, self.missed) = (rate, 0, 0);
     }
 }

@@ -1,15 +1,14 @@
-//! The host's bill of a day in CNY, as payswitch's neutral CSV.
+//! The simulated acquirer's daily bill in CNY, in payswitch's provider-neutral CSV format.
 //!
-//! Like a clearing file, it lists only movements of money, and names them only by field 37. Tested
-//! with the host.
+//! Like a clearing file, it lists only movements of money, identified by their RRN (field 37).
 
 use super::create::HostFile;
-use super::ledger::{Did, Entry};
+use super::ledger::{BookingKind, Entry};
 use super::{KIND, book};
 use crate::web::bill::Day;
 use crate::web::{ledger, time};
 use loadgen_common::Failure;
-use loadgen_common::config::{self, beside};
+use loadgen_common::config::{self, resolve_path};
 use std::collections::HashMap;
 use std::path::Path;
 
@@ -23,7 +22,7 @@ pub struct Row {
     pub kind: &'static str,
     /// The RRN. A reversal has that of its purchase.
     pub reference: String,
-    /// Fen; negative if the cardholder receives them.
+    /// The amount in fen, which is negative if the cardholder receives it.
     pub amount: i64,
     at_ms: u64,
 }
@@ -35,26 +34,26 @@ pub fn read(config: &Path, day: &str) -> Result<Vec<Row>, Failure> {
         return Err(Failure::usage("--bill needs the configuration of a card acquirer"));
     }
     let file: HostFile = config::read(config)?;
-    let mut rows = rows(&beside(config, &file.ledger_dir))?;
+    let mut rows = rows(&resolve_path(config, &file.ledger_dir))?;
     rows.retain(|row| (day.begins_ms..day.ends_ms()).contains(&row.at_ms));
     Ok(rows)
 }
 
 pub(super) fn rows(dir: &Path) -> Result<Vec<Row>, Failure> {
     let (mut rows, mut charged) = (Vec::new(), HashMap::new());
-    ledger::each(&ledger::file(dir, KIND.name), |entry| {
+    ledger::read_file(&ledger::file(dir, KIND.name), |entry| {
         let Entry::Booking { at_ms, did, terms } = entry else { return };
         let purchase = book::key(&terms, terms.purchase);
         let (kind, amount) = match did {
             _ if terms.currency != CNY => return,
-            Did::Approved if terms.is_capture => ("capture", terms.amount),
-            Did::Approved if terms.refund.is_some() => ("refund", -terms.amount),
+            BookingKind::Approved if terms.is_capture => ("capture", terms.amount),
+            BookingKind::Approved if terms.refund.is_some() => ("refund", -terms.amount),
             _ if terms.is_authorisation => return,
-            Did::Approved => ("charge", terms.amount),
-            Did::PartlyApproved => ("charge", book::part(terms.amount)),
-            // A retry returns nothing, nor does the reversal of a decline.
-            Did::Reversed => ("reversal", -charged.remove(&purchase).unwrap_or(0_i64)),
-            Did::Heard | Did::Declined | Did::Unmatched => return,
+            BookingKind::Approved => ("charge", terms.amount),
+            BookingKind::PartlyApproved => ("charge", book::partial_amount(terms.amount)),
+            // A repeated reversal returns no money, nor does the reversal of a declined purchase.
+            BookingKind::Reversed => ("reversal", -charged.remove(&purchase).unwrap_or(0_i64)),
+            BookingKind::Received | BookingKind::Declined | BookingKind::Unmatched => return,
         };
         if kind == "charge" {
             charged.insert(purchase, amount);
@@ -65,7 +64,7 @@ pub(super) fn rows(dir: &Path) -> Result<Vec<Row>, Failure> {
     Ok(rows)
 }
 
-/// The file. A refund or reversal returns its share of the fee.
+/// Formats the bill. A refund or reversal returns its share of the fee.
 pub fn csv(rows: &[Row]) -> String {
     let mut text = "kind,id,reference,amount,currency,fee,time\n".to_owned();
     for Row { kind, reference, amount, at_ms } in rows {

@@ -1,49 +1,50 @@
-//! The host's book and its rules.
+//! The simulated acquirer's book of transactions, and the rules that decide each new message.
 //!
-//! Pure. Replaying the ledger rebuilds it. Tested with the host.
+//! The book is in memory. Replaying the ledger rebuilds it.
 
-use super::ledger::{Did, Name, Terms};
+use super::ledger::{BookingKind, Terms, TraceId};
 use super::request::Operation;
-use crate::web::fold;
+use crate::web::hash64;
 use std::collections::HashMap;
 
-/// What the rules make of a message.
-pub(super) enum Ruling {
+/// How the host must handle a message, given its book.
+pub(super) enum Decision {
     /// A new purchase: the issuer decides.
     New,
-    /// A purchase or refund that the book has.
-    Repeat { is_declined: bool },
-    /// A reversal of a purchase that is already reversed.
-    ReversedBefore,
-    /// With its response code.
-    Book(Did, &'static str),
-    /// A response code, and what the sender has done wrong.
-    Breach(&'static str, &'static str),
+    /// A purchase or refund that is already in the book.
+    Repeat {
+        is_declined: bool,
+    },
+    AlreadyReversed,
+    /// A booking to make, with its response code.
+    Book(BookingKind, &'static str),
+    /// A protocol violation, with its response code and description.
+    Violation(&'static str, &'static str),
 }
 
 /// A purchase or a refund.
 struct Booked {
     terms: Terms,
-    /// Approved, and neither reversed nor refunded.
-    standing: i64,
-    last: Did,
+    /// The amount that was approved, and has been neither reversed nor refunded.
+    balance: i64,
+    last: BookingKind,
 }
 
-/// A terminal uses a trace number once in an hour.
+/// The terminal, trace number and hour. A terminal uses each trace number once per hour.
 type Key = (String, u32, u64);
 
-pub(super) fn key(terms: &Terms, name: Name) -> Key {
-    (terms.terminal.clone(), name.trace, name.time / 10_000)
+pub(super) fn key(terms: &Terms, id: TraceId) -> Key {
+    (terms.terminal.clone(), id.trace, id.time / 10_000)
 }
 
 /// The amount of a partial approval.
-pub(super) const fn part(amount: i64) -> i64 {
+pub(super) const fn partial_amount(amount: i64) -> i64 {
     amount / 2
 }
 
-/// Field 38 of an approval.
-pub(super) fn approval(terms: &Terms) -> String {
-    format!("{:06X}", fold(terms.reference.as_bytes()) >> 40)
+/// Returns the approval code for field 38.
+pub(super) fn approval_code(terms: &Terms) -> String {
+    format!("{:06X}", hash64(terms.reference.as_bytes()) >> 40)
 }
 
 /// All purchases and refunds.
@@ -59,8 +60,8 @@ impl Book {
         self.booked.len()
     }
 
-    /// The purchase that a reversal finds instead of its own: field 90 names no terminal.
-    pub(super) fn namesake(&self, terms: &Terms) -> Option<Terms> {
+    /// Finds another terminal's purchase that a reversal matches, since field 90 has no terminal.
+    pub(super) fn colliding_purchase(&self, terms: &Terms) -> Option<Terms> {
         let first = self.originals.get(&(terms.purchase.trace, terms.purchase.time))?;
         Some(&self.booked.get(first)?.terms).filter(|it| it.terminal != terms.terminal).cloned()
     }
@@ -71,65 +72,73 @@ impl Book {
         self.booked.get(&key(terms, terms.purchase)).filter(|it| named(&it.terms) == named(terms))
     }
 
-    /// The approval code of that purchase or authorisation.
+    /// Returns the approval code of a message's original purchase or authorisation.
     pub(super) fn approval_of(&self, terms: &Terms) -> Option<String> {
-        self.original(terms).filter(|it| it.last != Did::Declined).map(|it| approval(&it.terms))
+        self.original(terms)
+            .filter(|it| it.last != BookingKind::Declined)
+            .map(|it| approval_code(&it.terms))
     }
 
-    /// The amount of that purchase or authorisation.
+    /// Returns the amount of a message's original purchase or authorisation.
     pub(super) fn amount_of(&self, terms: &Terms) -> Option<i64> {
         self.original(terms).map(|it| it.terms.amount)
     }
 
-    pub(super) fn rule(&self, operation: Operation, terms: &Terms) -> Ruling {
+    pub(super) fn decide(&self, operation: Operation, terms: &Terms) -> Decision {
         let is_same = |known: &Booked| {
             known.terms == Terms { sender: known.terms.sender.clone(), ..terms.clone() }
         };
         let own = self.booked.get(&key(terms, terms.refund.unwrap_or(terms.purchase)));
         match (operation, own, self.original(terms)) {
-            (Operation::Reversal, _, None) => Ruling::Book(Did::Unmatched, "25"),
+            (Operation::Reversal, _, None) => Decision::Book(BookingKind::Unmatched, "25"),
             // A capture has consumed the authorisation.
-            (Operation::Reversal, _, Some(it)) if terms.is_authorisation && it.standing > 0 => {
-                Ruling::Book(Did::Unmatched, "25")
+            (Operation::Reversal, _, Some(it)) if terms.is_authorisation && it.balance > 0 => {
+                Decision::Book(BookingKind::Unmatched, "25")
             }
-            (Operation::Reversal, _, Some(it)) if is_same(it) && it.last == Did::Reversed => {
-                Ruling::ReversedBefore
+            (Operation::Reversal, _, Some(it))
+                if is_same(it) && it.last == BookingKind::Reversed =>
+            {
+                Decision::AlreadyReversed
             }
-            (Operation::Reversal, _, Some(it)) if is_same(it) => Ruling::Book(Did::Reversed, "00"),
-            (Operation::Reversal, ..) => Ruling::Breach("77", "a reversal unlike its purchase"),
+            (Operation::Reversal, _, Some(it)) if is_same(it) => {
+                Decision::Book(BookingKind::Reversed, "00")
+            }
+            (Operation::Reversal, ..) => {
+                Decision::Violation("77", "a reversal unlike its purchase")
+            }
             (_, Some(known), _) if is_same(known) => {
-                Ruling::Repeat { is_declined: known.last == Did::Declined }
+                Decision::Repeat { is_declined: known.last == BookingKind::Declined }
             }
-            (_, Some(_), _) => Ruling::Breach("94", "a trace number twice in an hour"),
-            (Operation::Purchase, ..) => Ruling::New,
-            (_, _, None) => Ruling::Breach("25", "a refund without a purchase"),
+            (_, Some(_), _) => Decision::Violation("94", "a trace number twice in an hour"),
+            (Operation::Purchase, ..) => Decision::New,
+            (_, _, None) => Decision::Violation("25", "a refund without a purchase"),
             (_, _, Some(it)) if it.terms.card != terms.card => {
-                Ruling::Breach("77", "a refund to another card")
+                Decision::Violation("77", "a refund to another card")
             }
-            (Operation::Refund, _, Some(it)) if it.standing < terms.amount => {
-                Ruling::Book(Did::Declined, "13")
+            (Operation::Refund, _, Some(it)) if it.balance < terms.amount => {
+                Decision::Book(BookingKind::Declined, "13")
             }
-            // An advice tells what is done, so it is paid out whatever stands.
-            _ => Ruling::Book(Did::Approved, "00"),
+            // An advice reports a completed transaction, so it is booked whatever the balance is.
+            _ => Decision::Book(BookingKind::Approved, "00"),
         }
     }
 
     /// Applies a booking: a new one, or one read from the ledger.
-    pub(super) fn apply(&mut self, did: Did, terms: &Terms) {
+    pub(super) fn apply(&mut self, did: BookingKind, terms: &Terms) {
         if let Some(purchase) = self.booked.get_mut(&key(terms, terms.purchase)) {
             match did {
-                Did::Reversed => (purchase.standing, purchase.last) = (0, did),
-                Did::Approved if terms.is_capture => purchase.standing += terms.amount,
-                Did::Approved => purchase.standing -= terms.amount,
+                BookingKind::Reversed => (purchase.balance, purchase.last) = (0, did),
+                BookingKind::Approved if terms.is_capture => purchase.balance += terms.amount,
+                BookingKind::Approved => purchase.balance -= terms.amount,
                 _ => {}
             }
         }
-        let standing = match did {
-            Did::Heard | Did::Reversed | Did::Unmatched => return,
+        let balance = match did {
+            BookingKind::Received | BookingKind::Reversed | BookingKind::Unmatched => return,
             _ if terms.is_authorisation => 0,
-            Did::Approved => terms.amount,
-            Did::PartlyApproved => part(terms.amount),
-            Did::Declined => 0,
+            BookingKind::Approved => terms.amount,
+            BookingKind::PartlyApproved => partial_amount(terms.amount),
+            BookingKind::Declined => 0,
         };
         let own = key(terms, terms.refund.unwrap_or(terms.purchase));
         if terms.refund.is_none() {
@@ -137,6 +146,6 @@ impl Book {
                 .entry((terms.purchase.trace, terms.purchase.time))
                 .or_insert_with(|| own.clone());
         }
-        self.booked.insert(own, Booked { terms: terms.clone(), standing, last: did });
+        self.booked.insert(own, Booked { terms: terms.clone(), balance, last: did });
     }
 }

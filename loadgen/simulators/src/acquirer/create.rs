@@ -1,18 +1,17 @@
-//! `loadgen channel --config FILE --init iso8583`: a complete test set, and the file's keys.
+//! `loadgen channel --config FILE --init iso8583`: writes the files for a simulated acquirer.
 //!
-//! Beside the host's own files stand the switch's: the manual's profiles, and a certificate for each
-//! site. Tested by the drills.
+//! They include the files that payswitch needs: card profiles, and a certificate for each site.
 
-use super::drilled;
-use crate::web::keys::create::{Set, failed};
+use super::drill_config;
+use crate::web::keys::create::{KeySet, failed};
 use loadgen_common::Failure;
-use loadgen_common::config::PLACES_MAX;
+use loadgen_common::config::ALL_SITES_MAX;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The authority of host, vault and sites.
+/// The path of the CA certificate for the host, the vault and the sites.
 pub(super) const CA: &str = "channels/acquirer-ca.pem";
 /// The switch's profile for each dialect.
 pub const PROFILES: [(&str, &str); 3] = [
@@ -23,14 +22,14 @@ pub const PROFILES: [(&str, &str); 3] = [
 
 /// The tables that a channel with `authorise_max_h` needs. Earlier releases reject them.
 const AUTHORISE: &str = include_str!("../../../../docs/cards/authorise.toml");
-/// What this host's codes mean. It continues the last table of a profile.
+/// The meaning of this host's response codes. It is appended to a profile's last table.
 const CODES: &str = r#"
 # For the simulated host. Remove the second line to test with --host-refund-declined.
 reversed = ["79"]
 duplicate_refund_booked = true
 "#;
 
-/// The host's file. [`host_file`] explains its keys.
+/// The host's configuration file. [`host_file`] explains its keys.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HostFile {
@@ -52,7 +51,7 @@ pub(super) struct TlsFiles {
     pub(super) ca: PathBuf,
 }
 
-/// Writes the set; returns the lines that say how to go on.
+/// Writes all files, and returns instructions for the next steps.
 pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
     let port = listen.port().checked_add(1).filter(|port| *port > 1);
     let port = port.ok_or_else(|| Failure::usage("--listen: the vault needs the next port"))?;
@@ -65,7 +64,7 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
             ca.display()
         )));
     }
-    let set = Set::begin(config, &host_file(listen, vault), "Simulated acquirer CA")?;
+    let set = KeySet::begin(config, &host_file(listen, vault), "Simulated acquirer CA")?;
     set.write(CA, &set.issuer.pem())?;
     set.https(listen).map_err(failed)?.write(&set, "acquirer/host.pem", "acquirer/host.key")?;
     // Sites tell acquirers apart by their institution IDs.
@@ -77,7 +76,7 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         let name = format!("channels/acquirer-authorise-{dialect}.toml");
         set.write(&name, &format!("{profile}{CODES}\n{AUTHORISE}"))?;
     }
-    for site in 1..=PLACES_MAX {
+    for site in 1..=ALL_SITES_MAX {
         let [cert, key] = ["pem", "key"].map(|end| format!("channels/acquirer-site-{site}.{end}"));
         set.client(&format!("site-{site}")).map_err(failed)?.write(&set, &cert, &key)?;
     }
@@ -88,7 +87,7 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
          add this to the file of site 1:\n\
          {1}",
         config.display(),
-        drilled::entries(1, 2, [listen, vault]).trim_end()
+        drill_config::entries(1, 2, [listen, vault]).trim_end()
     ))
 }
 

@@ -1,6 +1,6 @@
-//! The lines of the host's ledger, `iso8583.jsonl`. None holds a card's number.
+//! The entries of the simulated acquirer's ledger, `iso8583.jsonl`. None holds a card number.
 //!
-//! The host never hears the switch's numbers: the audit finds a payment by its trace number.
+//! The host never sees payswitch's IDs, so the audit finds a payment by its trace number.
 
 use super::KIND;
 use crate::web;
@@ -8,62 +8,62 @@ use loadgen_common::Failure;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// What names a purchase or a refund at its terminal.
+/// The identity of a purchase or refund at its terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Name {
-    /// Field 11.
+pub struct TraceId {
+    /// The trace number (STAN) in field 11.
     pub trace: u32,
-    /// Field 7, `MMDDhhmmss`.
+    /// The transmission time in field 7, as `MMDDhhmmss`.
     pub time: u64,
 }
 
-/// What a financial message says.
+/// The details of the transaction that a financial message describes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// The name in the sender's certificate, or else its address.
     pub sender: String,
-    /// `MERCHANT/TERMINAL`
+    /// The merchant and terminal IDs, as `MERCHANT/TERMINAL`.
     pub terminal: String,
     /// The purchase that the message is about.
-    pub purchase: Name,
-    /// `None`: the message is about the purchase itself.
+    pub purchase: TraceId,
+    /// The refund or capture, or `None` if the message is about the purchase itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refund: Option<Name>,
-    /// The purchase is an authorisation (0100), which moves no money.
+    pub refund: Option<TraceId>,
+    /// Whether the purchase is an authorisation (0100), which moves no money.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_authorisation: bool,
-    /// `refund` names its capture.
+    /// Whether `refund` identifies the authorisation's capture instead of a refund.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_capture: bool,
-    /// Minor units.
+    /// The amount in minor units.
     pub amount: i64,
-    /// Its number.
+    /// The numeric ISO 4217 currency code.
     pub currency: String,
-    /// A hash that tells cards apart, and is too short to find one.
+    /// A hash that distinguishes cards, but is too short to reveal a card number.
     pub card: u16,
     /// Fields 37, 13 and 12, which a reversal must repeat.
     pub reference: String,
 }
 
-/// What became of a financial message.
+/// What the host did with a financial message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Did {
-    /// A purchase has left its sender. It may be lost or held up from here on.
-    Heard,
-    /// The whole amount.
+pub enum BookingKind {
+    /// A purchase was received. Injected faults may still drop or delay it.
+    Received,
+    /// The whole amount was approved.
     Approved,
-    /// Half of the amount.
+    /// Half of the amount was approved.
     PartlyApproved,
-    /// No money moves.
+    /// The request was declined, and no money moved.
     Declined,
-    /// The purchase is known, and does not stand any more.
+    /// A known purchase was reversed.
     Reversed,
-    /// A reversal has found no purchase, and does not keep it from coming.
+    /// A reversal found no purchase. It does not block a purchase that arrives later.
     Unmatched,
 }
 
-/// A line. Times are Unix milliseconds.
+/// One entry of the ledger. Times are in Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Entry {
@@ -72,18 +72,18 @@ pub enum Entry {
         /// When it was booked.
         at_ms: u64,
         /// The change.
-        did: Did,
+        did: BookingKind,
         /// The transaction.
         #[serde(flatten)]
         terms: Terms,
     },
-    /// A sender has broken the protocol.
+    /// A sender has violated the protocol.
     Breach {
         /// When it was noticed.
         at_ms: u64,
-        /// As in [`Terms`].
+        /// The sender, as in [`Terms`].
         sender: String,
-        /// What it did.
+        /// A description of the violation.
         breach: String,
     },
 }

@@ -1,13 +1,13 @@
-//! `loadgen channel` with `kind = "iso8583"`: an acquirer's host, and the vault of its cards.
+//! `loadgen channel` with `kind = "iso8583"`: simulates an acquirer's host and a card vault.
 //!
-//! Written from the protocol's reference alone, and shares no code with the switch. `server` has the
-//! sockets and `wire` the bytes. `request` judges a message, `book` decides, and `host` adds the
-//! faults of `plan`. `ledger` is what the audit and `bill` read.
+//! It was written from the protocol's reference alone, and shares no code with the switch. `server`
+//! owns the sockets, `wire` encodes messages, `request` validates them, `book` decides, and `host`
+//! adds the faults of `plan`. The audit and `bill` read the `ledger`.
 
 pub mod bill;
 mod book;
 mod create;
-pub mod drilled;
+pub mod drill_config;
 mod host;
 pub mod ledger;
 mod plan;
@@ -22,13 +22,13 @@ use super::web::Kind;
 pub use create::PROFILES;
 pub(super) use plan::CardFaults;
 
-/// The host in the list of services.
+/// The acquirer's entry in the list of simulated providers.
 pub const KIND: Kind = Kind {
     name: "iso8583",
     create: create::create,
     serve: server::serve,
     ca: create::CA,
-    channels: drilled::CHANNEL,
+    channels: drill_config::CHANNEL,
     cut_off_ms: 0,
-    accounts: drilled::accounts,
+    accounts: drill_config::accounts,
 };

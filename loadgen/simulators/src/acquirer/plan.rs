@@ -1,13 +1,11 @@
-//! Faults of the acquirer's host and the vault, as arguments beside those of every channel.
-//!
-//! Pure. Tested with the host.
+//! Command-line options for the faults that only the acquirer's host and vault have.
 
 use crate::faults::Late;
 use crate::web::plan::parse_code;
 use clap::Args;
 use loadgen_common::units::parse_percent;
 
-/// Streams of the seed, behind those of the HTTPS services.
+/// The index of each fault's random stream. They follow those of the HTTPS providers.
 pub(super) mod stream {
     pub(in super::super) const PARTIAL: u64 = 60;
     pub(in super::super) const HELD: u64 = 61;

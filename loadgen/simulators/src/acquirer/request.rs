@@ -1,23 +1,21 @@
-//! What a financial message asks for, and the fields that it must have.
-//!
-//! Pure. Tested with the host.
+//! Parses a financial message into a request, and checks its mandatory fields.
 
-use super::ledger::{Name, Terms};
+use super::ledger::{Terms, TraceId};
 use super::wire::{BadField, Message};
-use crate::web::fold;
+use crate::web::hash64;
 
-/// The fields of every financial message.
+/// The fields that every financial message must have.
 const REQUIRED: [u8; 12] = [2, 3, 4, 7, 11, 12, 13, 32, 37, 41, 42, 49];
 
-/// What is asked for.
+/// The operation that a message requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// Or an authorisation.
+    /// A purchase or an authorisation.
     Purchase,
     /// The advice that completes an authorisation.
     Capture,
     Reversal,
-    /// As a request, which can be refused.
+    /// A refund request, which the host can decline, unlike an advice.
     Refund,
     RefundAdvice,
 }
@@ -43,7 +41,7 @@ impl Request {
         if let Some(field) = REQUIRED.iter().chain(more).find(is_missing) {
             return Err(BadField(*field));
         }
-        let own = name(message.get(11), message.get(7)).ok_or(BadField(11))?;
+        let own = trace_id(message.get(11), message.get(7)).ok_or(BadField(11))?;
         let (purchase, is_authorisation) = match operation {
             Operation::Purchase => (own, message.mti < 200),
             _ => original(message).ok_or(BadField(90))?,
@@ -62,22 +60,25 @@ impl Request {
             is_capture,
             amount: message.get(4).parse().ok().filter(|it| *it > 0).ok_or(BadField(4))?,
             currency: message.get(49).to_owned(),
-            card: fold(message.get(2).as_bytes()) as u16,
+            card: hash64(message.get(2).as_bytes()) as u16,
             reference: [37, 13, 12].map(|field| message.get(field)).join(" "),
         };
         Ok(Self { operation, terms, message: message.clone() })
     }
 }
 
-fn name(trace: &str, time: &str) -> Option<Name> {
-    Some(Name { trace: trace.parse().ok().filter(|trace| *trace > 0)?, time: time.parse().ok()? })
+fn trace_id(trace: &str, time: &str) -> Option<TraceId> {
+    Some(TraceId {
+        trace: trace.parse().ok().filter(|trace| *trace > 0)?,
+        time: time.parse().ok()?,
+    })
 }
 
-/// The purchase that field 90 names, if it is one of the same institutions, and whether it is an
-/// authorisation.
-fn original(message: &Message) -> Option<(Name, bool)> {
+/// Returns the purchase in field 90 and whether it is an authorisation, provided that its
+/// institution IDs match fields 32 and 33.
+fn original(message: &Message) -> Option<(TraceId, bool)> {
     let institutions = format!("{:0>11}{:0>11}", message.get(32), message.get(33));
     let (mti, named) = message.get(90).strip_suffix(&institutions)?.split_at_checked(4)?;
     let (trace, time) = named.split_at_checked(6).filter(|_| matches!(mti, "0100" | "0200"))?;
-    Some((name(trace, time)?, mti == "0100"))
+    Some((trace_id(trace, time)?, mti == "0100"))
 }

@@ -1,15 +1,13 @@
-//! The sockets of host and vault: TCP, with or without mutual TLS.
-//!
-//! Knows no payment. Tested with real processes.
+//! The TCP servers of the simulated acquirer's host and vault, with optional mutual TLS.
 
 use super::create::{HostFile, TlsFiles};
-use super::host::{Heard, Host, Output, Peer};
+use super::host::{Action, Host, Output, Peer};
 use super::wire::Dialect;
 use crate::web::Serving;
-use crate::web::message::{Answer, Request};
-use crate::web::server::{listen, now, talk};
-use crate::{ChannelArgs, at_hangup};
-use loadgen_common::config::{beside, read};
+use crate::web::message::{Reaction, Request};
+use crate::web::server::{listen, now, serve_http};
+use crate::{ChannelArgs, on_sighup};
+use loadgen_common::config::{read, resolve_path};
 use loadgen_common::tls::Credentials;
 use loadgen_common::{Failure, Stop};
 use std::cell::{Cell, RefCell};
@@ -25,13 +23,13 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
-/// Between the host's echoes. The handshake and the first message have as long.
+/// The interval between echoes, and the timeout for the handshake and the first message.
 const ECHO_EVERY: Duration = Duration::from_secs(10);
-/// So many unanswered echoes end a connection.
+/// A connection is closed after this many echoes without a response.
 const ECHOES_MAX: u8 = 2;
-/// Answers that may wait for a connection which does not read. Further ones are lost.
+/// The responses that are queued for a peer that does not read. Further ones are dropped.
 const UNWRITTEN_MAX: usize = 65_536;
-/// The pause after a failed `accept`: other files close in time.
+/// The pause after a failed `accept`, in which file descriptors may become free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy)]
@@ -43,7 +41,7 @@ enum Port {
 struct Server {
     host: RefCell<Host>,
     tls: Option<TlsAcceptor>,
-    /// Of the ledger.
+    /// The first failure to write the ledger.
     failure: Cell<Option<Failure>>,
     failed: Notify,
 }
@@ -55,7 +53,7 @@ pub(super) fn serve<'a>(args: &'a ChannelArgs, stop: &'a Stop) -> Serving<'a> {
         let server = Rc::new(Server::new(&file, args)?);
         let (host, vault) = (listen(file.listen).await?, listen(file.vault).await?);
         let replanned = Rc::clone(&server);
-        at_hangup(args, move |plan, seed| replanned.host.borrow_mut().replan(plan, seed));
+        on_sighup(args, move |plan, seed| replanned.host.borrow_mut().set_plan(plan, seed));
         let [tcp, http] = if file.tls.is_some() { ["tls", "https"] } else { ["tcp", "http"] };
         println!(
             "ready: channel {} on {tcp}://{}, vault on {http}://{}",
@@ -67,8 +65,8 @@ pub(super) fn serve<'a>(args: &'a ChannelArgs, stop: &'a Stop) -> Serving<'a> {
             () = server.failed.notified() => {}
             () = stop.notified() => {}
         }
-        let Host { book, breaches, .. } = &*server.host.borrow();
-        println!("book: {} purchases and refunds; protocol violations {breaches}", book.len());
+        let Host { book, violations, .. } = &*server.host.borrow();
+        println!("book: {} purchases and refunds; protocol violations {violations}", book.len());
         server.failure.take().map_or(Ok(()), Err)
     })
 }
@@ -80,13 +78,13 @@ impl Server {
             return Err(Failure::usage("tls is required unless the address is loopback"));
         }
         let tls = file.tls.as_ref().map(|files| acceptor(files, &args.config)).transpose()?;
-        let dir = beside(&args.config, &file.ledger_dir);
-        let host = Host::open(&dir, file.terminals.clone(), args.planned()?, args.seed)?;
+        let dir = resolve_path(&args.config, &file.ledger_dir);
+        let host = Host::open(&dir, file.terminals.clone(), args.fault_plan()?, args.seed)?;
         Ok(Self { host: RefCell::new(host), tls, failure: Cell::new(None), failed: Notify::new() })
     }
 
-    /// Lets the host act, and writes its ledger. `None`: that has failed, and nothing may leave.
-    fn act<T>(&self, act: impl FnOnce(&mut Host) -> T) -> Option<T> {
+    /// Calls `act`, then flushes the ledger. Returns `None` if that fails: nothing may be sent.
+    fn with_host<T>(&self, act: impl FnOnce(&mut Host) -> T) -> Option<T> {
         let mut host = self.host.borrow_mut();
         let done = act(&mut host);
         let Some(failure) = self.failure.take().or_else(|| host.ledger.flush().err()) else {
@@ -100,14 +98,14 @@ impl Server {
     async fn accept(self: &Rc<Self>, listener: TcpListener, port: Port) -> Infallible {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => drop(spawn_local(Rc::clone(self).greet(stream, port))),
+                Ok((stream, _)) => drop(spawn_local(Rc::clone(self).handshake(stream, port))),
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             }
         }
     }
 
-    /// Finds out who has connected, and serves them.
-    async fn greet(self: Rc<Self>, stream: TcpStream, port: Port) -> Option<()> {
+    /// Identifies the peer by its certificate or address, and serves its connection.
+    async fn handshake(self: Rc<Self>, stream: TcpStream, port: Port) -> Option<()> {
         stream.set_nodelay(true).ok()?;
         let address = stream.peer_addr().ok()?.to_string();
         match &self.tls {
@@ -128,11 +126,11 @@ impl Server {
         port: Port,
     ) {
         if let Port::Vault = port {
-            let answer = |request: &Request<'_>| {
+            let respond = |request: &Request<'_>| {
                 let (reply, after) = self.host.borrow_mut().vault(request);
-                Answer::Reply(reply, after)
+                Reaction::Reply(reply, after)
             };
-            return talk(stream, answer).await;
+            return serve_http(stream, respond).await;
         }
         let (reader, writer) = tokio::io::split(stream);
         let (outbox, outputs) = mpsc::channel(UNWRITTEN_MAX);
@@ -151,15 +149,16 @@ impl Server {
     ) -> Option<Infallible> {
         let (mut first, mut echo_at) = ([0; 3], Instant::now() + ECHO_EVERY);
         timeout_at(echo_at, reader.read_exact(&mut first)).await.ok()?.ok()?;
-        let mut peer = Peer { sender, dialect: Dialect::of(first), is_signed_on: false, echoes: 0 };
+        let mut peer =
+            Peer { sender, dialect: Dialect::detect(first), is_signed_on: false, echoes: 0 };
         let mut received = Vec::with_capacity(16 << 10);
         received.extend(first);
         loop {
-            self.hear(&mut peer, &mut received, outbox)?;
+            self.read_frames(&mut peer, &mut received, outbox)?;
             match timeout_at(echo_at, reader.read_buf(&mut received)).await {
                 Ok(Ok(1..)) => {}
                 Err(_) if peer.echoes < ECHOES_MAX => {
-                    outbox.try_send(self.act(|host| host.echo(&mut peer, now()))?).ok()?;
+                    outbox.try_send(self.with_host(|host| host.echo(&mut peer, now()))?).ok()?;
                     echo_at = Instant::now() + ECHO_EVERY;
                 }
                 _ => return None,
@@ -167,8 +166,8 @@ impl Server {
         }
     }
 
-    /// Takes all whole frames. `None`: the connection must end.
-    fn hear(
+    /// Handles all complete frames. Returns `None` if the connection must be closed.
+    fn read_frames(
         self: &Rc<Self>,
         peer: &mut Peer,
         received: &mut Vec<u8>,
@@ -177,22 +176,24 @@ impl Server {
         while let Ok(message) = peer.dialect.unframe(received) {
             let Some(message) = message else { return Some(()) };
             if !message.is_empty() {
-                let heard = self.act(|host| host.hear(peer, &message, now()))?;
-                spawn_local(Rc::clone(self).answer(heard, outbox.clone()));
+                let action = self.with_host(|host| host.receive(peer, &message, now()))?;
+                spawn_local(Rc::clone(self).respond(action, outbox.clone()));
             }
         }
-        self.act(|host| host.breach(&peer.sender, "a bad length or header".to_owned(), now()));
+        self.with_host(|host| {
+            host.violation(&peer.sender, "a bad length or header".to_owned(), now())
+        });
         None
     }
 
-    /// Each answer takes its own time, so they overtake each other.
-    async fn answer(self: Rc<Self>, heard: Heard, outbox: mpsc::Sender<Output>) -> Option<()> {
-        let output = match heard {
-            Heard::Nothing => return None,
-            Heard::Answer(output) => output,
-            Heard::Request(request, held) => {
+    /// Sends one response after its own delay, so responses can overtake each other.
+    async fn respond(self: Rc<Self>, action: Action, outbox: mpsc::Sender<Output>) -> Option<()> {
+        let output = match action {
+            Action::Nothing => return None,
+            Action::Respond(output) => output,
+            Action::Execute(request, held) => {
                 pause(held).await;
-                self.act(|host| host.carry_out(&request, now()))??
+                self.with_host(|host| host.execute(&request, now()))??
             }
         };
         pause(output.after).await;
@@ -215,7 +216,7 @@ async fn write(
     Ok(())
 }
 
-/// Even a zero sleep would cost a timer tick.
+/// Sleeps unless `time` is zero, because even a zero sleep would cost a timer tick.
 async fn pause(time: Duration) {
     if !time.is_zero() {
         sleep(time).await;
@@ -223,7 +224,8 @@ async fn pause(time: Duration) {
 }
 
 fn acceptor(files: &TlsFiles, config: &Path) -> Result<TlsAcceptor, Failure> {
-    let [cert, key, ca] = [&files.cert, &files.key, &files.ca].map(|path| beside(config, path));
+    let [cert, key, ca] =
+        [&files.cert, &files.key, &files.ca].map(|path| resolve_path(config, path));
     Ok(Arc::new(Credentials::load(&cert, &key, &ca)?.tls_server()?).into())
 }
 

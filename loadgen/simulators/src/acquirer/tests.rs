@@ -1,6 +1,6 @@
-//! Host and vault without sockets, on `vectors.json`: messages that another program packed.
+//! Tests the host and vault without sockets. Another program encoded `vectors.json`.
 
-use super::host::{Heard, Host, Output, Peer};
+use super::host::{Action, Host, Output, Peer};
 use super::ledger::{self, Entry};
 use super::vault::has_check_digit;
 use super::wire::{BadField, Dialect, Message};
@@ -41,30 +41,30 @@ fn opened(dir: &Path, plan: &str) -> Host {
 }
 
 /// A host, and a site that has signed on.
-struct Bench {
+struct Fixture {
     host: Host,
     peer: Peer,
     dir: TempDir,
 }
 
-impl Bench {
+impl Fixture {
     fn new(plan: &str) -> Self {
         let (dir, sender) = (tempfile::tempdir().unwrap(), "site-1".to_owned());
         let peer = Peer { sender, dialect: Dialect::Ascii, is_signed_on: false, echoes: 0 };
-        let mut bench = Self { host: opened(dir.path(), plan), peer, dir };
-        assert_eq!(bench.code(message("sign_on_0800")), "00");
-        bench
+        let mut sim = Self { host: opened(dir.path(), plan), peer, dir };
+        assert_eq!(sim.code(message("sign_on_0800")), "00");
+        sim
     }
 
-    fn hear(&mut self, message: &Message) -> Heard {
-        self.host.hear(&mut self.peer, &Dialect::Ascii.encode(message), now())
+    fn receive(&mut self, message: &Message) -> Action {
+        self.host.receive(&mut self.peer, &Dialect::Ascii.encode(message), now())
     }
 
     fn send(&mut self, message: &Message) -> Option<Output> {
-        match self.hear(message) {
-            Heard::Nothing => None,
-            Heard::Answer(output) => Some(output),
-            Heard::Request(request, _) => self.host.carry_out(&request, now()),
+        match self.receive(message) {
+            Action::Nothing => None,
+            Action::Respond(output) => Some(output),
+            Action::Execute(request, _) => self.host.execute(&request, now()),
         }
     }
 
@@ -76,24 +76,24 @@ impl Bench {
     fn ledger(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         self.host.ledger.flush().unwrap();
-        let told = |entry| match entry {
+        let describe = |entry| match entry {
             Entry::Booking { did, .. } => format!("{did:?}"),
             Entry::Breach { breach, .. } => breach,
         };
-        ledger::read(self.dir.path(), |entry| lines.push(told(entry))).unwrap();
+        ledger::read(self.dir.path(), |entry| lines.push(describe(entry))).unwrap();
         lines
     }
 }
 
 #[test]
-fn published_messages_are_read_and_written_and_malformed_ones_refused() {
+fn published_messages_round_trip_and_malformed_ones_are_rejected() {
     for (profile, dialect) in DIALECTS {
         for vector in vectors("messages") {
             let name = vector["name"].as_str().unwrap();
             let (message, packed) = (message(name), bytes(&vector["packed"][profile]));
             assert_eq!(dialect.encode(&message), packed, "{name} {profile}");
             assert!(dialect.decode(&packed) == Ok(message), "{name} {profile}");
-            assert_eq!(Dialect::of(*dialect.frame(&packed).first_chunk().unwrap()), dialect);
+            assert_eq!(Dialect::detect(*dialect.frame(&packed).first_chunk().unwrap()), dialect);
         }
         for vector in vectors("malformed").iter().filter(|it| it["profile"] == profile) {
             assert!(dialect.decode(&bytes(&vector["hex"])).is_err(), "{}", vector["name"]);
@@ -102,8 +102,8 @@ fn published_messages_are_read_and_written_and_malformed_ones_refused() {
 }
 
 #[test]
-fn a_damaged_message_is_refused_or_reads_as_it_is_written() {
-    let (mut bench, reversal) = (Bench::new(""), message(REVERSAL));
+fn a_damaged_message_is_rejected_or_round_trips() {
+    let (mut sim, reversal) = (Fixture::new(""), message(REVERSAL));
     for bits in (0..3_000).map(mix64) {
         let dialect = DIALECTS[bits as usize % 3].1;
         let mut packed = dialect.encode(&reversal);
@@ -112,13 +112,13 @@ fn a_damaged_message_is_refused_or_reads_as_it_is_written() {
         assert!(dialect.decode(&packed[..at]).is_err());
         if let Ok(message) = dialect.decode(&packed) {
             assert_eq!(dialect.encode(&message), packed);
-            bench.send(&message);
+            sim.send(&message);
         }
     }
 }
 
 #[test]
-fn frames_come_in_any_pieces_and_a_bad_length_or_header_ends_them() {
+fn frames_are_reassembled_and_a_bad_length_or_header_fails() {
     let (mut received, mut messages) = (Vec::new(), Vec::new());
     for byte in [0, 0, 0, 6, 0x60, 0, 1, 0, 2, 7] {
         received.push(byte);
@@ -131,30 +131,30 @@ fn frames_come_in_any_pieces_and_a_bad_length_or_header_ends_them() {
 
 #[test]
 fn a_reversal_that_overtakes_its_purchase_prevents_nothing() {
-    let mut bench = Bench::new("--host-held=100%:500");
-    let Heard::Request(purchase, held) = bench.hear(&message(PURCHASE)) else { panic!() };
-    assert_eq!((held.as_millis(), bench.code(message(REVERSAL))), (500, "25".to_owned()));
-    bench.host.carry_out(&purchase, now());
-    assert_eq!(bench.code(Message { mti: 421, ..message(REVERSAL) }), "00");
-    assert_eq!(bench.code(message(REFUND)), "13");
-    assert_eq!(bench.ledger(), ["Heard", "Unmatched", "Approved", "Reversed", "Declined"]);
+    let mut sim = Fixture::new("--host-held=100%:500");
+    let Action::Execute(purchase, held) = sim.receive(&message(PURCHASE)) else { panic!() };
+    assert_eq!((held.as_millis(), sim.code(message(REVERSAL))), (500, "25".to_owned()));
+    sim.host.execute(&purchase, now());
+    assert_eq!(sim.code(Message { mti: 421, ..message(REVERSAL) }), "00");
+    assert_eq!(sim.code(message(REFUND)), "13");
+    assert_eq!(sim.ledger(), ["Received", "Unmatched", "Approved", "Reversed", "Declined"]);
 }
 
 #[test]
-fn a_repeat_moves_no_money_also_after_a_restart_and_an_advice_is_never_too_high() {
-    let mut bench = Bench::new("");
+fn a_repeat_moves_no_money_even_after_a_restart_and_an_advice_has_no_limit() {
+    let mut sim = Fixture::new("");
     let advice = |mti| Message { mti, ..message(REFUND) }.with(4, "000000009999");
-    assert_eq!([bench.code(message(PURCHASE)), bench.code(advice(221))], ["00", "00"]);
-    bench.ledger();
-    bench.host = opened(bench.dir.path(), "");
-    assert_eq!(bench.code(message(PURCHASE)), "94");
-    assert!(["00", "94"].contains(&bench.code(advice(220)).as_str()));
-    assert_eq!(bench.ledger(), ["Heard", "Approved", "Approved", "Heard"]);
+    assert_eq!([sim.code(message(PURCHASE)), sim.code(advice(221))], ["00", "00"]);
+    sim.ledger();
+    sim.host = opened(sim.dir.path(), "");
+    assert_eq!(sim.code(message(PURCHASE)), "94");
+    assert!(["00", "94"].contains(&sim.code(advice(220)).as_str()));
+    assert_eq!(sim.ledger(), ["Received", "Approved", "Approved", "Received"]);
 }
 
 #[test]
-fn what_the_protocol_forbids_is_refused_and_recorded() {
-    let mut bench = Bench::new("");
+fn protocol_violations_are_rejected_and_recorded() {
+    let mut sim = Fixture::new("");
     let original = message(REVERSAL).get(90).to_owned();
     for (name, field, value, code) in [
         (REFUND, 11, "000111", "25"),
@@ -171,28 +171,28 @@ fn what_the_protocol_forbids_is_refused_and_recorded() {
         ("sign_on_0800", 70, "002", "00"),
         (PURCHASE, 11, "000102", "30"),
     ] {
-        assert_eq!(bench.code(message(name).with(field, value)), code, "{name} {field} {value}");
+        assert_eq!(sim.code(message(name).with(field, value)), code, "{name} {field} {value}");
     }
-    assert_eq!(bench.host.breaches, 9);
-    assert_eq!(bench.ledger().last().unwrap(), "0200 with no sign-on");
+    assert_eq!(sim.host.violations, 9);
+    assert_eq!(sim.ledger().last().unwrap(), "0200 with no sign-on");
 }
 
 #[test]
-fn money_moves_behind_every_fault_of_an_answer() {
+fn money_moves_despite_any_fault_in_the_response() {
     let output = |fault: &str, did: &str| {
-        let mut bench = Bench::new(&format!("--{fault}=100%"));
-        let output = bench.send(&message(PURCHASE));
-        assert_eq!(bench.ledger().last().unwrap(), did, "{fault}");
+        let mut sim = Fixture::new(&format!("--{fault}=100%"));
+        let output = sim.send(&message(PURCHASE));
+        assert_eq!(sim.ledger().last().unwrap(), did, "{fault}");
         output
     };
-    let answer = |fault, did| Dialect::Ascii.decode(&output(fault, did).unwrap().bytes[2..]);
+    let response = |fault, did| Dialect::Ascii.decode(&output(fault, did).unwrap().bytes[2..]);
     assert!(
-        output("drop-reply", "Approved").is_none() && output("drop-request", "Heard").is_none()
+        output("drop-reply", "Approved").is_none() && output("drop-request", "Received").is_none()
     );
-    assert_eq!(answer("heard-twice", "Approved").unwrap().get(39), "94");
-    assert_ne!(answer("system-error", "Approved").unwrap().get(39), "00");
-    assert_eq!(answer("host-garbled", "Approved").err(), Some(BadField(2)));
-    let part = answer("host-partial", "PartlyApproved").unwrap();
+    assert_eq!(response("heard-twice", "Approved").unwrap().get(39), "94");
+    assert_ne!(response("system-error", "Approved").unwrap().get(39), "00");
+    assert_eq!(response("host-garbled", "Approved").err(), Some(BadField(2)));
+    let part = response("host-partial", "PartlyApproved").unwrap();
     assert_eq!([part.get(39), part.get(4)], ["10", "000000000044"]);
     let mut cut = output("host-cut", "Approved").unwrap();
     assert!(cut.is_last && Dialect::Ascii.unframe(&mut cut.bytes) == Ok(None));
@@ -200,81 +200,81 @@ fn money_moves_behind_every_fault_of_an_answer() {
 
 #[test]
 fn the_vault_gives_a_token_the_same_card_for_each_purpose() {
-    let (mut bench, mut headers) = (Bench::new(""), hyper::HeaderMap::new());
+    let (mut sim, mut headers) = (Fixture::new(""), hyper::HeaderMap::new());
     headers.insert("content-type", "application/json".parse().unwrap());
-    let mut ask = |token: &str, purpose| {
+    let mut fetch = |token: &str, purpose| {
         let body = json!({"token": token, "mch_id": "M000001", "purpose": purpose}).to_string();
         let request =
             Request { method: "POST", url: "/card", headers: &headers, body: body.as_bytes() };
-        let reply = bench.host.vault(&request).0;
+        let reply = sim.host.vault(&request).0;
         let pan = serde_json::from_slice::<Value>(&reply.body).unwrap()["pan"].take();
         pan.as_str().map(str::to_owned).ok_or(reply.status)
     };
     for token in ["a", "b", "c", "卡"] {
-        assert!(has_check_digit(&ask(token, "charge").unwrap()));
-        assert_eq!(ask(token, "charge"), ask(token, "refund"));
+        assert!(has_check_digit(&fetch(token, "charge").unwrap()));
+        assert_eq!(fetch(token, "charge"), fetch(token, "refund"));
     }
-    assert_eq!([ask("", "charge"), ask("a", "look")], [Err(404), Err(400)]);
+    assert_eq!([fetch("", "charge"), fetch("a", "look")], [Err(404), Err(400)]);
     assert!(has_check_digit("4111111111111111") && !has_check_digit("4111111111111112"));
 }
 
 #[test]
-fn a_duplicate_does_not_say_what_was_booked() {
-    let mut bench = Bench::new("--host-refund-declined=100%");
-    bench.code(message(PURCHASE));
+fn a_duplicate_response_does_not_reveal_what_was_booked() {
+    let mut sim = Fixture::new("--host-refund-declined=100%");
+    sim.code(message(PURCHASE));
     assert_eq!(
-        [220, 221, 221].map(|mti| bench.code(Message { mti, ..message(REFUND) })),
+        [220, 221, 221].map(|mti| sim.code(Message { mti, ..message(REFUND) })),
         ["46", "94", "94"]
     );
-    assert_eq!(bench.ledger(), ["Heard", "Approved", "Declined"]);
-    let codes: Vec<_> = (0..20).map(|_| bench.code(message(REVERSAL))).collect();
+    assert_eq!(sim.ledger(), ["Received", "Approved", "Declined"]);
+    let codes: Vec<_> = (0..20).map(|_| sim.code(message(REVERSAL))).collect();
     assert!(codes[0] == "00" && ["79", "94"].iter().all(|it| codes.contains(&it.to_string())));
 }
 
 #[test]
 fn a_reversal_undoes_another_terminals_purchase_with_the_same_field_90() {
-    let mut bench = Bench::new("");
-    bench.code(message(PURCHASE));
-    assert_eq!(bench.code(message(REVERSAL).with(41, "TERM0002")), "00");
-    assert_eq!(bench.code(message(REFUND)), "13");
+    let mut sim = Fixture::new("");
+    sim.code(message(PURCHASE));
+    assert_eq!(sim.code(message(REVERSAL).with(41, "TERM0002")), "00");
+    assert_eq!(sim.code(message(REFUND)), "13");
 }
 
 #[test]
 fn the_host_sends_blanks_and_reversals_of_its_own() {
-    let mut bench = Bench::new("--host-blanks=100% --host-reverses=100%");
-    let mut bytes = bench.send(&message(PURCHASE)).unwrap().bytes;
+    let mut sim = Fixture::new("--host-blanks=100% --host-reverses=100%");
+    let mut bytes = sim.send(&message(PURCHASE)).unwrap().bytes;
     let mut next = || Dialect::Ascii.decode(&Dialect::Ascii.unframe(&mut bytes).unwrap().unwrap());
     assert_eq!(next().err(), Some(BadField(15)));
     let reversal = next().unwrap();
     assert_eq!((reversal.mti, reversal.get(90)), (422, message(REVERSAL).get(90)));
-    assert!(bench.send(&Message { mti: 432, ..reversal }.with(39, "00")).is_none());
-    assert_eq!(bench.ledger(), ["Heard", "Approved", "Reversed"]);
+    assert!(sim.send(&Message { mti: 432, ..reversal }.with(39, "00")).is_none());
+    assert_eq!(sim.ledger(), ["Received", "Approved", "Reversed"]);
 }
 
 #[test]
 fn a_capture_names_its_authorisation_and_only_then_can_be_refunded() {
-    let mut bench = Bench::new("");
-    let frame = bench.send(&Message { mti: 100, ..message(PURCHASE) }).unwrap().bytes;
+    let mut sim = Fixture::new("");
+    let frame = sim.send(&Message { mti: 100, ..message(PURCHASE) }).unwrap().bytes;
     let approved = Dialect::Ascii.decode(&frame[2..]).unwrap();
     assert_eq!((approved.mti, approved.get(39)), (110, "00"));
-    assert_eq!(bench.code(message(REVERSAL)), "25", "its field 90 names a purchase");
+    assert_eq!(sim.code(message(REVERSAL)), "25", "its field 90 names a purchase");
     let original = message(REVERSAL).get(90).replacen("0200", "0100", 1);
     let later = |name, trace: &str| message(name).with(90, original.clone()).with(11, trace);
-    assert_eq!(bench.code(later(REFUND, "900001")), "13");
+    assert_eq!(sim.code(later(REFUND, "900001")), "13");
     let capture = |code: &str| Message { mti: 220, ..later(PURCHASE, "900002") }.with(38, code);
-    assert_eq!(bench.code(capture("WRONG1")), "25");
-    assert_eq!(bench.code(capture(approved.get(38))), "00");
-    bench.code(Message { mti: 221, ..capture(approved.get(38)) });
-    assert_eq!(bench.code(later(REFUND, "900003")), "00");
-    assert_eq!(bench.ledger()[4..], ["a capture without its approval", "Approved", "Approved"]);
+    assert_eq!(sim.code(capture("WRONG1")), "25");
+    assert_eq!(sim.code(capture(approved.get(38))), "00");
+    sim.code(Message { mti: 221, ..capture(approved.get(38)) });
+    assert_eq!(sim.code(later(REFUND, "900003")), "00");
+    assert_eq!(sim.ledger()[4..], ["a capture without its approval", "Approved", "Approved"]);
 }
 
 #[test]
 fn a_plan_sets_the_codes_of_unmatched_and_repeated_reversals() {
-    let mut bench = Bench::new("--host-confirms-unmatched --host-repeat-code 12");
-    let codes = [REVERSAL, PURCHASE, REVERSAL, REVERSAL].map(|it| bench.code(message(it)));
+    let mut sim = Fixture::new("--host-confirms-unmatched --host-repeat-code 12");
+    let codes = [REVERSAL, PURCHASE, REVERSAL, REVERSAL].map(|it| sim.code(message(it)));
     assert_eq!(codes, ["00", "00", "00", "12"]);
-    assert_eq!(Bench::new("--blocked MERCHANT0000001/TERM0001").code(message(PURCHASE)), "03");
+    assert_eq!(Fixture::new("--blocked MERCHANT0000001/TERM0001").code(message(PURCHASE)), "03");
 }
 
 #[test]
@@ -287,12 +287,12 @@ fn a_bill_has_only_the_money_that_moved() {
         ("--host-partial=100%", REVERSAL, vec![("charge", paid / 2), ("reversal", -paid / 2)]),
         ("--decline=100%", REVERSAL, vec![]),
     ] {
-        let mut bench = Bench::new(plan);
+        let mut sim = Fixture::new(plan);
         for name in [PURCHASE, PURCHASE, then, then] {
-            bench.send(&message(name).with(49, "156"));
+            sim.send(&message(name).with(49, "156"));
         }
-        bench.ledger();
-        let rows = super::bill::rows(bench.dir.path()).unwrap();
+        sim.ledger();
+        let rows = super::bill::rows(sim.dir.path()).unwrap();
         assert_eq!(Vec::from_iter(rows.iter().map(|it| (it.kind, it.amount))), expected, "{plan}");
         for (row, name) in rows.iter().zip([PURCHASE, then]) {
             assert_eq!(row.reference, message(name).get(37));

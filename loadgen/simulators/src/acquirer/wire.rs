@@ -1,16 +1,15 @@
-//! Messages of ISO 8583:1987 and their frames, in three dialects.
+//! Encodes and decodes ISO 8583:1987 messages and their frames, in ASCII, BCD and EBCDIC.
 //!
-//! Knows only the fields of payments without the card present. Pure. Tested against the published
-//! vectors.
+//! Only the fields of card-not-present payments are supported.
 
 use crate::web::keys::hex;
 use std::collections::BTreeMap;
 
-/// Longest frame, bytes.
+/// The maximum frame length in bytes.
 const FRAME_MAX: usize = 4_096;
-/// From a site to the host, and back.
+/// The TPDU headers from a site to the host, and from the host to a site.
 const TPDU: [[u8; 5]; 2] = [[0x60, 0, 1, 0, 2], [0x60, 0, 2, 0, 1]];
-/// Code page 037 for the characters from the blank to the tilde.
+/// Code page 037 for the characters from space to tilde.
 const EBCDIC: &[u8; 95] = b"\
     \x40\x5a\x7f\x7b\x5b\x6c\x50\x7d\x4d\x5d\x5c\x4e\x6b\x60\x4b\x61\xf0\xf1\xf2\
     \xf3\xf4\xf5\xf6\xf7\xf8\xf9\x7a\x5e\x4c\x7e\x6e\x6f\x7c\xc1\xc2\xc3\xc4\xc5\
@@ -21,13 +20,13 @@ const EBCDIC: &[u8; 95] = b"\
 /// A message. It has no `Debug`, because field 2 is a card's number.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Message {
-    /// Read as a decimal number: 0200 is 200.
+    /// The message type indicator as a decimal number: 0200 is 200.
     pub(super) mti: u16,
     pub(super) fields: BTreeMap<u8, String>,
 }
 
 impl Message {
-    /// A field; empty if it is absent.
+    /// Returns a field, or an empty string if it is absent.
     pub(super) fn get(&self, field: u8) -> &str {
         self.fields.get(&field).map_or("", String::as_str)
     }
@@ -38,30 +37,30 @@ impl Message {
     }
 }
 
-/// The field that is wrong or missing; 0: the message type or the frame, 1: the bitmap.
+/// The number of a wrong or missing field. 0 is the MTI or the frame, and 1 is the bitmap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BadField(pub(super) u8);
 
-/// How a connection writes messages.
+/// The encoding and framing of a connection's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// Behind a length of two bytes.
+    /// ASCII text, after a two-byte length.
     Ascii,
-    /// Packed digits, behind a length of two bytes and a TPDU.
+    /// Packed digits, after a two-byte length and a TPDU.
     Bcd,
-    /// Behind a length of four bytes.
+    /// EBCDIC text, after a four-byte length.
     Ebcdic,
 }
 
-/// A field's row in the table.
-struct Shape {
+/// The format of one field.
+struct FieldSpec {
     is_numeric: bool,
-    /// Digits of its length; 0: it always has `length`.
+    /// The number of digits in the length prefix, or 0 if the field has the fixed `length`.
     prefix: usize,
     length: usize,
 }
 
-fn shape(field: u8) -> Option<Shape> {
+fn field_spec(field: u8) -> Option<FieldSpec> {
     let (is_numeric, prefix, length) = match field {
         2 => (true, 2, 19),
         3 | 11 | 12 => (true, 0, 6),
@@ -82,7 +81,7 @@ fn shape(field: u8) -> Option<Shape> {
         90 => (true, 0, 42),
         _ => return None,
     };
-    Some(Shape { is_numeric, prefix, length })
+    Some(FieldSpec { is_numeric, prefix, length })
 }
 
 const fn bit(field: u8) -> u128 {
@@ -90,8 +89,8 @@ const fn bit(field: u8) -> u128 {
 }
 
 impl Dialect {
-    /// The dialect of a connection that begins with a message and these bytes.
-    pub(super) const fn of(first: [u8; 3]) -> Self {
+    /// Detects the dialect from a connection's first three bytes, which must begin a message.
+    pub(super) const fn detect(first: [u8; 3]) -> Self {
         match first {
             [0, 0, _] => Self::Ebcdic,
             [_, _, 0x60] => Self::Bcd,
@@ -104,7 +103,7 @@ impl Dialect {
         if matches!(self, Self::Ebcdic) { &[0; 4] } else { &[0; 2] }
     }
 
-    /// Takes the first frame's message from `received`, if it is whole. A keep-alive's is empty.
+    /// Removes the first complete frame and returns its message, which is empty for a keep-alive.
     pub(super) fn unframe(self, received: &mut Vec<u8>) -> Result<Option<Vec<u8>>, BadField> {
         let head = self.keep_alive().len();
         let Some(length) = received.get(..head) else { return Ok(None) };
@@ -136,7 +135,7 @@ impl Dialect {
         reader.rest.is_empty().then_some(message).ok_or(BadField(0))
     }
 
-    /// The fields must fit the table.
+    /// Encodes a message, whose fields must match their formats.
     pub(super) fn encode(self, message: &Message) -> Vec<u8> {
         let mut out = self.digits(&format!("{:04}", message.mti));
         let bitmap = message.fields.keys().fold(0, |bitmap, field| bitmap | bit(*field));
@@ -145,7 +144,7 @@ impl Dialect {
             _ => out.extend((bitmap | bit(1)).to_be_bytes()),
         }
         for (field, value) in &message.fields {
-            let Some(Shape { is_numeric, prefix, .. }) = shape(*field) else { continue };
+            let Some(FieldSpec { is_numeric, prefix, .. }) = field_spec(*field) else { continue };
             if prefix > 0 {
                 out.extend(self.digits(&format!("{:0prefix$}", value.len())));
             }
@@ -183,12 +182,12 @@ impl Reader<'_> {
     }
 
     fn field(&mut self, field: u8) -> Option<String> {
-        let shape = shape(field)?;
-        let length = match shape.prefix {
-            0 => shape.length,
-            prefix => self.digits(prefix)?.parse().ok().filter(|it| *it <= shape.length)?,
+        let spec = field_spec(field)?;
+        let length = match spec.prefix {
+            0 => spec.length,
+            prefix => self.digits(prefix)?.parse().ok().filter(|it| *it <= spec.length)?,
         };
-        if shape.is_numeric { self.digits(length) } else { self.text(length) }
+        if spec.is_numeric { self.digits(length) } else { self.text(length) }
     }
 
     fn digits(&mut self, count: usize) -> Option<String> {

@@ -1,9 +1,9 @@
-//! Charges under an agreement. Its number can be charged again under every new order ID.
+//! Recurring charges at the simulated Alipay. Each new order ID can charge an agreement again.
 
 use super::call::Pay;
-use super::code::{Refusal, business};
-use super::service::{Alipay, Done};
-use crate::web::frame::Exchange;
+use super::error::{Rejection, business};
+use super::provider::{Alipay, CallResult};
+use crate::web::base::Exchange;
 use serde::Deserialize;
 
 #[derive(Clone, Deserialize)]
@@ -14,18 +14,22 @@ pub(super) struct Agreement {
     number: String,
     #[serde(default)]
     suspended: bool,
-    /// The largest charge, fen.
+    /// The largest charge, in fen.
     single_max: Option<i64>,
 }
 
 impl Alipay {
     /// `alipay.trade.pay` with `agreement_params`.
-    pub(super) fn withhold(&mut self, pay: &Pay, exchange: &Exchange) -> Result<Done, Refusal> {
+    pub(super) fn charge_agreement(
+        &mut self,
+        pay: &Pay,
+        exchange: &Exchange,
+    ) -> Result<CallResult, Rejection> {
         let mut signed = self.keys.agreements.iter().filter(|it| it.account == pay.app_id);
         let configured = signed.find(|it| it.number == pay.agreement_no);
         let terms = configured.map(|it| (it.suspended, it.single_max, 0)).or_else(|| {
-            let (at, it) = self.signed_as(&pay.app_id, &pay.agreement_no, exchange.now_ms)?;
-            let is_in_force = !self.frame.book.order(at).is_unsigned;
+            let (at, it) = self.find_signed(&pay.app_id, &pay.agreement_no, exchange.now_ms)?;
+            let is_in_force = !self.base.book.order(at).agreement_ended;
             is_in_force.then_some((
                 false,
                 Some(it.single_max),

@@ -1,50 +1,48 @@
-//! Parses an authenticated request into a call, and refuses what the documents forbid.
-//!
-//! Pure. Tested against the published vectors, and with the service.
+//! Parses an authenticated request into an API call, and rejects what Alipay's docs forbid.
 
-use super::code::{
-    ACCESS_FORBIDDEN, AUTH_CODE_INVALID, BILL_ARGUMENTS, INVALID_METHOD, Refusal, business,
+use super::config::{Account, QrProduct};
+use super::error::{
+    ACCESS_FORBIDDEN, AUTH_CODE_INVALID, BILL_ARGUMENTS, INVALID_METHOD, Rejection, business,
     parameter,
 };
-use super::config::{Account, QrProduct};
 use super::sharing::{self, Step};
-use super::signing;
+use super::sign_up;
 use super::value::{self, DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::web::bill::Day;
 use crate::web::book::Terms;
-use crate::web::fold;
 use crate::web::form::Form;
+use crate::web::hash64;
 use crate::web::quota::Class;
 use serde::{Deserialize, Serialize};
 
-/// Longest time to pay.
+/// The maximum time that a payer can be given to pay.
 const LIFE_MAX_MS: u64 = 15 * DAY_MS;
-/// Longest time to scan a QR code.
+/// The maximum time for which a QR code can be scanned.
 const QR_CODE_MS: u64 = 2 * HOUR_MS;
-/// Longest number and longest text, characters.
-const NUMBER_MAX: usize = 64;
+/// The maximum lengths of an ID and of a text, in characters.
+const ID_MAX: usize = 64;
 const TEXT_MAX: usize = 256;
 
-/// What a merchant asks for.
+/// An API call from a merchant.
 #[derive(Debug)]
 pub(super) enum Call {
     Pay(Pay),
-    Query(Wanted),
-    Close(Wanted),
-    Cancel(Wanted),
-    QueryAgreement(signing::Key),
-    Unsign(signing::Key),
+    Query(TradeId),
+    Close(TradeId),
+    Cancel(TradeId),
+    QueryAgreement(sign_up::Key),
+    Unsign(sign_up::Key),
     Refund(Refund),
     Sharing(Step, sharing::Request),
-    /// With the refund's number, and whether its time is requested.
-    QueryRefund(Wanted, String, bool),
-    /// The address of a day's trade bill.
+    /// A refund query: the trade, the refund ID, and whether the refund's time is requested.
+    QueryRefund(TradeId, String, bool),
+    /// Requests the URL of a day's trade bill.
     Bill(Day),
-    /// One of Alipay's certificates, by its `alipay_cert_sn`.
+    /// Downloads one of Alipay's certificates by its `alipay_cert_sn`.
     Certificate(String),
-    /// The seller and state of an `app_auth_token`.
+    /// Queries the seller and state of an `app_auth_token`.
     Token(String),
-    /// The token for an `app_auth_code`.
+    /// Exchanges an `app_auth_code` for a token.
     Exchange(String),
 }
 
@@ -52,9 +50,9 @@ pub(super) enum Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Product {
-    /// The till scans the payer's code.
+    /// The merchant scans the payer's barcode.
     Code,
-    /// The payer scans the merchant's code.
+    /// The payer scans the merchant's QR code.
     Qr,
     App,
     Wap,
@@ -65,13 +63,13 @@ pub(super) enum Product {
     Agreement,
 }
 
-/// A payment as the merchant has described it. It never holds the payer's code.
+/// A payment as the merchant has described it. It never holds the payer's barcode.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Pay {
     pub(super) app_id: String,
     pub(super) out_trade_no: String,
     pub(super) product: Product,
-    /// Fen.
+    /// The amount in fen.
     pub(super) total: i64,
     pub(super) subject: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,12 +78,12 @@ pub(super) struct Pay {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_frozen: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) signing: Option<Box<signing::Terms>>,
+    pub(super) signing: Option<Box<sign_up::Terms>>,
     /// `time_expire`, Unix milliseconds.
     expires_ms: Option<u64>,
     /// `timeout_express`, which counts from the moment at which the trade is created.
     timeout_ms: u64,
-    /// How long the offer can be taken up, unless `time_expire` comes first.
+    /// How long the payer can open or scan the offer, unless `time_expire` comes first.
     offer_ms: u64,
     /// A hash of what a repeated request must not change.
     pub(super) digest: u64,
@@ -93,28 +91,28 @@ pub(super) struct Pay {
     pub(super) agreement_no: String,
 }
 
-/// A trade by one of its numbers.
+/// Either of the two IDs of a trade, which is Alipay's term for a payment.
 #[derive(Debug)]
-pub(super) enum Wanted {
-    /// The merchant's.
+pub(super) enum TradeId {
+    /// The merchant's order ID.
     OutTradeNo(String),
-    /// Alipay's.
+    /// Alipay's transaction ID.
     TradeNo(String),
 }
 
-/// A refund as the merchant asks for it.
+/// A merchant's refund request.
 #[derive(Debug)]
 pub(super) struct Refund {
-    pub(super) trade: Wanted,
-    /// `None`: the whole trade is refunded.
+    pub(super) trade: TradeId,
+    /// The refund ID, or `None` to refund the whole trade.
     pub(super) out_request_no: Option<String>,
-    /// Fen.
+    /// The amount in fen.
     pub(super) amount: i64,
 }
 
-/// The fields of `biz_content` that matter here. Amounts are texts.
+/// The fields of `biz_content` that matter here. Amounts are strings.
 #[derive(Deserialize)]
-struct Content {
+struct BizContent {
     out_trade_no: Option<String>,
     trade_no: Option<String>,
     total_amount: Option<String>,
@@ -162,9 +160,9 @@ struct ExtendParams {
 
 impl Call {
     /// Parses the parameters that `account` has signed.
-    pub(super) fn parse(form: &Form, account: &Account, now_ms: u64) -> Result<Self, Refusal> {
+    pub(super) fn parse(form: &Form, account: &Account, now_ms: u64) -> Result<Self, Rejection> {
         let content = || {
-            let content = serde_json::from_str::<Content>(form.get("biz_content").unwrap_or(""));
+            let content = serde_json::from_str::<BizContent>(form.get("biz_content").unwrap_or(""));
             content.map_err(|_| parameter("biz_content: a JSON object, with amounts as texts"))
         };
         let key = || {
@@ -196,9 +194,9 @@ impl Call {
             }
             "alipay.user.agreement.query" => key().map(Self::QueryAgreement),
             "alipay.user.agreement.unsign" => key().map(Self::Unsign),
-            "alipay.trade.query" => content()?.wanted().map(Self::Query),
-            "alipay.trade.close" => content()?.wanted().map(Self::Close),
-            "alipay.trade.cancel" => content()?.wanted().map(Self::Cancel),
+            "alipay.trade.query" => content()?.trade_id().map(Self::Query),
+            "alipay.trade.close" => content()?.trade_id().map(Self::Close),
+            "alipay.trade.cancel" => content()?.trade_id().map(Self::Cancel),
             "alipay.trade.refund" => content()?.refund().map(Self::Refund),
             "alipay.trade.royalty.relation.bind" => sharing(Step::Bind),
             "alipay.trade.royalty.relation.unbind" => sharing(Step::Unbind),
@@ -206,13 +204,13 @@ impl Call {
             "alipay.trade.order.settle.query" => sharing(Step::Query),
             "alipay.trade.fastpay.refund.query" => {
                 let content = content()?;
-                let number = content.out_request_no()?.ok_or(parameter("out_request_no"))?;
+                let id = content.out_request_no()?.ok_or(parameter("out_request_no"))?;
                 let wants_time =
                     content.query_options.iter().flatten().any(|it| it == "gmt_refund_pay");
-                Ok(Self::QueryRefund(content.wanted()?, number, wants_time))
+                Ok(Self::QueryRefund(content.trade_id()?, id, wants_time))
             }
             "alipay.data.dataservice.bill.downloadurl.query" => {
-                let Content { bill_type, bill_date, .. } = content()?;
+                let BizContent { bill_type, bill_date, .. } = content()?;
                 let date = bill_date.filter(|_| bill_type.as_deref() == Some("trade"));
                 date.as_deref().and_then(Day::parse).map(Self::Bill).ok_or(BILL_ARGUMENTS)
             }
@@ -229,19 +227,20 @@ impl Call {
         }
     }
 
-    /// The number of the refund or trade that it is about.
-    pub(super) fn number(&self) -> &str {
+    /// Returns the ID of the trade, refund, share or agreement that the call is about.
+    pub(super) fn id(&self) -> &str {
         match self {
-            Self::QueryAgreement(key) | Self::Unsign(key) => key.number(),
-            Self::Refund(Refund { out_request_no: Some(number), .. })
-            | Self::QueryRefund(_, number, _) => number,
-            Self::Sharing(_, asked) => &asked.out_request_no,
+            Self::QueryAgreement(key) | Self::Unsign(key) => key.id(),
+            Self::Refund(Refund { out_request_no: Some(id), .. }) | Self::QueryRefund(_, id, _) => {
+                id
+            }
+            Self::Sharing(_, request) => &request.out_request_no,
             Self::Refund(Refund { trade, .. })
             | Self::Query(trade)
             | Self::Close(trade)
             | Self::Cancel(trade) => {
-                let (Wanted::OutTradeNo(number) | Wanted::TradeNo(number)) = trade;
-                number
+                let (TradeId::OutTradeNo(id) | TradeId::TradeNo(id)) = trade;
+                id
             }
             Self::Pay(pay) => &pay.out_trade_no,
             Self::Bill(_) | Self::Certificate(_) | Self::Token(_) | Self::Exchange(_) => "",
@@ -250,15 +249,15 @@ impl Call {
 }
 
 impl Product {
-    /// The payer brings the signed request: the merchant never sends it.
-    pub(super) const fn is_brought(self) -> bool {
+    /// Whether the payer's device submits the signed request, instead of the merchant.
+    pub(super) const fn is_sent_by_payer(self) -> bool {
         matches!(self, Self::App | Self::Wap | Self::Page)
     }
 }
 
 impl Pay {
-    /// When an offer that was made at `made_ms` can no longer be taken up.
-    pub(super) fn lapses_ms(&self, made_ms: u64) -> u64 {
+    /// Returns the time at which an offer that was made at `made_ms` expires.
+    pub(super) fn offer_expiry_ms(&self, made_ms: u64) -> u64 {
         self.expires_ms.unwrap_or(u64::MAX).min(made_ms + self.offer_ms)
     }
 
@@ -273,7 +272,7 @@ impl Terms for Pay {
         (&self.app_id, None)
     }
 
-    fn number(&self) -> &str {
+    fn id(&self) -> &str {
         &self.out_trade_no
     }
 
@@ -286,14 +285,14 @@ impl Terms for Pay {
     }
 }
 
-impl Content {
+impl BizContent {
     fn pay(
         &self,
         product: Product,
         form: &Form,
         account: &Account,
         now_ms: u64,
-    ) -> Result<Pay, Refusal> {
+    ) -> Result<Pay, Rejection> {
         self.validate_product(product, account)?;
         self.validate_options()?;
         let out_trade_no = self.out_trade_no()?.ok_or(parameter("out_trade_no"))?;
@@ -311,11 +310,11 @@ impl Content {
                 (LIFE_MAX_MS, LIFE_MAX_MS)
             }
         };
-        // A payer may bring an order long after it was signed.
+        // A payer may submit an order long after it was signed.
         let signed_ms = form.get("timestamp").and_then(value::parse_time);
-        let made_ms = signed_ms.filter(|_| product.is_brought()).unwrap_or(now_ms);
+        let made_ms = signed_ms.filter(|_| product.is_sent_by_payer()).unwrap_or(now_ms);
         let signing = self.agreement_sign_params.as_ref().map(|params| {
-            signing::Terms::parse(params, product, made_ms)
+            sign_up::Terms::parse(params, product, made_ms)
                 .ok_or(parameter("agreement_sign_params"))
         });
         let agreement = self.agreement_params.as_ref();
@@ -338,12 +337,12 @@ impl Content {
             timeout_ms: duration(self.timeout_express.as_deref(), LIFE_MAX_MS)?
                 .unwrap_or(timeout_ms),
             offer_ms,
-            digest: fold(same.as_bytes()),
+            digest: hash64(same.as_bytes()),
             agreement_no,
         })
     }
 
-    fn validate_product(&self, product: Product, account: &Account) -> Result<(), Refusal> {
+    fn validate_product(&self, product: Product, account: &Account) -> Result<(), Rejection> {
         const FACE_TO_FACE: &str = "FACE_TO_FACE_PAYMENT";
         let contracted = match (product, account.qr_product) {
             (Product::Code, _) | (Product::Qr, QrProduct::FaceToFacePayment) => FACE_TO_FACE,
@@ -366,12 +365,12 @@ impl Content {
         if !matches!(self.scene.as_deref(), Some("bar_code" | "security_code")) {
             return Err(parameter("scene: bar_code or security_code"));
         }
-        let code = self.auth_code.as_deref().ok_or(parameter("auth_code"))?;
-        let fits = value::is_digits(code) && (16..=24).contains(&code.len());
-        if fits && ("25"..="30").contains(&&code[..2]) { Ok(()) } else { Err(AUTH_CODE_INVALID) }
+        let barcode = self.auth_code.as_deref().ok_or(parameter("auth_code"))?;
+        let fits = value::is_digits(barcode) && (16..=24).contains(&barcode.len());
+        if fits && ("25"..="30").contains(&&barcode[..2]) { Ok(()) } else { Err(AUTH_CODE_INVALID) }
     }
 
-    fn validate_options(&self) -> Result<(), Refusal> {
+    fn validate_options(&self) -> Result<(), Rejection> {
         let is_name =
             |it: &str| !it.is_empty() && it.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_');
         if self.disable_pay_channels.as_ref().is_some_and(|it| !it.split(',').all(is_name)) {
@@ -384,7 +383,7 @@ impl Content {
             return Err(business("ACQ.INVALID_STORE_ID", "商户门店编号无效"));
         }
         let Some(params) = &self.extend_params else { return Ok(()) };
-        if !params.sys_service_provider_id.as_deref().is_none_or(is_user) {
+        if !params.sys_service_provider_id.as_deref().is_none_or(is_user_id) {
             return Err(parameter("sys_service_provider_id: a PID"));
         }
         match (params.hb_fq_num.as_deref(), params.hb_fq_seller_percent.as_deref()) {
@@ -393,7 +392,7 @@ impl Content {
         }
     }
 
-    fn validate_agreement(&self) -> Result<(), Refusal> {
+    fn validate_agreement(&self) -> Result<(), Rejection> {
         if self.scene.is_some() || self.auth_code.is_some() {
             return Err(parameter("an agreement takes neither scene nor auth_code"));
         }
@@ -403,19 +402,19 @@ impl Content {
         }
     }
 
-    fn validate_buyer(&self) -> Result<(), Refusal> {
+    fn validate_buyer(&self) -> Result<(), Rejection> {
         self.op_app_id
             .as_deref()
             .filter(|id| value::is_digits(id))
             .ok_or(parameter("op_app_id"))?;
         match (&self.buyer_id, self.buyer_open_id.as_ref().or(self.op_buyer_open_id.as_ref())) {
-            (Some(id), None) if is_user(id) => Ok(()),
-            (None, Some(id)) if !id.is_empty() && !is_user(id) => Ok(()),
+            (Some(id), None) if is_user_id(id) => Ok(()),
+            (None, Some(id)) if !id.is_empty() && !is_user_id(id) => Ok(()),
             _ => Err(parameter("either buyer_id or an open ID")),
         }
     }
 
-    fn time_expire(&self, made_ms: u64) -> Result<Option<u64>, Refusal> {
+    fn time_expire(&self, made_ms: u64) -> Result<Option<u64>, Rejection> {
         let allowed = made_ms + MINUTE_MS..=made_ms + LIFE_MAX_MS;
         let read = |text| {
             let at_ms = value::parse_time(text).filter(|at_ms| allowed.contains(at_ms));
@@ -424,47 +423,47 @@ impl Content {
         self.time_expire.as_deref().map(read).transpose()
     }
 
-    /// Alipay's number counts if both are given.
-    fn wanted(&self) -> Result<Wanted, Refusal> {
+    /// Returns the trade's ID. Alipay's `trade_no` takes precedence if both are given.
+    fn trade_id(&self) -> Result<TradeId, Rejection> {
         match (self.trade_no.as_ref().filter(|no| !no.is_empty()), self.out_trade_no()?) {
-            (Some(number), _) => Ok(Wanted::TradeNo(number.clone())),
-            (None, Some(number)) => Ok(Wanted::OutTradeNo(number)),
+            (Some(id), _) => Ok(TradeId::TradeNo(id.clone())),
+            (None, Some(id)) => Ok(TradeId::OutTradeNo(id)),
             (None, None) => Err(parameter("out_trade_no or trade_no")),
         }
     }
 
-    fn refund(&self) -> Result<Refund, Refusal> {
+    fn refund(&self) -> Result<Refund, Rejection> {
         if self.refund_reason.as_ref().is_some_and(|it| it.chars().count() > TEXT_MAX) {
             return Err(parameter("refund_reason: at most 256 characters"));
         }
         let amount = amount(self.refund_amount.as_deref())?;
-        Ok(Refund { trade: self.wanted()?, out_request_no: self.out_request_no()?, amount })
+        Ok(Refund { trade: self.trade_id()?, out_request_no: self.out_request_no()?, amount })
     }
 
-    fn out_trade_no(&self) -> Result<Option<String>, Refusal> {
+    fn out_trade_no(&self) -> Result<Option<String>, Rejection> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
         match self.out_trade_no.clone().filter(|no| !no.is_empty()) {
-            Some(no) if no.len() > NUMBER_MAX || !no.bytes().all(is_allowed) => {
+            Some(no) if no.len() > ID_MAX || !no.bytes().all(is_allowed) => {
                 Err(parameter("out_trade_no: at most 64 letters, digits and _"))
             }
-            number => Ok(number),
+            id => Ok(id),
         }
     }
 
-    fn out_request_no(&self) -> Result<Option<String>, Refusal> {
+    fn out_request_no(&self) -> Result<Option<String>, Rejection> {
         match self.out_request_no.clone().filter(|no| !no.is_empty()) {
-            Some(no) if no.len() > NUMBER_MAX => Err(parameter("out_request_no: at most 64 bytes")),
-            number => Ok(number),
+            Some(no) if no.len() > ID_MAX => Err(parameter("out_request_no: at most 64 bytes")),
+            id => Ok(id),
         }
     }
 }
 
-fn amount(text: Option<&str>) -> Result<i64, Refusal> {
+fn amount(text: Option<&str>) -> Result<i64, Rejection> {
     let rule = "an amount is 0.01 to 100000000 yuan, with up to two decimals";
     text.and_then(value::parse_yuan).ok_or(parameter(rule))
 }
 
-fn duration(text: Option<&str>, max_ms: u64) -> Result<Option<u64>, Refusal> {
+fn duration(text: Option<&str>, max_ms: u64) -> Result<Option<u64>, Rejection> {
     let read = |text| {
         let ms = value::parse_duration(text).filter(|ms| (MINUTE_MS..=max_ms).contains(ms));
         ms.ok_or(parameter("a timeout is 1m to 15d, and that of a QR code at most 2h"))
@@ -472,7 +471,7 @@ fn duration(text: Option<&str>, max_ms: u64) -> Result<Option<u64>, Refusal> {
     text.map(read).transpose()
 }
 
-pub(super) fn is_user(id: &str) -> bool {
+pub(super) fn is_user_id(id: &str) -> bool {
     id.len() == 16 && id.starts_with("2088") && value::is_digits(id)
 }
 

@@ -1,6 +1,6 @@
-//! Alipay's part of a `channel.toml`, and the keys that it names.
+//! The simulated Alipay's part of a `channel.toml`, and the keys that it refers to.
 //!
-//! Parsed strictly; paths are relative to the file. Tested on the files that `create` writes.
+//! Unknown settings are rejected, and paths are relative to the file.
 
 use super::agreement::Agreement;
 use super::seller::Seller;
@@ -8,22 +8,22 @@ use super::serial;
 use crate::web::config::unusable;
 use crate::web::keys::{Certificate, Signer, Verifier};
 use loadgen_common::Failure;
-use loadgen_common::config::beside;
+use loadgen_common::config::resolve_path;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// The file.
+/// The settings as they appear in the file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ServiceFile {
-    /// Signs for accounts in public-key mode.
+pub(super) struct ProviderFile {
+    /// The key that signs responses to accounts in public-key mode.
     platform_key: PathBuf,
     /// The root certificates, as merchants download them.
     root: PathBuf,
-    /// Sign for accounts in certificate mode.
+    /// The keys and certificates that sign responses to accounts in certificate mode.
     platform: Vec<PlatformEntry>,
     accounts: Vec<AccountEntry>,
     #[serde(default)]
@@ -63,19 +63,19 @@ pub(super) struct Account {
     /// `APP_ID/SELLER_ID` while a service provider acts for a seller, whose trades are separate.
     pub(super) app_id: String,
     pub(super) verifier: Verifier,
-    /// `None`: public-key mode.
-    pub(super) certified: Option<Certified>,
+    /// The details of certificate mode, or `None` in public-key mode.
+    pub(super) certified: Option<CertMode>,
     pub(super) qr_product: QrProduct,
 }
 
-/// What the requests of an account in certificate mode must name.
-pub(super) struct Certified {
+/// The certificate serials that an account's requests must carry, and when its own expires.
+pub(super) struct CertMode {
     pub(super) app_cert_sn: String,
     pub(super) root_cert_sn: String,
     pub(super) expires_ms: u64,
 }
 
-/// A key of the service.
+/// One of Alipay's own signing keys.
 pub(super) struct PlatformKey {
     pub(super) signer: Signer,
     /// `alipay_cert_sn`; `None` in public-key mode.
@@ -84,10 +84,10 @@ pub(super) struct PlatformKey {
     pem: String,
 }
 
-/// All keys.
+/// Alipay's signing keys, and the accounts, sellers and agreements that it knows.
 pub(super) struct Keys {
     public: PlatformKey,
-    /// One at least.
+    /// The keys for certificate mode, oldest first. There is at least one.
     certified: Vec<PlatformKey>,
     pub(super) accounts: Vec<Rc<Account>>,
     pub(super) sellers: Vec<(Seller, Rc<Account>)>,
@@ -103,20 +103,20 @@ impl Keys {
         self.accounts.iter().chain(self.sellers.iter().map(|(_, account)| account))
     }
 
-    /// The certificate with this name, if it is among the first `newest`.
+    /// The certificate with this serial, if it is among the first `newest`.
     pub(super) fn certificate(&self, serial: &str, newest: u32) -> Option<&str> {
         let mut issued = self.certified.iter().take(newest as usize);
         issued.find(|key| key.serial.as_deref() == Some(serial)).map(|key| &*key.pem)
     }
 
-    /// The key that signs for an account while certificate `newest`, from 1, is the newest.
-    pub(super) fn signs(&self, account: &Account, newest: u32) -> &PlatformKey {
+    /// Returns the key that signs for an account, once `newest` certificates have been issued.
+    pub(super) fn key_for(&self, account: &Account, newest: u32) -> &PlatformKey {
         let certified = self.certified.iter().take(newest as usize).next_back();
         certified.filter(|_| account.certified.is_some()).unwrap_or(&self.public)
     }
 }
 
-impl ServiceFile {
+impl ProviderFile {
     /// Reads all keys. `config` is the file's own path.
     pub(super) fn keys(&self, config: &Path) -> Result<Keys, Failure> {
         if self.platform.is_empty() || self.accounts.is_empty() {
@@ -124,10 +124,10 @@ impl ServiceFile {
                 "at least one [[platform]] and one [[accounts]] entry are required",
             ));
         }
-        let root = beside(config, &self.root);
+        let root = resolve_path(config, &self.root);
         let roots = std::fs::read_to_string(&root).ok().and_then(|pem| serial::of_roots(&pem));
         let roots = roots.ok_or_else(|| unusable("a root certificate with an RSA key", &root))?;
-        let signer = Signer::load(&beside(config, &self.platform_key))?;
+        let signer = Signer::load(&resolve_path(config, &self.platform_key))?;
         let accounts = self.accounts.iter().map(|it| it.load(config, &roots).map(Rc::new));
         let sellers = self.sellers.iter().map(|seller| {
             let provider = self.accounts.iter().find(|it| it.app_id == seller.provider);
@@ -148,10 +148,10 @@ impl ServiceFile {
 
 impl PlatformEntry {
     fn load(&self, config: &Path) -> Result<PlatformKey, Failure> {
-        let path = beside(config, &self.certificate);
-        let (certificate, serial) = named_certificate(&path)?;
-        let signer = Signer::load(&beside(config, &self.key))?;
-        if !signer.fits(&certificate.verifier) {
+        let path = resolve_path(config, &self.certificate);
+        let (certificate, serial) = load_with_serial(&path)?;
+        let signer = Signer::load(&resolve_path(config, &self.key))?;
+        if !signer.matches(&certificate.verifier) {
             return Err(unusable("the certificate of its key", &path));
         }
         Ok(PlatformKey { signer, serial: Some(serial), pem: certificate.pem })
@@ -161,11 +161,11 @@ impl PlatformEntry {
 impl AccountEntry {
     fn load(&self, config: &Path, roots: &str) -> Result<Account, Failure> {
         let (verifier, certified) = match (&self.public_key, &self.certificate) {
-            (Some(path), None) => (public_key(&beside(config, path))?, None),
+            (Some(path), None) => (public_key(&resolve_path(config, path))?, None),
             (None, Some(path)) => {
-                let (certificate, app_cert_sn) = named_certificate(&beside(config, path))?;
+                let (certificate, app_cert_sn) = load_with_serial(&resolve_path(config, path))?;
                 let (root_cert_sn, expires_ms) = (roots.to_owned(), certificate.expires_ms);
-                (certificate.verifier, Some(Certified { app_cert_sn, root_cert_sn, expires_ms }))
+                (certificate.verifier, Some(CertMode { app_cert_sn, root_cert_sn, expires_ms }))
             }
             _ => return Err(Failure::usage("[[accounts]]: set either public_key or certificate")),
         };
@@ -179,7 +179,7 @@ fn public_key(path: &Path) -> Result<Verifier, Failure> {
     der.and_then(|der| Verifier::new(&der)).ok_or_else(|| unusable("a public RSA key", path))
 }
 
-fn named_certificate(path: &Path) -> Result<(Certificate, String), Failure> {
+fn load_with_serial(path: &Path) -> Result<(Certificate, String), Failure> {
     let certificate = Certificate::load(path)?;
     let serial = serial::of_first(&certificate.pem);
     Ok((certificate, serial.ok_or_else(|| unusable("a certificate with a plain issuer", path))?))

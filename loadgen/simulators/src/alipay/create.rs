@@ -1,12 +1,11 @@
-//! `loadgen channel --config FILE --init alipay`: a complete test set, random each time.
+//! `loadgen channel --config FILE --init alipay`: writes the files for a simulated Alipay.
 //!
-//! Writes the service's own file and keys, and beside them the merchants' side: the keys file of a
-//! switch. The certificates have the shape of the real ones. Tested by reading the set back, and by
-//! third-party clients.
+//! These are the simulator's configuration and random keys, and the merchants' keys file for
+//! payswitch. The certificates have the same structure as the real ones.
 
-use crate::web::keys::create::{Pair, Set, digits, failed};
+use crate::web::keys::create::{KeySet, PemPair, digits, failed};
 use loadgen_common::Failure;
-use loadgen_common::authority::{dated, years};
+use loadgen_common::ca::{base_params, years};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
     PKCS_ECDSA_P256_SHA256, SerialNumber,
@@ -14,16 +13,16 @@ use rcgen::{
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// The authority of the service's HTTPS certificate.
+/// The path of the CA that issues the simulator's HTTPS certificate.
 pub(super) const CA: &str = "channels/alipay-ca.pem";
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type Ca = CertifiedIssuer<'static, KeyPair>;
 
-/// Writes the set; returns the lines that say how to go on.
+/// Writes all files, and returns instructions for the next steps.
 pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
     let [plain, certified] = [(); 2].map(|()| format!("20210{}", digits(11)));
-    let file = service_file(listen, [&plain, &certified]);
-    let set = Set::begin(config, &file, "Simulated Alipay CA")?;
+    let file = provider_file(listen, [&plain, &certified]);
+    let set = KeySet::begin(config, &file, "Simulated Alipay CA")?;
     set.write("channels/alipay.toml", &keys_file([&plain, &certified]))?;
     set.write(CA, &set.issuer.pem())?;
     set.https(listen).map_err(failed)?.write(&set, "alipay/https.pem", "alipay/https.key")?;
@@ -45,27 +44,27 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
     ))
 }
 
-/// The files of certificate mode.
-fn write_certificates(set: &Set<'_>, app_id: &str) -> Result<(), Failure> {
-    let (roots, issuer) = authorities(set).map_err(failed)?;
+/// Writes the files for certificate mode.
+fn write_certificates(set: &KeySet<'_>, app_id: &str) -> Result<(), Failure> {
+    let (roots, issuer) = create_cas(set).map_err(failed)?;
     set.write("channels/alipay_root.pem", &roots)?;
     let app = pair(set, app_id, &issuer).map_err(failed)?;
     app.write(set, "channels/app_cert.pem", "channels/app_cert_key.pem")?;
-    for number in 1..=2 {
+    for index in 1..=2 {
         let mut platform = pair(set, "Simulated Alipay", &issuer).map_err(failed)?;
         // Alipay's own certificate comes with that of its issuer.
         platform.certificate += &issuer.pem();
-        let certificate = format!("channels/alipay_cert_{number}.pem");
-        platform.write(set, &certificate, &format!("alipay/platform-{number}.key"))?;
+        let certificate = format!("channels/alipay_cert_{index}.pem");
+        platform.write(set, &certificate, &format!("alipay/platform-{index}.key"))?;
     }
     Ok(())
 }
 
-/// The root file, and the authority below its last root. The file's first entry is not RSA, and two
-/// others are.
-fn authorities(set: &Set<'_>) -> Result<(String, Authority), rcgen::Error> {
+/// Returns the root bundle, and an intermediate CA under its last root. The bundle has one ECDSA
+/// root, followed by two RSA roots.
+fn create_cas(set: &KeySet<'_>) -> Result<(String, Ca), rcgen::Error> {
     let params = |name| {
-        let mut params = named(name);
+        let mut params = cert_params(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
     };
@@ -78,14 +77,17 @@ fn authorities(set: &Set<'_>) -> Result<(String, Authority), rcgen::Error> {
     Ok(([elliptic.pem(), unused.pem(), root.pem()].join("\n"), issuer))
 }
 
-fn pair(set: &Set<'_>, name: &str, issuer: &Authority) -> Result<Pair, rcgen::Error> {
+fn pair(set: &KeySet<'_>, name: &str, issuer: &Ca) -> Result<PemPair, rcgen::Error> {
     let key = set.rsa.take()?;
-    Ok(Pair { certificate: named(name).signed_by(&key, issuer)?.pem(), key: key.serialize_pem() })
+    Ok(PemPair {
+        certificate: cert_params(name).signed_by(&key, issuer)?.pem(),
+        key: key.serialize_pem(),
+    })
 }
 
-/// With the four parts of a name that clients expect, and a serial number beyond 64 bits.
-fn named(common_name: &str) -> CertificateParams {
-    let mut params = dated(common_name, years(5));
+/// Returns parameters with the four name parts that clients expect, and a serial over 64 bits.
+fn cert_params(common_name: &str) -> CertificateParams {
+    let mut params = base_params(common_name, years(5));
     let mut name = DistinguishedName::new();
     name.push(DnType::CountryName, "CN");
     name.push(DnType::OrganizationName, "Simulated Alipay");
@@ -122,7 +124,7 @@ alipay_certificates = ["alipay_cert_1.pem"]
     )
 }
 
-fn service_file(listen: SocketAddr, [plain, certified]: [&str; 2]) -> String {
+fn provider_file(listen: SocketAddr, [plain, certified]: [&str; 2]) -> String {
     format!(
         r#"# The simulated Alipay, `loadgen channel`. Paths are relative to this file.
 kind = "alipay"

@@ -1,30 +1,28 @@
-//! The gateway: checks the parameters that every call has, and its signature.
+//! The simulated `gateway.do`: checks each call's common parameters and its signature.
 //!
-//! As at the real one, the `timestamp` may have any age: a request that was held up is carried out.
-//!
-//! Pure. Tested against the published vectors, and with the service.
+//! As at the real Alipay, `timestamp` may have any age, so a delayed request is still executed.
 
-use super::code::{INVALID_APP_ID, INVALID_SIGNATURE, Refusal, invalid, missing};
 use super::config::Account;
+use super::error::{INVALID_APP_ID, INVALID_SIGNATURE, Rejection, invalid, missing};
 use super::value;
 use crate::web::form::{self, Form};
 use crate::web::message::Request;
 use std::rc::Rc;
 
-const UNREADABLE: Refusal = invalid("isv.invalid-parameter", "参数无效");
-/// Longest address, bytes.
+const UNREADABLE: Rejection = invalid("isv.invalid-parameter", "参数无效");
+/// The maximum length of `notify_url` and `return_url`, in bytes.
 const URL_MAX: usize = 256;
 
 /// The parameters of query and body together.
-pub(super) fn parameters(request: &Request<'_>) -> Result<Form, Refusal> {
+pub(super) fn parameters(request: &Request<'_>) -> Result<Form, Rejection> {
     let query = request.url.split_once('?').map_or("", |(_, query)| query);
     let query = Form::parse(query.as_bytes()).ok_or(UNREADABLE)?;
     if request.method != "POST" || !request.header("content-type").starts_with(form::MEDIA_TYPE) {
         return Ok(query);
     }
     let names_charset = query.get("charset").is_some();
-    let all = query.and(request.body).ok_or(UNREADABLE)?;
-    // Unless the query names the charset, the real one reads the body as GBK.
+    let all = query.merge(request.body).ok_or(UNREADABLE)?;
+    // Unless the query names the charset, the real Alipay reads the body as GBK.
     if names_charset || all.is_ascii() { Ok(all) } else { Err(INVALID_SIGNATURE) }
 }
 
@@ -33,7 +31,7 @@ pub(super) fn account<'k>(
     accounts: &'k [Rc<Account>],
     form: &Form,
     now_ms: u64,
-) -> Result<&'k Rc<Account>, Refusal> {
+) -> Result<&'k Rc<Account>, Rejection> {
     let app_id = form.get("app_id").ok_or(missing("isv.missing-app-id", "缺少AppID参数"))?;
     let account = accounts.iter().find(|it| it.app_id == app_id).ok_or(INVALID_APP_ID)?;
     let sign = form.get("sign").ok_or(missing("isv.missing-signature", "缺少签名参数"))?;
@@ -45,7 +43,7 @@ pub(super) fn account<'k>(
     Ok(account)
 }
 
-fn validate(form: &Form) -> Result<(), Refusal> {
+fn validate(form: &Form) -> Result<(), Rejection> {
     let required = |name, sub_code| form.get(name).ok_or(missing(sub_code, "缺少必选参数"));
     let is_url = |url: &str| {
         url.len() <= URL_MAX && (url.starts_with("https://") || url.starts_with("http://"))
@@ -71,8 +69,8 @@ fn validate(form: &Form) -> Result<(), Refusal> {
     broken.map_or(Ok(()), |(_, sub_code)| Err(invalid(sub_code, "参数无效")))
 }
 
-fn validate_serials(account: &Account, form: &Form, now_ms: u64) -> Result<(), Refusal> {
-    const NO_SUCH: Refusal = invalid("isv.app-cert-not-exist", "应用公钥证书不存在");
+fn validate_serials(account: &Account, form: &Form, now_ms: u64) -> Result<(), Rejection> {
+    const NO_SUCH: Rejection = invalid("isv.app-cert-not-exist", "应用公钥证书不存在");
     let (app, root) = (form.get("app_cert_sn"), form.get("alipay_root_cert_sn"));
     let Some(certified) = &account.certified else {
         return app.map_or(Ok(()), |_| Err(NO_SUCH));

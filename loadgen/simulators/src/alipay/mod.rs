@@ -1,48 +1,49 @@
-//! `loadgen channel` with `kind = "alipay"`: Alipay's `gateway.do`, as merchants and payers see it.
+//! `loadgen channel` with `kind = "alipay"`: simulates Alipay for merchants and payers.
 //!
-//! Written from the protocol's reference alone. It shares no code with the switch's adapter, and
-//! third-party clients test it, so a mistake on one side cannot mask one on the other. `gateway`
-//! authenticates and `call` parses. `trade`, `refund` and `payer` decide, and `view` and `notice`
-//! tell. `bill` writes the bills. The frame in `web` does the rest.
+//! It was written from the protocol's reference alone. It shares no code with the switch's adapter,
+//! and third-party clients test it, so a mistake on one side cannot mask one on the other.
+//! `gateway` authenticates and `call` parses. `trade`, `refund` and `payer` decide, and `view` and
+//! `callback` build responses and callbacks. `bill` writes the bills. The shared code in `web` does
+//! the rest.
 
 mod agreement;
 mod bill;
 mod call;
-mod code;
+mod callback;
 mod config;
 mod create;
-mod drilled;
+mod drill_config;
+mod error;
 mod gateway;
-mod notice;
 mod payer;
+mod provider;
 mod refund;
 mod seller;
 mod serial;
-mod service;
 mod sharing;
-mod signing;
+mod sign_up;
 #[cfg(test)]
 mod tests;
 mod trade;
 mod value;
 mod view;
 
-use super::web::service::Service;
+use super::web::provider::Provider;
 use super::web::{self, Kind};
-use crate::services::WalletKind;
-use service::Alipay;
+use crate::providers::WalletKind;
+use provider::Alipay;
 pub use sharing::RECEIVER;
 pub(crate) use sharing::Reading;
 
-/// Alipay in the list of services.
+/// Alipay's entry in the list of simulated providers.
 pub const KIND: Kind = Kind {
     name: Alipay::NAME,
     create: create::create,
     serve: web::serve::<Alipay>,
     ca: create::CA,
-    channels: drilled::CHANNELS,
+    channels: drill_config::CHANNELS,
     cut_off_ms: 0,
-    accounts: drilled::accounts,
+    accounts: drill_config::accounts,
 };
 
 pub(crate) const WALLET: WalletKind = WalletKind {

@@ -1,97 +1,101 @@
-//! The payers: what the fault plan makes them do, and the ways in which an order reaches them.
+//! Simulated Alipay payers: how they receive an order, and what the fault plan makes them do.
 //!
-//! A payer opens a link at the gateway. The paths below `/payer/` stand for Alipay's app, and are no
-//! part of the protocol. Tested with the service.
+//! A payer opens a payment URL at the gateway. The paths below `/payer/` simulate Alipay's app, and
+//! are not part of Alipay's API.
 
 use super::call::{Call, Pay, Product};
-use super::code::{HAS_CLOSE, HAS_SUCCESS, INVALID_METHOD, Refusal, parameter};
-use super::notice;
-use super::service::{Alipay, HTML};
-use crate::waiting::STEP_MS;
-use crate::web::entry::{Did, Next, State};
-use crate::web::fold;
+use super::callback;
+use super::error::{HAS_CLOSE, HAS_SUCCESS, INVALID_METHOD, Rejection, parameter};
+use super::provider::{Alipay, HTML};
+use crate::pending::STEP_MS;
+use crate::web::entry::{Op, State, Transition};
 use crate::web::form::Form;
+use crate::web::hash64;
 use crate::web::message::{Reply, Request};
-use crate::web::payer::{AT_THE_TILL_MS, Act};
+use crate::web::payer::{CONFIRM_MS, PayerAction};
 
 impl Alipay {
-    /// Books a code payment with its payer's course.
-    pub(super) fn take_code(&mut self, pay: &Pay, now_ms: u64) -> u32 {
+    /// Books a barcode payment, and schedules what its payer will do.
+    pub(super) fn book_barcode(&mut self, pay: &Pay, now_ms: u64) -> u32 {
         let closes_ms = pay.closes_ms(now_ms);
-        let (state, next) = match self.frame.act(pay, AT_THE_TILL_MS.min(closes_ms - now_ms)) {
-            Act::PaysAtOnce => (State::Success, None),
-            Act::FailsAtOnce => (State::Payerror, None),
-            Act::Pays(after_ms) => (State::Userpaying, Some((now_ms + after_ms, State::Success))),
+        let (state, next) = match self.base.draw_payer(pay, CONFIRM_MS.min(closes_ms - now_ms)) {
+            PayerAction::PaysAtOnce => (State::Success, None),
+            PayerAction::FailsAtOnce => (State::Payerror, None),
+            PayerAction::Pays(after_ms) => {
+                (State::Userpaying, Some((now_ms + after_ms, State::Success)))
+            }
             // The trade stays open, and its payer could try again.
-            Act::Fails(_) | Act::StaysAway => (State::Userpaying, Some((closes_ms, State::Closed))),
+            PayerAction::Fails(_) | PayerAction::NeverActs => {
+                (State::Userpaying, Some((closes_ms, State::Closed)))
+            }
         };
-        self.take(pay, state, next.into_iter().collect(), now_ms)
+        self.book_order(pay, state, next.into_iter().collect(), now_ms)
     }
 
-    /// Books an offer that a payer sees at `shown_ms`, or never.
-    pub(super) fn take_offer(&mut self, pay: &Pay, shown_ms: Option<u64>, now_ms: u64) -> u32 {
-        let lapses_ms = pay.lapses_ms(now_ms);
-        let course = shown_ms.and_then(|shown_ms| self.course(pay, shown_ms, lapses_ms));
-        let next = course.map_or_else(|| vec![(lapses_ms, State::Payerror)], Vec::from);
-        self.take(pay, State::Notpay, next, now_ms)
+    /// Books an offer that the payer sees at `shown_ms`, or never if that is `None`.
+    pub(super) fn book_offer(&mut self, pay: &Pay, shown_ms: Option<u64>, now_ms: u64) -> u32 {
+        let expiry_ms = pay.offer_expiry_ms(now_ms);
+        let steps = shown_ms.and_then(|shown_ms| self.payer_steps(pay, shown_ms, expiry_ms));
+        let next = steps.map_or_else(|| vec![(expiry_ms, State::Payerror)], Vec::from);
+        self.book_order(pay, State::Notpay, next, now_ms)
     }
 
-    /// As [`Self::take_offer`], for a trade that exists before its payer acts.
-    pub(super) fn take_trade(&mut self, pay: &Pay, shown_ms: Option<u64>, now_ms: u64) -> u32 {
+    /// Like [`Self::book_offer`], for a trade that exists before its payer acts.
+    pub(super) fn book_trade(&mut self, pay: &Pay, shown_ms: Option<u64>, now_ms: u64) -> u32 {
         let closes_ms = pay.closes_ms(now_ms);
-        let course = shown_ms.and_then(|shown_ms| self.course(pay, shown_ms, closes_ms));
-        let end = course.map_or((closes_ms, State::Closed), |[_, end]| end);
-        self.take(pay, State::Userpaying, vec![end], now_ms)
+        let steps = shown_ms.and_then(|shown_ms| self.payer_steps(pay, shown_ms, closes_ms));
+        let end = steps.map_or((closes_ms, State::Closed), |[_, end]| end);
+        self.book_order(pay, State::Userpaying, vec![end], now_ms)
     }
 
-    /// The scan, which comes halfway to the payment, and the trade's end. `None`: there is no scan.
-    fn course(&self, pay: &Pay, shown_ms: u64, lapses_ms: u64) -> Option<[Next; 2]> {
-        self.frame.has_automatic_payer(pay, pay.body.as_deref()).then_some(())?;
-        let (after_ms, pays) = match self.frame.act(pay, lapses_ms.checked_sub(shown_ms)?) {
-            Act::PaysAtOnce => (self.frame.reaction_ms(), true),
-            Act::FailsAtOnce => (STEP_MS, false),
-            Act::Pays(after_ms) => (after_ms, true),
-            Act::Fails(after_ms) => (after_ms, false),
-            Act::StaysAway => return None,
+    /// Schedules the scan, halfway to the payment, and the final state. `None` means no scan.
+    fn payer_steps(&self, pay: &Pay, shown_ms: u64, expiry_ms: u64) -> Option<[Transition; 2]> {
+        self.base.has_automatic_payer(pay, pay.body.as_deref()).then_some(())?;
+        let (after_ms, pays) = match self.base.draw_payer(pay, expiry_ms.checked_sub(shown_ms)?) {
+            PayerAction::PaysAtOnce => (self.base.reaction_ms(), true),
+            PayerAction::FailsAtOnce => (STEP_MS, false),
+            PayerAction::Pays(after_ms) => (after_ms, true),
+            PayerAction::Fails(after_ms) => (after_ms, false),
+            PayerAction::NeverActs => return None,
         };
         let (scan_ms, paid_ms) = (shown_ms + after_ms / 2, shown_ms + after_ms);
         let end = match pay.closes_ms(scan_ms) {
             closes_ms if pays && paid_ms < closes_ms => (paid_ms, State::Success),
             closes_ms => (closes_ms, State::Closed),
         };
-        (scan_ms < lapses_ms).then_some([(scan_ms, State::Userpaying), end])
+        (scan_ms < expiry_ms).then_some([(scan_ms, State::Userpaying), end])
     }
 
-    fn take(&mut self, pay: &Pay, state: State, next: Vec<Next>, now_ms: u64) -> u32 {
-        let at = self.frame.book.take(pay, state, next, now_ms);
-        if let Some(flaw) = self.frame.forges(fold(pay.out_trade_no.as_bytes())) {
-            self.frame.notices.extend(notice::forged(&self.frame.book, at, flaw, now_ms));
+    fn book_order(&mut self, pay: &Pay, state: State, next: Vec<Transition>, now_ms: u64) -> u32 {
+        let at = self.base.book.add(pay, state, next, now_ms);
+        if let Some(flaw) = self.base.draw_forgery(hash64(pay.out_trade_no.as_bytes())) {
+            self.base.callbacks.extend(callback::forged(&self.base.book, at, flaw, now_ms));
         }
         at
     }
 
-    /// The page behind a link. Errors come under HTTP 200 too.
+    /// Serves the page of a WAP or desktop payment URL. Errors have HTTP status 200 too.
     pub(super) fn open_link(&mut self, form: &Form, now_ms: u64) -> Reply {
-        let text = match self.bring(form, &[Product::Wap, Product::Page], now_ms) {
+        let text = match self.submit_order(form, &[Product::Wap, Product::Page], now_ms) {
             Ok(_) => "<title>Cashier</title><p>Pay with Alipay".to_owned(),
             Err(it) => format!("<title>Error</title><p>{}<p>{}", it.sub_code, it.sub_msg),
         };
         Reply::new(200, HTML, format!("<!doctype html>{text}"))
     }
 
-    /// Answers the payer's app: 204, or 409 with the reason.
-    pub(super) fn payer(&mut self, request: &Request<'_>, now_ms: u64) -> Reply {
+    /// Responds to the payer's app with 204, or with 409 and the reason.
+    pub(super) fn serve_payer(&mut self, request: &Request<'_>, now_ms: u64) -> Reply {
         let path = request.url.strip_prefix("/payer/").filter(|_| request.method == "POST");
         let done = match path.map(|path| path.split_once('/').unwrap_or((path, ""))) {
             Some(("app", "")) => Form::parse(request.body)
                 .ok_or(parameter("the order string is no form"))
-                .and_then(|form| self.bring(&form, &[Product::App], now_ms).map(drop)),
+                .and_then(|form| self.submit_order(&form, &[Product::App], now_ms).map(drop)),
             Some(("open", "")) => match self.open_offer(request.body, now_ms) {
                 Ok(cashier) => return cashier,
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
             },
-            Some(("scan", number)) => self.by_hand(number, State::Userpaying, now_ms),
-            Some(("pay", number)) => self.by_hand(number, State::Success, now_ms),
+            Some(("scan", order_id)) => self.force_state(order_id, State::Userpaying, now_ms),
+            Some(("pay", order_id)) => self.force_state(order_id, State::Success, now_ms),
             _ => return Reply::new(404, HTML, String::new()),
         };
         match done {
@@ -101,55 +105,60 @@ impl Alipay {
     }
 
     /// The app opens a QR code or a page link, which creates the trade.
-    fn open_offer(&mut self, text: &[u8], now_ms: u64) -> Result<Reply, Refusal> {
+    fn open_offer(&mut self, text: &[u8], now_ms: u64) -> Result<Reply, Rejection> {
         let form = text.splitn(2, |byte| *byte == b'?').nth(1).and_then(Form::parse);
         let at = match &form {
-            Some(form) => self.bring(form, &[Product::Wap, Product::Page], now_ms)?,
-            None => self.frame.offers.find(text, now_ms).ok_or(parameter("unknown QR code"))?,
+            Some(form) => self.submit_order(form, &[Product::Wap, Product::Page], now_ms)?,
+            None => self.base.offers.find(text, now_ms).ok_or(parameter("unknown QR code"))?,
         };
-        let number = self.frame.book.order(at).terms.out_trade_no.clone();
-        self.by_hand(&number, State::Userpaying, now_ms)?;
+        let order_id = self.base.book.order(at).terms.out_trade_no.clone();
+        self.force_state(&order_id, State::Userpaying, now_ms)?;
         let form = form.unwrap_or_default();
         let content: serde_json::Value =
             form.get("biz_content").and_then(|it| it.parse().ok()).unwrap_or_default();
-        Ok(self.frame.cashier(at, form.get("return_url"), content["quit_url"].as_str()))
+        Ok(self.base.cashier(at, form.get("return_url"), content["quit_url"].as_str()))
     }
 
-    /// A payer brings an order that the merchant has signed.
-    fn bring(&mut self, form: &Form, products: &[Product], now_ms: u64) -> Result<u32, Refusal> {
+    /// Handles a merchant-signed order that the payer's device submits.
+    fn submit_order(
+        &mut self,
+        form: &Form,
+        products: &[Product],
+        now_ms: u64,
+    ) -> Result<u32, Rejection> {
         let app = self.authenticate(form, now_ms)?;
-        let account = self.acting(&app, form)?;
+        let account = self.acting_account(&app, form)?;
         let pay = match Call::parse(form, &account, now_ms)? {
             Call::Pay(pay) if products.contains(&pay.product) => pay,
             _ => return Err(INVALID_METHOD),
         };
         self.check_period(&pay)?;
-        self.frame.book.pass(now_ms);
+        self.base.book.advance(now_ms);
         match self.repeated(&pay)? {
-            Some(at) => self.is_payable(at).map(|()| at),
-            None if pay.lapses_ms(now_ms) <= now_ms => Err(HAS_CLOSE),
-            None => Ok(self.take_offer(&pay, Some(now_ms), now_ms)),
+            Some(at) => self.check_payable(at).map(|()| at),
+            None if pay.offer_expiry_ms(now_ms) <= now_ms => Err(HAS_CLOSE),
+            None => Ok(self.book_offer(&pay, Some(now_ms), now_ms)),
         }
     }
 
-    /// A payer scans or pays now, whatever the plan had in store.
-    fn by_hand(&mut self, number: &str, state: State, now_ms: u64) -> Result<(), Refusal> {
-        self.frame.book.pass(now_ms);
+    /// Makes the payer scan or pay now, overriding the fault plan.
+    fn force_state(&mut self, order_id: &str, state: State, now_ms: u64) -> Result<(), Rejection> {
+        self.base.book.advance(now_ms);
         let at =
-            self.keys.with_sellers().find_map(|it| self.frame.book.order_named(&it.app_id, number));
+            self.keys.with_sellers().find_map(|it| self.base.book.find_order(&it.app_id, order_id));
         let at = at.ok_or(parameter("no payer has seen an order with this number"))?;
-        self.is_payable(at)?;
-        let order = self.frame.book.order(at);
+        self.check_payable(at)?;
+        let order = self.base.book.order(at);
         if order.state != state {
             let closes = (order.terms.closes_ms(now_ms), State::Closed);
             let next = state.is_open().then_some(closes).into_iter().collect();
-            self.frame.book.turn(at, Did::Charge, state, next, now_ms);
+            self.base.book.update(at, Op::Charge, state, next, now_ms);
         }
         Ok(())
     }
 
-    pub(super) fn is_payable(&self, at: u32) -> Result<(), Refusal> {
-        match self.frame.book.order(at).state {
+    pub(super) fn check_payable(&self, at: u32) -> Result<(), Rejection> {
+        match self.base.book.order(at).state {
             state if state.is_open() => Ok(()),
             State::Success => Err(HAS_SUCCESS),
             _ => Err(HAS_CLOSE),

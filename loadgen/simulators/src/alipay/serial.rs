@@ -1,6 +1,4 @@
-//! The names by which Alipay knows certificates: MD5 of the issuer and the decimal serial number.
-//!
-//! Pure. Tested against the published vectors.
+//! Alipay's certificate SNs: the MD5 hash of the issuer and the decimal serial number.
 
 use crate::web::keys::hex;
 use md5::{Digest, Md5};
@@ -10,29 +8,29 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::parse_x509_certificate;
 
-/// How the object identifiers of RSA signatures begin.
+/// The common prefix of the OIDs of RSA signature algorithms.
 const RSA: &str = "1.2.840.113549.1.1.";
 
-/// `app_cert_sn` or `alipay_cert_sn`: the name of a PEM file's first certificate.
+/// `app_cert_sn` or `alipay_cert_sn`: the SN of a PEM file's first certificate.
 pub(super) fn of_first(pem: &str) -> Option<String> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-    name(&parse_x509_certificate(&der).ok()?.1)
+    cert_sn(&parse_x509_certificate(&der).ok()?.1)
 }
 
-/// `alipay_root_cert_sn`: the names of all certificates that are signed with RSA.
+/// `alipay_root_cert_sn`: the SNs of all certificates that are signed with RSA.
 pub(super) fn of_roots(pem: &str) -> Option<String> {
     let mut names = Vec::new();
     for der in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         let der = der.ok()?;
         let (_, root) = parse_x509_certificate(&der).ok()?;
         if root.signature_algorithm.algorithm.to_id_string().starts_with(RSA) {
-            names.push(name(&root)?);
+            names.push(cert_sn(&root)?);
         }
     }
     (!names.is_empty()).then(|| names.join("_"))
 }
 
-fn name(certificate: &X509Certificate<'_>) -> Option<String> {
+fn cert_sn(certificate: &X509Certificate<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for part in certificate.issuer().iter_attributes() {
         let key = oid2abbrev(part.attr_type(), oid_registry()).ok()?;

@@ -1,19 +1,19 @@
-//! The rules of trades: code payments, QR orders, query, close and cancel.
+//! Alipay's rules for trades: barcode payments, QR orders, query, close and cancel.
 //!
-//! An offer is no trade until a payer takes it up. Till then no call finds it, and no call can
-//! withdraw it. Tested with the service.
+//! An offer (a QR code or link) becomes a trade only when a payer opens it. Until then, no call can
+//! find or withdraw it.
 
-use super::call::{Pay, Product, Wanted};
-use super::code::{
-    BUYER_BALANCE, CANCEL_TIME_OUT, CONTEXT_INCONSISTENT, HAS_CLOSE, HAS_SUCCESS, NOT_EXIST,
-    PRECREATED, REFUND_FEE_ERROR, Refusal, STATUS_ERROR,
-};
+use super::call::{Pay, Product, TradeId};
 use super::config::Account;
-use super::service::{Alipay, Done};
+use super::error::{
+    BUYER_BALANCE, CANCEL_TIME_OUT, CONTEXT_INCONSISTENT, HAS_CLOSE, HAS_SUCCESS, NOT_EXIST,
+    PRECREATED, REFUND_FEE_ERROR, Rejection, STATUS_ERROR,
+};
+use super::provider::{Alipay, CallResult};
 use super::value::{DAY_MS, time_text, yuan};
 use super::view::{self, Member, Status};
-use crate::web::entry::{Did, State};
-use crate::web::frame::Exchange;
+use crate::web::base::Exchange;
+use crate::web::entry::{Op, State};
 use crate::web::keys::random_hex;
 use serde_json::json;
 
@@ -21,44 +21,44 @@ use serde_json::json;
 const CANCELLABLE_MS: u64 = DAY_MS;
 
 impl Alipay {
-    /// The place and status of the account's trade.
+    /// Returns the book index and status of the account's trade.
     pub(super) fn find(
         &mut self,
         account: &Account,
-        wanted: &Wanted,
+        wanted: &TradeId,
         now_ms: u64,
-    ) -> Result<(u32, Status), Refusal> {
-        let book = &mut self.frame.book;
+    ) -> Result<(u32, Status), Rejection> {
+        let book = &mut self.base.book;
         let at = match wanted {
-            Wanted::OutTradeNo(number) => {
-                let at = book.order_named(&account.app_id, number);
+            TradeId::OutTradeNo(id) => {
+                let at = book.find_order(&account.app_id, id);
                 if at.is_none() {
-                    book.missed(number, (&account.app_id, None), now_ms);
+                    book.log_miss(id, (&account.app_id, None), now_ms);
                 }
                 at
             }
-            Wanted::TradeNo(number) => view::place_in(number)
+            TradeId::TradeNo(id) => view::index_in(id)
                 .filter(|at| (*at as usize) < book.len().0)
-                .filter(|at| view::trade_no(book.order(*at), *at) == *number)
+                .filter(|at| view::trade_no(book.order(*at), *at) == *id)
                 .filter(|at| book.order(*at).terms.app_id == account.app_id),
         };
         at.and_then(|at| Some((at, Status::of(book.order(at), now_ms)?))).ok_or(NOT_EXIST)
     }
 
-    /// The place of a payment that is asked for again; `None` if it is new.
-    pub(super) fn repeated(&self, pay: &Pay) -> Result<Option<u32>, Refusal> {
-        let book = &self.frame.book;
-        match book.order_named(&pay.app_id, &pay.out_trade_no) {
+    /// Returns the book index of a retried payment, or `None` if the payment is new.
+    pub(super) fn repeated(&self, pay: &Pay) -> Result<Option<u32>, Rejection> {
+        let book = &self.base.book;
+        match book.find_order(&pay.app_id, &pay.out_trade_no) {
             Some(at) if book.order(at).terms.digest != pay.digest => Err(CONTEXT_INCONSISTENT),
             at => Ok(at),
         }
     }
 
     /// `alipay.trade.pay`
-    pub(super) fn pay(&mut self, pay: &Pay, exchange: &Exchange) -> Result<Done, Refusal> {
+    pub(super) fn pay(&mut self, pay: &Pay, exchange: &Exchange) -> Result<CallResult, Rejection> {
         let known = self.repeated(pay)?;
-        let at = known.unwrap_or_else(|| self.take_code(pay, exchange.now_ms));
-        let order = self.frame.book.order(at);
+        let at = known.unwrap_or_else(|| self.book_barcode(pay, exchange.now_ms));
+        let order = self.base.book.order(at);
         let fields = view::trade(order, at);
         let member = match Status::of(order, exchange.now_ms).ok_or(BUYER_BALANCE)? {
             // Code 10000, although no money has moved yet.
@@ -67,104 +67,113 @@ impl Alipay {
             }
             Status::WaitBuyerPay => Member::waiting(fields),
             Status::Closed => return Err(HAS_CLOSE),
-            // The documents allow both answers to a repeat.
+            // The documents allow both responses to a retry.
             _ if known.is_some() && exchange.bits & 4 == 0 => return Err(HAS_SUCCESS),
             _ => Member::success(fields).with("gmt_payment", time_text(order.paid_ms)),
         };
         let total = yuan(pay.total + i64::from(exchange.wrong_amount));
-        Ok(Done { member: member.with("total_amount", total), new: known.is_none() })
+        Ok(CallResult { member: member.with("total_amount", total), is_changed: known.is_none() })
     }
 
     /// `alipay.trade.precreate`
-    pub(super) fn precreate(&mut self, pay: &Pay, exchange: &Exchange) -> Result<Done, Refusal> {
+    pub(super) fn precreate(
+        &mut self,
+        pay: &Pay,
+        exchange: &Exchange,
+    ) -> Result<CallResult, Rejection> {
         if self.repeated(pay)?.is_some() {
             return Err(PRECREATED);
         }
-        let at = self.take_offer(pay, exchange.told_ms(), exchange.now_ms);
+        let at = self.book_offer(pay, exchange.delivered_ms(), exchange.now_ms);
         let qr_code = format!("https://qr.alipay.example/bax{}", random_hex::<10>());
-        self.frame.offers.add(&qr_code, at, u64::MAX);
+        self.base.offers.add(&qr_code, at, u64::MAX);
         let fields = json!({"out_trade_no": pay.out_trade_no, "qr_code": qr_code});
-        Ok(Done::changed(Member::success(fields)))
+        Ok(CallResult::changed(Member::success(fields)))
     }
 
     /// `alipay.trade.create`
-    pub(super) fn create(&mut self, pay: &Pay, exchange: &Exchange) -> Result<Done, Refusal> {
+    pub(super) fn create(
+        &mut self,
+        pay: &Pay,
+        exchange: &Exchange,
+    ) -> Result<CallResult, Rejection> {
         self.check_period(pay)?;
         let known = self.repeated(pay)?;
-        let at = known.unwrap_or_else(|| self.take_trade(pay, exchange.told_ms(), exchange.now_ms));
-        self.is_payable(at)?;
-        let member = Member::success(view::numbers(self.frame.book.order(at), at));
-        Ok(Done { member, new: known.is_none() })
+        let at =
+            known.unwrap_or_else(|| self.book_trade(pay, exchange.delivered_ms(), exchange.now_ms));
+        self.check_payable(at)?;
+        let member = Member::success(view::ids(self.base.book.order(at), at));
+        Ok(CallResult { member, is_changed: known.is_none() })
     }
 
     /// `alipay.trade.query`
     pub(super) fn query(
         &mut self,
         account: &Account,
-        wanted: &Wanted,
+        wanted: &TradeId,
         now_ms: u64,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<CallResult, Rejection> {
         let (at, status) = self.find(account, wanted, now_ms)?;
-        let order = self.frame.book.order(at);
+        let order = self.base.book.order(at);
         let mut member =
             Member::success(view::trade(order, at)).with("trade_status", status.name());
         if matches!(order.terms.product, Product::App | Product::Wap | Product::Page) {
             // Alipay's queries can show placeholders for a paid trade.
             member = member.with("buyer_pay_amount", yuan(0)).with("receipt_amount", yuan(0));
         }
-        Ok(Done::shows(match order.paid_ms {
+        Ok(CallResult::unchanged(match order.paid_ms {
             0 => member,
             paid_ms => member.with("send_pay_date", time_text(paid_ms)),
         }))
     }
 
-    /// `alipay.trade.close`: only a trade that waits for its payer, and only once.
+    /// `alipay.trade.close`: closes a trade only while it waits for its payer, and only once.
     pub(super) fn close(
         &mut self,
         account: &Account,
-        wanted: &Wanted,
+        wanted: &TradeId,
         now_ms: u64,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<CallResult, Rejection> {
         let (at, Status::WaitBuyerPay) = self.find(account, wanted, now_ms)? else {
             return Err(STATUS_ERROR);
         };
-        self.frame.book.turn(at, Did::Cancel, State::Closed, Vec::new(), now_ms);
-        Ok(Done::changed(Member::success(view::numbers(self.frame.book.order(at), at))))
+        self.base.book.update(at, Op::Cancel, State::Closed, Vec::new(), now_ms);
+        Ok(CallResult::changed(Member::success(view::ids(self.base.book.order(at), at))))
     }
 
-    /// `alipay.trade.cancel`: closes an unpaid trade and gives a paid one back, of any product.
+    /// `alipay.trade.cancel`: closes an unpaid trade and refunds a paid one, of any product.
     pub(super) fn cancel(
         &mut self,
         account: &Account,
-        wanted: &Wanted,
+        wanted: &TradeId,
         now_ms: u64,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<CallResult, Rejection> {
         let at = match (self.find(account, wanted, now_ms), wanted) {
-            // A success that did nothing: the number can still be paid.
-            (Err(_), Wanted::OutTradeNo(number)) => {
-                let fields = json!({"out_trade_no": number, "retry_flag": "N"});
-                return Ok(Done::shows(Member::success(fields)));
+            // The cancel succeeds without effect: the order ID can still be paid.
+            (Err(_), TradeId::OutTradeNo(id)) => {
+                let fields = json!({"out_trade_no": id, "retry_flag": "N"});
+                return Ok(CallResult::unchanged(Member::success(fields)));
             }
             (found, _) => found?.0,
         };
-        let order = self.frame.book.order(at);
+        let order = self.base.book.order(at);
         let (action, end) = match order.paid_ms {
             0 => ("close", State::Closed),
             _ => ("refund", State::Revoked),
         };
-        let member = Member::success(view::numbers(order, at));
+        let member = Member::success(view::ids(order, at));
         let member = member.with("action", action).with("retry_flag", "N");
         if order.state == end {
-            return Ok(Done::shows(member));
+            return Ok(CallResult::unchanged(member));
         }
-        if now_ms > order.taken_ms + CANCELLABLE_MS {
+        if now_ms > order.created_ms + CANCELLABLE_MS {
             return Err(CANCEL_TIME_OUT);
         }
         if order.refunded > 0 {
             return Err(REFUND_FEE_ERROR);
         }
-        self.check_return(order, now_ms)?;
-        self.frame.book.turn(at, Did::Cancel, end, Vec::new(), now_ms);
-        Ok(Done::changed(member))
+        self.check_refundable(order, now_ms)?;
+        self.base.book.update(at, Op::Cancel, end, Vec::new(), now_ms);
+        Ok(CallResult::changed(member))
     }
 }

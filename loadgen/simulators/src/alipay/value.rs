@@ -1,6 +1,4 @@
 //! Amounts, times and durations as Alipay writes them.
-//!
-//! Pure. Tested beside the code.
 
 pub(super) use crate::web::bill::yuan;
 use crate::web::time;
@@ -39,7 +37,6 @@ pub(super) fn parse_duration(text: &str) -> Option<u64> {
     count.parse::<u64>().ok().filter(|_| is_digits(count))?.checked_mul(unit_ms)
 }
 
-/// One digit at least, and nothing else.
 pub(super) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }

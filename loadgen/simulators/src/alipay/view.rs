@@ -1,19 +1,17 @@
-//! What merchants are shown: the fields of a trade, and the signed answer around them.
-//!
-//! Pure. Tested against the published vectors, and with the service.
+//! Builds Alipay's responses: the fields of a trade, and the signed JSON around them.
 
 use super::call::Pay;
-use super::code::Refusal;
 use super::config::PlatformKey;
+use super::error::Rejection;
 use super::value::{DAY_MS, yuan};
 use crate::web::book::Order;
 use crate::web::entry::State;
-use crate::web::{fold, time};
+use crate::web::{hash64, time};
 use serde_json::{Value, json};
 
 /// How long after payment a trade can be refunded.
 const REFUNDABLE_MS: u64 = 365 * DAY_MS;
-/// The one payer.
+/// The ID of the only simulated payer.
 pub(super) const BUYER_ID: &str = "2088101117955611";
 pub(super) const BUYER_LOGON_ID: &str = "159****5620";
 
@@ -29,7 +27,7 @@ pub(super) enum Status {
 }
 
 impl Status {
-    /// `None`: there is no trade, because no payer has taken up the offer or the code was declined.
+    /// Returns `None` if no trade exists: the offer is unopened, or the barcode was declined.
     pub(super) fn of(order: &Order<Pay>, now_ms: u64) -> Option<Self> {
         match order.state {
             State::Userpaying => Some(Self::WaitBuyerPay),
@@ -51,7 +49,7 @@ impl Status {
     }
 }
 
-/// The value of an answer's member.
+/// The result object of a response: the value of its `METHOD_response` member.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Member {
     code: &'static str,
@@ -65,12 +63,12 @@ impl Member {
         Self { code: "10000", msg: "Success", fields }
     }
 
-    /// The payer must confirm.
+    /// The result that reports that the payer must confirm.
     pub(super) fn waiting(fields: Value) -> Self {
         Self { code: "10003", msg: " order success pay inprocess", fields }
     }
 
-    pub(super) fn refused(Refusal { code, msg, sub_code, sub_msg }: Refusal) -> Self {
+    pub(super) fn rejected(Rejection { code, msg, sub_code, sub_msg }: Rejection) -> Self {
         Self { code, msg, fields: json!({"sub_code": sub_code, "sub_msg": sub_msg}) }
     }
 
@@ -79,8 +77,8 @@ impl Member {
         self
     }
 
-    /// The bytes under the signature. Like the real ones, they do not survive being parsed and
-    /// printed again: `code` comes first, and slashes are escaped.
+    /// Returns the signed bytes. Like Alipay's, they do not survive being parsed and printed again:
+    /// `code` comes first, and slashes are escaped.
     pub(super) fn text(&self) -> String {
         let mut text = format!(r#"{{"code":"{}","msg":"{}""#, self.code, self.msg);
         for (name, value) in self.fields.as_object().into_iter().flatten() {
@@ -90,17 +88,17 @@ impl Member {
     }
 }
 
-/// The name of the member that answers a method.
+/// Returns the name of the JSON member that holds a method's result.
 pub(super) fn member_name(method: &str) -> String {
     format!("{}_response", method.replace('.', "_"))
 }
 
-/// An answer without a signature.
+/// Builds a response without a signature.
 pub(super) fn unsigned(name: &str, member: &Member) -> String {
     format!("{{{}:{}}}", Value::from(name), member.text())
 }
 
-/// A signed answer. `flaw` chooses a way in which it must not be believed.
+/// Builds a signed response. The random bits in `flaw` select a defect of the signature.
 pub(super) fn signed(name: &str, member: &Member, key: &PlatformKey, flaw: Option<u64>) -> String {
     let text = member.text();
     let sign = match flaw.map(|bits| (bits >> 8) % 3) {
@@ -113,30 +111,30 @@ pub(super) fn signed(name: &str, member: &Member, key: &PlatformKey, flaw: Optio
     format!(r#"{{{}:{text}{},"sign":"{sign}"}}"#, Value::from(name), serial.unwrap_or_default())
 }
 
-/// Alipay's number of the trade at this place of the book: 28 digits that begin with its day.
+/// Returns Alipay's ID of the trade at book index `at`: 28 digits that begin with its day.
 pub(super) fn trade_no(order: &Order<Pay>, at: u32) -> String {
-    format!("{}22001{at:015}", &time::digits(order.taken_ms)[..8])
+    format!("{}22001{at:015}", &time::digits(order.created_ms)[..8])
 }
 
-/// The place that a `trade_no` names, if it is one.
-pub(super) fn place_in(trade_no: &str) -> Option<u32> {
+/// Extracts the book index from a `trade_no`.
+pub(super) fn index_in(trade_no: &str) -> Option<u32> {
     trade_no.get(13..)?.parse().ok()
 }
 
-/// Both numbers of a trade.
-pub(super) fn numbers(order: &Order<Pay>, at: u32) -> Value {
+/// Returns the merchant's and Alipay's IDs of a trade.
+pub(super) fn ids(order: &Order<Pay>, at: u32) -> Value {
     json!({"out_trade_no": order.terms.out_trade_no, "trade_no": trade_no(order, at)})
 }
 
-/// What the payer has paid. Every other trade has a voucher of Alipay's for a tenth.
+/// Returns what the payer pays. Half of all trades have an Alipay voucher for 10 %.
 pub(super) fn buyer_pays(pay: &Pay) -> String {
-    let has_voucher = fold(pay.out_trade_no.as_bytes()) & 1 == 0;
+    let has_voucher = hash64(pay.out_trade_no.as_bytes()) & 1 == 0;
     yuan(pay.total - if has_voucher { pay.total / 10 } else { 0 })
 }
 
-/// The fields that the answers to a payment and to a query share.
+/// The fields that the responses to a payment and to a query share.
 pub(super) fn trade(order: &Order<Pay>, at: u32) -> Value {
-    let (mut fields, total) = (numbers(order, at), yuan(order.terms.total));
+    let (mut fields, total) = (ids(order, at), yuan(order.terms.total));
     let is_paid = order.paid_ms > 0;
     let if_paid = |amount| Value::from(if is_paid { amount } else { yuan(0) });
     fields["buyer_logon_id"] = BUYER_LOGON_ID.into();

@@ -1,12 +1,13 @@
 //! The native simulator inside a drill of a deployed cluster.
 //!
-//! Real merchants share that cluster, and an approval here would tell them PAID without money. So
-//! it declines every order that is not the drill's, whatever the sites' routes say.
+//! Real merchants share that cluster, and an approval here would report PAID although no money
+//! moved. So the simulator declines every order that is not the drill's, whatever the sites' routes
+//! say.
 
 use super::{Book, Channel, IDLE, Ledger, STREAMS, serve};
 use crate::FaultArgs;
 use loadgen_common::config::ChannelFile;
-use loadgen_common::number::Number;
+use loadgen_common::outbound_id::OutboundId;
 use loadgen_common::tls::{self, ALPN_CHANNEL, Credentials};
 use loadgen_common::{Failure, socket};
 use protocol::channel::kind;
@@ -14,12 +15,12 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Whom the simulator serves, and what it has seen.
+/// The orders that the simulator may approve, and the traffic that it has seen.
 #[derive(Default)]
 pub(super) struct Confinement {
     /// The digests of the drill's orders, and whether a charge has arrived for each.
     orders: HashMap<[u8; 16], bool>,
-    /// Every connection so far, as `tls_binding` in a site's status names it.
+    /// The TLS channel binding of every connection so far, like `tls_binding` in a site's status.
     bindings: HashSet<String>,
     last_charge: Option<Instant>,
     foreign: u64,
@@ -37,8 +38,9 @@ impl Confinement {
         }
     }
 
-    /// Queries and reversals are always served: they end what an earlier drill has left open.
-    pub(super) fn admits(&mut self, operation: u8, charge: &Number, now: Instant) -> bool {
+    /// Whether to serve a request. Queries and reversals always pass, to end earlier drills'
+    /// charges.
+    pub(super) fn admits(&mut self, operation: u8, charge: &OutboundId, now: Instant) -> bool {
         if !matches!(operation, kind::CHARGE | kind::AUTHORISE) {
             return true;
         }
@@ -58,7 +60,7 @@ pub struct Simulator {
 }
 
 impl Simulator {
-    /// Opens its port and its ledger.
+    /// Opens the simulator's port and ledger.
     pub fn open(
         file: &ChannelFile,
         orders: impl Iterator<Item = [u8; 16]>,
@@ -89,7 +91,7 @@ impl Simulator {
         ended
     }
 
-    /// Whether it is the other end of the connection with this `tls_binding`.
+    /// Whether the simulator is the other end of the connection with this `tls_binding`.
     pub fn has_accepted(&self, binding: &str) -> bool {
         self.read(|it| it.bindings.contains(binding))
     }

@@ -1,24 +1,22 @@
-//! The ledger file of the channel's book: an append-only sequence of
-//! fixed-size checksummed records, written before the replies they stand for.
+//! The native simulator's ledger: an append-only file of fixed-size checksummed records. Each
+//! change to the book is written here before its reply is sent.
 //!
-//! Survives kill -9 of the channel (the page cache keeps what was written); a
-//! torn last record is cut at the start, damage before it is an error. The
-//! audit's second witness. Tested on restart, torn tails and damage.
+//! The file survives `kill -9`, because the page cache keeps what was written. Opening truncates a
+//! torn last record, and earlier damage is an error. The audit reads the file.
 
 use super::book::Entry;
-use crate::services::wallets;
+use crate::providers::wallets;
 use crate::web;
 use crate::web::book::Share;
 use loadgen_common::Failure;
 use loadgen_common::growing::GrowingFile;
-use loadgen_common::number::Number;
+use loadgen_common::outbound_id::OutboundId;
 use protocol::channel::{ChannelStatus, kind};
 use std::fs::File;
 use std::io::{BufReader, Read, Write};
 use std::path::Path;
 
 const MAGIC: [u8; 16] = *b"payswitch-book-1";
-/// Bytes of a record.
 const RECORD_LEN: usize = 48;
 const FILE_NAME: &str = "ledger.bin";
 
@@ -26,8 +24,7 @@ const FILE_NAME: &str = "ledger.bin";
 pub struct Ledger(GrowingFile);
 
 impl Ledger {
-    /// Opens or creates the ledger of `dir`, handing every entry in it to
-    /// `apply`; cuts a torn last record.
+    /// Opens or creates the ledger in `dir`, and passes every entry to `apply`.
     pub fn open(dir: &Path, apply: impl FnMut(&Entry)) -> Result<Self, Failure> {
         let path = dir.join(FILE_NAME);
         let failed = |error: std::io::Error| {
@@ -42,7 +39,7 @@ impl Ledger {
             .open(&path)
             .map_err(failed)?;
         let length = file.metadata().map_err(failed)?.len();
-        let whole = if length < MAGIC.len() as u64 {
+        let valid_len = if length < MAGIC.len() as u64 {
             // New, or killed while it was created: nothing was ever in it.
             file.set_len(0).map_err(failed)?;
             file.write_all(&MAGIC).map_err(failed)?;
@@ -50,11 +47,11 @@ impl Ledger {
         } else {
             read_from(&file, &path, apply)?
         };
-        file.set_len(whole).map_err(failed)?;
+        file.set_len(valid_len).map_err(failed)?;
         GrowingFile::new(file, &path, 64 << 10).map(Self).map_err(failed)
     }
 
-    /// Takes an entry; it is written at the next [`Ledger::flush`].
+    /// Buffers an entry until the next [`Ledger::flush`].
     pub fn push(&mut self, entry: &Entry) {
         encode(entry, self.0.buffer());
     }
@@ -74,17 +71,18 @@ pub fn read(dir: &Path, mut apply: impl FnMut(&Entry)) -> Result<bool, Failure> 
     Ok(found)
 }
 
-/// Calls `apply` with each charge or refund number sent to a payment service, and its account.
-pub fn asked(
+/// Calls `apply` with each charge or refund ID sent to a wallet, and its account.
+pub fn requested_ids(
     dir: &Path,
     with_misses: bool,
-    mut apply: impl FnMut(Number, &str),
+    mut apply: impl FnMut(OutboundId, &str),
 ) -> Result<(), Failure> {
-    wallets().try_for_each(|kind| web::ledger::asked(dir, kind.name, with_misses, &mut apply))
+    wallets()
+        .try_for_each(|kind| web::ledger::requested_ids(dir, kind.name, with_misses, &mut apply))
 }
 
 /// Calls `apply` with each share or finish at a wallet, and its charge.
-pub fn shares(dir: &Path, mut apply: impl FnMut(Number, &Share)) -> Result<(), Failure> {
+pub fn shares(dir: &Path, mut apply: impl FnMut(OutboundId, &Share)) -> Result<(), Failure> {
     let mut each = |entry: web::entry::Entry<serde::de::IgnoredAny>| {
         if let Some(share) = Share::of(&entry) {
             apply(entry.for_audit().charge, &share);
@@ -107,7 +105,7 @@ pub fn read_native(dir: &Path, apply: impl FnMut(&Entry)) -> Result<bool, Failur
     Ok(true)
 }
 
-/// Hands all whole records to `apply`; returns where they end.
+/// Passes all complete records to `apply`, and returns the offset at which they end.
 fn read_from(file: &File, path: &Path, mut apply: impl FnMut(&Entry)) -> Result<u64, Failure> {
     let failed = |reason: &dyn std::fmt::Display| {
         Failure::environment(format_args!("ledger {}: {reason}", path.display()))
@@ -121,13 +119,13 @@ fn read_from(file: &File, path: &Path, mut apply: impl FnMut(&Entry)) -> Result<
     }
     let records = (length - MAGIC.len() as u64) / RECORD_LEN as u64;
     let mut record = [0; RECORD_LEN];
-    for number in 0..records {
+    for index in 0..records {
         reader.read_exact(&mut record).map_err(|error| failed(&error))?;
         match decode(&record) {
             Some(entry) => apply(&entry),
             // A batch that was being written when the machine went down.
-            None if number + 1 == records => return Ok(offset(number)),
-            None => return Err(failed(&format_args!("record {number} is damaged"))),
+            None if index + 1 == records => return Ok(offset(index)),
+            None => return Err(failed(&format_args!("record {index} is damaged"))),
         }
     }
     Ok(offset(records))
@@ -161,19 +159,19 @@ fn encode(entry: &Entry, out: &mut Vec<u8>) {
 }
 
 /// A refund's kind and ordinal, or its hash, whose first byte is below every letter.
-fn encode_refund(refund: Option<Number>) -> [u8; 4] {
+fn encode_refund(refund: Option<OutboundId>) -> [u8; 4] {
     match refund {
         None => [0; 4],
-        Some(Number { kind, ordinal, hash: 0, .. }) => [kind, ordinal, 0, 0],
-        Some(Number { hash, .. }) => hash.to_be_bytes(),
+        Some(OutboundId { kind, ordinal, hash: 0, .. }) => [kind, ordinal, 0, 0],
+        Some(OutboundId { hash, .. }) => hash.to_be_bytes(),
     }
 }
 
-fn decode_refund(digest: [u8; 16], bytes: [u8; 4]) -> Option<Number> {
+fn decode_refund(digest: [u8; 16], bytes: [u8; 4]) -> Option<OutboundId> {
     match bytes {
         [0, ..] => None,
-        [kind @ b'A'..=b'Z', ordinal, ..] => Some(Number::new(digest, kind, ordinal)),
-        _ => Some(Number::hashed(digest, u32::from_be_bytes(bytes))),
+        [kind @ b'A'..=b'Z', ordinal, ..] => Some(OutboundId::new(digest, kind, ordinal)),
+        _ => Some(OutboundId::hashed(digest, u32::from_be_bytes(bytes))),
     }
 }
 
@@ -182,7 +180,7 @@ fn decode(record: &[u8; RECORD_LEN]) -> Option<Entry> {
     if crc32c::crc32c(body).to_le_bytes() != crc {
         return None;
     }
-    let word = |at: usize| {
+    let u64_at = |at: usize| {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&body[at..at + 8]);
         u64::from_le_bytes(bytes)
@@ -196,13 +194,13 @@ fn decode(record: &[u8; RECORD_LEN]) -> Option<Entry> {
     );
     known.then_some(Entry {
         operation,
-        charge: Number::new(digest, b'P', body[16]),
+        charge: OutboundId::new(digest, b'P', body[16]),
         refund: decode_refund(digest, [body[17], body[18], body[38], body[39]]),
         status: ChannelStatus::from_wire(body[20])?,
         detail: u16::from_le_bytes([body[22], body[23]]),
         steps: u16::from_le_bytes([body[21], body[43]]),
-        amount: word(24) as i64,
-        at_ms: word(32) & ((1 << 48) - 1),
+        amount: u64_at(24) as i64,
+        at_ms: u64_at(32) & ((1 << 48) - 1),
         currency: [body[40], body[41], body[42]],
     })
 }
@@ -214,11 +212,14 @@ mod tests {
     fn entry(n: u8) -> Entry {
         let digest = [n; 16];
         let hash = u32::from(n).wrapping_mul(0x9e37_79b9) >> 7;
-        let refund =
-            if n % 4 == 1 { Number::hashed(digest, hash) } else { Number::new(digest, b'R', 3) };
+        let refund = if n % 4 == 1 {
+            OutboundId::hashed(digest, hash)
+        } else {
+            OutboundId::new(digest, b'R', 3)
+        };
         Entry {
             operation: if n.is_multiple_of(2) { kind::CHARGE } else { kind::REFUND },
-            charge: Number::new(digest, b'P', 1),
+            charge: OutboundId::new(digest, b'P', 1),
             refund: (n % 2 == 1).then_some(refund),
             status: ChannelStatus::Success,
             detail: 4,
@@ -229,14 +230,14 @@ mod tests {
         }
     }
 
-    fn opened(dir: &Path) -> (Ledger, Vec<Entry>) {
+    fn open(dir: &Path) -> (Ledger, Vec<Entry>) {
         let mut entries = Vec::new();
         let ledger = Ledger::open(dir, |entry| entries.push(*entry)).ok().unwrap();
         (ledger, entries)
     }
 
-    fn written(dir: &Path, count: u8) {
-        let (mut ledger, _) = opened(dir);
+    fn write_entries(dir: &Path, count: u8) {
+        let (mut ledger, _) = open(dir);
         (0..count).for_each(|n| ledger.push(&entry(n)));
         ledger.flush().unwrap();
     }
@@ -244,12 +245,12 @@ mod tests {
     #[test]
     fn entries_survive_a_restart() {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), 10);
-        let (mut ledger, entries) = opened(dir.path());
+        write_entries(dir.path(), 10);
+        let (mut ledger, entries) = open(dir.path());
         assert!(entries.iter().copied().eq((0..10).map(entry)));
         ledger.push(&entry(10));
         ledger.flush().unwrap();
-        assert_eq!(opened(dir.path()).1.len(), 11);
+        assert_eq!(open(dir.path()).1.len(), 11);
         let mut count = 0;
         assert!(read(dir.path(), |_| count += 1).unwrap());
         assert_eq!(count, 11);
@@ -257,32 +258,32 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_tail_is_cut_and_writing_goes_on_behind_it() {
+    fn a_torn_tail_is_truncated_and_writing_continues() {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), 4);
+        write_entries(dir.path(), 4);
         let path = dir.path().join(FILE_NAME);
         let bytes = std::fs::read(&path).unwrap();
         for cut in 1..RECORD_LEN {
             std::fs::write(&path, &bytes[..bytes.len() - cut]).unwrap();
-            let (mut ledger, entries) = opened(dir.path());
+            let (mut ledger, entries) = open(dir.path());
             assert_eq!(entries.len(), 3);
             ledger.push(&entry(7));
             ledger.flush().unwrap();
-            assert_eq!(opened(dir.path()).1.last(), Some(&entry(7)));
+            assert_eq!(open(dir.path()).1.last(), Some(&entry(7)));
         }
     }
 
     #[test]
     fn a_broken_last_record_is_cut_and_damage_before_it_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), 4);
+        write_entries(dir.path(), 4);
         let path = dir.path().join(FILE_NAME);
         let mut bytes = std::fs::read(&path).unwrap();
         let last = bytes.len() - 10;
         bytes[last] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
-        assert_eq!(opened(dir.path()).1.len(), 3);
-        written(dir.path(), 1);
+        assert_eq!(open(dir.path()).1.len(), 3);
+        write_entries(dir.path(), 1);
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[MAGIC.len() + RECORD_LEN + 5] ^= 1;
         std::fs::write(&path, &bytes).unwrap();

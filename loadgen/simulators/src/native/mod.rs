@@ -1,8 +1,7 @@
-//! The simulator of the native channel protocol: a QUIC server that keeps a book across restarts,
-//! and injects planned faults.
+//! The simulated provider for the native channel protocol: a QUIC server that keeps its charges and
+//! refunds across restarts, and injects faults.
 //!
-//! `book` decides, `ledger` persists, and this module does the I/O. Never knows orders or merchants.
-//! Tested over loopback.
+//! `book` executes requests, `ledger` persists their changes, and this module does the I/O.
 
 pub mod book;
 mod charges;
@@ -11,15 +10,15 @@ pub mod ledger;
 #[cfg(test)]
 mod tests;
 
-use super::faults::{Fate, Faults, Rate};
-use super::{ChannelArgs, at_hangup};
+use super::faults::{Faults, Injected, RateCounter};
+use super::{ChannelArgs, on_sighup};
 use crate::workers::Workers;
 use book::{Book, RequestContext};
 use bytes::{Bytes, BytesMut};
 use confined::Confinement;
 use ledger::Ledger;
 use loadgen_common::config::ChannelFile;
-use loadgen_common::number::Number;
+use loadgen_common::outbound_id::OutboundId;
 use loadgen_common::tls::{self, ALPN_CHANNEL, Credentials};
 use loadgen_common::{Failure, Stop, socket};
 use protocol::channel::{ChannelReply, ChannelRequest, ChannelStatus, kind};
@@ -36,15 +35,15 @@ use tokio::sync::Notify;
 
 /// Idle timeout of a connection from a switch.
 const IDLE: Duration = Duration::from_secs(3);
-/// Streams of one connection.
+/// The maximum number of streams per connection.
 const STREAMS: u32 = 64;
-/// Unwritten replies of one stream above which no more requests are read.
+/// A stream's requests are not read while it has more bytes of unwritten replies than this.
 const UNWRITTEN_MAX: usize = 2 << 20;
-/// Operations whose charges are looked up ahead, so that cache misses overlap.
-const WARM: usize = 16;
+/// The number of charges that are prefetched together, so that cache misses overlap.
+const PREFETCH: usize = 16;
 /// How often due payer actions and refunds are booked, even without requests.
-const LOOK: Duration = Duration::from_millis(50);
-/// Most delayed replies over all streams; further ones are dropped.
+const TICK: Duration = Duration::from_millis(50);
+/// The maximum number of delayed replies over all streams. Further ones are dropped.
 const DELAYED_MAX: usize = 2_000_000;
 
 /// Counters for the summary at exit.
@@ -62,7 +61,7 @@ pub(crate) struct Counters {
 
 pub(super) async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
     let file = ChannelFile::load(&args.config)?;
-    let faults = args.planned()?.faults(args.seed);
+    let faults = args.fault_plan()?.faults(args.seed);
     let credentials = Credentials::load(&file.cert, &file.key, &file.ca)?;
     let config = credentials.server(ALPN_CHANNEL, tls::transport(STREAMS, 0, IDLE, None))?;
     let mut book = Book::new();
@@ -71,7 +70,7 @@ pub(super) async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> 
     let endpoint = socket::endpoint(file.listen, Some(config))?;
     let channel = Channel::new(book, ledger, faults);
     let replanned = Rc::clone(&channel);
-    at_hangup(args, move |plan, seed| {
+    on_sighup(args, move |plan, seed| {
         replanned.state.borrow_mut().replan(plan.faults(seed));
     });
     println!(
@@ -94,7 +93,7 @@ async fn serve(channel: &Rc<Channel>, endpoint: &quinn::Endpoint) -> Result<(), 
     let later = Rc::clone(channel);
     tokio::task::spawn_local(async move { later.run_delayed().await });
     let waiting = Rc::clone(channel);
-    tokio::task::spawn_local(async move { waiting.run_waiting().await });
+    tokio::task::spawn_local(async move { waiting.run_pending().await });
     loop {
         let incoming = tokio::select! {
             incoming = endpoint.accept() => incoming,
@@ -155,7 +154,7 @@ impl Ord for Delayed {
     }
 }
 
-/// The service.
+/// The simulated provider, shared by the tasks of all connections.
 pub(crate) struct Channel {
     state: RefCell<State>,
     delayed: RefCell<BinaryHeap<Reverse<Delayed>>>,
@@ -169,11 +168,11 @@ struct State {
     faults: Faults,
     /// The requests of one batch; kept to reuse the allocation.
     operations: Vec<Operation>,
-    counts: bool,
+    needs_counts: bool,
     /// The charges that `--mute-amount` has hit.
-    muted: HashSet<Number>,
+    muted: HashSet<OutboundId>,
     start: Instant,
-    rate: Rate,
+    rate: RateCounter,
     workers: Workers,
     counters: Counters,
     /// Present if it serves only one drill's orders.
@@ -183,16 +182,16 @@ struct State {
 
 impl Channel {
     fn new(book: Book, ledger: Ledger, faults: Faults) -> Rc<Self> {
-        let counts = faults.count_operations();
+        let needs_counts = faults.needs_counts();
         let state = State {
             book,
             ledger,
             faults,
             operations: Vec::new(),
-            counts,
+            needs_counts,
             muted: HashSet::new(),
             start: Instant::now(),
-            rate: Rate::default(),
+            rate: RateCounter::default(),
             workers: Workers::default(),
             counters: Counters::default(),
             confinement: None,
@@ -236,7 +235,7 @@ impl Channel {
         let mut chunks: [Bytes; 64] = std::array::from_fn(|_| Bytes::new());
         let (mut splitter, mut replies) = (Splitter::new(), Vec::with_capacity(64 << 10));
         while let Ok(Some(count)) = recv.read_chunks(&mut chunks).await {
-            if !self.take(&mut chunks[..count], &mut splitter, &mut replies, outgoing) {
+            if !self.process(&mut chunks[..count], &mut splitter, &mut replies, outgoing) {
                 quic.close(2_u32.into(), b"not a frame of this protocol");
                 break;
             }
@@ -250,9 +249,9 @@ impl Channel {
         outgoing.wake.notify_one();
     }
 
-    /// Carries out a batch and writes its ledger entries; the replies may
-    /// leave afterwards. False: the bytes are not frames.
-    fn take(
+    /// Executes a batch and writes its ledger entries, after which the replies may be sent. Returns
+    /// `false` if the bytes are not valid frames.
+    fn process(
         &self,
         chunks: &mut [Bytes],
         splitter: &mut Splitter,
@@ -275,15 +274,18 @@ impl Channel {
                 return false;
             }
         }
-        state.pass(now_ms);
+        state.advance(now_ms);
         for (at, operation) in operations.iter().enumerate() {
-            if at % WARM == 0 {
-                operations[at..].iter().take(WARM).for_each(|next| state.book.warm(&next.charge));
+            if at % PREFETCH == 0 {
+                operations[at..]
+                    .iter()
+                    .take(PREFETCH)
+                    .for_each(|next| state.book.prefetch(&next.charge));
             }
             let before = replies.len();
-            let Some(fate) = state.answer(operation, now, now_ms, replies) else { continue };
-            if fate.delay_ns > 0 {
-                let due = now + Duration::from_nanos(fate.delay_ns);
+            let Some(injected) = state.respond(operation, now, now_ms, replies) else { continue };
+            if injected.delay_ns > 0 {
+                let due = now + Duration::from_nanos(injected.delay_ns);
                 self.delay(due, replies.split_off(before), outgoing);
                 delayed = true;
             }
@@ -299,7 +301,7 @@ impl Channel {
         true
     }
 
-    /// Flushes the ledger. On failure, stops the service and returns false.
+    /// Flushes the ledger. On failure, stops the simulator and returns false.
     fn flush(&self, state: &mut State) -> bool {
         let Err(failure) = state.ledger.flush() else { return true };
         state.failure = Some(failure);
@@ -308,13 +310,13 @@ impl Channel {
     }
 
     /// Periodically books the pending operations that are due.
-    async fn run_waiting(&self) {
-        let mut look = tokio::time::interval(LOOK);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    async fn run_pending(&self) {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            look.tick().await;
+            ticks.tick().await;
             let mut state = self.state.borrow_mut();
-            state.pass(unix_ms());
+            state.advance(unix_ms());
             self.flush(&mut state);
         }
     }
@@ -381,48 +383,47 @@ async fn write(outgoing: Rc<Outgoing>, mut send: quinn::SendStream) {
 impl State {
     /// Switches to a new fault plan.
     fn replan(&mut self, faults: Faults) {
-        self.counts = faults.count_operations();
+        self.needs_counts = faults.needs_counts();
         self.faults = faults;
         self.start = Instant::now();
     }
 
     /// Books the pending operations that are due.
-    fn pass(&mut self, now_ms: u64) {
+    fn advance(&mut self, now_ms: u64) {
         let ledger = &mut self.ledger;
-        self.book.pass(now_ms, &mut |entry| ledger.push(entry));
+        self.book.advance(now_ms, &mut |entry| ledger.push(entry));
     }
 
     /// Draws the outcome and delay of an incoming charge or refund.
-    fn around(&self, operation: &Operation, now_ms: u64) -> RequestContext {
-        let (number, request) = (operation.charge.spread(), &operation.request);
+    fn context(&self, operation: &Operation, now_ms: u64) -> RequestContext {
+        let (hash, request) = (operation.charge.spread(), &operation.request);
         // Some captures of approved authorisations are declined too.
-        let declines = self.faults.declines(number ^ u64::from(request.kind == kind::CAPTURE));
+        let declines = self.faults.declines(hash ^ u64::from(request.kind == kind::CAPTURE));
         let wait = match (request.kind, operation.refund) {
             (kind::CHARGE, _) => {
                 let left_ms = request.time_expire_ms.saturating_sub(now_ms);
-                self.faults.payer(number, declines, left_ms)
+                self.faults.payer(hash, declines, left_ms)
             }
             (kind::REFUND, Some(refund)) => self.faults.refund(refund.spread() ^ refund.suffix()),
             _ => None,
         };
-        RequestContext { now_ms, declines, wait, unchecked: self.faults.is_unchecked(number) }
+        RequestContext { now_ms, declines, wait, unchecked: self.faults.is_unchecked(hash) }
     }
 
-    /// Carries one request out and appends its reply; `None` when there is
-    /// none to send.
-    fn answer(
+    /// Executes a request and appends its reply. Returns `None` if there is no reply to send.
+    fn respond(
         &mut self,
         operation: &Operation,
         now: Instant,
         now_ms: u64,
         replies: &mut Vec<u8>,
-    ) -> Option<Fate> {
+    ) -> Option<Injected> {
         let Operation { correlation, ref request, charge, refund } = *operation;
         self.counters.requests[usize::from(request.kind - kind::CHARGE)] += 1;
         let elapsed = now.duration_since(self.start);
-        let fate = self.fate(request, &charge, refund.as_ref(), elapsed);
-        let fate = self.workers.serve(self.faults.workers, fate, now);
-        if fate.request_lost {
+        let injected = self.draw_faults(request, &charge, refund.as_ref(), elapsed);
+        let injected = self.workers.serve(self.faults.workers, injected, now);
+        if injected.request_lost {
             self.counters.requests_lost += 1;
             return None;
         }
@@ -433,61 +434,62 @@ impl State {
             charge_no: request.charge_no,
             amount: 0,
             currency: request.currency,
-            channel_ref: reference(refund.as_ref().unwrap_or(&charge)),
+            channel_ref: channel_ref(refund.as_ref().unwrap_or(&charge)),
         };
         if self.confinement.as_mut().is_some_and(|it| !it.admits(request.kind, &charge, now)) {
             (reply.status, reply.detail) =
                 (ChannelStatus::Declined, Reason::ChannelDeclined.wire());
-        } else if self.faults.refuses(elapsed) || self.rate.is_over(self.faults.rate_limit, elapsed)
+        } else if self.faults.is_unavailable(elapsed)
+            || self.rate.is_over(self.faults.rate_limit, elapsed)
         {
             self.counters.unavailable += 1;
         } else {
-            let around = self.around(operation, now_ms);
+            let ctx = self.context(operation, now_ms);
             let ledger = &mut self.ledger;
-            let answer =
-                self.book.handle(request, charge, refund, around, &mut |entry| ledger.push(entry));
+            let outcome =
+                self.book.handle(request, charge, refund, ctx, &mut |entry| ledger.push(entry));
             (reply.status, reply.detail, reply.amount) =
-                (answer.status, answer.detail, answer.amount);
+                (outcome.status, outcome.detail, outcome.amount);
         }
-        if fate.wrong_amount && request.kind == kind::CHARGE && reply.amount > 0 {
+        if injected.wrong_amount && request.kind == kind::CHARGE && reply.amount > 0 {
             self.counters.wrong_amounts += 1;
             reply.amount += 1;
         }
-        if fate.reply_lost {
+        if injected.reply_lost {
             self.counters.replies_lost += 1;
             return None;
         }
         encode_reply(&reply, correlation, replies);
-        if fate.reply_twice {
+        if injected.reply_twice {
             self.counters.replies_twice += 1;
             encode_reply(&reply, correlation, replies);
         }
-        self.counters.replies_late += u64::from(fate.delay_ns > 0);
-        Some(fate)
+        self.counters.replies_late += u64::from(injected.delay_ns > 0);
+        Some(injected)
     }
 
-    fn fate(
+    fn draw_faults(
         &mut self,
         request: &ChannelRequest,
-        charge: &Number,
-        refund: Option<&Number>,
+        charge: &OutboundId,
+        refund: Option<&OutboundId>,
         elapsed: Duration,
-    ) -> Fate {
+    ) -> Injected {
         if let Some(amount) = self.faults.mute_amount.filter(|_| refund.is_none()) {
             if self.muted.contains(charge) {
-                return Fate { request_lost: true, ..Fate::NONE };
+                return Injected { request_lost: true, ..Injected::NONE };
             }
             if request.kind == kind::CHARGE && request.amount.minor() == amount {
                 self.muted.insert(*charge);
-                return Fate { reply_lost: true, ..Fate::NONE };
+                return Injected { reply_lost: true, ..Injected::NONE };
             }
         }
-        if !self.counts && self.faults.outage.is_none() {
-            return Fate::NONE;
+        if !self.needs_counts && self.faults.outage.is_none() {
+            return Injected::NONE;
         }
-        let count = if self.counts { self.book.count(charge) } else { 0 };
+        let count = if self.needs_counts { self.book.count(charge) } else { 0 };
         let salt = (u64::from(request.kind) << 8) ^ refund.unwrap_or(charge).suffix();
-        self.faults.fate(charge.spread() ^ salt, count, elapsed)
+        self.faults.draw(charge.spread() ^ salt, count, elapsed)
     }
 
     fn print(&self) {
@@ -517,7 +519,7 @@ impl State {
     }
 }
 
-/// A reserved amount has not moved, so it travels in a part.
+/// Encodes a reply. An authorised amount has not moved, so it goes in an `Authorised` part.
 fn encode_reply(reply: &ChannelReply, correlation: u64, out: &mut Vec<u8>) {
     if reply.status != ChannelStatus::Pending || reply.amount == 0 {
         return reply.encode_frame(correlation, out);
@@ -528,31 +530,31 @@ fn encode_reply(reply: &ChannelReply, correlation: u64, out: &mut Vec<u8>) {
     frame::end(out, start);
 }
 
-/// A request with its numbers.
+/// A request with its parsed charge and refund IDs.
 struct Operation {
     correlation: u64,
     request: ChannelRequest,
-    charge: Number,
-    refund: Option<Number>,
+    charge: OutboundId,
+    refund: Option<OutboundId>,
 }
 
-/// `None` when it is not a request of a switch.
+/// Parses a frame. Returns `None` if it is not a request that a switch would send.
 fn parse(header: Header, body: &[u8]) -> Option<Operation> {
     let request = ChannelRequest::decode(header.kind, body).ok()?;
-    let charge = Number::parse(&request.charge_no)?;
+    let charge = OutboundId::parse(&request.charge_no)?;
     let refund = match request.refund_no {
         None => None,
-        Some(no) => Some(Number::parse(&no).filter(|refund| refund.digest == charge.digest)?),
+        Some(no) => Some(OutboundId::parse(&no).filter(|refund| refund.digest == charge.digest)?),
     };
     let correlation = header.correlation;
     (charge.kind == b'P').then_some(Operation { correlation, request, charge, refund })
 }
 
-/// The channel's own number: always the same for the same operation.
-fn reference(number: &Number) -> ShortText {
+/// Derives the provider's transaction ID, which is the same for every retry.
+fn channel_ref(id: &OutboundId) -> ShortText {
     const HEX: &[u8; 16] = b"0123456789abcdef";
-    let mut text = [number.kind; 13];
-    let value = number.spread() ^ u64::from(number.ordinal) << 56 ^ u64::from(number.hash) << 16;
+    let mut text = [id.kind; 13];
+    let value = id.spread() ^ u64::from(id.ordinal) << 56 ^ u64::from(id.hash) << 16;
     for (at, slot) in text[1..].iter_mut().enumerate() {
         *slot = HEX[(value >> (60 - 4 * at) & 15) as usize];
     }

@@ -9,11 +9,11 @@ mod wallets;
 
 pub use wallets::Wallet;
 
+use crate::web::client::HttpSender;
 use crate::web::form::Form;
 use crate::web::keys::random_hex;
 use crate::web::message::Headers;
 use crate::web::payer::offers::PAYER;
-use crate::web::post::Post;
 use crate::web::server::listen;
 use crate::wechatpay;
 use bytes::Bytes;
@@ -45,12 +45,12 @@ const APPS: [(&str, &str, &str); 3] = [
     ("browser", "Browser", "Safari/604.1"),
 ];
 const SCRIPT: &str = "/phone/wallet.js";
-/// A wallet's URL follows, without its `:/`.
-const ELSEWHERE: &str = "/phone/to/";
-/// Follows the path of a link.
+/// The path prefix for a wallet's pages. The wallet's URL follows, without its `:/`.
+const WALLET_PATH: &str = "/phone/to/";
+/// A suffix of a payment link's path: the app scans what the desktop shows for that link.
 const SCREEN: &str = "/screen";
 const BODY_MAX: usize = 16 << 10;
-/// Longer than the checkout's own deadline.
+/// The response timeout, which is longer than the checkout's own deadline.
 const RESPONSE_MAX: Duration = Duration::from_secs(40);
 
 /// Arguments of `loadgen phone`.
@@ -74,7 +74,7 @@ struct App {
     user_agent: String,
     payer: String,
     checkout: String,
-    post: Post,
+    http: HttpSender,
     wallets: Vec<Wallet>,
 }
 
@@ -83,7 +83,7 @@ struct App {
 struct Tap {
     offer: String,
     referer: String,
-    /// The order to pay; `None`: the offer is only opened.
+    /// The ID of the order to pay, or `None` to only open the offer.
     number: Option<String>,
 }
 
@@ -114,7 +114,7 @@ pub async fn start(args: &PhoneArgs) -> Result<Vec<(&'static str, String)>, Fail
             user_agent: format!("{MOBILE} {product}"),
             payer: random_hex::<8>(),
             checkout: checkout.to_owned(),
-            post: Post::new(Vec::new(), None)?,
+            http: HttpSender::new(Vec::new(), None)?,
             wallets: args.wallet.iter().map(|path| Wallet::load(path)).collect::<Result<_, _>>()?,
         };
         origins.push((name, app.origin.clone()));
@@ -123,9 +123,9 @@ pub async fn start(args: &PhoneArgs) -> Result<Vec<(&'static str, String)>, Fail
     Ok(origins)
 }
 
-/// One request with exactly these headers; `None`: there was no response.
+/// Sends one request with exactly these headers. Returns `None` if there is no response.
 pub async fn request(
-    post: &Post,
+    http: &HttpSender,
     (method, url): (&str, &str),
     headers: Headers,
     body: impl Into<Bytes>,
@@ -136,7 +136,7 @@ pub async fn request(
         request = request.header(name, value);
     }
     let request = request.header(HOST, uri.authority()?.as_str()).body(Full::new(body.into()));
-    tokio::time::timeout(RESPONSE_MAX, post.fetch(&uri, request.ok()?)).await.ok()?
+    tokio::time::timeout(RESPONSE_MAX, http.fetch(&uri, request.ok()?)).await.ok()?
 }
 
 impl App {
@@ -170,7 +170,7 @@ impl App {
                 Some(tapped.unwrap_or_else(|why| error(StatusCode::CONFLICT, why)))
             }
             path if path.ends_with(wechatpay::AUTHORIZE) => self.authorize(query).await,
-            path if path.starts_with(ELSEWHERE) => Some(self.page()),
+            path if path.starts_with(WALLET_PATH) => Some(self.page()),
             path if path.ends_with(SCREEN) => {
                 self.scan_screen(path.strip_suffix(SCREEN)?, &head.headers).await
             }
@@ -193,7 +193,7 @@ impl App {
         let cookies = headers.get("cookie").and_then(|it| it.to_str().ok()).unwrap_or_default();
         let (url, headers) =
             (format!("{}{link}/status", self.checkout), vec![("cookie", cookies.to_owned())]);
-        let response = request(&self.post, ("GET", &url), headers, "").await?;
+        let response = request(&self.http, ("GET", &url), headers, "").await?;
         let status: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let Some(offer) = status["offer"]["text"].as_str() else { return self.redirect(link) };
         let mut form = Form::default();
@@ -214,24 +214,24 @@ impl App {
     async fn authorize(&self, query: &str) -> Option<Response<Bytes>> {
         let wallet = self.wallets.iter().find(|wallet| *wallet.kind == wechatpay::KIND)?;
         let url = format!("{}{}?{query}", wallet.origin, wechatpay::AUTHORIZE);
-        self.adapt(request(&wallet.post, ("GET", &url), self.identity(), "").await?)
+        self.adapt(request(&wallet.http, ("GET", &url), self.identity(), "").await?)
     }
 
     async fn tap(&self, Tap { offer, referer, number }: Tap) -> Result<Response<Bytes>, String> {
         let wallet = self.wallets.iter().find(|wallet| wallet.recognises(&offer));
         let wallet = wallet
-            .filter(|wallet| self.opens(wallet, &offer))
+            .filter(|wallet| self.can_open(wallet, &offer))
             .ok_or("This app cannot open that")?;
         if let Some(number) = number {
             return wallet.pay(&number).await.map(|()| content("application/json", "{}"));
         }
         let headers = [self.identity(), vec![("referer", referer)]].concat();
         let cashier = serde_json::json!(wallet.open(&offer, headers).await?);
-        Ok(content("application/json", self.localise(&cashier.to_string())))
+        Ok(content("application/json", self.rewrite_urls(&cashier.to_string())))
     }
 
     /// Wallets block each other, and a browser opens only web addresses.
-    fn opens(&self, wallet: &Wallet, offer: &str) -> bool {
+    fn can_open(&self, wallet: &Wallet, offer: &str) -> bool {
         match self.name {
             "browser" => offer.starts_with("http"),
             name => wallet.kind.name.starts_with(name),

@@ -1,6 +1,6 @@
 //! Passes a browser's requests to the checkout, and keeps the browser inside the app.
 
-use super::{App, ELSEWHERE, SCRIPT, WECHAT, request};
+use super::{App, SCRIPT, WALLET_PATH, WECHAT, request};
 use bytes::Bytes;
 use hyper::Response;
 use hyper::header::CONTENT_TYPE;
@@ -19,7 +19,7 @@ impl App {
         }
         headers.extend(header("cookie").map(|all| ("cookie", self.own_cookies(all))));
         let url = format!("{}{}", self.checkout, head.uri.path_and_query()?);
-        self.adapt(request(&self.post, (head.method.as_str(), &url), headers, body).await?)
+        self.adapt(request(&self.http, (head.method.as_str(), &url), headers, body).await?)
     }
 
     /// Browsers share cookies between ports, but apps do not, so each app prefixes their names.
@@ -36,15 +36,15 @@ impl App {
             let value = match name.as_str() {
                 "connection" | "content-length" | "transfer-encoding" => continue,
                 "set-cookie" => format!("{}.{value}", self.name),
-                // A page's policy does not apply to the real bridge either.
+                // A page's CSP does not apply to WeChat's real JavaScript bridge either.
                 "content-security-policy" => {
                     value.replace("script-src ", &format!("script-src {}{SCRIPT} ", self.origin))
                 }
-                _ => self.localise(value),
+                _ => self.rewrite_urls(value),
             };
             adapted = adapted.header(name, value);
         }
-        let Ok(mut text) = str::from_utf8(&body).map(|text| self.localise(text)) else {
+        let Ok(mut text) = str::from_utf8(&body).map(|text| self.rewrite_urls(text)) else {
             return adapted.body(body).ok();
         };
         let is_page = head
@@ -58,11 +58,14 @@ impl App {
     }
 
     /// Points the URLs of the checkout and the wallets to this app.
-    pub(super) fn localise(&self, text: &str) -> String {
+    pub(super) fn rewrite_urls(&self, text: &str) -> String {
         let text = text.replace(&format!("{}/", self.checkout), &format!("{}/", self.origin));
         let prefixes = self.wallets.iter().flat_map(|wallet| &wallet.prefixes);
         prefixes.filter(|prefix| prefix.starts_with("http")).fold(text, |text, prefix| {
-            text.replace(prefix, &format!("{}{ELSEWHERE}{}", self.origin, prefix.replace(":/", "")))
+            text.replace(
+                prefix,
+                &format!("{}{WALLET_PATH}{}", self.origin, prefix.replace(":/", "")),
+            )
         })
     }
 }

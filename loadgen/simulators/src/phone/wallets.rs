@@ -1,13 +1,13 @@
 //! The simulated wallets as a payer's phone reaches them.
 
-use crate::services::{WALLETS, WalletKind};
+use crate::providers::{WALLETS, WalletKind};
 use crate::web::Kind;
+use crate::web::client::HttpSender;
 use crate::web::message::Headers;
 use crate::web::payer::offers::{Cashier, OPEN};
-use crate::web::post::Post;
 use bytes::Bytes;
 use loadgen_common::Failure;
-use loadgen_common::config::{beside, read};
+use loadgen_common::config::{read, resolve_path};
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ pub struct Wallet {
     pub kind: &'static Kind,
     pub(super) origin: String,
     pub(super) prefixes: Vec<String>,
-    pub(super) post: Post,
+    pub(super) http: HttpSender,
 }
 
 impl Wallet {
@@ -45,7 +45,7 @@ impl Wallet {
         if file.listen.port() == 0 {
             return Err(Failure::usage(format_args!("{}: listen needs a port", path.display())));
         }
-        let ca = file.cert.map(|_| beside(path, Path::new(kind.ca)));
+        let ca = file.cert.map(|_| resolve_path(path, Path::new(kind.ca)));
         let scheme = if ca.is_some() { "https" } else { "http" };
         let own = file.also_listen.iter().chain([&file.listen]).flat_map(|address| {
             [format!("{scheme}://{address}/"), format!("{scheme}://localhost:{}/", address.port())]
@@ -55,7 +55,7 @@ impl Wallet {
             kind,
             origin: format!("{scheme}://{}", file.listen),
             prefixes: own.chain(listed).collect(),
-            post: Post::new(Vec::new(), ca.as_deref())?,
+            http: HttpSender::new(Vec::new(), ca.as_deref())?,
         })
     }
 
@@ -64,20 +64,20 @@ impl Wallet {
         self.prefixes.iter().any(|prefix| offer.starts_with(prefix))
     }
 
-    /// Opens an offer. The error is what the payer reads.
+    /// Opens an offer. The error is the message shown to the payer.
     pub async fn open(&self, offer: &str, headers: Headers) -> Result<Cashier, String> {
         let body = self.call(OPEN, headers, offer).await?;
         serde_json::from_slice(&body).map_err(|error| error.to_string())
     }
 
     /// Pays an opened order.
-    pub async fn pay(&self, number: &str) -> Result<(), String> {
-        self.call(&format!("/payer/pay/{number}"), Headers::new(), "").await.map(drop)
+    pub async fn pay(&self, order_id: &str) -> Result<(), String> {
+        self.call(&format!("/payer/pay/{order_id}"), Headers::new(), "").await.map(drop)
     }
 
     async fn call(&self, path: &str, headers: Headers, body: &str) -> Result<Bytes, String> {
         let url = format!("{}{path}", self.origin);
-        let response = super::request(&self.post, ("POST", &url), headers, body.to_owned()).await;
+        let response = super::request(&self.http, ("POST", &url), headers, body.to_owned()).await;
         let response = response.ok_or("The wallet is unreachable")?;
         match response.status().is_success() {
             true => Ok(response.into_body()),

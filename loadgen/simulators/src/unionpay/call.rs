@@ -1,6 +1,4 @@
-//! What a merchant's request asks for, and the rules of its fields.
-//!
-//! Pure. Tested against the published vectors, and with the service.
+//! Parses a merchant's request to UnionPay, and validates its fields.
 
 use super::code::{BAD_CARD, Code, NOT_ALLOWED};
 use crate::web::book::Terms;
@@ -9,14 +7,14 @@ use crate::web::time;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
-pub(super) const FRONT: &str = "/gateway/api/frontTransReq.do";
-pub(super) const BACK: &str = "/gateway/api/backTransReq.do";
+pub(super) const FRONTEND: &str = "/gateway/api/frontTransReq.do";
+pub(super) const BACKEND: &str = "/gateway/api/backTransReq.do";
 pub(super) const APP: &str = "/gateway/api/appTransReq.do";
 pub(super) const QUERY: &str = "/gateway/api/queryTrans.do";
-/// The real host of files is another one than the gateway's.
+/// The path for bill downloads. The real UnionPay serves them from a separate host.
 pub(super) const FILE: &str = "/";
 
-/// What every request, answer and notice says.
+/// The fields of every request, response and callback.
 pub(super) const COMMON: [(&str, &str); 4] =
     [("version", "5.1.0"), ("encoding", "UTF-8"), ("signMethod", "01"), ("accessType", "0")];
 const BIZ_TYPES: [&str; 2] = [Product::Code.biz_type(), Product::App.biz_type()];
@@ -25,9 +23,9 @@ const BIZ_TYPES: [&str; 2] = [Product::Code.biz_type(), Product::App.biz_type()]
 pub(super) enum Call {
     Purchase(Purchase),
     Refund(Refund),
-    Query(Name),
-    /// Of the barcode payment with this name.
-    Reversal(Name),
+    Query(TxnKey),
+    /// A reversal of the barcode payment with this key.
+    Reversal(TxnKey),
     /// The settlement file of a day, `MMDD`.
     File {
         mer_id: String,
@@ -35,16 +33,16 @@ pub(super) enum Call {
     },
 }
 
-/// What names a transaction.
+/// The fields that together identify a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Name {
+pub(super) struct TxnKey {
     pub(super) mer_id: String,
     pub(super) order_id: String,
     /// `YYYYMMDDhhmmss`
     pub(super) txn_time: u64,
 }
 
-/// A way to pay.
+/// A payment method. `Code` is a barcode payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Product {
@@ -54,10 +52,10 @@ pub(super) enum Product {
     Page,
 }
 
-/// A code payment or an order.
+/// A barcode payment, or an order that waits for its payer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Purchase {
-    pub(super) name: Name,
+    pub(super) name: TxnKey,
     pub(super) product: Product,
     pub(super) total: i64,
     pub(super) back_url: String,
@@ -67,7 +65,7 @@ pub(super) struct Purchase {
 }
 
 pub(super) struct Refund {
-    pub(super) name: Name,
+    pub(super) name: TxnKey,
     /// The `queryId` of its purchase.
     pub(super) original: String,
     pub(super) biz_type: String,
@@ -97,7 +95,7 @@ impl Terms for Purchase {
         (&self.name.mer_id, None)
     }
 
-    fn number(&self) -> &str {
+    fn id(&self) -> &str {
         &self.name.order_id
     }
 
@@ -118,13 +116,13 @@ impl Call {
         }
         fields.one_of("bizType", &BIZ_TYPES)?;
         match (path, fields.digits("txnType", 2..=2)?, fields.digits("txnSubType", 2..=2)?) {
-            (BACK, "01", "06") => fields.purchase(Product::Code),
-            (BACK, "01", "07") => fields.purchase(Product::Qr),
+            (BACKEND, "01", "06") => fields.purchase(Product::Code),
+            (BACKEND, "01", "07") => fields.purchase(Product::Qr),
             (APP, "01", "01") => fields.purchase(Product::App),
-            (FRONT, "01", "01") => fields.purchase(Product::Page),
-            (BACK, "04", "00") => fields.refund(),
-            (BACK, "99", "01") => fields.reversal(),
-            (QUERY, "00", "00") => fields.name().map(Self::Query),
+            (FRONTEND, "01", "01") => fields.purchase(Product::Page),
+            (BACKEND, "04", "00") => fields.refund(),
+            (BACKEND, "99", "01") => fields.reversal(),
+            (QUERY, "00", "00") => fields.txn_key().map(Self::Query),
             (FILE, "76", "01") => fields.file(),
             _ => Err(NOT_ALLOWED),
         }
@@ -140,13 +138,13 @@ impl Fields<'_> {
         self.one_of("currencyCode", &["156"])?;
         self.0.get("frontUrl").map(|_| self.url("frontUrl")).transpose()?;
         if product == Product::Code {
-            self.word("termId", 8..=8)?;
+            self.alnum("termId", 8..=8)?;
             if !self.digits("qrNo", 19..=19)?.starts_with("62") {
                 return Err(BAD_CARD);
             }
         }
         Ok(Call::Purchase(Purchase {
-            name: self.name()?,
+            name: self.txn_key()?,
             product,
             total: self.amount()?,
             back_url: self.url("backUrl")?,
@@ -162,8 +160,8 @@ impl Fields<'_> {
     fn refund(&self) -> Result<Call, Code> {
         self.one_of("channelType", &["07", "08"])?;
         Ok(Call::Refund(Refund {
-            name: self.name()?,
-            original: self.word("origQryId", 21..=21)?.to_owned(),
+            name: self.txn_key()?,
+            original: self.alnum("origQryId", 21..=21)?.to_owned(),
             biz_type: self.one_of("bizType", &BIZ_TYPES)?.to_owned(),
             amount: self.amount()?,
             back_url: self.url("backUrl")?,
@@ -173,24 +171,24 @@ impl Fields<'_> {
     fn reversal(&self) -> Result<Call, Code> {
         self.one_of("bizType", &[Product::Code.biz_type()])?;
         self.one_of("channelType", &["07", "08"])?;
-        self.name().map(Call::Reversal)
+        self.txn_key().map(Call::Reversal)
     }
 
     fn file(&self) -> Result<Call, Code> {
         self.one_of("fileType", &["00"])?;
         self.time("txnTime")?;
         Ok(Call::File {
-            mer_id: self.word("merId", 15..=15)?.to_owned(),
+            mer_id: self.alnum("merId", 15..=15)?.to_owned(),
             settle_date: self.digits("settleDate", 4..=4)?.to_owned(),
         })
     }
 
-    fn name(&self) -> Result<Name, Code> {
+    fn txn_key(&self) -> Result<TxnKey, Code> {
         let (id, time) = ("orderId", "txnTime");
         self.time(time)?;
-        Ok(Name {
-            mer_id: self.word("merId", 15..=15)?.to_owned(),
-            order_id: self.word(id, 8..=40)?.to_owned(),
+        Ok(TxnKey {
+            mer_id: self.alnum("merId", 15..=15)?.to_owned(),
+            order_id: self.alnum(id, 8..=40)?.to_owned(),
             txn_time: self.digits(time, 14..=14)?.parse().map_err(|_| Code::malformed(time))?,
         })
     }
@@ -200,7 +198,7 @@ impl Fields<'_> {
         fen.filter(|fen| *fen > 0).ok_or(Code::malformed("txnAmt"))
     }
 
-    /// Unix milliseconds of a time in Beijing.
+    /// Parses a field in Beijing time into Unix milliseconds.
     fn time(&self, name: &'static str) -> Result<u64, Code> {
         let text = self.digits(name, 14..=14)?;
         let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(|at| &text[at..at + 2]);
@@ -218,9 +216,9 @@ impl Fields<'_> {
         self.get(name, |text| length.contains(&text.len()) && is_number(text))
     }
 
-    fn word(&self, name: &'static str, length: RangeInclusive<usize>) -> Result<&str, Code> {
-        let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        self.get(name, |text| length.contains(&text.len()) && is_word(text))
+    fn alnum(&self, name: &'static str, length: RangeInclusive<usize>) -> Result<&str, Code> {
+        let is_alnum = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        self.get(name, |text| length.contains(&text.len()) && is_alnum(text))
     }
 
     fn one_of(&self, name: &'static str, values: &[&str]) -> Result<&str, Code> {

@@ -1,11 +1,11 @@
 //! The values of `respCode` and `origRespCode`, with their texts.
 
-/// A result.
+/// A response code with its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Code {
     pub(super) code: &'static str,
     text: &'static str,
-    /// The field that is at fault, or nothing.
+    /// The name of the invalid field, or empty if there is none.
     field: &'static str,
 }
 
@@ -22,7 +22,7 @@ impl Code {
         Self { field, ..Self::new("13", "报文交易要素缺失") }
     }
 
-    /// `成功[0000000]`
+    /// Formats the `respMsg`, such as `成功[0000000]`.
     pub(super) fn message(self) -> String {
         format!("{}{}[{}00000]", self.text, self.field, self.code)
     }
@@ -51,7 +51,7 @@ pub(super) const BAD_CARD: Code = Code::new("61", "输入的卡号无效");
 pub(super) const NO_FUNDS: Code = Code::new("64", "卡上的余额不足");
 pub(super) const NO_FILE: Code = Code::new("98", "文件不存在");
 
-/// The ways to decline a barcode at once.
+/// The codes with which a barcode payment is declined at once.
 pub(super) const DECLINES: [Code; 5] = [
     NO_FUNDS,
     Code::new("86", "二维码状态错误"),
@@ -60,5 +60,5 @@ pub(super) const DECLINES: [Code; 5] = [
     Code::new("90", "账户余额不足"),
 ];
 
-/// The codes that settle nothing.
+/// The codes that leave the outcome unknown.
 pub(super) const UNKNOWN: [Code; 3] = [TIME_OUT, UNCLEAR, ACCEPTED];

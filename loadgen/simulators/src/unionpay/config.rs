@@ -1,18 +1,17 @@
 //! UnionPay's part of a `channel.toml`, and the keys that it names.
 //!
-//! Parsed strictly; paths are relative to the file. Tested on the files that `create` writes.
+//! Unknown keys are errors, and paths are relative to the file.
 
 use crate::web::config::unusable;
 use crate::web::keys::{Certificate, Signer};
 use loadgen_common::Failure;
-use loadgen_common::config::beside;
+use loadgen_common::config::resolve_path;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
-/// The file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ServiceFile {
+pub(super) struct ProviderFile {
     platform: Vec<KeyEntry>,
     #[serde(default)]
     forgers: Vec<KeyEntry>,
@@ -42,30 +41,29 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// `None`: the serial number has more than 128 bits.
+    /// Returns `None` if the serial number has more than 128 bits.
     pub(super) fn new(mer_id: &str, certificate: Certificate) -> Option<Self> {
         let cert_id = u128::from_str_radix(&certificate.serial, 16).ok()?.to_string();
         Some(Self { mer_id: mer_id.to_owned(), cert_id, certificate })
     }
 }
 
-/// A key that signs answers.
+/// A key that signs responses.
 pub(super) struct Key {
     pub(super) signer: Signer,
-    /// As `signPubKeyCert` has it.
+    /// The certificate, formatted for `signPubKeyCert`.
     pub(super) pem: String,
 }
 
-/// All keys.
 pub(super) struct Keys {
-    /// One at least.
+    /// UnionPay's own keys. There is at least one.
     pub(super) platform: Vec<Key>,
-    /// Keys that no merchant may believe.
+    /// Keys whose signatures a merchant must reject.
     pub(super) forgers: Vec<Key>,
     pub(super) accounts: Vec<Account>,
 }
 
-impl ServiceFile {
+impl ProviderFile {
     /// Reads all keys. `config` is the file's own path.
     pub(super) fn keys(&self, config: &Path) -> Result<Keys, Failure> {
         if self.platform.is_empty() || self.accounts.is_empty() {
@@ -83,10 +81,10 @@ impl ServiceFile {
 
 impl KeyEntry {
     fn load(&self, config: &Path) -> Result<Key, Failure> {
-        let path = beside(config, &self.certificate);
+        let path = resolve_path(config, &self.certificate);
         let certificate = Certificate::load(&path)?;
-        let signer = Signer::load(&beside(config, &self.key))?;
-        if !signer.fits(&certificate.verifier) {
+        let signer = Signer::load(&resolve_path(config, &self.key))?;
+        if !signer.matches(&certificate.verifier) {
             return Err(unusable("the certificate of its key", &path));
         }
         Ok(Key { signer, pem: certificate.pem.trim().lines().collect::<Vec<_>>().join("\r\n") })
@@ -95,7 +93,7 @@ impl KeyEntry {
 
 impl AccountEntry {
     fn load(&self, config: &Path) -> Result<Account, Failure> {
-        let path = beside(config, &self.certificate);
+        let path = resolve_path(config, &self.certificate);
         let account = Account::new(&self.mer_id, Certificate::load(&path)?);
         account.ok_or_else(|| unusable("a serial number of at most 128 bits", &path))
     }

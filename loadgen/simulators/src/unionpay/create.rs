@@ -1,29 +1,28 @@
-//! `loadgen channel --config FILE --init unionpay`: a complete test set, random each time.
+//! `loadgen channel --config FILE --init unionpay`: generates a configuration and random keys.
 //!
-//! Writes the service's own file and keys, and beside them the merchants' side: the keys file of a
-//! switch. As in reality, one authority certifies UnionPay and its merchants. Tested by reading the
-//! set back.
+//! Writes the simulator's files, and beside them the merchants' keys file for a switch. As in
+//! production, one CA certifies both UnionPay and its merchants.
 
-use crate::web::keys::create::{Set, digits, failed};
+use crate::web::keys::create::{KeySet, digits, failed};
 use loadgen_common::Failure;
-use loadgen_common::authority::{dated, years};
+use loadgen_common::ca::{base_params, years};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyUsagePurpose, SerialNumber,
 };
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// The authority of the service's HTTPS certificate.
+/// The CA of the simulator's HTTPS certificate.
 pub(super) const CA: &str = "channels/unionpay-ca.pem";
-/// The common name of who signs answers.
+/// The common name of the certificate that signs responses.
 const SIGNER: &str = "041@SIMULATED@中国银联股份有限公司@00000001";
-const MIDDLE: &str = "Simulated UnionPay OCA1";
+const INTERMEDIATE: &str = "Simulated UnionPay OCA1";
 
-/// Writes the set; returns the lines that say how to go on.
+/// Writes all files, and returns instructions for the user.
 pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
     let [first, second] = [(); 2].map(|()| format!("777{}", digits(12)));
-    let file = service_file(listen, [&first, &second]);
-    let set = Set::begin(config, &file, "Simulated UnionPay CA")?;
+    let file = provider_file(listen, [&first, &second]);
+    let set = KeySet::begin(config, &file, "Simulated UnionPay CA")?;
     set.write("channels/unionpay.toml", &keys_file(listen, [&first, &second]))?;
     set.write(CA, &set.issuer.pem())?;
     set.https(listen).map_err(failed)?.write(&set, "unionpay/https.pem", "unionpay/https.key")?;
@@ -39,43 +38,43 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
     ))
 }
 
-/// The files of all who sign, by name.
+/// Generates all signing certificates and keys, as pairs of file name and PEM.
 fn certificates(
-    set: &Set<'_>,
+    set: &KeySet<'_>,
     merchants: [&str; 2],
 ) -> Result<Vec<(String, String)>, rcgen::Error> {
     let rsa = || set.rsa.take();
-    let root = CertifiedIssuer::self_signed(authority("Simulated UnionPay Root"), rsa()?)?;
-    let middle = CertifiedIssuer::signed_by(authority(MIDDLE), rsa()?, &root)?;
-    let namesake = CertifiedIssuer::self_signed(authority(MIDDLE), rsa()?)?;
-    let forged = holder(SIGNER).signed_by(namesake.key(), &namesake)?;
+    let root = CertifiedIssuer::self_signed(ca_params("Simulated UnionPay Root"), rsa()?)?;
+    let middle = CertifiedIssuer::signed_by(ca_params(INTERMEDIATE), rsa()?, &root)?;
+    let fake_ca = CertifiedIssuer::self_signed(ca_params(INTERMEDIATE), rsa()?)?;
+    let forged = leaf_params(SIGNER).signed_by(fake_ca.key(), &fake_ca)?;
     let mut files = vec![
         ("channels/unionpay_root.pem".to_owned(), root.pem()),
         ("channels/unionpay_middle.pem".to_owned(), middle.pem()),
         ("unionpay/forger.pem".to_owned(), forged.pem()),
-        ("unionpay/forger.key".to_owned(), namesake.key().serialize_pem()),
+        ("unionpay/forger.key".to_owned(), fake_ca.key().serialize_pem()),
     ];
-    for (number, mer_id) in (1..).zip(merchants) {
+    for (index, mer_id) in (1..).zip(merchants) {
         let merchant = format!("041@SIMULATED@{mer_id}@00000001");
         for (stem, name) in [("unionpay/platform", SIGNER), ("channels/unionpay", &merchant)] {
             let key = rsa()?;
-            let certificate = holder(name).signed_by(&key, &middle)?;
-            files.push((format!("{stem}-{number}.pem"), certificate.pem()));
-            files.push((format!("{stem}-{number}.key"), key.serialize_pem()));
+            let certificate = leaf_params(name).signed_by(&key, &middle)?;
+            files.push((format!("{stem}-{index}.pem"), certificate.pem()));
+            files.push((format!("{stem}-{index}.key"), key.serialize_pem()));
         }
     }
     Ok(files)
 }
 
-fn authority(name: &str) -> CertificateParams {
-    let mut params = holder(name);
+fn ca_params(name: &str) -> CertificateParams {
+    let mut params = leaf_params(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
-fn holder(name: &str) -> CertificateParams {
-    let mut params = dated(name, years(5));
+fn leaf_params(name: &str) -> CertificateParams {
+    let mut params = base_params(name, years(5));
     params.serial_number = Some(SerialNumber::from(digits(10).into_bytes()));
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -108,7 +107,7 @@ key = "unionpay-2.key"
     )
 }
 
-fn service_file(listen: SocketAddr, [first, second]: [&str; 2]) -> String {
+fn provider_file(listen: SocketAddr, [first, second]: [&str; 2]) -> String {
     format!(
         r#"# The simulated UnionPay, `loadgen channel`. Paths are relative to this file.
 kind = "unionpay"

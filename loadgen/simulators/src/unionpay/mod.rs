@@ -1,37 +1,37 @@
 //! `loadgen channel` with `kind = "unionpay"`: UnionPay's gateway 5.1.0, as merchants and payers see it.
 //!
 //! Written from the protocol's reference alone, and shares no code with the switch's adapter.
-//! `signature` authenticates and `call` parses. `transaction` and `payer` decide, and `view` tells.
-//! `bill` writes the settlement files. The frame in `web` does the rest.
+//! `signature` authenticates and `call` parses. `transaction` and `payer` decide, and `view` builds
+//! responses. `bill` writes the settlement files. The common code in `web` does the rest.
 
 mod bill;
 mod call;
 mod code;
 mod config;
 mod create;
-mod drilled;
+mod drill_config;
 mod payer;
-mod service;
+mod provider;
 mod signature;
 #[cfg(test)]
 mod tests;
 mod transaction;
 mod view;
 
-use super::web::service::Service;
+use super::web::provider::Provider;
 use super::web::{self, Kind};
-use crate::services::WalletKind;
-use service::UnionPay;
+use crate::providers::WalletKind;
+use provider::UnionPay;
 
-/// UnionPay in the list of services.
+/// UnionPay's entry in the table of providers.
 pub const KIND: Kind = Kind {
     name: UnionPay::NAME,
     create: create::create,
     serve: web::serve::<UnionPay>,
     ca: create::CA,
-    channels: drilled::CHANNELS,
+    channels: drill_config::CHANNELS,
     cut_off_ms: view::CUT_OFF_MS,
-    accounts: drilled::accounts,
+    accounts: drill_config::accounts,
 };
 
 pub(crate) const WALLET: WalletKind = WalletKind {

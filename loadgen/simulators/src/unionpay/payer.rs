@@ -1,109 +1,110 @@
 //! The payers: what the fault plan makes them do, and the page on which they pay.
 //!
-//! An order is `Notpay` until a payer tries, and `Userpaying` after a try has failed. It lapses as
-//! `Closed` or `Payerror` then. The paths below `/payer/` are no part of the protocol. Tested with
-//! the service.
+//! An order is `Notpay` until a payer tries, and `Userpaying` after a try has failed. These expire
+//! to `Closed` and `Payerror` respectively. The paths below `/payer/` are not part of UnionPay's
+//! protocol.
 
-use super::call::{Call, FRONT, Product, Purchase};
+use super::call::{Call, FRONTEND, Product, Purchase};
 use super::code::{Code, DUPLICATE, MISMATCH, NOT_ALLOWED, NOT_FOUND, TOO_LATE};
-use super::service::{HTML, UnionPay};
-use crate::waiting::STEP_MS;
-use crate::web::book::Place;
-use crate::web::entry::{Did, Next, State};
-use crate::web::fold;
+use super::provider::{HTML, UnionPay};
+use crate::pending::STEP_MS;
+use crate::web::book::BookIndex;
+use crate::web::entry::{Op, State, Transition};
 use crate::web::form::Form;
+use crate::web::hash64;
 use crate::web::message::Reply;
-use crate::web::payer::{AT_THE_TILL_MS, Act};
+use crate::web::payer::{CONFIRM_MS, PayerAction};
 
 /// How long an order without `payTimeout` can be paid. The documents name no limit.
-const UNLIMITED_MS: u64 = super::view::DAY_MS;
-/// One payer of an order in so many fails once before paying.
+const DEFAULT_TTL_MS: u64 = super::view::DAY_MS;
+/// One in this many payers of orders fails once before paying.
 const RETRYING: u64 = 3;
 
-fn lapses_ms(purchase: &Purchase, taken_ms: u64) -> u64 {
-    purchase.pay_timeout_ms.unwrap_or(taken_ms + UNLIMITED_MS)
+fn expiry_ms(purchase: &Purchase, created_ms: u64) -> u64 {
+    purchase.pay_timeout_ms.unwrap_or(created_ms + DEFAULT_TTL_MS)
 }
 
 impl UnionPay {
-    /// The first state and the schedule of a new purchase, which has not lapsed.
-    pub(super) fn course(
+    /// Draws the initial state and the scheduled transitions of a new, unexpired purchase.
+    pub(super) fn schedule(
         &self,
         purchase: &Purchase,
         shown_ms: Option<u64>,
         now_ms: u64,
-    ) -> (State, Vec<Next>) {
-        let lapses_ms = lapses_ms(purchase, now_ms);
+    ) -> (State, Vec<Transition>) {
+        let expires_ms = expiry_ms(purchase, now_ms);
         if purchase.product != Product::Code {
-            let tries = shown_ms.and_then(|shown_ms| self.tries(purchase, shown_ms, lapses_ms));
-            return (State::Notpay, tries.unwrap_or_else(|| vec![(lapses_ms, State::Closed)]));
+            let tries = shown_ms.and_then(|shown_ms| self.tries(purchase, shown_ms, expires_ms));
+            return (State::Notpay, tries.unwrap_or_else(|| vec![(expires_ms, State::Closed)]));
         }
-        let left_ms = AT_THE_TILL_MS.min(lapses_ms - now_ms);
-        let (after_ms, end) = match self.frame.act(purchase, left_ms) {
-            Act::PaysAtOnce => return (State::Success, Vec::new()),
-            Act::FailsAtOnce => return (State::Payerror, Vec::new()),
-            Act::Pays(after_ms) => (after_ms, State::Success),
-            Act::Fails(after_ms) => (after_ms, State::Payerror),
-            Act::StaysAway => (left_ms, State::Payerror),
+        let left_ms = CONFIRM_MS.min(expires_ms - now_ms);
+        let (after_ms, end) = match self.base.draw_payer(purchase, left_ms) {
+            PayerAction::PaysAtOnce => return (State::Success, Vec::new()),
+            PayerAction::FailsAtOnce => return (State::Payerror, Vec::new()),
+            PayerAction::Pays(after_ms) => (after_ms, State::Success),
+            PayerAction::Fails(after_ms) => (after_ms, State::Payerror),
+            PayerAction::NeverActs => (left_ms, State::Payerror),
         };
         (State::Userpaying, vec![(now_ms + after_ms, end)])
     }
 
-    /// The schedule of an order; `None`: nobody tries to pay it.
-    fn tries(&self, order: &Purchase, shown_ms: u64, lapses_ms: u64) -> Option<Vec<Next>> {
-        self.frame.has_automatic_payer(order, order.req_reserved.as_deref()).then_some(())?;
-        let (after_ms, pays) = match self.frame.act(order, lapses_ms.checked_sub(shown_ms)?) {
-            Act::PaysAtOnce => (self.frame.reaction_ms(), true),
-            Act::FailsAtOnce => (STEP_MS, false),
-            Act::Pays(after_ms) => (after_ms, true),
-            Act::Fails(after_ms) => (after_ms, false),
-            Act::StaysAway => return None,
+    /// Draws the transitions of an order. Returns `None` if nobody tries to pay it.
+    fn tries(&self, order: &Purchase, shown_ms: u64, expires_ms: u64) -> Option<Vec<Transition>> {
+        self.base.has_automatic_payer(order, order.req_reserved.as_deref()).then_some(())?;
+        let (after_ms, pays) = match self.base.draw_payer(order, expires_ms.checked_sub(shown_ms)?)
+        {
+            PayerAction::PaysAtOnce => (self.base.reaction_ms(), true),
+            PayerAction::FailsAtOnce => (STEP_MS, false),
+            PayerAction::Pays(after_ms) => (after_ms, true),
+            PayerAction::Fails(after_ms) => (after_ms, false),
+            PayerAction::NeverActs => return None,
         };
         let failed = (shown_ms + after_ms / 4, State::Userpaying);
         let paid = (shown_ms + after_ms, State::Success);
-        let retries = (fold(order.name.order_id.as_bytes()) >> 16).is_multiple_of(RETRYING);
-        (paid.0 < lapses_ms).then(|| match (pays, retries) {
+        let retries = (hash64(order.name.order_id.as_bytes()) >> 16).is_multiple_of(RETRYING);
+        (paid.0 < expires_ms).then(|| match (pays, retries) {
             (true, false) => vec![paid],
             (true, true) => vec![failed, paid],
-            (false, _) => vec![failed, (lapses_ms, State::Payerror)],
+            (false, _) => vec![failed, (expires_ms, State::Payerror)],
         })
     }
 
     /// The page that a browser gets for a merchant's form. Errors come under HTTP 200 too.
     pub(super) fn page(&mut self, form: &Form, now_ms: u64) -> Reply {
-        let text = match self.bring(form, now_ms) {
+        let text = match self.open_order(form, now_ms) {
             Ok(()) => "<title>Cashier</title><p>Pay with UnionPay".to_owned(),
             Err(code) => format!("<title>Error</title><p>{}", code.message()),
         };
         Reply::new(200, HTML, format!("<!doctype html>{text}"))
     }
 
-    fn bring(&mut self, form: &Form, now_ms: u64) -> Result<(), Code> {
-        let Call::Purchase(order) = self.read(FRONT, form, now_ms)? else {
+    fn open_order(&mut self, form: &Form, now_ms: u64) -> Result<(), Code> {
+        let Call::Purchase(order) = self.parse_signed(FRONTEND, form, now_ms)? else {
             return Err(NOT_ALLOWED);
         };
         match self.find(&order.name) {
-            None => self.take(order, Some(now_ms), now_ms).map(drop),
-            Some(Place::Order(at)) if self.frame.book.order(at).terms.total == order.total => {
-                self.is_payable(at)
+            None => self.add_purchase(order, Some(now_ms), now_ms).map(drop),
+            Some(BookIndex::Order(at)) if self.base.book.order(at).terms.total == order.total => {
+                self.check_payable(at)
             }
             Some(_) => Err(MISMATCH),
         }
     }
 
-    /// The payer's app reads a QR code.
+    /// Handles the scan of a QR code by the payer's app.
     pub(super) fn scan(&self, text: &[u8], now_ms: u64) -> Reply {
-        let found = self.frame.offers.find(text, now_ms).ok_or(NOT_FOUND);
-        match found.and_then(|at| self.is_payable(at).map(|()| at)) {
-            Ok(at) => self.frame.cashier(at, None, None),
+        let found = self.base.offers.find(text, now_ms).ok_or(NOT_FOUND);
+        match found.and_then(|at| self.check_payable(at).map(|()| at)) {
+            Ok(at) => self.base.cashier(at, None, None),
             Err(code) => Reply::new(409, HTML, code.message()),
         }
     }
 
-    /// Answers the payer's app: 204, or 409 with the reason.
+    /// Responds to the payer's app: 204, or 409 with the reason.
     pub(super) fn payer(&mut self, path: &str, now_ms: u64) -> Reply {
         let done = match path.strip_prefix("/payer/").and_then(|path| path.split_once('/')) {
-            Some(("pay", number)) => self.by_hand(number, true, now_ms),
-            Some(("fail", number)) => self.by_hand(number, false, now_ms),
+            Some(("pay", id)) => self.pay_manually(id, true, now_ms),
+            Some(("fail", id)) => self.pay_manually(id, false, now_ms),
             _ => return Reply::new(404, HTML, ""),
         };
         match done {
@@ -112,25 +113,25 @@ impl UnionPay {
         }
     }
 
-    /// A payer tries now, whatever the plan had in store.
-    fn by_hand(&mut self, number: &str, pays: bool, now_ms: u64) -> Result<(), Code> {
+    /// Makes a payer try to pay now, overriding the order's schedule.
+    fn pay_manually(&mut self, id: &str, pays: bool, now_ms: u64) -> Result<(), Code> {
         let mut accounts = self.keys.accounts.iter();
-        let at = accounts.find_map(|it| self.frame.book.order_named(&it.mer_id, number));
+        let at = accounts.find_map(|it| self.base.book.find_order(&it.mer_id, id));
         let at = at.ok_or(NOT_FOUND)?;
-        self.is_payable(at)?;
-        let order = self.frame.book.order(at);
-        let lapses = (lapses_ms(&order.terms, order.taken_ms), State::Payerror);
+        self.check_payable(at)?;
+        let order = self.base.book.order(at);
+        let expiry = (expiry_ms(&order.terms, order.created_ms), State::Payerror);
         let (state, next) = match order.terms.product {
             _ if pays => (State::Success, Vec::new()),
             Product::Code => (State::Payerror, Vec::new()),
-            _ => (State::Userpaying, vec![lapses]),
+            _ => (State::Userpaying, vec![expiry]),
         };
-        self.frame.book.turn(at, Did::Charge, state, next, now_ms);
+        self.base.book.update(at, Op::Charge, state, next, now_ms);
         Ok(())
     }
 
-    fn is_payable(&self, at: u32) -> Result<(), Code> {
-        match self.frame.book.order(at).state {
+    fn check_payable(&self, at: u32) -> Result<(), Code> {
+        match self.base.book.order(at).state {
             state if state.is_open() => Ok(()),
             State::Success => Err(DUPLICATE),
             _ => Err(TOO_LATE),

@@ -1,6 +1,4 @@
 //! Signatures of method 01: RSA with SHA-256, over the hexadecimal SHA-256 of the sorted fields.
-//!
-//! Pure. Tested against the published vectors.
 
 use super::code::{BAD_SIGNATURE, Code, NO_MERCHANT};
 use super::config::{Account, Keys};
@@ -8,14 +6,14 @@ use crate::web::form::Form;
 use crate::web::keys::hex;
 use aws_lc_rs::digest::{SHA256, digest};
 
-/// What is wrong with a signature that must not be believed.
+/// A defect for which a merchant must reject a signature.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Flaw {
     NoSignature,
     NoCertificate,
     OtherFields,
     HashedOnce,
-    /// Valid, but by the forger at this place.
+    /// A valid signature by the key at this index of `forgers`.
     Forger(usize),
 }
 
@@ -36,7 +34,7 @@ pub(super) fn authenticate(accounts: &[Account], form: &Form, now_ms: u64) -> Re
 }
 
 impl Keys {
-    /// Signs with certificate `newest`, from 1. `flaw` has random bits that choose one.
+    /// Signs with certificate `newest`, counted from 1. The random bits in `flaw` select a defect.
     pub(super) fn sign(&self, form: &mut Form, newest: u32, flaw: Option<u64>) {
         let flaw = flaw.map(|bits| match (bits >> 8) as usize % (4 + self.forgers.len()) {
             0 => Flaw::NoSignature,

@@ -1,16 +1,16 @@
-//! The keys that the `channel.toml` of every HTTPS service has.
+//! The settings that the `channel.toml` of every HTTPS simulator has.
 //!
-//! Parsed strictly; paths are relative to the file. Tested on the files that the services write.
+//! Unknown keys are errors, and paths are relative to the file.
 
 use loadgen_common::Failure;
-use loadgen_common::config::{beside, read};
+use loadgen_common::config::{read, resolve_path};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The keys that a service does not see.
-const HEAD: [&str; 10] = [
+/// The keys that are removed before the provider parses its own part.
+const COMMON_KEYS: [&str; 10] = [
     "kind",
     "name",
     "listen",
@@ -23,14 +23,12 @@ const HEAD: [&str; 10] = [
     "notify_hosts",
 ];
 
-/// The frame's part of the file.
 #[derive(Deserialize)]
-pub(crate) struct Head {
+pub(crate) struct CommonConfig {
     /// The channel's name.
     pub(super) name: String,
-    /// Where it listens.
     pub(super) listen: SocketAddr,
-    /// Further addresses of the same service.
+    /// Further addresses of the same provider.
     #[serde(default)]
     pub(super) also_listen: Vec<SocketAddr>,
     /// Certificate chain and private key, PEM. Without both: plain HTTP, on loopback only.
@@ -38,42 +36,42 @@ pub(crate) struct Head {
     pub(super) key: Option<PathBuf>,
     /// If set, clients may present a certificate from this CA.
     pub(super) client_ca: Option<PathBuf>,
-    /// Where its book is kept.
     pub(super) ledger_dir: PathBuf,
-    /// Authorities of the servers that hear notices by HTTPS, PEM.
+    /// The CAs to trust for HTTPS callback URLs, in PEM.
     pub(super) notify_ca: Option<PathBuf>,
-    /// Hosts that may be sent notices. Loopback addresses always may.
+    /// Hosts that may be sent callbacks. Loopback addresses always may.
     #[serde(default)]
     pub(super) notify_hosts: Vec<String>,
 }
 
-impl Head {
+impl CommonConfig {
     pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.listen).chain(self.also_listen.iter().copied())
     }
 }
 
-/// Reads the frame's part, with absolute paths, and the service's own. `F` refuses unknown keys.
-pub(crate) fn load<F: DeserializeOwned>(path: &Path) -> Result<(Head, F), Failure> {
-    let (mut head, mut rest): (Head, toml::Table) = (read(path)?, read(path)?);
-    rest.retain(|key, _| !HEAD.contains(&key));
+/// Reads the common settings, with resolved paths, and the provider's. `F` rejects unknown keys.
+pub(crate) fn load<F: DeserializeOwned>(path: &Path) -> Result<(CommonConfig, F), Failure> {
+    let (mut common, mut rest): (CommonConfig, toml::Table) = (read(path)?, read(path)?);
+    rest.retain(|key, _| !COMMON_KEYS.contains(&key));
     let own = rest.try_into().map_err(|error: toml::de::Error| {
         let reason = error.to_string().trim().replace('\n', " ");
         Failure::usage(format_args!("{}: {reason}", path.display()))
     })?;
-    let optional = [&mut head.cert, &mut head.key, &mut head.client_ca, &mut head.notify_ca];
-    optional.into_iter().flatten().for_each(|target| *target = beside(path, target));
-    head.ledger_dir = beside(path, &head.ledger_dir);
-    if head.cert.is_some() != head.key.is_some() {
+    let optional =
+        [&mut common.cert, &mut common.key, &mut common.client_ca, &mut common.notify_ca];
+    optional.into_iter().flatten().for_each(|target| *target = resolve_path(path, target));
+    common.ledger_dir = resolve_path(path, &common.ledger_dir);
+    if common.cert.is_some() != common.key.is_some() {
         return Err(Failure::usage("cert and key must be set together"));
     }
-    if head.cert.is_none() && !head.addresses().all(|address| address.ip().is_loopback()) {
+    if common.cert.is_none() && !common.addresses().all(|address| address.ip().is_loopback()) {
         return Err(Failure::usage("cert and key are required unless the address is loopback"));
     }
-    Ok((head, own))
+    Ok((common, own))
 }
 
-/// A file does not hold what it should. No message reveals key material.
+/// Returns the error for a file that lacks the `wanted` content. It reveals no key material.
 pub(crate) fn unusable(wanted: &str, path: &Path) -> Failure {
     Failure::usage(format_args!("{} does not contain {wanted}", path.display()))
 }

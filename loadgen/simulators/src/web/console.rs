@@ -1,25 +1,25 @@
 //! The merchant console: the merchant refunds an order, or repays a closed refund.
 //!
-//! The real one is a page behind a login; this one is no part of any protocol, and asks for no
-//! signature. Tested through the services, and by the drills.
+//! A real console is a page behind a login. This one is outside the protocols and needs no
+//! signature.
 
+use super::base::SimBase;
 use super::book::Terms;
-use super::frame::Frame;
-use super::message::{Answer, Headers, Reply, Request};
-use super::post::Post;
+use super::client::HttpSender;
+use super::message::{Headers, Reaction, Reply, Request};
 use loadgen_common::Failure;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-/// The refund's number follows.
+/// A path prefix, which the refund ID follows.
 const REPAY: &str = "/console/repay/";
-/// `CHARGE_ID/FEN` follows.
+/// A path prefix, which `CHARGE_ID/FEN` follows.
 const REFUND: &str = "/console/refund/";
 
-impl<T: Terms> Frame<T> {
-    /// `None`: the request is not for the console.
-    pub(crate) fn console(&mut self, request: &Request<'_>, now_ms: u64) -> Option<Answer> {
+impl<T: Terms> SimBase<T> {
+    /// Handles a console request. Returns `None` for any other request.
+    pub(crate) fn console(&mut self, request: &Request<'_>, now_ms: u64) -> Option<Reaction> {
         let url = (request.method == "POST").then_some(request.url)?;
         let result = match url.strip_prefix(REFUND).and_then(|it| it.split_once('/')) {
             Some((order, fen)) => {
@@ -34,15 +34,15 @@ impl<T: Terms> Frame<T> {
         };
         let reply = Reply::new(status, "text/plain", text.to_owned());
         Some(match self.flush() {
-            true => Answer::Reply(reply, Duration::ZERO),
-            false => Answer::Lost { ends: true },
+            true => Reaction::Reply(reply, Duration::ZERO),
+            false => Reaction::Lost { closes: true },
         })
     }
 }
 
-/// Repays a refund at a service of this machine; `false`: the service has not closed it.
-pub async fn repay(service: SocketAddr, ca: &Path, refund: &str) -> Result<bool, Failure> {
-    let url = format!("https://{service}{REPAY}{refund}");
-    let answer = Post::new(Vec::new(), Some(ca))?.post(&url, Headers::new(), "").await;
-    Ok(answer.is_some_and(|(status, _)| status == 204))
+/// Repays a refund at a local simulator. Returns `false` if the provider has not closed it.
+pub async fn repay(provider: SocketAddr, ca: &Path, refund: &str) -> Result<bool, Failure> {
+    let url = format!("https://{provider}{REPAY}{refund}");
+    let response = HttpSender::new(Vec::new(), Some(ca))?.post(&url, Headers::new(), "").await;
+    Ok(response.is_some_and(|(status, _)| status == 204))
 }

@@ -1,26 +1,25 @@
-//! A line of a service's ledger: the operation, its amount, time and account, and the data that
-//! the book needs to continue after a restart.
+//! An entry of an HTTPS simulator's ledger: the operation, its amount, time and account, and the
+//! data that the book needs to continue after a restart.
 //!
-//! Lines of JSON, for people and for the audit, which reads them as those of the native
-//! channel. Pure. Tested through the services.
+//! Entries are lines of JSON. The audit converts them to the native simulator's entries.
 
-use super::fold;
+use super::hash64;
 use crate::native::book;
-use loadgen_common::number::{EXTERNAL, Number};
+use loadgen_common::outbound_id::{EXTERNAL, OutboundId};
 use protocol::channel::{ChannelStatus, kind};
 use serde::{Deserialize, Serialize};
 
 /// The operation that an entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Did {
-    /// An order was taken, or its payer charged.
+pub enum Op {
+    /// An order was created, or its payer was charged.
     Charge,
-    /// An order was closed, or a code payment reversed.
+    /// An order was closed, or a barcode payment reversed.
     Cancel,
-    /// Money went back.
+    /// A refund was created, or changed its state.
     Refund,
-    /// The merchant paid a closed refund back by hand, in the console.
+    /// The merchant repaid a closed refund manually, in the console.
     Repay,
     /// The merchant made a refund in the console.
     External,
@@ -28,12 +27,12 @@ pub enum Did {
     Share,
     /// The agreement that an order has signed was ended.
     Unsign,
-    /// No change: a request named a number that the account does not have.
+    /// No change: a request named an ID that the account does not have.
     Missed,
 }
 
-/// State of an order or a refund, in WeChat Pay's words for every service. A paid order with refunds is
-/// `SUCCESS` here.
+/// The state of an order or a refund, in WeChat Pay's terms for every provider. A paid order with
+/// refunds is `SUCCESS` here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum State {
@@ -56,14 +55,14 @@ pub enum State {
 }
 
 impl State {
-    /// An order that may still be paid.
+    /// Whether an order in this state can still be paid.
     pub(crate) const fn is_open(self) -> bool {
         matches!(self, Self::Notpay | Self::Userpaying)
     }
 }
 
 /// A scheduled state change: its time (Unix milliseconds) and the new state.
-pub type Next = (u64, State);
+pub type Transition = (u64, State);
 
 /// One change to a book whose orders have the terms `T`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -71,7 +70,7 @@ pub struct Entry<T> {
     /// Unix milliseconds.
     pub at_ms: u64,
     /// The operation.
-    pub did: Did,
+    pub did: Op,
     /// The account that signed the request.
     pub mchid: String,
     /// The sub-merchant that a partner acted for.
@@ -82,23 +81,23 @@ pub struct Entry<T> {
     /// The merchant's ID of the refund, if the entry is about one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_refund_no: Option<String>,
-    /// Of the order or the refund, after the change.
+    /// The state of the order or refund after the change.
     pub state: State,
-    /// Of the order, or of the refund, fen.
+    /// The amount of the order or refund, in fen.
     pub amount: i64,
     /// The scheduled state changes from now on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub next: Vec<Next>,
-    /// Of a new order.
+    pub next: Vec<Transition>,
+    /// The terms of a new order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<Box<T>>,
-    /// Of a new refund.
+    /// The callback URL of a new refund.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notify_url: Option<String>,
-    /// Of a new refund: a hash of all its parameters.
+    /// A hash of all parameters of a new refund.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<u64>,
-    /// Of a share, as `TYPE:ACCOUNT`. A finish has none.
+    /// The receiver of a share, as `TYPE:ACCOUNT`. A finish has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receiver: Option<String>,
 }
@@ -107,8 +106,8 @@ impl<T> Entry<T> {
     /// An entry about an account's order, without an amount.
     pub(super) fn new(
         (mchid, sub_mchid): (&str, Option<&str>),
-        number: &str,
-        did: Did,
+        id: &str,
+        did: Op,
         state: State,
         at_ms: u64,
     ) -> Self {
@@ -117,7 +116,7 @@ impl<T> Entry<T> {
             did,
             mchid: mchid.to_owned(),
             sub_mchid: sub_mchid.map(str::to_owned),
-            out_trade_no: number.to_owned(),
+            out_trade_no: id.to_owned(),
             out_refund_no: None,
             state,
             amount: 0,
@@ -129,22 +128,22 @@ impl<T> Entry<T> {
         }
     }
 
-    /// The switch's charge or refund number in this entry, and the account that it was sent to.
-    pub(crate) fn asked(&self) -> Option<(Number, String)> {
-        let number = self.out_refund_no.as_ref().unwrap_or(&self.out_trade_no);
+    /// The switch's charge or refund ID in this entry, and the account that it was sent to.
+    pub(crate) fn requested_id(&self) -> Option<(OutboundId, String)> {
+        let id = self.out_refund_no.as_ref().unwrap_or(&self.out_trade_no);
         let sub = self.sub_mchid.as_ref().map(|sub| format!("/{sub}")).unwrap_or_default();
-        Some((Number::parse_text(number.as_bytes())?, format!("{}{sub}", self.mchid)))
+        Some((OutboundId::parse_text(id.as_bytes())?, format!("{}{sub}", self.mchid)))
     }
 
-    /// Converts the entry for the audit. A number that no switch issued maps to a payment that no
-    /// log has, and the audit reports it as such.
+    /// Converts the entry for the audit. An ID that no switch issued maps to a payment that no log
+    /// has, and the audit reports it as such.
     pub(crate) fn for_audit(&self) -> book::Entry {
         let operation = match self.did {
-            Did::Charge => kind::CHARGE,
-            Did::Cancel => kind::REVERSE,
-            Did::Refund | Did::Repay | Did::External => kind::REFUND,
-            Did::Share => kind::SHARE,
-            Did::Missed | Did::Unsign => kind::QUERY,
+            Op::Charge => kind::CHARGE,
+            Op::Cancel => kind::REVERSE,
+            Op::Refund | Op::Repay | Op::External => kind::REFUND,
+            Op::Share => kind::SHARE,
+            Op::Missed | Op::Unsign => kind::QUERY,
         };
         let status = match (self.state, self.did) {
             (State::Success, _) => ChannelStatus::Success,
@@ -152,16 +151,16 @@ impl<T> Entry<T> {
             (State::Notpay | State::Userpaying | State::Processing | State::Abnormal, _) => {
                 ChannelStatus::Pending
             }
-            (State::Closed | State::Revoked, Did::Cancel) => ChannelStatus::Reversed,
+            (State::Closed | State::Revoked, Op::Cancel) => ChannelStatus::Reversed,
             (State::Closed | State::Revoked | State::Payerror, _) => ChannelStatus::Declined,
         };
         book::Entry {
             operation,
-            charge: number(&self.out_trade_no, b'P'),
+            charge: audit_id(&self.out_trade_no, b'P'),
             refund: self
                 .out_refund_no
                 .as_deref()
-                .map(|no| number(no, if self.did == Did::External { EXTERNAL } else { b'R' })),
+                .map(|no| audit_id(no, if self.did == Op::External { EXTERNAL } else { b'R' })),
             status,
             detail: 0,
             steps: 0,
@@ -172,13 +171,13 @@ impl<T> Entry<T> {
     }
 }
 
-/// The number as the switch wrote it, or one that stands for a foreign text.
-fn number(text: &str, kind: u8) -> Number {
-    Number::parse_text(text.as_bytes()).unwrap_or_else(|| {
-        let halves = [fold(text.as_bytes()), fold(&[text.as_bytes(), b"/"].concat())];
+/// Parses an ID that a switch issued, or derives a placeholder from any other text.
+fn audit_id(text: &str, kind: u8) -> OutboundId {
+    OutboundId::parse_text(text.as_bytes()).unwrap_or_else(|| {
+        let halves = [hash64(text.as_bytes()), hash64(&[text.as_bytes(), b"/"].concat())];
         let mut digest = [0; 16];
         digest[..8].copy_from_slice(&halves[0].to_le_bytes());
         digest[8..].copy_from_slice(&halves[1].to_le_bytes());
-        Number::new(digest, kind, 1)
+        OutboundId::new(digest, kind, 1)
     })
 }

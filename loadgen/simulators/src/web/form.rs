@@ -1,6 +1,4 @@
 //! Forms (`application/x-www-form-urlencoded`), and the text that their signature covers.
-//!
-//! Pure. Tested against the published vectors.
 
 use data_encoding::HEXUPPER_PERMISSIVE;
 use encoding_rs::{Encoding, UTF_8};
@@ -9,18 +7,18 @@ use std::collections::BTreeMap;
 /// The media type of a form.
 pub(crate) const MEDIA_TYPE: &str = "application/x-www-form-urlencoded";
 
-/// Fields in the order of their names' bytes. An empty value counts as none.
+/// Fields sorted by the bytes of their names. An empty value counts as absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Form(BTreeMap<String, String>);
 
 impl Form {
-    /// `None`: an escape is broken, a text is not UTF-8, or a name has two values.
+    /// Returns `None` if an escape is invalid, a text is not UTF-8, or a name has two values.
     pub(crate) fn parse(encoded: &[u8]) -> Option<Self> {
-        Self::default().and(encoded)
+        Self::default().merge(encoded)
     }
 
     /// Adds the fields of another encoded form, and fails as [`Self::parse`] does.
-    pub(crate) fn and(mut self, encoded: &[u8]) -> Option<Self> {
+    pub(crate) fn merge(mut self, encoded: &[u8]) -> Option<Self> {
         for field in encoded.split(|byte| *byte == b'&') {
             let mut halves = field.splitn(2, |byte| *byte == b'=');
             let name = decode(halves.next()?)?;
@@ -52,7 +50,7 @@ impl Form {
         self.0.values().all(|value| value.is_ascii())
     }
 
-    /// The text under a signature: all fields but `unsigned`, with raw values.
+    /// Returns the text to sign: all fields except `unsigned`, with unencoded values.
     pub(crate) fn signed_text(&self, unsigned: &[&str]) -> String {
         let signed = self.0.iter().filter(|(name, _)| !unsigned.contains(&name.as_str()));
         signed.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
@@ -109,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_form_is_decoded_once_and_refused_if_it_is_ambiguous() {
+    fn a_form_is_decoded_once_and_rejected_if_it_is_ambiguous() {
         let form = Form::parse(b"b=100%2525+%e8%8C%B6&a=x=y&empty=&b=100%2525+%E8%8C%B6").unwrap();
         assert_eq!(form.signed_text(&[]), "a=x=y&b=100%25 茶");
         assert_eq!(form.encode(), "a=x%3Dy&b=100%2525+%E8%8C%B6");

@@ -1,12 +1,11 @@
-//! The ledger file of a service: lines of JSON, written before the answers they stand for.
+//! An HTTPS simulator's ledger: one line of JSON per change, written before the response is sent.
 //!
-//! Survives kill -9 of the service; a torn last line is cut at the start, damage before it is
-//! an error. Tested on restart, torn tails and damage.
+//! The file survives `kill -9`. Opening truncates a torn last line, and earlier damage is an error.
 
-use super::entry::{Did, Entry};
+use super::entry::{Entry, Op};
 use loadgen_common::Failure;
 use loadgen_common::growing::GrowingFile;
-use loadgen_common::number::Number;
+use loadgen_common::outbound_id::OutboundId;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::fs::File;
@@ -15,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 const INSTANCES: &str = "instances";
 
-/// Beside the ledger of the native channel, so that one folder holds all of a deployment.
+/// Returns a ledger's path. All ledgers of a deployment share one folder.
 pub(crate) fn file(dir: &Path, kind: &str) -> PathBuf {
     dir.join(format!("{kind}.jsonl"))
 }
@@ -29,7 +28,7 @@ pub fn instance_dir(dir: &Path, name: &str) -> PathBuf {
 pub(crate) struct Ledger(GrowingFile);
 
 impl Ledger {
-    /// Opens or creates a service's ledger in `dir`, handing every entry in it to `apply`.
+    /// Opens or creates a provider's ledger in `dir`, handing every entry in it to `apply`.
     pub(crate) fn open<T: DeserializeOwned>(
         dir: &Path,
         kind: &str,
@@ -40,14 +39,14 @@ impl Ledger {
             Failure::environment(format_args!("ledger {}: {error}", path.display()))
         };
         std::fs::create_dir_all(dir).map_err(failed)?;
-        let whole = if path.exists() { each(&path, apply)? } else { 0 };
+        let valid_len = if path.exists() { read_file(&path, apply)? } else { 0 };
         let mut options = File::options();
         let file = options.create(true).truncate(false).write(true).open(&path).map_err(failed)?;
-        file.set_len(whole).map_err(failed)?;
+        file.set_len(valid_len).map_err(failed)?;
         GrowingFile::new(file, &path, 64 << 10).map(Self).map_err(failed)
     }
 
-    /// Takes an entry; it is written at the next [`Ledger::flush`].
+    /// Buffers an entry until the next [`Ledger::flush`].
     pub(crate) fn push(&mut self, entry: &impl Serialize) {
         let out = self.0.buffer();
         // Writing to memory does not fail, and all keys are texts.
@@ -55,40 +54,40 @@ impl Ledger {
         out.push(b'\n');
     }
 
-    /// Writes the buffered entries. Their answers may be sent only after this.
+    /// Writes the buffered entries. Their responses may be sent only after this.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         self.0.flush()
     }
 }
 
-/// Reads a service's ledger in `dir` without changing it; `false` when there is none.
+/// Reads a provider's ledger in `dir` without changing it. Returns `false` if there is none.
 pub fn read(
     dir: &Path,
     kind: &str,
     mut apply: impl FnMut(&crate::native::book::Entry),
 ) -> Result<bool, Failure> {
     lines(dir, kind, |entry: Entry<IgnoredAny>| {
-        if !matches!(entry.did, Did::Missed | Did::Share | Did::Unsign) {
+        if !matches!(entry.did, Op::Missed | Op::Share | Op::Unsign) {
             apply(&entry.for_audit());
         }
     })
 }
 
-/// Calls `apply` with each of the switch's charge or refund numbers in the ledger, and its account.
-pub(crate) fn asked(
+/// Calls `apply` with each of the switch's charge or refund IDs in the ledger, and its account.
+pub(crate) fn requested_ids(
     dir: &Path,
     kind: &str,
     with_misses: bool,
-    mut apply: impl FnMut(Number, &str),
+    mut apply: impl FnMut(OutboundId, &str),
 ) -> Result<(), Failure> {
     lines(dir, kind, |entry: Entry<IgnoredAny>| {
-        let asked = entry.asked().filter(|_| with_misses || entry.did != Did::Missed);
-        asked.iter().for_each(|(number, account)| apply(*number, account));
+        let requested = entry.requested_id().filter(|_| with_misses || entry.did != Op::Missed);
+        requested.iter().for_each(|(id, account)| apply(*id, account));
     })
     .map(drop)
 }
 
-/// Hands each line of a service's ledgers to `apply`; `false` when there is none.
+/// Passes each line of a provider's ledgers to `apply`. Returns `false` if it has no ledger.
 pub fn lines<T: DeserializeOwned>(
     dir: &Path,
     kind: &str,
@@ -102,12 +101,12 @@ pub fn lines<T: DeserializeOwned>(
         }
     }
     paths.retain(|path| path.exists());
-    paths.iter().try_for_each(|path| each(path, &mut apply).map(drop))?;
+    paths.iter().try_for_each(|path| read_file(path, &mut apply).map(drop))?;
     Ok(!paths.is_empty())
 }
 
-/// Hands all whole lines to `apply`; returns where they end.
-pub(crate) fn each<T: DeserializeOwned>(
+/// Passes all complete lines to `apply`, and returns the offset at which they end.
+pub(crate) fn read_file<T: DeserializeOwned>(
     path: &Path,
     mut apply: impl FnMut(T),
 ) -> Result<u64, Failure> {
@@ -116,16 +115,16 @@ pub(crate) fn each<T: DeserializeOwned>(
     };
     let file = File::open(path).map_err(|error| failed(&error))?;
     let mut reader = BufReader::with_capacity(1 << 20, file);
-    let (mut line, mut whole, mut number) = (Vec::new(), 0, 0);
+    let (mut line, mut valid_len, mut number) = (Vec::new(), 0, 0);
     loop {
         line.clear();
         let length = reader.read_until(b'\n', &mut line).map_err(|error| failed(&error))?;
         if line.last() != Some(&b'\n') {
-            return Ok(whole);
+            return Ok(valid_len);
         }
         number += 1;
         let entry = serde_json::from_slice(&line);
         apply(entry.map_err(|_| failed(&format_args!("line {number} is damaged")))?);
-        whole += length as u64;
+        valid_len += length as u64;
     }
 }

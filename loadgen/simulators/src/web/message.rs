@@ -1,15 +1,13 @@
-//! Requests, answers and notices, as they pass between a service and its sockets.
-//!
-//! Plain data.
+//! The requests, responses and callbacks that pass between a simulator and its HTTP server.
 
-use super::book::Place;
+use super::book::BookIndex;
 use hyper::HeaderMap;
 use std::time::{Duration, Instant};
 
-/// The error page of a proxy in front of a service that is away.
+/// The error page of a proxy whose provider is unreachable.
 const BAD_GATEWAY: &str = "<html><head><title>502 Bad Gateway</title></head></html>";
 
-/// The moment at which a request is judged.
+/// The time at which a request is handled, on the monotonic and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     pub(crate) at: Instant,
@@ -17,14 +15,14 @@ pub struct Now {
     pub unix_ms: u64,
 }
 
-/// A request as it came.
+/// A received HTTP request.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     pub(crate) method: &'a str,
     /// Path and query, as they were sent.
     pub(crate) url: &'a str,
     pub(crate) headers: &'a HeaderMap,
-    /// As it was received.
+    /// The raw body.
     pub body: &'a [u8],
 }
 
@@ -38,11 +36,11 @@ impl<'a> Request<'a> {
 /// Headers by name.
 pub type Headers = Vec<(&'static str, String)>;
 
-/// An answer, ready to leave.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Reply {
     pub(crate) status: u16,
-    /// With `Content-Type`.
+    /// The headers, including `Content-Type`.
     pub(crate) headers: Headers,
     pub(crate) body: Vec<u8>,
 }
@@ -53,7 +51,7 @@ impl Reply {
         Self { status, headers: vec![("Content-Type", content_type.to_owned())], body: body.into() }
     }
 
-    /// What a proxy answers while the service behind it is away.
+    /// Returns a proxy's response for an unreachable provider.
     pub(crate) fn bad_gateway() -> Self {
         Self::new(502, "text/html", BAD_GATEWAY)
     }
@@ -65,30 +63,30 @@ impl Reply {
     }
 }
 
-/// The service's reaction to a request.
+/// What the server does about a request: reply, or stay silent.
 #[derive(Debug)]
-pub enum Answer {
+pub enum Reaction {
     /// A reply, sent after this delay.
     Reply(Reply, Duration),
     /// No reply is sent.
     Lost {
-        /// The connection ends.
-        ends: bool,
+        /// Whether the connection is closed at once, instead of hanging.
+        closes: bool,
     },
 }
 
-/// A notice on its way.
+/// A callback that is waiting to be delivered to a merchant.
 #[derive(Clone, Debug)]
-pub(crate) struct Notice {
+pub(crate) struct Callback {
     pub(crate) url: String,
-    /// The order or refund that it tells of.
-    pub(crate) place: Place,
-    /// What every attempt says. The service signs it anew for each.
+    /// The order or refund that it reports.
+    pub(crate) index: BookIndex,
+    /// The unsigned content, which the provider signs again for each attempt.
     pub(crate) content: String,
-    /// Random bits that choose the flaw of a forged notice, which the merchant must reject.
+    /// Random bits that choose the flaw of a forged callback, which the merchant must reject.
     pub(crate) forged: Option<u64>,
-    /// Selects the faults that hit it.
-    pub(crate) number: u64,
-    /// Attempts until now.
+    /// The hash of the order or refund ID, which selects the callback's faults.
+    pub(crate) hash: u64,
+    /// The number of attempts so far.
     pub(crate) tries: u8,
 }

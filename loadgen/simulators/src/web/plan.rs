@@ -1,20 +1,18 @@
-//! Faults of the HTTPS services, as arguments beside those of every channel.
-//!
-//! Pure. Tested with the plans of all channels.
+//! The fault options that only the HTTPS simulators have.
 
 use super::quota::Quota;
 use super::reject::Reject;
 use super::server::down::Down;
 use crate::faults::Late;
-use crate::waiting::Slow;
+use crate::pending::Slow;
 use clap::Args;
 use loadgen_common::rng::Stream;
 use loadgen_common::units::{SECONDS, parse_percent, whole};
 
-/// Streams of the seed, behind those of every channel.
+/// IDs of independent random streams. They follow those that all simulators use.
 pub(crate) mod stream {
     pub(crate) const SYSTEM_ERROR: u64 = 20;
-    pub(crate) const HEARD_TWICE: u64 = 21;
+    pub(crate) const DUPLICATED: u64 = 21;
     pub(crate) const BAD_SIGNATURE: u64 = 22;
     pub(crate) const ABNORMAL: u64 = 23;
     pub(crate) const ABNORMAL_TIMES: u64 = 24;
@@ -23,9 +21,9 @@ pub(crate) mod stream {
     pub(crate) const UNFUNDED_TIMES: u64 = 27;
     pub(crate) const FORGED: u64 = 28;
     pub(crate) const FORGED_KINDS: u64 = 29;
-    pub(crate) const NOTICE_LOST: u64 = 30;
-    pub(crate) const NOTICE_LATE: u64 = 31;
-    pub(crate) const NOTICE_TWICE: u64 = 32;
+    pub(crate) const CALLBACK_LOST: u64 = 30;
+    pub(crate) const CALLBACK_LATE: u64 = 31;
+    pub(crate) const CALLBACK_TWICE: u64 = 32;
     pub(crate) const KINDS: u64 = 33;
     pub(crate) const BILL_FAULTS: u64 = 34;
     pub(crate) const REJECTED: u64 = 35;
@@ -143,7 +141,7 @@ pub(crate) fn parse_code(text: &str) -> Result<&'static str, &'static str> {
     }
 }
 
-/// Whether `share` hits draw `number` of a stream.
-pub(crate) fn hit(seed: u64, stream: u64, number: u64, share: f64) -> bool {
-    share > 0.0 && Stream::new(seed, stream).unit(number) < share
+/// Whether a fault with probability `share` occurs for `key` in a random stream.
+pub(crate) fn hit(seed: u64, stream: u64, key: u64, share: f64) -> bool {
+    share > 0.0 && Stream::new(seed, stream).unit(key) < share
 }

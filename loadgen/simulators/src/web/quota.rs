@@ -1,8 +1,6 @@
-//! A provider's quotas: each account may send so many charges, queries and refunds a second.
-//!
-//! Pure. Tested beside the code, and through the services.
+//! A provider's quotas: the charges, queries and refunds that each account may send per second.
 
-use crate::faults::Rate;
+use crate::faults::RateCounter;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,7 +11,7 @@ use std::time::Duration;
 pub enum Class {
     /// Orders and barcode payments.
     Charges,
-    /// Of payments and of refunds.
+    /// Queries of payments and of refunds.
     Queries,
     /// New refunds.
     Refunds,
@@ -26,7 +24,7 @@ pub enum Class {
 pub(crate) struct Quota {
     class: Class,
     per_second: u64,
-    /// `None`: each account has this quota.
+    /// The account that has this quota, or `None` if each account has it.
     account: Option<String>,
 }
 
@@ -51,7 +49,7 @@ impl Quota {
 
 /// What each account has used of its quotas in the current second.
 #[derive(Default)]
-pub(super) struct Usage(HashMap<(Class, String), Rate>);
+pub(super) struct Usage(HashMap<(Class, String), RateCounter>);
 
 impl Usage {
     /// Counts a request, and returns whether it exceeds a quota. An account's own quota replaces
@@ -74,18 +72,18 @@ impl Usage {
 
 /// A line of `--log-requests`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Logged {
+pub struct LoggedRequest {
     /// Unix milliseconds.
     pub at_ms: u64,
     /// The quota that it counts towards.
     pub class: Class,
     /// The order or refund ID that the request names, if any.
     pub id: String,
-    /// It was rejected for exceeding the quota, or by `--reject`.
+    /// Whether it was rejected for exceeding the quota, or by `--reject`.
     pub throttled: bool,
 }
 
-/// The name of a service's request log, beside its ledger.
+/// The name of a provider's request log, beside its ledger.
 pub fn log_name(kind: &str) -> String {
     format!("{kind}-requests")
 }

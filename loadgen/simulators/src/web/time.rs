@@ -1,14 +1,12 @@
-//! Times as the services write them: Beijing time, whole seconds.
-//!
-//! Pure. Tested beside the code.
+//! Times as the providers write them: Beijing time, whole seconds.
 
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcOffset};
 
-/// Beijing knows no daylight saving time.
+/// Beijing's offset from UTC, in seconds. It has no daylight saving time.
 const BEIJING_S: i32 = 8 * 3_600;
 
-/// A moment in Beijing time.
+/// Converts Unix milliseconds to Beijing time.
 pub(crate) fn beijing(at_ms: u64) -> OffsetDateTime {
     let utc = OffsetDateTime::from_unix_timestamp((at_ms / 1_000).cast_signed());
     let offset = UtcOffset::from_whole_seconds(BEIJING_S).unwrap_or(UtcOffset::UTC);
@@ -32,7 +30,7 @@ pub(crate) fn digits(at_ms: u64) -> String {
     format!("{date}{:02}{:02}{:02}", at.hour(), at.minute(), at.second())
 }
 
-/// Unix milliseconds of a time with an offset.
+/// Parses an RFC 3339 time into Unix milliseconds.
 pub fn parse(text: &str) -> Option<u64> {
     let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
     u64::try_from(at.unix_timestamp()).ok()?.checked_mul(1_000)

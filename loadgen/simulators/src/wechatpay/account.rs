@@ -1,35 +1,32 @@
-//! A merchant's account: for whom it may ask, and with which appids.
-//!
-//! Pure. Tested with the service.
+//! A merchant's account at WeChat Pay: the sub-merchants and appids that it may use.
 
 use super::call::{Call, Party, Pay, Trade};
 use super::keys::ApiKey;
 use super::payer::oauth::issuer;
-use super::refusal::{
-    APPID_MCHID_NOT_MATCH, NO_AUTH, OPENID_MISMATCH, PARTNER_WITHOUT_SUB, Refused,
+use super::rejection::{
+    APPID_MCHID_NOT_MATCH, NO_AUTH, OPENID_MISMATCH, PARTNER_WITHOUT_SUB, Rejected,
 };
 use crate::web::keys::Certificate;
 use serde::Deserialize;
 
-/// A merchant, or a partner who asks for others.
+/// A direct merchant, or a partner (service provider) that acts for sub-merchants.
 pub(super) struct Account {
     pub(super) mchid: String,
     pub(super) appids: Vec<Appid>,
     pub(super) certificate: Certificate,
     pub(super) api_key: ApiKey,
     pub(super) api_v2_key: Option<String>,
-    /// The merchants of a partner; empty: it is no partner.
-    pub(super) subs: Vec<Sub>,
-    /// The service gives it no certificates, as it is for new merchants.
+    /// A partner's sub-merchants. Empty for a direct merchant.
+    pub(super) subs: Vec<SubMerchant>,
+    /// Whether the account cannot download platform certificates, like new merchants.
     pub(super) public_key_only: bool,
 }
 
-/// A merchant for whom a partner may ask.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Sub {
+pub(super) struct SubMerchant {
     pub(super) mchid: String,
-    /// One more of `appids`.
+    /// A single appid, in addition to `appids`.
     appid: Option<Appid>,
     #[serde(default)]
     appids: Vec<Appid>,
@@ -42,7 +39,7 @@ pub(super) struct Sub {
     expecting = "an appid, or one with its kind: { app = \"wx..\" }, official_account, mini_program"
 )]
 pub(super) enum Appid {
-    /// It fits every way to pay, which no real one does.
+    /// An appid that is valid for every trade type, unlike any real one.
     Any(String),
     App {
         app: String,
@@ -64,8 +61,8 @@ impl Appid {
         id
     }
 
-    /// Whether a payer can pay from within it. The other ways take any appid that is bound.
-    fn fits(&self, trade: Trade) -> bool {
+    /// Whether the appid supports this trade type. Only `Jsapi` and `App` need a certain kind.
+    fn supports(&self, trade: Trade) -> bool {
         match self {
             Self::Any(_) => true,
             Self::App { .. } => trade != Trade::Jsapi,
@@ -74,15 +71,15 @@ impl Appid {
     }
 }
 
-impl Sub {
+impl SubMerchant {
     fn appids(&self) -> impl Iterator<Item = &Appid> {
         self.appid.iter().chain(&self.appids)
     }
 }
 
 impl Account {
-    /// Whether the account may make this call for this party.
-    pub(super) fn may_ask(&self, call: &Call, party: &Party) -> Result<(), Refused> {
+    /// Checks that the account may make this call for this party.
+    pub(super) fn check_access(&self, call: &Call, party: &Party) -> Result<(), Rejected> {
         let is_for_all =
             matches!(call, Call::Certificates | Call::TradeBill(_) | Call::Download(_));
         let sub = match &party.sub_mchid {
@@ -92,33 +89,34 @@ impl Account {
         };
         let own = Some(party.appid.as_str()).filter(|appid| !appid.is_empty());
         let own = bound(self.appids.iter(), own)?;
-        let of_sub = bound(sub.into_iter().flat_map(Sub::appids), party.sub_appid.as_deref())?;
+        let of_sub =
+            bound(sub.into_iter().flat_map(SubMerchant::appids), party.sub_appid.as_deref())?;
         let Call::Pay(pay) = call else { return Ok(()) };
         // The payer is in the sub-merchant's application, if the request names one.
-        if of_sub.or(own).is_some_and(|appid| !appid.fits(pay.trade)) {
+        if of_sub.or(own).is_some_and(|appid| !appid.supports(pay.trade)) {
             let issue = "an app's appid pays in apps, the others' pay inside WeChat";
-            return Err(Refused::because(APPID_MCHID_NOT_MATCH, issue));
+            return Err(Rejected::because(APPID_MCHID_NOT_MATCH, issue));
         }
-        self.judge_openid(pay)
+        self.check_openid(pay)
     }
 
-    /// An openid belongs to one application. Here it may say to which, by ending with the appid.
-    fn judge_openid(&self, pay: &Pay) -> Result<(), Refused> {
+    /// Checks that the openid belongs to the request's appid, if the openid ends with an appid.
+    fn check_openid(&self, pay: &Pay) -> Result<(), Rejected> {
         let Some(openid) = &pay.openid else { return Ok(()) };
-        let mut all = self.appids.iter().chain(self.subs.iter().flat_map(Sub::appids));
+        let mut all = self.appids.iter().chain(self.subs.iter().flat_map(SubMerchant::appids));
         let bound = all.find(|appid| openid.ends_with(appid.id())).map(Appid::id);
-        let Some(of) = issuer(openid).or(bound) else { return Ok(()) };
+        let Some(owner) = issuer(openid).or(bound) else { return Ok(()) };
         let Party { appid, sub_appid, .. } = &pay.party;
         let named = sub_appid.as_ref().filter(|_| pay.is_sub_openid).unwrap_or(appid);
-        if named == of { Ok(()) } else { Err(OPENID_MISMATCH.into()) }
+        if named == owner { Ok(()) } else { Err(OPENID_MISMATCH.into()) }
     }
 }
 
-/// The appid that a request names, if it names one, among those that are bound.
+/// Looks up the request's appid, if it has one, among those bound to the merchant.
 fn bound<'a>(
     mut appids: impl Iterator<Item = &'a Appid>,
     named: Option<&str>,
-) -> Result<Option<&'a Appid>, Refused> {
+) -> Result<Option<&'a Appid>, Rejected> {
     let Some(named) = named else { return Ok(None) };
     Ok(Some(appids.find(|appid| appid.id() == named).ok_or(APPID_MCHID_NOT_MATCH)?))
 }

@@ -1,26 +1,23 @@
-//! The service's configuration, a `channel.toml` of `kind = "wechatpay"`, and the keys that it
-//! names.
+//! WeChat Pay's part of a `channel.toml`, and the keys that it names.
 //!
-//! Parsed strictly; paths are relative to the file. No message reveals key material. Tested on the
-//! files that `create` writes.
+//! Unknown keys are errors, and paths are relative to the file. No message reveals key material.
 
-use super::account::{Account, Appid, Sub};
+use super::account::{Account, Appid, SubMerchant};
 use super::call::request::PUBLIC_KEY;
 use super::keys::ApiKey;
 use crate::web::config::unusable;
 use crate::web::keys::{Certificate, Signer};
 use loadgen_common::Failure;
-use loadgen_common::config::beside;
+use loadgen_common::config::resolve_path;
 use serde::Deserialize;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// The service's own part of the file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ServiceFile {
-    /// Takes every text as a payer's code: `loadgen run` shows no codes of 18 digits.
+pub(super) struct ProviderFile {
+    /// Accepts any text as a barcode, because `loadgen run` sends no 18-digit barcodes.
     #[serde(default)]
     pub(super) any_code: bool,
     /// The official accounts whose pages may identify payers.
@@ -31,13 +28,13 @@ pub(super) struct ServiceFile {
     /// The legal names of the receivers that can be added.
     #[serde(default)]
     pub(super) receiver_names: HashMap<String, String>,
-    /// The service's own keys.
+    /// The provider's own keys.
     platform: Vec<PlatformEntry>,
-    /// Merchants that may ask.
+    /// The merchants that may send requests.
     accounts: Vec<AccountEntry>,
 }
 
-/// A key that signs answers: one with a certificate, or one with an id.
+/// A key that signs responses. It has either a certificate or a public key ID.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PlatformEntry {
@@ -55,21 +52,20 @@ struct AccountEntry {
     api_key: PathBuf,
     api_v2_key: Option<PathBuf>,
     #[serde(default)]
-    subs: Vec<Sub>,
+    subs: Vec<SubMerchant>,
     #[serde(default)]
     public_key_only: bool,
 }
 
-/// A key of the service, by which answers can be verified.
+/// A key with which the provider signs responses and callbacks.
 pub(super) struct PlatformKey {
     /// Its id in `Wechatpay-Serial`: the certificate's serial number, or `PUB_KEY_ID_...`.
     pub(super) serial: String,
     pub(super) signer: Signer,
-    /// `None`: merchants got the public key by hand.
+    /// The certificate, or `None` in public-key mode, where merchants install the key manually.
     pub(super) certificate: Option<Certificate>,
 }
 
-/// All keys.
 pub(super) struct Keys {
     pub(super) platform: Vec<PlatformKey>,
     pub(super) accounts: Vec<Rc<Account>>,
@@ -88,17 +84,17 @@ impl Keys {
         shown.take(newest as usize)
     }
 
-    /// The key that signs: the public key's, or that of the newest certificate.
-    pub(super) fn signs(&self, public_key: bool, newest: u32) -> &PlatformKey {
+    /// Returns the key of public-key mode if it is wanted, or else the newest certificate's key.
+    pub(super) fn signing_key(&self, public_key: bool, newest: u32) -> &PlatformKey {
         let certified = |key: &&PlatformKey| key.certificate.is_some();
         let public = self.platform.iter().find(|key| public_key && !certified(key));
         let certificate = self.platform.iter().filter(certified).take(newest as usize).last();
-        // There is one at least.
+        // Loading has checked that there is at least one key.
         public.or(certificate).unwrap_or(&self.platform[0])
     }
 }
 
-impl ServiceFile {
+impl ProviderFile {
     /// Reads all keys. The file itself is at `path`.
     pub(super) fn keys(&self, path: &Path) -> Result<Keys, Failure> {
         let platform: Vec<_> =
@@ -116,18 +112,18 @@ impl ServiceFile {
 
 impl PlatformEntry {
     fn load(&self, file: &Path) -> Result<PlatformKey, Failure> {
-        let signer = Signer::load(&beside(file, &self.key))?;
+        let signer = Signer::load(&resolve_path(file, &self.key))?;
         match (&self.certificate, &self.id) {
             (None, Some(id)) if id.starts_with(PUBLIC_KEY) => {
                 Ok(PlatformKey { serial: id.clone(), signer, certificate: None })
             }
             (Some(path), None) => {
-                let path = &beside(file, path);
-                let shown = Certificate::load(path)?;
-                if !signer.fits(&shown.verifier) {
+                let path = &resolve_path(file, path);
+                let cert = Certificate::load(path)?;
+                if !signer.matches(&cert.verifier) {
                     return Err(unusable("the certificate of its key", path));
                 }
-                Ok(PlatformKey { serial: shown.serial.clone(), signer, certificate: Some(shown) })
+                Ok(PlatformKey { serial: cert.serial.clone(), signer, certificate: Some(cert) })
             }
             _ => {
                 let text =
@@ -140,19 +136,19 @@ impl PlatformEntry {
 
 impl AccountEntry {
     fn load(&self, file: &Path) -> Result<Account, Failure> {
-        let path = beside(file, &self.api_key);
+        let path = resolve_path(file, &self.api_key);
         let text = std::fs::read(&path).unwrap_or_default();
         let api_key = ApiKey::new(text.trim_ascii())
             .ok_or_else(|| unusable("an APIv3 key of 32 characters", &path))?;
         let api_v2_key = self.api_v2_key.as_ref().map(|name| {
-            let path = beside(file, name);
+            let path = resolve_path(file, name);
             let key = std::fs::read_to_string(&path).unwrap_or_default().trim().to_owned();
             if key.len() == 32 { Ok(key) } else { Err(unusable("a key of 32 characters", &path)) }
         });
         Ok(Account {
             mchid: self.mchid.clone(),
             appids: self.appids.clone(),
-            certificate: Certificate::load(&beside(file, &self.certificate))?,
+            certificate: Certificate::load(&resolve_path(file, &self.certificate))?,
             api_key,
             api_v2_key: api_v2_key.transpose()?,
             subs: self.subs.clone(),

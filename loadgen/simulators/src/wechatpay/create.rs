@@ -1,24 +1,24 @@
-//! `loadgen channel --config FILE --init wechatpay`: a complete test set, random each time.
+//! `loadgen channel --config FILE --init wechatpay`: generates a configuration and random keys.
 //!
-//! Writes the service's own file and keys, and beside them the merchants' side: the keys file of a
-//! switch. Never overwrites a file. Tested by reading it back.
+//! Writes the simulator's files, and beside them the merchants' keys file for a switch. Existing
+//! files are never overwritten.
 
 use super::call::request::PUBLIC_KEY;
-use crate::web::keys::create::{Set, digits, failed};
+use crate::web::keys::create::{KeySet, digits, failed};
 use crate::web::keys::random_hex;
 use loadgen_common::Failure;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// The authority of the service's certificates.
+/// The CA of the simulator's certificates.
 pub(super) const CA: &str = "channels/wechat-ca.pem";
 
-/// Writes the set; returns the lines that say how to go on.
+/// Writes all files, and returns instructions for the user.
 pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
     let [merchant, partner, sub] = [(); 3].map(|()| format!("19{}", digits(8)));
     let (appids, public_id) = ([(); 3].map(|()| format!("wx{}", random_hex::<8>())), digits(34));
-    let file = service_file(listen, [&merchant, &partner, &sub], &appids, &public_id);
-    let set = Set::begin(config, &with_v2(&file), "Simulated WeChat Pay CA")?;
+    let file = provider_file(listen, [&merchant, &partner, &sub], &appids, &public_id);
+    let set = KeySet::begin(config, &with_v2(&file), "Simulated WeChat Pay CA")?;
     let keys = keys_file([&merchant, &partner], &appids, &public_id);
     set.write("channels/wechat.toml", &keys)?;
     // A separate file, because upgrade drills give the other one to releases without API v2.
@@ -96,7 +96,7 @@ appids = {{ app = ["{app}"], page = ["{appid}", "{mini}"] }}
     )
 }
 
-fn service_file(
+fn provider_file(
     listen: SocketAddr,
     [merchant, partner, sub]: [&str; 3],
     [appid, app, mini]: &[String; 3],

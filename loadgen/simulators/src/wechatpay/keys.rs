@@ -1,17 +1,17 @@
-//! The text under a signature, and the key that encrypts notices and certificates.
+//! The text that WeChat Pay's signatures cover, and the key that encrypts callbacks and
+//! certificates.
 //!
-//! Pure but for nonces. Keys have no `Debug`: they cannot be printed by accident. Tested
-//! against the published vectors.
+//! Keys do not implement `Debug`, so they cannot be printed by accident.
 
 use crate::web::keys::random_hex;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use data_encoding::BASE64;
 use serde::Serialize;
 
-/// The one kind of signature.
+/// The only signature scheme.
 pub(super) const ALGORITHM: &str = "WECHATPAY2-SHA256-RSA2048";
 
-/// The text under a signature: each part is a line, the last one, too.
+/// Builds the text to sign: each part ends with a newline, including the last.
 pub(super) fn lines(parts: &[&[u8]]) -> Vec<u8> {
     let mut text = Vec::with_capacity(parts.iter().map(|part| part.len() + 1).sum());
     for part in parts {
@@ -21,11 +21,11 @@ pub(super) fn lines(parts: &[&[u8]]) -> Vec<u8> {
     text
 }
 
-/// A merchant's APIv3 key, which encrypts the service's data for that merchant.
+/// A merchant's APIv3 key, which encrypts the provider's data for that merchant.
 pub(super) struct ApiKey(LessSafeKey);
 
 impl ApiKey {
-    /// Of 32 characters; `None` otherwise.
+    /// Returns `None` unless the key has 32 characters.
     pub(super) fn new(text: &[u8]) -> Option<Self> {
         UnboundKey::new(&AES_256_GCM, text).ok().map(|key| Self(LessSafeKey::new(key)))
     }
@@ -54,7 +54,7 @@ impl ApiKey {
     }
 }
 
-/// A sealed text as it stands in notices and beside certificates; the tag is at its end.
+/// Encrypted data in a callback or the certificate list. The ciphertext ends with the GCM tag.
 #[derive(Serialize)]
 pub(super) struct Sealed {
     pub(super) algorithm: &'static str,

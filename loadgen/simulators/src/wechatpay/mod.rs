@@ -2,24 +2,24 @@
 //!
 //! Written from the protocol's reference alone. It shares no code with the switch's adapter, and
 //! third-party clients test it, so a mistake on one side cannot mask one on the other. `request`
-//! and `call` parse, `service` and `carry_out` decide by the `rules`, and `view` and `signature`
-//! build answers. `bill` writes the bills, and `v2` adds the older API's barcodes. The frame in
-//! `web` does the rest.
+//! and `call` parse, `provider` and `execute` decide by the `rules`, and `view` and `signature`
+//! build responses. `bill` writes the bills, and `v2` adds the older API's barcodes. The common
+//! code in `web` does the rest.
 
 mod account;
 mod bill;
 mod call;
-mod carry_out;
+mod callback;
 mod config;
 mod create;
-mod drilled;
+mod drill_config;
+mod execute;
 mod keys;
-mod notice;
 mod payer;
 mod plan;
-mod refusal;
+mod provider;
+mod rejection;
 mod rules;
-mod service;
 mod sharing;
 mod signature;
 #[cfg(test)]
@@ -27,22 +27,22 @@ mod tests;
 mod v2;
 mod view;
 
-use super::web::service::Service;
+use super::web::provider::Provider;
 use super::web::{self, Kind};
-use crate::services::WalletKind;
+use crate::providers::WalletKind;
 pub(crate) use payer::oauth::AUTHORIZE;
 pub(crate) use plan::WechatFaults;
-use service::WechatPay;
+use provider::WechatPay;
 
-/// WeChat Pay in the list of services.
+/// WeChat Pay's entry in the table of providers.
 pub const KIND: Kind = Kind {
     name: WechatPay::NAME,
     create: create::create,
     serve: web::serve::<WechatPay>,
     ca: create::CA,
-    channels: drilled::CHANNELS,
+    channels: drill_config::CHANNELS,
     cut_off_ms: 0,
-    accounts: drilled::accounts,
+    accounts: drill_config::accounts,
 };
 
 pub(crate) const WALLET: WalletKind = WalletKind {

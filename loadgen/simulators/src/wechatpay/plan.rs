@@ -1,12 +1,10 @@
-//! Faults that only this service has, as arguments beside those of every HTTPS service.
-//!
-//! Pure. Tested with the service.
+//! The fault options that only the simulated WeChat Pay has.
 
-use crate::waiting::Slow;
+use crate::pending::Slow;
 use clap::Args;
 use loadgen_common::units::parse_percent;
 
-/// Streams of the seed, behind those of the frame.
+/// IDs of independent random streams, distinct from those in `web::plan`.
 pub(super) const NOT_READY: (u64, u64) = (60, 61);
 pub(super) const BY_CERTIFICATE: u64 = 62;
 

@@ -1,13 +1,11 @@
-//! The signature headers of an answer or a notice, and the flaws that can be injected.
-//!
-//! Pure but for nonces. Tested with the service and by foreign clients.
+//! The signature headers of a response or callback, and the flaws that can be injected.
 
 use super::config::PlatformKey;
 use super::keys::{ALGORITHM, lines};
 use crate::web::keys::random_hex;
 use crate::web::message::Headers;
 
-/// Older than any merchant accepts, seconds.
+/// The age of a stale signature, in seconds. No merchant accepts one so old.
 const STALE_S: u64 = 600;
 /// The prefix of probe signatures, which test whether merchants verify.
 const PROBE: &str = "WECHATPAY/SIGNTEST/";
@@ -15,24 +13,24 @@ const PROBE: &str = "WECHATPAY/SIGNTEST/";
 /// A defect of a signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
-    /// There is none.
+    /// The signature is missing.
     Missing,
-    /// It signs something else.
+    /// The signature covers another body.
     Wrong,
-    /// It is right, and too old.
+    /// The signature is valid, but too old.
     Stale,
-    /// It is a probe: the service tests whether the merchant verifies.
+    /// A probe, with which WeChat Pay tests whether the merchant verifies.
     Probe,
 }
 
 impl Flaw {
-    /// One of all, by 64 random bits.
+    /// Picks a flaw from 64 random bits.
     pub(super) fn of(bits: u64) -> Self {
         [Self::Missing, Self::Wrong, Self::Stale, Self::Probe][(bits >> 62) as usize]
     }
 }
 
-/// The signed message of an answer or a notice.
+/// Builds the text to sign for a response or callback.
 pub(super) fn message(timestamp: &str, nonce: &str, body: &str) -> Vec<u8> {
     lines(&[timestamp, nonce, body].map(str::as_bytes))
 }

@@ -1,21 +1,23 @@
-//! Card purchases and refunds whose trace numbers a restore has lost. They are matched by terminal
-//! and amount, and each record explains only one of them.
+//! Card purchases and refunds whose trace numbers a restore has lost. They are matched to the log
+//! by terminal and amount, and each record explains only one of them.
 
-use super::{Attempt, Auditor, CLOCK_SLACK_MS, Cards, Did, Terms, Traced};
+use super::{Attempt, Auditor, BookingKind, CLOCK_SLACK_MS, Cards, Terms, Traced};
 use crate::rule::Rule;
 use crate::table::Charge;
 use protocol::code::RefundState;
 use std::collections::HashMap;
 
 impl Cards {
-    pub(super) fn note_lost(&mut self, at_ms: u64, did: Did, terms: &Terms) {
-        match did {
-            Did::Approved | Did::PartlyApproved => self.lost.push((at_ms, did, terms.clone())),
-            Did::Reversed => self.lost.retain(|(.., it)| {
+    pub(super) fn note_lost(&mut self, at_ms: u64, action: BookingKind, terms: &Terms) {
+        match action {
+            BookingKind::Approved | BookingKind::PartlyApproved => {
+                self.lost.push((at_ms, action, terms.clone()))
+            }
+            BookingKind::Reversed => self.lost.retain(|(.., it)| {
                 (&it.terminal, it.purchase, it.refund)
                     != (&terms.terminal, terms.purchase, terms.refund)
             }),
-            Did::Heard | Did::Declined | Did::Unmatched => {}
+            BookingKind::Received | BookingKind::Declined | BookingKind::Unmatched => {}
         }
     }
 }
@@ -29,7 +31,7 @@ impl Auditor {
 
     pub(in crate::auditor) fn match_lost_cards(&mut self) {
         let mut adopted = HashMap::new();
-        for (at_ms, did, terms) in std::mem::take(&mut self.cards.lost) {
+        for (at_ms, action, terms) in std::mem::take(&mut self.cards.lost) {
             let key = (terms.terminal.clone(), terms.purchase.trace, terms.purchase.time);
             let traced = if terms.refund.is_some() {
                 let saved = self.traced(&Terms { refund: None, ..terms.clone() }, at_ms);
@@ -41,8 +43,8 @@ impl Auditor {
                 purchase
             };
             match traced {
-                Some(traced) => self.host_booking(traced, at_ms, did, &terms),
-                None => self.about_log(
+                Some(traced) => self.host_booking(traced, at_ms, action, &terms),
+                None => self.report_log(
                     Rule::LoggedFirst,
                     format!("the acquirer's {terms:?} was not imported into the log"),
                 ),
@@ -51,29 +53,29 @@ impl Auditor {
     }
 
     fn adopted_purchase(&self, terms: &Terms) -> Option<Traced> {
-        let all = self.restored.adopted.iter().map(|(at, attempt)| (*at, *attempt));
-        let (at, attempt) = all
-            .filter(|&(at, attempt)| {
-                self.has_terminal(at, attempt, terms)
-                    && self.table.get(at).amount == terms.amount
-                    && self.table.charge(at, attempt) == Charge::None
+        let all = self.restored.adopted.iter().map(|(row, attempt)| (*row, *attempt));
+        let (row, attempt) = all
+            .filter(|&(row, attempt)| {
+                self.has_terminal(row, attempt, terms)
+                    && self.table.get(row).amount == terms.amount
+                    && self.table.charge(row, attempt) == Charge::None
             })
-            .min_by_key(|&(at, attempt)| {
-                let state = self.table.attempt(at, attempt);
-                (state != Attempt::Succeeded, state != Attempt::Manual, at)
+            .min_by_key(|&(row, attempt)| {
+                let state = self.table.attempt(row, attempt);
+                (state != Attempt::Succeeded, state != Attempt::Manual, row)
             })?;
-        Some(Traced { at, attempt, refund: None, begun_ms: 0 })
+        Some(Traced { row, attempt, refund: None, begun_ms: 0 })
     }
 
     /// A refund of this amount that the host has not booked under its own trace number.
     fn retried_refund(&mut self, purchase: Traced, amount: i64) -> Option<Traced> {
-        let (key, line) = self
+        let (key, refund) = self
             .refunds
             .iter_mut()
-            .filter(|(key, it)| key.0 == purchase.at && it.amount == amount && it.channel.is_none())
+            .filter(|(key, it)| key.0 == purchase.row && it.amount == amount && it.booked.is_none())
             .min_by_key(|(key, it)| (it.state != RefundState::Success, key.1))?;
         // The money moved before its record.
-        line.begun_ms = 0;
+        refund.begun_ms = 0;
         Some(Traced { refund: Some(key.1), ..purchase })
     }
 }

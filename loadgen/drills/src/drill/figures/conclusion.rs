@@ -1,13 +1,13 @@
 //! A drill's exit code, and the verdict that ends its text and begins its report.
 
 use super::{Report, Verdict};
-use crate::drill::weighed;
+use crate::drill::worst_failure;
 use loadgen_common::{Exit, Failure};
 use loadgen_load::measure::sales::Sales;
 use loadgen_load::report::Conclusion;
 
 impl Report {
-    /// The audit first, then whether there is data, then the targets.
+    /// Returns the drill's result. An audit failure takes precedence over the targets.
     pub(in crate::drill) fn verdict(&self) -> Result<(), Failure> {
         let no_data = || Failure::new(Exit::Invalid, "no data: nothing was audited");
         self.audit.as_ref().ok_or_else(no_data)?.verdict()?;
@@ -26,7 +26,7 @@ impl Report {
         }
     }
 
-    /// Sums up a judged drill.
+    /// Sums up an evaluated drill.
     pub(in crate::drill) fn conclude(&mut self, ended: Result<(), Failure>) {
         // An abort explains all missing data.
         let unmet = self.targets.iter().filter(|it| !it.met && (it.has_data || ended.is_ok()));
@@ -38,7 +38,7 @@ impl Report {
         if ended.is_err() && self.prepared.sweep.is_none() {
             lines.push("aborted: the sales of an unfinished repetition are not counted".to_owned());
         }
-        let result = weighed(self.verdict(), ended);
+        let result = worst_failure(self.verdict(), ended);
         lines.retain(|line| !result.as_ref().is_err_and(|it| it.message == *line));
         self.conclusion = Some(Conclusion::new(&result, &Self::sales([&*self]), lines));
     }
@@ -60,7 +60,7 @@ impl Verdict {
     pub(super) fn explanation(&self) -> String {
         let Self { target, measured, remedy, .. } = self;
         match self.has_data || self.waived {
-            true => format!("{} {target} (measured {measured})", self.word()),
+            true => format!("{} {target} (measured {measured})", self.label()),
             false => format!("cannot check {target} ({measured}): {remedy}"),
         }
     }

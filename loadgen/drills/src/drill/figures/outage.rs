@@ -1,10 +1,10 @@
 //! How long merchants could not pay.
 //!
 //! A degraded site still responds: it serves queries, and reports payments as FAILED with code OK.
-//! So only new payments count here, and only those that succeed. Pure.
+//! So only new payments count here, and only those that succeed.
 
-use super::repetition::{SAMPLES, Span};
-use loadgen_load::measure::trace::{Availability, Done, Gap};
+use super::repetition::{SAMPLES_MIN, Span};
+use loadgen_load::measure::trace::{Availability, Gap, TraceEntry};
 use loadgen_load::plan::Op;
 use serde::Serialize;
 use std::fmt;
@@ -12,12 +12,12 @@ use std::fmt;
 /// The effect of a repetition's faults on new payments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Outage {
-    /// For the worst shard: the sum of the stretches between two successes in which payments
-    /// failed, or the longest wait for a success if that is longer.
+    /// For the worst shard: the sum of the gaps between two successes in which payments failed, or
+    /// the longest wait for a success if that is longer.
     pub(super) ms: f64,
     /// New payments from the first fault on.
     payments: usize,
-    /// Those that were not paid or payable in their response.
+    /// The payments that their response did not report as paid or payable.
     unpaid: usize,
     /// Mean time between the payments of the quietest shard.
     spacing_ms: f64,
@@ -25,7 +25,7 @@ pub(super) struct Outage {
 
 impl Outage {
     /// `None` if a shard had no payment in the span.
-    pub(super) fn of(trace: &[Done], shards: u16, span: Span) -> Option<Self> {
+    pub(super) fn of(trace: &[TraceEntry], shards: u16, span: Span) -> Option<Self> {
         (0..shards).try_fold(Self::default(), |all, shard| {
             let one = Self::of_shard(trace, shard, span)?;
             Some(Self {
@@ -37,7 +37,7 @@ impl Outage {
         })
     }
 
-    fn of_shard(trace: &[Done], shard: u16, (from_ns, end_ns): Span) -> Option<Self> {
+    fn of_shard(trace: &[TraceEntry], shard: u16, (from_ns, end_ns): Span) -> Option<Self> {
         let all = trace.iter().filter(|done| done.shard == shard && done.op == Op::Pay);
         let availability = Availability::of(all.clone(), |done| done.is_payable, end_ns);
         let payments = all.filter(|done| (from_ns..end_ns).contains(&done.planned_ns));
@@ -56,9 +56,9 @@ impl Outage {
         })
     }
 
-    /// Its length, if payments were frequent enough to compare it with `bound_ms`.
-    pub(super) fn seen_ms(self, bound_ms: f64) -> Option<f64> {
-        (self.spacing_ms <= bound_ms / SAMPLES).then_some(self.ms)
+    /// Returns the outage's length, if payments were frequent enough to compare it with `bound_ms`.
+    pub(super) fn measured_ms(self, bound_ms: f64) -> Option<f64> {
+        (self.spacing_ms <= bound_ms / SAMPLES_MIN).then_some(self.ms)
     }
 }
 

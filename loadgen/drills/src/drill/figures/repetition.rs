@@ -1,17 +1,15 @@
 //! The figures of one repetition of a drill, computed from the outcome of every request.
-//!
-//! Pure.
 
-use super::super::script::{Fault, Found, Home, ScriptRecord};
+use super::super::script::{Failback, Fault, ScenarioData, ScriptRecord};
 use super::outage::Outage;
 use super::{Counts, Spread};
 use loadgen_load::drive::Outcome;
 use loadgen_load::measure::host::Host;
 use loadgen_load::measure::series::Columns;
-use loadgen_load::measure::trace::{Availability, Done, End, failures, longest_gaps};
-use loadgen_load::measure::{Latency, Measure};
+use loadgen_load::measure::trace::{Availability, End, TraceEntry, failures, longest_gaps};
+use loadgen_load::measure::{Latency, Measurements};
 use loadgen_load::plan::Op;
-use loadgen_load::report::{Events, Mark, Window};
+use loadgen_load::report::{FaultHistory, FaultMark, ShardOutage};
 use protocol::code::{Code, Method};
 use serde::Serialize;
 use std::fmt;
@@ -23,22 +21,22 @@ const END_SLACK: Duration = Duration::from_millis(100);
 const WARM_UP_NS: u64 = 500_000_000;
 
 /// The baseline ends this early, because a fault's gaps begin with requests sent just before it.
-const CALM_END_NS: u64 = 100_000_000;
+const BASELINE_END_NS: u64 = 100_000_000;
 
-/// Length of the final stretch, over which `answered_at_end` is measured.
+/// Length of the final period, over which `answered_at_end` is measured.
 const END_NS: u64 = 1_000_000_000;
 
-/// Shorter gaps without an answer are not drawn.
+/// Shorter gaps between responses are not drawn in the report.
 const WINDOW_NS: u64 = 20_000_000;
 /// A drawn gap is also at least this multiple of the longest gap before the fault.
-const CALM_FACTOR: f64 = 1.2;
+const BASELINE_FACTOR: f64 = 1.2;
 /// Maximum number of gaps drawn for one shard.
 const WINDOWS_MAX: usize = 12;
 
-/// To judge unavailability against a bound, a shard needs this many requests within the bound.
-pub(super) const SAMPLES: f64 = 2.0;
+/// To check unavailability against a bound, a shard needs this many requests within the bound.
+pub(super) const SAMPLES_MIN: f64 = 2.0;
 
-/// A stretch of a phase, nanoseconds since it began.
+/// The start and end of a period, in nanoseconds since the load began.
 pub(super) type Span = (u64, u64);
 
 /// One repetition.
@@ -54,41 +52,47 @@ pub(in crate::drill) struct Repetition {
     pub(super) not_home: Option<usize>,
     pub(super) leaders_before: Vec<u8>,
     pub(super) leaders_after: Vec<u8>,
-    /// Longest stretch without an answer of each affected shard.
+    /// Each affected shard's longest gap between responses.
     pub(super) unavailability_ms: Vec<Affected>,
-    /// The longest such stretch of any shard before the first fault: the baseline at this load.
+    /// The longest such gap of any shard before the first fault: the baseline at this load.
     pub(super) calm_gap_ms: Option<f64>,
     /// How long new payments did not succeed, on any shard.
     pub(super) cannot_pay: Option<Outage>,
     /// Failed requests, by code.
     pub(super) failed_by_code: Counts,
-    /// Answers with code OK, by the state that they told.
+    /// Responses with code OK, by the state that they reported.
     pub(super) by_state: Counts,
     /// Requests that failed after the first fault, on shards that no faulted site led.
     pub(super) failed_elsewhere: u64,
-    /// Answers per second.
-    pub(super) answered_before: f64,
-    pub(super) answered_during: f64,
-    pub(super) answered_at_end: f64,
+    /// Successful responses per second: before the fault, during it and at the end.
+    #[serde(rename = "answered_before")]
+    pub(super) goodput_before: f64,
+    #[serde(rename = "answered_during")]
+    pub(super) goodput_during: f64,
+    #[serde(rename = "answered_at_end")]
+    pub(super) goodput_at_end: f64,
     /// 99th percentile of successful requests, before and during the fault.
     pub(super) admitted_p99_ms: [Option<f64>; 2],
     #[serde(flatten)]
-    pub(super) found: Found,
-    /// Overload refusals during the fault, and those of the whole load that lack a retry hint.
+    pub(super) found: ScenarioData,
+    /// Overload rejections during the fault, and those of the whole load that lack a retry hint.
     pub(super) hints: [u64; 2],
-    /// Payments that have no final answer, or events that did not come.
-    pub(super) unsettled: usize,
+    /// The number of payments that are not final, or of events that did not arrive.
+    #[serde(rename = "unsettled")]
+    pub(super) not_final: usize,
     pub(super) resent: u64,
     pub(super) retried_by_code: Counts,
-    pub(super) second_answers: u64,
-    pub(super) differing_answers: u64,
+    #[serde(rename = "second_answers")]
+    pub(super) second_responses: u64,
+    #[serde(rename = "differing_answers")]
+    pub(super) differing_responses: u64,
     pub(super) silences: u64,
     pub(super) generator_late_ms_p99: f64,
     pub(super) host: Host,
     /// Each fault, with its start and end.
-    pub(super) marks: Vec<Mark>,
-    /// Every long stretch without an answer, of all shards.
-    pub(super) windows: Vec<Window>,
+    pub(super) marks: Vec<FaultMark>,
+    /// Every long gap between responses, of all shards.
+    pub(super) windows: Vec<ShardOutage>,
     /// Figures over time, of the worst repetitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) timeline: Option<Columns>,
@@ -108,18 +112,18 @@ pub(super) struct Affected {
     pub(super) shard: u16,
     /// Which fault of the repetition, from 1.
     pub(super) fault: usize,
-    /// The longest gap after the fault; `null` if the shard never answered.
+    /// The longest gap after the fault; `null` if the shard never responded.
     pub(super) ms: Option<f64>,
-    /// Start of that gap, milliseconds after the fault: at the takeover or at the site's return.
+    /// Start of that gap, milliseconds after the fault: at the failover or at the site's return.
     pub(super) began_ms: Option<f64>,
     /// Mean time between the shard's requests meanwhile; `null` if there were none.
     pub(super) spacing_ms: Option<f64>,
 }
 
 impl Affected {
-    /// The gap's length, if requests were frequent enough to judge it against `bound` ms.
-    pub(super) fn seen_ms(&self, bound: f64) -> Option<f64> {
-        self.ms.filter(|_| self.spacing_ms.is_some_and(|ms| ms <= bound / SAMPLES))
+    /// The gap's length, if requests were frequent enough to check it against `bound` ms.
+    pub(super) fn measured_ms(&self, bound: f64) -> Option<f64> {
+        self.ms.filter(|_| self.spacing_ms.is_some_and(|ms| ms <= bound / SAMPLES_MIN))
     }
 }
 
@@ -127,83 +131,86 @@ impl Repetition {
     /// Reads the trace of a load that was stopped at `ended`.
     pub(in crate::drill) fn new(
         outcome: &Outcome,
-        told: &ScriptRecord,
+        record: &ScriptRecord,
         ended: Instant,
         shards: u16,
-        unsettled: usize,
+        not_final: usize,
     ) -> Self {
         let at =
             |instant: Instant| instant.saturating_duration_since(outcome.start).as_nanos() as u64;
         let end_ns = at(ended).saturating_sub(END_SLACK.as_nanos() as u64);
-        let first = told.faults.first();
+        let first = record.faults.first();
         let begun_ns = first.map_or(end_ns, |fault| at(fault.at));
-        let healed_ns = told.faults.iter().map(|fault| at(fault.healed)).max().unwrap_or(end_ns);
-        let during = broken(&told.faults, at);
+        let healed_ns = record.faults.iter().map(|fault| at(fault.healed)).max().unwrap_or(end_ns);
+        let during = fault_spans(&record.faults, at);
         let after = [(healed_ns, end_ns)];
-        let trace: Vec<Done> =
+        let trace: Vec<TraceEntry> =
             outcome.trace.iter().filter(|done| done.planned_ns < end_ns).copied().collect();
         let cannot_pay = Outage::of(&outcome.trace, shards, (begun_ns, end_ns));
-        let mut timed = timed(&outcome.trace, &told.found);
+        let mut timed = timed(&outcome.trace, &record.found);
         let shards: Vec<Availability> =
             (0..shards).map(|shard| Availability::new(&timed, shard, end_ns)).collect();
         timed.retain(|done| done.planned_ns < end_ns);
-        let covers = covers(&told.faults, at, end_ns);
-        let affected = |done: &Done| {
+        let impacts = impact_spans(&record.faults, at, end_ns);
+        let affected = |done: &TraceEntry| {
             let meets = |span: &Span| done.planned_ns < span.1 && done.done_ns >= span.0;
-            let mut all = told.faults.iter().zip(&covers);
+            let mut all = record.faults.iter().zip(&impacts);
             all.any(|(fault, span)| fault.affects(done.shard) && meets(span))
         };
         let elsewhere = trace.iter().filter(|done| !affected(done));
-        let calm_until_ns = begun_ns.saturating_sub(CALM_END_NS);
-        let calm = [(WARM_UP_NS.min(calm_until_ns), calm_until_ns)];
-        let calm_gap_ms = shards.iter().filter_map(|of| gap_ms(of, calm[0])).reduce(f64::max);
+        let calm_until_ns = begun_ns.saturating_sub(BASELINE_END_NS);
+        let baseline = [(WARM_UP_NS.min(calm_until_ns), calm_until_ns)];
+        let calm_gap_ms = shards.iter().filter_map(|of| gap_ms(of, baseline[0])).reduce(f64::max);
         let measure = &outcome.measure;
         let mut timeline = outcome.timeline.clone();
-        timeline.until(end_ns);
+        timeline.truncate(end_ns);
         Self {
-            victims: told.faults.iter().map(|fault| fault.site).collect(),
-            at_ms: told.faults.iter().map(|fault| at(fault.at) / 1_000_000).collect(),
-            level_ms: told.faults.iter().map(|fault| fault.level.map(millis)).collect(),
-            not_home: not_home(&told.faults),
+            victims: record.faults.iter().map(|fault| fault.site).collect(),
+            at_ms: record.faults.iter().map(|fault| at(fault.at) / 1_000_000).collect(),
+            level_ms: record.faults.iter().map(|fault| fault.catch_up.map(millis)).collect(),
+            not_home: not_leading_again(&record.faults),
             leaders_before: first.map_or_else(Vec::new, |fault| fault.leaders.clone()),
-            leaders_after: told.leaders.clone(),
-            unavailability_ms: unavailability(&shards, &told.faults, &covers, at),
+            leaders_after: record.leaders.clone(),
+            unavailability_ms: unavailability(&shards, &record.faults, &impacts, at),
             calm_gap_ms,
             cannot_pay,
             failed_by_code: failures(trace.iter(), (0, end_ns)),
             by_state: measure.by_state(),
             failed_elsewhere: failures(elsewhere, (begun_ns, end_ns)).values().sum(),
-            answered_before: answered(&trace, &calm),
-            answered_during: answered(&trace, &during),
-            answered_at_end: answered(&trace, &[(end_ns.saturating_sub(END_NS), end_ns)]),
-            admitted_p99_ms: [&calm[..], &during].map(|spans| admitted_p99(&timed, spans)),
-            found: told.found.clone(),
-            hints: [refusals(&trace, &during), measure.hints[1]],
-            unsettled,
+            goodput_before: goodput(&trace, &baseline),
+            goodput_during: goodput(&trace, &during),
+            goodput_at_end: goodput(&trace, &[(end_ns.saturating_sub(END_NS), end_ns)]),
+            admitted_p99_ms: [&baseline[..], &during].map(|spans| admitted_p99(&timed, spans)),
+            found: record.found.clone(),
+            hints: [rejections(&trace, &during), measure.hints[1]],
+            not_final,
             resent: measure.resent,
             retried_by_code: measure.retried_by_code(),
-            second_answers: measure.second_answers,
-            differing_answers: measure.differing_answers,
+            second_responses: measure.second_responses,
+            differing_responses: measure.differing_responses,
             silences: measure.silences,
             generator_late_ms_p99: measure
                 .own_lateness
                 .quantile(0.99)
                 .map_or(0.0, |ns| ns as f64 / 1e6),
             host: outcome.host,
-            marks: marks(&told.faults, at),
-            windows: windows(&shards, calm_gap_ms.map_or(0, |ms| (ms * CALM_FACTOR * 1e6) as u64)),
+            marks: marks(&record.faults, at),
+            windows: windows(
+                &shards,
+                calm_gap_ms.map_or(0, |ms| (ms * BASELINE_FACTOR * 1e6) as u64),
+            ),
             timeline: Some(timeline.smoothed().columns()),
-            latency: [&calm[..], &during, &after].map(|spans| latency(&timed, spans)),
-            spans: [calm[0], (begun_ns, healed_ns), after[0]],
+            latency: [&baseline[..], &during, &after].map(|spans| latency(&timed, spans)),
+            spans: [baseline[0], (begun_ns, healed_ns), after[0]],
             began: outcome.start,
         }
     }
 
     /// Fills in the figures from `measure`, for a load without a trace.
-    pub(in crate::drill) fn of_measure(&mut self, measure: &Measure) {
+    pub(in crate::drill) fn fill_from(&mut self, measure: &Measurements) {
         self.failed_by_code = measure.failed_by_code();
         let span_s = measure.span_ns() as f64 / 1e9;
-        self.answered_during = if span_s > 0.0 { measure.ok_in_span as f64 / span_s } else { 0.0 };
+        self.goodput_during = if span_s > 0.0 { measure.ok_in_span as f64 / span_s } else { 0.0 };
         // Failed requests count as infinitely slow, as in a trace.
         let (all, _) = measure.overall();
         self.latency = [Latency::new(), all, Latency::new()];
@@ -211,20 +218,20 @@ impl Repetition {
     }
 
     /// The events to show on a run's report page.
-    pub(in crate::drill) fn events(&self) -> Events {
-        Events {
+    pub(in crate::drill) fn events(&self) -> FaultHistory {
+        FaultHistory {
             marks: self.marks.clone(),
             windows: self.windows.clone(),
             leaders_before: self.leaders_before.clone(),
         }
     }
 
-    /// The longest unavailability of any shard; infinite if one never answered. Shards without
+    /// The longest unavailability of any shard; infinite if one never responded. Shards without
     /// requests are ignored.
     pub(super) fn worst_ms(&self) -> f64 {
         let all = self.unavailability_ms.iter();
-        let asked = all.filter(|shard| shard.ms.is_some() || shard.spacing_ms.is_some());
-        asked.map(|shard| shard.ms.unwrap_or(f64::INFINITY)).fold(0.0, f64::max)
+        let used = all.filter(|shard| shard.ms.is_some() || shard.spacing_ms.is_some());
+        used.map(|shard| shard.ms.unwrap_or(f64::INFINITY)).fold(0.0, f64::max)
     }
 
     /// Whether payments resumed well before the first fault was repaired.
@@ -245,9 +252,9 @@ impl fmt::Display for Repetition {
             true => write!(f, "sites {:?} at {:?} ms", self.victims, self.at_ms)?,
             false => write!(f, "at {:?} ms", self.at_ms)?,
         }
-        let level: Vec<u64> = self.level_ms.iter().flatten().copied().collect();
-        if !level.is_empty() {
-            write!(f, ", caught up {level:?} ms after recovery")?;
+        let catch_up: Vec<u64> = self.level_ms.iter().flatten().copied().collect();
+        if !catch_up.is_empty() {
+            write!(f, ", caught up {catch_up:?} ms after recovery")?;
         }
         if hit {
             let spread = Spread::of(self.unavailability_ms.iter().map(|shard| shard.ms));
@@ -282,13 +289,13 @@ impl fmt::Display for Repetition {
 }
 
 /// The requests that measure pauses and latency. Waits for a slow provider would hide both.
-fn timed(trace: &[Done], found: &Found) -> Vec<Done> {
-    let is_prompt = |done: &&Done| done.method == Method::Wallet || done.op == Op::Query;
+fn timed(trace: &[TraceEntry], found: &ScenarioData) -> Vec<TraceEntry> {
+    let is_prompt = |done: &&TraceEntry| done.method == Method::Wallet || done.op == Op::Query;
     trace.iter().filter(|done| found.losses.is_none() || is_prompt(done)).copied().collect()
 }
 
-fn marks(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<Mark> {
-    let mark = |fault: &Fault| Mark {
+fn marks(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<FaultMark> {
+    let mark = |fault: &Fault| FaultMark {
         at_ms: at(fault.at) / 1_000_000,
         until_ms: (fault.healed > fault.at).then(|| at(fault.healed) / 1_000_000),
         site: fault.site,
@@ -298,14 +305,16 @@ fn marks(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<Mark> {
 }
 
 /// The gaps to draw for every shard: those after the warm-up that are longer than the baseline.
-fn windows(shards: &[Availability], normal_ns: u64) -> Vec<Window> {
+fn windows(shards: &[Availability], normal_ns: u64) -> Vec<ShardOutage> {
     let mut windows = Vec::new();
     for (shard, availability) in shards.iter().enumerate() {
         let gaps = longest_gaps(availability, WINDOW_NS.max(normal_ns), WINDOWS_MAX);
-        windows.extend(gaps.iter().filter(|gap| gap.from_ns >= WARM_UP_NS).map(|gap| Window {
-            shard: shard as u16,
-            from_ms: gap.from_ns as f64 / 1e6,
-            until_ms: gap.until_ns as f64 / 1e6,
+        windows.extend(gaps.iter().filter(|gap| gap.from_ns >= WARM_UP_NS).map(|gap| {
+            ShardOutage {
+                shard: shard as u16,
+                from_ms: gap.from_ns as f64 / 1e6,
+                until_ms: gap.until_ns as f64 / 1e6,
+            }
         }));
     }
     windows
@@ -313,22 +322,23 @@ fn windows(shards: &[Availability], normal_ns: u64) -> Vec<Window> {
 
 /// The span in which each fault accounts for failures on its shards. It lasts until the next fault,
 /// or until its site has caught up if that is later. The last span lasts until the end.
-fn covers(faults: &[Fault], at: impl Fn(Instant) -> u64, end_ns: u64) -> Vec<Span> {
-    let cover = |(number, fault): (usize, &Fault)| {
-        let next = faults.get(number + 1).map(|next| at(next.at.max(fault.over())));
+fn impact_spans(faults: &[Fault], at: impl Fn(Instant) -> u64, end_ns: u64) -> Vec<Span> {
+    let impact = |(index, fault): (usize, &Fault)| {
+        let next = faults.get(index + 1).map(|next| at(next.at.max(fault.ended_at())));
         (at(fault.at), next.unwrap_or(end_ns))
     };
-    faults.iter().enumerate().map(cover).collect()
+    faults.iter().enumerate().map(impact).collect()
 }
 
-pub(super) fn not_home(faults: &[Fault]) -> Option<usize> {
-    let mut asked = faults.iter().filter(|fault| fault.home != Home::NotAsked).peekable();
-    asked.peek()?;
-    Some(asked.filter(|fault| fault.home == Home::Never).count())
+pub(super) fn not_leading_again(faults: &[Fault]) -> Option<usize> {
+    let mut expected =
+        faults.iter().filter(|fault| fault.failback != Failback::NotExpected).peekable();
+    expected.peek()?;
+    Some(expected.filter(|fault| fault.failback == Failback::Never).count())
 }
 
 /// The union of the spans from each fault until it was healed. Time between faults is excluded.
-fn broken(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<Span> {
+fn fault_spans(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<Span> {
     let mut spans: Vec<Span> =
         faults.iter().map(|fault| (at(fault.at), at(fault.healed))).collect();
     spans.sort_unstable();
@@ -342,7 +352,7 @@ fn broken(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<Span> {
     union
 }
 
-/// Whether a moment is in one of these spans, which are in order and apart.
+/// Whether a time is in one of these spans, which are sorted and disjoint.
 fn within(spans: &[Span], at_ns: u64) -> bool {
     let begun = spans.partition_point(|(from_ns, _)| *from_ns <= at_ns);
     begun.checked_sub(1).is_some_and(|last| at_ns < spans[last].1)
@@ -361,12 +371,12 @@ fn gap_ms(availability: &Availability, span: Span) -> Option<f64> {
 fn unavailability(
     shards: &[Availability],
     faults: &[Fault],
-    covers: &[Span],
+    impacts: &[Span],
     at: impl Fn(Instant) -> u64,
 ) -> Vec<Affected> {
     let mut affected = Vec::new();
-    for (number, (fault, (from_ns, until_ns))) in faults.iter().zip(covers).enumerate() {
-        let span = (*from_ns, at(fault.home()).max(*until_ns));
+    for (index, (fault, (from_ns, until_ns))) in faults.iter().zip(impacts).enumerate() {
+        let span = (*from_ns, at(fault.failback_at()).max(*until_ns));
         for (shard, availability) in shards.iter().enumerate() {
             let shard = shard as u16;
             if fault.affects(shard) {
@@ -374,33 +384,33 @@ fn unavailability(
                 let ms = gap.as_ref().map(|gap| gap.length_ns() as f64 / 1e6);
                 let began_ms = gap.map(|gap| (gap.from_ns as f64 - span.0 as f64) / 1e6);
                 let spacing_ms = availability.spacing_ns(span).map(|ns| ns / 1e6);
-                affected.push(Affected { shard, fault: number + 1, ms, began_ms, spacing_ms });
+                affected.push(Affected { shard, fault: index + 1, ms, began_ms, spacing_ms });
             }
         }
     }
     affected
 }
 
-/// Answers per second within these spans.
-fn answered(trace: &[Done], spans: &[Span]) -> f64 {
+/// Returns the successful responses per second within these spans.
+fn goodput(trace: &[TraceEntry], spans: &[Span]) -> f64 {
     let count = trace.iter().filter(|done| done.is_ok() && within(spans, done.done_ns)).count();
     let length_ns: u64 = spans.iter().map(|(from_ns, until_ns)| until_ns - from_ns).sum();
     if length_ns > 0 { count as f64 * 1e9 / length_ns as f64 } else { 0.0 }
 }
 
 /// The requests planned within these spans.
-fn planned<'a>(trace: &'a [Done], spans: &[Span]) -> impl Iterator<Item = &'a Done> {
+fn planned<'a>(trace: &'a [TraceEntry], spans: &[Span]) -> impl Iterator<Item = &'a TraceEntry> {
     trace.iter().filter(move |done| within(spans, done.planned_ns))
 }
 
-/// Overload refusals among the requests planned within these spans.
-fn refusals(trace: &[Done], spans: &[Span]) -> u64 {
-    let refused = |end| matches!(end, End::Answered(Code::Overloaded | Code::RateLimited));
-    planned(trace, spans).filter(|done| refused(done.end)).count() as u64
+/// Overload rejections among the requests planned within these spans.
+fn rejections(trace: &[TraceEntry], spans: &[Span]) -> u64 {
+    let rejected = |end| matches!(end, End::Responded(Code::Overloaded | Code::RateLimited));
+    planned(trace, spans).filter(|done| rejected(done.end)).count() as u64
 }
 
 /// Latency of the requests planned within these spans; a failed one counts as infinite.
-fn latency(trace: &[Done], spans: &[Span]) -> Latency {
+fn latency(trace: &[TraceEntry], spans: &[Span]) -> Latency {
     let mut latency = Latency::new();
     for done in planned(trace, spans) {
         match done.is_ok() {
@@ -412,7 +422,7 @@ fn latency(trace: &[Done], spans: &[Span]) -> Latency {
 }
 
 /// 99th percentile of the successful requests planned within these spans.
-fn admitted_p99(trace: &[Done], spans: &[Span]) -> Option<f64> {
+fn admitted_p99(trace: &[TraceEntry], spans: &[Span]) -> Option<f64> {
     let mut latency = Latency::new();
     for done in planned(trace, spans).filter(|done| done.is_ok()) {
         latency.record(done.done_ns.saturating_sub(done.planned_ns));

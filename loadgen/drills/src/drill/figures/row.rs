@@ -1,14 +1,11 @@
-//! One drill's line in the table of many.
+//! A drill's row in the summary table of `loadgen drill all`.
 
 use super::{Latencies, Report};
 use loadgen_load::report::Percentiles;
 
-/// A drill in the table of many.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::drill) struct Row {
-    /// The drill's name.
     pub(in crate::drill) drill: String,
-    /// Its verdict.
     pub(in crate::drill) verdict: String,
     /// Violations that the audit found; `None` without an audit.
     pub(in crate::drill) violations: Option<u64>,
@@ -20,12 +17,12 @@ pub(in crate::drill) struct Row {
     pub(in crate::drill) lost: Option<u64>,
     /// Requests that failed.
     pub(in crate::drill) failed: u64,
-    /// Before, during and after the fault; `None`: fewer than 99 % were answered.
+    /// Latency before, during and after the fault, or `None` if fewer than 99 % succeeded.
     pub(in crate::drill) p99_ms: [Option<f64>; 3],
 }
 
 impl Report {
-    /// A line of the table of many drills.
+    /// Returns this drill's row of the summary table.
     pub(in crate::drill) fn row(&self) -> Row {
         let missed = self.targets.iter().find(|target| target.fails());
         let verdict = match (&self.ended, missed) {

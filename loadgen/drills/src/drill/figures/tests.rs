@@ -1,18 +1,18 @@
-//! On traces made by hand.
+//! Tests a drill's figures and verdicts on hand-made traces of requests.
 
 use super::super::all::tests::args;
-use super::super::before::Prepared;
 use super::super::catalogue;
 use super::super::losses::Tally;
-use super::super::maximum::{Distance, Maximum};
-use super::super::scenarios::wallet_down::Wallets;
-use super::super::script::{Fault, Found, Home, ScriptRecord};
+use super::super::maximum::{Maximum, WanComparison};
+use super::super::preparation::Prepared;
+use super::super::scenarios::wallet_down::Rerouting;
+use super::super::script::{Failback, Fault, ScenarioData, ScriptRecord};
 use super::super::sweep::{Step, Sweep};
 use super::*;
 use loadgen_common::Exit;
 use loadgen_load::drive::Outcome;
-use loadgen_load::measure::Measure;
-use loadgen_load::measure::trace::{Done, End};
+use loadgen_load::measure::Measurements;
+use loadgen_load::measure::trace::{End, TraceEntry};
 use loadgen_load::plan::Op;
 use loadgen_load::testing::outcome_of;
 use protocol::code::{Code, Method};
@@ -20,18 +20,18 @@ use std::time::Instant;
 
 const MS: u64 = 1_000_000;
 
-/// Shard 0 is led by site 1, shard 1 by site 2. Requests every 2 ms for 4 s; from
-/// 2 s on those of shard 0 are answered when `back_ms` has passed.
-fn trace(back_ms: u64) -> Vec<Done> {
+/// Returns requests every 2 ms for 4 s. Site 1 leads shard 0, and site 2 shard 1. At 2 s, shard 0
+/// stops responding for `back_ms`.
+fn trace(back_ms: u64) -> Vec<TraceEntry> {
     let mut trace = Vec::new();
     for planned_ms in (0..4_000).step_by(2) {
         for shard in 0..2 {
             let hit = shard == 0 && (2_000..2_000 + back_ms).contains(&planned_ms);
             let done_ms = if hit { 2_000 + back_ms } else { planned_ms } + 1;
             let (planned_ns, done_ns) = (planned_ms * MS, done_ms * MS);
-            let end = End::Answered(Code::Ok);
+            let end = End::Responded(Code::Ok);
             let (payment, method, op) = (0, Method::Wallet, Op::Pay);
-            trace.push(Done {
+            trace.push(TraceEntry {
                 planned_ns,
                 done_ns,
                 shard,
@@ -47,21 +47,24 @@ fn trace(back_ms: u64) -> Vec<Done> {
 }
 
 /// Kills of these sites at these milliseconds; all are back at 3 s and caught up 20 ms later.
-fn of_kills(victims: &[(u8, u64)], trace: Vec<Done>, unsettled: usize) -> Repetition {
+fn of_kills(victims: &[(u8, u64)], trace: Vec<TraceEntry>, not_final: usize) -> Repetition {
     let faults: Vec<_> = victims.iter().map(|(site, ms)| (*site, *ms, 3_000)).collect();
-    of_faults(&faults, trace, unsettled)
+    of_faults(&faults, trace, not_final)
 }
 
-/// Faults: the site, the millisecond of its beginning and that of its end.
-fn of_faults(faults: &[(u8, u64, u64)], trace: Vec<Done>, unsettled: usize) -> Repetition {
+/// Returns a repetition with these faults, each a site with a start and end in milliseconds.
+fn of_faults(faults: &[(u8, u64, u64)], trace: Vec<TraceEntry>, not_final: usize) -> Repetition {
     let start = Instant::now();
     let at = |ms| start + Duration::from_millis(ms);
-    let outcome = Outcome { trace, start, ..outcome_of(Measure::new(0, u64::MAX)) };
+    let outcome = Outcome { trace, start, ..outcome_of(Measurements::new(0, u64::MAX)) };
     let faults = faults.iter().map(|one| fault(one, start)).collect();
     let card = Tally { in_flight: 100, ..Tally::default() };
-    let found = Found { losses: Some(Losses { card, ..Losses::default() }), ..Found::default() };
-    let told = ScriptRecord { faults, leaders: vec![1, 2], found };
-    Repetition::new(&outcome, &told, at(4_000), 2, unsettled)
+    let found = ScenarioData {
+        losses: Some(Losses { card, ..Losses::default() }),
+        ..ScenarioData::default()
+    };
+    let record = ScriptRecord { faults, leaders: vec![1, 2], found };
+    Repetition::new(&outcome, &record, at(4_000), 2, not_final)
 }
 
 fn fault(&(site, from_ms, until_ms): &(u8, u64, u64), start: Instant) -> Fault {
@@ -72,13 +75,13 @@ fn fault(&(site, from_ms, until_ms): &(u8, u64, u64), start: Instant) -> Fault {
         leaders: vec![1, 2],
         at: at(from_ms),
         healed: at(until_ms),
-        level: (site != 0).then_some(Duration::from_millis(20)),
-        home: Home::NotAsked,
+        catch_up: (site != 0).then_some(Duration::from_millis(20)),
+        failback: Failback::NotExpected,
     }
 }
 
-fn repetition(trace: Vec<Done>, unsettled: usize) -> Repetition {
-    of_kills(&[(1, 2_000)], trace, unsettled)
+fn repetition(trace: Vec<TraceEntry>, not_final: usize) -> Repetition {
+    of_kills(&[(1, 2_000)], trace, not_final)
 }
 
 fn audit(violations: u64) -> Audit {
@@ -96,7 +99,7 @@ fn report(drill: &str, repetitions: Vec<Repetition>, violations: u64) -> Report 
     for repetition in repetitions {
         report.add(1, repetition, Some(audit(violations)));
     }
-    report.judge();
+    report.evaluate();
     report
 }
 
@@ -121,7 +124,7 @@ fn a_lost_payment_fails_a_drill_and_too_few_in_flight_make_it_invalid() {
 }
 
 #[test]
-fn the_text_says_failed_sales_and_the_json_keeps_its_names() {
+fn the_text_prints_failed_sales_and_the_json_keeps_its_names() {
     let mut one = repetition(trace(10), 0);
     let qr = Tally { in_flight: 100, lost: 2, unexpected: 2, ..Tally::default() };
     one.found.losses = Some(Losses { qr, ..Losses::default() });
@@ -137,22 +140,25 @@ fn the_text_says_failed_sales_and_the_json_keeps_its_names() {
 #[test]
 fn a_slow_provider_adds_no_latency_but_its_failures_count() {
     let mut all = trace(0);
-    let slow =
-        |done: &Done| Done { method: Method::Card, done_ns: done.done_ns + 1_000 * MS, ..*done };
+    let slow = |done: &TraceEntry| TraceEntry {
+        method: Method::Card,
+        done_ns: done.done_ns + 1_000 * MS,
+        ..*done
+    };
     all.extend(trace(0).iter().map(slow));
-    all.push(Done { end: End::Unanswered, ..slow(&all[0]) });
+    all.push(TraceEntry { end: End::TimedOut, ..slow(&all[0]) });
     let one = repetition(all, 0);
     assert_eq!((one.admitted_p99_ms, one.failed()), (repetition(trace(0), 0).admitted_p99_ms, 1));
 }
 
 #[test]
-fn a_takeover_is_measured_for_the_shards_of_the_victim() {
+fn a_failover_is_measured_for_the_shards_of_the_victim() {
     let one = repetition(trace(80), 0);
     let [affected] = one.unavailability_ms[..] else { panic!("one shard is led by site 1") };
     assert_eq!(affected.shard, 0);
     assert!((80.0..85.0).contains(&affected.ms.unwrap()), "{affected:?}");
     assert!(one.calm_gap_ms.unwrap() < 3.0 && one.failed() == 0);
-    assert!((one.answered_before - 1_000.0).abs() < 5.0, "{}", one.answered_before);
+    assert!((one.goodput_before - 1_000.0).abs() < 5.0, "{}", one.goodput_before);
     let report = report("kill-site", vec![one], 0);
     assert_eq!((exit(&report), report.passed), (None, true));
     assert_eq!(report.unavailability_ms.keys().copied().collect::<Vec<_>>(), [0]);
@@ -165,8 +171,8 @@ fn a_takeover_is_measured_for_the_shards_of_the_victim() {
 }
 
 #[test]
-fn a_request_that_waits_for_the_channel_at_the_end_of_the_load_is_no_unavailability() {
-    // The last request that counts loses its reply. The shard answers those behind it at once.
+fn waiting_for_the_channel_at_the_end_is_not_unavailability() {
+    // The last request that counts loses its response. The shard responds to later ones at once.
     let mut lost = trace(80);
     let last = lost.iter_mut().find(|done| done.shard == 0 && done.planned_ns == 3_898 * MS);
     last.unwrap().done_ns = (3_898 + 1_105) * MS;
@@ -176,7 +182,7 @@ fn a_request_that_waits_for_the_channel_at_the_end_of_the_load_is_no_unavailabil
 }
 
 #[test]
-fn a_shard_that_stalls_at_the_end_of_the_load_is_unavailable_until_it_answers() {
+fn a_shard_that_stalls_at_the_end_is_unavailable_until_it_responds() {
     let mut stalled = trace(80);
     for done in stalled.iter_mut().filter(|done| done.shard == 0 && done.planned_ns >= 3_898 * MS) {
         done.done_ns = (3_898 + 1_105) * MS;
@@ -185,8 +191,8 @@ fn a_shard_that_stalls_at_the_end_of_the_load_is_unavailable_until_it_answers() 
 }
 
 #[test]
-fn a_fault_elsewhere_does_not_end_what_a_killed_site_s_shards_meet() {
-    // The site returns at 3,000 ms, and its shard is not answered for 300 ms then.
+fn a_later_fault_elsewhere_does_not_end_the_impact_of_a_kill() {
+    // The site returns at 3,000 ms, and its shard then does not respond for 300 ms.
     let mut silent = trace(0);
     let hit = 3_000 * MS..3_300 * MS;
     for done in silent.iter_mut().filter(|done| done.shard == 0 && hit.contains(&done.planned_ns)) {
@@ -201,7 +207,7 @@ fn a_fault_elsewhere_does_not_end_what_a_killed_site_s_shards_meet() {
 }
 
 #[test]
-fn what_was_broken_is_all_faults_together_without_the_calm_between_them() {
+fn the_fault_period_excludes_the_time_between_faults() {
     let slow = |from_ms: u64, until_ms: u64| {
         let mut slow = trace(0);
         let hit = from_ms * MS..until_ms * MS;
@@ -218,22 +224,22 @@ fn what_was_broken_is_all_faults_together_without_the_calm_between_them() {
     let long = of_faults(&faults, slow(1_500, 3_500), 0);
     assert!((50.0..52.0).contains(&p50_ms(&long, 1)), "{}", p50_ms(&long, 1));
     assert!(p50_ms(&long, 2) < 2.0, "{}", p50_ms(&long, 2));
-    // Two short ones, and a long calm between them.
+    // Two short faults, with a long pause between them.
     let faults = [(0, 1_000, 1_100), (0, 3_400, 3_500)];
     let calm = of_faults(&faults, slow(1_200, 3_300), 0);
     assert!(p50_ms(&calm, 1) < 2.0 && p50_ms(&calm, 2) < 2.0);
     assert_eq!(calm.latency[1].count(), 200);
-    let mut refused = trace(0);
-    for done in refused.iter_mut().filter(|done| done.planned_ns == 2_000 * MS) {
-        done.end = End::Answered(Code::Overloaded);
+    let mut rejected = trace(0);
+    for done in rejected.iter_mut().filter(|done| done.planned_ns == 2_000 * MS) {
+        done.end = End::Responded(Code::Overloaded);
     }
-    let calm = of_faults(&faults, refused, 0);
+    let calm = of_faults(&faults, rejected, 0);
     assert_eq!((calm.hints, calm.failed()), ([0, 0], 2));
-    assert!((calm.answered_during - 1_000.0).abs() < 20.0, "{}", calm.answered_during);
+    assert!((calm.goodput_during - 1_000.0).abs() < 20.0, "{}", calm.goodput_during);
 }
 
 #[test]
-fn figures_over_time_are_kept_of_the_worst_repetitions() {
+fn only_the_worst_repetitions_keep_their_timelines() {
     let many = (0..TIMELINES_MAX as u64 + 3).map(|n| repetition(trace(20 + n), 0)).collect();
     let report = report("kill-site", many, 0);
     let kept: Vec<bool> = report.repetitions.iter().map(|one| one.timeline.is_some()).collect();
@@ -242,23 +248,23 @@ fn figures_over_time_are_kept_of_the_worst_repetitions() {
 }
 
 #[test]
-fn a_slow_takeover_misses_and_failures_elsewhere_do_too() {
+fn a_slow_failover_misses_and_failures_elsewhere_do_too() {
     let slow = report("kill-site", vec![repetition(trace(150), 0)], 0);
     assert_eq!((exit(&slow), slow.passed), (Some(Exit::Missed), false));
     let mut failed = trace(80);
     let other = failed.iter_mut().rfind(|done| done.shard == 1 && done.planned_ns < 3_000 * MS);
-    other.unwrap().end = End::Unanswered;
+    other.unwrap().end = End::TimedOut;
     let failed = report("kill-site", vec![repetition(failed, 0)], 0);
     assert_eq!((failed.errors_elsewhere, exit(&failed)), (1, Some(Exit::Missed)));
-    let unsettled = report("kill-site", vec![repetition(trace(80), 3)], 0);
-    assert_eq!(exit(&unsettled), Some(Exit::Missed));
+    let not_final = report("kill-site", vec![repetition(trace(80), 3)], 0);
+    assert_eq!(exit(&not_final), Some(Exit::Missed));
 }
 
 #[test]
 fn failures_of_the_victims_own_shards_count_where_none_may_fail() {
     let mut failed = trace(10);
     let own = failed.iter_mut().find(|done| done.shard == 0 && done.planned_ns > 2_002 * MS);
-    own.unwrap().end = End::Answered(Code::NoLeader);
+    own.unwrap().end = End::Responded(Code::NoLeader);
     let kill = report("kill-site", vec![repetition(failed.clone(), 0)], 0);
     assert_eq!((exit(&kill), kill.errors_by_code["NO_LEADER"]), (None, 1));
     let drain = report("drain-site", vec![repetition(failed, 0)], 0);
@@ -276,8 +282,8 @@ fn violations_come_first_and_no_data_never_passes() {
 }
 
 #[test]
-fn a_shard_that_is_asked_for_too_seldom_proves_nothing() {
-    // A request of each shard every 100 ms: a takeover of 80 ms is between two of them.
+fn a_shard_with_too_few_requests_proves_nothing() {
+    // Each shard gets a request every 100 ms, so a failover of 80 ms fits between two.
     let mut seldom = trace(0);
     seldom.retain(|done| done.planned_ns % (100 * MS) == 0);
     let one = repetition(seldom, 0);
@@ -306,25 +312,26 @@ fn a_shard_that_is_asked_for_too_seldom_proves_nothing() {
     assert!(never.repetitions[0].worst_ms().abs() < 1e-9);
     let mut silent = trace(0);
     let of_shard = silent.iter_mut().filter(|done| done.shard == 0);
-    of_shard.for_each(|done| done.end = End::Unanswered);
+    of_shard.for_each(|done| done.end = End::TimedOut);
     let silent = report("kill-site", vec![repetition(silent, 0)], 0);
     assert_eq!(reasons(&silent), ["no data: a shard never responded"; 2]);
     assert!(silent.repetitions[0].worst_ms().is_infinite());
 }
 
 #[test]
-fn a_site_that_is_back_and_leads_nothing_is_a_target_missed() {
+fn a_recovered_site_that_leads_nothing_misses_a_target() {
     let home = |not_home| {
         let one = Repetition { not_home, ..repetition(trace(80), 0) };
         report("kill-site", vec![one, repetition(trace(80), 0)], 0)
     };
     assert!(home(None).passed && home(Some(0)).passed);
-    let away = home(Some(1));
-    assert_eq!((exit(&away), away.passed), (Some(Exit::Missed), false));
+    let idle = home(Some(1));
+    assert_eq!((exit(&idle), idle.passed), (Some(Exit::Missed), false));
     assert_eq!(repetition(trace(80), 0).not_home, None);
-    let faults = [Home::After(Duration::from_secs(1)), Home::Never, Home::NotAsked];
-    let faults = faults.map(|home| Fault { home, ..fault(&(1, 2_000, 3_000), Instant::now()) });
-    assert_eq!(super::repetition::not_home(&faults), Some(1));
+    let faults = [Failback::After(Duration::from_secs(1)), Failback::Never, Failback::NotExpected];
+    let faults =
+        faults.map(|home| Fault { failback: home, ..fault(&(1, 2_000, 3_000), Instant::now()) });
+    assert_eq!(super::repetition::not_leading_again(&faults), Some(1));
 }
 
 #[test]
@@ -334,78 +341,82 @@ fn throughput_and_added_latency_are_compared_with_before() {
         done.done_ns += 50 * MS;
     }
     let mut report = report("wan-delay", vec![repetition(slow, 0)], 0);
-    report.with(Prepared { distance: Some(distance(80.0)), ..Prepared::default() });
-    report.judge();
+    report.set_prepared(Prepared { distance: Some(distance(80.0)), ..Prepared::default() });
+    report.evaluate();
     let missed: Vec<_> = report.targets.iter().filter(|target| !target.met).collect();
     assert_eq!(missed.len(), 1, "{missed:?}");
     assert!(missed[0].target.starts_with("p50 latency increase"));
 }
 
-fn maximum(answered: f64) -> Maximum {
-    Maximum { answered, steps: Vec::new() }
+fn maximum(goodput: f64) -> Maximum {
+    Maximum { goodput, steps: Vec::new() }
 }
 
-fn distance(far: f64) -> Distance {
+fn distance(far: f64) -> WanComparison {
     let (near, far) = (maximum(100.0), maximum(far));
     let (line, relay_dropped, near_dropped, udp_buffer_errors) = (String::new(), 0, 0, 0);
     let round_trip_ms = None;
-    Distance { line, near, far, round_trip_ms, relay_dropped, near_dropped, udp_buffer_errors }
+    WanComparison { line, near, far, round_trip_ms, relay_dropped, near_dropped, udp_buffer_errors }
 }
 
 #[test]
-fn what_is_left_of_the_maximum_over_distance_is_judged() {
+fn the_maximum_with_wan_delay_is_checked() {
     let mut report = report("wan-delay", vec![repetition(trace(0), 0)], 0);
     assert_eq!(exit(&report), Some(Exit::Invalid), "without a maximum it says nothing");
     let missed = Some(Exit::Missed);
     for (far, exits) in [(0.0, missed), (79.9, missed), (80.0, None), (120.0, None)] {
-        report.with(Prepared { distance: Some(distance(far)), ..Prepared::default() });
-        report.judge();
+        report.set_prepared(Prepared { distance: Some(distance(far)), ..Prepared::default() });
+        report.evaluate();
         assert_eq!((exit(&report), report.passed), (exits, exits.is_none()), "{far}");
     }
-    let of_the_relay = Distance { near_dropped: 1, ..distance(120.0) };
-    report.with(Prepared { distance: Some(of_the_relay), ..Prepared::default() });
-    report.judge();
+    let of_the_relay = WanComparison { near_dropped: 1, ..distance(120.0) };
+    report.set_prepared(Prepared { distance: Some(of_the_relay), ..Prepared::default() });
+    report.evaluate();
     assert_eq!(exit(&report), Some(Exit::Invalid));
 }
 
 #[test]
-fn what_was_missed_counts_more_than_what_was_not_measured() {
+fn a_missed_target_outranks_missing_data() {
     let mut slow = trace(0);
     for done in slow.iter_mut().filter(|done| (2_000 * MS..3_000 * MS).contains(&done.planned_ns)) {
         done.done_ns += 50 * MS;
     }
     let report = report("wan-delay", vec![repetition(slow, 0)], 0);
-    let told = report.verdict().err().unwrap();
-    assert_eq!(told.exit, Exit::Missed);
-    assert!(told.message.starts_with("1 targets missed: p50 latency increase"), "{}", told.message);
+    let failure = report.verdict().err().unwrap();
+    assert_eq!(failure.exit, Exit::Missed);
+    assert!(
+        failure.message.starts_with("1 targets missed: p50 latency increase"),
+        "{}",
+        failure.message
+    );
 }
 
 #[test]
-fn what_breaks_off_is_told_with_its_audit() {
+fn an_aborted_drill_is_reported_with_its_audit() {
     let mut report = report("kill-site", vec![repetition(trace(80), 0)], 0);
-    report.broke_off(&Failure::new(Exit::Invalid, "stopped"));
+    report.record_abort(&Failure::new(Exit::Invalid, "stopped"));
     report.add(2, repetition(trace(80), 0), None);
     assert_eq!((report.audited, report.has_violations()), (1, false));
-    report.last(Err(Failure::environment("cannot read")));
+    report.record_final_audit(Err(Failure::environment("cannot read")));
     assert_eq!((report.audited, report.has_violations()), (1, false));
-    report.last(Ok(audit(1)));
+    report.record_final_audit(Ok(audit(1)));
     assert_eq!((report.audited, exit(&report)), (2, Some(Exit::Audit)));
     // A later audit with fewer violations never overrides an earlier one.
     report.add(3, repetition(trace(80), 0), None);
-    report.last(Ok(audit(0)));
-    report.last(Ok(audit(0)));
+    report.record_final_audit(Ok(audit(0)));
+    report.record_final_audit(Ok(audit(0)));
     assert_eq!((report.audited, exit(&report)), (2, Some(Exit::Audit)));
-    report.last(Ok(audit(2)));
+    report.record_final_audit(Ok(audit(2)));
     assert_eq!((report.audited, exit(&report)), (3, Some(Exit::Audit)));
 }
 
 #[test]
-fn an_overload_is_held_against_the_maximum_and_without_refusals_there_was_none() {
+fn an_overload_is_compared_with_the_maximum_and_needs_rejections() {
     let overload = |hints, most| {
         let one = Repetition { hints, ..repetition(trace(0), 0) };
         let mut report = report("overload", vec![one], 0);
-        report.with(Prepared { maximum: Some(maximum(most)), ..Prepared::default() });
-        report.judge();
+        report.set_prepared(Prepared { maximum: Some(maximum(most)), ..Prepared::default() });
+        report.evaluate();
         report
     };
     assert!(overload([5, 0], 1_000.0).passed);
@@ -420,16 +431,16 @@ fn an_overload_is_held_against_the_maximum_and_without_refusals_there_was_none()
 }
 
 #[test]
-fn late_payers_say_nothing_without_payers_who_must_act() {
+fn late_payers_is_invalid_without_payers_who_must_act() {
     let mut report = report("late-payers", vec![repetition(trace(50), 0)], 0);
     assert_eq!(exit(&report), Some(Exit::Invalid));
     report.audit.iter_mut().for_each(|audit| audit.checked.waited = 1);
-    report.judge();
+    report.evaluate();
     assert_eq!(exit(&report), None);
 }
 
 #[test]
-fn two_kills_are_judged_each_by_itself() {
+fn two_kills_are_checked_separately() {
     let kills = [(1, 2_000), (2, 2_500)];
     let both = report("second-kill", vec![of_kills(&kills, trace(80), 0)], 0);
     let unavailable = |report: &Report| {
@@ -437,7 +448,7 @@ fn two_kills_are_judged_each_by_itself() {
         all.map(|target| (target.target.clone(), target.met)).collect::<Vec<_>>()
     };
     assert_eq!((exit(&both), unavailable(&both).len()), (None, 4), "{:?}", both.targets);
-    // Ten good takeovers do not hide a bad one of the other kind.
+    // Ten good failovers do not hide a bad one of the other kind.
     let mut many: Vec<_> = (0..10).map(|_| of_kills(&kills, trace(10), 0)).collect();
     let (mut slow, hit) = (trace(0), 2_600 * MS..2_900 * MS);
     for done in slow.iter_mut().filter(|done| done.shard == 1 && hit.contains(&done.planned_ns)) {
@@ -455,8 +466,8 @@ fn a_fault_explains_failures_of_its_own_shards_and_of_its_own_time() {
     let kills = [(1, 2_000), (2, 2_500)];
     let elsewhere = |shard, planned_ms: u64| {
         let mut failed = trace(10);
-        let at = |done: &&mut Done| done.shard == shard && done.planned_ns == planned_ms * MS;
-        failed.iter_mut().find(at).unwrap().end = End::Unanswered;
+        let at = |done: &&mut TraceEntry| done.shard == shard && done.planned_ns == planned_ms * MS;
+        failed.iter_mut().find(at).unwrap().end = End::TimedOut;
         report("second-kill", vec![of_kills(&kills, failed, 0)], 0).errors_elsewhere
     };
     assert_eq!((elsewhere(0, 2_100), elsewhere(1, 2_100)), (0, 1));
@@ -465,24 +476,24 @@ fn a_fault_explains_failures_of_its_own_shards_and_of_its_own_time() {
 }
 
 #[test]
-fn only_refusals_during_the_fault_make_an_overload() {
+fn only_rejections_during_the_fault_make_an_overload() {
     let hints = |planned_ms: u64| {
-        let mut refused = trace(0);
-        let at = |done: &&mut Done| done.planned_ns == planned_ms * MS;
-        refused.iter_mut().find(at).unwrap().end = End::Answered(Code::Overloaded);
-        repetition(refused, 0).hints
+        let mut rejected = trace(0);
+        let at = |done: &&mut TraceEntry| done.planned_ns == planned_ms * MS;
+        rejected.iter_mut().find(at).unwrap().end = End::Responded(Code::Overloaded);
+        repetition(rejected, 0).hints
     };
     assert_eq!((hints(1_000), hints(2_500), hints(3_500)), ([0, 0], [1, 0], [0, 0]));
 }
 
 #[test]
-fn phases_stand_in_the_log_of_histograms_where_they_were() {
+fn the_histogram_log_has_each_phase_at_its_time() {
     let mut report = report("kill-site", vec![repetition(trace(80), 0)], 0);
     let later = report.began + Duration::from_secs(60);
     report.repetitions.push(Repetition { began: later, ..repetition(trace(80), 0) });
     report.repetitions[0].began = report.began;
     let phases = report.phases();
-    let told: Vec<_> = phases
+    let actual: Vec<_> = phases
         .iter()
         .map(|part| (part.tag.as_str(), part.from.as_millis(), part.length.as_millis()))
         .collect();
@@ -494,27 +505,27 @@ fn phases_stand_in_the_log_of_histograms_where_they_were() {
     }
     let expected: Vec<_> =
         expected.iter().map(|(tag, from, length)| (tag.as_str(), *from, *length)).collect();
-    assert_eq!(told, expected);
+    assert_eq!(actual, expected);
 }
 
 #[test]
 fn a_load_without_a_trace_counts_its_failures_once() {
-    let mut measure = Measure::new(0, 2_000 * MS);
+    let mut measure = Measurements::new(0, 2_000 * MS);
     for n in 0..98 {
         let sample = loadgen_load::measure::Sample { op: Op::Pay, planned_ns: n, sent_ns: n };
-        let paid = loadgen_load::measure::Business::Order(protocol::code::OrderState::Paid);
-        measure.answered(sample, (Code::Ok, paid), 1, n + MS);
+        let paid = loadgen_load::measure::BusinessState::Order(protocol::code::OrderState::Paid);
+        measure.record_response(sample, (Code::Ok, paid), 1, n + MS);
     }
     (0..2).for_each(|_| measure.not_sent(Op::Pay, 0));
     let mut one = repetition(trace(0), 0);
-    one.of_measure(&measure);
+    one.fill_from(&measure);
     let during = &one.latency[1];
     assert_eq!((during.count(), during.infinite()), (100, 2));
     assert_eq!(one.spans[1], (0, 2_000 * MS));
 }
 
 #[test]
-fn percentiles_are_of_the_nearest_rank() {
+fn percentiles_use_the_nearest_rank() {
     let spread = Spread::of((1..=200).map(|ms| Some(f64::from(ms)))).unwrap();
     assert_eq!((spread.p50, spread.p99, spread.max, spread.count), (100.0, 198.0, 200.0, 200));
     assert_eq!(Spread::of([Some(1.0), None].into_iter()), None);
@@ -537,23 +548,23 @@ fn the_json_has_what_scripts_rely_on() {
 
 #[test]
 fn payments_that_fail_with_code_ok_are_an_outage_even_between_successes() {
-    let judged = |change: fn(&mut Done)| {
+    let evaluated = |change: fn(&mut TraceEntry)| {
         let mut trace = trace(80);
-        let late = |done: &&mut Done| done.shard == 1 && done.planned_ns >= 1_000 * MS;
+        let late = |done: &&mut TraceEntry| done.shard == 1 && done.planned_ns >= 1_000 * MS;
         trace.iter_mut().filter(late).for_each(change);
         let one = of_faults(&[(1, 1_000, 3_000)], trace, 0);
         (one.cannot_pay.map(|outage| outage.ms), exit(&report("slow-site", vec![one], 0)))
     };
-    assert_eq!(judged(|_| {}), (Some(81.0), None), "the wait at the other shard");
-    assert_eq!(judged(|done| done.is_payable = false), (Some(2_900.0), Some(Exit::Missed)));
-    let (ms, missed) = judged(|done| done.is_payable = done.planned_ns.is_multiple_of(100 * MS));
+    assert_eq!(evaluated(|_| {}), (Some(81.0), None), "the wait at the other shard");
+    assert_eq!(evaluated(|done| done.is_payable = false), (Some(2_900.0), Some(Exit::Missed)));
+    let (ms, missed) = evaluated(|done| done.is_payable = done.planned_ns.is_multiple_of(100 * MS));
     assert!(ms > Some(2_800.0) && missed == Some(Exit::Missed), "{ms:?}");
-    assert_eq!(judged(|done| done.op = Op::Query), (None, Some(Exit::Invalid)));
+    assert_eq!(evaluated(|done| done.op = Op::Query), (None, Some(Exit::Invalid)));
 }
 
 fn waiving(drill: &str, repetition: Repetition, violations: u64) -> Report {
     let mut report = Report { waives_timing: true, ..report(drill, vec![repetition], violations) };
-    report.judge();
+    report.evaluate();
     report
 }
 
@@ -577,7 +588,7 @@ fn no_waiver_excuses_a_broken_cluster() {
         exit(&waiving(drill, one, 0))
     };
     let missed = Some(Exit::Missed);
-    assert_eq!(exit_of("kill-site", |it| it.unsettled = 1), missed);
+    assert_eq!(exit_of("kill-site", |it| it.not_final = 1), missed);
     assert_eq!(exit_of("kill-site", |it| it.failed_elsewhere = 1), missed);
     for (code, expected) in [("OVERLOADED", None), ("NO_LEADER", missed)] {
         let mut one = repetition(trace(150), 0);
@@ -590,8 +601,8 @@ fn no_waiver_excuses_a_broken_cluster() {
         missed
     );
     assert_eq!(exit_of("kill-site", |it| it.unavailability_ms[0].ms = None), Some(Exit::Invalid));
-    assert_eq!(exit_of("channel-outage", |it| it.answered_at_end *= 0.8), None);
-    assert_eq!(exit_of("channel-outage", |it| it.answered_at_end *= 0.2), missed);
+    assert_eq!(exit_of("channel-outage", |it| it.goodput_at_end *= 0.8), None);
+    assert_eq!(exit_of("channel-outage", |it| it.goodput_at_end *= 0.2), missed);
     assert_eq!(exit(&waiving("kill-site", repetition(trace(150), 0), 1)), Some(Exit::Audit));
 }
 
@@ -616,15 +627,15 @@ fn swept(change: fn(&mut Sweep)) -> [Option<Exit>; 2] {
     change(&mut sweep);
     [false, true].map(|waives_timing| {
         let mut report = Report { waives_timing, ..report("overload", Vec::new(), 0) };
-        report.with(Prepared { sweep: Some(sweep.clone()), ..Prepared::default() });
-        report.last(Ok(audit(0)));
-        report.judge();
+        report.set_prepared(Prepared { sweep: Some(sweep.clone()), ..Prepared::default() });
+        report.record_final_audit(Ok(audit(0)));
+        report.evaluate();
         sweep.check(waives_timing).err().map(|it| it.exit).or(exit(&report))
     })
 }
 
 #[test]
-fn a_sweep_is_judged_by_its_counts_even_if_its_times_are_waived() {
+fn a_sweep_checks_its_counts_even_if_its_times_are_waived() {
     let (missed, slow) = ([Some(Exit::Missed); 2], [Some(Exit::Missed), None]);
     assert_eq!(swept(|it| it.steps[0].sales.failed = 2), [None; 2]);
     assert_eq!(swept(|it| it.steps[0].sales.failed = 3), missed);
@@ -673,7 +684,7 @@ fn a_slow_failover_is_waived_but_not_a_missing_one() {
     let missed = Some(Exit::Missed);
     for (failed, ms, expected) in [(0, 16_000, None), (0, 19_900, missed), (925, 1, missed)] {
         let (mut one, late, none) = (repetition(trace(0), 0), Some(ms), Some(0));
-        one.found.wallets = Some(Wallets {
+        one.found.wallets = Some(Rerouting {
             orders_failed: Some(failed),
             left_ms: late,
             returned_ms: late,

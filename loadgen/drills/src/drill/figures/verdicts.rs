@@ -1,10 +1,10 @@
 //! Compares a drill's measurements with its targets.
 
 use super::super::losses::LossGoal;
-use super::super::maximum::Distance;
+use super::super::maximum::WanComparison;
 use super::super::scenarios::cards::CardGoal;
 use super::super::scenarios::peak_day::{CAPACITY_USED, Goal, PeakDay};
-use super::super::scenarios::wallet_down::{MOVED_IN_MS, NEVER_MOVED_MS, Wallets};
+use super::super::scenarios::wallet_down::{NEVER_MOVED_MS, REROUTE_MAX_MS, Rerouting};
 use super::repetition::Affected;
 use super::{MORE_LOAD, NO_DATA, Repetition, Report, Spread, Verdict};
 use crate::drill::scenarios::restore;
@@ -17,7 +17,7 @@ const RECOVERED_MIN: f64 = 0.5;
 const OVERLOADED_MIN: f64 = 0.2;
 const SEE_LOGS: &str = "run it with --dir, and read the sites' logs";
 
-/// A figure that may have a bound.
+/// Checks a value against its upper bound. Returns `None` if there is no bound.
 fn at_most(what: &str, unit: &str, bound: Option<f64>, value: Option<f64>) -> Option<Verdict> {
     let measured = value.map_or_else(|| NO_DATA.to_owned(), |it| format!("{it:.1}{unit}"));
     let bound = bound?;
@@ -29,19 +29,22 @@ fn share_at_least(what: &str, bound: f64, share: Option<f64>) -> Verdict {
     Verdict::new(format!("{what} >= {:.0} %", bound * 100.0), share.map(|it| it >= bound), measured)
 }
 
-/// A check of `of` cases, which has no data without any.
-fn none_of(what: &str, failed: u64, of: u64) -> Verdict {
-    let measured = if of == 0 { NO_DATA.to_owned() } else { format!("{failed} of {of}") };
-    let verdict = Verdict::new(format!("no {what}"), (of > 0).then_some(failed == 0), measured);
+/// Checks that none of `total` cases failed. Without any case, there is no data.
+fn none_of(what: &str, failed: u64, total: u64) -> Verdict {
+    let measured = if total == 0 { NO_DATA.to_owned() } else { format!("{failed} of {total}") };
+    let verdict = Verdict::new(format!("no {what}"), (total > 0).then_some(failed == 0), measured);
     Verdict { remedy: "raise --duration, or try another --seed", ..verdict }
 }
 
 pub(super) fn of_sweep(sweep: &Sweep) -> Vec<Verdict> {
     let Sweep { steps, recovery, .. } = sweep;
-    let lost = |what: &str, per_mille: u64, lost: u64, of: u64| {
-        let met = (of > 0).then_some(lost * 1_000 <= of * per_mille);
+    let lost = |what: &str, per_mille: u64, lost: u64, total: u64| {
+        let met = (total > 0).then_some(lost * 1_000 <= total * per_mille);
         let target = format!("{what} <= {} %", per_mille as f64 / 10.0);
-        Verdict { remedy: "raise --peak", ..Verdict::new(target, met, format!("{lost} of {of}")) }
+        Verdict {
+            remedy: "raise --peak",
+            ..Verdict::new(target, met, format!("{lost} of {total}"))
+        }
     };
     let failed = sweep.sum(|it| it.sales.failed);
     let mut all =
@@ -85,22 +88,22 @@ impl Report {
                 .map(|number| (format!("fault {number}: "), Some(number)))
                 .collect(),
         };
-        for (of, fault) in faults {
-            let mut judge = |name: &str, bound: Option<f64>, rank: fn(&Spread) -> f64| {
-                let gaps = bound.and_then(|bound| self.seen(fault, bound));
-                let what = format!("{of}unavailable {name}");
+        for (prefix, fault) in faults {
+            let mut check = |name: &str, bound: Option<f64>, rank: fn(&Spread) -> f64| {
+                let gaps = bound.and_then(|bound| self.measured_gaps(fault, bound));
+                let what = format!("{prefix}unavailable {name}");
                 let mut verdict = at_most(&what, " ms", bound, gaps.as_ref().map(rank));
                 if let Some(verdict) = verdict.as_mut().filter(|verdict| !verdict.has_data) {
-                    (verdict.measured, verdict.remedy) = self.unseen(fault);
+                    (verdict.measured, verdict.remedy) = self.why_unmeasured(fault);
                 }
                 verdicts.extend(verdict.map(Verdict::timing));
             };
-            judge("p50", wanted.p50_ms, |gaps| gaps.p50);
-            judge("p99", wanted.p99_ms, |gaps| gaps.p99);
-            judge("max", wanted.max_ms, |gaps| gaps.max);
+            check("p50", wanted.p50_ms, |gaps| gaps.p50);
+            check("p99", wanted.p99_ms, |gaps| gaps.p99);
+            check("max", wanted.max_ms, |gaps| gaps.max);
         }
         let outages =
-            self.repetitions.iter().map(|one| one.cannot_pay?.seen_ms(wanted.cannot_pay_ms?));
+            self.repetitions.iter().map(|one| one.cannot_pay?.measured_ms(wanted.cannot_pay_ms?));
         let longest = Spread::of(outages).map(|all| all.max);
         let has_failed_over = self.repetitions.iter().all(Repetition::has_failed_over);
         let outage = at_most("could not pay", " ms", wanted.cannot_pay_ms, longest);
@@ -127,10 +130,10 @@ impl Report {
         at_most("elections", "", wanted.elections, Spread::of(elections).map(|all| all.max));
         let hints = self.repetitions.iter().map(|one| one.hints);
         let hints = hints.reduce(|all, one| [all[0] + one[0], all[1] + one[1]]);
-        // Without a refusal there was no overload.
+        // Without a rejection there was no overload.
         let hints = hints.filter(|hints| hints.iter().sum::<u64>() > 0);
-        let silent = hints.map(|[_, silent]| silent as f64);
-        at_most("rejections without retry_after_ms", "", none(wanted.hinted), silent);
+        let unhinted = hints.map(|[_, unhinted]| unhinted as f64);
+        at_most("rejections without retry_after_ms", "", none(wanted.retry_hints), unhinted);
         let changes =
             self.repetitions.iter().map(|one| one.found.changes.map(|all| all.worst() as f64));
         let worst = Spread::of(changes).map(|all| all.max);
@@ -148,39 +151,39 @@ impl Report {
         at_most("p50 latency increase", " ms", wanted.added_p50_ms, added);
         let levels = self.repetitions.iter().flat_map(|one| &one.level_ms);
         let slowest = Spread::of(levels.map(|ms| ms.map(|ms| ms as f64))).map(|all| all.max);
-        at_most("catch-up time", " ms", wanted.level_ms, slowest);
-        let away = self.repetitions.iter().filter_map(|one| one.not_home).max();
-        let away = away.map(|away| away as f64);
-        at_most("sites that did not regain leadership", "", away.map(|_| 0.0), away);
-        let unsettled = self.repetitions.iter().map(|one| one.unsettled as f64);
-        at_most("payments not final", "", Some(0.0), unsettled.reduce(f64::max));
+        at_most("catch-up time", " ms", wanted.catch_up_ms, slowest);
+        let idle = self.repetitions.iter().filter_map(|one| one.not_home).max();
+        let idle = idle.map(|idle| idle as f64);
+        at_most("sites that did not regain leadership", "", idle.map(|_| 0.0), idle);
+        let not_final = self.repetitions.iter().map(|one| one.not_final as f64);
+        at_most("payments not final", "", Some(0.0), not_final.reduce(f64::max));
         let times = self.repetitions.iter().map(|one| {
             let [before, during] = one.admitted_p99_ms;
             before.zip(during).map(|(before, during)| during / before)
         });
         let worst = Spread::of(times).map(|all| all.max);
         at_most("p99 increase of admitted requests", "x", wanted.admitted_p99, worst);
-        let share = |of: fn(&Repetition) -> f64| {
-            let shares = self.repetitions.iter().map(|one| of(one) / one.answered_before);
+        let share = |prefix: fn(&Repetition) -> f64| {
+            let shares = self.repetitions.iter().map(|one| prefix(one) / one.goodput_before);
             shares.reduce(f64::min).filter(|share| share.is_finite())
         };
         let of_maximum = self.prepared.maximum.as_ref().map(|maximum| {
-            let answered = self.repetitions.iter().map(|one| one.answered_during);
-            answered.reduce(f64::min).map(|answered| answered / maximum.answered)
+            let goodput = self.repetitions.iter().map(|one| one.goodput_during);
+            goodput.reduce(f64::min).map(|goodput| goodput / maximum.goodput)
         });
         let distance = self.prepared.distance.as_ref();
         verdicts.extend(wanted.throughput.map(|bound| match of_maximum {
             Some(share) => share_at_least("share of maximum throughput", bound, share).timing(),
-            None => share_at_least("throughput", bound, share(|one| one.answered_during)).timing(),
+            None => share_at_least("throughput", bound, share(|one| one.goodput_during)).timing(),
         }));
-        verdicts.extend(wanted.far_maximum.map(|bound| {
+        verdicts.extend(wanted.wan_maximum.map(|bound| {
             let what = "share of maximum throughput with WAN delay";
-            let verdict = share_at_least(what, bound, distance.and_then(Distance::share));
+            let verdict = share_at_least(what, bound, distance.and_then(WanComparison::share));
             // A busy relay makes the measurement inconclusive.
             Verdict { is_timing: distance.is_some(), remedy: "use a faster machine", ..verdict }
         }));
         verdicts.extend(wanted.recovered.map(|bound| {
-            let share = share(|one| one.answered_at_end);
+            let share = share(|one| one.goodput_at_end);
             share_at_least("throughput at the end", bound, share)
                 .timing_if(share >= Some(RECOVERED_MIN))
         }));
@@ -257,25 +260,25 @@ impl Report {
             .filter(|_| self.wanted.restores)
     }
 
-    /// Whether the payments went round a wallet that was down.
+    /// Checks that payments were routed around a wallet that was down.
     fn wallets(&self) -> impl Iterator<Item = Verdict> {
-        let goal = |what, unit, bound: u64, figure: fn(Wallets) -> Option<u64>| {
+        let goal = |what, unit, bound: u64, figure: fn(Rerouting) -> Option<u64>| {
             let all = self.repetitions.iter().map(|one| Some(figure(one.found.wallets?)? as f64));
             let worst = Spread::of(all).map(|all| all.max);
-            let has_moved = bound == MOVED_IN_MS && worst < Some(NEVER_MOVED_MS);
+            let has_moved = bound == REROUTE_MAX_MS && worst < Some(NEVER_MOVED_MS);
             at_most(what, unit, Some(bound as f64), worst).map(|it| it.timing_if(has_moved))
         };
         let goals = [
             goal("QR orders without a QR code", "", 0, |it| it.orders_failed),
-            goal("time to route around the failed wallet", " ms", MOVED_IN_MS, |it| it.left_ms),
-            goal("time to route back to it", " ms", MOVED_IN_MS, |it| it.returned_ms),
+            goal("time to route around the failed wallet", " ms", REROUTE_MAX_MS, |it| it.left_ms),
+            goal("time to route back to it", " ms", REROUTE_MAX_MS, |it| it.returned_ms),
             goal("unpaid barcodes at the healthy wallet", "", 0, |it| it.codes_failed),
             goal("barcodes sent to the wrong wallet", "", 0, |it| it.codes_astray),
         ];
         goals.into_iter().flatten()
     }
 
-    /// Whether the host's ledger shows what the drill is about.
+    /// Checks that the acquirer's ledger shows the situations that the drill is meant to cause.
     fn cards(&self, goal: CardGoal) -> impl Iterator<Item = Verdict> {
         let counts = self.audit.as_ref().map(|audit| audit.checked.purchases);
         let seen = |(what, count): (&str, u64)| {
@@ -289,29 +292,29 @@ impl Report {
     }
 
     /// Whether the log shows a large enough share of payers who had to act.
-    fn waited(&self, least: f64) -> Verdict {
+    fn waited(&self, min: f64) -> Verdict {
         let checked = self.audit.as_ref().map(|audit| audit.checked).unwrap_or_default();
         let share = checked.waited as f64 / checked.payments.max(1) as f64;
-        let (met, measured) = (share >= least, format!("{:.1} %", share * 100.0));
-        let target = format!("payers who must confirm >= {:.0} %", least * 100.0);
+        let (met, measured) = (share >= min, format!("{:.1} %", share * 100.0));
+        let target = format!("payers who must confirm >= {:.0} %", min * 100.0);
         let measured = if met { measured } else { format!("{NO_DATA}: {measured}") };
         Verdict { remedy: "lower --rate", ..Verdict::new(target, met.then_some(true), measured) }
     }
 
     /// Unavailability during one fault or all, for comparison with `bound`. `None` if a shard had
     /// too few requests to tell.
-    fn seen(&self, fault: Option<usize>, bound: f64) -> Option<Spread> {
-        Spread::of(self.affected(fault).map(|shard| shard.seen_ms(bound)))
+    fn measured_gaps(&self, fault: Option<usize>, bound: f64) -> Option<Spread> {
+        Spread::of(self.affected(fault).map(|shard| shard.measured_ms(bound)))
     }
 
-    /// The shards that one fault or any hit.
+    /// Returns the shards affected by one fault, or by any if `fault` is `None`.
     fn affected(&self, fault: Option<usize>) -> impl Iterator<Item = &Affected> {
         let all = self.repetitions.iter().flat_map(|one| &one.unavailability_ms);
         all.filter(move |shard| fault.is_none_or(|fault| shard.fault == fault))
     }
 
     /// The main reason why unavailability could not be measured, and its remedy.
-    fn unseen(&self, fault: Option<usize>) -> (String, &'static str) {
+    fn why_unmeasured(&self, fault: Option<usize>) -> (String, &'static str) {
         let all = || self.affected(fault);
         if all().next().is_none() {
             return (NO_DATA.to_owned(), "add a fault at a site that leads a shard");
@@ -322,8 +325,8 @@ impl Report {
         if all().any(|shard| shard.ms.is_none()) {
             return (format!("{NO_DATA}: a shard never responded"), SEE_LOGS);
         }
-        let seldom = all().filter_map(|shard| shard.spacing_ms).fold(0.0, f64::max);
-        (format!("{NO_DATA}: only one request every {seldom:.1} ms"), MORE_LOAD)
+        let spacing = all().filter_map(|shard| shard.spacing_ms).fold(0.0, f64::max);
+        (format!("{NO_DATA}: only one request every {spacing:.1} ms"), MORE_LOAD)
     }
 
     /// Whether requests failed with these codes only.

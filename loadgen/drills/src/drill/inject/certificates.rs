@@ -1,7 +1,7 @@
 //! Faults that rotate or expire the certificates of running sites.
 
 use super::super::script::{Fault, Script};
-use loadgen_common::authority::Wanted;
+use loadgen_common::ca::CertificateSpec;
 use loadgen_common::config::GatewayFile;
 use loadgen_common::tls::{self, ALPN_GATEWAY, Credentials};
 use loadgen_common::{Exit, Failure, socket};
@@ -12,17 +12,17 @@ use std::time::Duration;
 
 const YEAR: Duration = Duration::from_secs(366 * 86_400);
 /// Remaining validity of the expiring certificate. Certificates have one-second resolution.
-const LIFE: Duration = Duration::from_secs(2);
-/// After this wait it has expired.
-const RUN_OUT: Duration = Duration::from_millis(3_500);
-/// A connection that is not made in this time is refused.
+const SHORT_VALIDITY: Duration = Duration::from_secs(2);
+/// After this wait, that certificate has expired.
+const EXPIRY_WAIT: Duration = Duration::from_millis(3_500);
+/// A connection that takes longer counts as rejected.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
 impl Script<'_> {
     pub(super) async fn rotate(&self, hold: Duration) -> Result<Vec<Fault>, Failure> {
         let mut faults = Vec::new();
         for site in self.stage.deployment.sites() {
-            let _turn = self.turns.take_site(site).await;
+            let _guard = self.locks.acquire_site(site).await;
             let mut fault = self.begin(site, format!("new certificate of site {site}")).await;
             self.renew(site, YEAR).await?;
             tokio::time::sleep(hold / 4).await;
@@ -34,9 +34,9 @@ impl Script<'_> {
 
     pub(super) async fn expire(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(site, format!("certificate of site {site} expires")).await;
-        self.renew(site, LIFE).await?;
-        tokio::time::sleep(RUN_OUT).await;
-        if self.shown(site).await.is_ok() {
+        self.renew(site, SHORT_VALIDITY).await?;
+        tokio::time::sleep(EXPIRY_WAIT).await;
+        if self.presented(site).await.is_ok() {
             let text = format_args!("the expired certificate of site {site} was accepted");
             return Err(Failure::new(Exit::Missed, text));
         }
@@ -46,32 +46,32 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    async fn renew(&self, site: u8, life: Duration) -> Result<(), Failure> {
-        let without = || Failure::usage("this deployment has no CA");
-        let authority = self.stage.authority.as_ref().ok_or_else(without)?;
+    async fn renew(&self, site: u8, validity: Duration) -> Result<(), Failure> {
+        let no_ca = || Failure::usage("this deployment has no CA");
+        let ca = self.stage.ca.as_ref().ok_or_else(no_ca)?;
         let (file, name) = (format!("site-{site}"), format!("site-{site}.site.payswitch"));
-        let life = (-3_600, life.as_secs() as i64);
-        let wanted = Wanted { life, ..Wanted::good(&name) };
-        authority.issue(&self.stage.deployment.file("certs"), &file, &wanted)?;
-        self.stage.reload(site, async || self.shows_new(site).await).await
+        let validity = (-3_600, validity.as_secs() as i64);
+        let spec = CertificateSpec { validity, ..CertificateSpec::valid(&name) };
+        ca.issue(&self.stage.deployment.file("certs"), &file, &spec)?;
+        self.stage.reload(site, async || self.check_presents_new(site).await).await
     }
 
     /// The certificate that a site presents to a new connection, if it verifies.
-    async fn shown(&self, site: u8) -> Result<CertificateDer<'static>, String> {
+    async fn presented(&self, site: u8) -> Result<CertificateDer<'static>, String> {
         let gateway = &self.stage.deployment.gateway;
         let connecting =
-            hello(gateway, usize::from(site) - 1).map_err(|failure| failure.message)?;
+            fetch_certificate(gateway, usize::from(site) - 1).map_err(|failure| failure.message)?;
         connecting.await
     }
 
     /// Checks that a site presents the certificate in its file to a new connection.
-    async fn shows_new(&self, site: u8) -> Result<(), Failure> {
+    async fn check_presents_new(&self, site: u8) -> Result<(), Failure> {
         let file = self.stage.deployment.file(&format!("certs/site-{site}.pem"));
         let wanted = CertificateDer::from_pem_file(&file).map_err(|error| {
             Failure::environment(format_args!("cannot read {}: {error}", file.display()))
         })?;
-        let reason = match self.shown(site).await {
-            Ok(shown) if shown == wanted => return Ok(()),
+        let reason = match self.presented(site).await {
+            Ok(presented) if presented == wanted => return Ok(()),
             Ok(_) => "it presents a different certificate".to_owned(),
             Err(reason) => reason,
         };
@@ -82,7 +82,7 @@ impl Script<'_> {
 
 /// Connects to a site as the gateway and returns the site's certificate. Reads the first byte of
 /// the HELLO, which proves that the site accepted the gateway's certificate.
-pub(super) fn hello(
+pub(super) fn fetch_certificate(
     gateway: &GatewayFile,
     site: usize,
 ) -> Result<impl Future<Output = Result<CertificateDer<'static>, String>> + use<>, Failure> {

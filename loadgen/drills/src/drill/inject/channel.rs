@@ -1,7 +1,7 @@
 //! Channel faults: the drill replaces the channel's fault plan while it runs.
 
 use super::super::action::FLAP;
-use super::super::operators::{MANUAL, doubts};
+use super::super::operators::{MANUAL, list_in_doubt};
 use super::super::script::{Fault, POLL, Script};
 use loadgen_common::{Exit, Failure};
 use std::time::{Duration, Instant};
@@ -10,34 +10,38 @@ use std::time::{Duration, Instant};
 const OUTAGE: &str = "--outage=0:3600";
 
 /// Time limit for the operators to decide all payments.
-const DECIDED_IN: Duration = Duration::from_secs(30);
-/// After this long with nothing to decide, no more cases will come: they only arise from replies
-/// that were in flight.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this long with nothing to decide, no more payments will need a decision: only responses
+/// that were in flight can cause one.
 const QUIET: Duration = Duration::from_millis(1_500);
 
 impl Script<'_> {
-    pub(super) async fn spoil(&self, faults: &[String], hold: Duration) -> Result<Fault, Failure> {
-        let words = faults.join(" ").replace("--", "");
-        let mut fault = self.begin(0, format!("channel: {words}")).await;
-        self.stage.spoil(Some(faults)).await?;
+    pub(super) async fn channel_faults(
+        &self,
+        faults: &[String],
+        hold: Duration,
+    ) -> Result<Fault, Failure> {
+        let options = faults.join(" ").replace("--", "");
+        let mut fault = self.begin(0, format!("channel: {options}")).await;
+        self.stage.set_faults(Some(faults)).await?;
         tokio::time::sleep(hold).await;
-        self.stage.spoil(None).await?;
-        self.over(&mut fault, "the provider has recovered");
+        self.stage.set_faults(None).await?;
+        self.end(&mut fault, "the provider has recovered");
         Ok(fault)
     }
 
     pub(super) async fn flap(&self, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(0, "the provider flaps").await;
         let until = Instant::now() + hold;
-        let (outage, [silent, sound]) = ([OUTAGE.to_owned()], FLAP);
+        let (outage, [silent, healthy]) = ([OUTAGE.to_owned()], FLAP);
         while Instant::now() + silent < until {
-            self.stage.spoil(Some(&outage)).await?;
+            self.stage.set_faults(Some(&outage)).await?;
             tokio::time::sleep(silent).await;
-            self.stage.spoil(None).await?;
+            self.stage.set_faults(None).await?;
             let rest = until.saturating_duration_since(Instant::now());
-            tokio::time::sleep(sound.min(rest)).await;
+            tokio::time::sleep(healthy.min(rest)).await;
         }
-        self.over(&mut fault, "the provider has recovered");
+        self.end(&mut fault, "the provider has recovered");
         Ok(fault)
     }
 
@@ -49,7 +53,7 @@ impl Script<'_> {
         hold: Duration,
     ) -> Result<Fault, Failure> {
         let faults = [format!("--wrong-amount={share}")];
-        let mut fault = self.spoil(&faults, hold).await?;
+        let mut fault = self.channel_faults(&faults, hold).await?;
         let (started, mut decided, mut last) = (Instant::now(), 0_u32, Instant::now());
         while last.elapsed() < QUIET {
             let mut found = 0;
@@ -60,7 +64,7 @@ impl Script<'_> {
             if found > 0 {
                 last = Instant::now();
             }
-            if started.elapsed() > DECIDED_IN {
+            if started.elapsed() > DECISION_TIMEOUT {
                 return Err(Failure::new(
                     Exit::Missed,
                     "operators could not resolve all payments in time",
@@ -82,12 +86,14 @@ impl Script<'_> {
     async fn decide(&self, site: u8) -> Result<u32, Failure> {
         let deployment = &self.stage.deployment;
         let mut decided = 0;
-        for doubt in doubts(deployment, site).await?.iter().filter(|doubt| doubt.state == MANUAL) {
-            let asked = doubt.amount.to_string();
+        for doubt in
+            list_in_doubt(deployment, site).await?.iter().filter(|doubt| doubt.state == MANUAL)
+        {
+            let requested = doubt.amount.to_string();
             let mut decision = vec!["--moved"];
             // The channel charged the requested amount; only its reply was wrong.
-            if doubt.said.as_ref().is_some_and(|said| said.moved.is_some()) {
-                decision.extend(["--amount", &asked]);
+            if doubt.response.as_ref().is_some_and(|response| response.moved.is_some()) {
+                decision.extend(["--amount", &requested]);
             }
             doubt.decide(deployment, site, &decision).await?;
             decided += 1;

@@ -4,8 +4,8 @@ use super::super::action::SITE_FLAP;
 use super::super::scenarios::steady::Baseline;
 use super::super::script::{Fault, Script};
 use super::evidence;
-use super::sites::NEAR;
-use loadgen_cluster::{Provider, STATUS_AGE, Way};
+use super::sites::NO_DELAY;
+use loadgen_cluster::{CutScope, Provider, STATUS_AGE};
 use loadgen_common::Failure;
 use std::time::{Duration, Instant};
 
@@ -16,17 +16,22 @@ impl Script<'_> {
         provider: Provider,
         hold: Duration,
     ) -> Result<Fault, Failure> {
-        let (relay, way) = (self.stage.provider_relay()?, Way::Both(site));
+        let (relay, scope) = (self.stage.provider_relay()?, CutScope::Both(site));
         let mut fault = self.begin(site, format!("site {site} cannot reach its provider")).await;
-        let (counts, is_down) = tokio::join!(relay.cut(way, hold), self.loses_channel(site, hold));
+        let (counts, is_down) =
+            tokio::join!(relay.cut(scope, hold), self.loses_channel(site, hold));
         match (provider, counts?) {
-            (Provider::Native, counts) => evidence::of_cut(way, &counts)?,
+            (Provider::Native, counts) => evidence::check_cut(scope, &counts)?,
             // The relay counts only datagrams.
             (Provider::Wallet(_), _) if is_down => {}
-            _ => return Err(evidence::none(format_args!("site {site} reported no channel down"))),
+            _ => {
+                return Err(evidence::no_effect(format_args!(
+                    "site {site} reported no channel down"
+                )));
+            }
         }
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
@@ -43,37 +48,38 @@ impl Script<'_> {
         false
     }
 
-    /// Applies `line`, such as `delay=50ms`, to every packet to and from a site.
+    /// Applies `setting`, such as `delay=50ms`, to every packet to and from a site.
     pub(super) async fn slow_site(
         &self,
         site: u8,
-        line: &str,
+        setting: &str,
         hold: Duration,
     ) -> Result<Fault, Failure> {
-        let (relay, way) = (self.stage.site_relay()?, Way::Both(site));
-        let mut fault = self.begin(site, format!("links of site {site}: {line}")).await;
-        let before = relay.stats().await?.of(way);
-        relay.command(&format!("set {way} {line}")).await?;
+        let (relay, scope) = (self.stage.site_relay()?, CutScope::Both(site));
+        let mut fault = self.begin(site, format!("links of site {site}: {setting}")).await;
+        let before = relay.stats().await?.of(scope);
+        relay.command(&format!("set {scope} {setting}")).await?;
         tokio::time::sleep(hold).await;
-        let after = relay.stats().await?.of(way);
+        let after = relay.stats().await?.of(scope);
         let round_trips = self.stage.round_trips_of(site).await;
-        relay.command(&format!("set {way} {NEAR}")).await?;
-        if let Some(skipped) = evidence::of_distance(line, hold, [before, after], round_trips)? {
+        relay.command(&format!("set {scope} {NO_DELAY}")).await?;
+        if let Some(skipped) = evidence::check_delay(setting, hold, [before, after], round_trips)? {
             fault.what = format!("{}; {skipped}", fault.what);
         }
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
-    /// Does not wait for the site to lead again: one that flaps should stay a follower for long.
+    /// Isolates a site repeatedly. Does not wait for it to lead again: it should long stay a
+    /// follower.
     pub(super) async fn flap_site(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
-        let (relay, way) = (self.stage.site_relay()?, Way::Both(site));
+        let (relay, scope) = (self.stage.site_relay()?, CutScope::Both(site));
         let baseline = Baseline::take(self.stage).await;
         let mut fault = self.begin(site, format!("site {site} flaps")).await;
         let [isolated, connected] = SITE_FLAP;
         for _ in 0..hold.as_millis() / (isolated + connected).as_millis() {
-            evidence::of_cut(way, &relay.cut(way, isolated).await?)?;
+            evidence::check_cut(scope, &relay.cut(scope, isolated).await?)?;
             tokio::time::sleep(connected).await;
         }
         // A plan may kill another site meanwhile. A goal for the count then fails for lack of data.

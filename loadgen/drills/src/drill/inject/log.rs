@@ -12,16 +12,16 @@ use std::time::{Duration, Instant};
 /// Longest wait for a site to copy its history.
 const COPY_MAX: Duration = Duration::from_secs(300);
 const BLOCK: u64 = 4096;
-/// Read at once; whole blocks.
+/// Bytes read at once: a multiple of `BLOCK`.
 const PIECE: u64 = 1 << 20;
-/// The front of a batch whose rest never reached the disk.
+/// The start of a batch whose rest never reached the disk.
 const TORN: &[u8] = b"PSBT half a header";
 /// The switch logs this when it truncates a torn tail.
-const CUT: &str = "a torn tail of ";
+const TRUNCATED: &str = "a torn tail of ";
 /// The switch logs one of these, by version, when it starts with an incomplete history.
 const INCOMPLETE: [&str; 2] = ["lacks settled", "lacks final"];
-/// The switch's exit code when it refuses its log.
-const REFUSED: Option<i32> = Some(2);
+/// The switch's exit code when it rejects its log.
+const REJECTED: Option<i32> = Some(2);
 
 impl Script<'_> {
     pub(super) async fn torn_tail(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
@@ -29,31 +29,31 @@ impl Script<'_> {
         self.stage.kill(site).await?;
         self.damage(site, tear).await?;
         tokio::time::sleep(hold).await;
-        let before = self.stage.printed(site).len();
+        let before = self.stage.output(site).len();
         self.stage.start(site).await?;
-        if !self.stage.printed(site).get(before..).unwrap_or_default().contains(CUT) {
+        if !self.stage.output(site).get(before..).unwrap_or_default().contains(TRUNCATED) {
             let text =
                 format_args!("site {site} did not log that it truncated an incomplete write");
             return Err(Failure::new(Exit::Missed, text));
         }
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
     /// The site is lost permanently and its log is left to an operator. A spare replaces it under a
-    /// new number.
+    /// new site ID.
     pub(super) async fn damaged_middle(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(site, format!("kill -9 of site {site}, damaged log")).await;
         self.stage.kill(site).await?;
         // The audit skips this site's log from here on; the other logs hold every payment.
         self.stage.leave_out(site);
         self.damage(site, flip).await?;
-        let before = self.stage.printed(site).len();
-        self.stage.start_only(site)?;
-        let (code, printed) = self.stage.end_of(site).await?;
-        let said = printed.get(before..).unwrap_or_default();
-        if code != REFUSED || !said.contains(".wal offset ") {
+        let before = self.stage.output(site).len();
+        self.stage.spawn(site)?;
+        let (code, printed) = self.stage.wait_for_exit(site).await?;
+        let logged = printed.get(before..).unwrap_or_default();
+        if code != REJECTED || !logged.contains(".wal offset ") {
             let text =
                 format_args!("site {site} did not reject its corrupt log: exit code {code:?}");
             return Err(Failure::new(Exit::Missed, text));
@@ -63,19 +63,19 @@ impl Script<'_> {
         fault.healed = Instant::now();
         let spare = self.stage.replace(site).await?;
         fault.what = format!("{}; site {spare} takes its place", fault.what);
-        self.level_of(spare, &mut fault).await?;
+        self.await_catch_up_of(spare, &mut fault).await?;
         Ok(fault)
     }
 
-    /// The site has caught up when its history is whole again.
+    /// Kills a site and deletes its history. It has caught up once that is complete again.
     pub(super) async fn lost_history(&self, site: u8) -> Result<Fault, Failure> {
         let mut fault = self.begin(site, format!("kill -9 of site {site}, history deleted")).await;
         self.stage.kill(site).await?;
         self.damage(site, |log| std::fs::remove_dir_all(log.with_file_name("history"))).await?;
-        let before = self.stage.printed(site).len();
+        let before = self.stage.output(site).len();
         fault.healed = Instant::now();
         self.stage.start(site).await?;
-        self.level(&mut fault).await?;
+        self.await_catch_up(&mut fault).await?;
         let incomplete = async || {
             total(
                 &self.stage.deployment.metrics(site).await?,
@@ -92,18 +92,18 @@ impl Script<'_> {
             }
             tokio::time::sleep(POLL).await;
         }
-        let printed = self.stage.printed(site);
+        let printed = self.stage.output(site);
         let logged = printed.get(before..).unwrap_or_default();
         if !INCOMPLETE.iter().any(|text| logged.contains(text)) {
             let text = format_args!("site {site} had no history to lose: raise --history");
             return Err(Failure::new(Exit::Invalid, text));
         }
-        fault.level = Some(fault.healed.elapsed());
-        self.returned(&mut fault).await;
+        fault.catch_up = Some(fault.healed.elapsed());
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
-    /// Runs on another thread, so that reading the log does not stall the load.
+    /// Damages a site's data on another thread, so that reading the log does not stall the load.
     async fn damage(
         &self,
         site: u8,
@@ -146,7 +146,7 @@ fn data_end(path: &Path) -> Result<u64, Error> {
     Ok(0)
 }
 
-fn nothing() -> Error {
+fn no_data() -> Error {
     Error::new(ErrorKind::NotFound, "there is no data in it")
 }
 
@@ -157,15 +157,15 @@ fn tear(log: &Path) -> Result<(), Error> {
     while segments.len() > 1 && segments.last().is_some_and(|(_, end)| *end <= BLOCK) {
         segments.pop();
     }
-    let (path, end) = segments.pop().ok_or_else(nothing)?;
+    let (path, end) = segments.pop().ok_or_else(no_data)?;
     File::options().write(true).open(path)?.write_all_at(TORN, end)
 }
 
 /// Flips a bit in the middle of the first segment's data.
 fn flip(log: &Path) -> Result<(), Error> {
-    let (path, end) = segments(log)?.into_iter().next().ok_or_else(nothing)?;
+    let (path, end) = segments(log)?.into_iter().next().ok_or_else(no_data)?;
     if end < 4 * BLOCK {
-        return Err(nothing());
+        return Err(no_data());
     }
     let file = File::options().read(true).write(true).open(path)?;
     let (mut byte, at) = ([0], end / 2 / BLOCK * BLOCK + 200);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tear_comes_behind_the_last_data_of_the_last_segment_in_use() {
+    fn a_tear_follows_the_data_of_the_last_segment_in_use() {
         let data = vec![7; 5 * BLOCK as usize - 10];
         let dir = log(&[("1.wal", &data), ("2.wal", &data), ("3.wal", b"header"), ("x", &data)]);
         tear(dir.path()).unwrap();

@@ -12,25 +12,25 @@ mod storm;
 
 use super::action::Action;
 use super::script::{Fault, Script};
-use loadgen_cluster::Way;
+use loadgen_cluster::CutScope;
 use loadgen_common::Failure;
 use std::time::Duration;
 
 impl Script<'_> {
     /// Injects a fault at a site (0: no particular site), undoes it after `hold` and waits until
-    /// the site has caught up. It first waits for an earlier fault at the same place to end. Fails
-    /// if the target site is not running.
-    pub(super) async fn act(
+    /// the site has caught up. It first waits for an earlier fault on the same site or resource to
+    /// end. Fails if the target site is not running.
+    pub(super) async fn inject(
         &self,
         action: &Action,
         site: u8,
         hold: Duration,
     ) -> Result<Vec<Fault>, Failure> {
-        let _turn = self.turns.take(action, site).await;
+        let _guard = self.locks.acquire(action, site).await;
         if action.hits_a_site() {
-            self.stage.runs(site)?;
+            self.stage.check_running(site)?;
         }
-        let hold = hold.max(action.least_hold());
+        let hold = hold.max(action.min_hold());
         let one = match action {
             Action::Kill => self.kill(site, hold).await,
             Action::KillInRecovery => self.kill_in_recovery(site, hold).await,
@@ -38,17 +38,17 @@ impl Script<'_> {
             Action::Pause => self.pause(site, hold).await,
             Action::Drain => self.drain(site, hold).await,
             Action::Restart => self.restart(site).await,
-            Action::Isolate => self.cut(site, Way::Both(site), hold).await,
+            Action::Isolate => self.cut(site, CutScope::Both(site), hold).await,
             Action::OneWay => {
-                let deaf = self.draw(2) == 0;
-                let way = if deaf { Way::To(site) } else { Way::From(site) };
-                self.cut(site, way, hold).await
+                let inbound = self.draw(2) == 0;
+                let mode = if inbound { CutScope::To(site) } else { CutScope::From(site) };
+                self.cut(site, mode, hold).await
             }
-            Action::Wan(line) => self.distance(line, hold).await,
-            Action::SlowSite(line) => self.slow_site(site, line, hold).await,
+            Action::Wan(setting) => self.wan_delay(setting, hold).await,
+            Action::SlowSite(setting) => self.slow_site(site, setting, hold).await,
             Action::CutLink => {
                 let next = self.stage.deployment.sites().find(|other| *other > site);
-                self.cut(site, Way::Between(site, next.unwrap_or(1)), hold).await
+                self.cut(site, CutScope::Between(site, next.unwrap_or(1)), hold).await
             }
             Action::CutProvider(provider) => self.cut_provider(site, *provider, hold).await,
             Action::FlapSite => self.flap_site(site, hold).await,
@@ -61,10 +61,10 @@ impl Script<'_> {
             Action::LostHistory => self.lost_history(site).await,
             Action::Rotate => return self.rotate(hold).await,
             Action::Expire => self.expire(site, hold).await,
-            Action::Channel(faults) => self.spoil(faults, hold).await,
+            Action::Channel(faults) => self.channel_faults(faults, hold).await,
             Action::WrongAmount(share) => self.wrong_amounts(share, hold).await,
             Action::Flap => self.flap(hold).await,
-            Action::WalletDown(way) => self.wallet_down(way, hold).await,
+            Action::WalletDown(mode) => self.wallet_down(mode, hold).await,
             Action::Reconnect => self.reconnect(hold).await,
             Action::Transfers => self.transfers(hold).await,
             Action::Load(times) => self.load(*times, hold).await,

@@ -2,7 +2,7 @@
 
 use super::super::script::{Fault, Script};
 use super::evidence;
-use loadgen_cluster::Way;
+use loadgen_cluster::CutScope;
 use loadgen_common::{Exit, Failure};
 use std::time::{Duration, Instant};
 
@@ -11,18 +11,18 @@ const KILLS_IN_RECOVERY: u32 = 3;
 /// Maximum time from a start to the next kill: about how long a start takes.
 const RECOVERS_FOR_MS: u64 = 300;
 /// The relay setting for no delay and no loss.
-pub(super) const NEAR: &str = "delay=0ms jitter=0ms loss=0%";
+pub(super) const NO_DELAY: &str = "delay=0ms jitter=0ms loss=0%";
 
 impl Script<'_> {
     pub(in crate::drill) async fn kill(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
-        let mut fault = self.kill_until_level(site, hold).await?;
-        self.returned(&mut fault).await;
+        let mut fault = self.kill_and_catch_up(site, hold).await?;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
     /// Kills a site, restarts it and waits until it has caught up. The catch-up time counts from
     /// the start of the new process, so it includes reading the log.
-    pub(in crate::drill) async fn kill_until_level(
+    pub(in crate::drill) async fn kill_and_catch_up(
         &self,
         site: u8,
         hold: Duration,
@@ -32,7 +32,7 @@ impl Script<'_> {
         tokio::time::sleep(hold).await;
         fault.healed = Instant::now();
         self.stage.start(site).await?;
-        self.level(&mut fault).await?;
+        self.await_catch_up(&mut fault).await?;
         Ok(fault)
     }
 
@@ -46,14 +46,14 @@ impl Script<'_> {
         self.stage.kill(site).await?;
         tokio::time::sleep(hold / 2).await;
         for _ in 0..KILLS_IN_RECOVERY {
-            self.stage.start_only(site)?;
-            let moment = Duration::from_millis(self.draw(RECOVERS_FOR_MS));
-            tokio::time::sleep(moment).await;
+            self.stage.spawn(site)?;
+            let delay = Duration::from_millis(self.draw(RECOVERS_FOR_MS));
+            tokio::time::sleep(delay).await;
             self.stage.kill(site).await?;
         }
         self.stage.start(site).await?;
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
@@ -63,23 +63,23 @@ impl Script<'_> {
         tokio::time::sleep(hold).await;
         self.stage.freeze(site, false)?;
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
     pub(in crate::drill) async fn drain(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(site, format!("drain of site {site}")).await;
-        let number = site.to_string();
+        let site_id = site.to_string();
         let deployment = &self.stage.deployment;
-        deployment.operate(site, &["drain", &number]).await?;
+        deployment.run_admin(site, &["drain", &site_id]).await?;
         tokio::time::sleep(hold).await;
         if deployment.leaders().await.contains(&site) {
             let text = format_args!("site {site} still leads after its drain");
             return Err(Failure::new(Exit::Missed, text));
         }
-        deployment.operate(site, &["undrain", &number]).await?;
+        deployment.run_admin(site, &["undrain", &site_id]).await?;
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
@@ -88,35 +88,40 @@ impl Script<'_> {
         self.stage.stop(site).await?;
         self.stage.start(site).await?;
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
     /// Cuts a site off. Afterwards it heals only this cut.
-    pub(super) async fn cut(&self, site: u8, way: Way, hold: Duration) -> Result<Fault, Failure> {
-        let mut fault = self.begin(site, format!("cut {way}")).await;
-        evidence::of_cut(way, &self.stage.site_relay()?.cut(way, hold).await?)?;
+    pub(super) async fn cut(
+        &self,
+        site: u8,
+        scope: CutScope,
+        hold: Duration,
+    ) -> Result<Fault, Failure> {
+        let mut fault = self.begin(site, format!("cut {scope}")).await;
+        evidence::check_cut(scope, &self.stage.site_relay()?.cut(scope, hold).await?)?;
         self.recover(&mut fault).await?;
-        self.returned(&mut fault).await;
+        self.await_failback(&mut fault).await;
         Ok(fault)
     }
 
-    /// Applies `line`, such as `delay=5ms loss=1%`, to every packet at the relay. Afterwards it
+    /// Applies `setting`, such as `delay=5ms loss=1%`, to every packet at the relay. Afterwards it
     /// undoes only that setting.
-    pub(super) async fn distance(&self, line: &str, hold: Duration) -> Result<Fault, Failure> {
+    pub(super) async fn wan_delay(&self, setting: &str, hold: Duration) -> Result<Fault, Failure> {
         let stage = self.stage;
-        let mut fault = self.begin(0, format!("between the sites: {line}")).await;
+        let mut fault = self.begin(0, format!("between the sites: {setting}")).await;
         let before = stage.relay_stats().await?.all();
-        stage.relay(&format!("set *-* {line}")).await?;
+        stage.relay(&format!("set *-* {setting}")).await?;
         tokio::time::sleep(hold).await;
         let (after, round_trips) = (stage.relay_stats().await?.all(), stage.round_trips().await);
-        stage.relay(&format!("set *-* {NEAR}")).await?;
-        let left_out = evidence::of_distance(line, hold, [before, after], round_trips)?;
-        if let Some(left_out) = left_out {
-            println!("{}: {left_out}", fault.what);
-            fault.what = format!("{}; {left_out}", fault.what);
+        stage.relay(&format!("set *-* {NO_DELAY}")).await?;
+        let skipped = evidence::check_delay(setting, hold, [before, after], round_trips)?;
+        if let Some(skipped) = skipped {
+            println!("{}: {skipped}", fault.what);
+            fault.what = format!("{}; {skipped}", fault.what);
         }
-        self.over(&mut fault, "the network is back to normal");
+        self.end(&mut fault, "the network is back to normal");
         Ok(fault)
     }
 }

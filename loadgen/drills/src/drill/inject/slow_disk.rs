@@ -1,9 +1,7 @@
 //! A slow disk for one process: the kernel's block throttle, through a control
 //! group of its own.
 //!
-//! Needs root and the blkio (v1) or io (v2) controller on a real block device;
-//! says so when it has not. The group is removed when dropped. Tested on its
-//! arithmetic; the rest by the drill.
+//! Needs root and the blkio (v1) or io (v2) controller on a real block device.
 
 use loadgen_common::Failure;
 use std::os::unix::fs::MetadataExt;
@@ -12,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// The throttle's limit.
 pub(super) const WRITES_PER_SECOND: u32 = 20;
 
-/// A control group that throttles.
+/// A control group that throttles writes, and is removed when dropped.
 pub(in crate::drill) struct SlowDisk {
     group: PathBuf,
     root: PathBuf,
@@ -65,8 +63,8 @@ impl SlowDisk {
 
 impl Drop for SlowDisk {
     fn drop(&mut self) {
-        // Fails when the process has ended; a group with a process stays, and is empty
-        // when that ends.
+        // Best effort: the process may have exited, and a group that still has one cannot be
+        // removed.
         drop(self.end());
         drop(std::fs::remove_dir(&self.group));
     }
@@ -80,7 +78,7 @@ fn enter(group: &Path, process: u32) -> Result<(), Failure> {
 
 /// The whole disk that holds a path: partitions cannot be throttled.
 fn device(path: &Path) -> std::io::Result<String> {
-    let device = number(std::fs::metadata(path)?.dev());
+    let device = major_minor(std::fs::metadata(path)?.dev());
     let entry = PathBuf::from(format!("/sys/dev/block/{device}"));
     if !entry.join("partition").exists() {
         return std::fs::metadata(&entry).map(|_| device);
@@ -90,7 +88,7 @@ fn device(path: &Path) -> std::io::Result<String> {
 }
 
 /// MAJOR:MINOR of a device number as Linux packs it.
-fn number(dev: u64) -> String {
+fn major_minor(dev: u64) -> String {
     let major = dev >> 8 & 0xfff | dev >> 32 & !0xfff;
     let minor = dev & 0xff | dev >> 12 & !0xff;
     format!("{major}:{minor}")
@@ -101,8 +99,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn device_numbers_are_taken_apart() {
-        assert_eq!(number(0xfd01), "253:1");
-        assert_eq!(number(0x0010_0803), "8:259");
+    fn device_numbers_are_split_into_major_and_minor() {
+        assert_eq!(major_minor(0xfd01), "253:1");
+        assert_eq!(major_minor(0x0010_0803), "8:259");
     }
 }

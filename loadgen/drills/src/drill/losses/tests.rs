@@ -10,8 +10,16 @@ fn at(ms: u64) -> Instant {
 
 /// Site 1 leads shard 0, and site 2 shard 1. The site leads again three seconds after the fault.
 fn fault(site: u8, ms: u64) -> Fault {
-    let (home, healed) = (Home::After(Duration::from_secs(1)), at(ms + 2_000));
-    Fault { what: String::new(), site, leaders: vec![1, 2], at: at(ms), healed, level: None, home }
+    let (failback, healed) = (Failback::After(Duration::from_secs(1)), at(ms + 2_000));
+    Fault {
+        what: String::new(),
+        site,
+        leaders: vec![1, 2],
+        at: at(ms),
+        healed,
+        catch_up: None,
+        failback,
+    }
 }
 
 /// A payment that fails after a second.

@@ -1,5 +1,5 @@
 //! The drill `bad-days`: a scorecard of the sales that the switch completes while providers, shops
-//! or sites are in trouble.
+//! or sites have an incident.
 //!
 //! Each scenario has its own merchants, channels and simulators. So several run side by side, and
 //! none inherits what the sites have learnt from another.
@@ -9,15 +9,15 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::providers::{BALANCED_MAX, SHARDS};
-use crate::drill::action::{Course, Needs};
-use crate::drill::catalogue::{self, Case};
+use super::slow_providers::{BALANCED_MAX, SHARDS};
+use crate::drill::action::{Needs, Sequence};
+use crate::drill::catalogue::{self, Drill};
 use crate::drill::script::{Fault, Script, join_all};
 use crate::drill::targets::Targets;
-use crate::peak::{self, Product, Receipt, Stream, Traffic};
+use crate::peak::{self, Product, SaleOutcome, SaleStream, Traffic};
 use crate::sandbox::setup::{retry, set_webhook};
-use crate::stage::{Gear, Stage};
-use loadgen_cluster::{DedicatedRoute, Deployment, Served};
+use crate::stage::{Extras, Stage};
+use loadgen_cluster::{DedicatedRoute, Deployment, ProviderSetup};
 use loadgen_common::{Failure, admin};
 use loadgen_simulators::web::ledger::instance_dir;
 use loadgen_simulators::wechatpay;
@@ -25,16 +25,16 @@ use protocol::id::MchId;
 pub(crate) use score::Score;
 use std::rc::Rc;
 use std::time::Duration;
-use table::{Also, BLOCKED, ROUNDS, Scenario, Standby, Step};
+use table::{BLOCKED, Extra, ROUNDS, Scenario, Standby, Step};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Enough for one on each shard in each round.
+/// The number of merchants: enough for one on each shard in each round.
 const MERCHANTS: u32 = 240;
 /// A healthy wallet, whose payers all pay.
 const HEALTHY: [&str; 3] =
     ["--latency=uniform:200ms..400ms", "--payers=1s", "--barcode-payers=0%:1s"];
 /// Longer than every deadline, so that the query at an order's expiry saves no sale.
-const ORDER_LIFE: Duration = Duration::from_secs(150);
+const ORDER_EXPIRY: Duration = Duration::from_secs(150);
 /// A barcode payment that never reached its wallet ends after two minutes, or up to six under a
 /// scarce quota.
 const OPEN_MAX: Duration = Duration::from_secs(360);
@@ -54,11 +54,11 @@ pub(crate) const GOALS: &str = "95 % of each scenario's possible sales (80 % und
 pub(crate) struct Options {
     /// The scenarios to run, instead of the usual ones.
     pub(crate) only: Vec<String>,
-    /// Fewer scenarios, and no wait for payments in doubt.
+    /// Whether to run fewer scenarios, and not to wait for payments in doubt.
     pub(crate) is_quick: bool,
 }
 
-/// A scenario's place in the cluster, which is the same whichever others run.
+/// A scenario with its shards and route, which do not depend on which other scenarios run.
 struct Lane {
     scenario: &'static Scenario,
     run_id: u64,
@@ -70,7 +70,7 @@ pub(crate) fn names() -> Vec<&'static str> {
     ROUNDS.iter().copied().flatten().map(|scenario| scenario.name).collect()
 }
 
-pub(crate) fn case() -> Case {
+pub(crate) fn drill() -> Drill {
     let about = [
         "bad-days",
         "wallets shed, throttle, fail, hang, slow down, queue and lose messages; sites freeze; a \
@@ -78,18 +78,18 @@ pub(crate) fn case() -> Case {
         "each scenario's share of the possible sales, provider requests, elections and recovery",
     ];
     let targets = Targets { bad_days: true, ..Targets::default() };
-    let Case { share, mix, channel, .. } = super::peak_day::case();
-    Case {
+    let Drill { share, mix, channel, .. } = super::peak_day::drill();
+    Drill {
         share,
         mix,
         channel,
-        ..catalogue::case(about, Course::BadDays(Options::default()), targets)
+        ..catalogue::drill(about, Sequence::BadDays(Options::default()), targets)
     }
 }
 
 pub(crate) fn needs() -> Needs {
-    let services = vec![Served { kind: &wechatpay::KIND, faults: Vec::new() }];
-    Needs { services, ..super::peak_day::needs() }
+    let providers = vec![ProviderSetup { kind: &wechatpay::KIND, faults: Vec::new() }];
+    Needs { providers, ..super::peak_day::needs() }
 }
 
 impl Options {
@@ -110,9 +110,9 @@ impl Options {
         self.rounds().into_iter().flatten().map(|lane| lane.route).collect()
     }
 
-    pub(crate) fn equip<'a>(&self, gear: &mut Gear<'a>, routes: &'a [DedicatedRoute]) {
+    pub(crate) fn configure<'a>(&self, gear: &mut Extras<'a>, routes: &'a [DedicatedRoute]) {
         (gear.dedicated, gear.idle_merchants) = (routes, MERCHANTS);
-        (gear.is_deaf, gear.one_account, gear.leaves_open) = (true, true, self.is_quick);
+        (gear.no_events, gear.one_account, gear.leaves_open) = (true, true, self.is_quick);
         gear.configure = Some(Deployment::allow_local_webhooks);
     }
 }
@@ -123,13 +123,13 @@ impl Script<'_> {
         options: &Options,
     ) -> Result<(Vec<Fault>, Vec<Score>), Failure> {
         // Orders that stay open must not expire during the audit.
-        let life = if options.is_quick { peak::ORDER_LIFE } else { ORDER_LIFE };
+        let life = if options.is_quick { peak::ORDER_EXPIRY } else { ORDER_EXPIRY };
         let traffic = Traffic::open(self.stage, life).await?;
-        self.stage.deployment.balanced(BALANCED_MAX).await?;
+        self.stage.deployment.wait_balanced(BALANCED_MAX).await?;
         let (mut faults, mut scores) = (Vec::new(), Vec::new());
         println!("{}", score::HEADER);
         for (number, lanes) in (1..).zip(options.rounds()) {
-            self.steady().await?;
+            self.stable_leaders().await?;
             let mut fault = self.begin(0, format!("round {number}")).await;
             let before = elections(&self.stage.deployment).await?;
             let running = lanes.iter().map(|lane| lane.run(self.stage, &traffic));
@@ -142,7 +142,7 @@ impl Script<'_> {
                 println!("{score}");
                 scores.push(score);
             }
-            self.over(&mut fault, "the round has ended");
+            self.end(&mut fault, "the round has ended");
             faults.push(fault);
         }
         traffic.close((!options.is_quick).then_some(OPEN_MAX)).await?;
@@ -172,23 +172,28 @@ impl Lane {
         Self { scenario, run_id: (1 + round * SHARDS as usize + at) as u64, shards, route }
     }
 
-    async fn run(&self, stage: &Stage, traffic: &Traffic<'_>) -> Result<Vec<Receipt>, Failure> {
+    async fn run(&self, stage: &Stage, traffic: &Traffic<'_>) -> Result<Vec<SaleOutcome>, Failure> {
         let (Self { scenario, route, .. }, deployment) = (self, &stage.deployment);
         let shop = traffic.shop(&route.merchants, scenario.product, self.run_id)?;
-        let [before, trouble, after] = scenario.periods();
+        let [before, incident, after] = scenario.periods();
         self.sell(stage, &shop, &before).await?;
-        tokio::try_join!(self.sell(stage, &shop, &trouble), self.disturb(stage, traffic, &shop))?;
+        tokio::try_join!(self.sell(stage, &shop, &incident), self.disturb(stage, traffic, &shop))?;
         self.sell(stage, &shop, &after).await?;
         let ledger = |name: &String| instance_dir(&deployment.gateway.channel_ledger_dir, name);
         let ledgers: Vec<_> = route.channels.iter().map(ledger).collect();
-        let receipts = shop.receipts(seconds(scenario.deadline_s), &ledgers).await?;
-        if scenario.also == Also::WebhookHangs {
+        let receipts = shop.outcomes(seconds(scenario.deadline_s), &ledgers).await?;
+        if scenario.extra == Extra::WebhookHangs {
             traffic.webhook.hang_on_refunds_of(None);
         }
         Ok(receipts)
     }
 
-    async fn sell(&self, stage: &Stage, shop: &Rc<Stream>, steps: &[Step]) -> Result<(), Failure> {
+    async fn sell(
+        &self,
+        stage: &Stage,
+        shop: &Rc<SaleStream>,
+        steps: &[Step],
+    ) -> Result<(), Failure> {
         let scenario = self.scenario;
         let (_, account) = stage.deployment.accounts(self.route.kind)?.remove(0);
         for &step @ (length_s, faults, _) in steps {
@@ -200,7 +205,7 @@ impl Lane {
             let plans = [(scenario.always, faults), ("", of_standby)];
             for (channel, (always, faults)) in self.route.channels.iter().zip(plans) {
                 let faults = faults.replace("ACCOUNT", &account);
-                stage.spoil_dedicated(channel, &plan(always, &faults)).await?;
+                stage.set_dedicated_faults(channel, &plan(always, &faults)).await?;
             }
             let start = Instant::now();
             for sale in scenario.sales(step) {
@@ -212,22 +217,22 @@ impl Lane {
         Ok(())
     }
 
-    /// Causes the part of the trouble that is not the provider's.
+    /// Causes the part of the incident that is not at the provider.
     async fn disturb(
         &self,
         stage: &Stage,
         traffic: &Traffic<'_>,
-        shop: &Rc<Stream>,
+        shop: &Rc<SaleStream>,
     ) -> Result<(), Failure> {
         let (merchant, webhook) = (self.route.merchants[0].as_str(), &traffic.webhook);
-        match self.scenario.also {
-            Also::Nothing | Also::ShopPolls => return Ok(()),
-            Also::Freeze(sites) => return freeze(stage, sites).await,
-            Also::RefundBatch => {
+        match self.scenario.extra {
+            Extra::Nothing | Extra::ShopPolls => return Ok(()),
+            Extra::Freeze(sites) => return freeze(stage, sites).await,
+            Extra::RefundBatch => {
                 let defaults = ["limit", "set", merchant, "--refund-per-minute=50", "--burst=20"];
-                stage.insist(1, &defaults).await?;
+                stage.retry_admin(1, &defaults).await?;
             }
-            Also::WebhookHangs => {
+            Extra::WebhookHangs => {
                 webhook.accept(&set_webhook(&stage.deployment, merchant, &webhook.url).await?)?;
                 webhook.hang_on_refunds_of(Some(merchant));
             }
@@ -237,7 +242,7 @@ impl Lane {
     }
 }
 
-/// How often each shard has got a new leader, also by a handover.
+/// Returns each shard's number of leader changes, including handovers.
 async fn elections(deployment: &Deployment) -> Result<[u64; SHARDS as usize], Failure> {
     let mut sums = [0; SHARDS as usize];
     for site in deployment.sites() {

@@ -1,21 +1,20 @@
-//! What the drills of cards ask of the acquirer's host, and of the audit's counts.
-//!
-//! Pure. Tested with real processes.
+//! The card drills' request mixes, faults of the acquirer's host, and goals.
 
 use crate::drill::action::{Action, Needs};
 use loadgen_audit::Purchases;
-use loadgen_cluster::Served;
+use loadgen_cluster::ProviderSetup;
 use loadgen_load::plan::Mix;
 use loadgen_simulators::acquirer;
 
-/// Closes come while a purchase is under way, and reverses after it.
+/// A mix in which gateways close purchases in flight, and reverse completed ones.
 pub(crate) const CANCELLING_MIX: Mix = Mix { card: 64, close: 3, reverse: 3, ..Mix::of(0, 10, 20) };
-/// No gateway asks for a reversal.
+/// A mix without closes or reversals.
 pub(crate) const CALM_MIX: Mix = Mix { card: 80, ..Mix::of(0, 15, 5) };
-/// A working host. It is so slow that each leader always has purchases under way.
+/// A working host. It is so slow that each leader always has purchases in flight.
 pub(crate) const SLOW: [&str; 1] = ["--latency=uniform:100ms..400ms"];
-/// The sites reverse after two seconds, and are promised that no request travels for four.
-/// The vault knows every token: without its card, only operators end a purchase that a kill has hit.
+/// Faults of the host and the card vault. Sites reverse after 2 s, and assume that no request
+/// travels for 4 s. The vault knows every token: without its card, only operators could resolve a
+/// purchase that a kill interrupts.
 pub(crate) const FAULTS: [&str; 18] = [
     SLOW[0],
     "--decline=3%",
@@ -36,14 +35,14 @@ pub(crate) const FAULTS: [&str; 18] = [
     "--vault-error=1%",
     "--vault-late=0.5%:3500",
 ];
-/// The states that the sites list: of a purchase in doubt, and of a refund. A kill with a purchase
-/// under way shows as its reversal by another site.
+/// The listed states of a purchase in doubt and of an open refund. A kill during a purchase shows
+/// as its reversal by another site.
 pub(super) const OPEN_STATES: [&str; 2] = ["REVERSING", "PROCESSING"];
 
 /// What must become of the purchases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CardGoal {
-    /// Each kind of doubt has occurred. The audit checks how it ended.
+    /// Every kind of unknown outcome has occurred. The audit checks how each was resolved.
     EveryDoubt,
     NoReversal,
 }
@@ -76,7 +75,11 @@ pub(crate) fn host(faults: &[&str]) -> Needs {
     let faults = faults.iter().map(ToString::to_string).collect();
     let mut settings = Action::FullDisk.needs().settings;
     settings.push(("keep_mib = 1024".to_owned(), "keep_mib = 4".to_owned()));
-    // No takeover is timed here. With a short lease a busy machine sends nothing, or loses leaders.
+    // No failover is timed here. With a short lease a busy machine sends nothing, or loses leaders.
     settings.push(("[replication]".to_owned(), "[replication]\nround_trip_ms = 100".to_owned()));
-    Needs { services: vec![Served { kind: &acquirer::KIND, faults }], settings, ..Needs::default() }
+    Needs {
+        providers: vec![ProviderSetup { kind: &acquirer::KIND, faults }],
+        settings,
+        ..Needs::default()
+    }
 }

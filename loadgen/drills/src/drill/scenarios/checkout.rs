@@ -1,22 +1,23 @@
-//! The drill `checkout`: tabs at two HTTP servers race for each payment link, change wallets and pay
-//! late, while the merchants' leader is killed.
+//! The drill `checkout`: browser tabs at two HTTP servers race for each payment link, change
+//! wallets and pay late, while the merchants' leader is killed.
 //!
-//! The wallets are the witnesses: in the end the payer tries every offer that any tab has seen.
+//! A *try* is one of the payments behind a link. In the end the payer attempts to pay every offer
+//! that any tab has seen, and the wallets show what was charged.
 
 mod shop;
 mod tab;
 
-use crate::drill::action::{Course, Needs};
-use crate::drill::catalogue::{self, Case};
+use crate::drill::action::{Needs, Sequence};
+use crate::drill::catalogue::{self, Drill};
 use crate::drill::script::{Fault, Script, join_all};
 use crate::drill::targets::Targets;
-use loadgen_cluster::{MANUAL_PAYERS, Served};
+use loadgen_cluster::{MANUAL_PAYERS, ProviderSetup};
 use loadgen_common::rng::Stream;
 use loadgen_common::{Exit, Failure};
 use loadgen_simulators::phone::Wallet;
 use loadgen_simulators::web::Kind;
+use loadgen_simulators::web::client::HttpSender;
 use loadgen_simulators::web::keys::random_hex;
-use loadgen_simulators::web::post::Post;
 use loadgen_simulators::{alipay, wechatpay};
 use serde::Serialize;
 use shop::Shops;
@@ -36,11 +37,11 @@ const TABS: usize = 4;
 const LINKS_MIN: u64 = 60;
 const BEFORE_KILL: Duration = Duration::from_secs(3);
 /// An Alipay order that nobody has opened takes five minutes to close.
-const LINK_MAX: Duration = Duration::from_secs(400);
+const LINK_TIMEOUT: Duration = Duration::from_secs(400);
 
-/// What became of the links.
+/// The results of the checks on the payment links.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Links {
+pub(crate) struct LinkChecks {
     paid_twice: Count,
     paid_twice_after_a_change: Count,
     lost_while_abandoned: Count,
@@ -61,7 +62,7 @@ impl Count {
     }
 }
 
-impl Links {
+impl LinkChecks {
     pub(crate) fn checks(self) -> [(&'static str, Count); 5] {
         [
             ("link paid twice", self.paid_twice),
@@ -73,7 +74,7 @@ impl Links {
     }
 }
 
-pub(crate) fn case() -> Case {
+pub(crate) fn drill() -> Drill {
     let about = [
         "checkout",
         "browser tabs at two HTTP servers race for payment links, change wallets and pay late; \
@@ -81,41 +82,42 @@ pub(crate) fn case() -> Case {
         "how often each link was paid, according to the wallets, the API and the webhooks",
     ];
     let targets = Targets { links: true, ..Targets::default() };
-    Case { share: 0.02, ..catalogue::case(about, Course::Checkout, targets) }
+    Drill { share: 0.02, ..catalogue::drill(about, Sequence::Checkout, targets) }
 }
 
 pub(crate) fn needs() -> Needs {
-    let served = |kind| Served { kind, faults: FAULTS.map(str::to_owned).into() };
-    Needs { services: WALLETS.map(served).into(), ..Needs::default() }
+    let provider = |kind| ProviderSetup { kind, faults: FAULTS.map(str::to_owned).into() };
+    Needs { providers: WALLETS.map(provider).into(), ..Needs::default() }
 }
 
 /// What all payers share.
-struct Scene {
+struct Shared {
     /// The checkout at both servers. The first is its public URL.
     servers: [String; 2],
     wallets: Vec<Wallet>,
-    post: Post,
+    post: HttpSender,
     shops: Shops,
     choices: Stream,
     draws: Cell<u64>,
-    links: Cell<Links>,
+    links: Cell<LinkChecks>,
 }
 
 impl Script<'_> {
-    /// Plays the drill with the merchants that this site leads.
+    /// Runs the drill with the merchants that this site leads.
     pub(crate) async fn race_for_links(
         &self,
         victim: u8,
         hold: Duration,
-    ) -> Result<(Fault, Links), Failure> {
+    ) -> Result<(Fault, LinkChecks), Failure> {
         let deployment = &self.stage.deployment;
-        let _servers = (deployment.front().await?, deployment.second_front().await?);
+        let _servers =
+            (deployment.start_api_server().await?, deployment.start_second_api_server().await?);
         let files = deployment.phone(&WALLETS).wallet;
-        let scene = Scene {
+        let shared = Shared {
             servers: [0, 1].map(|server| deployment.checkout_url(server)),
             wallets: files.iter().map(|path| Wallet::load(path)).collect::<Result<_, _>>()?,
-            post: Post::new(Vec::new(), None)?,
-            shops: Shops::led_by(victim, &self.steady().await?, self.stage).await?,
+            post: HttpSender::new(Vec::new(), None)?,
+            shops: Shops::led_by(victim, &self.stable_leaders().await?, self.stage).await?,
             choices: Stream::new(self.draw(u64::MAX), 0),
             draws: Cell::new(0),
             links: Cell::default(),
@@ -126,17 +128,17 @@ impl Script<'_> {
             self.kill(victim, hold).await.inspect(|_| is_healed.set(true))
         };
         let payers = async {
-            let ends = join_all((0..PAYERS).map(|_| scene.pay_links(&is_healed)).collect()).await;
+            let ends = join_all((0..PAYERS).map(|_| shared.pay_links(&is_healed)).collect()).await;
             ends.into_iter().collect::<Result<(), Failure>>()
         };
         let (fault, ()) = tokio::try_join!(kill, payers)?;
         // Only these servers can acknowledge the shops' last events.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        Ok((fault, scene.links.get()))
+        Ok((fault, shared.links.get()))
     }
 }
 
-impl Scene {
+impl Shared {
     fn draw(&self, bound: usize) -> usize {
         self.choices.below(self.draws.replace(self.draws.get() + 1), bound as u64) as usize
     }
@@ -145,7 +147,7 @@ impl Scene {
         while !is_healed.get() || self.links.get().paid_twice.of < LINKS_MIN {
             let merchant = &self.shops.merchants[self.draw(self.shops.merchants.len())];
             let link = format!("{merchant}/{}", random_hex::<8>());
-            let ended = tokio::time::timeout(LINK_MAX, self.replace_and_pay(&link)).await;
+            let ended = tokio::time::timeout(LINK_TIMEOUT, self.replace_and_pay(&link)).await;
             ended.map_err(|_| {
                 Failure::new(Exit::Missed, format_args!("link {link} did not reach a final state"))
             })??;
@@ -173,7 +175,7 @@ impl Scene {
     async fn pay_link(&self, link: &str) -> Result<(), Failure> {
         let url = self.shops.create(link).await?;
         let race = Race::new(self, url.trim_start_matches(self.servers[0].as_str()));
-        let tabs = join_all((0..TABS).map(|index| Tab::new(&race, index).play()).collect()).await;
+        let tabs = join_all((0..TABS).map(|index| Tab::new(&race, index).run()).collect()).await;
         tabs.into_iter().collect::<Result<(), Failure>>()?;
         let seen = race.finish().await;
         let is_reported = self.shops.reports(link, &seen.paid).await?;

@@ -1,12 +1,12 @@
-//! The drills in which a site is only partly broken. Pure.
+//! The drills in which a site is only partly broken.
 //!
 //! Each fault lasts much longer than its goal allows, so a cluster that waits for the repair fails.
 
-use crate::drill::action::{Action, Course, Planned, Target};
-use crate::drill::catalogue::{Case, case, planned};
+use crate::drill::action::{Action, PlannedFault, Sequence, Target};
+use crate::drill::catalogue::{Drill, drill, planned};
 use crate::drill::losses::LossGoal;
 use crate::drill::targets::Targets;
-use loadgen_cluster::{Provider, Served};
+use loadgen_cluster::{Provider, ProviderSetup};
 use loadgen_load::plan::Mix;
 use loadgen_simulators::wechatpay;
 use std::time::Duration;
@@ -14,69 +14,80 @@ use std::time::Duration;
 /// The second at which the first fault begins, and the seconds of load after the last.
 const MARGIN_S: u64 = 3;
 
-pub(crate) fn all() -> [Case; 6] {
+pub(crate) fn all() -> [Drill; 6] {
     [provider(), wallet(), link(), slow_site(), slow_links(), flapping_site()]
 }
 
-fn drill(name: &'static str, about: &'static str, course: Course, cannot_pay_ms: f64) -> Case {
+fn degraded(
+    name: &'static str,
+    about: &'static str,
+    sequence: Sequence,
+    cannot_pay_ms: f64,
+) -> Drill {
     let targets = Targets { cannot_pay_ms: Some(cannot_pay_ms), ..Targets::default() };
-    let case = case([name, about, "how long merchants could not take payments"], course, targets);
+    let base =
+        drill([name, about, "how long merchants could not take payments"], sequence, targets);
     // The provider has no faults of its own, so every unpaid payment is due to the drill's.
-    Case { channel: Vec::new(), share: 0.1, ..case }
+    Drill { channel: Vec::new(), share: 0.1, ..base }
 }
 
-fn held(action: Action, target: Target, seconds: u64) -> Course {
+fn single_fault(action: Action, target: Target, seconds: u64) -> Sequence {
     let [at, hold] = [MARGIN_S, seconds].map(Duration::from_secs);
-    let faults = vec![Planned { at, hold, target, action }];
-    Course::Planned { faults, length: hold + 2 * at, shape: "poisson".to_owned() }
+    let faults = vec![PlannedFault { at, hold, target, action }];
+    Sequence::Planned { faults, length: hold + 2 * at, shape: "poisson".to_owned() }
 }
 
-fn provider() -> Case {
+fn provider() -> Drill {
     let about = "a site reaches its peers but not the native provider, for 20 s";
-    let course = held(Action::CutProvider(Provider::Native), Target::Drawn, 20);
-    drill("partition-provider", about, course, 10_000.0)
+    let sequence = single_fault(Action::CutProvider(Provider::Native), Target::Random, 20);
+    degraded("partition-provider", about, sequence, 10_000.0)
 }
 
-fn wallet() -> Case {
+fn wallet() -> Drill {
     let about = "a site reaches its peers and the native provider but not WeChat Pay, for 20 s";
     let kind = &wechatpay::KIND;
-    let course = held(Action::CutProvider(Provider::Wallet(kind)), Target::Drawn, 20);
-    let mut case = drill("partition-wallet", about, course, 10_000.0);
-    case.needs.services = vec![Served { kind, faults: vec!["--payers=100%:1s".to_owned()] }];
+    let sequence = single_fault(Action::CutProvider(Provider::Wallet(kind)), Target::Random, 20);
+    let mut base = degraded("partition-wallet", about, sequence, 10_000.0);
+    base.needs.providers =
+        vec![ProviderSetup { kind, faults: vec!["--payers=100%:1s".to_owned()] }];
     // Native payments would succeed throughout, and hide the outage.
-    Case { share: 0.01, mix: Mix { qr: 85, ..Mix::of(0, 15, 0) }, ..case }
+    Drill { share: 0.01, mix: Mix { qr: 85, ..Mix::of(0, 15, 0) }, ..base }
 }
 
-fn link() -> Case {
+fn link() -> Drill {
     let about = "the link between sites 1 and 2 is cut for 12 s; the last site is a witness, and \
                  the gateway reaches only site 1";
-    let course = held(Action::CutLink, Target::Site(1), 12);
-    let mut case = drill("partition-link", about, course, 3_000.0);
-    (case.needs.witness, case.needs.local_gateway) = (true, true);
-    case
+    let sequence = single_fault(Action::CutLink, Target::Site(1), 12);
+    let mut base = degraded("partition-link", about, sequence, 3_000.0);
+    (base.needs.witness, base.needs.local_gateway) = (true, true);
+    base
 }
 
-fn slow_site() -> Case {
+fn slow_site() -> Drill {
     let about = "one site's round trips take 100 ms, longer than its lease, for 10 s";
-    let course = held(Action::SlowSite("delay=50ms".to_owned()), Target::Drawn, 10);
-    let mut case = drill("slow-site", about, course, 2_000.0);
-    case.targets.losses = Some(LossGoal::Degraded);
-    case
+    let sequence = single_fault(Action::SlowSite("delay=50ms".to_owned()), Target::Random, 10);
+    let mut base = degraded("slow-site", about, sequence, 2_000.0);
+    base.targets.losses = Some(LossGoal::Degraded);
+    base
 }
 
-fn slow_links() -> Case {
+fn slow_links() -> Drill {
     let about = "all round trips take 80 ms for 10 s, and later 280 ms";
     let delay = |at, ms| (at, Duration::from_secs(10), Action::Wan(format!("delay={ms}ms")));
-    let course = planned(&[delay(MARGIN_S, 40), delay(15, 140)], 25 + MARGIN_S);
-    drill("slow-links", about, course, 5_000.0)
+    let sequence = planned(&[delay(MARGIN_S, 40), delay(15, 140)], 25 + MARGIN_S);
+    degraded("slow-links", about, sequence, 5_000.0)
 }
 
-fn flapping_site() -> Case {
+fn flapping_site() -> Drill {
     let about = "a site is isolated six times in 18 s, for 0.7 s each";
-    let mut case =
-        drill("flapping-site", about, held(Action::FlapSite, Target::Drawn, 18), 1_000.0);
+    let mut base = degraded(
+        "flapping-site",
+        about,
+        single_fault(Action::FlapSite, Target::Random, 18),
+        1_000.0,
+    );
     // Its four shards may leave and return three times, not six.
-    case.targets.elections = Some(24.0);
-    case.targets.losses = Some(LossGoal::Degraded);
-    case
+    base.targets.elections = Some(24.0);
+    base.targets.losses = Some(LossGoal::Degraded);
+    base
 }

@@ -5,12 +5,12 @@
 
 mod shops;
 
-use crate::drill::action::{Course, Needs};
-use crate::drill::catalogue::{self, Case};
+use crate::drill::action::{Needs, Sequence};
+use crate::drill::catalogue::{self, Drill};
 use crate::drill::script::{Fault, Script};
 use crate::drill::targets::Targets;
 use loadgen_audit::Source;
-use loadgen_cluster::{Channels, Deployment, Served};
+use loadgen_cluster::{ChannelIds, Deployment, ProviderSetup};
 use loadgen_common::{Exit, Failure};
 use loadgen_simulators::{acquirer, alipay, wechatpay};
 use serde::Deserialize;
@@ -28,7 +28,7 @@ const FAULTS: [&str; 5] = [
 ];
 const NATIVE_FAULTS: [&str; 2] = ["--decline=8%", "--unchecked-refunds=100%"];
 const WALLET_FAULTS: [&str; 3] = ["--time-lapse=600", "--system-error=5%", "--refund-closed=10%"];
-/// Its queries miss a paid share, so the share is resent and rejected.
+/// Alipay's queries miss a paid share, so the share is resent and rejected.
 const ALIPAY_FAULTS: [&str; 5] = [
     "--time-lapse=600",
     "--system-error=15%",
@@ -37,10 +37,11 @@ const ALIPAY_FAULTS: [&str; 5] = [
     "--sharing=rejects-repeats",
 ];
 const HOST_FAULTS: [&str; 3] = ["--decline=3%", "--host-partial=3%", "--system-error=3%"];
-/// The time before each kill. A sale must reach its finish, after two shares three seconds apart.
+/// The time before each kill. A sale must reach the end of its sharing, after two shares three
+/// seconds apart.
 const LEAD: Duration = Duration::from_secs(10);
 const DOWN: Duration = Duration::from_secs(2);
-/// About every second kill hits the shortest state.
+/// The most kills in a drill. About every second kill hits the shortest state.
 const KILLS_MAX: usize = 15;
 
 /// The state of a payment, with its channel ID.
@@ -50,7 +51,7 @@ fn faults(own: &[&str]) -> Vec<String> {
     FAULTS.iter().chain(own).map(ToString::to_string).collect()
 }
 
-pub(crate) fn case() -> Case {
+pub(crate) fn drill() -> Drill {
     let about = [
         "lifecycle",
         "captures race voids and shares are retried, under lost and late responses; the leader is \
@@ -59,21 +60,21 @@ pub(crate) fn case() -> Case {
     ];
     let targets =
         Targets { only: Some(vec!["CHANNEL_UNAVAILABLE".to_owned()]), ..Targets::default() };
-    let case = catalogue::case(about, Course::Lifecycle, targets);
+    let base = catalogue::drill(about, Sequence::Lifecycle, targets);
     // The shops are the load that matters.
-    Case { share: 0.0025, channel: faults(&NATIVE_FAULTS), ..case }
+    Drill { share: 0.0025, channel: faults(&NATIVE_FAULTS), ..base }
 }
 
 pub(crate) fn needs() -> Needs {
     // A barcode that never reaches Alipay takes minutes to close.
     let mut at_alipay = faults(&ALIPAY_FAULTS);
     at_alipay.retain(|it| !it.starts_with("--drop-request"));
-    let services = vec![
-        Served { kind: &wechatpay::KIND, faults: faults(&WALLET_FAULTS) },
-        Served { kind: &alipay::KIND, faults: at_alipay },
-        Served { kind: &acquirer::KIND, faults: faults(&HOST_FAULTS) },
+    let providers = vec![
+        ProviderSetup { kind: &wechatpay::KIND, faults: faults(&WALLET_FAULTS) },
+        ProviderSetup { kind: &alipay::KIND, faults: at_alipay },
+        ProviderSetup { kind: &acquirer::KIND, faults: faults(&HOST_FAULTS) },
     ];
-    Needs { services, ..super::cards::host(&[]) }
+    Needs { providers, ..super::cards::host(&[]) }
 }
 
 /// Enables authorisations and sharing on the channels.
@@ -91,10 +92,11 @@ pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
 }
 
 fn all_states() -> BTreeSet<State> {
-    let [wallet, host] = [0, 2].map(|place| Channels::at(place).order);
+    let [wallet, host] = [0, 2].map(|index| ChannelIds::at(index).order);
     let reserving = ["authorising", "authorised", "capturing", "voiding"];
     let reserving = reserving.into_iter().flat_map(|state| [(state, 1), (state, host)]);
-    let sharing = [wallet, Channels::at(1).code].map(|it| [("sharing", it), ("finishing", it)]);
+    let sharing =
+        [wallet, ChannelIds::at(1).barcode].map(|it| [("sharing", it), ("finishing", it)]);
     reserving.chain(sharing.into_iter().flatten()).collect()
 }
 
@@ -105,17 +107,17 @@ fn now_us() -> u64 {
 impl Script<'_> {
     /// Kills one leader after another, until each state was hit.
     pub(crate) async fn lifecycle(&self) -> Result<Vec<Fault>, Failure> {
-        let _server = self.stage.deployment.front().await?;
-        let (mut unmet, mut faults, mut victim) = (all_states(), Vec::new(), 0);
-        while !unmet.is_empty() && faults.len() < KILLS_MAX {
+        let _server = self.stage.deployment.start_api_server().await?;
+        let (mut untested, mut faults, mut victim) = (all_states(), Vec::new(), 0);
+        while !untested.is_empty() && faults.len() < KILLS_MAX {
             // The last victim leads everything if the other sites count as flapping.
-            let site = self.pick(&self.steady().await?, victim).unwrap_or(victim);
-            let (fault, met) = self.kill_during_sales(site).await?;
-            (unmet, victim) = (&unmet - &met, fault.site);
-            println!("   site {victim} was killed; states still to test: {}", unmet.len());
+            let site = self.pick(&self.stable_leaders().await?, victim).unwrap_or(victim);
+            let (fault, hit) = self.kill_during_sales(site).await?;
+            (untested, victim) = (&untested - &hit, fault.site);
+            println!("   site {victim} was killed; states still to test: {}", untested.len());
             faults.push(fault);
         }
-        match unmet.first() {
+        match untested.first() {
             None => Ok(faults),
             Some((state, channel)) => {
                 let text = format_args!(
@@ -134,7 +136,7 @@ impl Script<'_> {
         let shops = Shops::open(deployment, &selling).await?;
         tokio::time::sleep(LEAD).await;
         // The shards may have moved meanwhile.
-        let leaders = self.steady().await?;
+        let leaders = self.stable_leaders().await?;
         let victim = selling.first().map_or(site, |shard| leaders[usize::from(*shard)]);
         let shards = self.shards_of(victim).await?;
         let mut fault = self.begin(victim, format!("kill -9 of site {victim}")).await;
@@ -143,18 +145,18 @@ impl Script<'_> {
         tokio::time::sleep(DOWN).await;
         fault.healed = std::time::Instant::now();
         self.stage.start(victim).await?;
-        self.level(&mut fault).await?;
+        self.await_catch_up(&mut fault).await?;
         shops.close().await?;
         let log = Source::Dump {
             payswitch: deployment.payswitch.clone(),
             data: deployment.data(victim % 3 + 1),
         };
-        let met = tokio::task::spawn_blocking(move || states_at(&log, &shards, killed_us)).await;
-        Ok((fault, met.map_err(Failure::environment)??))
+        let hit = tokio::task::spawn_blocking(move || states_at(&log, &shards, killed_us)).await;
+        Ok((fault, hit.map_err(Failure::environment)??))
     }
 
     async fn shards_of(&self, site: u8) -> Result<Vec<u16>, Failure> {
-        let leaders = (0..).zip(self.steady().await?);
+        let leaders = (0..).zip(self.stable_leaders().await?);
         Ok(leaders.filter(|(_, leader)| *leader == site).map(|(shard, _)| shard).collect())
     }
 }
@@ -174,7 +176,7 @@ struct Record {
     sharing: bool,
 }
 
-/// The states that authorisations and frozen payments of these shards had at a time.
+/// The states that authorisations and payments with sharing of these shards had at a time.
 fn states_at(log: &Source, shards: &[u16], at_us: u64) -> Result<BTreeSet<State>, Failure> {
     let mut states: HashMap<(u16, u64), State> = HashMap::new();
     log.read(&mut |_, line| {

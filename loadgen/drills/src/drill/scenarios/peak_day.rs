@@ -1,11 +1,11 @@
 //! The drill `peak-day`: ordinary wallet traffic, while one busy merchant, a provider or a site
-//! causes one trouble after another.
+//! causes one incident after another. The other merchants are the *bystanders*.
 //!
 //! A small host cannot fill a default connection pool, so the rate follows the host's RSA speed,
 //! and WeChat Pay's pools follow the rate.
 
-use crate::drill::action::{Course, Needs};
-use crate::drill::catalogue::{self, Case};
+use crate::drill::action::{Needs, Sequence};
+use crate::drill::catalogue::{self, Drill};
 use crate::drill::script::{Fault, Script};
 use crate::drill::targets::Targets;
 use crate::peak::{self, ABANDONED, LATENCY, LATENCY_S, LEARNING};
@@ -13,7 +13,7 @@ use crate::peak::{Capacity, Day, Kill, PhaseFigures, Product, Scope, Traffic};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
-use loadgen_cluster::{Channels, Deployment};
+use loadgen_cluster::{ChannelIds, Deployment};
 use loadgen_common::{Exit, Failure};
 use loadgen_load::plan::Mix;
 use loadgen_simulators::wechatpay::KIND as WECHAT;
@@ -30,7 +30,7 @@ const BUSY_MERCHANT: &str = "M000001";
 const SIGNATURES_PER_SALE: f64 = 100.0;
 /// Each simulator has one thread, so more cores do not help.
 const CORES_MAX: usize = 4;
-/// The part of a pool that new charges can count on.
+/// The share of a connection pool that new charges can count on.
 const CHARGES_SHARE: f64 = 0.75;
 const OVERLOAD: f64 = 3.0;
 const SLOW_S: f64 = 2.0;
@@ -59,11 +59,11 @@ pub(crate) const GOALS: &str = "no sale fails, except those in flight at the kil
 pub(crate) struct Options {
     /// The bystanders' sales per second. `None`: by the host's speed.
     pub(crate) sales: Option<u32>,
-    /// Short phases, and no wait for abandoned orders to close.
+    /// Whether to shorten the phases, and not to wait for abandoned orders to close.
     pub(crate) is_quick: bool,
 }
 
-pub(crate) fn case() -> Case {
+pub(crate) fn drill() -> Drill {
     let about = [
         "peak-day",
         "QR orders and barcodes at two wallets over HTTP; then a flash sale, a configured rate, a \
@@ -72,15 +72,15 @@ pub(crate) fn case() -> Case {
          and CPU time per sale",
     ];
     let targets = Targets { peak_day: true, ..Targets::default() };
-    let case = catalogue::case(about, Course::PeakDay(Options::default()), targets);
+    let base = catalogue::drill(about, Sequence::PeakDay(Options::default()), targets);
     // The wallets' sales are the load that matters.
-    Case { share: 0.001, mix: Mix { wallet: 1, ..Mix::of(0, 0, 0) }, channel: Vec::new(), ..case }
+    Drill { share: 0.001, mix: Mix { wallet: 1, ..Mix::of(0, 0, 0) }, channel: Vec::new(), ..base }
 }
 
 pub(crate) fn needs() -> Needs {
     // The peaks keep a small host busy, which must cause no election.
-    let patient = ("[replication]".to_owned(), "[replication]\nround_trip_ms = 60".to_owned());
-    Needs { services: peak::wallets(), settings: vec![patient], ..Needs::default() }
+    let long_lease = ("[replication]".to_owned(), "[replication]\nround_trip_ms = 60".to_owned());
+    Needs { providers: peak::wallets(), settings: vec![long_lease], ..Needs::default() }
 }
 
 /// The drill's rates, per second.
@@ -89,7 +89,7 @@ pub(crate) struct Scale {
     ordinary: f64,
     /// Each site's connections for WeChat Pay's barcodes. Its QR orders get twice as many.
     connections: u32,
-    /// The charges that these carry at the usual latency, and the configured rate of Alipay's.
+    /// The charge rate of these connections at the usual latency. Alipay gets it as its rate limit.
     capacity: f64,
     quota: f64,
 }
@@ -112,7 +112,7 @@ impl Scale {
             (name.clone(), format!("{name}{key} = {value}\n"))
         };
         // The busy merchant shows only WeChat Pay's QR codes, so it has no other channel to take.
-        let (rule, wechat) = ("[[routes]]\nmethods = [\"QR_CODE\"]\n", Channels::at(0).order);
+        let (rule, wechat) = ("[[routes]]\nmethods = [\"QR_CODE\"]\n", ChannelIds::at(0).order);
         let own =
             format!("{rule}merchants = [\"{BUSY_MERCHANT}\"]\nchannels = [{wechat}]\n\n{rule}");
         vec![
@@ -139,7 +139,7 @@ impl Scale {
     }
 }
 
-/// Measured once, from the fastest signature, so that other programs do not change the drill.
+/// Measures the host's RSA speed once, by the fastest signature, to ignore other programs' load.
 fn signatures_per_second() -> Result<f64, Failure> {
     static FASTEST: OnceLock<Option<Duration>> = OnceLock::new();
     let fastest = FASTEST.get_or_init(|| {
@@ -157,7 +157,7 @@ fn signatures_per_second() -> Result<f64, Failure> {
 }
 
 pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
-    deployment.set_nice(super::providers::SITE_NICE);
+    deployment.set_nice(super::slow_providers::SITE_NICE);
     peak::configure(deployment)?;
     let mut check = Command::new(&deployment.payswitch);
     let checked = check.args(["check", "--config"]).arg(deployment.site_file(1)).output();
@@ -177,7 +177,7 @@ pub(crate) struct PeakDay {
     day: Day,
 }
 
-/// A figure with its bound. One without data is missed.
+/// A measurement with its bound. A goal without data is not met.
 #[derive(Clone, Debug)]
 pub(crate) struct Goal {
     pub(crate) what: String,
@@ -216,11 +216,11 @@ impl PeakDay {
                 goal(format!("{name}: failed sales of the busy merchant"), false, bound, failed);
             }
             let failed = bystanders.failed - bystanders.in_flight_at_kill;
-            let (what, noticed) = match name {
+            let (what, affected) = match name {
                 KILL => ("failed sales of bystanders that were not in flight", failed),
                 _ => ("failed or rejected sales of bystanders", failed + bystanders.rejected),
             };
-            goal(format!("{name}: {what}"), false, 0.0, count(noticed));
+            goal(format!("{name}: {what}"), false, 0.0, count(affected));
             let (what, used) = (format!("{name}: {CAPACITY_USED}"), phase.capacity_used);
             let used = used.map(|share| share * 100.0);
             match name {
@@ -254,7 +254,7 @@ impl PeakDay {
 }
 
 /// What all phases use.
-struct Scene<'a> {
+struct Shared<'a> {
     script: &'a Script<'a>,
     traffic: &'a Traffic<'a>,
     scale: Scale,
@@ -277,20 +277,20 @@ impl Script<'_> {
             peak::set_wallet(stage, wallet, (LATENCY, ABANDONED), None).await?;
             // At WeChat Pay, the second account is a partner's sub-merchant.
             account = stage.deployment.accounts(wallet)?.swap_remove(1).1;
-            stage.insist(1, &["account", BUSY_MERCHANT, wallet.name, &account]).await?;
+            stage.retry_admin(1, &["account", BUSY_MERCHANT, wallet.name, &account]).await?;
         }
-        stage.deployment.balanced(super::providers::BALANCED_MAX).await?;
+        stage.deployment.wait_balanced(super::slow_providers::BALANCED_MAX).await?;
         // Unpaid orders must outlive the drain and the kill. If the drill does not wait for their
         // end, they must not expire during the audit either.
-        let life = if options.is_quick { peak::ORDER_LIFE } else { 4 * length };
+        let life = if options.is_quick { peak::ORDER_EXPIRY } else { 4 * length };
         let traffic = Traffic::open(stage, life).await?;
-        let (scene, bystanders) =
-            (Scene { script: self, traffic: &traffic, scale, length }, traffic.bystanders()?);
-        traffic.begin(ORDINARY, None);
+        let (shared, bystanders) =
+            (Shared { script: self, traffic: &traffic, scale, length }, traffic.bystanders()?);
+        traffic.begin_phase(ORDINARY, None);
         let phases = async {
             sleep(length).await;
-            scene.overloads(account.rsplit('/').next().unwrap_or_default()).await?;
-            scene.site_faults().await
+            shared.overloads(account.rsplit('/').next().unwrap_or_default()).await?;
+            shared.site_faults().await
         };
         let (drain, kill) = tokio::select! {
             faults = phases => faults?,
@@ -309,14 +309,14 @@ impl Script<'_> {
     }
 }
 
-impl Scene<'_> {
+impl Shared<'_> {
     async fn set_wechat(&self, plan: (&str, &str), quota: Option<String>) -> Result<(), Failure> {
         peak::set_wallet(self.script.stage, &WECHAT, plan, quota).await
     }
 
     /// The site that leads the busy merchant, and all its shards.
     async fn busy_site(&self) -> Result<(u8, Vec<u16>), Failure> {
-        let leaders = self.script.steady().await?;
+        let leaders = self.script.stable_leaders().await?;
         let merchant = MchId::parse(BUSY_MERCHANT.as_bytes()).expect("it is a valid ID");
         let site = leaders[usize::from(merchant.shard(leaders.len() as u16))];
         Ok((site, (0..).zip(leaders).filter(|it| it.1 == site).map(|it| it.0).collect()))
@@ -331,14 +331,14 @@ impl Scene<'_> {
         let limit =
             |per_second, product, scope| Some(Capacity { per_second, product, scope, length });
         let site = Scope::Shards(self.busy_site().await?.1);
-        traffic.begin(FLASH_SALE, limit(scale.capacity, wechat, site.clone()));
+        traffic.begin_phase(FLASH_SALE, limit(scale.capacity, wechat, site.clone()));
         at_wechat.sell(OVERLOAD * scale.capacity, length).await;
 
-        traffic.begin(RATE, limit(scale.capacity, alipay, Scope::Cluster));
+        traffic.begin_phase(RATE, limit(scale.capacity, alipay, Scope::Cluster));
         at_alipay.sell(OVERLOAD * scale.capacity, length).await;
 
         self.set_wechat((&format!("{SLOW_S}s"), ABANDONED), None).await?;
-        traffic.begin(SLOW, limit(scale.slowed().1, wechat, site));
+        traffic.begin_phase(SLOW, limit(scale.slowed().1, wechat, site));
         at_wechat.sell(scale.slowed().0, length).await;
         // The next phase must find the connections free.
         self.set_wechat((LATENCY, ABANDONED), None).await?;
@@ -346,10 +346,10 @@ impl Scene<'_> {
 
         let quota = format!("charges:{}:{sub_merchant}", scale.quota);
         self.set_wechat((LATENCY, ABANDONED), Some(quota)).await?;
-        traffic.begin(QUOTA, limit(scale.quota, wechat, Scope::BusyMerchant));
+        traffic.begin_phase(QUOTA, limit(scale.quota, wechat, Scope::BusyMerchant));
         at_wechat.sell(2.0 * scale.quota, length).await;
 
-        traffic.begin(REFUNDS, None);
+        traffic.begin_phase(REFUNDS, None);
         tokio::join!(at_wechat.refund_all(OVERLOAD * scale.capacity), sleep(length));
         Ok(())
     }
@@ -359,18 +359,18 @@ impl Scene<'_> {
         let Self { script, traffic, scale, length } = *self;
         let orders = traffic.busy_merchant(Product::QrOrder)?;
         self.set_wechat((LATENCY, "100%"), None).await?;
-        traffic.begin(UNPAID, None);
+        traffic.begin_phase(UNPAID, None);
         orders.sell(scale.capacity, length).await;
         let faults = async {
             sleep(Duration::from_secs(1)).await;
             // Polling all these orders at once now takes longer than a charge can wait.
             self.set_wechat(("600ms", ABANDONED), None).await?;
-            traffic.begin(DRAIN, None);
+            traffic.begin_phase(DRAIN, None);
             let site = self.busy_site().await?.0;
             let (drain, ()) = tokio::join!(script.drain(site, length / 2), sleep(length));
             let drain = drain?;
             self.set_wechat((LATENCY, ABANDONED), None).await?;
-            traffic.begin(KILL, None);
+            traffic.begin_phase(KILL, None);
             // Site 1 receives all callbacks, which a deployment's load balancer would move.
             let site = match self.busy_site().await?.0 {
                 1 => script.victim(1).await?,

@@ -1,8 +1,8 @@
-//! The drill `risk`: each rule's pattern among ordinary merchants, first observed and then frozen.
+//! The drill `risk`: triggers each risk rule among ordinary merchants, in observe and freeze mode.
 //!
-//! A leader freezes within a moment, so no kill could be timed to fall between finding and freeze.
-//! The drill holds that moment open: the site to be killed only raises alarms, while the others
-//! wait for its freezes. It comes back with their rules, and reads the same payments again.
+//! A leader freezes a merchant too quickly for a kill to fall between detection and freeze. So the
+//! site to be killed is set only to raise alarms, while the others wait for its freezes. It
+//! restarts with their rules, and reads the same payments again.
 
 mod patterns;
 
@@ -19,23 +19,23 @@ use std::time::{Duration, Instant, SystemTime};
 
 pub(in crate::drill) use patterns::{SHOPS, avoid_midnight};
 
-/// The merchants of the ordinary load.
+/// The number of merchants in the ordinary load.
 pub(crate) const ORDINARY: u32 = 1_000;
-/// The books have a low priority, so a busy machine finds late.
-const FOUND_IN: Duration = Duration::from_secs(60);
+/// The books have a low priority, so findings come late on a busy machine.
+const FINDING_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What the log and the sites say of the merchants.
+/// Counts of wrong freezes and findings, from the log and the sites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Freezes {
-    /// Patterns in the mode `freeze` that have not exactly one freeze, with their rule as its note.
+    /// Patterns in freeze mode that did not cause exactly one freeze with their rule as its note.
     pub(crate) not_once: usize,
-    /// Freezes of other merchants, the observed ones among them.
+    /// Freezes of other merchants, including those that were only to be observed.
     pub(crate) of_others: usize,
     /// Findings that were not planted.
     pub(crate) stray_findings: usize,
 }
 
-/// What the rules must have done.
+/// The findings and freezes that the planted patterns must cause.
 #[derive(Clone, Debug)]
 pub(crate) struct Planted {
     found: Vec<Hit>,
@@ -52,12 +52,12 @@ fn hit((shop, pattern): &(MchId, Pattern)) -> Hit {
 /// Lines of the sites' configurations, and their replacements.
 pub(crate) fn settings() -> Vec<(String, String)> {
     // An election on a busy machine would freeze before the kill.
-    let patient = "[replication]\nround_trip_ms = 60".to_owned();
-    vec![("[books]".to_owned(), rules("observe")), ("[replication]".to_owned(), patient)]
+    let long_lease = "[replication]\nround_trip_ms = 60".to_owned();
+    vec![("[books]".to_owned(), rules("observe")), ("[replication]".to_owned(), long_lease)]
 }
 
-/// The default bounds, but with a night that never ends and a mean of one day. The ordinary load
-/// has no amount that is so small.
+/// Returns `[risk]` with the default bounds, but with a night that never ends and a mean of one
+/// day. The ordinary load has no amount that counts as small.
 fn rules(mode: &str) -> String {
     let device = if mode == "freeze" { "alarm" } else { mode };
     format!(
@@ -68,43 +68,43 @@ fn rules(mode: &str) -> String {
 }
 
 impl Script<'_> {
-    /// Plays the drill with the merchants that this site leads.
+    /// Runs the drill with the merchants that this site leads.
     pub(crate) async fn risk(&self, victim: u8) -> Result<(Fault, Planted), Failure> {
-        let (stage, leaders) = (self.stage, self.steady().await?);
+        let (stage, leaders) = (self.stage, self.stable_leaders().await?);
         let all: Vec<u8> = stage.deployment.sites().collect();
         let others: Vec<u8> = all.iter().copied().filter(|site| *site != victim).collect();
         let is_led = |shard: u16| leaders.get(usize::from(shard)) == Some(&victim);
         let shops = Shops::connect(&stage.deployment, is_led).await?;
 
         let observed = shops.plant_all(0).await?;
-        self.found(&all, &observed, "observed").await?;
+        self.await_findings(&all, &observed, "observed").await?;
         self.start_freezing(victim, &others).await?;
         // These stay one payment short, and must not be found.
         shops.plant_all(1).await?;
         let planted = shops.plant_all(0).await?;
         let (freezing, device) = planted.split_at(planted.len() - 1);
-        self.found(&[victim], &planted, "alarmed").await?;
-        self.found(&others, freezing, "pending").await?;
+        self.await_findings(&[victim], &planted, "alarmed").await?;
+        self.await_findings(&others, freezing, "pending").await?;
 
         let what = format!("kill -9 of site {victim}, between detection and freeze");
         let mut fault = self.begin(victim, what).await;
         stage.kill(victim).await?;
-        self.found(&others, freezing, "frozen").await?;
-        self.found(&others, device, "alarmed").await?;
-        self.alarm_is_raised(others[0], "MerchantFrozen", None).await?;
-        self.alarm_is_raised(others[0], "RiskFound", Some("device")).await?;
+        self.await_findings(&others, freezing, "frozen").await?;
+        self.await_findings(&others, device, "alarmed").await?;
+        self.await_alarm(others[0], "MerchantFrozen", None).await?;
+        self.await_alarm(others[0], "RiskFound", Some("device")).await?;
         for (shop, _) in freezing {
-            shops.is_refused(*shop).await?;
+            shops.check_suspended(*shop).await?;
         }
         let released = [self.release(&shops, others[0], freezing[0].0).await?];
-        self.found(&others, &released, "released").await?;
+        self.await_findings(&others, &released, "released").await?;
 
         self.write_rules(victim, "alarm", "freeze")?;
         fault.healed = Instant::now();
         stage.start(victim).await?;
-        self.level(&mut fault).await?;
-        self.returned(&mut fault).await;
-        self.found(&[victim], &released, "released").await?;
+        self.await_catch_up(&mut fault).await?;
+        self.await_failback(&mut fault).await;
+        self.await_findings(&[victim], &released, "released").await?;
         let found = observed.iter().chain(&planted).chain(&released).map(hit).collect();
         Ok((fault, Planted { found, frozen: freezing.iter().map(hit).collect() }))
     }
@@ -152,14 +152,14 @@ impl Script<'_> {
         site: u8,
         shop: MchId,
     ) -> Result<(MchId, Pattern), Failure> {
-        let words = ["merchant", "resume", shop.as_str(), "--note", "drill"];
-        self.stage.deployment.operate(site, &words).await?;
+        let args = ["merchant", "resume", shop.as_str(), "--note", "drill"];
+        self.stage.deployment.run_admin(site, &args).await?;
         shops.plant(Pattern::Addresses, shop, 0).await?;
         Ok((shop, Pattern::Addresses))
     }
 
     /// Waits until these sites list all these findings with this outcome.
-    async fn found(
+    async fn await_findings(
         &self,
         sites: &[u8],
         planted: &[(MchId, Pattern)],
@@ -177,16 +177,11 @@ impl Script<'_> {
     }
 
     async fn admin_status(&self, site: u8) -> Result<Value, Failure> {
-        parse(&self.stage.deployment.ask(site, &["--json", "status"]).await?)
+        parse(&self.stage.deployment.admin_output(site, &["--json", "status"]).await?)
     }
 
     /// Waits for an alarm. With `rule`, the alarm must mention that rule's configuration key.
-    async fn alarm_is_raised(
-        &self,
-        site: u8,
-        name: &str,
-        rule: Option<&str>,
-    ) -> Result<(), Failure> {
+    async fn await_alarm(&self, site: u8, name: &str, rule: Option<&str>) -> Result<(), Failure> {
         let is_wanted = |alarm: &Value| {
             let text = alarm["text"].as_str().unwrap_or_default();
             alarm["name"] == name && rule.is_none_or(|rule| text.contains(rule))
@@ -201,23 +196,27 @@ impl Script<'_> {
 
 impl Planted {
     /// Compares with the log and with every site's findings, once the load has ended.
-    pub(crate) async fn judge(&self, stage: &Stage) -> Result<Freezes, Failure> {
+    pub(crate) async fn evaluate(&self, stage: &Stage) -> Result<Freezes, Failure> {
         let mut strays = 0;
         for site in stage.deployment.sites() {
-            stage.deployment.booked(site).await?;
+            stage.deployment.wait_booked(site).await?;
             let all = findings(stage, site).await?;
             strays += all.iter().filter(|(hit, _)| !self.found.contains(hit)).count();
         }
-        Ok(judge(&logged_freezes(stage)?, &self.frozen, strays))
+        Ok(count_errors(&logged_freezes(stage)?, &self.frozen, strays))
     }
 }
 
 /// A site's findings, with their outcomes.
 async fn findings(stage: &Stage, site: u8) -> Result<Vec<(Hit, String)>, Failure> {
-    let words = ["--json", "risk", "--limit=10000"];
-    let report = parse(&stage.deployment.ask(site, &words).await?)?;
+    let args = ["--json", "risk", "--limit=10000"];
+    let report = parse(&stage.deployment.admin_output(site, &args).await?)?;
     let all = report["findings"].as_array().into_iter().flatten();
-    Ok(all.map(|it| ((word(it, "mch_id"), word(it, "rule")), word(it, "outcome"))).collect())
+    Ok(all
+        .map(|it| {
+            ((first_token(it, "mch_id"), first_token(it, "rule")), first_token(it, "outcome"))
+        })
+        .collect())
 }
 
 /// The suspensions in site 1's log, each with the first word of its note.
@@ -228,14 +227,14 @@ fn logged_freezes(stage: &Stage) -> Result<Vec<Hit>, Failure> {
     Source::Dump { payswitch, data }.read(&mut |_, line| {
         if line.contains(r#""kind":"suspended""#) {
             let record = parse(line)?;
-            all.push((word(&record, "mch_id"), word(&record, "note")));
+            all.push((first_token(&record, "mch_id"), first_token(&record, "note")));
         }
         Ok(())
     })?;
     Ok(all)
 }
 
-fn judge(logged: &[Hit], planted: &[Hit], stray_findings: usize) -> Freezes {
+fn count_errors(logged: &[Hit], planted: &[Hit], stray_findings: usize) -> Freezes {
     let is_once = |hit: &Hit| logged.iter().filter(|it| it.0 == hit.0).eq([hit]);
     Freezes {
         not_once: planted.iter().filter(|hit| !is_once(hit)).count(),
@@ -244,11 +243,14 @@ fn judge(logged: &[Hit], planted: &[Hit], stray_findings: usize) -> Freezes {
     }
 }
 
-async fn until(or: &str, holds: impl AsyncFn() -> Result<bool, Failure>) -> Result<(), Failure> {
+async fn until(
+    problem: &str,
+    holds: impl AsyncFn() -> Result<bool, Failure>,
+) -> Result<(), Failure> {
     let started = Instant::now();
     while !holds().await? {
-        if started.elapsed() > FOUND_IN {
-            return Err(Failure::new(Exit::Missed, or));
+        if started.elapsed() > FINDING_TIMEOUT {
+            return Err(Failure::new(Exit::Missed, problem));
         }
         tokio::time::sleep(STATUS_AGE).await;
     }
@@ -261,8 +263,8 @@ fn parse(text: &str) -> Result<Value, Failure> {
     })
 }
 
-/// The first word of a field.
-fn word(object: &Value, key: &str) -> String {
+/// Returns a JSON string field up to its first space.
+fn first_token(object: &Value, key: &str) -> String {
     object[key].as_str().and_then(|text| text.split(' ').next()).unwrap_or_default().to_owned()
 }
 
@@ -280,7 +282,7 @@ mod tests {
             (vec![of("A", "night"), of("A", "addresses")], (1, 0)),
             (vec![of("A", "night"), of("B", "night")], (0, 1)),
         ] {
-            let Freezes { not_once, of_others, .. } = judge(&logged, &[of("A", "night")], 0);
+            let Freezes { not_once, of_others, .. } = count_errors(&logged, &[of("A", "night")], 0);
             assert_eq!((not_once, of_others), expected, "{logged:?}");
         }
     }

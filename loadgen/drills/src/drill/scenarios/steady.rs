@@ -1,7 +1,7 @@
 //! A long run without faults, in which no leader may change. Both the sites' metrics and the
 //! clients count leader changes.
 //!
-//! Nothing is kept per request beyond the acknowledgement log. Tested on made-up counters.
+//! Nothing is kept per request beyond the acknowledgement log.
 
 use crate::drill::script::{Fault, Script};
 use crate::stage::Stage;
@@ -20,13 +20,12 @@ const COUNTERS: [&str; 4] = [
     "payswitch_shard_transfers",
     "payswitch_shard_term",
 ];
-/// Interval between progress lines.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 
 /// How often leaders changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Changes {
+pub(crate) struct LeaderChanges {
     /// Times that a site stood for election.
     pub(super) campaigns: u64,
     /// Times that a site came to lead a shard.
@@ -35,11 +34,11 @@ pub(crate) struct Changes {
     pub(crate) transfers: u64,
     /// By how much the terms of all shards at all sites rose.
     pub(super) terms: u64,
-    /// Notices to gateways that named another leader than before.
+    /// Leader changes that the gateway was notified of.
     pub(crate) noticed: u64,
 }
 
-impl Changes {
+impl LeaderChanges {
     /// The largest of the counts, so that a change in any of them shows.
     pub(crate) fn worst(&self) -> u64 {
         let Self { campaigns, elections, transfers, terms, noticed } = *self;
@@ -71,7 +70,7 @@ pub(crate) struct Sizes {
     pub(super) generator_mib: u64,
 }
 
-impl fmt::Display for Changes {
+impl fmt::Display for LeaderChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { campaigns, elections, transfers, terms, noticed } = self;
         write!(
@@ -95,21 +94,24 @@ impl fmt::Display for Sizes {
 
 impl Script<'_> {
     /// Lets the load run for `length` and counts leader changes.
-    pub(crate) async fn watched(&self, length: Duration) -> Result<(Fault, Changes), Failure> {
-        let mut stretch = self.begin(0, "steady load without faults").await;
+    pub(crate) async fn run_steady(
+        &self,
+        length: Duration,
+    ) -> Result<(Fault, LeaderChanges), Failure> {
+        let mut period = self.begin(0, "steady load without faults").await;
         let baseline = Baseline::take(self.stage).await?;
-        let (started, mut told) = (Instant::now(), 0_u32);
+        let (started, mut minute) = (Instant::now(), 0_u32);
         loop {
-            let next = (TOLD_EVERY * (told + 1)).min(length);
+            let next = (PROGRESS_INTERVAL * (minute + 1)).min(length);
             tokio::time::sleep_until((started + next).into()).await;
-            told += 1;
+            minute += 1;
             let changes = baseline.changes(self.stage).await?;
             if next == length {
-                self.over(&mut stretch, "no fault was injected");
-                return Ok((stretch, changes));
+                self.end(&mut period, "no fault was injected");
+                return Ok((period, changes));
             }
             let minutes = length.as_secs_f64() / 60.0;
-            println!("minute {told:>4} of {minutes:.0}: {} leader changes", changes.worst());
+            println!("minute {minute:>4} of {minutes:.0}: {} leader changes", changes.worst());
         }
     }
 }
@@ -117,20 +119,26 @@ impl Script<'_> {
 /// The counts from which leader changes are measured.
 pub(crate) struct Baseline {
     counters: [u64; 4],
-    noticed: u64,
+    seen_by_gateway: u64,
 }
 
 impl Baseline {
     pub(crate) async fn take(stage: &Stage) -> Result<Self, Failure> {
-        Ok(Self { counters: counters(stage).await?, noticed: stage.session.leader_changes() })
+        Ok(Self {
+            counters: counters(stage).await?,
+            seen_by_gateway: stage.session.leader_changes(),
+        })
     }
 
-    pub(crate) async fn changes(&self, stage: &Stage) -> Result<Changes, Failure> {
+    pub(crate) async fn changes(&self, stage: &Stage) -> Result<LeaderChanges, Failure> {
         let now = Self::take(stage).await?;
-        let changes = Changes::between(self.counters, now.counters).ok_or_else(|| {
+        let changes = LeaderChanges::between(self.counters, now.counters).ok_or_else(|| {
             Failure::new(Exit::Missed, "a site restarted: its counters were reset")
         })?;
-        Ok(Changes { noticed: now.noticed.saturating_sub(self.noticed), ..changes })
+        Ok(LeaderChanges {
+            noticed: now.seen_by_gateway.saturating_sub(self.seen_by_gateway),
+            ..changes
+        })
     }
 }
 
@@ -171,7 +179,7 @@ pub(crate) fn sizes(stage: &Stage) -> Sizes {
 /// The disk space of a folder's files; 0 if the folder cannot be read.
 fn used_bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.metadata().ok()).map(|facts| facts.blocks() * 512).sum()
+    entries.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.blocks() * 512).sum()
 }
 
 /// Resident memory of a process; 0 if the kernel does not report it.
@@ -186,12 +194,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_change_counts_and_counters_that_fall_are_told() {
-        let changes = Changes::between([1, 2, 3, 40], [1, 3, 3, 46]).unwrap();
+    fn any_change_counts_and_a_counter_reset_is_detected() {
+        let changes = LeaderChanges::between([1, 2, 3, 40], [1, 3, 3, 46]).unwrap();
         assert_eq!((changes.elections, changes.terms, changes.worst()), (1, 6, 6));
-        assert_eq!(Changes { noticed: 7, ..changes }.worst(), 7);
-        assert_eq!(Changes::between([1; 4], [1; 4]), Some(Changes::default()));
-        assert_eq!(Changes::between([5, 2, 3, 4], [0, 2, 3, 4]), None);
+        assert_eq!(LeaderChanges { noticed: 7, ..changes }.worst(), 7);
+        assert_eq!(LeaderChanges::between([1; 4], [1; 4]), Some(LeaderChanges::default()));
+        assert_eq!(LeaderChanges::between([5, 2, 3, 4], [0, 2, 3, 4]), None);
     }
 
     #[test]

@@ -6,17 +6,17 @@
 mod bills;
 
 use super::peak_day::Goal;
-use super::{cards, providers, wallet_down};
-use crate::drill::action::Course;
-use crate::drill::catalogue::{self, Case};
+use super::{cards, slow_providers, wallet_down};
+use crate::drill::action::Sequence;
+use crate::drill::catalogue::{self, Drill};
 use crate::drill::script::{Fault, POLL, Script};
 use crate::drill::targets::Targets;
 use crate::stage::Stage;
 use loadgen_cluster::{Deployment, SECOND_ACQUIRER};
 use loadgen_common::Failure;
-use loadgen_load::drive::Known;
-use loadgen_simulators::acquirer::ledger::{self, Did, Entry};
-use loadgen_simulators::acquirer::{KIND, drilled::OTHER_TERMINAL};
+use loadgen_load::drive::KnownState;
+use loadgen_simulators::acquirer::ledger::{self, BookingKind, Entry};
+use loadgen_simulators::acquirer::{KIND, drill_config::OTHER_TERMINAL};
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
@@ -31,12 +31,12 @@ const DEGRADED: &str = "--system-error=100%";
 const PHASES: [(&str, [f64; 2]); 3] =
     [("healthy", [25.0, 25.0]), ("degraded", [80.0, 0.0]), ("recovered", [25.0, 25.0])];
 const PHASE_REQUESTS: u64 = 100;
-/// Between phases, the traffic has at most so many samples of this time and size to move.
+/// Between phases, traffic must shift within this many samples of the time and size below.
 const SAMPLES_MAX: u32 = 20;
 const SAMPLE: Duration = Duration::from_millis(500);
 const SAMPLE_REQUESTS: u64 = 25;
 
-pub(crate) fn case() -> Case {
+pub(crate) fn drill() -> Drill {
     let about = [
         "two-acquirers",
         "one merchant's cards are split over two acquirers, and one fails for a while; their bills \
@@ -44,8 +44,8 @@ pub(crate) fn case() -> Case {
         "completed sales at each acquirer; the findings in each bill",
     ];
     let targets = Targets { two_acquirers: true, ..Targets::default() };
-    let case = catalogue::case(about, Course::TwoAcquirers, targets);
-    Case { share: 0.0125, mix: cards::CALM_MIX, ..case }
+    let base = catalogue::drill(about, Sequence::TwoAcquirers, targets);
+    Drill { share: 0.0125, mix: cards::CALM_MIX, ..base }
 }
 
 pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
@@ -60,27 +60,28 @@ impl Script<'_> {
     pub(crate) async fn degrade_acquirer(&self) -> Result<(Fault, [Range<u64>; 3]), Failure> {
         let (stage, length) = (self.stage, self.timing().hold);
         let merchant = &stage.plan.params().merchants[0];
-        // With an account of its own at one acquirer, it cannot use the other's default account.
+        // With an account of its own at one acquirer, a merchant cannot use the other's default
+        // account.
         for (set, account) in [
             (KIND.name.to_owned(), stage.deployment.accounts(&KIND)?.remove(0).1),
             (format!("{}:{SECOND_ACQUIRER}", KIND.name), format!("{OTHER_TERMINAL}/5411")),
         ] {
-            stage.insist(1, &["account", merchant, &set, &account]).await?;
+            stage.retry_admin(1, &["account", merchant, &set, &account]).await?;
         }
         // A new leader would have to detect the fault again.
-        stage.deployment.balanced(providers::BALANCED_MAX).await?;
+        stage.deployment.wait_balanced(slow_providers::BALANCED_MAX).await?;
         let healthy = self.requests(PHASE_REQUESTS, length).await;
         let mut fault = self.begin(0, "the second acquirer returns errors").await;
-        stage.spoil_dedicated(SECOND_ACQUIRER, &[DEGRADED.to_owned()]).await?;
+        stage.set_dedicated_faults(SECOND_ACQUIRER, &[DEGRADED.to_owned()]).await?;
         self.wait_for_share(0.0..=0.1).await?;
         let degraded = self.requests(PHASE_REQUESTS, length).await;
-        stage.spoil_dedicated(SECOND_ACQUIRER, &[]).await?;
-        self.over(&mut fault, "the second acquirer has recovered");
+        stage.set_dedicated_faults(SECOND_ACQUIRER, &[]).await?;
+        self.end(&mut fault, "the second acquirer has recovered");
         self.wait_for_share(0.4..=1.0).await?;
         Ok((fault, [healthy, degraded, self.requests(PHASE_REQUESTS, length).await]))
     }
 
-    /// Waits for at least so many requests and so much time. Returns their place in the plan.
+    /// Waits for at least `count` requests and `time`. Returns their indices in the plan.
     async fn requests(&self, count: u64, time: Duration) -> Range<u64> {
         let first = self.stage.session.planned();
         tokio::time::sleep(time).await;
@@ -94,9 +95,9 @@ impl Script<'_> {
     /// next phase misses its goal.
     async fn wait_for_share(&self, share: RangeInclusive<f64>) -> Result<(), Failure> {
         for _ in 0..SAMPLES_MAX {
-            let before = bookings(self.stage, Did::Heard)?;
+            let before = bookings(self.stage, BookingKind::Received)?;
             self.requests(SAMPLE_REQUESTS, SAMPLE).await;
-            let after = bookings(self.stage, Did::Heard)?;
+            let after = bookings(self.stage, BookingKind::Received)?;
             let [first, second] = [0, 1].map(|at| f64::from(after[at] - before[at]));
             let is_enough = first + second >= SAMPLE_REQUESTS as f64 / 2.0;
             if is_enough && share.contains(&(second / (first + second))) {
@@ -108,7 +109,7 @@ impl Script<'_> {
 }
 
 /// Counts one kind of entry in the hosts' ledgers, for each acquirer's account.
-fn bookings(stage: &Stage, wanted: Did) -> Result<[u32; 2], Failure> {
+fn bookings(stage: &Stage, wanted: BookingKind) -> Result<[u32; 2], Failure> {
     let mut counts = [0; 2];
     ledger::read(&stage.deployment.gateway.channel_ledger_dir, |entry| {
         if let Entry::Booking { did, terms, .. } = entry {
@@ -119,11 +120,11 @@ fn bookings(stage: &Stage, wanted: Did) -> Result<[u32; 2], Failure> {
 }
 
 /// Measures all goals, once every payment is final.
-pub(crate) async fn judge(stage: &Stage, phases: [Range<u64>; 3]) -> Result<Vec<Goal>, Failure> {
-    stage.deployment.booked(1).await?;
+pub(crate) async fn evaluate(stage: &Stage, phases: [Range<u64>; 3]) -> Result<Vec<Goal>, Failure> {
+    stage.deployment.wait_booked(1).await?;
     let (logged, mut goals) = (wallet_down::logged(stage)?, Vec::new());
     for ((phase, bounds), requests) in PHASES.into_iter().zip(phases) {
-        let mut offered = stage.session.payments(|known| known != Known::Nothing);
+        let mut offered = stage.session.payments(|known| known != KnownState::Nothing);
         offered.retain(|request| requests.contains(request));
         for ((_, channel), bound) in ACQUIRERS.into_iter().zip(bounds).filter(|it| it.1 > 0.0) {
             let sales =
@@ -139,9 +140,9 @@ pub(crate) async fn judge(stage: &Stage, phases: [Range<u64>; 3]) -> Result<Vec<
         }
     }
     // The hosts decline nothing but each other's accounts.
-    let declined: u32 = bookings(stage, Did::Declined)?.iter().sum();
+    let declined: u32 = bookings(stage, BookingKind::Declined)?.iter().sum();
     goals.push(none("purchases with the other acquirer's account".to_owned(), declined.into()));
-    goals.extend(bills::judge(&stage.deployment).await?);
+    goals.extend(bills::evaluate(&stage.deployment).await?);
     Ok(goals)
 }
 

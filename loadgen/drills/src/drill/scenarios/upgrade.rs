@@ -7,28 +7,27 @@ use loadgen_common::{Exit, Failure};
 use std::time::Duration;
 
 impl Script<'_> {
-    /// Plays the upgrade.
     pub(crate) async fn upgrade(&self) -> Result<Vec<Fault>, Failure> {
         let sites: Vec<u8> = self.stage.deployment.sites().collect();
         let mut faults = Vec::new();
         for &site in &sites {
-            faults.extend(self.exchange(site, false).await?);
+            faults.extend(self.swap_version(site, false).await?);
         }
         // An operator can roll a site back until the format level rises.
         let back = sites[self.draw(sites.len() as u64) as usize];
         for earlier in [true, false] {
-            faults.extend(self.exchange(back, earlier).await?);
+            faults.extend(self.swap_version(back, earlier).await?);
         }
         faults.push(self.raise_level().await?);
-        faults.extend(self.act(&Action::Restart, back, Duration::ZERO).await?);
+        faults.extend(self.inject(&Action::Restart, back, Duration::ZERO).await?);
         Ok(faults)
     }
 
     /// Stops a site and starts the other version in its place.
-    async fn exchange(&self, site: u8, earlier: bool) -> Result<Vec<Fault>, Failure> {
-        self.steady().await?;
+    async fn swap_version(&self, site: u8, earlier: bool) -> Result<Vec<Fault>, Failure> {
+        self.stable_leaders().await?;
         self.stage.deployment.set_earlier(site, earlier);
-        let mut faults = self.act(&Action::Restart, site, Duration::ZERO).await?;
+        let mut faults = self.inject(&Action::Restart, site, Duration::ZERO).await?;
         let version = if earlier { "earlier" } else { "new" };
         for fault in &mut faults {
             fault.what = format!("the {version} version at site {site}");
@@ -37,16 +36,16 @@ impl Script<'_> {
     }
 
     async fn raise_level(&self) -> Result<Fault, Failure> {
-        self.steady().await?;
+        self.stable_leaders().await?;
         let before = self.stage.deployment.levels().await;
         let mut fault = self.begin(0, "raising the format level").await;
         self.stage.raise_level().await?;
-        self.over(&mut fault, "the format level was raised");
+        self.end(&mut fault, "the format level was raised");
         // The other sites follow their leaders.
-        self.steady().await?;
+        self.stable_leaders().await?;
         let after = self.stage.deployment.levels().await;
         // Two versions may have the same level. The command succeeds only at the newest, and names it.
-        let newest = self.stage.deployment.ask(1, &["level", "raise"]).await?;
+        let newest = self.stage.deployment.admin_output(1, &["level", "raise"]).await?;
         let rose = after
             .iter()
             .min()

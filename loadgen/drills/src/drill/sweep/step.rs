@@ -1,6 +1,6 @@
-//! Counts the sales of one offered rate. Pure.
+//! Counts the sales of one step of a sweep, which offers a fixed rate.
 
-use crate::peak::{Fate, Sample};
+use crate::peak::{Sample, SampleOutcome};
 use loadgen_load::measure::sales::Sales;
 use serde::Serialize;
 use std::fmt;
@@ -14,12 +14,12 @@ pub(in crate::drill) struct Step {
     /// Unix milliseconds.
     pub(crate) span_ms: Range<u64>,
     pub(crate) offered_rate: f64,
-    /// By the time of the response, and without the step's first third, so that neither a growing
-    /// queue nor an admitted burst adds to it.
+    /// Completed sales per second, by response time and without the step's first third, so that
+    /// neither a growing queue nor an admitted burst adds to it.
     pub(crate) completed_rate: f64,
     pub(crate) sales: Sales,
     pub(crate) small_offered: u64,
-    /// Rejected or failed.
+    /// The small merchants' sales that were rejected or failed.
     pub(crate) small_lost: u64,
     /// Response times of the admitted sales.
     pub(crate) p50_ms: Option<f64>,
@@ -35,19 +35,20 @@ impl Step {
         let (measured, mut waits) = (start + (end - start) / 3..end, Vec::new());
         for sale in all.iter().filter(|it| (start..end).contains(&it.sent_ms)) {
             self.sales.offered += 1;
-            match sale.fate {
-                Fate::Completed => self.sales.completed += 1,
-                Fate::Rejected => self.sales.rejected += 1,
-                Fate::Failed => self.sales.failed += 1,
+            match sale.outcome {
+                SampleOutcome::Completed => self.sales.completed += 1,
+                SampleOutcome::Rejected => self.sales.rejected += 1,
+                SampleOutcome::Failed => self.sales.failed += 1,
             }
             self.small_offered += u64::from(sale.is_bystander);
-            self.small_lost += u64::from(sale.is_bystander && sale.fate != Fate::Completed);
-            waits.extend((sale.fate != Fate::Rejected).then_some(sale.wait_ms));
+            self.small_lost +=
+                u64::from(sale.is_bystander && sale.outcome != SampleOutcome::Completed);
+            waits.extend((sale.outcome != SampleOutcome::Rejected).then_some(sale.wait_ms));
         }
         waits.sort_unstable();
         [self.p50_ms, self.p99_ms] =
             [50, 99].map(|rank| waits.get(waits.len() * rank / 100).map(|ms| f64::from(*ms)));
-        let completed = all.iter().filter(|it| it.fate == Fate::Completed);
+        let completed = all.iter().filter(|it| it.outcome == SampleOutcome::Completed);
         let completed =
             completed.filter(|it| measured.contains(&(it.sent_ms + u64::from(it.wait_ms))));
         self.completed_rate = completed.count() as f64 * 1e3 / (end - measured.start) as f64;
@@ -55,7 +56,7 @@ impl Step {
     }
 
     pub(super) fn is_sustained(&self, response_max_ms: f64) -> bool {
-        self.sales.completed as f64 >= self.sales.offered as f64 * crate::drill::maximum::KEPT
+        self.sales.completed as f64 >= self.sales.offered as f64 * crate::drill::maximum::SUSTAINED
             && self.p99_ms <= Some(response_max_ms)
     }
 }
@@ -76,14 +77,18 @@ mod tests {
 
     #[test]
     fn a_queue_adds_no_throughput_and_rejections_hide_no_latency() {
-        let sale = |sent_ms, wait_ms, fate| Sample { sent_ms, wait_ms, fate, is_bystander: false };
+        let sale =
+            |sent_ms, wait_ms, outcome| Sample { sent_ms, wait_ms, outcome, is_bystander: false };
         // 20 sales a second arrive, and 10 are served.
         let mut all: Vec<_> =
-            (0..60).map(|n| sale(n * 50, n as u32 * 50, Fate::Completed)).collect();
-        all.extend([sale(1_500, 1, Fate::Rejected); 238]);
-        for (at_ms, fate) in [(1_500, Fate::Rejected), (1_500, Fate::Failed), (3_000, Fate::Failed)]
-        {
-            all.push(Sample { is_bystander: true, ..sale(at_ms, 1, fate) });
+            (0..60).map(|n| sale(n * 50, n as u32 * 50, SampleOutcome::Completed)).collect();
+        all.extend([sale(1_500, 1, SampleOutcome::Rejected); 238]);
+        for (at_ms, outcome) in [
+            (1_500, SampleOutcome::Rejected),
+            (1_500, SampleOutcome::Failed),
+            (3_000, SampleOutcome::Failed),
+        ] {
+            all.push(Sample { is_bystander: true, ..sale(at_ms, 1, outcome) });
         }
         let mut it = Step { span_ms: 0..3_000, ..Step::default() };
         it.count(&all);

@@ -1,14 +1,14 @@
 use super::*;
 
 const START_MS: u64 = 1_000_000;
-const PAID: Seen = Seen {
+const PAID: WalletView = WalletView {
     requests: 2,
     throttled: 0,
     charged_ms: Some(START_MS),
     has_payer: true,
     confirmed_ms: None,
 };
-const UNPAID: Seen = Seen { has_payer: false, ..PAID };
+const UNPAID: WalletView = WalletView { has_payer: false, ..PAID };
 
 fn sale(product: Product, state: OrderState) -> Sale {
     Sale {
@@ -33,7 +33,7 @@ fn only_an_order_that_its_payer_left_is_abandoned() {
         let (order, failed) = (sale(Product::QrOrder, state), Outcome::Failed(state.name()));
         assert_eq!(order.outcome(UNPAID), Outcome::Abandoned);
         assert_eq!(order.outcome(PAID), failed);
-        assert_eq!(order.outcome(Seen::default()), failed, "it reached no wallet");
+        assert_eq!(order.outcome(WalletView::default()), failed, "it reached no wallet");
         assert_eq!(sale(Product::WechatBarcode, state).outcome(UNPAID), failed);
     }
     let open = sale(Product::QrOrder, OrderState::WaitPayer);
@@ -44,15 +44,15 @@ fn only_an_order_that_its_payer_left_is_abandoned() {
 fn a_rejection_must_leave_no_trace_and_a_result_must_come_in_time() {
     let error = Some(("CHANNEL_UNAVAILABLE".into(), true));
     let rejected = Sale { error, ..sale(Product::QrOrder, OrderState::None) };
-    assert_eq!(rejected.outcome(Seen::default()), Outcome::Rejected("CHANNEL_UNAVAILABLE"));
+    assert_eq!(rejected.outcome(WalletView::default()), Outcome::Rejected("CHANNEL_UNAVAILABLE"));
     assert!(matches!(rejected.outcome(UNPAID), Outcome::Failed(_)));
     let logged = Sale { state: OrderState::Failed, ..rejected };
-    assert!(matches!(logged.outcome(Seen::default()), Outcome::Failed(_)));
+    assert!(matches!(logged.outcome(WalletView::default()), Outcome::Failed(_)));
     let paid = sale(Product::AlipayBarcode, OrderState::Paid);
     assert_eq!(paid.outcome(PAID), Outcome::Completed);
-    let late = Sale { responded_ms: Some(START_MS + PATIENCE_MS + 1), ..paid };
+    let late = Sale { responded_ms: Some(START_MS + PAYER_WAIT_MS + 1), ..paid };
     assert_eq!(late.outcome(PAID), Outcome::Failed("no result in time"));
-    let slow_payer = Seen { confirmed_ms: Some(START_MS + 1), ..PAID };
+    let slow_payer = WalletView { confirmed_ms: Some(START_MS + 1), ..PAID };
     assert_eq!(late.outcome(slow_payer), Outcome::Completed);
     let late_offer = Sale { product: Product::QrOrder, ..late };
     assert_eq!(late_offer.outcome(slow_payer), Outcome::Failed("no result in time"));
@@ -69,7 +69,7 @@ fn a_kill_excuses_only_its_own_shards_payments_in_flight() {
 }
 
 #[test]
-fn a_phase_counts_its_own_sales_and_the_capacity_after_the_learning() {
+fn a_phase_counts_its_own_sales_and_capacity_after_the_learning_time() {
     let (mut sales, mut evidence) = (Vec::new(), Evidence::new());
     for second in 0..12_u8 {
         let state = if second == 5 { OrderState::Failed } else { OrderState::Paid };
@@ -77,7 +77,7 @@ fn a_phase_counts_its_own_sales_and_the_capacity_after_the_learning() {
         let sale = sale(Product::WechatBarcode, state);
         sales.push(Sale { phase, digest, is_bystander: second == 3, ..sale });
         let charged_ms = Some(START_MS + u64::from(second) * 1_000);
-        evidence.insert(digest, Seen { charged_ms, ..PAID });
+        evidence.insert(digest, WalletView { charged_ms, ..PAID });
     }
     sales[0].is_reported = false;
     let refund = |reported_ms| Some(Refund { phase: 0, state: RefundState::Success, reported_ms });

@@ -1,9 +1,9 @@
-//! A shop that retries no payment, so that every sale that the switch loses shows.
+//! A shop that never retries a payment, so that every sale that the switch loses is visible.
 
-use super::{Sale, Stream, evidence, now_ms};
+use super::{Sale, SaleStream, evidence, now_ms};
 use loadgen_common::Failure;
 use loadgen_load::acks::flag;
-use loadgen_load::drive::Answer;
+use loadgen_load::drive::SiteResponse;
 use loadgen_load::plan::Op;
 use protocol::code::{Code, OrderState};
 use std::path::PathBuf;
@@ -15,33 +15,32 @@ const POLL: Duration = Duration::from_secs(2);
 
 /// What a shop does with an open payment, besides waiting for the webhook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Then {
+pub(crate) enum WhileOpen {
     Wait,
-    /// By plain GET.
+    /// Polls with plain GET requests.
     Poll,
     Cancel,
 }
 
-/// What became of a sale.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Receipt {
-    /// Its final state, if the shop knew it by the deadline.
+pub(crate) struct SaleOutcome {
+    /// The final state, if the shop knew it by the deadline.
     pub(crate) state: Option<OrderState>,
     pub(crate) is_rejected: bool,
-    /// The requests that its first channel and the standby received.
+    /// The number of requests that the primary channel and the standby received.
     pub(crate) requests: [u64; 2],
 }
 
-impl Stream {
-    /// Begins the next sale.
-    pub(crate) fn sell_once(self: &Rc<Self>, then: Then, deadline: Duration) {
+impl SaleStream {
+    /// Starts the next sale in its own task.
+    pub(crate) fn sell_once(self: &Rc<Self>, action: WhileOpen, deadline: Duration) {
         let (stream, k) = (Rc::clone(self), self.new_sale());
         tokio::task::spawn_local(timeout(deadline, async move {
             stream.send_once(k, Op::Pay).await;
-            if then == Then::Cancel && stream.with(k, |sale| is_open(sale)) {
+            if action == WhileOpen::Cancel && stream.with(k, |sale| is_open(sale)) {
                 stream.send_once(k, Op::Close).await;
             }
-            while then == Then::Poll && stream.with(k, |sale| is_open(sale)) {
+            while action == WhileOpen::Poll && stream.with(k, |sale| is_open(sale)) {
                 sleep(POLL).await;
                 stream.send_once(k, Op::Query).await;
             }
@@ -49,11 +48,11 @@ impl Stream {
     }
 
     async fn send_once(&self, k: u64, op: Op) {
-        let expire_ms = now_ms() + self.shared.life.as_millis() as u64;
+        let expire_ms = now_ms() + self.shared.lifetime.as_millis() as u64;
         let request = (&self.plan, self.merchant(k));
         match self.shared.plain_client.send(request, (k, op, k), expire_ms).await {
-            Some(Ok(answer)) => {
-                self.learn(k, &answer, if op == Op::Pay { 0 } else { flag::REQUERY })
+            Some(Ok(response)) => {
+                self.on_response(k, &response, if op == Op::Pay { 0 } else { flag::REQUERY })
             }
             _ if op != Op::Pay => {}
             Some(Err(it)) if it.is_rejection() || !it.is_retryable() => {
@@ -61,30 +60,30 @@ impl Stream {
                     sale.error = Some((it.code.as_str().into(), it.is_rejection()))
                 });
             }
-            _ => self.record(k, &Answer::bare(Code::Ok), flag::UNKNOWN),
+            _ => self.record(k, &SiteResponse::bare(Code::Ok), flag::UNKNOWN),
         }
     }
 
     /// Waits until every sale has ended or missed its deadline. `ledgers` are the folders of the
     /// first channel's simulator, and of any standby's.
-    pub(crate) async fn receipts(
+    pub(crate) async fn outcomes(
         &self,
         deadline: Duration,
         ledgers: &[PathBuf],
-    ) -> Result<Vec<Receipt>, Failure> {
+    ) -> Result<Vec<SaleOutcome>, Failure> {
         let due_ms = |sale: &Sale| sale.sent_ms + deadline.as_millis() as u64;
         while self.sales.borrow().iter().any(|sale| is_open(sale) && now_ms() <= due_ms(sale)) {
             sleep(super::POLL).await;
         }
         let seen = ledgers.iter().map(|dir| evidence::read(dir)).collect::<Result<Vec<_>, _>>()?;
-        let receipt = |sale: &Sale| Receipt {
+        let outcome = |sale: &Sale| SaleOutcome {
             state: sale.ended_ms.filter(|ms| *ms <= due_ms(sale)).map(|_| sale.state),
             is_rejected: sale.error.is_some(),
             requests: [0, 1].map(|at| {
                 seen.get(at).and_then(|all| all.get(&sale.digest)).map_or(0, |it| it.requests)
             }),
         };
-        Ok(self.sales.borrow().iter().map(receipt).collect())
+        Ok(self.sales.borrow().iter().map(outcome).collect())
     }
 }
 

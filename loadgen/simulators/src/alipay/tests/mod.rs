@@ -1,24 +1,24 @@
-//! The service without sockets. Foreign clients pay at the whole one in
-//! `tests/it/alipay_clients.rs`.
+//! Tests the simulated Alipay without sockets. `tests/it/alipay_clients.rs` runs third-party
+//! clients against the whole server.
 
 mod bills;
 mod faults;
 mod published;
-mod refusals;
+mod rejections;
 mod shares;
 mod trades;
 
-use super::config::ServiceFile;
+use super::config::ProviderFile;
 use super::create::create;
-use super::service::Alipay;
+use super::provider::Alipay;
 use super::value::time_text;
-use super::{notice, view};
+use super::{callback, view};
 use crate::FaultArgs;
+use crate::web::base::SimBase;
 use crate::web::form::{Form, MEDIA_TYPE};
-use crate::web::frame::Frame;
 use crate::web::keys::{Certificate, Signer, Verifier};
-use crate::web::message::{Answer, Now, Reply, Request};
-use crate::web::service::{Service, leaving};
+use crate::web::message::{Now, Reaction, Reply, Request};
+use crate::web::provider::{Provider, take_callbacks};
 use crate::web::{config, ledger};
 use hyper::HeaderMap;
 use protocol::channel::ChannelStatus;
@@ -30,11 +30,11 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Payers do nothing unless the test makes them.
-const BY_HAND: &str = "--payers=1s --payers-never=100%";
+/// A fault plan under which payers act only when the test makes them.
+const MANUAL: &str = "--payers=1s --payers-never=100%";
 const NOT_EXIST: &str = "ACQ.TRADE_NOT_EXIST";
 
-/// A file of the one test set: keys take their time.
+/// Returns a file of the key set that all tests share, because generating keys is slow.
 fn file(name: &str) -> PathBuf {
     static FILES: OnceLock<TempDir> = OnceLock::new();
     let made = || {
@@ -45,19 +45,19 @@ fn file(name: &str) -> PathBuf {
     FILES.get_or_init(made).path().join(name)
 }
 
-fn opened(ledger_dir: &Path, plan: &str) -> Alipay {
-    let (_, own) = config::load::<ServiceFile>(&file("alipay.toml")).unwrap();
-    let frame = Frame::open(ledger_dir, Alipay::NAME, &FaultArgs::parse(plan).unwrap(), 1);
+fn open(ledger_dir: &Path, plan: &str) -> Alipay {
+    let (_, own) = config::load::<ProviderFile>(&file("alipay.toml")).unwrap();
+    let frame = SimBase::open(ledger_dir, Alipay::NAME, &FaultArgs::parse(plan).unwrap(), 1);
     Alipay::new(own, &file("alipay.toml"), frame.unwrap()).unwrap()
 }
 
-/// An answer's `sub_code`, or else its `trade_status`, or else its `code`.
-fn word(member: &Value) -> String {
-    let word = ["sub_code", "trade_status", "code"].iter().find_map(|name| member[name].as_str());
-    word.unwrap().to_owned()
+/// Returns a response's `sub_code`, or else its `trade_status`, or else its `barcode`.
+fn result(member: &Value) -> String {
+    let code = ["sub_code", "trade_status", "code"].iter().find_map(|name| member[name].as_str());
+    code.unwrap().to_owned()
 }
 
-/// `fields` with some more, or with other values.
+/// Returns `fields` with the members of `more` added or replaced.
 fn with(mut fields: Value, more: Value) -> Value {
     fields.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     fields
@@ -67,39 +67,39 @@ fn order(no: &str, product_code: &str) -> Value {
     json!({"out_trade_no": no, "total_amount": "10", "subject": "茶 100%+", "product_code": product_code})
 }
 
-fn code(no: &str) -> Value {
+fn barcode(no: &str) -> Value {
     let scanned = json!({"scene": "bar_code", "auth_code": "28763443825664394"});
     with(order(no, "FACE_TO_FACE_PAYMENT"), scanned)
 }
 
-/// A service, a merchant, and clocks that stand still.
-struct Bench {
-    service: Alipay,
-    /// 0: public-key mode; 1: certificate mode.
+/// A simulated Alipay, a merchant and a manual clock.
+struct Fixture {
+    provider: Alipay,
+    /// The account's index: 0 for public-key mode, 1 for certificate mode.
     account: usize,
     now: Now,
     ledger_dir: TempDir,
 }
 
-impl Bench {
+impl Fixture {
     fn new(plan: &str) -> Self {
         let ledger_dir = tempfile::tempdir().unwrap();
         let now = Now { at: Instant::now(), unix_ms: 1_767_225_600_000 };
-        Self { service: opened(ledger_dir.path(), plan), account: 0, now, ledger_dir }
+        Self { provider: open(ledger_dir.path(), plan), account: 0, now, ledger_dir }
     }
 
     fn plan(&mut self, plan: &str) {
-        self.service.frame.replan(&FaultArgs::parse(plan).unwrap(), 1);
+        self.provider.base.replan(&FaultArgs::parse(plan).unwrap(), 1);
     }
 
-    fn passes(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         self.now.at += Duration::from_millis(ms);
         self.now.unix_ms += ms;
-        self.service.frame.book.pass(self.now.unix_ms);
-        assert!(self.service.frame.flush());
+        self.provider.base.book.advance(self.now.unix_ms);
+        assert!(self.provider.base.flush());
     }
 
-    /// `time_expire` so many seconds from now.
+    /// Returns a `time_expire` that is `seconds` from now.
     fn expiry(&self, seconds: u64) -> Value {
         json!({"time_expire": time_text(self.now.unix_ms + seconds * 1_000)})
     }
@@ -107,7 +107,7 @@ impl Bench {
     /// The parameters of `alipay.trade.METHOD`, without a signature.
     fn form(&self, method: &str, content: &Value) -> Form {
         let mut form = Form::parse(b"charset=utf-8&sign_type=RSA2&version=1.0").unwrap();
-        let account = &self.service.keys.accounts[self.account];
+        let account = &self.provider.keys.accounts[self.account];
         form.set("app_id", &account.app_id);
         form.set("method", format!("alipay.trade.{method}"));
         form.set("timestamp", time_text(self.now.unix_ms));
@@ -130,13 +130,13 @@ impl Bench {
         let mut headers = HeaderMap::new();
         headers.insert("content-type", MEDIA_TYPE.parse().unwrap());
         let request = Request { method, url, headers: &headers, body: body.as_bytes() };
-        match self.service.answer(&request, self.now) {
-            Answer::Reply(reply, _) => Some(reply),
-            Answer::Lost { .. } => None,
+        match self.provider.respond(&request, self.now) {
+            Reaction::Reply(reply, _) => Some(reply),
+            Reaction::Lost { .. } => None,
         }
     }
 
-    /// The body of the answer to a signed form.
+    /// Signs and posts a form, and returns the response's body.
     fn post(&mut self, form: Form) -> String {
         let reply = self.send("POST", "/gateway.do?charset=utf-8", &self.signed(form)).unwrap();
         assert_eq!(reply.status, 200);
@@ -149,12 +149,12 @@ impl Bench {
             let der = SubjectPublicKeyInfoDer::from_pem_file(file("channels/alipay_pub.pem"));
             return Verifier::new(&der.unwrap()).unwrap();
         }
-        let newest = self.service.frame.newest_certificate();
+        let newest = self.provider.base.newest_certificate();
         Certificate::load(&file(&format!("channels/alipay_cert_{newest}.pem"))).unwrap().verifier
     }
 
-    /// The member of an answer, if its bytes are signed.
-    fn believed(&self, method: &str, body: &str) -> Option<Value> {
+    /// Returns the response's result object if its signature is valid.
+    fn verified(&self, method: &str, body: &str) -> Option<Value> {
         let name = view::member_name(&format!("alipay.trade.{method}"));
         let rest = body.strip_prefix(&format!("{{\"{name}\":"))?;
         let text = &rest[..=rest.rfind("},\"")?];
@@ -163,48 +163,48 @@ impl Bench {
         is_signed.then(|| whole[name].clone())
     }
 
-    fn ask(&mut self, method: &str, content: &Value) -> Value {
+    fn call(&mut self, method: &str, content: &Value) -> Value {
         let body = self.post(self.form(method, content));
-        self.believed(method, &body).unwrap_or_else(|| panic!("not signed: {body}"))
+        self.verified(method, &body).unwrap_or_else(|| panic!("not signed: {body}"))
     }
 
-    fn about(&mut self, method: &str, no: &str) -> Value {
-        self.ask(method, &json!({"out_trade_no": no}))
+    fn call_for(&mut self, method: &str, no: &str) -> Value {
+        self.call(method, &json!({"out_trade_no": no}))
     }
 
     fn status(&mut self, no: &str) -> String {
-        word(&self.about("query", no))
+        result(&self.call_for("query", no))
     }
 
     fn precreate(&mut self, no: &str, more: Value) -> String {
-        word(&self.ask("precreate", &with(order(no, "QR_CODE_OFFLINE"), more)))
+        result(&self.call("precreate", &with(order(no, "QR_CODE_OFFLINE"), more)))
     }
 
     fn refund(&mut self, no: &str, refund: &str, amount: &str) -> Value {
         let content =
             json!({"out_trade_no": no, "out_request_no": refund, "refund_amount": amount});
-        self.ask("refund", &content)
+        self.call("refund", &content)
     }
 
     fn is_refunded(&mut self, no: &str, refund: &str) -> bool {
         let content = json!({"out_trade_no": no, "out_request_no": refund});
-        let member = self.ask("fastpay.refund.query", &content);
-        assert_eq!(word(&member), "10000");
+        let member = self.call("fastpay.refund.query", &content);
+        assert_eq!(result(&member), "10000");
         member["refund_status"] == "REFUND_SUCCESS"
     }
 
-    /// Whether the payer can `scan` or `pay`.
+    /// Makes the payer `scan` or `pay`, and returns whether that succeeded.
     fn payer(&mut self, act: &str, no: &str) -> bool {
         self.send("POST", &format!("/payer/{act}/{no}"), "").unwrap().status == 204
     }
 
-    /// The notices that leave now, and whether the merchant may believe each.
-    fn notices(&mut self) -> Vec<(Form, bool)> {
-        let leaving = leaving(&mut self.service, self.now);
-        let app_id = &*self.service.keys.accounts[self.account].app_id;
-        let read = |(_, notice): &(Instant, _)| {
-            let form = Form::parse(self.service.sign(notice, self.now).1.as_bytes()).unwrap();
-            let (text, sign) = (form.signed_text(&notice::UNSIGNED), form.get("sign"));
+    /// Returns the queued callbacks, and whether each passes the merchant's verification.
+    fn callbacks(&mut self) -> Vec<(Form, bool)> {
+        let leaving = take_callbacks(&mut self.provider, self.now);
+        let app_id = &*self.provider.keys.accounts[self.account].app_id;
+        let read = |(_, callback): &(Instant, _)| {
+            let form = Form::parse(self.provider.sign(callback, self.now).1.as_bytes()).unwrap();
+            let (text, sign) = (form.signed_text(&callback::UNSIGNED), form.get("sign"));
             let is_signed = sign.is_some_and(|it| self.verifier().verifies(text.as_bytes(), it));
             let is_ours = form.get("app_id") == Some(app_id);
             (form, is_signed && is_ours)
@@ -212,7 +212,7 @@ impl Bench {
         leaving.iter().map(read).collect()
     }
 
-    /// What the audit reads.
+    /// Returns the statuses that the audit reads from the ledger.
     fn ledger(&self) -> Vec<ChannelStatus> {
         let mut all = Vec::new();
         ledger::read(self.ledger_dir.path(), Alipay::NAME, |entry| all.push(entry.status)).unwrap();

@@ -1,13 +1,13 @@
-//! The service against `vectors.json`: requests, answers and notices of the protocol that other
-//! programs made and checked.
+//! Tests the simulator against `vectors.json`: requests, responses and callbacks that other
+//! programs produced and verified.
 
 use crate::alipay::call::Call;
-use crate::alipay::code::{
+use crate::alipay::config::{Account, CertMode, QrProduct};
+use crate::alipay::error::{
     CALL_LIMITED, DISCORDANT, INVALID_APP_ID, INVALID_SIGNATURE, UNAVAILABLE,
 };
-use crate::alipay::config::{Account, Certified, QrProduct};
 use crate::alipay::view::{self, Member};
-use crate::alipay::{gateway, notice, serial};
+use crate::alipay::{callback, gateway, serial};
 use crate::web::form::Form;
 use crate::web::keys::{Certificate, Verifier};
 use serde_json::{Value, json};
@@ -36,56 +36,56 @@ fn certificates_have_the_published_names() {
 }
 
 #[test]
-fn published_requests_are_believed_and_understood() {
+fn published_requests_are_verified_and_parsed() {
     for request in vector("requests").as_array().unwrap() {
         let name = text(&request["name"]);
         let mut form = Form::parse(text(&request["form"]).as_bytes()).unwrap();
         let accounts = [Rc::new(Account {
             app_id: text(&vector("app_id")),
             verifier: verifier("app_certificate"),
-            certified: name.ends_with("cert_mode").then(|| Certified {
+            certified: name.ends_with("cert_mode").then(|| CertMode {
                 app_cert_sn: text(&vector("app_cert_sn")),
                 root_cert_sn: text(&vector("alipay_root_cert_sn")),
                 expires_ms: NOW_MS,
             }),
             qr_product: QrProduct::QrCodeOffline,
         })];
-        let refusal = |form: &Form, now_ms| gateway::account(&accounts, form, now_ms).err();
-        assert_eq!(refusal(&form, NOW_MS), None, "{name}");
-        let expired = refusal(&form, NOW_MS + 1).map(|refusal| refusal.sub_code);
+        let rejection = |form: &Form, now_ms| gateway::account(&accounts, form, now_ms).err();
+        assert_eq!(rejection(&form, NOW_MS), None, "{name}");
+        let expired = rejection(&form, NOW_MS + 1).map(|rejection| rejection.sub_code);
         assert_eq!(expired, name.ends_with("cert_mode").then_some("isv.app-cert-expired"));
-        // The first has a subject that the real one forbids too.
+        // The first request has a subject that the real Alipay forbids too.
         let is_understood = Call::parse(&form, &accounts[0], NOW_MS).is_ok();
         assert_eq!(is_understood, name != "trade_pay", "{name}");
         form.set("biz_content", format!("{} ", form.get("biz_content").unwrap()));
-        assert_eq!(refusal(&form, NOW_MS), Some(INVALID_SIGNATURE), "{name}");
+        assert_eq!(rejection(&form, NOW_MS), Some(INVALID_SIGNATURE), "{name}");
     }
 }
 
 #[test]
-fn answers_have_the_published_bytes() {
+fn responses_have_the_published_bytes() {
     let qr_code = "https://qr.alipay.com/bavh4wjlxf12tper3a";
     let ours = [
-        Member::refused(UNAVAILABLE),
+        Member::rejected(UNAVAILABLE),
         Member::success(json!({"out_trade_no": "SW20260101000000000012", "qr_code": qr_code})),
-        Member::refused(DISCORDANT),
+        Member::rejected(DISCORDANT),
         Member::success(json!({})),
-        Member::refused(CALL_LIMITED),
+        Member::rejected(CALL_LIMITED),
     ];
     for (at, member) in ours.iter().enumerate() {
         assert_eq!(member.text(), vector("members")[at]["text"]);
     }
     let name = view::member_name("alipay.trade.query");
     let unsigned = [(&*name, INVALID_APP_ID), ("error_response", INVALID_SIGNATURE)]
-        .map(|(name, refusal)| view::unsigned(name, &Member::refused(refusal)));
+        .map(|(name, rejection)| view::unsigned(name, &Member::rejected(rejection)));
     assert_eq!(json!(unsigned), vector("unsigned"));
 }
 
 #[test]
-fn notices_are_signed_over_the_published_text() {
+fn callbacks_are_signed_over_the_published_text() {
     for published in vector("notices").as_array().unwrap() {
         let form = Form::parse(text(published).as_bytes()).unwrap();
-        let (signed, sign) = (form.signed_text(&notice::UNSIGNED), form.get("sign").unwrap());
+        let (signed, sign) = (form.signed_text(&callback::UNSIGNED), form.get("sign").unwrap());
         assert!(verifier("alipay_certificate").verifies(signed.as_bytes(), sign));
     }
 }

@@ -1,34 +1,34 @@
-//! Profit sharing under each reading of the documents.
+//! Tests profit sharing under each interpretation of Alipay's documents.
 
 use super::*;
 
 /// Runs steps three seconds apart on a frozen payment, and returns the last response's code.
-fn last_word(plan: &str, steps: &str) -> String {
-    let mut bench = Bench::new(plan);
-    let frozen = with(code("a"), json!({"extend_params": {"royalty_freeze": "true"}}));
-    let mut last = bench.ask("pay", &frozen);
+fn last_code(plan: &str, steps: &str) -> String {
+    let mut sim = Fixture::new(plan);
+    let frozen = with(barcode("a"), json!({"extend_params": {"royalty_freeze": "true"}}));
+    let mut last = sim.call("pay", &frozen);
     let trade_no = last["trade_no"].clone();
     let named = |id: &str| json!({"trade_no": trade_no, "out_request_no": id});
     let finish = json!({"extend_params": {"royalty_finish": "true"}});
-    bench.passes(27_000);
+    sim.advance(27_000);
     for step in steps.split_whitespace() {
-        bench.passes(3_000);
+        sim.advance(3_000);
         last = match step {
-            "refund" => bench.refund("a", "r", "1"),
-            "query" => bench.ask("order.settle.query", &named("s")),
-            "finish" => bench.ask("order.settle", &with(named("f"), finish.clone())),
+            "refund" => sim.refund("a", "r", "1"),
+            "query" => sim.call("order.settle.query", &named("s")),
+            "finish" => sim.call("order.settle", &with(named("f"), finish.clone())),
             yuan => {
                 let share = json!({"royalty_parameters": [{
                     "royalty_type": "transfer", "trans_in_type": "userId",
                     "trans_in": "2088000000000110", "amount": yuan,
                 }]});
-                bench.ask("order.settle", &with(named("s"), share))
+                sim.call("order.settle", &with(named("s"), share))
             }
         };
     }
     match last["royalty_detail_list"].as_array() {
         Some(list) => Value::from_iter(list.iter().map(|it| it["amount"].clone())).to_string(),
-        None => word(&last).replace("ACQ.", ""),
+        None => result(&last).replace("ACQ.", ""),
     }
 }
 
@@ -48,19 +48,19 @@ fn each_reading_changes_its_case() {
         ("no-contract", "1 2", "DISCORDANT_REPEAT_REQUEST", "NOT_SUPPORT_ROYALTY"),
         ("no-freeze", "", "10000", "NOT_SUPPORT_ROYALTY"),
     ] {
-        let words = ["", &format!("--sharing={reading}")].map(|plan| last_word(plan, steps));
-        assert_eq!(words, [usual, other], "{reading}");
+        let codes = ["", &format!("--sharing={reading}")].map(|plan| last_code(plan, steps));
+        assert_eq!(codes, [usual, other], "{reading}");
     }
 }
 
 #[test]
 fn the_error_for_an_unknown_share_varies() {
-    assert_eq!(last_word("", "query"), "[]");
-    let mut bench = Bench::new("--sharing=query-error");
-    let trade_no = bench.ask("pay", &code("a"))["trade_no"].clone();
+    assert_eq!(last_code("", "query"), "[]");
+    let mut sim = Fixture::new("--sharing=query-error");
+    let trade_no = sim.call("pay", &barcode("a"))["trade_no"].clone();
     let codes = std::collections::BTreeSet::from_iter((0..40).map(|id| {
         let query = json!({"trade_no": trade_no, "out_request_no": format!("s{id}")});
-        word(&bench.ask("order.settle.query", &query)).replace("ACQ.", "")
+        result(&sim.call("order.settle.query", &query)).replace("ACQ.", "")
     }));
     assert!(codes.len() == 5 && codes.contains("SYSTEM_ERROR"), "{codes:?}");
 }

@@ -1,12 +1,10 @@
-//! The zip files in which bills come.
-//!
-//! Pure. Tested through the services, with a library as the reader.
+//! Writes the zip files that contain bills.
 
 use encoding_rs::GBK;
 use flate2::{Compression, Crc, read::DeflateEncoder};
 use std::io::Read;
 
-/// A zip of named texts, all in GBK. Libraries write names in UTF-8 only. `None`: it is too large.
+/// Zips texts and their names in GBK, as libraries write only UTF-8 names. `None` if too large.
 pub(crate) fn zip(entries: &[(String, String)]) -> Option<Vec<u8>> {
     let (mut file, mut directory) = (Vec::new(), Vec::new());
     let size = |bytes: &[u8]| u32::try_from(bytes.len()).ok().map(u32::to_le_bytes);
@@ -18,7 +16,7 @@ pub(crate) fn zip(entries: &[(String, String)]) -> Option<Vec<u8>> {
         // Version 2.0, no flags, deflate, the first of January 1980; at the end no extra field.
         let begin = [20, 0, 0, 0, 8, 0, 0, 0, 0x21, 0];
         let sizes = [crc.sum().to_le_bytes(), size(&packed)?, size(&text)?, size(&name)?].concat();
-        // Without comment and attributes.
+        // The entry has no comment and no attributes.
         let entry: [&[u8]; 6] =
             [b"PK\x01\x02\x14\0", &begin, &sizes, &[0; 10], &size(&file)?, &name];
         directory.extend(entry.concat());

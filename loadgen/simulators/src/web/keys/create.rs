@@ -1,80 +1,84 @@
-//! The keys and certificates of a test set, random each time.
+//! Generates a key set: random keys and certificates for a simulator and its merchants.
 //!
-//! Never overwrites a file. Tested by reading the services' sets back.
+//! Existing files are never overwritten.
 
 use super::random_hex;
 use super::rsa_keys::RsaKeys;
 use loadgen_common::Failure;
-use loadgen_common::authority::{dated, issuer, years};
+use loadgen_common::ca::{base_params, issuer, years};
 use rcgen::{CertificateParams, CertifiedIssuer, KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The target folder, and the authority that signs the certificates.
-pub(crate) struct Set<'a> {
+/// The target folder, and the CA that signs the certificates.
+pub(crate) struct KeySet<'a> {
     folder: &'a Path,
     pub(crate) issuer: CertifiedIssuer<'static, KeyPair>,
     pub(crate) rsa: RsaKeys,
 }
 
 /// A certificate and its key, PEM.
-pub(crate) struct Pair {
+pub(crate) struct PemPair {
     pub(crate) certificate: String,
     pub(crate) key: String,
 }
 
-impl Pair {
-    pub(crate) fn write(&self, set: &Set<'_>, certificate: &str, key: &str) -> Result<(), Failure> {
+impl PemPair {
+    pub(crate) fn write(
+        &self,
+        set: &KeySet<'_>,
+        certificate: &str,
+        key: &str,
+    ) -> Result<(), Failure> {
         set.write(certificate, &self.certificate)?;
         set.write(key, &self.key)
     }
 }
 
-impl<'a> Set<'a> {
-    /// Writes the service's file first, so that a set that is there is left as it is. The service
-    /// is its own `authority`.
-    pub(crate) fn begin(config: &'a Path, text: &str, authority: &str) -> Result<Self, Failure> {
+impl<'a> KeySet<'a> {
+    /// Creates a CA named `ca`. Writes the configuration first, so an existing set stays untouched.
+    pub(crate) fn begin(config: &'a Path, text: &str, ca: &str) -> Result<Self, Failure> {
         write(config, text)?;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256);
-        let issuer = key.and_then(|key| issuer(authority, key)).map_err(failed)?;
+        let issuer = key.and_then(|key| issuer(ca, key)).map_err(failed)?;
         let folder = config.parent().unwrap_or(Path::new("."));
-        Ok(Self { folder, issuer, rsa: RsaKeys::of(authority) })
+        Ok(Self { folder, issuer, rsa: RsaKeys::of(ca) })
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         write(&self.folder.join(name), text)
     }
 
-    /// For the service's own address.
-    pub(crate) fn https(&self, listen: SocketAddr) -> Result<Pair, rcgen::Error> {
+    /// Issues the simulator's HTTPS server certificate.
+    pub(crate) fn https(&self, listen: SocketAddr) -> Result<PemPair, rcgen::Error> {
         let names = CertificateParams::new(["localhost".to_owned(), listen.ip().to_string()])?;
-        let mut params = dated("localhost", years(5));
+        let mut params = base_params("localhost", years(5));
         params.subject_alt_names = names.subject_alt_names;
         self.signed(params, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
     }
 
-    /// For a client of mutual TLS.
-    pub(crate) fn client(&self, name: &str) -> Result<Pair, rcgen::Error> {
-        self.signed(dated(name, years(5)), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
+    /// Issues a client certificate for mutual TLS.
+    pub(crate) fn client(&self, name: &str) -> Result<PemPair, rcgen::Error> {
+        self.signed(base_params(name, years(5)), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
     }
 
-    /// For signatures, as the service and its merchants make them.
-    pub(crate) fn pair(&self, name: &str) -> Result<Pair, rcgen::Error> {
-        let mut params = dated(name, years(5));
-        // As long as those of the real service.
+    /// Issues an RSA certificate with which the provider or a merchant signs messages.
+    pub(crate) fn pair(&self, name: &str) -> Result<PemPair, rcgen::Error> {
+        let mut params = base_params(name, years(5));
+        // The serial number is as long as the real provider's.
         params.serial_number = Some(SerialNumber::from(random_hex::<10>().into_bytes()));
         self.signed(params, self.rsa.take()?)
     }
 
-    fn signed(&self, params: CertificateParams, key: KeyPair) -> Result<Pair, rcgen::Error> {
+    fn signed(&self, params: CertificateParams, key: KeyPair) -> Result<PemPair, rcgen::Error> {
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Pair { certificate, key: key.serialize_pem() })
+        Ok(PemPair { certificate, key: key.serialize_pem() })
     }
 }
 
-/// So many random digits.
+/// Returns `count` random digits.
 pub(crate) fn digits(count: usize) -> String {
     let mut bytes = vec![0; count];
     // Fails only without a random source, where no key can be made either.

@@ -1,7 +1,6 @@
-//! RSA keys and certificates: they sign answers and verify merchants' signatures.
+//! RSA keys and certificates: they sign responses and verify merchants' signatures.
 //!
-//! Keys have no `Debug`: they cannot be printed by accident. Tested against the services' published
-//! vectors. `create` writes a test set's files.
+//! Keys do not implement `Debug`, so they cannot be printed by accident.
 
 pub(crate) mod create;
 mod rsa_keys;
@@ -20,7 +19,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::Path;
 use x509_parser::parse_x509_certificate;
 
-/// A key that signs.
+/// An RSA private key.
 pub(crate) struct Signer(RsaKeyPair);
 
 impl Signer {
@@ -31,13 +30,13 @@ impl Signer {
         signer.ok_or_else(|| unusable("an RSA key of 2048 bits", path))
     }
 
-    /// Reads an RSA key, PKCS#8 or PKCS#1; `None` when it is none of 2048 bits.
+    /// Parses PKCS#8 or PKCS#1. Returns `None` unless it is a 2048-bit RSA key.
     pub(crate) fn new(der: &[u8]) -> Option<Self> {
         let key = RsaKeyPair::from_pkcs8(der).or_else(|_| RsaKeyPair::from_der(der)).ok()?;
         (key.public_modulus_len() == 256).then_some(Self(key))
     }
 
-    /// The signature in base64; empty when the library fails, which verifies nowhere.
+    /// Returns the signature in base64, or an empty (invalid) one if the library fails.
     pub(crate) fn sign(&self, message: &[u8]) -> String {
         let mut signature = vec![0; self.0.public_modulus_len()];
         let random = SystemRandom::new();
@@ -56,22 +55,22 @@ impl Signer {
         Some(key.decrypt(&OAEP_SHA1_MGF1SHA1, &encrypted, &mut buffer, None).ok()?.to_vec())
     }
 
-    /// Whether `verifier` is its other half.
-    pub(crate) fn fits(&self, verifier: &Verifier) -> bool {
+    /// Whether `verifier` is this key's public key.
+    pub(crate) fn matches(&self, verifier: &Verifier) -> bool {
         verifier.verifies(b"?", &self.sign(b"?"))
     }
 }
 
-/// A key that verifies.
+/// An RSA public key.
 pub(crate) struct Verifier(ParsedPublicKey);
 
 impl Verifier {
-    /// Reads a public key; `None` when it is no RSA key.
+    /// Parses a public key. Returns `None` unless it is an RSA key.
     pub(crate) fn new(der: &[u8]) -> Option<Self> {
         ParsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, der).ok().map(Self)
     }
 
-    /// Whether a signature in base64 is this key's, of this message.
+    /// Whether the base64 `signature` is valid for this key and message.
     pub(crate) fn verifies(&self, message: &[u8], signature: &str) -> bool {
         let signature = BASE64.decode(signature.as_ref());
         signature.is_ok_and(|signature| self.0.verify_sig(message, &signature).is_ok())

@@ -1,4 +1,4 @@
-//! The RSA keys of a simulator's test set.
+//! The RSA keys of a simulator's key set.
 //!
 //! Generating them takes a second or more for each set. Test suites that create many sets can name
 //! a directory in `LOADGEN_KEY_CACHE`; all sets of one provider then have the same RSA keys.
@@ -30,8 +30,8 @@ impl RsaKeys {
     pub(crate) fn take(&self) -> Result<KeyPair, rcgen::Error> {
         let generate = || KeyPair::generate_for(&PKCS_RSA_SHA256);
         let Some(cache) = &self.cache else { return generate() };
-        let number = self.taken.replace(self.taken.get() + 1);
-        let path = cache.join(format!("{number}.key"));
+        let index = self.taken.replace(self.taken.get() + 1);
+        let path = cache.join(format!("{index}.key"));
         if let Some(key) = fs::read_to_string(&path).ok().and_then(|it| KeyPair::from_pem(&it).ok())
         {
             return Ok(key);
@@ -44,7 +44,7 @@ impl RsaKeys {
     }
 }
 
-/// Other processes may store a key at the same time. Any of them will do, as long as it is whole.
+/// Stores a key atomically. If other processes store one at the same time, any of them will do.
 fn store(path: &Path, key: &KeyPair) -> io::Result<()> {
     let temporary = path.with_extension(random_hex::<8>());
     let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;

@@ -1,31 +1,29 @@
 //! What the fault plan makes a payer do, and what the payer's app sees (`offers`, `wallet`).
-//!
-//! Only `wallet::ask` does I/O. Tested through the services.
 
 pub(crate) mod offers;
 pub mod wallet;
 
+use super::base::SimBase;
 use super::book::Terms;
-use super::fold;
-use super::frame::Frame;
+use super::hash64;
 use crate::faults::Faults;
-use crate::waiting::STEP_MS;
+use crate::pending::STEP_MS;
 use protocol::code::Reason;
 
-/// How long a payer stays at the till.
-pub(crate) const AT_THE_TILL_MS: u64 = 60_000;
+/// How long the payer of a barcode payment has to confirm it.
+pub(crate) const CONFIRM_MS: u64 = 60_000;
 
 /// What a payer does, and after how many milliseconds.
-pub(crate) enum Act {
+pub(crate) enum PayerAction {
     PaysAtOnce,
     FailsAtOnce,
     Pays(u64),
     Fails(u64),
-    StaysAway,
+    NeverActs,
 }
 
-impl<T: Terms> Frame<T> {
-    /// The least time from an offer to its payment. In the sandbox, the caller must see the offer
+impl<T: Terms> SimBase<T> {
+    /// The minimum time from an offer to its payment. In the sandbox, the caller must see the offer
     /// first even on a busy machine.
     pub(crate) const fn reaction_ms(&self) -> u64 {
         if self.args.test_values { 1_000 } else { STEP_MS }
@@ -41,16 +39,16 @@ impl<T: Terms> Frame<T> {
     }
 
     /// Draws what the payer does within `left_ms`.
-    pub(crate) fn act(&self, terms: &T, left_ms: u64) -> Act {
-        let number = fold(terms.number().as_bytes());
+    pub(crate) fn draw_payer(&self, terms: &T, left_ms: u64) -> PayerAction {
+        let hash = hash64(terms.id().as_bytes());
         let faults = self.payer_faults(terms);
-        let declines = faults.declines(number);
-        match faults.payer(number, declines, left_ms) {
-            None if declines => Act::FailsAtOnce,
-            None => Act::PaysAtOnce,
-            Some(wait) if wait.detail == Reason::Expired.wire() => Act::StaysAway,
-            Some(wait) if declines => Act::Fails(u64::from(wait.steps) * STEP_MS),
-            Some(wait) => Act::Pays(u64::from(wait.steps) * STEP_MS),
+        let declines = faults.declines(hash);
+        match faults.payer(hash, declines, left_ms) {
+            None if declines => PayerAction::FailsAtOnce,
+            None => PayerAction::PaysAtOnce,
+            Some(wait) if wait.detail == Reason::Expired.wire() => PayerAction::NeverActs,
+            Some(wait) if declines => PayerAction::Fails(u64::from(wait.steps) * STEP_MS),
+            Some(wait) => PayerAction::Pays(u64::from(wait.steps) * STEP_MS),
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Offers as a payer's app meets them: it has their text, not their order's ID.
+//! Maps offers (QR codes and links) to orders, because a payer's app knows only the offer's text.
 
+use crate::web::base::SimBase;
 use crate::web::bill::yuan;
 use crate::web::book::Terms;
-use crate::web::fold;
-use crate::web::frame::Frame;
+use crate::web::hash64;
 use crate::web::message::Reply;
-use loadgen_common::number::Number;
+use loadgen_common::outbound_id::OutboundId;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Opens the offer in the request's body. It is not part of any provider's protocol.
+/// The path that opens the offer in the request's body. It is outside the providers' protocols.
 pub(crate) const OPEN: &str = "/payer/open";
 /// The header that identifies the user of a wallet's app.
 pub(crate) const PAYER: &str = "payer-id";
@@ -22,12 +22,12 @@ pub(crate) struct Offers(VecDeque<(u64, u32, u64)>);
 impl Offers {
     pub(crate) fn add(&mut self, text: &str, order: u32, until_ms: u64) {
         self.0.truncate(OFFERS_MAX - 1);
-        self.0.push_front((fold(text.as_bytes()), order, until_ms));
+        self.0.push_front((hash64(text.as_bytes()), order, until_ms));
     }
 
     /// The order of an offer that has not expired.
     pub(crate) fn find(&self, text: &[u8], now_ms: u64) -> Option<u32> {
-        let hash = fold(text);
+        let hash = hash64(text);
         self.0.iter().find(|it| it.0 == hash && now_ms < it.2).map(|it| it.1)
     }
 }
@@ -37,7 +37,7 @@ impl Offers {
 pub struct Cashier {
     /// The order's ID at the wallet.
     pub number: String,
-    /// Yuan.
+    /// The amount, in yuan.
     pub amount: String,
     /// Where the browser goes after a payment.
     pub(crate) back: Option<String>,
@@ -45,21 +45,21 @@ pub struct Cashier {
     pub(crate) quit: Option<String>,
 }
 
-impl<T: Terms> Frame<T> {
+impl<T: Terms> SimBase<T> {
     pub(crate) fn cashier(&self, order: u32, back: Option<&str>, quit: Option<&str>) -> Reply {
         let terms = &self.book.order(order).terms;
         let [back, quit] = [back, quit].map(|url| url.map(str::to_owned));
         let cashier =
-            Cashier { number: terms.number().to_owned(), amount: yuan(terms.total()), back, quit };
+            Cashier { number: terms.id().to_owned(), amount: yuan(terms.total()), back, quit };
         Reply::new(200, "application/json", serde_json::to_vec(&cashier).unwrap_or_default())
     }
 
-    /// Whether a simulated payer acts on an order with this remark from its merchant. That of a
-    /// link's try is its order ID.
+    /// Whether a simulated payer acts on an order with this remark from its merchant. For a payment
+    /// link's try, the remark is the try's order ID.
     pub(crate) fn has_automatic_payer(&self, terms: &T, remark: Option<&str>) -> bool {
         let is_try = matches!(remark.unwrap_or_default().as_bytes(), [.., b'*', b'1'..=b'9']);
         let is_trial =
-            Number::parse_text(terms.number().as_bytes()).is_some_and(|it| it.is_trial());
+            OutboundId::parse_text(terms.id().as_bytes()).is_some_and(|it| it.is_trial());
         !(is_trial || self.plan.manual_payers && is_try)
     }
 }

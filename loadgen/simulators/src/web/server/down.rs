@@ -1,28 +1,26 @@
-//! Faults of single addresses of a service, as `--down` names them.
-//!
-//! Pure. Tested beside the code.
+//! Failures of a provider's individual addresses, as set with `--down`.
 
 use crate::faults::Outage;
 use std::time::Duration;
 
-/// How an address fails. The service behind it hears nothing from there.
+/// How an address fails. No request to it reaches the provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum DownMode {
     /// Its connections end, and new ones are refused.
     Refuses,
-    /// It takes connections and requests, and stays silent.
+    /// Connections and requests are accepted, but get no response.
     Hangs,
-    /// It answers 502, and keeps its connections.
+    /// Requests get HTTP 502, and connections stay open.
     BadGateway,
 }
 
 /// An address that fails.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Down {
-    /// From 1; `None`: all of them.
+    /// The address, counted from 1, or `None` for all.
     address: Option<usize>,
-    way: Way,
-    /// `None`: as long as the plan counts.
+    mode: DownMode,
+    /// When the address fails, or `None` for as long as the plan applies.
     span: Option<Outage>,
 }
 
@@ -36,19 +34,19 @@ impl Down {
             "all" => None,
             number => Some(number.parse().ok().filter(|number| *number > 0).ok_or_else(usage)?),
         };
-        let way = match parts.next() {
-            Some("refuse") => Way::Refuses,
-            Some("hang") => Way::Hangs,
-            Some("502") => Way::BadGateway,
+        let mode = match parts.next() {
+            Some("refuse") => DownMode::Refuses,
+            Some("hang") => DownMode::Hangs,
+            Some("502") => DownMode::BadGateway,
             _ => return Err(usage()),
         };
-        Ok(Self { address, way, span: parts.next().map(Outage::parse).transpose()? })
+        Ok(Self { address, mode, span: parts.next().map(Outage::parse).transpose()? })
     }
 
-    /// How it makes this address fail at this moment, if at all.
-    pub(crate) fn hits(&self, address: usize, since_start: Duration) -> Option<Way> {
+    /// Returns how this fault makes `address` fail at the given time, if at all.
+    pub(crate) fn mode_at(&self, address: usize, since_start: Duration) -> Option<DownMode> {
         let is_meant = self.address.is_none_or(|meant| meant == address);
-        (is_meant && self.span.is_none_or(|span| span.holds(since_start))).then_some(self.way)
+        (is_meant && self.span.is_none_or(|span| span.contains(since_start))).then_some(self.mode)
     }
 }
 
@@ -57,14 +55,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_fails_in_its_way_and_its_time() {
+    fn an_address_fails_in_the_given_mode_and_time_span() {
         let hits = |text, address, second| {
-            Down::parse(text).unwrap().hits(address, Duration::from_secs(second))
+            Down::parse(text).unwrap().mode_at(address, Duration::from_secs(second))
         };
-        assert_eq!([hits("1:refuse", 1, 0), hits("1:refuse", 2, 0)], [Some(Way::Refuses), None]);
-        assert_eq!(hits("all:hang", 2, 99), Some(Way::Hangs));
+        assert_eq!(
+            [hits("1:refuse", 1, 0), hits("1:refuse", 2, 0)],
+            [Some(DownMode::Refuses), None]
+        );
+        assert_eq!(hits("all:hang", 2, 99), Some(DownMode::Hangs));
         let spanned = [4, 5, 8].map(|second| hits("2:502:5:8", 2, second));
-        assert_eq!(spanned, [None, Some(Way::BadGateway), None]);
+        assert_eq!(spanned, [None, Some(DownMode::BadGateway), None]);
         for bad in ["", "1", "0:hang", "first:hang", "1:503", "1:hang:8:5", "1:hang:5"] {
             assert!(Down::parse(bad).is_err(), "{bad}");
         }

@@ -1,6 +1,4 @@
-//! TLS of HTTPS: from 1.2 on, with optional client certificates.
-//!
-//! Tested over loopback.
+//! TLS settings for HTTPS: version 1.2 or later, with optional client certificates.
 
 use loadgen_common::Failure;
 use loadgen_common::tls::certificates;
@@ -40,7 +38,7 @@ pub(crate) fn server(
         .map_err(|error| failed(&error))
 }
 
-/// Settings of a client that trusts these authorities.
+/// Settings of a client that trusts these CAs.
 pub(crate) fn client(ca: &Path) -> Result<ClientConfig, Failure> {
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
@@ -50,8 +48,8 @@ pub(crate) fn client(ca: &Path) -> Result<ClientConfig, Failure> {
 
 fn roots(ca: &Path) -> Result<RootCertStore, Failure> {
     let mut roots = RootCertStore::empty();
-    for authority in certificates(ca)? {
-        roots.add(authority).map_err(|error| failed(&error))?;
+    for root in certificates(ca)? {
+        roots.add(root).map_err(|error| failed(&error))?;
     }
     Ok(roots)
 }

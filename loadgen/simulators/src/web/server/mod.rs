@@ -1,17 +1,15 @@
-//! A service's HTTP layer: receives requests, and sends answers and notices when they are due.
-//!
-//! Knows no payment. Tested over loopback.
+//! A simulator's HTTP server: receives requests, and sends responses and callbacks when due.
 
 pub(super) mod down;
 pub(super) mod https;
 
-use super::config::Head;
-use super::message::{Answer, Notice, Now, Reply, Request};
+use super::client::HttpSender;
+use super::config::CommonConfig;
+use super::message::{Callback, Now, Reaction, Reply, Request};
 use super::payer::wallet;
-use super::post::Post;
-use super::service::{Service, leaving, repeated_after};
+use super::provider::{Provider, retry_delay, take_callbacks};
 use bytes::Bytes;
-use down::Way;
+use down::DownMode;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Response;
 use hyper::body::Incoming;
@@ -30,19 +28,19 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
-/// An idle connection ends after this, as those of the real services do.
+/// The idle timeout of a connection. Real providers close idle connections too.
 const IDLE: Duration = Duration::from_secs(8);
-/// Longest body, bytes.
+/// The maximum size of a request's body, in bytes.
 const BODY_MAX: usize = 64 << 10;
-/// A request that is never answered keeps its connection for so long.
-const SILENCE: Duration = Duration::from_secs(60);
+/// How long the connection stays open after a request that gets no response.
+const HANG_TIME: Duration = Duration::from_secs(60);
 /// How often due payer actions and refunds are booked, even without requests.
-const LOOK: Duration = Duration::from_millis(50);
+const TICK: Duration = Duration::from_millis(50);
 
-/// The HTTP server around the service.
+/// The HTTP server around the provider.
 pub(super) struct Server<S> {
-    pub(super) service: RefCell<S>,
-    post: Post,
+    pub(super) provider: RefCell<S>,
+    http: HttpSender,
     tls: Option<TlsAcceptor>,
     failed: Notify,
 }
@@ -50,12 +48,12 @@ pub(super) struct Server<S> {
 /// An open port and its address.
 type Port = (SocketAddr, TcpListener);
 
-/// One of the service's addresses.
+/// One of the provider's addresses.
 struct Address {
-    /// From 1.
-    number: usize,
-    /// Ends its connections.
-    refusing: Notify,
+    /// The position in the configuration, counted from 1.
+    ordinal: usize,
+    /// The signal that closes this address's connections.
+    closing: Notify,
 }
 
 /// Opens a port.
@@ -72,156 +70,156 @@ pub fn now() -> Now {
     Now { at: Instant::now(), unix_ms: unix.as_millis() as u64 }
 }
 
-impl<S: Service> Server<S> {
-    pub(super) fn new(service: S, head: &Head) -> Result<Self, Failure> {
-        let tls = match (&head.cert, &head.key) {
+impl<S: Provider> Server<S> {
+    pub(super) fn new(provider: S, common: &CommonConfig) -> Result<Self, Failure> {
+        let tls = match (&common.cert, &common.key) {
             (Some(cert), Some(key)) => Some(TlsAcceptor::from(Arc::new(https::server(
                 cert,
                 key,
-                head.client_ca.as_deref(),
+                common.client_ca.as_deref(),
             )?))),
             _ => None,
         };
-        let post = Post::new(head.notify_hosts.clone(), head.notify_ca.as_deref())?;
-        Ok(Self { service: RefCell::new(service), post, tls, failed: Notify::new() })
+        let http = HttpSender::new(common.notify_hosts.clone(), common.notify_ca.as_deref())?;
+        Ok(Self { provider: RefCell::new(provider), http, tls, failed: Notify::new() })
     }
 
     /// Serves until the ledger fails.
     pub(super) async fn serve(self: &Rc<Self>, ports: Vec<Port>) -> Result<(), Failure> {
-        tokio::task::spawn_local(Rc::clone(self).look());
-        for (number, port) in (1..).zip(ports) {
-            let address = Rc::new(Address { number, refusing: Notify::new() });
+        tokio::task::spawn_local(Rc::clone(self).run_timers());
+        for (ordinal, port) in (1..).zip(ports) {
+            let address = Rc::new(Address { ordinal, closing: Notify::new() });
             tokio::task::spawn_local(Rc::clone(self).accept(address, port));
         }
         self.failed.notified().await;
-        self.service.borrow_mut().frame().failure.take().map_or(Ok(()), Err)
+        self.provider.borrow_mut().base().failure.take().map_or(Ok(()), Err)
     }
 
-    fn down(&self, address: &Address) -> Option<Way> {
-        self.service.borrow_mut().frame().down(address.number)
+    fn down(&self, address: &Address) -> Option<DownMode> {
+        self.provider.borrow_mut().base().down(address.ordinal)
     }
 
-    /// Accepts connections at an address. Its port is closed while the plan has it refuse them.
+    /// Accepts connections at an address. The port is closed while the mode is `Refuses`.
     async fn accept(self: Rc<Self>, address: Rc<Address>, (local, listener): Port) {
         let mut listener = Some(listener);
         loop {
-            if self.down(&address) == Some(Way::Refuses) {
+            if self.down(&address) == Some(DownMode::Refuses) {
                 listener = None;
-                address.refusing.notify_waiters();
+                address.closing.notify_waiters();
             } else if listener.is_none() {
                 listener = TcpListener::bind(local).await.ok();
             }
             let Some(open) = &listener else {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(TICK).await;
                 continue;
             };
-            match tokio::time::timeout(LOOK, open.accept()).await {
+            match tokio::time::timeout(TICK, open.accept()).await {
                 Ok(Ok((stream, _))) => {
                     let (server, address) = (Rc::clone(&self), Rc::clone(&address));
                     tokio::task::spawn_local(async move {
                         tokio::select! {
                             () = server.connection(&address, stream) => {}
-                            () = address.refusing.notified() => {}
+                            () = address.closing.notified() => {}
                         }
                     });
                 }
-                // Too many open files: others end in time.
-                Ok(Err(_)) => tokio::time::sleep(LOOK).await,
+                // There are too many open files, so wait for other connections to close.
+                Ok(Err(_)) => tokio::time::sleep(TICK).await,
                 Err(_) => {}
             }
         }
     }
 
     /// Periodically books the state changes that are due.
-    async fn look(self: Rc<Self>) {
-        let mut look = tokio::time::interval(LOOK);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    async fn run_timers(self: Rc<Self>) {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            look.tick().await;
-            self.service.borrow_mut().frame().book.pass(now().unix_ms);
-            self.after();
+            ticks.tick().await;
+            self.provider.borrow_mut().base().book.advance(now().unix_ms);
+            self.send_callbacks();
         }
     }
 
-    /// Starts sending the queued notices. A failed ledger write stops the service.
-    fn after(self: &Rc<Self>) {
-        let mut service = self.service.borrow_mut();
-        for (due, notice) in leaving(&mut *service, now()) {
-            tokio::task::spawn_local(Rc::clone(self).carry(due, notice));
+    /// Starts sending the queued callbacks. A failed ledger write stops the simulator.
+    fn send_callbacks(self: &Rc<Self>) {
+        let mut provider = self.provider.borrow_mut();
+        for (due, callback) in take_callbacks(&mut *provider, now()) {
+            tokio::task::spawn_local(Rc::clone(self).deliver(due, callback));
         }
-        if service.frame().failure.is_some() {
+        if provider.base().failure.is_some() {
             self.failed.notify_one();
         }
     }
 
-    /// Sends a notice, as often as it takes.
-    async fn carry(self: Rc<Self>, mut due: Instant, mut notice: Notice) {
+    /// Sends a callback until it is accepted or its retries run out.
+    async fn deliver(self: Rc<Self>, mut due: Instant, mut callback: Callback) {
         loop {
             tokio::time::sleep_until(due.into()).await;
-            let took = self.attempt(&notice).await;
-            notice.tries += 1;
-            let mut service = self.service.borrow_mut();
-            service.frame().heard_back(&notice, took);
-            let wait = repeated_after(&mut *service, &notice).filter(|_| took.is_none());
+            let latency = self.attempt(&callback).await;
+            callback.tries += 1;
+            let mut provider = self.provider.borrow_mut();
+            provider.base().record_delivery(&callback, latency);
+            let wait = retry_delay(&mut *provider, &callback).filter(|_| latency.is_none());
             let Some(wait) = wait else { return };
             due = Instant::now() + wait;
         }
     }
 
-    /// Sends a notice once. Returns how long the merchant took to accept it.
-    async fn attempt(&self, notice: &Notice) -> Option<Duration> {
-        if self.service.borrow_mut().frame().loses(notice, Instant::now()) {
+    /// Sends a callback once. Returns how long the merchant took to accept it.
+    async fn attempt(&self, callback: &Callback) -> Option<Duration> {
+        if self.provider.borrow_mut().base().loses(callback, Instant::now()) {
             return None;
         }
-        let (headers, body) = self.service.borrow().sign(notice, now());
+        let (headers, body) = self.provider.borrow().sign(callback, now());
         let sent = Instant::now();
-        let (status, body) = self.post.post(&notice.url, headers, &body).await?;
-        S::is_taken(status, &body).then(|| sent.elapsed())
+        let (status, body) = self.http.post(&callback.url, headers, &body).await?;
+        S::is_ack(status, &body).then(|| sent.elapsed())
     }
 
     async fn connection(self: &Rc<Self>, address: &Address, stream: TcpStream) {
-        if self.down(address) == Some(Way::Hangs) {
-            return tokio::time::sleep(SILENCE).await;
+        if self.down(address) == Some(DownMode::Hangs) {
+            return tokio::time::sleep(HANG_TIME).await;
         }
         // Only an optimization, so a failure is ignored.
         let _ = stream.set_nodelay(true);
-        let answer = |request: &Request<'_>, client: Option<&[u8]>| match self.down(address) {
-            None => self.answer(request, client),
-            Some(Way::BadGateway) => Answer::Reply(Reply::bad_gateway(), Duration::ZERO),
-            Some(way) => Answer::Lost { ends: way == Way::Refuses },
+        let handler = |request: &Request<'_>, client: Option<&[u8]>| match self.down(address) {
+            None => self.respond(request, client),
+            Some(DownMode::BadGateway) => Reaction::Reply(Reply::bad_gateway(), Duration::ZERO),
+            Some(mode) => Reaction::Lost { closes: mode == DownMode::Refuses },
         };
         match &self.tls {
-            None => talk(stream, |request| answer(request, None)).await,
+            None => serve_http(stream, |request| handler(request, None)).await,
             Some(tls) => {
                 if let Ok(Ok(stream)) = tokio::time::timeout(IDLE, tls.accept(stream)).await {
                     let chain = stream.get_ref().1.peer_certificates();
                     let client = chain.and_then(|chain| chain.first().cloned());
-                    talk(stream, |request| answer(request, client.as_deref())).await;
+                    serve_http(stream, |request| handler(request, client.as_deref())).await;
                 }
             }
         }
     }
 
-    fn answer(self: &Rc<Self>, request: &Request<'_>, client: Option<&[u8]>) -> Answer {
+    fn respond(self: &Rc<Self>, request: &Request<'_>, client: Option<&[u8]>) -> Reaction {
         if (request.method, request.url) == ("GET", wallet::PATH) {
-            let latest = wallet::latest(&self.service.borrow_mut().frame().book, S::number);
-            return Answer::Reply(latest, Duration::ZERO);
+            let latest = wallet::latest(&self.provider.borrow_mut().base().book, S::transaction_id);
+            return Reaction::Reply(latest, Duration::ZERO);
         }
         let now = now();
-        let console = self.service.borrow_mut().frame().console(request, now.unix_ms);
-        let answer = console
-            .unwrap_or_else(|| self.service.borrow_mut().answer_client(request, client, now));
-        self.after();
-        answer
+        let console = self.provider.borrow_mut().base().console(request, now.unix_ms);
+        let reaction = console
+            .unwrap_or_else(|| self.provider.borrow_mut().respond_mtls(request, client, now));
+        self.send_callbacks();
+        reaction
     }
 }
 
-/// Answers the requests of one connection.
-pub async fn talk(
+/// Serves the requests of one connection.
+pub async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    answer: impl Fn(&Request<'_>) -> Answer,
+    handler: impl Fn(&Request<'_>) -> Reaction,
 ) {
-    let service = service_fn(|request| handle(request, &answer));
+    let service = service_fn(|request| handle(request, &handler));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE);
     // Ignore the error: the peer sees that the connection ended.
@@ -230,10 +228,10 @@ pub async fn talk(
 
 async fn handle(
     request: hyper::Request<Incoming>,
-    answer: impl Fn(&Request<'_>) -> Answer,
+    handler: impl Fn(&Request<'_>) -> Reaction,
 ) -> Result<Response<Full<Bytes>>, Error> {
     let (head, body) = request.into_parts();
-    let body = Limited::new(body, BODY_MAX).collect().await.map_err(|_| unanswered())?;
+    let body = Limited::new(body, BODY_MAX).collect().await.map_err(|_| aborted())?;
     let body = body.to_bytes();
     let request = Request {
         method: head.method.as_str(),
@@ -241,23 +239,23 @@ async fn handle(
         headers: &head.headers,
         body: &body,
     };
-    match answer(&request) {
-        Answer::Reply(reply, after) => {
+    match handler(&request) {
+        Reaction::Reply(reply, after) => {
             // Even a zero sleep would cost a timer tick.
             if !after.is_zero() {
                 tokio::time::sleep(after).await;
             }
             response(reply)
         }
-        Answer::Lost { ends } => {
-            tokio::time::sleep(if ends { Duration::ZERO } else { SILENCE }).await;
-            Err(unanswered())
+        Reaction::Lost { closes } => {
+            tokio::time::sleep(if closes { Duration::ZERO } else { HANG_TIME }).await;
+            Err(aborted())
         }
     }
 }
 
-/// Ends the connection without an answer.
-fn unanswered() -> Error {
+/// Returns the error that closes the connection without a response.
+fn aborted() -> Error {
     ErrorKind::ConnectionAborted.into()
 }
 
@@ -267,5 +265,5 @@ fn response(reply: Reply) -> Result<Response<Full<Bytes>>, Error> {
     for (name, value) in reply.headers {
         response = response.header(name, value);
     }
-    response.body(Full::new(Bytes::from(reply.body))).map_err(|_| unanswered())
+    response.body(Full::new(Bytes::from(reply.body))).map_err(|_| aborted())
 }

@@ -1,12 +1,10 @@
-//! The fields that each call has, and the limits of their texts. The service refuses all others.
-//!
-//! Pure. Tested with the service.
+//! The fields that each call may have, and their length limits. WeChat Pay rejects all others.
 
 use super::Trade;
-use crate::wechatpay::refusal::{PARAM_ERROR, Refused};
+use crate::wechatpay::rejection::{PARAM_ERROR, Rejected};
 use serde_json::Value;
 
-/// Paths of fields, each with the most characters of its text; 0: it is no text.
+/// Paths of fields, each with its maximum length in characters, or 0 if it is not a string.
 type Fields = &'static [(&'static str, usize)];
 
 const DIRECT: Fields = &[("appid", 32), ("mchid", 32)];
@@ -24,7 +22,7 @@ const PAYMENT: Fields = &[
     ("scene_info.device_id", 32),
     ("scene_info.store_info.id", 32),
 ];
-const CODE: Fields =
+const BARCODE: Fields =
     &[("payer.auth_code", 128), ("scene_info.device_ip", 45), ("scene_info.store_info.out_id", 64)];
 const ORDER: Fields = &[
     ("time_expire", 64),
@@ -60,48 +58,47 @@ const fn party(partner: bool) -> Fields {
     if partner { PARTNER } else { DIRECT }
 }
 
-/// Checks the body of an order or a code payment.
-pub(super) fn of_payment(body: &Value, trade: Trade, partner: bool) -> Result<(), Refused> {
+/// Checks the body of an order or a barcode payment.
+pub(super) fn check_payment(body: &Value, trade: Trade, partner: bool) -> Result<(), Rejected> {
     if body.get("limit_pay").is_some_and(|it| *it != serde_json::json!(["no_credit"])) {
-        return Err(Refused::because(PARAM_ERROR, "limit_pay: a list with no_credit"));
+        return Err(Rejected::because(PARAM_ERROR, "limit_pay: a list with no_credit"));
     }
     let own: [Fields; 2] = match trade {
-        Trade::Micropay => [CODE, &[]],
+        Trade::Micropay => [BARCODE, &[]],
         Trade::Native | Trade::App => [ORDER, &[]],
         Trade::Jsapi => [ORDER, if partner { PARTNER_PAYER } else { DIRECT_PAYER }],
         Trade::Mweb => [ORDER, BROWSER],
     };
-    judge(body, "", &[party(partner), PAYMENT, own[0], own[1]])
+    check(body, "", &[party(partner), PAYMENT, own[0], own[1]])
 }
 
 /// Checks the body of a close or a reversal.
-pub(super) fn of_cancel(body: &Value, partner: bool) -> Result<(), Refused> {
-    judge(body, "", &[party(partner)])
+pub(super) fn check_cancel(body: &Value, partner: bool) -> Result<(), Rejected> {
+    check(body, "", &[party(partner)])
 }
 
-/// Checks the body of a refund.
-pub(super) fn of_refund(body: &Value) -> Result<(), Refused> {
-    judge(body, "", &[REFUND])
+pub(super) fn check_refund(body: &Value) -> Result<(), Rejected> {
+    check(body, "", &[REFUND])
 }
 
-fn judge(value: &Value, path: &str, known: &[Fields]) -> Result<(), Refused> {
-    let wrong = |issue: &str| Err(Refused::because(PARAM_ERROR, format!("{path}: {issue}")));
+fn check(value: &Value, path: &str, known: &[Fields]) -> Result<(), Rejected> {
+    let wrong = |issue: &str| Err(Rejected::because(PARAM_ERROR, format!("{path}: {issue}")));
     let fields = || known.iter().copied().flatten();
-    let holds = |field: &str| field.strip_prefix(path).is_some_and(|rest| rest.starts_with('.'));
+    let is_child = |field: &str| field.strip_prefix(path).is_some_and(|rest| rest.starts_with('.'));
     match (fields().find(|field| field.0 == path), value) {
         (Some((_, 0)), _) => Ok(()),
-        (Some((_, most)), Value::String(text)) if (1..=*most).contains(&text.chars().count()) => {
-            // The service knows UTF-8 of up to three bytes: no emoji, and few rare characters.
+        (Some((_, max)), Value::String(text)) if (1..=*max).contains(&text.chars().count()) => {
+            // WeChat Pay accepts UTF-8 of up to three bytes: no emoji, and few rare characters.
             match text.chars().all(|char| char.len_utf8() < 4) {
                 true => Ok(()),
                 false => wrong("no characters of four bytes"),
             }
         }
-        (Some((_, most)), _) => wrong(&format!("a text of 1 to {most} characters")),
-        (None, Value::Object(members)) if path.is_empty() || fields().any(|it| holds(it.0)) => {
+        (Some((_, max)), _) => wrong(&format!("a text of 1 to {max} characters")),
+        (None, Value::Object(members)) if path.is_empty() || fields().any(|it| is_child(it.0)) => {
             let dot = if path.is_empty() { "" } else { "." };
             let mut members = members.iter();
-            members.try_for_each(|(name, value)| judge(value, &format!("{path}{dot}{name}"), known))
+            members.try_for_each(|(name, value)| check(value, &format!("{path}{dot}{name}"), known))
         }
         (None, _) => wrong("no field of this call"),
     }

@@ -1,17 +1,15 @@
-//! Parses the paths, queries and bodies of the service's API calls, and validates their fields.
-//!
-//! Pure. Tested on the published requests and on bad ones.
+//! Parses the paths, queries and bodies of WeChat Pay's API calls, and validates their fields.
 
 mod fields;
 pub(super) mod request;
 pub(super) mod sharing;
 
-use super::refusal::{INVALID_REQUEST, PARAM_ERROR, RESOURCE_NOT_EXISTS, Refused};
+use super::rejection::{INVALID_REQUEST, PARAM_ERROR, RESOURCE_NOT_EXISTS, Rejected};
 use crate::web::bill::Day;
 use crate::web::book::RefundTerms;
 use crate::web::quota::Class;
-use crate::web::{fold, time};
-use request::Heard;
+use crate::web::{hash64, time};
+use request::RawRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::net::IpAddr;
@@ -20,7 +18,7 @@ use std::net::IpAddr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub(super) enum Trade {
-    /// The merchant scans the payer's code.
+    /// The merchant scans the payer's barcode.
     Micropay,
     /// A QR code.
     Native,
@@ -53,7 +51,7 @@ impl Party {
     }
 }
 
-/// An order or a code payment, as it is asked for and as the ledger keeps it.
+/// The terms of an order or barcode payment, as requested and as stored in the ledger.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Pay {
     pub(super) trade: Trade,
@@ -70,27 +68,27 @@ pub(super) struct Pay {
     /// The payer's id, if the merchant knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) openid: Option<String>,
-    /// That id is of the sub-merchant's application.
+    /// Whether `openid` belongs to the sub-merchant's application.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_sub_openid: bool,
-    /// The merchant holds the public key, not certificates: notices are signed accordingly.
+    /// Whether the merchant verifies callbacks with the public key instead of certificates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) public_key: bool,
-    /// Its money is frozen for profit sharing.
+    /// Whether the money is frozen for profit sharing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_frozen: bool,
-    /// It came over API v2.
+    /// Whether the request came over API v2.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_v2: bool,
-    /// A hash of all parameters, to recognize a repeated request.
+    /// A hash of all parameters, to recognise a retry.
     pub(super) digest: u64,
 }
 
-/// A refund.
+/// A refund request.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Refund {
-    pub(super) order: Wanted,
-    /// Of the order.
+    pub(super) order: OrderKey,
+    /// The order's amount, in fen.
     pub(super) total: i64,
     pub(super) terms: RefundTerms,
 }
@@ -100,16 +98,16 @@ pub(super) struct Refund {
 pub(super) struct TradeBill {
     pub(super) day: Day,
     pub(super) is_gzip: bool,
-    /// The service's address, as the merchant knows it.
+    /// The simulator's origin, as the merchant addressed it.
     pub(super) origin: String,
 }
 
-/// Which order is meant.
+/// How a request identifies an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
-    /// By the merchant's number.
-    Number(String),
-    /// By the service's.
+pub(super) enum OrderKey {
+    /// By the merchant's order ID.
+    OutTradeNo(String),
+    /// By the provider's transaction ID.
     Transaction(String),
 }
 
@@ -117,16 +115,16 @@ pub(super) enum Wanted {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Call {
     Pay(Box<Pay>),
-    Query(Wanted),
-    Close(Wanted),
-    Reverse(Wanted),
+    Query(OrderKey),
+    Close(OrderKey),
+    Reverse(OrderKey),
     Refund(Box<Refund>),
     QueryRefund(String),
     Sharing(Box<sharing::Sharing>),
     Receiver(Box<super::sharing::receivers::Change>),
     Certificates,
     TradeBill(TradeBill),
-    /// With the token of a bill's address.
+    /// A bill download, with the token from its URL.
     Download(String),
 }
 
@@ -140,12 +138,12 @@ impl Call {
         }
     }
 
-    /// The order's or refund's number, as far as it has one.
-    pub(super) fn number(&self) -> &str {
+    /// Returns the ID of the order, refund or share, or an empty string if there is none.
+    pub(super) fn id(&self) -> &str {
         match self {
             Self::Pay(pay) => &pay.out_trade_no,
-            Self::Query(wanted) | Self::Close(wanted) | Self::Reverse(wanted) => match wanted {
-                Wanted::Number(no) | Wanted::Transaction(no) => no,
+            Self::Query(key) | Self::Close(key) | Self::Reverse(key) => match key {
+                OrderKey::OutTradeNo(no) | OrderKey::Transaction(no) => no,
             },
             Self::Refund(refund) => &refund.terms.out_refund_no,
             Self::QueryRefund(no) => no,
@@ -156,46 +154,46 @@ impl Call {
 }
 
 /// Parses a request that `mchid` has signed into its call and party. With `any_code`, any text is
-/// accepted as a payer's code.
+/// accepted as a barcode.
 pub(super) fn parse(
-    heard: &Heard<'_>,
+    raw: &RawRequest<'_>,
     mchid: &str,
     any_code: bool,
-) -> Result<(Call, Party), Refused> {
-    let (path, query) = heard.url.split_once('?').unwrap_or((heard.url, ""));
+) -> Result<(Call, Party), Rejected> {
+    let (path, query) = raw.url.split_once('?').unwrap_or((raw.url, ""));
     let plain = path.replacen("/v3/pay/partner/", "/v3/pay/", 1);
-    let asked = Asked { heard, query, mchid, partner: plain != path };
+    let parser = Parser { raw, query, mchid, partner: plain != path };
     let parts: Vec<&str> = plain.split('/').skip(1).collect();
-    match (heard.method, parts.as_slice()) {
-        ("POST", ["v3", "pay", "transactions", kind]) => asked.pay(kind, any_code),
+    match (raw.method, parts.as_slice()) {
+        ("POST", ["v3", "pay", "transactions", kind]) => parser.pay(kind, any_code),
         ("GET", ["v3", "pay", "transactions", "out-trade-no", no]) => {
-            Ok((Call::Query(Wanted::Number(decoded(no)?)), asked.party_of_query()?))
+            Ok((Call::Query(OrderKey::OutTradeNo(decoded(no)?)), parser.party_of_query()?))
         }
         ("GET", ["v3", "pay", "transactions", "id", id]) => {
-            Ok((Call::Query(Wanted::Transaction(decoded(id)?)), asked.party_of_query()?))
+            Ok((Call::Query(OrderKey::Transaction(decoded(id)?)), parser.party_of_query()?))
         }
         ("POST", ["v3", "pay", "transactions", "out-trade-no", no, "close"]) => {
-            Ok((Call::Close(Wanted::Number(decoded(no)?)), asked.party_of_cancel()?))
+            Ok((Call::Close(OrderKey::OutTradeNo(decoded(no)?)), parser.party_of_cancel()?))
         }
         ("POST", ["v3", "pay", "transactions", "out-trade-no", no, "reverse"]) => {
-            Ok((Call::Reverse(Wanted::Number(decoded(no)?)), asked.party_of_cancel()?))
+            Ok((Call::Reverse(OrderKey::OutTradeNo(decoded(no)?)), parser.party_of_cancel()?))
         }
-        ("POST", ["v3", "refund", "domestic", "refunds"]) => asked.refund(),
+        ("POST", ["v3", "refund", "domestic", "refunds"]) => parser.refund(),
         ("GET", ["v3", "refund", "domestic", "refunds", no]) => {
-            Ok((Call::QueryRefund(decoded(no)?), asked.signer_for(asked.parameter("sub_mchid")?)))
+            Ok((Call::QueryRefund(decoded(no)?), parser.signer_for(parser.parameter("sub_mchid")?)))
         }
-        ("POST", ["v3", "profitsharing", "orders"]) => asked.share(),
-        ("POST", ["v3", "profitsharing", "orders", "unfreeze"]) => asked.finish(),
-        ("GET", ["v3", "profitsharing", "orders", id]) => asked.query_share(id),
-        ("POST", ["v3", "profitsharing", "receivers", "add"]) => asked.receiver(true),
-        ("POST", ["v3", "profitsharing", "receivers", "delete"]) => asked.receiver(false),
-        ("GET", ["v3", "certificates"]) => Ok((Call::Certificates, asked.signer_for(None))),
-        ("GET", ["v3", "bill", "tradebill"]) => asked.trade_bill(),
+        ("POST", ["v3", "profitsharing", "orders"]) => parser.share(),
+        ("POST", ["v3", "profitsharing", "orders", "unfreeze"]) => parser.finish(),
+        ("GET", ["v3", "profitsharing", "orders", id]) => parser.query_share(id),
+        ("POST", ["v3", "profitsharing", "receivers", "add"]) => parser.receiver(true),
+        ("POST", ["v3", "profitsharing", "receivers", "delete"]) => parser.receiver(false),
+        ("GET", ["v3", "certificates"]) => Ok((Call::Certificates, parser.signer_for(None))),
+        ("GET", ["v3", "bill", "tradebill"]) => parser.trade_bill(),
         ("GET", ["v3", "billdownload", "file"]) => {
-            let token = asked.parameter("token")?.ok_or_else(|| wrong("token is missing"))?;
-            Ok((Call::Download(token), asked.signer_for(None)))
+            let token = parser.parameter("token")?.ok_or_else(|| invalid("token is missing"))?;
+            Ok((Call::Download(token), parser.signer_for(None)))
         }
-        _ => Err(Refused::because(RESOURCE_NOT_EXISTS, "no such call")),
+        _ => Err(Rejected::because(RESOURCE_NOT_EXISTS, "no such call")),
     }
 }
 
@@ -276,22 +274,22 @@ struct RefundAmount {
     currency: String,
 }
 
-/// A request about to be read.
+/// An authenticated request that is being parsed.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
-    heard: &'a Heard<'a>,
+struct Parser<'a> {
+    raw: &'a RawRequest<'a>,
     query: &'a str,
     mchid: &'a str,
     partner: bool,
 }
 
-impl Asked<'_> {
-    fn body<'b, T: Deserialize<'b>>(&'b self) -> Result<T, Refused> {
-        serde_json::from_slice(self.heard.body).map_err(|error| wrong(error.to_string()))
+impl Parser<'_> {
+    fn body<'b, T: Deserialize<'b>>(&'b self) -> Result<T, Rejected> {
+        serde_json::from_slice(self.raw.body).map_err(|error| invalid(error.to_string()))
     }
 
     /// A parameter of the query.
-    fn parameter(&self, name: &str) -> Result<Option<String>, Refused> {
+    fn parameter(&self, name: &str) -> Result<Option<String>, Rejected> {
         let mut pairs = self.query.split('&').filter_map(|pair| pair.split_once('='));
         pairs.find(|pair| pair.0 == name).map(|pair| decoded(pair.1)).transpose()
     }
@@ -301,51 +299,51 @@ impl Asked<'_> {
         Party { mchid: self.mchid.to_owned(), sub_mchid, ..Party::default() }
     }
 
-    fn party_of_query(&self) -> Result<Party, Refused> {
+    fn party_of_query(&self) -> Result<Party, Rejected> {
         let mchid = self.parameter(if self.partner { "sp_mchid" } else { "mchid" })?;
         let sub_mchid = self.parameter("sub_mchid")?;
         self.party(PartyBody { appid: None, mchid, sub_appid: None, sub_mchid })
     }
 
-    fn party_of_cancel(&self) -> Result<Party, Refused> {
-        fields::of_cancel(&self.body()?, self.partner)?;
+    fn party_of_cancel(&self) -> Result<Party, Rejected> {
+        fields::check_cancel(&self.body()?, self.partner)?;
         self.party(self.body()?)
     }
 
-    fn party(&self, body: PartyBody) -> Result<Party, Refused> {
+    fn party(&self, body: PartyBody) -> Result<Party, Rejected> {
         if body.mchid.as_deref() != Some(self.mchid) {
-            return Err(wrong("mchid is not the one that signed"));
+            return Err(invalid("mchid is not the one that signed"));
         }
         if self.partner != body.sub_mchid.is_some() {
-            return Err(wrong("sub_mchid: in partner mode, and only there"));
+            return Err(invalid("sub_mchid: in partner mode, and only there"));
         }
         let PartyBody { appid, sub_appid, sub_mchid, .. } = body;
         Ok(Party { appid: appid.unwrap_or_default(), sub_appid, ..self.signer_for(sub_mchid) })
     }
 
-    fn pay(&self, kind: &str, any_code: bool) -> Result<(Call, Party), Refused> {
+    fn pay(&self, kind: &str, any_code: bool) -> Result<(Call, Party), Rejected> {
         let trade = match kind {
             "codepay" => Trade::Micropay,
             "native" => Trade::Native,
             "jsapi" => Trade::Jsapi,
             "app" => Trade::App,
             "h5" => Trade::Mweb,
-            _ => return Err(Refused::because(RESOURCE_NOT_EXISTS, "no such call")),
+            _ => return Err(Rejected::because(RESOURCE_NOT_EXISTS, "no such call")),
         };
         let (value, body): (Value, PayBody) = (self.body()?, self.body()?);
-        fields::of_payment(&value, trade, self.partner)?;
+        fields::check_payment(&value, trade, self.partner)?;
         let party = self.party(self.body()?)?;
         if party.appid.is_empty() {
-            return Err(wrong("appid is missing"));
+            return Err(invalid("appid is missing"));
         }
-        judge(trade, &body)?;
+        check_payment(trade, &body)?;
         match trade {
-            Trade::Micropay => judge_code(&body, any_code)?,
-            _ => judge_order(trade, &body, &party)?,
+            Trade::Micropay => check_barcode(&body, any_code)?,
+            _ => check_order(trade, &body, &party)?,
         }
         let expires_ms = match &body.time_expire {
             None => None,
-            Some(text) => Some(time::parse(text).ok_or_else(|| wrong("time_expire: RFC 3339"))?),
+            Some(text) => Some(time::parse(text).ok_or_else(|| invalid("time_expire: RFC 3339"))?),
         };
         let pay = Pay {
             trade,
@@ -357,117 +355,117 @@ impl Asked<'_> {
             notify_url: body.notify_url,
             is_sub_openid: body.payer.sub_openid.is_some(),
             openid: body.payer.sub_openid.or(body.payer.openid),
-            public_key: self.heard.wants_public_key(),
+            public_key: self.raw.wants_public_key(),
             is_frozen: value["settle_info"]["profit_sharing"] == true,
             is_v2: false,
-            // Its fields are sorted.
-            digest: fold(value.to_string().as_bytes()),
+            // `Value` sorts its fields, so their order does not affect the digest.
+            digest: hash64(value.to_string().as_bytes()),
         };
         Ok((Call::Pay(Box::new(pay)), party))
     }
 
-    fn trade_bill(&self) -> Result<(Call, Party), Refused> {
+    fn trade_bill(&self) -> Result<(Call, Party), Rejected> {
         let day = self.parameter("bill_date")?.as_deref().and_then(Day::parse);
-        let day = day.ok_or_else(|| wrong("bill_date: YYYY-MM-DD"))?;
+        let day = day.ok_or_else(|| invalid("bill_date: YYYY-MM-DD"))?;
         if self.parameter("bill_type")?.is_some_and(|kind| kind != "ALL") {
-            return Err(wrong("bill_type: only ALL is simulated"));
+            return Err(invalid("bill_type: only ALL is simulated"));
         }
         let is_gzip = match self.parameter("tar_type")?.as_deref() {
             None => false,
             Some("GZIP") => true,
-            Some(_) => return Err(wrong("tar_type: GZIP")),
+            Some(_) => return Err(invalid("tar_type: GZIP")),
         };
-        let bill = TradeBill { day, is_gzip, origin: self.heard.origin.to_owned() };
+        let bill = TradeBill { day, is_gzip, origin: self.raw.origin.to_owned() };
         Ok((Call::TradeBill(bill), self.signer_for(self.parameter("sub_mchid")?)))
     }
 
-    fn refund(&self) -> Result<(Call, Party), Refused> {
+    fn refund(&self) -> Result<(Call, Party), Rejected> {
         let (value, body): (Value, RefundBody) = (self.body()?, self.body()?);
-        fields::of_refund(&value)?;
+        fields::check_refund(&value)?;
         let order = match (body.transaction_id, body.out_trade_no) {
-            (Some(id), _) => Wanted::Transaction(id),
-            (None, Some(no)) => Wanted::Number(no),
-            (None, None) => return Err(wrong("transaction_id or out_trade_no")),
+            (Some(id), _) => OrderKey::Transaction(id),
+            (None, Some(no)) => OrderKey::OutTradeNo(no),
+            (None, None) => return Err(invalid("transaction_id or out_trade_no")),
         };
         let RefundAmount { refund, total, currency } = body.amount;
-        if !is_number(&body.out_refund_no, 1..=64, "_-|*@") {
-            return Err(wrong("out_refund_no: 1 to 64 letters, digits and _-|*@"));
+        if !is_id(&body.out_refund_no, 1..=64, "_-|*@") {
+            return Err(invalid("out_refund_no: 1 to 64 letters, digits and _-|*@"));
         }
         if refund <= 0 || refund > total || currency != "CNY" {
-            return Err(wrong("amount: 0 < refund <= total, in CNY"));
+            return Err(invalid("amount: 0 < refund <= total, in CNY"));
         }
         if body.reason.is_some_and(|reason| reason.len() > 80) {
-            return Err(wrong("reason: at most 80 bytes"));
+            return Err(invalid("reason: at most 80 bytes"));
         }
-        judge_url(body.notify_url.as_deref())?;
+        check_url(body.notify_url.as_deref())?;
         let (out_refund_no, notify_url) = (body.out_refund_no, body.notify_url);
-        let digest = fold(value.to_string().as_bytes());
+        let digest = hash64(value.to_string().as_bytes());
         let terms = RefundTerms { out_refund_no, amount: refund, notify_url, digest };
         let refund = Refund { order, total, terms };
         Ok((Call::Refund(Box::new(refund)), self.signer_for(body.sub_mchid)))
     }
 }
 
-fn wrong(issue: impl Into<String>) -> Refused {
-    Refused::because(PARAM_ERROR, issue)
+fn invalid(issue: impl Into<String>) -> Rejected {
+    Rejected::because(PARAM_ERROR, issue)
 }
 
 /// Checks the rules common to all payments.
-fn judge(trade: Trade, body: &PayBody) -> Result<(), Refused> {
+fn check_payment(trade: Trade, body: &PayBody) -> Result<(), Rejected> {
     let shortest = if trade == Trade::Micropay { 1 } else { 6 };
-    if !is_number(&body.out_trade_no, shortest..=32, "_-|*") {
-        return Err(wrong(format!("out_trade_no: {shortest} to 32 letters, digits and _-|*")));
+    if !is_id(&body.out_trade_no, shortest..=32, "_-|*") {
+        return Err(invalid(format!("out_trade_no: {shortest} to 32 letters, digits and _-|*")));
     }
     if body.amount.total < 1 || body.amount.currency.as_deref().is_some_and(|it| it != "CNY") {
-        return Err(wrong("amount: total of at least 1 fen, in CNY"));
+        return Err(invalid("amount: total of at least 1 fen, in CNY"));
     }
     Ok(())
 }
 
-fn judge_code(body: &PayBody, any_code: bool) -> Result<(), Refused> {
+fn check_barcode(body: &PayBody, any_code: bool) -> Result<(), Rejected> {
     let code = body.payer.auth_code.as_deref().unwrap_or_default();
-    let of_payers = code.len() == 18
+    let is_barcode = code.len() == 18
         && code.bytes().all(|byte| byte.is_ascii_digit())
         && ("10"..="15").contains(&&code[..2]);
-    if !(of_payers || any_code && !code.is_empty()) {
-        return Err(wrong("payer.auth_code: 18 digits that begin with 10 to 15"));
+    if !(is_barcode || any_code && !code.is_empty()) {
+        return Err(invalid("payer.auth_code: 18 digits that begin with 10 to 15"));
     }
     let store = body.scene_info.as_ref().and_then(|scene| scene.store_info.as_ref());
     if store.is_none_or(|store| store.id.is_none() && store.out_id.is_none()) {
-        return Err(wrong("scene_info.store_info needs id or out_id"));
+        return Err(invalid("scene_info.store_info needs id or out_id"));
     }
     let own_id = store.and_then(|store| store.out_id.as_deref()).unwrap_or_default();
     if !own_id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-        return Err(wrong("scene_info.store_info.out_id: letters and digits"));
+        return Err(invalid("scene_info.store_info.out_id: letters and digits"));
     }
     Ok(())
 }
 
-fn judge_order(trade: Trade, body: &PayBody, party: &Party) -> Result<(), Refused> {
+fn check_order(trade: Trade, body: &PayBody, party: &Party) -> Result<(), Rejected> {
     if body.notify_url.is_none() {
-        return Err(wrong("notify_url is missing"));
+        return Err(invalid("notify_url is missing"));
     }
-    judge_url(body.notify_url.as_deref())?;
+    check_url(body.notify_url.as_deref())?;
     let (scene, payer) = (body.scene_info.as_ref(), &body.payer);
     let address = |scene: &SceneBody| scene.payer_client_ip.as_ref()?.parse::<IpAddr>().ok();
     if scene.is_some_and(|scene| address(scene).is_none()) {
-        return Err(wrong("scene_info.payer_client_ip: an IPv4 or IPv6 address"));
+        return Err(invalid("scene_info.payer_client_ip: an IPv4 or IPv6 address"));
     }
     if payer.sub_openid.is_some() && party.sub_appid.is_none() {
-        return Err(wrong("payer.sub_openid needs sub_appid"));
+        return Err(invalid("payer.sub_openid needs sub_appid"));
     }
     match trade {
         Trade::Jsapi if payer.openid.is_none() && payer.sub_openid.is_none() => {
-            Err(wrong("payer.openid is missing"))
+            Err(invalid("payer.openid is missing"))
         }
         Trade::Mweb if scene.is_none_or(|scene| scene.h5_info.is_none()) => {
-            Err(wrong("scene_info: payer_client_ip and h5_info.type"))
+            Err(invalid("scene_info: payer_client_ip and h5_info.type"))
         }
         _ => Ok(()),
     }
 }
 
-fn judge_url(url: Option<&str>) -> Result<(), Refused> {
+fn check_url(url: Option<&str>) -> Result<(), Rejected> {
     let fine = |url: &str| {
         let known = url.starts_with("https://") || url.starts_with("http://");
         known && url.len() <= 255 && !url.contains('?')
@@ -475,16 +473,16 @@ fn judge_url(url: Option<&str>) -> Result<(), Refused> {
     if url.is_none_or(fine) {
         return Ok(());
     }
-    Err(wrong("notify_url: http or https, at most 255 characters, no query"))
+    Err(invalid("notify_url: http or https, at most 255 characters, no query"))
 }
 
-fn is_number(text: &str, length: std::ops::RangeInclusive<usize>, others: &str) -> bool {
+fn is_id(text: &str, length: std::ops::RangeInclusive<usize>, others: &str) -> bool {
     let allowed = |char: char| char.is_ascii_alphanumeric() || others.contains(char);
     length.contains(&text.len()) && text.chars().all(allowed)
 }
 
-/// Takes the percent-encoding off a part of an address.
-fn decoded(text: &str) -> Result<String, Refused> {
+/// Decodes a percent-encoded part of a URL.
+fn decoded(text: &str) -> Result<String, Rejected> {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {

@@ -1,41 +1,39 @@
 //! Authenticates a request: verifies its signature over the received bytes.
 //!
 //! A repeated signature is not an error: merchants resend a request to another address of the
-//! service. So only the format of a nonce is checked.
-//!
-//! Pure. Tested against the published vectors.
+//! provider. So only the format of a nonce is checked.
 
 use crate::web::message::Request;
 use crate::wechatpay::account::Account;
 use crate::wechatpay::keys::{ALGORITHM, lines};
-use crate::wechatpay::refusal::{CERTIFICATE_ENDED, PARAM_ERROR, Refused, SIGN_ERROR};
+use crate::wechatpay::rejection::{CERTIFICATE_EXPIRED, PARAM_ERROR, Rejected, SIGN_ERROR};
 use std::rc::Rc;
 
-/// Largest allowed clock skew, seconds.
+/// The maximum clock skew, in seconds.
 const SKEW_S: u64 = 300;
-/// Longest nonce, characters.
+/// The maximum length of a nonce, in characters.
 const NONCE_MAX: usize = 32;
-/// How the id of a public key begins; other keys go by their certificate's serial number.
+/// The prefix of a public key's ID. Other keys are named by their certificate's serial number.
 pub(crate) const PUBLIC_KEY: &str = "PUB_KEY_ID_";
 
-/// A request as it came.
+/// A received request, before authentication.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Heard<'a> {
+pub(crate) struct RawRequest<'a> {
     /// GET or POST.
     pub(crate) method: &'a str,
     /// Path and query, as they were sent.
     pub(crate) url: &'a str,
-    /// The service's address, as the sender knows it.
+    /// The simulator's origin, as the sender addressed it.
     pub(crate) origin: &'a str,
     pub(crate) authorization: &'a str,
-    /// The key that the answer shall be signed with; empty when the service may choose.
+    /// The ID of the key that must sign the response, or empty if the provider may choose.
     pub(crate) serial: &'a str,
-    /// Whether `Accept` and `User-Agent` are there, and a body is called JSON.
-    pub(crate) polite: bool,
+    /// Whether `Accept` and `User-Agent` are present, and any body has a JSON `Content-Type`.
+    pub(crate) has_headers: bool,
     pub(crate) body: &'a [u8],
 }
 
-impl<'a> Heard<'a> {
+impl<'a> RawRequest<'a> {
     pub(crate) fn of(request: &Request<'a>, origin: &'a str) -> Self {
         Self {
             method: request.method,
@@ -43,14 +41,16 @@ impl<'a> Heard<'a> {
             origin,
             authorization: request.header("authorization"),
             serial: request.header("wechatpay-serial"),
-            polite: ["accept", "user-agent"].iter().all(|name| !request.header(name).is_empty())
+            has_headers: ["accept", "user-agent"]
+                .iter()
+                .all(|name| !request.header(name).is_empty())
                 && (request.body.is_empty()
                     || request.header("content-type").starts_with("application/json")),
             body: request.body,
         }
     }
 
-    /// Whether the caller verifies with the service's public key rather than a certificate.
+    /// Whether the caller verifies with the provider's public key rather than a certificate.
     pub(crate) fn wants_public_key(&self) -> bool {
         self.serial.starts_with(PUBLIC_KEY)
     }
@@ -67,7 +67,7 @@ struct Authorization<'a> {
 }
 
 impl<'a> Authorization<'a> {
-    /// The parameters come in any order.
+    /// Parses the header, whose parameters may come in any order.
     fn parse(header: &'a str) -> Option<Self> {
         let (scheme, parameters) = header.split_once(' ')?;
         if scheme != ALGORITHM {
@@ -89,7 +89,7 @@ impl<'a> Authorization<'a> {
         Some(it)
     }
 
-    fn is_in_time(&self, now_s: u64) -> bool {
+    fn is_fresh(&self, now_s: u64) -> bool {
         self.timestamp.parse::<u64>().is_ok_and(|at| at.abs_diff(now_s) <= SKEW_S)
     }
 
@@ -99,39 +99,39 @@ impl<'a> Authorization<'a> {
     }
 }
 
-/// The account that signed a request.
+/// Verifies a request's signature, and returns the account that signed it.
 pub(crate) fn account<'k>(
     accounts: &'k [Rc<Account>],
-    heard: &Heard<'_>,
+    raw: &RawRequest<'_>,
     now_s: u64,
-) -> Result<&'k Rc<Account>, Refused> {
-    if !heard.polite {
+) -> Result<&'k Rc<Account>, Rejected> {
+    if !raw.has_headers {
         let issue = "Accept, User-Agent and a body's Content-Type are mandatory";
-        return Err(Refused::because(PARAM_ERROR, issue));
+        return Err(Rejected::because(PARAM_ERROR, issue));
     }
-    let wrong = |issue| Refused::because(SIGN_ERROR, issue);
-    let said = Authorization::parse(heard.authorization)
+    let wrong = |issue| Rejected::because(SIGN_ERROR, issue);
+    let auth = Authorization::parse(raw.authorization)
         .ok_or_else(|| wrong("Authorization is missing or has another form"))?;
     let account = accounts
         .iter()
-        .find(|account| account.mchid == said.mchid)
+        .find(|account| account.mchid == auth.mchid)
         .ok_or_else(|| wrong("no such mchid"))?;
-    if !account.certificate.serial.eq_ignore_ascii_case(said.serial) {
+    if !account.certificate.serial.eq_ignore_ascii_case(auth.serial) {
         return Err(wrong("serial_no is not that of the merchant's certificate"));
     }
     if now_s > account.certificate.expires_ms / 1_000 {
-        return Err(CERTIFICATE_ENDED.into());
+        return Err(CERTIFICATE_EXPIRED.into());
     }
-    if !said.is_in_time(now_s) {
+    if !auth.is_fresh(now_s) {
         return Err(wrong("timestamp is off by more than five minutes"));
     }
-    if !said.has_nonce() {
+    if !auth.has_nonce() {
         return Err(wrong("nonce_str: 1 to 32 letters and digits"));
     }
-    let parts = [heard.method, heard.url, said.timestamp, said.nonce].map(str::as_bytes);
+    let parts = [raw.method, raw.url, auth.timestamp, auth.nonce].map(str::as_bytes);
     let [method, url, timestamp, nonce] = parts;
-    let message = lines(&[method, url, timestamp, nonce, heard.body]);
-    if !account.certificate.verifier.verifies(&message, said.signature) {
+    let message = lines(&[method, url, timestamp, nonce, raw.body]);
+    if !account.certificate.verifier.verifies(&message, auth.signature) {
         return Err(wrong("the signature does not fit what came"));
     }
     Ok(account)

@@ -5,39 +5,39 @@ pub(super) mod oauth;
 
 use super::call::Trade;
 use super::keys::lines;
-use super::service::WechatPay;
-use crate::web::entry::{Did, State};
+use super::provider::WechatPay;
+use crate::web::entry::{Op, State};
 use crate::web::form::Form;
-use crate::web::message::{Answer, Reply, Request};
+use crate::web::message::{Reaction, Reply, Request};
 use crate::web::payer::offers::OPEN;
 use oauth::{ACCESS_TOKEN, AUTHORIZE, is_in_wechat, openid};
 use serde_json::Value;
 use std::time::Duration;
 
-/// The error is what the payer reads.
-type Shown<T> = Result<T, &'static str>;
+/// A result whose error is the message shown to the payer.
+type AppResult<T> = Result<T, &'static str>;
 
 impl WechatPay {
-    /// `None`: the request is for the payment API, which alone has planned faults.
-    pub(super) fn for_payer(&mut self, request: &Request<'_>, now_ms: u64) -> Option<Answer> {
+    /// Handles a payer's request, without faults. Returns `None` for requests to the payment API.
+    pub(super) fn for_payer(&mut self, request: &Request<'_>, now_ms: u64) -> Option<Reaction> {
         let (path, query) = request.url.split_once('?').unwrap_or((request.url, ""));
-        let shown = match (request.method, path) {
+        let result = match (request.method, path) {
             ("GET", AUTHORIZE) => Ok(self.oauth.as_mut()?.authorize(request, query, now_ms)),
             ("GET", ACCESS_TOKEN) => Ok(self.oauth.as_mut()?.access_token(query, now_ms)),
             ("POST", OPEN) => self.open_offer(request, now_ms),
-            ("POST", _) => self.pay_by_hand(path.strip_prefix("/payer/pay/")?, now_ms),
+            ("POST", _) => self.pay_manually(path.strip_prefix("/payer/pay/")?, now_ms),
             _ => return None,
         };
-        let reply = shown.unwrap_or_else(|why| Reply::new(409, "text/plain", why));
-        Some(match self.frame.flush() {
-            true => Answer::Reply(reply, Duration::ZERO),
-            false => Answer::Lost { ends: true },
+        let reply = result.unwrap_or_else(|why| Reply::new(409, "text/plain", why));
+        Some(match self.base.flush() {
+            true => Reaction::Reply(reply, Duration::ZERO),
+            false => Reaction::Lost { closes: true },
         })
     }
 
-    fn open_offer(&self, request: &Request<'_>, now_ms: u64) -> Shown<Reply> {
+    fn open_offer(&self, request: &Request<'_>, now_ms: u64) -> AppResult<Reply> {
         if let Some(id) = request.body.strip_prefix(b"weixin://wxpay/bizpayurl?pr=") {
-            return Ok(self.frame.cashier(self.offered(id, Trade::Native, now_ms)?, None, None));
+            return Ok(self.base.cashier(self.offered(id, Trade::Native, now_ms)?, None, None));
         }
         let Some(query) = request.body.strip_prefix(b"https://h5.example/pay?") else {
             let parameters: Value = serde_json::from_slice(request.body).unwrap_or_default();
@@ -55,14 +55,14 @@ impl WechatPay {
         let form = Form::parse(query).unwrap_or_default();
         let id = form.get("prepay_id").unwrap_or_default().as_bytes();
         let back = form.get("redirect_url");
-        Ok(self.frame.cashier(self.offered(id, Trade::Mweb, now_ms)?, back, back))
+        Ok(self.base.cashier(self.offered(id, Trade::Mweb, now_ms)?, back, back))
     }
 
-    /// Takes the parameters of the app SDK's `PayReq`.
-    fn open_app(&self, parameters: &Value, now_ms: u64) -> Shown<Reply> {
+    /// Opens an order from the parameters of the app SDK's `PayReq`.
+    fn open_app(&self, parameters: &Value, now_ms: u64) -> AppResult<Reply> {
         let field = |name: &str| parameters[name].as_str().unwrap_or_default();
         let at = self.offered(field("prepayid").as_bytes(), Trade::App, now_ms)?;
-        let party = &self.frame.book.order(at).terms.party;
+        let party = &self.base.book.order(at).terms.party;
         let signed =
             lines(&["appid", "timestamp", "noncestr", "prepayid"].map(|it| field(it).as_bytes()));
         let account = self.keys.account(&party.mchid);
@@ -74,15 +74,20 @@ impl WechatPay {
         if named != (&*party.appid, &*party.mchid) && Some(named) != of_sub {
             return Err("The appid does not belong to the partnerid");
         }
-        Ok(self.frame.cashier(at, None, None))
+        Ok(self.base.cashier(at, None, None))
     }
 
-    /// Takes the parameters of `getBrandWCPayRequest`.
-    fn open_jsapi(&self, request: &Request<'_>, parameters: &Value, now_ms: u64) -> Shown<Reply> {
+    /// Opens an order from the parameters of `getBrandWCPayRequest`.
+    fn open_jsapi(
+        &self,
+        request: &Request<'_>,
+        parameters: &Value,
+        now_ms: u64,
+    ) -> AppResult<Reply> {
         let field = |name: &str| parameters[name].as_str().unwrap_or_default();
         let id = field("package").strip_prefix("prepay_id=").unwrap_or_default();
         let at = self.offered(id.as_bytes(), Trade::Jsapi, now_ms)?;
-        let pay = &self.frame.book.order(at).terms;
+        let pay = &self.base.book.order(at).terms;
         let signed =
             lines(&["appId", "timeStamp", "nonceStr", "package"].map(|it| field(it).as_bytes()));
         let account = self.keys.account(&pay.party.mchid).filter(|_| field("signType") == "RSA");
@@ -92,26 +97,25 @@ impl WechatPay {
         if pay.openid != Some(openid(request, field("appId"))) {
             return Err("The order was made for another user");
         }
-        Ok(self.frame.cashier(at, None, None))
+        Ok(self.base.cashier(at, None, None))
     }
 
-    fn offered(&self, id: &[u8], trade: Trade, now_ms: u64) -> Shown<u32> {
-        let at = self.frame.offers.find(id, now_ms);
-        let at = at.filter(|at| self.frame.book.order(*at).terms.trade == trade);
+    fn offered(&self, id: &[u8], trade: Trade, now_ms: u64) -> AppResult<u32> {
+        let at = self.base.offers.find(id, now_ms);
+        let at = at.filter(|at| self.base.book.order(*at).terms.trade == trade);
         self.payable(at.ok_or("The offer is unknown or has expired")?, now_ms)
     }
 
-    fn pay_by_hand(&mut self, number: &str, now_ms: u64) -> Shown<Reply> {
-        self.frame.book.pass(now_ms);
-        let at =
-            self.keys.accounts.iter().find_map(|it| self.frame.book.order_named(&it.mchid, number));
+    fn pay_manually(&mut self, id: &str, now_ms: u64) -> AppResult<Reply> {
+        self.base.book.advance(now_ms);
+        let at = self.keys.accounts.iter().find_map(|it| self.base.book.find_order(&it.mchid, id));
         let at = self.payable(at.ok_or("There is no such order")?, now_ms)?;
-        self.frame.book.turn(at, Did::Charge, State::Success, Vec::new(), now_ms);
+        self.base.book.update(at, Op::Charge, State::Success, Vec::new(), now_ms);
         Ok(Reply::new(204, "text/plain", ""))
     }
 
-    fn payable(&self, at: u32, now_ms: u64) -> Shown<u32> {
-        let order = self.frame.book.order(at);
+    fn payable(&self, at: u32, now_ms: u64) -> AppResult<u32> {
+        let order = self.base.book.order(at);
         match order.state {
             State::Success => Err("The order is already paid"),
             state if !state.is_open() => Err("The order is closed"),

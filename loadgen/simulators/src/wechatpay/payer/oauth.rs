@@ -1,13 +1,13 @@
 //! WeChat's web authorisation with the scope `snsapi_base`, which gives a page its payer's openid.
 
 use crate::web::config::unusable;
-use crate::web::fold;
 use crate::web::form::Form;
+use crate::web::hash64;
 use crate::web::keys::random_hex;
 use crate::web::message::{Reply, Request};
 use crate::web::payer::offers::PAYER;
 use loadgen_common::Failure;
-use loadgen_common::config::beside;
+use loadgen_common::config::resolve_path;
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{HashMap, VecDeque};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 pub(crate) const AUTHORIZE: &str = "/connect/oauth2/authorize";
 pub(super) const ACCESS_TOKEN: &str = "/sns/oauth2/access_token";
-/// WeChat matches the link against a pattern, so their order matters. The last is optional.
+/// The URL's parameters, in the order that WeChat requires. The last is optional.
 const PARAMETERS: [&str; 5] = ["appid", "redirect_uri", "response_type", "scope", "state"];
 const CODE_LIFE_MS: u64 = 5 * 60_000;
 const CODES_MAX: usize = 4_096;
@@ -36,7 +36,7 @@ pub(crate) struct AppEntry {
 }
 
 pub(crate) struct Oauth {
-    /// By appid.
+    /// The AppSecrets, by appid.
     secrets: HashMap<String, String>,
     /// Newest first.
     grants: VecDeque<Grant>,
@@ -46,7 +46,7 @@ struct Grant {
     /// Only this application can exchange the code.
     appid: String,
     code: String,
-    /// `None`: the code was used.
+    /// The payer's openid, or `None` once the code has been used.
     openid: Option<String>,
     until_ms: u64,
 }
@@ -58,7 +58,7 @@ impl OauthEntry {
             Self::Many(apps) => apps,
         };
         let secrets = apps.iter().map(|app| {
-            let path = beside(file, &app.secret);
+            let path = resolve_path(file, &app.secret);
             let text =
                 std::fs::read_to_string(&path).map_err(|_| unusable("an AppSecret", &path))?;
             Ok((app.appid.clone(), text.trim().to_owned()))
@@ -67,12 +67,12 @@ impl OauthEntry {
     }
 }
 
-/// The sender's ID in one application. Accounts recognise the application by the ending.
+/// Returns the sender's openid in one application. It ends with the appid, for later checks.
 pub(crate) fn openid(request: &Request<'_>, appid: &str) -> String {
-    format!("o{:09x}{appid}", fold(request.header(PAYER).as_bytes()) >> 28)
+    format!("o{:09x}{appid}", hash64(request.header(PAYER).as_bytes()) >> 28)
 }
 
-/// The application of an openid that has the form of [`openid`]'s.
+/// Extracts the appid from an ID that [`openid`] made.
 pub(crate) fn issuer(openid: &str) -> Option<&str> {
     let (payer, appid) = openid.strip_prefix('o')?.split_at_checked(9)?;
     (payer.bytes().all(|it| it.is_ascii_hexdigit()) && appid.starts_with("wx")).then_some(appid)

@@ -2,8 +2,8 @@
 //! official Go SDK.
 
 use crate::wechatpay::call::Party;
-use crate::wechatpay::refusal::{INVALID_REQUEST, PARAM_ERROR, Refused};
-use crate::wechatpay::service::{Done, WechatPay};
+use crate::wechatpay::provider::{CallResult, WechatPay};
+use crate::wechatpay::rejection::{INVALID_REQUEST, PARAM_ERROR, Rejected};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::HashMap;
@@ -30,7 +30,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    pub(crate) fn validate(&self, adds: bool) -> Result<(), Refused> {
+    pub(crate) fn validate(&self, adds: bool) -> Result<(), Rejected> {
         let is_receiver = match &*self.kind {
             "MERCHANT_ID" => !adds || self.name.is_some(),
             "PERSONAL_SUB_OPENID" => self.sub_appid.is_some(),
@@ -38,7 +38,7 @@ impl Change {
         };
         if !is_receiver || self.appid.is_empty() || !(1..=64).contains(&self.account.len()) {
             let issue = "appid, type and account, with the name or sub_appid that the type needs";
-            return Err(Refused::because(PARAM_ERROR, issue));
+            return Err(Rejected::because(PARAM_ERROR, issue));
         }
         match (adds, self.relation_type.as_deref(), &self.custom_relation) {
             (false, None, None) if self.name.is_none() => Ok(()),
@@ -46,18 +46,18 @@ impl Change {
                 Ok(())
             }
             (true, Some(relation), None) if RELATIONS.split(' ').any(|it| it == relation) => Ok(()),
-            _ => Err(Refused::because(PARAM_ERROR, "relation_type, custom_relation or name")),
+            _ => Err(Rejected::because(PARAM_ERROR, "relation_type, custom_relation or name")),
         }
     }
 }
 
-/// Receivers are written `TYPE:ACCOUNT`.
+/// The registered receivers, each written as `TYPE:ACCOUNT`.
 pub(crate) struct Receivers {
     /// Registered for every merchant at the start.
     initial: Vec<String>,
     /// The legal names of those that can be added.
     names: HashMap<String, String>,
-    /// Whether it is registered now, by paying merchant and receiver.
+    /// Whether a receiver was last added or deleted, by paying merchant and receiver.
     changed: HashMap<(String, String), bool>,
 }
 
@@ -81,24 +81,24 @@ impl WechatPay {
         &mut self,
         change: &Change,
         party: &Party,
-    ) -> Result<Done, Refused> {
+    ) -> Result<CallResult, Rejected> {
         let receiver = format!("{}:{}", change.kind, change.account);
         let mut body = json!({ "type": change.kind, "account": change.account });
         if let Some(relation) = &change.relation_type {
             self.check_name(change, &receiver)?;
             body["relation_type"] = json!(relation);
         } else if !self.receivers.contains(party, &receiver) {
-            return Err(Refused::because(INVALID_REQUEST, "the receiver is not registered"));
+            return Err(Rejected::because(INVALID_REQUEST, "the receiver is not registered"));
         }
         if let Some(sub_mchid) = &party.sub_mchid {
             body["sub_mchid"] = json!(sub_mchid);
         }
         self.receivers.changed.insert(key(party, &receiver), change.relation_type.is_some());
-        Ok(Done { new: true, ..Done::shows(&body) })
+        Ok(CallResult { new: true, ..CallResult::ok(&body) })
     }
 
-    fn check_name(&self, change: &Change, receiver: &str) -> Result<(), Refused> {
-        let wrong = |issue| Err(Refused::because(PARAM_ERROR, issue));
+    fn check_name(&self, change: &Change, receiver: &str) -> Result<(), Rejected> {
+        let wrong = |issue| Err(Rejected::because(PARAM_ERROR, issue));
         let Some(legal) = self.receivers.names.get(receiver) else {
             return wrong("the receiver does not exist");
         };

@@ -1,5 +1,5 @@
-//! The service without sockets: rules, refusals, faults. Foreign clients pay at the whole one
-//! in `tests/it/wechatpay.rs`.
+//! Tests the simulated WeChat Pay without sockets: rules, rejections and faults.
+//! `tests/it/wechatpay.rs` runs third-party clients against the whole server.
 
 mod bills;
 mod payers;
@@ -8,16 +8,16 @@ mod shares;
 mod strict;
 
 use super::account::Account;
-use super::config::ServiceFile;
+use super::config::ProviderFile;
 use super::create::create;
 use super::keys::lines;
-use super::service::WechatPay;
+use super::provider::WechatPay;
 use crate::FaultArgs;
 use crate::native::book::Entry;
-use crate::web::frame::Frame;
+use crate::web::base::SimBase;
 use crate::web::keys::{Signer, random_hex};
-use crate::web::message::{Answer, Now, Reply, Request};
-use crate::web::service::{Service, leaving};
+use crate::web::message::{Now, Reaction, Reply, Request};
+use crate::web::provider::{Provider, take_callbacks};
 use crate::web::{config, ledger};
 use hyper::HeaderMap;
 use loadgen_common::Failure;
@@ -28,7 +28,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The files of one deployment, for all tests: keys take their time.
+/// Returns the folder of the key set that all tests share, because generating keys is slow.
 fn files() -> &'static Path {
     static FILES: OnceLock<TempDir> = OnceLock::new();
     let made = || {
@@ -39,11 +39,11 @@ fn files() -> &'static Path {
     FILES.get_or_init(made).path()
 }
 
-fn opened(ledger_dir: &Path, plan: &str) -> Result<WechatPay, Failure> {
+fn open(ledger_dir: &Path, plan: &str) -> Result<WechatPay, Failure> {
     let path = files().join("wechatpay.toml");
-    let (_, file) = config::load::<ServiceFile>(&path)?;
-    let frame = Frame::open(ledger_dir, WechatPay::NAME, &FaultArgs::parse(plan).unwrap(), 1)?;
-    WechatPay::new(file, &path, frame)
+    let (_, file) = config::load::<ProviderFile>(&path)?;
+    let base = SimBase::open(ledger_dir, WechatPay::NAME, &FaultArgs::parse(plan).unwrap(), 1)?;
+    WechatPay::new(file, &path, base)
 }
 
 struct Merchant {
@@ -52,24 +52,24 @@ struct Merchant {
     signer: Signer,
 }
 
-struct Bench {
-    service: WechatPay,
+struct Fixture {
+    provider: WechatPay,
     merchant: Merchant,
     partner: Merchant,
     appid: String,
     sub: String,
-    /// The key that requests ask for.
+    /// The `Wechatpay-Serial` that requests send.
     serial: &'static str,
     now: Now,
     ledger_dir: TempDir,
 }
 
-impl Bench {
-    /// A service with a plan as in a file, and clocks that stand still.
+impl Fixture {
+    /// Creates a simulator with this fault plan and a manual clock.
     fn new(plan: &str) -> Self {
         let ledger_dir = tempfile::tempdir().unwrap();
-        let service = opened(ledger_dir.path(), plan).unwrap();
-        let keys = &service.keys;
+        let provider = open(ledger_dir.path(), plan).unwrap();
+        let keys = &provider.keys;
         let merchant = |at: usize, prefix: &str| {
             let path = files().join(format!("channels/{prefix}_key.pem"));
             let Account { mchid, certificate, .. } = &*keys.accounts[at];
@@ -80,22 +80,22 @@ impl Bench {
         let appid = keys.accounts[0].appids[0].id().to_owned();
         let sub = keys.accounts[1].subs[0].mchid.clone();
         let now = Now { at: Instant::now(), unix_ms: 1_767_225_600_000 };
-        Self { service, merchant, partner, appid, sub, serial: "", now, ledger_dir }
+        Self { provider, merchant, partner, appid, sub, serial: "", now, ledger_dir }
     }
 
-    /// Another plan from now on.
+    /// Replaces the fault plan.
     fn plan(&mut self, plan: &str) {
-        self.service.frame.replan(&FaultArgs::parse(plan).unwrap(), 1);
+        self.provider.base.replan(&FaultArgs::parse(plan).unwrap(), 1);
     }
 
-    fn passes(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now.at += time;
         self.now.unix_ms += time.as_millis() as u64;
-        self.service.frame.book.pass(self.now.unix_ms);
-        assert!(self.service.frame.flush());
+        self.provider.base.book.advance(self.now.unix_ms);
+        assert!(self.provider.base.flush());
     }
 
-    fn send(&mut self, partner: bool, method: &str, url: &str, body: &str) -> Answer {
+    fn send(&mut self, partner: bool, method: &str, url: &str, body: &str) -> Reaction {
         let merchant = if partner { &self.partner } else { &self.merchant };
         let (at, nonce) = ((self.now.unix_ms / 1_000).to_string(), random_hex::<16>());
         let message = lines(&[method, url, &at, &nonce, body].map(str::as_bytes));
@@ -116,25 +116,25 @@ impl Bench {
             headers.insert(name, value.parse().unwrap());
         }
         let request = Request { method, url, headers: &headers, body: body.as_bytes() };
-        let console = self.service.frame.console(&request, self.now.unix_ms);
-        console.unwrap_or_else(|| self.service.answer(&request, self.now))
+        let console = self.provider.base.console(&request, self.now.unix_ms);
+        console.unwrap_or_else(|| self.provider.respond(&request, self.now))
     }
 
-    fn ask(&mut self, method: &str, url: &str, body: &Value) -> (u16, Value) {
+    fn call(&mut self, method: &str, url: &str, body: &Value) -> (u16, Value) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let partner = url.contains("partner") || url.contains("sub_mchid");
-        said(self.send(partner, method, url, &body))
+        json_of(self.send(partner, method, url, &body))
     }
 
     fn post(&mut self, url: &str, body: Value) -> (u16, Value) {
-        self.ask("POST", url, &body)
+        self.call("POST", url, &body)
     }
 
     fn get(&mut self, url: &str) -> (u16, Value) {
-        self.ask("GET", url, &Value::Null)
+        self.call("GET", url, &Value::Null)
     }
 
-    fn code_payment(&self, no: &str, total: i64) -> Value {
+    fn barcode_body(&self, no: &str, total: i64) -> Value {
         json!({
             "appid": self.appid, "mchid": self.merchant.mchid, "description": "tea",
             "out_trade_no": no, "amount": {"total": total},
@@ -144,7 +144,7 @@ impl Bench {
     }
 
     fn scan(&mut self, no: &str, total: i64) -> (u16, Value) {
-        let body = self.code_payment(no, total);
+        let body = self.barcode_body(no, total);
         self.post("/v3/pay/transactions/codepay", body)
     }
 
@@ -184,12 +184,12 @@ impl Bench {
     }
 }
 
-fn said(answer: Answer) -> (u16, Value) {
-    match answer {
-        Answer::Reply(Reply { status, body, .. }, _) => {
+fn json_of(response: Reaction) -> (u16, Value) {
+    match response {
+        Reaction::Reply(Reply { status, body, .. }, _) => {
             (status, serde_json::from_slice(&body).unwrap_or_default())
         }
-        Answer::Lost { .. } => (0, Value::Null),
+        Reaction::Lost { .. } => (0, Value::Null),
     }
 }
 
@@ -200,7 +200,7 @@ fn code((status, body): &(u16, Value)) -> (u16, &str) {
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_set_that_is_there_is_not_replaced() {
+fn an_existing_key_set_is_not_replaced() {
     let path = files().join("wechatpay.toml");
     let before = std::fs::read(&path).unwrap();
     assert!(create(&path, "127.0.0.1:2".parse().unwrap()).is_err());
@@ -208,202 +208,199 @@ fn a_set_that_is_there_is_not_replaced() {
 }
 
 #[test]
-fn a_scanned_code_is_charged_once_whatever_comes_again() {
-    let mut bench = Bench::new("");
+fn a_barcode_is_charged_once_despite_retries() {
+    let mut sim = Fixture::new("");
     for _ in 0..3 {
-        let (status, order) = bench.scan("no-1", 100);
+        let (status, order) = sim.scan("no-1", 100);
         assert_eq!((status, order["trade_state"].as_str()), (200, Some("SUCCESS")));
         assert_eq!(order["amount"]["total"], 100);
     }
-    assert_eq!(code(&bench.scan("no-1", 200)), (403, "OUT_TRADE_NO_USED"));
-    assert_eq!(bench.booked().len(), 1);
-    let id = bench.scan("no-1", 100).1["transaction_id"].as_str().unwrap().to_owned();
-    let mchid = bench.merchant.mchid.clone();
-    let found = bench.get(&format!("/v3/pay/transactions/id/{id}?mchid={mchid}"));
+    assert_eq!(code(&sim.scan("no-1", 200)), (403, "OUT_TRADE_NO_USED"));
+    assert_eq!(sim.booked().len(), 1);
+    let id = sim.scan("no-1", 100).1["transaction_id"].as_str().unwrap().to_owned();
+    let mchid = sim.merchant.mchid.clone();
+    let found = sim.get(&format!("/v3/pay/transactions/id/{id}?mchid={mchid}"));
     assert_eq!((found.0, found.1["out_trade_no"].as_str()), (200, Some("no-1")));
 }
 
 #[test]
-fn a_payer_who_types_his_password_pays_later_and_a_reversal_gives_it_back() {
-    let mut bench = Bench::new("--payer-after=5s");
-    let (status, order) = bench.scan("no-1", 100);
+fn a_payer_who_must_confirm_pays_later_and_a_reversal_refunds_it() {
+    let mut sim = Fixture::new("--payer-after=5s");
+    let (status, order) = sim.scan("no-1", 100);
     assert_eq!((status, order["trade_state"].as_str()), (202, Some("USERPAYING")));
-    assert_eq!(code(&bench.cancel("no-1", "close")), (400, "INVALID_REQUEST"));
-    bench.passes(SECOND * 6);
-    assert_eq!(bench.state("no-1"), "SUCCESS");
+    assert_eq!(code(&sim.cancel("no-1", "close")), (400, "INVALID_REQUEST"));
+    sim.advance(SECOND * 6);
+    assert_eq!(sim.state("no-1"), "SUCCESS");
     for _ in 0..2 {
-        assert_eq!(bench.cancel("no-1", "reverse").0, 200);
+        assert_eq!(sim.cancel("no-1", "reverse").0, 200);
     }
-    assert_eq!(bench.state("no-1"), "REVOKED");
-    assert_eq!(code(&bench.scan("no-1", 100)), (400, "ORDER_CLOSED"));
+    assert_eq!(sim.state("no-1"), "REVOKED");
+    assert_eq!(code(&sim.scan("no-1", 100)), (400, "ORDER_CLOSED"));
     // Reversed before the payer confirms, so the payer is never charged.
-    bench.scan("no-2", 100);
-    assert_eq!(bench.cancel("no-2", "reverse").0, 200);
-    bench.passes(SECOND * 120);
-    assert_eq!(bench.state("no-2"), "REVOKED");
-    assert_eq!(code(&bench.cancel("no-3", "reverse")), (404, "ORDER_NOT_EXIST"));
-    let charged = bench.booked().iter().filter(|it| it.status == ChannelStatus::Success).count();
+    sim.scan("no-2", 100);
+    assert_eq!(sim.cancel("no-2", "reverse").0, 200);
+    sim.advance(SECOND * 120);
+    assert_eq!(sim.state("no-2"), "REVOKED");
+    assert_eq!(code(&sim.cancel("no-3", "reverse")), (404, "ORDER_NOT_EXIST"));
+    let charged = sim.booked().iter().filter(|it| it.status == ChannelStatus::Success).count();
     assert_eq!(charged, 1);
 }
 
 #[test]
-fn who_has_no_money_is_declined_for_good() {
-    let mut bench = Bench::new("--decline=100%");
-    assert_eq!(code(&bench.scan("no-1", 100)), (403, "NOT_ENOUGH"));
-    assert_eq!(bench.state("no-1"), "PAYERROR");
-    let mut bench = Bench::new("--payer-after=1s\n--payer-never=100%");
-    bench.scan("no-1", 100);
-    bench.passes(SECOND * 59);
-    assert_eq!(bench.state("no-1"), "USERPAYING");
-    bench.passes(SECOND * 5);
-    assert_eq!(bench.state("no-1"), "PAYERROR");
+fn a_decline_for_insufficient_funds_is_final() {
+    let mut sim = Fixture::new("--decline=100%");
+    assert_eq!(code(&sim.scan("no-1", 100)), (403, "NOT_ENOUGH"));
+    assert_eq!(sim.state("no-1"), "PAYERROR");
+    let mut sim = Fixture::new("--payer-after=1s\n--payer-never=100%");
+    sim.scan("no-1", 100);
+    sim.advance(SECOND * 59);
+    assert_eq!(sim.state("no-1"), "USERPAYING");
+    sim.advance(SECOND * 5);
+    assert_eq!(sim.state("no-1"), "PAYERROR");
 }
 
 #[test]
-fn an_order_is_paid_or_closed_and_says_which() {
-    let mut bench = Bench::new("--payers=100%:2s");
-    let first = bench.order("order-1").1["code_url"].as_str().unwrap().to_owned();
+fn an_order_reports_whether_it_is_paid_or_closed() {
+    let mut sim = Fixture::new("--payers=100%:2s");
+    let first = sim.order("order-1").1["code_url"].as_str().unwrap().to_owned();
     assert!(first.starts_with("weixin://wxpay/bizpayurl"));
-    assert_ne!(bench.order("order-1").1["code_url"], first.as_str());
-    assert_eq!(bench.state("order-1"), "NOTPAY");
-    bench.order("order-2");
+    assert_ne!(sim.order("order-1").1["code_url"], first.as_str());
+    assert_eq!(sim.state("order-1"), "NOTPAY");
+    sim.order("order-2");
     for _ in 0..2 {
-        assert_eq!(bench.cancel("order-2", "close"), (204, Value::Null));
+        assert_eq!(sim.cancel("order-2", "close"), (204, Value::Null));
     }
-    bench.passes(SECOND * 3);
-    assert_eq!(
-        (bench.state("order-1"), bench.state("order-2")),
-        ("SUCCESS".into(), "CLOSED".into())
-    );
-    assert_eq!(code(&bench.order("order-1")), (400, "ORDERPAID"));
-    assert_eq!(code(&bench.cancel("order-1", "close")), (400, "ORDERPAID"));
-    assert_eq!(code(&bench.order("order-2")), (400, "ORDER_CLOSED"));
-    assert_eq!(code(&bench.cancel("order-1", "reverse")), (400, "INVALID_REQUEST"));
-    assert_eq!(leaving(&mut bench.service, bench.now).len(), 1);
+    sim.advance(SECOND * 3);
+    assert_eq!((sim.state("order-1"), sim.state("order-2")), ("SUCCESS".into(), "CLOSED".into()));
+    assert_eq!(code(&sim.order("order-1")), (400, "ORDERPAID"));
+    assert_eq!(code(&sim.cancel("order-1", "close")), (400, "ORDERPAID"));
+    assert_eq!(code(&sim.order("order-2")), (400, "ORDER_CLOSED"));
+    assert_eq!(code(&sim.cancel("order-1", "reverse")), (400, "INVALID_REQUEST"));
+    assert_eq!(take_callbacks(&mut sim.provider, sim.now).len(), 1);
 }
 
 #[test]
-fn a_refund_number_gives_back_once() {
-    let mut bench = Bench::new("--slow-refunds=100%:5s");
-    bench.scan("no-1", 100);
+fn a_refund_id_is_paid_out_once() {
+    let mut sim = Fixture::new("--slow-refunds=100%:5s");
+    sim.scan("no-1", 100);
     for _ in 0..2 {
-        let (status, refund) = bench.refund("no-1", "r-1", 30);
+        let (status, refund) = sim.refund("no-1", "r-1", 30);
         assert_eq!((status, refund["status"].as_str()), (200, Some("PROCESSING")));
     }
-    assert_eq!(bench.state("no-1"), "REFUND");
-    assert_eq!(code(&bench.refund("no-1", "r-1", 31)), (400, "INVALID_REQUEST"));
-    assert_eq!(code(&bench.refund("no-1", "r-2", 30)), (429, "FREQUENCY_LIMITED"));
-    bench.passes(SECOND * 60);
-    assert_eq!(bench.get("/v3/refund/domestic/refunds/r-1").1["status"], "SUCCESS");
-    assert_eq!(bench.refund("no-1", "r-2", 70).0, 200);
-    assert_eq!(code(&bench.refund("no-1", "r-3", 1)), (400, "INVALID_REQUEST"));
-    assert_eq!(code(&bench.cancel("no-1", "reverse")), (403, "TRADE_ERROR"));
-    assert_eq!(code(&bench.refund("no-9", "r-4", 1)), (404, "ORDER_NOT_EXIST"));
-    assert_eq!(code(&bench.get("/v3/refund/domestic/refunds/r-3")), (404, "RESOURCE_NOT_EXISTS"));
+    assert_eq!(sim.state("no-1"), "REFUND");
+    assert_eq!(code(&sim.refund("no-1", "r-1", 31)), (400, "INVALID_REQUEST"));
+    assert_eq!(code(&sim.refund("no-1", "r-2", 30)), (429, "FREQUENCY_LIMITED"));
+    sim.advance(SECOND * 60);
+    assert_eq!(sim.get("/v3/refund/domestic/refunds/r-1").1["status"], "SUCCESS");
+    assert_eq!(sim.refund("no-1", "r-2", 70).0, 200);
+    assert_eq!(code(&sim.refund("no-1", "r-3", 1)), (400, "INVALID_REQUEST"));
+    assert_eq!(code(&sim.cancel("no-1", "reverse")), (403, "TRADE_ERROR"));
+    assert_eq!(code(&sim.refund("no-9", "r-4", 1)), (404, "ORDER_NOT_EXIST"));
+    assert_eq!(code(&sim.get("/v3/refund/domestic/refunds/r-3")), (404, "RESOURCE_NOT_EXISTS"));
 }
 
 #[test]
-fn an_unchecked_refund_of_a_reversed_payment_is_paid_out_and_booked_by_its_hashed_number() {
-    let mut bench = Bench::new("");
+fn an_unchecked_refund_after_a_reversal_is_paid_and_booked_by_its_hashed_id() {
+    let mut sim = Fixture::new("");
     let no = charge_number(&[7; 16], 1);
     let (no, refund_no) = (no.as_str(), format!("{}R0000Z", &no.as_str()[..26]));
-    bench.scan(no, 100);
-    bench.cancel(no, "reverse");
-    assert_eq!(code(&bench.refund(no, &refund_no, 100)), (400, "INVALID_REQUEST"));
-    bench.plan("--unchecked-refunds=100%");
-    assert_eq!(bench.refund(no, &refund_no, 100).0, 200);
-    bench.passes(SECOND);
-    let last = bench.booked().pop().unwrap();
-    let hashed = loadgen_common::number::Number::hashed([7; 16], 31);
+    sim.scan(no, 100);
+    sim.cancel(no, "reverse");
+    assert_eq!(code(&sim.refund(no, &refund_no, 100)), (400, "INVALID_REQUEST"));
+    sim.plan("--unchecked-refunds=100%");
+    assert_eq!(sim.refund(no, &refund_no, 100).0, 200);
+    sim.advance(SECOND);
+    let last = sim.booked().pop().unwrap();
+    let hashed = loadgen_common::outbound_id::OutboundId::hashed([7; 16], 31);
     assert_eq!((last.refund, last.status), (Some(hashed), ChannelStatus::Success));
 }
 
 #[test]
 fn refunds_wait_for_money_or_for_another_account_or_fail() {
-    let mut bench = Bench::new("--refund-unfunded=10s\n--refund-abnormal=60s");
-    bench.scan("no-1", 100);
-    assert_eq!(code(&bench.refund("no-1", "r-1", 100)), (403, "NOT_ENOUGH"));
-    bench.passes(SECOND * 10);
-    assert_eq!(bench.refund("no-1", "r-1", 100).1["status"], "PROCESSING");
+    let mut sim = Fixture::new("--refund-unfunded=10s\n--refund-abnormal=60s");
+    sim.scan("no-1", 100);
+    assert_eq!(code(&sim.refund("no-1", "r-1", 100)), (403, "NOT_ENOUGH"));
+    sim.advance(SECOND * 10);
+    assert_eq!(sim.refund("no-1", "r-1", 100).1["status"], "PROCESSING");
     for (later, status) in [(1, "ABNORMAL"), (60, "SUCCESS")] {
-        bench.passes(SECOND * later);
-        assert_eq!(bench.get("/v3/refund/domestic/refunds/r-1").1["status"], status);
+        sim.advance(SECOND * later);
+        assert_eq!(sim.get("/v3/refund/domestic/refunds/r-1").1["status"], status);
     }
-    let mut bench = Bench::new("--refund-closed=100%");
-    bench.scan("no-1", 100);
-    bench.refund("no-1", "r-1", 100);
-    bench.passes(SECOND);
-    assert_eq!(bench.get("/v3/refund/domestic/refunds/r-1").1["status"], "CLOSED");
-    assert_eq!(bench.state("no-1"), "SUCCESS");
+    let mut sim = Fixture::new("--refund-closed=100%");
+    sim.scan("no-1", 100);
+    sim.refund("no-1", "r-1", 100);
+    sim.advance(SECOND);
+    assert_eq!(sim.get("/v3/refund/domestic/refunds/r-1").1["status"], "CLOSED");
+    assert_eq!(sim.state("no-1"), "SUCCESS");
 }
 
 #[test]
 fn only_a_closed_refund_is_repaid_in_the_console_and_only_once() {
-    let mut bench = Bench::new("--refund-closed=100%");
-    let repay = |bench: &mut Bench| bench.post("/console/repay/r-1", Value::Null).0;
-    bench.scan("no-1", 100);
-    assert_eq!(repay(&mut bench), 404);
-    bench.refund("no-1", "r-1", 100);
-    assert_eq!(repay(&mut bench), 400, "it is under way");
-    bench.passes(SECOND);
-    assert_eq!([repay(&mut bench), repay(&mut bench)], [204; 2]);
-    assert_eq!(bench.get("/v3/refund/domestic/refunds/r-1").1["status"], "CLOSED");
+    let mut sim = Fixture::new("--refund-closed=100%");
+    let repay = |sim: &mut Fixture| sim.post("/console/repay/r-1", Value::Null).0;
+    sim.scan("no-1", 100);
+    assert_eq!(repay(&mut sim), 404);
+    sim.refund("no-1", "r-1", 100);
+    assert_eq!(repay(&mut sim), 400, "it is under way");
+    sim.advance(SECOND);
+    assert_eq!([repay(&mut sim), repay(&mut sim)], [204; 2]);
+    assert_eq!(sim.get("/v3/refund/domestic/refunds/r-1").1["status"], "CLOSED");
     let mut back = 0;
     let count = |entry: &Entry| {
         if entry.refund.is_some() && entry.status == ChannelStatus::Success {
             back += entry.amount;
         }
     };
-    ledger::read(bench.ledger_dir.path(), "wechatpay", count).unwrap();
-    assert_eq!((back, bench.state("no-1").as_str()), (100, "REFUND"));
+    ledger::read(sim.ledger_dir.path(), "wechatpay", count).unwrap();
+    assert_eq!((back, sim.state("no-1").as_str()), (100, "REFUND"));
 }
 
 #[test]
 fn nobody_pays_an_order_that_the_merchant_could_not_show() {
     for plan in ["--drop-reply=100%", "--system-error=100%", "--bad-signature=100%"] {
-        let mut bench = Bench::new(plan);
-        bench.order("order-1");
-        bench.plan("");
-        bench.passes(SECOND * 60);
-        assert_eq!(bench.state("order-1"), "NOTPAY", "{plan}");
+        let mut sim = Fixture::new(plan);
+        sim.order("order-1");
+        sim.plan("");
+        sim.advance(SECOND * 60);
+        assert_eq!(sim.state("order-1"), "NOTPAY", "{plan}");
     }
-    let mut bench = Bench::new("--late=100%:5000");
-    bench.order("order-1");
-    bench.passes(SECOND * 5);
-    assert_eq!(bench.state("order-1"), "NOTPAY");
-    bench.passes(SECOND);
-    assert_eq!(bench.state("order-1"), "SUCCESS");
+    let mut sim = Fixture::new("--late=100%:5000");
+    sim.order("order-1");
+    sim.advance(SECOND * 5);
+    assert_eq!(sim.state("order-1"), "NOTPAY");
+    sim.advance(SECOND);
+    assert_eq!(sim.state("order-1"), "SUCCESS");
 }
 
 #[test]
-fn answers_that_hide_what_happened_change_nothing_of_it() {
-    let mut bench = Bench::new("--system-error=100%");
-    assert_eq!(bench.scan("no-1", 100).0, 500);
-    assert_eq!(bench.scan("no-1", 100).0, 200);
-    let mut bench = Bench::new("--heard-twice=100%");
-    let all: Vec<(u16, Value)> = (0..20).map(|n| bench.scan(&format!("no-{n}"), 100)).collect();
-    let count = |wanted| all.iter().filter(|answer| code(answer).1 == wanted).count();
+fn masking_errors_do_not_change_the_outcome() {
+    let mut sim = Fixture::new("--system-error=100%");
+    assert_eq!(sim.scan("no-1", 100).0, 500);
+    assert_eq!(sim.scan("no-1", 100).0, 200);
+    let mut sim = Fixture::new("--heard-twice=100%");
+    let all: Vec<(u16, Value)> = (0..20).map(|n| sim.scan(&format!("no-{n}"), 100)).collect();
+    let count = |wanted| all.iter().filter(|response| code(response).1 == wanted).count();
     assert_eq!(count("ORDERPAID") + count("OUT_TRADE_NO_USED"), 20);
     assert!(count("ORDERPAID") > 0 && count("OUT_TRADE_NO_USED") > 0);
-    let mut bench = Bench::new("--drop-reply=100%");
-    assert_eq!(bench.scan("no-1", 100).0, 0);
-    bench.plan("");
-    assert_eq!(bench.state("no-1"), "SUCCESS");
-    assert_eq!(bench.booked().len(), 1);
-    let mut bench = Bench::new("--drop-request=100%");
-    assert_eq!(bench.scan("no-1", 100).0, 0);
-    assert!(bench.booked().is_empty());
-    let mut bench = Bench::new("--unavailable=0:5");
-    assert_eq!(bench.scan("no-1", 100).0, 502);
-    bench.passes(SECOND * 5);
-    assert_eq!(bench.scan("no-1", 100).0, 200);
+    let mut sim = Fixture::new("--drop-reply=100%");
+    assert_eq!(sim.scan("no-1", 100).0, 0);
+    sim.plan("");
+    assert_eq!(sim.state("no-1"), "SUCCESS");
+    assert_eq!(sim.booked().len(), 1);
+    let mut sim = Fixture::new("--drop-request=100%");
+    assert_eq!(sim.scan("no-1", 100).0, 0);
+    assert!(sim.booked().is_empty());
+    let mut sim = Fixture::new("--unavailable=0:5");
+    assert_eq!(sim.scan("no-1", 100).0, 502);
+    sim.advance(SECOND * 5);
+    assert_eq!(sim.scan("no-1", 100).0, 200);
 }
 
 #[test]
-fn a_partner_asks_for_its_merchants_only() {
-    let mut bench = Bench::new("");
-    let (partner, sub) = (bench.partner.mchid.clone(), bench.sub.clone());
-    let mut body = bench.code_payment("no-1", 100);
+fn a_partner_acts_only_for_its_sub_merchants() {
+    let mut sim = Fixture::new("");
+    let (partner, sub) = (sim.partner.mchid.clone(), sim.sub.clone());
+    let mut body = sim.barcode_body("no-1", 100);
     let fields = body.as_object_mut().unwrap();
     let (_, appid) = (fields.remove("mchid"), fields.remove("appid").unwrap());
     fields.extend([
@@ -412,22 +409,22 @@ fn a_partner_asks_for_its_merchants_only() {
         ("sub_mchid".to_owned(), sub.as_str().into()),
     ]);
     let url = "/v3/pay/partner/transactions/codepay";
-    let (status, order) = bench.post(url, body.clone());
+    let (status, order) = sim.post(url, body.clone());
     assert_eq!((status, order["sub_mchid"].as_str()), (200, Some(sub.as_str())));
     let own = "/v3/pay/partner/transactions/out-trade-no/no-1";
-    let mut find = |sub: &str| bench.get(&format!("{own}?sp_mchid={partner}&sub_mchid={sub}"));
+    let mut find = |sub: &str| sim.get(&format!("{own}?sp_mchid={partner}&sub_mchid={sub}"));
     assert_eq!(find(&sub).0, 200);
     assert_eq!(code(&find("1900000000")), (403, "NO_AUTH"));
     body["sub_mchid"] = "1900000000".into();
-    assert_eq!(code(&bench.post(url, body)), (403, "NO_AUTH"));
-    // Another merchant has a book of his own.
-    assert_eq!(bench.state("no-1"), "ORDER_NOT_EXIST");
+    assert_eq!(code(&sim.post(url, body)), (403, "NO_AUTH"));
+    // Another merchant cannot see this order.
+    assert_eq!(sim.state("no-1"), "ORDER_NOT_EXIST");
 }
 
 #[test]
-fn bad_requests_are_refused_with_the_field_at_fault() {
-    let mut bench = Bench::new("");
-    let good = bench.code_payment("no-1", 100);
+fn bad_requests_are_rejected_with_the_field_at_fault() {
+    let mut sim = Fixture::new("");
+    let good = sim.barcode_body("no-1", 100);
     let wrong: [(&str, Value, &str); 9] = [
         ("out_trade_no", "no 1".into(), "out_trade_no"),
         ("description", "".into(), "description"),
@@ -442,58 +439,55 @@ fn bad_requests_are_refused_with_the_field_at_fault() {
     for (field, value, named) in wrong {
         let mut body = good.clone();
         body[field] = value;
-        let answer = bench.post("/v3/pay/transactions/codepay", body);
-        assert_eq!(code(&answer), (400, "PARAM_ERROR"), "{field}");
-        let issue = answer.1["detail"]["issue"].as_str().unwrap();
+        let response = sim.post("/v3/pay/transactions/codepay", body);
+        assert_eq!(code(&response), (400, "PARAM_ERROR"), "{field}");
+        let issue = response.1["detail"]["issue"].as_str().unwrap();
         assert!(issue.contains(named), "{field}: {issue}");
     }
     let mut body = good.clone();
     body["appid"] = "wx0".into();
-    let answer = bench.post("/v3/pay/transactions/codepay", body);
-    assert_eq!(code(&answer), (400, "APPID_MCHID_NOT_MATCH"));
-    assert_eq!(code(&bench.get("/v3/nothing")), (404, "RESOURCE_NOT_EXISTS"));
-    assert!(
-        !bench.ledger_dir.path().join("wechatpay.jsonl").metadata().is_ok_and(|it| it.len() > 0)
-    );
+    let response = sim.post("/v3/pay/transactions/codepay", body);
+    assert_eq!(code(&response), (400, "APPID_MCHID_NOT_MATCH"));
+    assert_eq!(code(&sim.get("/v3/nothing")), (404, "RESOURCE_NOT_EXISTS"));
+    assert!(!sim.ledger_dir.path().join("wechatpay.jsonl").metadata().is_ok_and(|it| it.len() > 0));
 }
 
 #[test]
-fn the_book_survives_a_restart_and_what_was_torn_was_never_told() {
-    let mut bench = Bench::new("--payers=50%:5s\n--slow-refunds=50%:5s");
+fn the_book_survives_a_restart_and_drops_a_torn_entry() {
+    let mut sim = Fixture::new("--payers=50%:5s\n--slow-refunds=50%:5s");
     for n in 0..20 {
-        bench.scan(&format!("no-{n}"), 100);
-        bench.refund(&format!("no-{n}"), &format!("r-{n}"), 10);
+        sim.scan(&format!("no-{n}"), 100);
+        sim.refund(&format!("no-{n}"), &format!("r-{n}"), 10);
     }
-    bench.cancel("no-3", "reverse");
-    let states = |bench: &mut Bench| -> Vec<String> {
-        (0..20).map(|n| bench.state(&format!("no-{n}"))).collect()
+    sim.cancel("no-3", "reverse");
+    let states = |sim: &mut Fixture| -> Vec<String> {
+        (0..20).map(|n| sim.state(&format!("no-{n}"))).collect()
     };
-    let before = states(&mut bench);
-    let path = bench.ledger_dir.path().join("wechatpay.jsonl");
+    let before = states(&mut sim);
+    let path = sim.ledger_dir.path().join("wechatpay.jsonl");
     let whole = std::fs::read(&path).unwrap();
     std::fs::write(&path, [&whole[..], b"{\"at_ms\":1,\"did\":\"ch"].concat()).unwrap();
-    let reopened = |bench: &mut Bench| {
-        opened(bench.ledger_dir.path(), "").map(|service| bench.service = service)
-    };
-    reopened(&mut bench).unwrap();
+    let reopened =
+        |sim: &mut Fixture| open(sim.ledger_dir.path(), "").map(|provider| sim.provider = provider);
+    reopened(&mut sim).unwrap();
     assert_eq!(std::fs::read(&path).unwrap(), whole);
-    assert_eq!(states(&mut bench), before);
-    bench.passes(SECOND * 6);
-    assert!(states(&mut bench).iter().all(|state| state != "USERPAYING"));
+    assert_eq!(states(&mut sim), before);
+    sim.advance(SECOND * 6);
+    assert!(states(&mut sim).iter().all(|state| state != "USERPAYING"));
     let mut damaged = whole.clone();
     damaged[5] = b'!';
     std::fs::write(&path, damaged).unwrap();
-    assert!(reopened(&mut bench).unwrap_err().message.contains("line 1 is damaged"));
+    assert!(reopened(&mut sim).unwrap_err().message.contains("line 1 is damaged"));
 }
 
 #[test]
-fn the_audit_reads_the_switchs_numbers_and_keeps_strangers_apart() {
-    let mut bench = Bench::new("");
+fn the_audit_parses_the_switchs_ids_and_keeps_foreign_ones_distinct() {
+    let mut sim = Fixture::new("");
     let no = charge_number(&[7; 16], 2);
-    bench.scan(no.as_str(), 100);
-    bench.scan("stranger", 50);
-    bench.cancel(no.as_str(), "reverse");
-    let booked = bench.booked();
+    sim.scan(no.as_str(), 100);
+    sim.scan("stranger", 50);
+    sim.cancel(no.as_str(), "reverse");
+    let booked = sim.booked();
     assert_eq!((booked[0].charge.digest, booked[0].charge.ordinal), ([7; 16], 2));
     assert_eq!((booked[0].amount, booked[0].currency), (100, *b"CNY"));
     assert_ne!(booked[1].charge.digest, [7; 16]);
@@ -502,7 +496,7 @@ fn the_audit_reads_the_switchs_numbers_and_keeps_strangers_apart() {
 }
 
 #[test]
-fn the_next_certificate_signs_from_its_second_on() {
-    let newest = |plan| Bench::new(plan).service.frame.newest_certificate();
+fn the_next_certificate_signs_from_the_rotation_time() {
+    let newest = |plan| Fixture::new(plan).provider.base.newest_certificate();
     assert_eq!(["", "--rotate-at=3600", "--rotate-at=0"].map(newest), [1, 1, 2]);
 }

@@ -1,11 +1,11 @@
-//! The service against `vectors.json`: requests, answers, errors and notices of the protocol that
-//! other programs made and checked.
+//! Tests the simulator against `vectors.json`: requests, responses, errors and callbacks that other
+//! programs produced and verified.
 
 use crate::web::keys::Certificate;
 use crate::wechatpay::account::{Account, Appid};
-use crate::wechatpay::call::request::{Heard, account};
+use crate::wechatpay::call::request::{RawRequest, account};
 use crate::wechatpay::keys::ApiKey;
-use crate::wechatpay::refusal::{self, Refused};
+use crate::wechatpay::rejection::{self, Rejected};
 use crate::wechatpay::{call, signature};
 use serde_json::Value;
 use std::rc::Rc;
@@ -23,7 +23,7 @@ fn certificate(pem: &Value) -> Certificate {
 }
 
 #[test]
-fn published_requests_are_believed_and_understood() {
+fn published_requests_are_verified_and_parsed() {
     let vectors = vectors();
     let requests = vectors["requests"].as_array().unwrap();
     let merchant = Account {
@@ -39,35 +39,35 @@ fn published_requests_are_believed_and_understood() {
     for request in requests {
         let [name, method, url, body, authorization] =
             ["name", "method", "url", "body", "authorization"].map(|key| text(&request[key]));
-        let mut heard = Heard {
+        let mut raw = RawRequest {
             method: &method,
             url: &url,
             authorization: &authorization,
-            polite: true,
+            has_headers: true,
             body: body.as_bytes(),
-            ..Heard::default()
+            ..RawRequest::default()
         };
         let at: u64 = text(&request["timestamp"]).parse().unwrap();
-        assert!(account(&accounts, &heard, at + 300).is_ok(), "{name}");
-        assert!(account(&accounts, &heard, at + 301).is_err(), "{name}");
-        assert!(account(&accounts, &heard, at - 301).is_err(), "{name}");
-        let (call, party) = call::parse(&heard, &accounts[0].mchid, false).unwrap();
-        assert!(accounts[0].may_ask(&call, &party).is_ok(), "{name}");
+        assert!(account(&accounts, &raw, at + 300).is_ok(), "{name}");
+        assert!(account(&accounts, &raw, at + 301).is_err(), "{name}");
+        assert!(account(&accounts, &raw, at - 301).is_err(), "{name}");
+        let (call, party) = call::parse(&raw, &accounts[0].mchid, false).unwrap();
+        assert!(accounts[0].check_access(&call, &party).is_ok(), "{name}");
         let other = format!("{body} ");
-        heard.body = other.as_bytes();
-        let refused = account(&accounts, &heard, at).err().unwrap();
-        assert_eq!(refused.refusal, refusal::SIGN_ERROR, "{name}");
+        raw.body = other.as_bytes();
+        let rejected = account(&accounts, &raw, at).err().unwrap();
+        assert_eq!(rejected.rejection, rejection::SIGN_ERROR, "{name}");
     }
 }
 
 #[test]
-fn answers_are_signed_and_notices_sealed_as_the_published_ones() {
+fn signatures_and_encryption_match_the_published_vectors() {
     let vectors = vectors();
     let platform = certificate(&vectors["platform_certificate"]).verifier;
-    for answer in vectors["answers"].as_array().unwrap() {
-        let [timestamp, nonce, body] = ["timestamp", "nonce", "body"].map(|it| text(&answer[it]));
+    for response in vectors["answers"].as_array().unwrap() {
+        let [timestamp, nonce, body] = ["timestamp", "nonce", "body"].map(|it| text(&response[it]));
         let message = signature::message(&timestamp, &nonce, &body);
-        assert!(platform.verifies(&message, &text(&answer["signature"])), "{}", answer["name"]);
+        assert!(platform.verifies(&message, &text(&response["signature"])), "{}", response["name"]);
     }
     let key = ApiKey::new(text(&vectors["apiv3_key"]).as_bytes()).unwrap();
     for (sealed, data) in
@@ -80,25 +80,25 @@ fn answers_are_signed_and_notices_sealed_as_the_published_ones() {
 }
 
 #[test]
-fn refusals_are_the_published_ones() {
+fn rejections_are_the_published_ones() {
     let published = vectors();
     let ours = [
-        refusal::PARAM_ERROR,
-        refusal::INVALID_REQUEST,
-        refusal::ORDER_CLOSED,
-        refusal::SIGN_ERROR,
-        refusal::OUT_TRADE_NO_USED,
-        refusal::TRADE_ERROR,
-        refusal::NOT_ENOUGH,
-        refusal::ORDER_NOT_EXIST,
-        refusal::RESOURCE_NOT_EXISTS,
-        refusal::FREQUENCY_LIMITED,
-        refusal::SYSTEM_ERROR,
+        rejection::PARAM_ERROR,
+        rejection::INVALID_REQUEST,
+        rejection::ORDER_CLOSED,
+        rejection::SIGN_ERROR,
+        rejection::OUT_TRADE_NO_USED,
+        rejection::TRADE_ERROR,
+        rejection::NOT_ENOUGH,
+        rejection::ORDER_NOT_EXIST,
+        rejection::RESOURCE_NOT_EXISTS,
+        rejection::FREQUENCY_LIMITED,
+        rejection::SYSTEM_ERROR,
     ];
-    for refusal in ours {
-        let body = Refused::from(refusal).body();
+    for rejection in ours {
+        let body = Rejected::from(rejection).body();
         let mut errors = published["errors"].as_array().unwrap().iter();
-        let same = |error: &&Value| error["body"] == body && error["status"] == refusal.status;
+        let same = |error: &&Value| error["body"] == body && error["status"] == rejection.status;
         assert!(errors.any(|error| same(&error)), "{body}");
     }
 }

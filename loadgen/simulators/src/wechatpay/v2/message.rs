@@ -1,8 +1,8 @@
 //! The XML messages of API v2: their signatures, and the rules for their fields.
 
 use crate::web::keys::hex;
-use crate::web::{fold, time};
-use crate::wechatpay::call::{Call, Party, Pay, Trade, Wanted};
+use crate::web::{hash64, time};
+use crate::wechatpay::call::{Call, OrderKey, Party, Pay, Trade};
 use aws_lc_rs::hmac;
 use md5::{Digest, Md5};
 use serde_json::Value;
@@ -13,7 +13,7 @@ pub(super) const CHARGE: &str = "/pay/micropay";
 pub(super) const QUERY: &str = "/pay/orderquery";
 pub(super) const REVERSE: &str = "/secapi/pay/reverse";
 
-/// A field's name, and its least and greatest length. Counting bytes is the stricter reading.
+/// A field's name, and its minimum and maximum length. Counting bytes is the stricter reading.
 type Rule = (&'static str, usize, usize);
 
 const COMMON_FIELDS: &[Rule] = &[
@@ -63,7 +63,7 @@ impl Message {
         root.has_tag_name("xml").then_some(message)
     }
 
-    /// Empty if the field is absent.
+    /// Returns a field's value, or an empty string if it is absent.
     pub(super) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
@@ -98,7 +98,7 @@ impl Message {
         format!("<xml>{}</xml>", String::from_iter(self.0.iter().map(element)))
     }
 
-    /// The error is the name of an invalid field.
+    /// Parses the message as a call to `path`. The error is the name of an invalid field.
     pub(super) fn call(&self, path: &str) -> Result<(Call, Party), &str> {
         self.validate(if path == CHARGE { CHARGE_FIELDS } else { ORDER_FIELDS })?;
         let party = Party {
@@ -107,8 +107,8 @@ impl Message {
             sub_mchid: self.optional("sub_mch_id"),
             sub_appid: self.optional("sub_appid"),
         };
-        let by_id = self.optional("transaction_id").map(Wanted::Transaction);
-        let order = by_id.or(self.optional("out_trade_no").map(Wanted::Number));
+        let by_id = self.optional("transaction_id").map(OrderKey::Transaction);
+        let order = by_id.or(self.optional("out_trade_no").map(OrderKey::OutTradeNo));
         let call = match path {
             CHARGE => Call::Pay(Box::new(self.charge(party.clone()))),
             QUERY => Call::Query(order.ok_or("out_trade_no")?),
@@ -120,9 +120,9 @@ impl Message {
     fn validate(&self, own: &[Rule]) -> Result<(), &str> {
         let rules = || COMMON_FIELDS.iter().chain(own);
         let unknown = self.0.keys().find(|name| rules().all(|rule| rule.0 != *name));
-        let broken = rules().find(|&&(name, least, most)| {
+        let broken = rules().find(|&&(name, min, max)| {
             let value = self.get(name);
-            !(least..=most).contains(&value.len()) || !value.is_empty() && !is_valid(name, value)
+            !(min..=max).contains(&value.len()) || !value.is_empty() && !is_valid(name, value)
         });
         unknown.map(String::as_str).or(broken.map(|rule| rule.0)).map_or(Ok(()), Err)
     }
@@ -142,7 +142,7 @@ impl Message {
             public_key: false,
             is_frozen: self.get("profit_sharing") == "Y",
             is_v2: true,
-            digest: fold(terms.join("\n").as_bytes()),
+            digest: hash64(terms.join("\n").as_bytes()),
         }
     }
 }

@@ -3,14 +3,14 @@
 mod message;
 
 use super::account::Account;
-use super::call::{Call, Party, Pay, Wanted};
-use super::refusal::{ORDER_NOT_EXIST, Refused};
-use super::service::{Asked, WechatPay};
+use super::call::{Call, OrderKey, Party, Pay};
+use super::provider::{SignedCall, WechatPay};
+use super::rejection::{ORDER_NOT_EXIST, Rejected};
 use super::{rules, view};
+use crate::web::base::Exchange;
 use crate::web::entry::State;
-use crate::web::frame::Exchange;
 use crate::web::keys::random_hex;
-use crate::web::message::{Answer, Now, Reply, Request};
+use crate::web::message::{Now, Reaction, Reply, Request};
 use crate::web::time;
 use message::{CHARGE, Message, QUERY, REVERSE};
 use rustls::pki_types::CertificateDer;
@@ -54,11 +54,11 @@ pub(super) enum Variant {
     AbnormalPayer,
 }
 
-/// What a restart forgets.
+/// The state that is not in the ledger, and so is lost on restart.
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct Volatile {
     used_barcodes: HashSet<String>,
-    /// Merchant and order IDs.
+    /// The merchant and order IDs whose charge an earlier reversal blocks.
     fenced: HashSet<(String, String)>,
 }
 
@@ -66,51 +66,51 @@ pub(super) struct Memory {
 type Outcome = Result<Message, (&'static str, &'static str)>;
 
 impl WechatPay {
-    pub(super) fn answer_v2(
+    pub(super) fn respond_v2(
         &mut self,
         request: &Request<'_>,
         certificate: Option<&[u8]>,
         now: Now,
-    ) -> Answer {
+    ) -> Reaction {
         let message = Message::parse(request.body).unwrap_or_default();
-        let mut exchange = match self.frame.begin(request.url, message.get("out_trade_no"), now) {
+        let mut exchange = match self.base.begin(request.url, message.get("out_trade_no"), now) {
             Ok(exchange) => exchange,
             Err(lost) => return lost,
         };
         if exchange.unavailable {
-            return self.frame.finish(&exchange, Reply::bad_gateway());
+            return self.base.finish(&exchange, Reply::bad_gateway());
         }
-        let mut asked = match self.admit(request, &message, certificate) {
-            Ok(asked) => asked,
+        let mut parsed = match self.admit(request, &message, certificate) {
+            Ok(parsed) => parsed,
             Err(problem) => return self.reject(&problem, &exchange),
         };
-        let (call, party, _) = &mut asked;
+        let (call, party, _) = &mut parsed;
         if let Call::Pay(pay) = call {
             pay.expires_ms.take_if(|_| self.has(Variant::IgnoresExpiry));
-            self.frame.apply_test_value(&mut exchange, pay);
+            self.base.apply_test_value(&mut exchange, pay);
         }
         let merchant = party.sub_mchid.as_ref().unwrap_or(&party.mchid);
-        self.frame.meter(&mut exchange, call.class(), merchant, call.number());
+        self.base.meter(&mut exchange, call.class(), merchant, call.id());
         if exchange.limited && self.has(Variant::UnsignedThrottle) {
             return self.reject("频率限制", &exchange);
         }
         if exchange.limited && self.has(Variant::RewordedThrottle) {
             return self.reject("请求频率超过限制", &exchange);
         }
-        let outcome = match &asked.0 {
+        let outcome = match &parsed.0 {
             _ if exchange.limited => Err(("FREQUENCY_LIMITED", "频率限制")),
-            Call::Pay(pay) => self.charge_v2(pay, message.get("auth_code"), &asked, &exchange),
-            Call::Query(order) => self.query_v2(order, &asked, &exchange),
+            Call::Pay(pay) => self.charge_v2(pay, message.get("auth_code"), &parsed, &exchange),
+            Call::Query(order) => self.query_v2(order, &parsed, &exchange),
             Call::Reverse(_) if self.has(Variant::Recalls) => Err(("SYSTEMERROR", "系统错误")),
-            Call::Reverse(order) => self.reverse_v2(order, &asked, &exchange),
+            Call::Reverse(order) => self.reverse_v2(order, &parsed, &exchange),
             _ => unreachable!("API v2 has three calls here"),
         };
         let response = self.response(outcome, &message, request.url);
-        self.frame.finish(&exchange, signed(response, &message, &asked.2, &exchange))
+        self.base.finish(&exchange, signed(response, &message, &parsed.2, &exchange))
     }
 
     fn has(&self, variant: Variant) -> bool {
-        self.frame.args.wechat.v2.contains(&variant)
+        self.base.args.wechat.v2.contains(&variant)
     }
 
     /// Authenticates and parses a request. The error becomes an unsigned `return_msg`.
@@ -119,7 +119,7 @@ impl WechatPay {
         request: &Request<'_>,
         message: &Message,
         certificate: Option<&[u8]>,
-    ) -> Result<Asked, String> {
+    ) -> Result<SignedCall, String> {
         if request.method != "POST" {
             return Err("请使用post方法".into());
         }
@@ -127,30 +127,32 @@ impl WechatPay {
         let account = Rc::clone(self.keys.account(&party.mchid).ok_or("商户号mch_id不存在")?);
         let sign = |key: &str| message.signature(message.get("sign_type"), key);
         if account.api_v2_key.as_deref().map(sign).is_none_or(|it| it != message.get("sign")) {
-            self.frame.counters.unsigned += 1;
+            self.base.counters.unsigned += 1;
             return Err("签名错误".into());
         }
         let is_own = |shown: &[u8]| {
             let own = CertificateDer::from_pem_slice(account.certificate.pem.as_bytes());
             own.is_ok_and(|own| *own == *shown)
-                && !self.frame.args.wechat.revoked.contains(&account.mchid)
+                && !self.base.args.wechat.revoked.contains(&account.mchid)
         };
         if !certificate.map_or(request.url != REVERSE, is_own) {
             return Err(BAD_CERTIFICATE.into());
         }
-        account.may_ask(&call, &party).map_err(|refused| refused.refusal.message)?;
+        account.check_access(&call, &party).map_err(|rejected| rejected.rejection.message)?;
         Ok((call, party, account))
     }
 
-    fn reject(&mut self, problem: &str, exchange: &Exchange) -> Answer {
-        self.frame.counters.refused += 1;
+    fn reject(&mut self, problem: &str, exchange: &Exchange) -> Reaction {
+        self.base.counters.rejected += 1;
         match problem {
-            BAD_CERTIFICATE if self.has(Variant::CertificateHangup) => Answer::Lost { ends: true },
+            BAD_CERTIFICATE if self.has(Variant::CertificateHangup) => {
+                Reaction::Lost { closes: true }
+            }
             BAD_CERTIFICATE if self.has(Variant::CertificateHttp) => {
                 let page = "<html><title>400 The SSL certificate error</title></html>";
-                Answer::Reply(Reply::new(400, "text/html", page), Duration::ZERO)
+                Reaction::Reply(Reply::new(400, "text/html", page), Duration::ZERO)
             }
-            _ => self.frame.finish(exchange, unsigned_failure(problem)),
+            _ => self.base.finish(exchange, unsigned_failure(problem)),
         }
     }
 
@@ -158,7 +160,7 @@ impl WechatPay {
         &mut self,
         pay: &Pay,
         barcode: &str,
-        asked: &Asked,
+        parsed: &SignedCall,
         exchange: &Exchange,
     ) -> Outcome {
         let (mchid, id) = (&pay.party.mchid, &pay.out_trade_no);
@@ -166,7 +168,7 @@ impl WechatPay {
         if pay.expires_ms.is_some_and(|ms| ms <= exchange.now_ms + least_ms) {
             return Err(("PARAM_ERROR", "time_expire时间过短"));
         }
-        let known = self.frame.book.order_named(mchid, id).map(|at| self.frame.book.order(at));
+        let known = self.base.book.find_order(mchid, id).map(|at| self.base.book.order(at));
         let is_fenced = self.v2.fenced.contains(&(mchid.clone(), id.clone()));
         match known.map(|order| order.state).or(is_fenced.then_some(State::Revoked)) {
             Some(State::Success) => return Err(("ORDERPAID", "订单已支付")),
@@ -178,35 +180,41 @@ impl WechatPay {
             None if !self.v2.used_barcodes.insert(barcode.into()) => {
                 return Err(("AUTH_CODE_INVALID", "每个二维码仅限使用一次，请刷新再试"));
             }
-            _ => self.done(asked, exchange).map_err(error)?,
+            _ => self.process(parsed, exchange).map_err(error)?,
         };
-        let at = self.find_v2(&Wanted::Number(id.clone()), &pay.party, exchange).map_err(error)?;
-        match self.frame.book.order(at).state {
+        let at =
+            self.find_v2(&OrderKey::OutTradeNo(id.clone()), &pay.party, exchange).map_err(error)?;
+        match self.base.book.order(at).state {
             State::Success => Ok(self.paid(at, exchange.wrong_amount.into())),
             State::Userpaying => Err(("USERPAYING", "需要用户输入支付密码")),
             _ => Err(("TRADE_ERROR", "交易错误")),
         }
     }
 
-    fn query_v2(&mut self, order: &Wanted, asked: &Asked, exchange: &Exchange) -> Outcome {
-        let at = self.find_v2(order, &asked.1, exchange).map_err(error)?;
-        self.done(asked, exchange).map_err(error)?;
-        let order = self.frame.book.order(at);
-        let (state, description) = view::words(order, order.state);
+    fn query_v2(&mut self, order: &OrderKey, parsed: &SignedCall, exchange: &Exchange) -> Outcome {
+        let at = self.find_v2(order, &parsed.1, exchange).map_err(error)?;
+        self.process(parsed, exchange).map_err(error)?;
+        let order = self.base.book.order(at);
+        let (state, description) = view::state_texts(order, order.state);
         let is_paid = order.state == State::Success;
         let mut fields = if is_paid { self.paid(at, 0) } else { Message::default() };
         fields.set("trade_state", state).set("trade_state_desc", description);
         Ok(fields)
     }
 
-    fn reverse_v2(&mut self, order: &Wanted, asked: &Asked, exchange: &Exchange) -> Outcome {
-        match self.find_v2(order, &asked.1, exchange) {
-            Ok(at) if exchange.now_ms > self.frame.book.order(at).taken_ms + REVERSIBLE_MS => {
+    fn reverse_v2(
+        &mut self,
+        order: &OrderKey,
+        parsed: &SignedCall,
+        exchange: &Exchange,
+    ) -> Outcome {
+        match self.find_v2(order, &parsed.1, exchange) {
+            Ok(at) if exchange.now_ms > self.base.book.order(at).created_ms + REVERSIBLE_MS => {
                 return Err(("REVERSE_EXPIRE", "订单无法撤销"));
             }
-            Ok(_) => drop(self.done(asked, exchange).map_err(error)?),
+            Ok(_) => drop(self.process(parsed, exchange).map_err(error)?),
             Err(_) if self.has(Variant::Fences) => {
-                self.v2.fenced.insert((asked.1.mchid.clone(), asked.0.number().into()));
+                self.v2.fenced.insert((parsed.1.mchid.clone(), parsed.0.id().into()));
             }
             Err(_) if self.has(Variant::ReversesUnknown) => {}
             Err(unknown) => return Err(error(unknown)),
@@ -218,27 +226,32 @@ impl WechatPay {
         }
     }
 
-    fn find_v2(&mut self, order: &Wanted, by: &Party, exchange: &Exchange) -> Result<u32, Refused> {
-        let found = rules::find(&self.frame.book, order, by).ok().filter(|at| {
-            let pay = &self.frame.book.order(*at).terms;
+    fn find_v2(
+        &mut self,
+        order: &OrderKey,
+        by: &Party,
+        exchange: &Exchange,
+    ) -> Result<u32, Rejected> {
+        let found = rules::find(&self.base.book, order, by).ok().filter(|at| {
+            let pay = &self.base.book.order(*at).terms;
             pay.is_v2 && pay.party.appid == by.appid || self.has(Variant::FindsAll)
         });
-        if let (None, Wanted::Number(id)) = (found, order) {
-            self.frame.book.missed(id, by.account(), exchange.now_ms);
+        if let (None, OrderKey::OutTradeNo(id)) = (found, order) {
+            self.base.book.log_miss(id, by.account(), exchange.now_ms);
         }
         found.ok_or(ORDER_NOT_EXIST.into())
     }
 
-    /// A paid order, with its total overstated by `more` fen.
-    fn paid(&self, at: u32, more: i64) -> Message {
-        let (order, mut fields) = (self.frame.book.order(at), Message::default());
+    /// A paid order, with its total overstated by `excess` fen.
+    fn paid(&self, at: u32, excess: i64) -> Message {
+        let (order, mut fields) = (self.base.book.order(at), Message::default());
         fields
             .set("out_trade_no", &order.terms.out_trade_no)
             .set("transaction_id", view::transaction_id(order, at))
             .set("openid", view::openid(order))
             .set("trade_type", "MICROPAY")
             .set("bank_type", "OTHERS")
-            .set("total_fee", order.terms.total + more)
+            .set("total_fee", order.terms.total + excess)
             .set("cash_fee", view::payer_total(order))
             .set("attach", order.terms.attach.as_deref().unwrap_or_default())
             .set("time_end", time::digits(order.paid_ms));
@@ -251,7 +264,7 @@ impl WechatPay {
         response.set("return_code", "SUCCESS").set("return_msg", "OK");
         response.set("result_code", "SUCCESS").set("nonce_str", random_hex::<8>());
         if let Some((code, text)) = error {
-            self.frame.counters.refused += 1;
+            self.base.counters.rejected += 1;
             response.set("result_code", "FAIL").set("err_code", code).set("err_code_des", text);
         }
         if path == REVERSE {
@@ -268,10 +281,10 @@ impl WechatPay {
 }
 
 /// API v2's spelling of an error.
-fn error(Refused { refusal, .. }: Refused) -> (&'static str, &'static str) {
+fn error(Rejected { rejection, .. }: Rejected) -> (&'static str, &'static str) {
     let respelled = ["BANKERROR", "NOAUTH", "NOTENOUGH", "ORDERNOTEXIST", "SYSTEMERROR"];
-    let code = respelled.into_iter().find(|code| *code == refusal.code.replace('_', ""));
-    (code.unwrap_or(refusal.code), refusal.message)
+    let code = respelled.into_iter().find(|code| *code == rejection.code.replace('_', ""));
+    (code.unwrap_or(rejection.code), rejection.message)
 }
 
 fn signed(mut response: Message, to: &Message, account: &Account, exchange: &Exchange) -> Reply {

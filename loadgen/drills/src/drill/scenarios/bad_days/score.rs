@@ -1,20 +1,20 @@
-//! Plans a scenario's sales, and compares their outcomes with what was possible. Pure.
+//! Plans a scenario's sales, and compares their outcomes with what an ideal switch completes.
 
-use super::table::{AIM, Also, Limit, Scenario, Standby, Step};
+use super::table::{Extra, Limit, Scenario, Standby, Step, TARGET};
 use crate::drill::scenarios::peak_day::Goal;
-use crate::peak::{Receipt, Then};
+use crate::peak::{SaleOutcome, WhileOpen};
 use loadgen_load::measure::sales::Sales;
 use protocol::code::OrderState;
 use serde::Serialize;
 use std::fmt;
 
-/// Beside a refund batch. The rate limit alone would allow these cancellations.
+/// Every third sale is cancelled during a refund batch. The rate limit alone would allow that.
 const CANCELLED_ONE_IN: u32 = 3;
-/// Where chance decides which sales are possible, it may cost so many standard deviations.
+/// The tolerance, in standard deviations, where chance decides which sales are possible.
 const DEVIATIONS: f64 = 3.0;
-/// One sale in twenty may test a bad channel, which uses up the aim's whole margin. These are for
-/// the tests at both ends of the scored time.
-const EXTRA_TESTS: f64 = 2.0;
+/// Extra trials of a bad channel that may fail, one at each end of the scored time. The regular
+/// trials, one sale in twenty, already use up the target's margin.
+const EXTRA_TRIALS: f64 = 2.0;
 /// At a provider that queues: the percentage of the admitted sales that may fail, and the share of
 /// its capacity that must stay in use beside a standby.
 const FAILED_PERCENT: u64 = 2;
@@ -23,41 +23,41 @@ const USED_CAPACITY: f64 = 0.85;
 pub(super) const HEADER: &str = "scenario            offered  raw %  completed/possible  score %  \
     floor  target  afterwards  standby  requests/sale  elections  normal after";
 
-/// A sale, as its scenario plans it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Planned {
-    /// Since its step began.
+pub(super) struct PlannedSale {
+    /// Seconds since the sale's step began.
     pub(super) at_s: f64,
-    pub(super) then: Then,
+    pub(super) then: WhileOpen,
     limit: Limit,
 }
 
 impl Scenario {
-    /// The steps before, during and after the trouble.
+    /// The steps before, during and after the incident.
     pub(super) fn periods(&self) -> [Vec<Step>; 3] {
         let calm = |seconds| Vec::from_iter((seconds > 0).then_some((seconds, "", Limit::Nothing)));
-        [calm(self.before_s), self.trouble.to_vec(), calm(self.after_s)]
+        [calm(self.before_s), self.incident.to_vec(), calm(self.after_s)]
     }
 
-    /// Evenly spaced, so that their number does not depend on chance.
-    pub(super) fn sales(&self, step: Step) -> impl Iterator<Item = Planned> {
-        let cancels = self.also == Also::RefundBatch && self.trouble.contains(&step);
-        let rate = self.rate * if self.trouble.contains(&step) { self.rush } else { 1.0 };
+    /// Plans a step's sales, evenly spaced so that their number does not depend on chance.
+    pub(super) fn sales(&self, step: Step) -> impl Iterator<Item = PlannedSale> {
+        let cancels = self.extra == Extra::RefundBatch && self.incident.contains(&step);
+        let rate = self.rate * if self.incident.contains(&step) { self.surge } else { 1.0 };
         (0..(f64::from(step.0) * rate).round() as u32).map(move |n| {
-            let then = match self.also {
-                Also::ShopPolls => Then::Poll,
-                _ if cancels && n.is_multiple_of(CANCELLED_ONE_IN) => Then::Cancel,
-                _ => Then::Wait,
+            let then = match self.extra {
+                Extra::ShopPolls => WhileOpen::Poll,
+                _ if cancels && n.is_multiple_of(CANCELLED_ONE_IN) => WhileOpen::Cancel,
+                _ => WhileOpen::Wait,
             };
-            Planned { at_s: f64::from(n) / rate, then, limit: step.2 }
+            PlannedSale { at_s: f64::from(n) / rate, then, limit: step.2 }
         })
     }
 }
 
-type Sale = (Planned, Receipt);
+type Sale = (PlannedSale, SaleOutcome);
 
 fn is_completed((planned, receipt): &Sale) -> bool {
-    let wanted = if planned.then == Then::Cancel { OrderState::Closed } else { OrderState::Paid };
+    let wanted =
+        if planned.then == WhileOpen::Cancel { OrderState::Closed } else { OrderState::Paid };
     receipt.state == Some(wanted)
 }
 
@@ -76,14 +76,14 @@ struct Count {
 }
 
 impl Count {
-    fn new(scenario: &Scenario, sales: &[Sale], from_s: u32, aim: u32) -> Self {
+    fn new(scenario: &Scenario, sales: &[Sale], from_s: u32, target: u32) -> Self {
         let scored = || sales.iter().filter(|it| it.0.at_s >= f64::from(from_s));
-        let (mut possible, mut variance, mut tests) = (0.0, 0.0, 0.0);
-        for (Planned { limit, .. }, _) in scored() {
+        let (mut possible, mut variance, mut trials) = (0.0, 0.0, 0.0);
+        for (PlannedSale { limit, .. }, _) in scored() {
             let share = scenario.possible(*limit);
             possible += share;
             match limit {
-                Limit::Fails(_) if scenario.standby == Standby::Healthy => tests = EXTRA_TESTS,
+                Limit::Fails(_) if scenario.standby == Standby::Healthy => trials = EXTRA_TRIALS,
                 Limit::Fails(_) | Limit::Declines(_) => variance += share * (1.0 - share),
                 Limit::Nothing | Limit::Quota(_) | Limit::Workers(_) => {}
             }
@@ -92,7 +92,7 @@ impl Count {
         let unlucky = possible - DEVIATIONS * f64::sqrt(variance);
         Self {
             possible: possible as u64,
-            needed: unlucky.min(possible * f64::from(aim) / 100.0 - tests) as u64,
+            needed: unlucky.min(possible * f64::from(target) / 100.0 - trials) as u64,
             admitted: scored().filter(|it| !it.1.is_rejected).count() as u64,
             completed: scored().filter(|it| is_completed(it)).count() as u64,
             on_standby: scored().filter(|it| used_standby(it)).count() as u64,
@@ -106,21 +106,21 @@ pub(crate) struct Score {
     name: &'static str,
     deadline_s: u32,
     detection_s: u32,
-    /// All its sales, also those that are not scored.
+    /// All sales of the scenario, including those that are not scored.
     pub(crate) sales: Sales,
-    /// The sales during the trouble, including the time for detection, and how many completed.
+    /// The sales during the incident, including the time for detection, and how many completed.
     offered: u64,
     raw_percent: f64,
     during: Count,
-    /// From [`Scenario::recovery_s`] after the trouble.
+    /// The sales from [`Scenario::recovery_s`] after the incident on.
     afterwards: Count,
-    /// Of `during`, or of `afterwards` if the trouble leaves nothing possible.
+    /// The score of `during`, or of `afterwards` if no sale is possible during the incident.
     score_percent: f64,
     floor_percent: Option<u32>,
     target_percent: u32,
     requests_per_sale: Option<f64>,
     elections: u64,
-    /// From the trouble's end until all further sales completed on the first channel.
+    /// Time from the incident's end until all further sales completed on the first channel.
     normal_after_s: Option<f64>,
     #[serde(skip)]
     scenario: &'static Scenario,
@@ -128,30 +128,35 @@ pub(crate) struct Score {
 
 impl Score {
     /// `receipts` are in the order of the planned sales.
-    pub(super) fn new(scenario: &'static Scenario, receipts: &[Receipt], elections: u64) -> Self {
+    pub(super) fn new(
+        scenario: &'static Scenario,
+        receipts: &[SaleOutcome],
+        elections: u64,
+    ) -> Self {
         let mut rest = receipts.iter().copied();
         let periods: [Vec<Sale>; 3] = scenario.periods().map(|steps| {
             steps.into_iter().flat_map(|step| scenario.sales(step)).zip(&mut rest).collect()
         });
-        let [_, trouble, after] = &periods;
-        let during = Count::new(scenario, trouble, scenario.detection_s, scenario.aim);
-        let afterwards = Count::new(scenario, after, scenario.recovery_s, scenario.aim.max(AIM));
+        let [_, incident, after] = &periods;
+        let during = Count::new(scenario, incident, scenario.detection_s, scenario.target);
+        let afterwards =
+            Count::new(scenario, after, scenario.recovery_s, scenario.target.max(TARGET));
         let scored = if during.possible > 0 { during } else { afterwards };
         let sales = totals(periods.iter().flatten());
         let requests: u64 = receipts.iter().flat_map(|it| it.requests).sum();
         let normal = after.iter().rev().take_while(|it| is_completed(it) && !used_standby(it));
-        let completed = trouble.iter().filter(|it| is_completed(it)).count();
+        let completed = incident.iter().filter(|it| is_completed(it)).count();
         Self {
             name: scenario.name,
             deadline_s: scenario.deadline_s,
             detection_s: scenario.detection_s,
-            offered: trouble.len() as u64,
-            raw_percent: 100.0 * completed as f64 / trouble.len() as f64,
+            offered: incident.len() as u64,
+            raw_percent: 100.0 * completed as f64 / incident.len() as f64,
             during,
             afterwards,
             score_percent: 100.0 * scored.completed as f64 / scored.possible as f64,
             floor_percent: scenario.floor,
-            target_percent: scenario.aim,
+            target_percent: scenario.target,
             requests_per_sale: (sales.completed > 0)
                 .then(|| requests as f64 / sales.completed as f64),
             elections,
@@ -183,7 +188,7 @@ impl Score {
             let bound = floor.map_or(needed, |floor| possible * u64::from(floor) / 100);
             goals.extend((possible > 0).then(|| goal(&what, true, bound, completed)));
         }
-        if let [(length_s, _, Limit::Workers(per_second))] = scenario.trouble {
+        if let [(length_s, _, Limit::Workers(per_second))] = scenario.incident {
             let Count { possible, admitted, completed, on_standby, .. } = during;
             let (most, failed) = (admitted * FAILED_PERCENT / 100, admitted - completed);
             goals.push(goal("admitted sales that failed", false, most, failed));
@@ -193,7 +198,7 @@ impl Score {
                 goals.push(goal("sales on the standby", false, most, on_standby));
             }
         }
-        if matches!(scenario.trouble, [(.., Limit::Declines(_))]) {
+        if matches!(scenario.incident, [(.., Limit::Declines(_))]) {
             goals.push(goal("sales on the standby", false, 0, during.on_standby));
         } else if scenario.standby == Standby::Healthy {
             let Count { possible, on_standby, .. } = afterwards;

@@ -1,15 +1,15 @@
 use super::*;
-use crate::peak::Then;
+use crate::peak::WhileOpen;
 use loadgen_simulators::FaultArgs;
 use protocol::code::OrderState;
 
-const PAID: Receipt =
-    Receipt { state: Some(OrderState::Paid), is_rejected: false, requests: [1, 0] };
-const LOST: Receipt = Receipt { state: None, ..PAID };
-const MOVED: Receipt = Receipt { requests: [0, 1], ..PAID };
+const PAID: SaleOutcome =
+    SaleOutcome { state: Some(OrderState::Paid), is_rejected: false, requests: [1, 0] };
+const LOST: SaleOutcome = SaleOutcome { state: None, ..PAID };
+const MOVED: SaleOutcome = SaleOutcome { requests: [0, 1], ..PAID };
 
 /// The goals that a scenario misses, given each sale's receipt by its period and plan.
-fn missed(name: &str, receipt: impl Fn(usize, score::Planned) -> Receipt) -> Vec<String> {
+fn missed(name: &str, receipt: impl Fn(usize, score::PlannedSale) -> SaleOutcome) -> Vec<String> {
     let scenario = ROUNDS.iter().copied().flatten().find(|it| it.name == name).unwrap();
     let mut receipts = Vec::new();
     for (period, steps) in scenario.periods().into_iter().enumerate() {
@@ -30,7 +30,7 @@ fn every_scenario_has_valid_faults_and_its_own_merchants_and_can_fail() {
     for Lane { scenario, route, .. } in Options::default().rounds().into_iter().flatten() {
         assert!(!route.merchants.is_empty());
         assert!(route.merchants.into_iter().chain(route.channels).all(|it| used.insert(it)));
-        for (_, faults, _) in scenario.trouble {
+        for (_, faults, _) in scenario.incident {
             FaultArgs::parse(&plan(scenario.always, faults).join(" ")).unwrap();
         }
         assert!(!missed(scenario.name, |_, _| LOST).is_empty(), "{}", scenario.name);
@@ -70,8 +70,9 @@ fn traffic_must_leave_a_bad_channel_in_time_and_return() {
 
 #[test]
 fn a_cancelled_sale_must_not_be_paid() {
-    let closed = Receipt { state: Some(OrderState::Closed), ..PAID };
-    let obeyed = |_, sale: score::Planned| if sale.then == Then::Cancel { closed } else { PAID };
+    let closed = SaleOutcome { state: Some(OrderState::Closed), ..PAID };
+    let obeyed =
+        |_, sale: score::PlannedSale| if sale.then == WhileOpen::Cancel { closed } else { PAID };
     assert!(missed("refund-batch", obeyed).is_empty());
     assert_eq!(missed("refund-batch", |_, _| PAID), ["sales (30 possible) 28"]);
 }
@@ -81,7 +82,7 @@ fn the_excess_of_a_queueing_provider_must_be_rejected_or_moved() {
     let with_excess = |name, excess| {
         missed(name, |period, it| if period == 1 && it.at_s.fract() >= 0.5 { excess } else { PAID })
     };
-    assert!(with_excess("queue-2", Receipt { is_rejected: true, ..LOST }).is_empty());
+    assert!(with_excess("queue-2", SaleOutcome { is_rejected: true, ..LOST }).is_empty());
     assert_eq!(with_excess("queue-2", LOST), ["admitted sales that failed 18"]);
     assert!(with_excess("queue-standby", MOVED).is_empty());
     let all_move = |period, _| if period == 1 { MOVED } else { PAID };

@@ -4,9 +4,9 @@ use super::SHOPS;
 use crate::stage::Stage;
 use loadgen_common::{Exit, Failure};
 use loadgen_simulators::phone::request;
-use loadgen_simulators::web::message::{Answer, Reply, Request};
-use loadgen_simulators::web::post::Post;
-use loadgen_simulators::web::server::{listen, now, talk};
+use loadgen_simulators::web::client::HttpSender;
+use loadgen_simulators::web::message::{Reaction, Reply, Request};
+use loadgen_simulators::web::server::{listen, now, serve_http};
 use protocol::id::MchId;
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -17,16 +17,16 @@ use tokio::net::TcpListener;
 
 const PAUSE: Duration = Duration::from_millis(200);
 /// Allows for two retries of a webhook.
-const REPORTED_IN: Duration = Duration::from_secs(60);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `MCH/ID*TRY` of each `payment.paid` event.
 type Events = Rc<RefCell<BTreeSet<String>>>;
 
 pub(super) struct Shops {
     pub(super) merchants: Vec<MchId>,
-    links: String,
+    links_url: String,
     authorization: String,
-    post: Post,
+    post: HttpSender,
     events: Events,
 }
 
@@ -47,13 +47,15 @@ impl Shops {
         let (url, events) = (format!("http://{address}/"), Events::default());
         tokio::task::spawn_local(receive(listener, Rc::clone(&events)));
         for merchant in &merchants {
-            stage.insist(site, &["merchant", "webhook", "set", merchant.as_str(), &url]).await?;
+            stage
+                .retry_admin(site, &["merchant", "webhook", "set", merchant.as_str(), &url])
+                .await?;
         }
         Ok(Self {
             merchants,
-            links: format!("http://{}/v1/links", deployment.front_address()),
+            links_url: format!("http://{}/v1/links", deployment.api_address()),
             authorization: format!("Bearer {}", deployment.read("http.token")?.trim()),
-            post: Post::new(Vec::new(), None)?,
+            post: HttpSender::new(Vec::new(), None)?,
             events,
         })
     }
@@ -71,17 +73,18 @@ impl Shops {
         Ok(self.call("POST", &format!("{link}/close"), "").await?["state"] == "CANCELLED")
     }
 
-    /// Whether the API and the webhook come to name exactly these tries as paid, without a refund.
+    /// Whether the API and the webhook eventually report exactly these tries as paid, without a
+    /// refund.
     pub(super) async fn reports(&self, link: &str, paid: &BTreeSet<u64>) -> Result<bool, Failure> {
         let started = Instant::now();
-        while started.elapsed() < REPORTED_IN {
+        while started.elapsed() < REPORT_TIMEOUT {
             let shown = self.call("GET", link, "").await?;
-            let stands = shown["state"] == "PAID" && shown["payment"]["refunded"] == 0;
+            let is_paid = shown["state"] == "PAID" && shown["payment"]["refunded"] == 0;
             let id = shown["payment"]["out_trade_no"].as_str().unwrap_or_default();
-            let agrees = |number: u64| {
-                let by_api = stands && id.ends_with(&format!("*{number}"));
-                let by_webhook = self.events.borrow().contains(&format!("{link}*{number}"));
-                [by_api, by_webhook] == [paid.contains(&number); 2]
+            let agrees = |ordinal: u64| {
+                let by_api = is_paid && id.ends_with(&format!("*{ordinal}"));
+                let by_webhook = self.events.borrow().contains(&format!("{link}*{ordinal}"));
+                [by_api, by_webhook] == [paid.contains(&ordinal); 2]
             };
             if (1..=9).all(agrees) {
                 return Ok(true);
@@ -91,9 +94,9 @@ impl Shops {
         Ok(false)
     }
 
-    /// Retries through a failover.
+    /// Calls the API, and retries through a failover.
     async fn call(&self, method: &str, link: &str, body: &str) -> Result<Value, Failure> {
-        let url = format!("{}/{link}", self.links);
+        let url = format!("{}/{link}", self.links_url);
         loop {
             let headers = vec![("authorization", self.authorization.clone())];
             let response = request(&self.post, (method, &url), headers, body.to_owned()).await;
@@ -108,14 +111,14 @@ impl Shops {
 async fn receive(listener: TcpListener, events: Events) {
     while let Ok((stream, _)) = listener.accept().await {
         let events = Rc::clone(&events);
-        tokio::task::spawn_local(talk(stream, move |request: &Request<'_>| {
+        tokio::task::spawn_local(serve_http(stream, move |request: &Request<'_>| {
             let event: Value = serde_json::from_slice(request.body).unwrap_or_default();
             if event["type"] == "payment.paid" {
                 let ids = ["mch_id", "out_trade_no"]
                     .map(|it| event["data"][it].as_str().unwrap_or_default());
                 events.borrow_mut().insert(ids.join("/"));
             }
-            Answer::Reply(Reply::new(204, "text/plain", ""), Duration::ZERO)
+            Reaction::Reply(Reply::new(204, "text/plain", ""), Duration::ZERO)
         }));
     }
 }

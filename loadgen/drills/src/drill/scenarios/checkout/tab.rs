@@ -1,6 +1,7 @@
-//! The tabs that one impatient payer has open on a link.
+//! The browser tabs that one impatient payer has open on a payment link. Each choice of a wallet
+//! starts a payment, called a *try*.
 
-use super::Scene;
+use super::Shared;
 use bytes::Bytes;
 use hyper::Response;
 use loadgen_common::{Exit, Failure};
@@ -12,25 +13,25 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const DESKTOP: &str = "Mozilla/5.0 (X11; Linux x86_64)";
-/// The same for all tabs, so that their taps collide.
+/// The polling interval. All tabs share it, so that their taps collide.
 const POLL: Duration = Duration::from_millis(400);
 /// About the time that a close needs to reach the wallet.
 const RACE_MS: usize = 40;
 
 pub(super) struct Race<'a> {
-    scene: &'a Scene,
+    shared: &'a Shared,
     path: &'a str,
     seen: RefCell<Seen>,
 }
 
-/// By the number of the try.
+/// What the tabs have seen, by the ordinal of the try.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// The index of its wallet, and its text.
+    /// Each offer's wallet index and text.
     offers: BTreeMap<u64, (usize, String)>,
-    /// The switch has said that it abandons them.
+    /// The tries that the switch has reported as closing.
     pub(super) closing: BTreeSet<u64>,
-    /// A wallet has charged the payer.
+    /// The tries for which a wallet has charged the payer.
     pub(super) paid: BTreeSet<u64>,
 }
 
@@ -41,38 +42,38 @@ impl Seen {
 }
 
 impl<'a> Race<'a> {
-    pub(super) fn new(scene: &'a Scene, path: &'a str) -> Self {
-        Self { scene, path, seen: RefCell::default() }
+    pub(super) fn new(shared: &'a Shared, path: &'a str) -> Self {
+        Self { shared, path, seen: RefCell::default() }
     }
 
     /// Tries to pay every offer, however old.
     pub(super) async fn finish(self) -> Seen {
-        for number in 1..=9 {
-            self.pay(number).await;
+        for ordinal in 1..=9 {
+            self.pay(ordinal).await;
         }
         self.seen.into_inner()
     }
 
-    /// Notes the offer in a status. `None`: it has none that is new.
-    fn note_offer(&self, number: u64, status: &Value) -> Option<()> {
+    /// Records the offer in a status response. Returns `None` unless it has a new one.
+    fn note_offer(&self, ordinal: u64, status: &Value) -> Option<()> {
         let text = status["offer"]["text"].as_str()?;
-        let wallet = self.scene.wallets.iter().position(|wallet| wallet.recognises(text))?;
-        let known = self.seen.borrow_mut().offers.insert(number, (wallet, text.to_owned()));
+        let wallet = self.shared.wallets.iter().position(|wallet| wallet.recognises(text))?;
+        let known = self.seen.borrow_mut().offers.insert(ordinal, (wallet, text.to_owned()));
         known.is_none().then_some(())
     }
 
     /// Opens a try's offer. Returns its wallet and its ID there, if it is payable.
-    async fn open(&self, number: u64) -> Option<(&Wallet, String)> {
-        let (wallet, text) = self.seen.borrow().offers.get(&number)?.clone();
-        let (wallet, referer) = (&self.scene.wallets[wallet], self.scene.servers[0].clone());
+    async fn open(&self, ordinal: u64) -> Option<(&Wallet, String)> {
+        let (wallet, text) = self.seen.borrow().offers.get(&ordinal)?.clone();
+        let (wallet, referer) = (&self.shared.wallets[wallet], self.shared.servers[0].clone());
         Some((wallet, wallet.open(&text, vec![("referer", referer)]).await.ok()?.number))
     }
 
-    async fn pay(&self, number: u64) {
-        if let Some((wallet, id)) = self.open(number).await
+    async fn pay(&self, ordinal: u64) {
+        if let Some((wallet, id)) = self.open(ordinal).await
             && wallet.pay(&id).await.is_ok()
         {
-            self.seen.borrow_mut().paid.insert(number);
+            self.seen.borrow_mut().paid.insert(ordinal);
         }
     }
 }
@@ -89,26 +90,26 @@ impl<'a> Tab<'a> {
     }
 
     /// Acts until the link is paid, or has no try left.
-    pub(super) async fn play(mut self) -> Result<(), Failure> {
+    pub(super) async fn run(mut self) -> Result<(), Failure> {
         let race = self.race;
         loop {
             let mut status = self.call("status", &Value::Null).await?;
             // One tap in eight comes from a page that has not noticed the other tabs.
-            if status["state"] == "open" || race.scene.draw(8) == 0 {
-                let wallet = race.scene.wallets[race.scene.draw(2)].kind.name;
+            if status["state"] == "open" || race.shared.draw(8) == 0 {
+                let wallet = race.shared.wallets[race.shared.draw(2)].kind.name;
                 status = self.call("pay", &json!({"wallet": wallet})).await?;
             }
-            let number = status["try"].as_u64().unwrap_or(0);
+            let ordinal = status["try"].as_u64().unwrap_or(0);
             match status["state"].as_str() {
                 Some("paid" | "exhausted") => return Ok(()),
-                Some("waiting") if race.note_offer(number, &status).is_some() => {
-                    self.act(number).await?
+                Some("waiting") if race.note_offer(ordinal, &status).is_some() => {
+                    self.act(ordinal).await?
                 }
-                Some("waiting") if race.scene.draw(4) == 0 => {
-                    self.interfere(number, &status).await?
+                Some("waiting") if race.shared.draw(4) == 0 => {
+                    self.interfere(ordinal, &status).await?
                 }
                 // An Alipay order that is opened after its close would stay until it expires.
-                Some("closing") if race.scene.draw(64) == 0 => race.pay(number).await,
+                Some("closing") if race.shared.draw(64) == 0 => race.pay(ordinal).await,
                 None | Some("open" | "waiting" | "closing") => {}
                 Some(other) => {
                     return Err(Failure::new(
@@ -133,59 +134,63 @@ impl<'a> Tab<'a> {
     }
 
     /// Acts on the offer of a try that this tab has started.
-    async fn act(&mut self, number: u64) -> Result<(), Failure> {
+    async fn act(&mut self, ordinal: u64) -> Result<(), Failure> {
         let race = self.race;
-        match race.scene.draw(8) {
-            0 => race.pay(number).await,
+        match race.shared.draw(8) {
+            0 => race.pay(ordinal).await,
             1 => {
-                race.pay(number).await;
-                self.abandon(number).await?;
+                race.pay(ordinal).await;
+                self.abandon(ordinal).await?;
             }
             2 => {
-                self.abandon(number).await?;
-                sleep(POLL * race.scene.draw(5) as u32).await;
-                race.pay(number).await;
+                self.abandon(ordinal).await?;
+                sleep(POLL * race.shared.draw(5) as u32).await;
+                race.pay(ordinal).await;
             }
             3 => {
                 let late = async {
-                    sleep(Duration::from_millis(race.scene.draw(RACE_MS) as u64)).await;
-                    race.pay(number).await;
+                    sleep(Duration::from_millis(race.shared.draw(RACE_MS) as u64)).await;
+                    race.pay(ordinal).await;
                 };
-                tokio::join!(self.abandon(number), late).0?;
+                tokio::join!(self.abandon(ordinal), late).0?;
             }
             _ => {
-                race.open(number).await;
-                self.abandon(number).await?;
+                race.open(ordinal).await;
+                self.abandon(ordinal).await?;
             }
         }
         Ok(())
     }
 
     /// Abandons any tab's try, unless that would leave an Alipay order that nobody can open.
-    async fn interfere(&mut self, number: u64, status: &Value) -> Result<(), Failure> {
-        let is_seen = self.race.seen.borrow().offers.contains_key(&number);
-        if is_seen || status["wallet"] == "wechatpay" { self.abandon(number).await } else { Ok(()) }
+    async fn interfere(&mut self, ordinal: u64, status: &Value) -> Result<(), Failure> {
+        let is_seen = self.race.seen.borrow().offers.contains_key(&ordinal);
+        if is_seen || status["wallet"] == "wechatpay" {
+            self.abandon(ordinal).await
+        } else {
+            Ok(())
+        }
     }
 
-    async fn abandon(&mut self, number: u64) -> Result<(), Failure> {
-        self.call("abandon", &json!({"try": number})).await.map(drop)
+    async fn abandon(&mut self, ordinal: u64) -> Result<(), Failure> {
+        self.call("abandon", &json!({"try": ordinal})).await.map(drop)
     }
 
     /// Sends a request to either server. Returns null after a temporary error.
     async fn call(&mut self, action: &str, body: &Value) -> Result<Value, Failure> {
-        let Race { scene, path, seen } = self.race;
-        let url = format!("{}{path}/{action}", scene.servers[scene.draw(2)]);
+        let Race { shared, path, seen } = self.race;
+        let url = format!("{}{path}/{action}", shared.servers[shared.draw(2)]);
         let cookies: Vec<_> =
             self.cookies.iter().map(|(name, it)| format!("{name}={it}")).collect();
         let headers = vec![
             ("user-agent", self.user_agent.to_owned()),
-            ("origin", scene.servers[0].clone()),
+            ("origin", shared.servers[0].clone()),
             ("content-type", "application/json".to_owned()),
             ("cookie", cookies.join("; ")),
         ];
         let (method, body) =
             if body.is_null() { ("GET", String::new()) } else { ("POST", body.to_string()) };
-        let response = request(&scene.post, (method, &url), headers, body).await;
+        let response = request(&shared.post, (method, &url), headers, body).await;
         let set = response.iter().flat_map(|it| it.headers().get_all("set-cookie"));
         let set = set.filter_map(|it| it.to_str().ok()?.split(';').next()?.split_once('='));
         self.cookies.extend(set.map(|(name, value)| (name.to_owned(), value.to_owned())));

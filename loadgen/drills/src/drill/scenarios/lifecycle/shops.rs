@@ -8,7 +8,7 @@ use hyper::Method;
 use loadgen_cluster::Deployment;
 use loadgen_common::{Exit, Failure};
 use loadgen_simulators::alipay;
-use loadgen_simulators::web::post::Post;
+use loadgen_simulators::web::client::HttpSender;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,26 +21,26 @@ use tokio::time::{sleep, timeout};
 const PROVIDERS: usize = 4;
 const SHOPS: usize = 12 * PROVIDERS;
 /// A lost barcode payment takes minutes to close, which a till does not wait for.
-const TILL_PATIENCE: Duration = Duration::from_secs(5);
+const TILL_TIMEOUT: Duration = Duration::from_secs(5);
 const AMOUNT: i64 = 1_000;
 const PAUSE: Duration = Duration::from_millis(300);
 /// How long a request is retried, and how long an outcome may take.
-const PATIENCE: Duration = Duration::from_secs(150);
-const LIFE_MS: u64 = 600_000;
-/// The life of an authorisation that is left to expire.
-const SHORT_LIFE_MS: u64 = 3_000;
+const TIMEOUT: Duration = Duration::from_secs(150);
+const EXPIRY_MS: u64 = 600_000;
+/// Time to expiry of an authorisation that is left to expire.
+const SHORT_EXPIRY_MS: u64 = 3_000;
 
-type Done<T = ()> = Result<T, Failure>;
+type ShopResult<T = ()> = Result<T, Failure>;
 
 pub(super) struct Shops {
     api: Rc<Api>,
-    tasks: JoinSet<Done>,
+    tasks: JoinSet<ShopResult>,
 }
 
 struct Api {
-    payments: String,
+    payments_url: String,
     token: String,
-    post: Post,
+    post: HttpSender,
     is_closing: Cell<bool>,
     /// The first final state and amount of each payment, refund and share, by path.
     outcomes: RefCell<BTreeMap<String, Value>>,
@@ -48,14 +48,14 @@ struct Api {
 
 impl Shops {
     /// Starts to sell for merchants of these shards.
-    pub(super) async fn open(deployment: &Deployment, shards: &[u16]) -> Done<Self> {
+    pub(super) async fn open(deployment: &Deployment, shards: &[u16]) -> ShopResult<Self> {
         let token = std::fs::read_to_string(deployment.file("http.token")).map_err(|error| {
             Failure::environment(format_args!("cannot read http.token: {error}"))
         })?;
         let api = Rc::new(Api {
-            payments: format!("http://{}/v1/payments", deployment.front_address()),
+            payments_url: format!("http://{}/v1/payments", deployment.api_address()),
             token: format!("Bearer {}", token.trim()),
-            post: Post::new(Vec::new(), None)?,
+            post: HttpSender::new(Vec::new(), None)?,
             is_closing: Cell::new(false),
             outcomes: RefCell::default(),
         });
@@ -75,7 +75,7 @@ impl Shops {
     }
 
     /// Lets the open sales end, and checks that no outcome has changed.
-    pub(super) async fn close(mut self) -> Done {
+    pub(super) async fn close(mut self) -> ShopResult {
         self.api.is_closing.set(true);
         while let Some(sold) = self.tasks.join_next().await {
             sold.map_err(Failure::environment)??;
@@ -83,13 +83,13 @@ impl Shops {
         let paths: Vec<String> = self.api.outcomes.borrow().keys().cloned().collect();
         for path in paths {
             let now = self.api.send(Method::GET, &path, &Value::Null).await?;
-            demand(now["final"] == true, &path, &now)?;
+            ensure(now["final"] == true, &path, &now)?;
         }
         Ok(())
     }
 }
 
-fn demand(holds: bool, path: &str, response: &Value) -> Done {
+fn ensure(holds: bool, path: &str, response: &Value) -> ShopResult {
     match holds {
         true => Ok(()),
         false => Err(Failure::new(
@@ -103,10 +103,10 @@ fn money(amount: i64) -> Value {
     json!({"amount": amount, "currency": "CNY"})
 }
 
-fn payment(method: &str, life_ms: u64) -> Value {
+fn payment(method: &str, expiry_ms: u64) -> Value {
     json!({
         "amount": AMOUNT, "currency": "CNY", "method": method, "scene": "WEB",
-        "time_expire": now_us() / 1_000 + life_ms,
+        "time_expire": now_us() / 1_000 + expiry_ms,
     })
 }
 
@@ -115,7 +115,7 @@ fn is_accepted(response: &Value) -> bool {
 }
 
 impl Api {
-    async fn sell(self: Rc<Self>, prefix: String, shop: usize) -> Done {
+    async fn sell(self: Rc<Self>, prefix: String, shop: usize) -> ShopResult {
         // Shops that started together would be in the same state at each kill.
         sleep(PAUSE * shop as u32 / PROVIDERS as u32).await;
         for sale in (shop / PROVIDERS..).take_while(|_| !self.is_closing.get()) {
@@ -132,27 +132,27 @@ impl Api {
         Ok(())
     }
 
-    async fn authorise(&self, path: &str, method: &str, sale: usize) -> Done {
+    async fn authorise(&self, path: &str, method: &str, sale: usize) -> ShopResult {
         let expires = sale % 7 == 6;
-        let mut body = payment(method, if expires { SHORT_LIFE_MS } else { LIFE_MS });
+        let mut body = payment(method, if expires { SHORT_EXPIRY_MS } else { EXPIRY_MS });
         (body["capture"], body["payer_token"]) = ("manual".into(), "tok_lifecycle".into());
         let first = self.send(Method::PUT, path, &body).await?;
         if expires && first["code"] == "EXPIRED" {
             return Ok(());
         }
-        demand(is_accepted(&first), path, &first)?;
+        ensure(is_accepted(&first), path, &first)?;
         let held = self.wait(path, "AUTHORISED").await?;
-        demand(held["state"] != "PAID", path, &held)?;
-        self.cannot_refund(path, 1).await?;
+        ensure(held["state"] != "PAID", path, &held)?;
+        self.check_no_refund(path, 1).await?;
         sleep(2 * PAUSE).await;
         let captured = if expires { None } else { self.race(path, sale).await? };
         let end = self.wait(path, "PAID").await?;
         if end["state"] != "PAID" {
-            return self.cannot_refund(path, 1).await;
+            return self.check_no_refund(path, 1).await;
         }
         let amount = captured.unwrap_or(0);
-        demand(end["amount"] == amount, path, &end)?;
-        self.cannot_refund(path, amount + 1).await?;
+        ensure(end["amount"] == amount, path, &end)?;
+        self.check_no_refund(path, amount + 1).await?;
         if sale.is_multiple_of(3) {
             self.complete(&format!("{path}/refunds/all"), &money(amount)).await?;
         }
@@ -160,7 +160,7 @@ impl Api {
     }
 
     /// Sends two captures or voids at once. Returns the only amount that may now be paid.
-    async fn race(&self, path: &str, sale: usize) -> Done<Option<i64>> {
+    async fn race(&self, path: &str, sale: usize) -> ShopResult<Option<i64>> {
         let races = [
             [Some(AMOUNT), Some(AMOUNT)],
             [None, Some(600)],
@@ -184,15 +184,15 @@ impl Api {
         })
     }
 
-    async fn cannot_refund(&self, path: &str, amount: i64) -> Done {
+    async fn check_no_refund(&self, path: &str, amount: i64) -> ShopResult {
         let path = format!("{path}/refunds/uncaptured");
         let response = self.send(Method::PUT, &path, &money(amount)).await?;
         let codes = ["ORDER_NOT_FINAL", "NOT_PAID", "REFUND_EXCEEDS_PAID"];
-        demand(codes.iter().any(|code| response["code"] == *code), &path, &response)
+        ensure(codes.iter().any(|code| response["code"] == *code), &path, &response)
     }
 
-    async fn sell_at_wechat(&self, path: &str, sale: usize) -> Done {
-        let mut body = payment("QR_CODE", LIFE_MS);
+    async fn sell_at_wechat(&self, path: &str, sale: usize) -> ShopResult {
+        let mut body = payment("QR_CODE", EXPIRY_MS);
         body["tags"] = json!({"profit_sharing": "true", "wallets": "wechatpay"});
         if self.complete(path, &body).await?["state"] != "PAID" {
             return Ok(());
@@ -201,18 +201,18 @@ impl Api {
         self.share(path, sale, shares).await
     }
 
-    async fn sell_at_alipay(&self, path: &str, sale: usize) -> Done {
-        let mut body = payment("MICROPAY", LIFE_MS);
+    async fn sell_at_alipay(&self, path: &str, sale: usize) -> ShopResult {
+        let mut body = payment("MICROPAY", EXPIRY_MS);
         (body["scene"], body["payer_token"]) = ("POS".into(), format!("28{}", now_us()).into());
         body["tags"] = json!({"profit_sharing": "true"});
-        let outcome = timeout(TILL_PATIENCE, self.complete(path, &body)).await.ok().transpose()?;
+        let outcome = timeout(TILL_TIMEOUT, self.complete(path, &body)).await.ok().transpose()?;
         let Some(paid) = outcome.filter(|it| it["state"] == "PAID") else { return Ok(()) };
-        demand(paid["wallet"] == "alipay", path, &paid)?;
-        // So small that Alipay's limit would not stop a second payout.
+        ensure(paid["wallet"] == "alipay", path, &paid)?;
+        // The amounts are so small that Alipay's limit would not stop a second payout.
         self.share(path, sale, [(50, alipay::RECEIVER), (60, alipay::RECEIVER)]).await
     }
 
-    async fn share(&self, path: &str, sale: usize, shares: [(i64, &str); 2]) -> Done {
+    async fn share(&self, path: &str, sale: usize, shares: [(i64, &str); 2]) -> ShopResult {
         let [store, person] =
             shares.map(|(amount, to)| json!({"amount": amount, "currency": "CNY", "receiver": to}));
         let [first, second, rest] =
@@ -223,9 +223,9 @@ impl Api {
             self.complete(&second, &person),
         )?;
         let other = self.send(Method::PUT, &first, &person).await?;
-        demand(other["code"] == "IDEMPOTENCY_CONFLICT", &first, &other)?;
+        ensure(other["code"] == "IDEMPOTENCY_CONFLICT", &first, &other)?;
         let finished = self.complete(&rest, &json!({"finish": true})).await?;
-        demand(finished["state"] == "SUCCESS", &rest, &finished)?;
+        ensure(finished["state"] == "SUCCESS", &rest, &finished)?;
         if sale.is_multiple_of(3) {
             self.complete(&format!("{path}/refunds/all"), &money(AMOUNT)).await?;
         }
@@ -233,22 +233,22 @@ impl Api {
     }
 
     /// Creates a payment, refund or share, and waits for its outcome.
-    async fn complete(&self, path: &str, body: &Value) -> Done<Value> {
+    async fn complete(&self, path: &str, body: &Value) -> ShopResult<Value> {
         let first = self.send(Method::PUT, path, body).await?;
-        demand(is_accepted(&first), path, &first)?;
+        ensure(is_accepted(&first), path, &first)?;
         self.wait(path, "SUCCESS").await
     }
 
     /// Queries until the state is this one, or final.
-    async fn wait(&self, path: &str, state: &str) -> Done<Value> {
+    async fn wait(&self, path: &str, state: &str) -> ShopResult<Value> {
         let started = Instant::now();
         loop {
             let now = self.send(Method::GET, path, &Value::Null).await?;
-            demand(is_accepted(&now), path, &now)?;
+            ensure(is_accepted(&now), path, &now)?;
             if now["final"] == true || now["state"] == state {
                 return Ok(now);
             }
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 return Err(Failure::new(Exit::Missed, format_args!("{path} is stuck at {now}")));
             }
             sleep(PAUSE).await;
@@ -256,32 +256,32 @@ impl Api {
     }
 
     /// Retries a request until it is accepted or rejected.
-    async fn send(&self, method: Method, path: &str, body: &Value) -> Done<Value> {
-        let (url, started) = (format!("{}/{path}", self.payments), Instant::now());
+    async fn send(&self, method: Method, path: &str, body: &Value) -> ShopResult<Value> {
+        let (url, started) = (format!("{}/{path}", self.payments_url), Instant::now());
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        while started.elapsed() < PATIENCE {
+        while started.elapsed() < TIMEOUT {
             let headers =
                 vec![("Authorization", self.token.clone()), ("Prefer", "wait=1".to_owned())];
-            match self.post.ask((method.clone(), &url), headers, &body).await {
+            match self.post.request((method.clone(), &url), headers, &body).await {
                 None | Some((429 | 500.., _)) => sleep(PAUSE).await,
                 Some((_, bytes)) => {
                     let response: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-                    return self.note(path, &response).map(|()| response);
+                    return self.record(path, &response).map(|()| response);
                 }
             }
         }
         Err(Failure::new(Exit::Missed, format_args!("{method} {path} gets no response")))
     }
 
-    /// All final responses about one operation must agree.
-    fn note(&self, path: &str, response: &Value) -> Done {
+    /// Records an outcome, and fails unless all final responses about the operation agree.
+    fn record(&self, path: &str, response: &Value) -> ShopResult {
         if response["final"] != true {
             return Ok(());
         }
         let subject = path.trim_end_matches("/capture").trim_end_matches("/close");
         let outcome = json!([response["state"], response["amount"]]);
         let mut all = self.outcomes.borrow_mut();
-        demand(
+        ensure(
             *all.entry(subject.to_owned()).or_insert_with(|| outcome.clone()) == outcome,
             path,
             response,

@@ -1,4 +1,4 @@
-//! The promises of a restore, checked for one payment at a time.
+//! Checks the guarantees of a restore, for one payment at a time.
 
 use super::ledgers::{Movement, count, net};
 use super::operators::{ADOPTED, Findings};
@@ -28,7 +28,7 @@ impl Check {
 
 /// The drill's figures, and the results of all checks.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(in crate::drill) struct Restored {
+pub(in crate::drill) struct RestoreReport {
     /// The age of the shipped copy when shipping was cut: what a sudden disaster loses.
     pub(in crate::drill) lag_s: Option<f64>,
     /// Its age when the sites were killed.
@@ -50,7 +50,7 @@ pub(in crate::drill) struct Restored {
     refunded_once: Check,
 }
 
-impl Restored {
+impl RestoreReport {
     /// Each check, with what its failure means.
     pub(in crate::drill) fn checks(self) -> [(&'static str, Check); 13] {
         [
@@ -95,49 +95,49 @@ impl Restored {
             let classes = found.iter().filter(|it| it.0.amount == amount).filter_map(|it| it.1);
             classes.filter(|class| *class == "only_there" || *class == ADOPTED).count() as i64
         };
-        // Other shops' requests adopt what is lost.
+        // The other shops' requests make the new cluster adopt their lost payments.
         if sale.follow_up() == FollowUp::AfterImport {
-            let standing = standing(sale, moved);
-            if sale.began_ms > cut_ms && standing > 0 {
-                self.charges_listed.count(evidence, listed(sale.amount()) >= standing);
+            let active = active_charges(sale, moved);
+            if sale.began_ms > cut_ms && active > 0 {
+                self.charges_listed.count(evidence, listed(sale.amount()) >= active);
             }
             if sale.refund_began_ms > Some(cut_ms) && count(moved, -EARLY_REFUND) > 0 {
                 self.refunds_listed.count(evidence, listed(-EARLY_REFUND) == 1);
             }
         }
-        let settled_ms = match sale.follow_up() {
+        let final_ms = match sale.follow_up() {
             FollowUp::Reverse | FollowUp::Refund => None,
             FollowUp::RetryRefund | FollowUp::AfterImport => sale.refunded_ms,
             _ => sale.paid_ms,
         };
-        if settled_ms.is_some_and(|settled_ms| settled_ms < end_ms) {
+        if final_ms.is_some_and(|final_ms| final_ms < end_ms) {
             self.others_unlisted.count(evidence, found.iter().all(|it| it.1.is_none()));
         }
     }
 
-    /// Only a shop may undo a charge that stood `before` the restore.
+    /// Checks that only a shop undoes a charge that was in effect `before` the restore.
     pub(super) fn check_kept(&mut self, sale: &Sale, before: &[Movement], moved: &[Movement]) {
-        if standing(sale, before) > 0 && !sale.is_cancelled {
-            self.charges_kept.count(&(sale, before, moved), standing(sale, moved) > 0);
+        if active_charges(sale, before) > 0 && !sale.is_cancelled {
+            self.charges_kept.count(&(sale, before, moved), active_charges(sale, moved) > 0);
         }
     }
 
-    /// Checks all that a shop was told. The backup has everything until `end_ms`.
+    /// Checks every response that a shop received. The backup has everything until `end_ms`.
     pub(super) fn check_sale(&mut self, sale: &Sale, moved: &[Movement], end_ms: u64) {
         let evidence = &(sale, moved);
-        let standing = standing(sale, moved);
-        self.charged_once.count(evidence, standing <= 1);
+        let active = active_charges(sale, moved);
+        self.charged_once.count(evidence, active <= 1);
         let is_paid = sale.paid_ms.is_some() && !sale.is_cancelled;
         if sale.paid_ms.is_some_and(|paid_ms| paid_ms < end_ms) {
             self.payments_kept
-                .count(evidence, sale.transactions.len() == 1 && !sale.is_told_unpaid);
+                .count(evidence, sale.transactions.len() == 1 && !sale.reported_unpaid);
         } else if is_paid && !sale.is_new {
-            self.lost_found.count(evidence, !sale.is_told_unpaid);
+            self.lost_found.count(evidence, !sale.reported_unpaid);
         }
         if is_paid {
-            self.states_true.count(evidence, standing == 1);
+            self.states_true.count(evidence, active == 1);
         }
-        if sale.is_told_unpaid {
+        if sale.reported_unpaid {
             self.states_true.count(evidence, net(moved) == 0);
         }
         for (amount, outcomes) in &sale.refunds {
@@ -152,13 +152,13 @@ impl Restored {
 }
 
 /// The charges that are neither reversed nor fully refunded.
-fn standing(sale: &Sale, moved: &[Movement]) -> i64 {
+fn active_charges(sale: &Sale, moved: &[Movement]) -> i64 {
     count(moved, sale.amount()) as i64 - count(moved, -sale.amount()) as i64
 }
 
-/// Whether a shop still lacks a response, or news of money that the provider keeps.
-pub(super) fn waits(sale: &Sale, moved: &[Movement]) -> bool {
-    let is_kept = net(moved) > 0 && !sale.is_told_unpaid;
+/// Whether a shop still lacks a response, or the outcome of a charge that the provider keeps.
+pub(super) fn is_waiting(sale: &Sale, moved: &[Movement]) -> bool {
+    let is_kept = net(moved) > 0 && !sale.reported_unpaid;
     if is_kept && sale.paid_ms.is_none() {
         return true;
     }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     fn failures(sale: &Sale, amounts: &[i64]) -> Vec<&'static str> {
-        let (moved, mut restored) = (movements(amounts), Restored::default());
+        let (moved, mut restored) = (movements(amounts), RestoreReport::default());
         restored.check_kept(sale, &moved[..1], &moved);
         restored.check_held(sale, &moved);
         restored.check_sale(sale, &moved, 10);
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_json_has_every_released_key() {
-        let json = serde_json::to_value(Restored::default()).unwrap();
+        let json = serde_json::to_value(RestoreReport::default()).unwrap();
         let keys = "payments_kept refunds_kept states_true charges_kept charges_listed \
                     refunds_listed others_unlisted charged_once refunded_once";
         for key in keys.split(' ') {
@@ -209,11 +209,10 @@ mod tests {
     fn reconciliation_must_list_exactly_what_is_lost() {
         let failed = |began_ms: u64, listed: &[&str]| {
             let (refund_began_ms, refunded_ms) = (Some(began_ms), Some(began_ms));
-            let sale =
-                Sale { number: 3, began_ms, refund_began_ms, refunded_ms, ..Sale::default() };
+            let sale = Sale { index: 3, began_ms, refund_began_ms, refunded_ms, ..Sale::default() };
             let findings: Findings =
                 listed.iter().map(|&id| (id.into(), "only_there".into())).collect();
-            let mut all = Restored::default();
+            let mut all = RestoreReport::default();
             all.check_findings((&sale, &movements(&[1_003, -300])), &findings, (10, 20));
             [all.charges_listed, all.refunds_listed, all.others_unlisted].map(|it| it.failed)
         };
@@ -228,7 +227,7 @@ mod tests {
         let transactions = vec!["old".to_owned(), "new".to_owned()];
         let paid = Sale { paid_ms: Some(11), transactions, ..Sale::default() };
         let refunded = Sale { refunds: [(300, vec![true])].into(), ..paid.clone() };
-        let denied = Sale { is_told_unpaid: true, ..paid.clone() };
+        let denied = Sale { reported_unpaid: true, ..paid.clone() };
         let closed = Sale { is_cancelled: true, ..denied.clone() };
         assert!(failures(&refunded, &[1_000, -300]).is_empty());
         assert!(failures(&closed, &[1_000, -1_000]).is_empty());

@@ -1,7 +1,7 @@
 //! Queries the new cluster for every payment that the old one reported to the gateway as PAID.
 
 use super::ledgers::{Ledgers, count, net};
-use super::{PAUSE, Restored, now_ms};
+use super::{PAUSE, RestoreReport, now_ms};
 use crate::stage::Stage;
 use loadgen_cluster::Deployment;
 use loadgen_common::{Failure, Stop};
@@ -14,14 +14,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Probes are rate-limited, so a burst of queries needs retries.
+/// The most rounds of queries. The sites' probes of providers are rate-limited, so some fail.
 const ROUNDS_MAX: u32 = 30;
 
 pub(super) async fn check(
     stage: &Stage,
     new: &Deployment,
     end_ms: u64,
-    restored: &mut Restored,
+    restored: &mut RestoreReport,
 ) -> Result<(), Failure> {
     let plan = &*stage.plan;
     let end_us = stage.session.now_us().saturating_sub(now_ms().saturating_sub(end_ms) * 1_000);
@@ -79,7 +79,7 @@ fn each_ack(dir: &Path, mut take: impl FnMut(Ack)) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first conclusive response about each payment, to a restarted gateway.
+/// Queries as a restarted gateway. Returns the first conclusive response for each payment.
 async fn query(
     stage: &Stage,
     new: &Deployment,

@@ -3,7 +3,7 @@
 use super::shops::Sale;
 use crate::stage::Stage;
 use loadgen_common::Failure;
-use loadgen_simulators::acquirer::ledger::{self as cards, Did, Entry};
+use loadgen_simulators::acquirer::ledger::{self as cards, BookingKind, Entry};
 use loadgen_simulators::native::ledger;
 use protocol::channel::{ChannelStatus, order_digest};
 use protocol::id::{MchId, OutTradeNo};
@@ -19,7 +19,7 @@ pub(super) struct Movement {
     pub(super) at_ms: u64,
 }
 
-/// What the provider keeps.
+/// Returns the amount that the provider keeps: charges less refunds.
 pub(super) fn net(movements: &[Movement]) -> i64 {
     movements.iter().map(|it| it.amount).sum()
 }
@@ -48,8 +48,8 @@ impl Ledgers {
             let id = format!("{}{:06}", name.time, name.trace);
             let amount = if terms.refund.is_some() { -terms.amount } else { terms.amount };
             match did {
-                Did::Approved => movements.push(Movement { id, amount, at_ms }),
-                Did::Reversed => movements.retain(|it| it.id != id),
+                BookingKind::Approved => movements.push(Movement { id, amount, at_ms }),
+                BookingKind::Reversed => movements.retain(|it| it.id != id),
                 _ => {}
             }
         })?;

@@ -1,11 +1,12 @@
-//! The operators' work after the resume. The simulators' ledgers stand in for the providers' portals.
+//! The operators' work after a restored cluster resumes: importing and deciding lost payments. The
+//! simulators' ledgers stand in for the providers' portals.
 
 use super::ledgers::{Ledgers, Movement, count};
 use super::now_ms;
 use super::shops::{FollowUp, Sale};
-use crate::drill::operators::{MANUAL, doubts};
+use crate::drill::operators::{MANUAL, list_in_doubt};
 use crate::stage::Stage;
-use loadgen_cluster::{Channels, Deployment};
+use loadgen_cluster::{ChannelIds, Deployment};
 use loadgen_common::Failure;
 use loadgen_simulators::web::{self, Kind, time};
 use serde::Deserialize;
@@ -44,13 +45,13 @@ pub(super) async fn finish(
     let file = new.file("lost-native.csv");
     export(&file, 1, Ledgers::native(stage)?.iter().map(|it| (it, None)), end_ms)?;
     import(new, &file, 1).await?;
-    new.booked(1).await?;
+    new.wait_booked(1).await?;
     let mut findings = Findings::new();
-    for (place, kind) in stage.services.iter().map(|(served, _)| served.kind).enumerate() {
+    for (index, kind) in stage.providers.iter().map(|(provider, _)| provider.kind).enumerate() {
         if kind.is_wallet() {
             findings.extend(reconcile(stage, new, kind).await?);
         } else {
-            let (file, channel) = (new.file("lost-cards.csv"), Channels::at(place).order);
+            let (file, channel) = (new.file("lost-cards.csv"), ChannelIds::at(index).order);
             let ledgers = Ledgers::read(stage)?;
             let cards = sales.iter().filter(|sale| sale.is_by_card());
             let rows =
@@ -64,14 +65,16 @@ pub(super) async fn finish(
     for sale in sales {
         let is_silent = sale.follow_up() == FollowUp::AfterImport && sale.began_ms > end_ms;
         let order = sale.order();
-        if is_silent && new.ask(1, &["--json", "explain", sale.merchant(), &order]).await.is_ok() {
+        if is_silent
+            && new.admin_output(1, &["--json", "explain", sale.merchant(), &order]).await.is_ok()
+        {
             for charge in ledgers.of(sale).iter().filter(|it| it.amount > 0) {
                 findings.entry(charge.id.clone()).or_insert_with(|| ADOPTED.to_owned());
             }
         }
     }
     // The simulated payers have acted, and today's bills show that.
-    new.insist(&["restore", "bills", "--offer-minutes", "0"]).await?;
+    new.retry_admin(&["restore", "bills", "--offer-minutes", "0"]).await?;
     println!("   all channels are imported and finished");
     Ok(findings)
 }
@@ -96,7 +99,7 @@ fn export<'a>(
     })
 }
 
-/// What the bills show before the import.
+/// Returns the findings in a wallet's bills before the import.
 async fn reconcile(stage: &Stage, new: &Deployment, kind: &Kind) -> Result<Findings, Failure> {
     let mut days = BTreeSet::new();
     web::ledger::read(&stage.deployment.gateway.channel_ledger_dir, kind.name, |entry| {
@@ -106,8 +109,8 @@ async fn reconcile(stage: &Stage, new: &Deployment, kind: &Kind) -> Result<Findi
     let holders = BTreeSet::from_iter(accounts.iter().filter_map(|it| it.1.split('/').next()));
     let mut findings = Findings::new();
     for (account, day) in holders.iter().flat_map(|it| days.iter().map(move |day| (*it, day))) {
-        let words = ["--json", "--service", kind.name, "--account", account, "--day", day];
-        let report: Reconciled = reconcile_day(new, &words).await?;
+        let args = ["--json", "--service", kind.name, "--account", account, "--day", day];
+        let report: Reconciled = reconcile_day(new, &args).await?;
         findings.extend(report.findings.into_iter().map(|it| (it.number, it.finding)));
     }
     Ok(findings)
@@ -116,23 +119,23 @@ async fn reconcile(stage: &Stage, new: &Deployment, kind: &Kind) -> Result<Findi
 /// Runs `payswitch reconcile` until it prints a report as JSON.
 pub(crate) async fn reconcile_day<T: DeserializeOwned>(
     new: &Deployment,
-    words: &[&str],
+    args: &[&str],
 ) -> Result<T, Failure> {
     let mut printed = String::new();
     for _ in 0..RECONCILE_TRIES {
-        printed = new.reconcile(1, words).await?;
+        printed = new.reconcile(1, args).await?;
         if let Some(report) = printed.lines().find_map(|line| serde_json::from_str(line).ok()) {
             return Ok(report);
         }
-        new.booked(1).await?;
+        new.wait_booked(1).await?;
     }
     Err(Failure::environment(format_args!("cannot reconcile: {}", printed.trim())))
 }
 
 async fn import(new: &Deployment, file: &Path, channel: u16) -> Result<(), Failure> {
     let channel = channel.to_string();
-    new.insist(&["restore", "import", &channel, &file.to_string_lossy()]).await?;
-    new.insist(&["restore", "finish", &channel]).await
+    new.retry_admin(&["restore", "import", &channel, &file.to_string_lossy()]).await?;
+    new.retry_admin(&["restore", "finish", &channel]).await
 }
 
 /// Decides the shops' MANUAL payments and refunds. Returns their count.
@@ -141,14 +144,14 @@ pub(super) async fn decide(
     new: &Deployment,
     sales: &[Sale],
 ) -> Result<usize, Failure> {
-    let (doubts, mut decided) = (doubts(new, 1).await?, 0);
+    let (entries, mut decided) = (list_in_doubt(new, 1).await?, 0);
     let ledgers = Ledgers::read(stage)?;
-    for doubt in doubts.iter().filter(|doubt| doubt.state == MANUAL) {
-        let Some(sale) = sales.iter().find(|it| it.order() == doubt.out_trade_no) else { continue };
-        let charged = doubt.amount.to_string();
-        let (amount, mut decision) = match &doubt.out_refund_no {
-            Some(refund) => (-doubt.amount, vec!["--refund", refund.as_str()]),
-            None => (doubt.amount, Vec::new()),
+    for entry in entries.iter().filter(|entry| entry.state == MANUAL) {
+        let Some(sale) = sales.iter().find(|it| it.order() == entry.out_trade_no) else { continue };
+        let charged = entry.amount.to_string();
+        let (amount, mut decision) = match &entry.out_refund_no {
+            Some(refund) => (-entry.amount, vec!["--refund", refund.as_str()]),
+            None => (entry.amount, Vec::new()),
         };
         match count(ledgers.of(sale), amount) {
             0 => decision.push("--not-moved"),
@@ -157,7 +160,7 @@ pub(super) async fn decide(
             _ => decision.push("--moved"),
         }
         // A decision that keeps failing leaves its sale without an outcome.
-        match doubt.decide(new, 1, &decision).await {
+        match entry.decide(new, 1, &decision).await {
             Ok(()) => decided += 1,
             Err(failure) => println!("   operators try again: {}", failure.message),
         }

@@ -1,10 +1,10 @@
-//! Shops that obey `again`, and come back to each of their sales after the disaster.
+//! Shops that retry as a response's `again` field says, and follow up each sale after the disaster.
 
 use super::{PAUSE, now_ms};
 use crate::stage::Stage;
 use hyper::Method;
 use loadgen_common::Failure;
-use loadgen_simulators::web::post::Post;
+use loadgen_simulators::web::client::HttpSender;
 use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell, RefMut};
@@ -17,17 +17,17 @@ use tokio::time::sleep;
 
 /// The first merchants belong to the shops.
 pub(in crate::drill) const MERCHANTS: u32 = 6;
-/// It has only a collection code.
+/// The merchant that has only a collection code.
 pub(super) const CODE_MERCHANT: &str = "M000006";
 /// Refunds are told apart by their amounts: one comes before the disaster, and one after it.
 pub(super) const EARLY_REFUND: i64 = 300;
 pub(super) const LATE_REFUND: i64 = 200;
 const INTERVAL: Duration = Duration::from_millis(70);
-/// Customers leave while so many get no response.
+/// No new sale begins while this many have no response.
 const QUEUE_MAX: usize = 3 * PRODUCTS.len();
 const CONNECTIONS_MAX: usize = 128;
-const LIFE_MS: u64 = 1_800_000;
-const SHORT_LIFE_MS: u64 = 15_000;
+const EXPIRY_MS: u64 = 1_800_000;
+const SHORT_EXPIRY_MS: u64 = 15_000;
 
 /// Merchant, method, scene, and the start of the payer's token.
 const PRODUCTS: [(&str, &str, &str, &str); 9] = [
@@ -56,26 +56,26 @@ pub(super) enum FollowUp {
     AfterImport,
 }
 
-/// A payment, and everything that its shop was told.
+/// A payment, and everything that was reported to its shop.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sale {
-    pub(super) number: usize,
+    pub(super) index: usize,
     pub(super) began_ms: u64,
-    /// It began after the disaster.
+    /// Whether the sale began after the disaster.
     pub(super) is_new: bool,
-    pub(super) is_answered: bool,
+    pub(super) has_response: bool,
     pub(super) is_followed_up: bool,
     /// When it was first reported as PAID.
     pub(super) paid_ms: Option<u64>,
     /// When its first refund began, and when that was reported as successful.
     pub(super) refund_began_ms: Option<u64>,
     pub(super) refunded_ms: Option<u64>,
-    pub(super) is_told_unpaid: bool,
-    /// A close or reversal was accepted.
+    pub(super) reported_unpaid: bool,
+    /// Whether a close or reversal was accepted.
     pub(super) is_cancelled: bool,
     /// The distinct transaction IDs.
     pub(super) transactions: Vec<String>,
-    /// Whether the refund of each amount has succeeded, by each final response.
+    /// For each refund amount, whether each final response reported success.
     pub(super) refunds: BTreeMap<i64, Vec<bool>>,
     /// The latest state or error code.
     pub(super) last: String,
@@ -83,7 +83,7 @@ pub(super) struct Sale {
 
 impl Sale {
     fn product(&self) -> (&'static str, &'static str, &'static str, &'static str) {
-        PRODUCTS[self.number % PRODUCTS.len()]
+        PRODUCTS[self.index % PRODUCTS.len()]
     }
 
     pub(super) fn merchant(&self) -> &'static str {
@@ -91,12 +91,12 @@ impl Sale {
     }
 
     pub(super) fn order(&self) -> String {
-        format!("sale-{}", self.number)
+        format!("sale-{}", self.index)
     }
 
-    /// Unique, because an acquirer never sees the order ID.
+    /// Returns an amount that identifies the sale, because an acquirer never sees the order ID.
     pub(super) fn amount(&self) -> i64 {
-        1_000 + self.number as i64
+        1_000 + self.index as i64
     }
 
     pub(super) fn is_by_card(&self) -> bool {
@@ -108,7 +108,7 @@ impl Sale {
         matches!(self.product().1, "QR_CODE" | "MICROPAY")
     }
 
-    /// Every product meets every follow-up.
+    /// Returns the sale's follow-up, chosen so that every product gets each kind.
     pub(super) fn follow_up(&self) -> FollowUp {
         use FollowUp::{
             AfterImport, Close, Query, Refund, Retry, RetryExpired, RetryRefund, Reverse,
@@ -124,7 +124,7 @@ impl Sale {
             RetryRefund,
             AfterImport,
         ];
-        match all[(self.number % PRODUCTS.len() + self.number / PRODUCTS.len()) % all.len()] {
+        match all[(self.index % PRODUCTS.len() + self.index / PRODUCTS.len()) % all.len()] {
             _ if self.is_new => Query,
             // An offer takes minutes to expire.
             RetryExpired if self.product().1 == "QR_CODE" => Retry,
@@ -139,20 +139,20 @@ impl Sale {
             "time_expire": expire_ms,
         });
         if !token.is_empty() {
-            body["payer_token"] = format!("{token}{:06}", self.number).into();
+            body["payer_token"] = format!("{token}{:06}", self.index).into();
         }
         body
     }
 
-    fn note(&mut self, response: &Value) {
-        let word = response["code"].as_str().or(response["state"].as_str()).unwrap_or_default();
-        word.clone_into(&mut self.last);
-        match word {
+    fn record(&mut self, response: &Value) {
+        let status = response["code"].as_str().or(response["state"].as_str()).unwrap_or_default();
+        status.clone_into(&mut self.last);
+        match status {
             "PAID" | "ORDER_PAID" => self.paid_ms = self.paid_ms.or(Some(now_ms())),
             "SUCCESS" => self.refunded_ms = self.refunded_ms.or(Some(now_ms())),
             "FAILED" if response["out_refund_no"].is_string() => {}
             "FAILED" | "CLOSED" | "EXPIRED" | "ORDER_NOT_FOUND" | "NOT_PAID" => {
-                self.is_told_unpaid = true;
+                self.reported_unpaid = true;
             }
             _ => {}
         }
@@ -161,16 +161,16 @@ impl Sale {
     }
 }
 
-/// Dropping it ends all requests.
+/// The running shops. Dropping this cancels all their requests.
 pub(super) struct Shops {
     api: Rc<Api>,
     _task: JoinSet<()>,
 }
 
 struct Api {
-    payments: String,
+    payments_url: String,
     token: String,
-    post: Post,
+    post: HttpSender,
     connections: Semaphore,
     is_after_disaster: Cell<bool>,
     is_imported: Cell<bool>,
@@ -192,15 +192,15 @@ impl Shops {
             (CODE_MERCHANT, &wechatpay::KIND, 1),
         ] {
             let (_, account) = deployment.accounts(kind)?.swap_remove(account);
-            stage.insist(1, &["account", merchant, kind.name, &account]).await?;
+            stage.retry_admin(1, &["account", merchant, kind.name, &account]).await?;
         }
         let token = std::fs::read_to_string(deployment.file("http.token")).map_err(|error| {
             Failure::environment(format_args!("cannot read http.token: {error}"))
         })?;
         let api = Rc::new(Api {
-            payments: format!("http://{}/v1/payments", deployment.front_address()),
+            payments_url: format!("http://{}/v1/payments", deployment.api_address()),
             token: format!("Bearer {}", token.trim()),
-            post: Post::new(Vec::new(), None)?,
+            post: HttpSender::new(Vec::new(), None)?,
             connections: Semaphore::new(CONNECTIONS_MAX),
             is_after_disaster: Cell::new(false),
             is_imported: Cell::new(false),
@@ -238,12 +238,12 @@ impl Api {
         let mut tasks = JoinSet::new();
         let mut begin = |is_new| {
             let mut sales = self.sales.borrow_mut();
-            let sale = Sale { number: sales.len(), began_ms: now_ms(), is_new, ..Sale::default() };
+            let sale = Sale { index: sales.len(), began_ms: now_ms(), is_new, ..Sale::default() };
             sales.push(sale.clone());
             tasks.spawn_local(Rc::clone(&self).sell(sale));
         };
         while !self.is_after_disaster.get() {
-            if self.sales.borrow().iter().filter(|it| !it.is_answered).count() < QUEUE_MAX {
+            if self.sales.borrow().iter().filter(|it| !it.has_response).count() < QUEUE_MAX {
                 begin(false);
             }
             sleep(INTERVAL).await;
@@ -252,37 +252,39 @@ impl Api {
         tasks.join_all().await;
     }
 
-    fn sale(&self, number: usize) -> RefMut<'_, Sale> {
-        RefMut::map(self.sales.borrow_mut(), |sales| &mut sales[number])
+    fn sale(&self, index: usize) -> RefMut<'_, Sale> {
+        RefMut::map(self.sales.borrow_mut(), |sales| &mut sales[index])
     }
 
     async fn sell(self: Rc<Self>, sale: Sale) {
-        let (number, follow_up) = (sale.number, sale.follow_up());
-        let life_ms = if follow_up == FollowUp::RetryExpired { SHORT_LIFE_MS } else { LIFE_MS };
-        let expire_ms = now_ms() + life_ms;
+        let (index, follow_up) = (sale.index, sale.follow_up());
+        let expiry_ms =
+            if follow_up == FollowUp::RetryExpired { SHORT_EXPIRY_MS } else { EXPIRY_MS };
+        let expire_ms = now_ms() + expiry_ms;
         let request = sale.request(expire_ms);
-        let mut response = self.send(number, Method::PUT, "", &request).await;
-        self.sale(number).is_answered = true;
+        let mut response = self.send(index, Method::PUT, "", &request).await;
+        self.sale(index).has_response = true;
         while response["final"] == false && !self.is_after_disaster.get() {
             sleep(PAUSE / 2).await;
             // Without retries, so that the follow-up is the new cluster's first request.
             response =
-                self.try_send(number, Method::GET, "", &Value::Null).await.unwrap_or(response);
+                self.try_send(index, Method::GET, "", &Value::Null).await.unwrap_or(response);
         }
         if matches!(follow_up, FollowUp::RetryRefund | FollowUp::AfterImport)
             && response["state"] == "PAID"
         {
-            self.refund(number, EARLY_REFUND).await;
+            self.refund(index, EARLY_REFUND).await;
         }
-        while !self.is_after_disaster.get() || life_ms == SHORT_LIFE_MS && now_ms() <= expire_ms {
+        while !self.is_after_disaster.get() || expiry_ms == SHORT_EXPIRY_MS && now_ms() <= expire_ms
+        {
             sleep(PAUSE).await;
         }
-        if !self.sale(number).is_told_unpaid {
-            self.come_back(number, follow_up, &request).await;
+        if !self.sale(index).reported_unpaid {
+            self.send_follow_up(index, follow_up, &request).await;
         }
         loop {
-            let response = self.send(number, Method::GET, "", &Value::Null).await;
-            self.sale(number).is_followed_up = true;
+            let response = self.send(index, Method::GET, "", &Value::Null).await;
+            self.sale(index).is_followed_up = true;
             if response["final"] != false {
                 return;
             }
@@ -290,71 +292,71 @@ impl Api {
         }
     }
 
-    async fn come_back(&self, number: usize, follow_up: FollowUp, request: &Value) {
-        let is_paid = self.sale(number).paid_ms.is_some();
+    async fn send_follow_up(&self, index: usize, follow_up: FollowUp, request: &Value) {
+        let is_paid = self.sale(index).paid_ms.is_some();
         match follow_up {
             FollowUp::Retry | FollowUp::RetryExpired => {
-                self.send(number, Method::PUT, "", request).await;
+                self.send(index, Method::PUT, "", request).await;
             }
             FollowUp::Close | FollowUp::Reverse => {
                 let path = if follow_up == FollowUp::Close { "/close" } else { "/reverse" };
-                let response = self.send(number, Method::POST, path, &json!({})).await;
-                self.sale(number).is_cancelled = response["final"].is_boolean();
+                let response = self.send(index, Method::POST, path, &json!({})).await;
+                self.sale(index).is_cancelled = response["final"].is_boolean();
             }
-            FollowUp::Refund if is_paid => self.refund(number, LATE_REFUND).await,
+            FollowUp::Refund if is_paid => self.refund(index, LATE_REFUND).await,
             FollowUp::RetryRefund | FollowUp::AfterImport if is_paid => {
-                self.refund(number, EARLY_REFUND).await;
+                self.refund(index, EARLY_REFUND).await;
             }
             _ => {}
         }
     }
 
     /// Repeats a refund until it is final or rejected.
-    async fn refund(&self, number: usize, amount: i64) {
+    async fn refund(&self, index: usize, amount: i64) {
         let (path, body) =
             (format!("/refunds/r-{amount}"), json!({"amount": amount, "currency": "CNY"}));
-        self.sale(number).refund_began_ms.get_or_insert_with(now_ms);
+        self.sale(index).refund_began_ms.get_or_insert_with(now_ms);
         loop {
-            let response = self.send(number, Method::PUT, &path, &body).await;
+            let response = self.send(index, Method::PUT, &path, &body).await;
             if response["final"] != false {
                 let has_succeeded = response["state"] == "SUCCESS";
-                return self.sale(number).refunds.entry(amount).or_default().push(has_succeeded);
+                return self.sale(index).refunds.entry(amount).or_default().push(has_succeeded);
             }
             sleep(PAUSE / 2).await;
         }
     }
 
-    async fn send(&self, number: usize, method: Method, path: &str, body: &Value) -> Value {
+    async fn send(&self, index: usize, method: Method, path: &str, body: &Value) -> Value {
         loop {
-            match self.try_send(number, method.clone(), path, body).await {
+            match self.try_send(index, method.clone(), path, body).await {
                 Some(response) => return response,
                 None => sleep(PAUSE).await,
             }
         }
     }
 
-    /// `None`: there was no response, or it asks for a retry.
+    /// Sends a request once. Returns `None` if there is no response, or it calls for a retry.
     async fn try_send(
         &self,
-        number: usize,
+        index: usize,
         method: Method,
         path: &str,
         body: &Value,
     ) -> Option<Value> {
         let url = {
-            let sale = self.sale(number);
-            format!("{}/{}/{}{path}", self.payments, sale.merchant(), sale.order())
+            let sale = self.sale(index);
+            format!("{}/{}/{}{path}", self.payments_url, sale.merchant(), sale.order())
         };
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let headers = vec![("Authorization", self.token.clone())];
         let _connection = self.connections.acquire().await.ok()?;
-        let is_late = self.sale(number).follow_up() == FollowUp::AfterImport;
+        let is_late = self.sale(index).follow_up() == FollowUp::AfterImport;
         if is_late && self.is_after_disaster.get() && !self.is_imported.get() {
             return None;
         }
-        let (_, bytes) = self.post.ask((method, &url), headers, &body).await?;
+        let (_, bytes) = self.post.request((method, &url), headers, &body).await?;
         let response: Value = serde_json::from_slice(&bytes).ok()?;
-        self.sale(number).note(&response);
+        self.sale(index).record(&response);
         (response["again"] != "same").then_some(response)
     }
 }

@@ -14,15 +14,15 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// So many merchants are kept from the load: enough for a site that leads one shard.
+/// The number of merchants kept out of the load: enough for a site that leads one shard.
 pub(in crate::drill) const SHOPS: u32 = 200;
 const WINDOW_S: u64 = 600;
 /// The time that one pattern may take, seconds.
 const PATTERN_S: u64 = 20;
-const ANSWER_IN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const TRIES: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(250);
-/// No small amount.
+/// An amount that the night rule does not count as small.
 const PRICE: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ pub(super) struct Shops<'a> {
     deployment: &'a Deployment,
     client: Client,
     signers: BTreeMap<MchId, Signer>,
-    /// Those of the wanted shards that have shown no pattern yet.
+    /// The merchants of the wanted shards that have no pattern yet.
     unused: RefCell<Vec<MchId>>,
     sales: Cell<u64>,
 }
@@ -77,7 +77,7 @@ impl<'a> Shops<'a> {
         Ok(Self { deployment, client, signers, unused, sales: Cell::new(0) })
     }
 
-    /// Plants each pattern at a new shop, `short` of so many payments. The device's comes last.
+    /// Plants each pattern at a new shop, omitting `short` payments. `Device` comes last.
     pub(super) async fn plant_all(&self, short: u8) -> Result<Vec<(MchId, Pattern)>, Failure> {
         let mut planted = Vec::new();
         for pattern in [Pattern::Night, Pattern::Takings, Pattern::Addresses, Pattern::Device] {
@@ -104,8 +104,8 @@ impl<'a> Shops<'a> {
             Pattern::Takings => {
                 // Crossing the date line makes the first payments yesterday's.
                 for (offset, count) in [("-12:00", 10), ("+12:00", 21 - short)] {
-                    let words = ["limit", "set", shop.as_str(), "--utc-offset", offset];
-                    self.deployment.operate(1, &words).await?;
+                    let args = ["limit", "set", shop.as_str(), "--utc-offset", offset];
+                    self.deployment.run_admin(1, &args).await?;
                     self.sell((0..count).map(|_| self.sale(shop, PRICE))).await?;
                 }
                 Ok(())
@@ -122,7 +122,7 @@ impl<'a> Shops<'a> {
                     .await?;
                 // Sites read their shards in any order, and must agree on who came last.
                 for site in self.deployment.sites() {
-                    self.deployment.booked(site).await?;
+                    self.deployment.wait_booked(site).await?;
                 }
                 // On a busy machine that wait may outlast the window.
                 avoid_end_of(WINDOW_S, PATTERN_S).await;
@@ -133,23 +133,27 @@ impl<'a> Shops<'a> {
         }
     }
 
-    /// Fails unless a new payment is refused as that of a suspended merchant.
-    pub(super) async fn is_refused(&self, shop: MchId) -> Result<(), Failure> {
-        self.insist(&self.sale(shop, PRICE), |reply| reply.code == Code::MerchantNotActive).await
+    /// Fails unless a new payment is rejected because the merchant is suspended.
+    pub(super) async fn check_suspended(&self, shop: MchId) -> Result<(), Failure> {
+        self.pay_until(&self.sale(shop, PRICE), |reply| reply.code == Code::MerchantNotActive).await
     }
 
     async fn sell(&self, sales: impl IntoIterator<Item = Pay<'_>>) -> Result<(), Failure> {
         for sale in sales {
-            self.insist(&sale, |reply| reply.state == OrderState::Paid).await?;
+            self.pay_until(&sale, |reply| reply.state == OrderState::Paid).await?;
         }
         Ok(())
     }
 
-    async fn insist(&self, pay: &Pay<'_>, is_due: fn(&OrderReply) -> bool) -> Result<(), Failure> {
+    async fn pay_until(
+        &self,
+        pay: &Pay<'_>,
+        is_expected: fn(&OrderReply) -> bool,
+    ) -> Result<(), Failure> {
         let mut last = String::new();
         for _ in 0..TRIES {
-            last = match self.client.pay(pay, &self.signers[&pay.mch_id], ANSWER_IN).await {
-                Ok(reply) if is_due(&reply) => return Ok(()),
+            last = match self.client.pay(pay, &self.signers[&pay.mch_id], RESPONSE_TIMEOUT).await {
+                Ok(reply) if is_expected(&reply) => return Ok(()),
                 Ok(reply) => format!("{} {}", reply.code.name(), reply.state.name()),
                 Err(error) => error.to_string(),
             };
@@ -160,10 +164,10 @@ impl<'a> Shops<'a> {
     }
 
     fn sale(&self, mch_id: MchId, amount: i64) -> Pay<'static> {
-        let number = format!("planted-{}", self.sales.replace(self.sales.get() + 1));
+        let order_id = format!("planted-{}", self.sales.replace(self.sales.get() + 1));
         Pay {
             mch_id,
-            out_trade_no: OutTradeNo::parse(number.as_bytes()).expect("a word and a number"),
+            out_trade_no: OutTradeNo::parse(order_id.as_bytes()).expect("a word and a number"),
             amount: Amount::new(amount).expect("small and positive"),
             currency: Currency::new(*b"CNY").expect("three capitals"),
             method: Method::Wallet,
@@ -186,7 +190,7 @@ pub(in crate::drill) async fn avoid_midnight() {
     avoid_end_of(86_400, WINDOW_S / 2).await;
 }
 
-/// Waits for the next period, unless this one has so many seconds left.
+/// Waits for the next period, unless this one has `needed_s` seconds left.
 async fn avoid_end_of(period_s: u64, needed_s: u64) {
     let left_s = period_s - now_s() % period_s;
     if left_s < needed_s {

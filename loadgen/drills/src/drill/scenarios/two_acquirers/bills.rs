@@ -47,7 +47,7 @@ pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     deployment.configure("\n[notices]\n", &format!("\n{}[notices]\n", entries.concat()))
 }
 
-pub(super) async fn judge(deployment: &Deployment) -> Result<Vec<Goal>, Failure> {
+pub(super) async fn evaluate(deployment: &Deployment) -> Result<Vec<Goal>, Failure> {
     let read = |name: &str| bill::read(&deployment.file(&format!("{name}.toml")), &today());
     let mut goals = Vec::new();
     for (name, channel) in ACQUIRERS {

@@ -1,0 +1,57 @@
+//! The table of simulated providers. The load, the cluster, the phone, the sandbox and the drills
+//! read it, so a new wallet needs only its folder and a line in [`WALLETS`].
+
+use crate::web::Kind;
+use crate::{acquirer, alipay, unionpay, wechatpay};
+
+/// All wallets, in the order that the sandbox's routes prefer. Append new ones: ports and the
+/// requests of stored runs depend on the order.
+pub const WALLETS: &[&WalletKind] = &[&wechatpay::WALLET, &alipay::WALLET, &unionpay::WALLET];
+
+/// A provider that speaks HTTPS, and takes QR orders and barcode payments.
+#[derive(Debug)]
+pub struct WalletKind {
+    /// Its simulator.
+    pub kind: &'static Kind,
+    /// Its name in messages.
+    pub title: &'static str,
+    /// Its name in the sandbox's commands.
+    pub short_name: &'static str,
+    /// The prefixes of its offers and page URLs, besides the simulator's own addresses.
+    pub(crate) offer_prefixes: &'static [&'static str],
+    /// The name of its barcode payments in `--mix`, and in acknowledgement logs.
+    pub mix_name: &'static str,
+    /// The prefixes of the barcodes that the load generator sends.
+    pub barcode_prefixes: &'static [&'static str],
+    /// The length of those barcodes, at most 19.
+    pub barcode_digits: usize,
+    /// The fraction of the full load used in this wallet's drill, which has the simulator's name.
+    pub drill_share: f64,
+    /// What that drill does, and what it measures.
+    pub drill_texts: [&'static str; 2],
+}
+
+impl Kind {
+    /// Whether it is in [`WALLETS`]. Otherwise it is the acquirer's host.
+    pub fn is_wallet(&self) -> bool {
+        *self != acquirer::KIND
+    }
+}
+
+pub(crate) fn wallets() -> impl Iterator<Item = &'static Kind> {
+    WALLETS.iter().map(|wallet| wallet.kind)
+}
+
+/// The wallets, and then the acquirer's host.
+pub fn all() -> impl Iterator<Item = &'static Kind> {
+    wallets().chain([&acquirer::KIND])
+}
+
+pub(crate) fn by_name(name: &str) -> Option<&'static Kind> {
+    all().find(|kind| kind.name == name)
+}
+
+/// The names of all kinds.
+pub(crate) fn names() -> Vec<&'static str> {
+    all().map(|kind| kind.name).collect()
+}
