@@ -73,8 +73,8 @@ fn config() -> EngineConfig {
     }
 }
 
-fn merchant(at: u64) -> MchId {
-    MchId::parse(format!("merchant-{at}").as_bytes()).expect("valid")
+fn merchant(index: u64) -> MchId {
+    MchId::parse(format!("merchant-{index}").as_bytes()).expect("valid")
 }
 
 const MERCHANTS: u64 = 64;
@@ -83,10 +83,10 @@ struct Bench {
     engine: Engine,
     out: Outputs,
     now: Now,
-    paid: u64,
+    payments: u64,
     index: u64,
     merchants: Vec<MchId>,
-    /// Committed blocks, kept when asked.
+    /// The committed blocks, if `keep_log` was set.
     log: Option<Vec<Vec<u8>>>,
 }
 
@@ -96,28 +96,28 @@ impl Bench {
             engine: Engine::new(config()),
             out: Outputs::default(),
             now: Now { mono_us: SECOND, wall_us: 1_764_000_000 * SECOND },
-            paid: 0,
+            payments: 0,
             index: 0,
             merchants: (0..MERCHANTS).map(merchant).collect(),
             log: keep_log.then(Vec::new),
         };
-        bench.give(Input::Lead { term: 1 });
-        bench.give(Input::ChannelUp { channel: 1, up: true });
+        bench.feed(Input::Lead { term: 1 });
+        bench.feed(Input::ChannelUp { channel: 1, up: true });
         for mch_id in bench.merchants.clone() {
-            bench.give(Input::Admin(put_merchant(mch_id)));
+            bench.feed(Input::Admin(put_merchant(mch_id)));
         }
         bench.commit();
         bench
     }
 
-    fn give(&mut self, input: Input<'_>) {
+    fn feed(&mut self, input: Input<'_>) {
         self.engine.handle(input, self.now, &mut self.out).expect("sound");
     }
 
     fn commit(&mut self) {
         let mut block = std::mem::take(&mut self.out.block);
         self.index += 1;
-        self.give(Input::Committed { index: self.index, term: 1, block: &block });
+        self.feed(Input::Committed { index: self.index, term: 1, block: &block });
         if let Some(log) = &mut self.log {
             log.push(block.clone());
         }
@@ -126,24 +126,25 @@ impl Bench {
         self.out.block_records = 0;
     }
 
-    /// Requests as the front hands them over: parsed, hashed.
+    /// Returns a batch of requests, already parsed and hashed, as the engine receives them.
     fn requests(&mut self) -> Vec<PayInput<'static>> {
         (0..BATCH).map(|_| self.request()).collect()
     }
 
     fn request(&mut self) -> PayInput<'static> {
-        self.paid += 1;
+        self.payments += 1;
         let mut digest = [0; 16];
-        // Any well-mixed bytes do: the real digest is computed by the front.
-        let mixed = u128::from(self.paid).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+        // Any well-mixed bytes will do, because the real digest is computed outside the engine.
+        let mixed =
+            u128::from(self.payments).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
         digest.copy_from_slice(&mixed.rotate_left(64).to_be_bytes());
-        let text = format!("order-{:020}", self.paid);
-        let correlation = self.paid;
+        let text = format!("order-{:020}", self.payments);
+        let correlation = self.payments;
         PayInput {
             origin: Origin {
                 checkout: None,
                 waiter: Waiter { connection: 1, stream: 0, kind: kind::PAY, correlation },
-                mch_id: self.merchants[(self.paid % MERCHANTS) as usize],
+                mch_id: self.merchants[(self.payments % MERCHANTS) as usize],
                 gateway: 1,
                 term: 0,
                 wait_us: 0,
@@ -171,12 +172,12 @@ impl Bench {
 
     fn pay(&mut self, requests: &[PayInput<'static>]) {
         for pay in requests {
-            self.give(Input::Pay(*pay));
+            self.feed(Input::Pay(*pay));
         }
         self.commit();
     }
 
-    fn answer(&mut self) {
+    fn respond(&mut self) {
         let sends = std::mem::take(&mut self.out.sends);
         for send in &sends {
             let evidence = Evidence::Response {
@@ -188,7 +189,7 @@ impl Bench {
                 channel_ref: ShortText::new(b"ch-0123456789").expect("short"),
                 discount: None,
             };
-            self.give(Input::Evidence { operation: send.operation, evidence });
+            self.feed(Input::Evidence { operation: send.operation, evidence });
         }
         self.out.sends = sends;
         self.out.sends.clear();
@@ -232,15 +233,15 @@ fn put_merchant(mch_id: MchId) -> AdminInput {
     }
 }
 
-/// Time of the two halves of `batches` batches of payments.
-fn halves(bench: &mut Bench, batches: u64) -> (Duration, Duration) {
+/// Runs batches of payments. Returns the time spent on requests, and on providers' responses.
+fn run_batches(bench: &mut Bench, batches: u64) -> (Duration, Duration) {
     let (mut begin, mut end) = (Duration::ZERO, Duration::ZERO);
     for _ in 0..batches {
         let requests = bench.requests();
         let start = Instant::now();
         bench.pay(&requests);
         let middle = Instant::now();
-        bench.answer();
+        bench.respond();
         begin += middle - start;
         end += middle.elapsed();
     }
@@ -252,13 +253,13 @@ fn payments(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(BATCH));
     let mut bench = Bench::new(false);
     group.bench_function("pay 64: admit and apply BEGIN", |b| {
-        b.iter_custom(|batches| halves(&mut bench, batches).0);
+        b.iter_custom(|batches| run_batches(&mut bench, batches).0);
     });
     group.bench_function("pay 64: evidence and apply END", |b| {
-        b.iter_custom(|batches| halves(&mut bench, batches).1);
+        b.iter_custom(|batches| run_batches(&mut bench, batches).1);
     });
     let mut source = Bench::new(true);
-    halves(&mut source, 256);
+    run_batches(&mut source, 256);
     let log = source.log.take().expect("kept");
     group.throughput(Throughput::Elements(256 * BATCH));
     group.bench_function("replay of 16384 payments", |b| {
@@ -276,21 +277,21 @@ fn payments(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Payments of the shard that is checkpointed.
-const HELD: u64 = 1600 * BATCH;
-/// Payments of one slice.
+/// The number of payments in the shard that is checkpointed.
+const PAYMENTS: u64 = 1600 * BATCH;
+/// The number of payments that a checkpoint writes in one step.
 const SLICE: u64 = 512;
 
 fn checkpoints(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("checkpoint");
     group.sample_size(10);
     let mut bench = Bench::new(false);
-    halves(&mut bench, HELD / BATCH);
+    run_batches(&mut bench, PAYMENTS / BATCH);
     let mut chunks = Vec::new();
     bench.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
     let bytes: usize = chunks.iter().map(Vec::len).sum();
-    println!("{HELD} payments take {bytes} bytes in {} chunks", chunks.len());
-    group.throughput(Throughput::Elements(HELD));
+    println!("{PAYMENTS} payments take {bytes} bytes in {} chunks", chunks.len());
+    group.throughput(Throughput::Elements(PAYMENTS));
     group.bench_function("write 102400 payments", |b| {
         b.iter(|| {
             bench.engine.checkpoint(&mut |chunk| {
@@ -304,18 +305,18 @@ fn checkpoints(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(SLICE));
     group.bench_function("write a slice of 512 payments", |b| {
         b.iter_custom(|slices| {
-            let mut took = Duration::ZERO;
+            let mut elapsed = Duration::ZERO;
             for _ in 0..slices {
                 let start = Instant::now();
                 let slice = bench.engine.checkpoint_slice(SLICE, &mut |chunk| {
                     black_box(chunk.len());
                 });
-                took += start.elapsed();
+                elapsed += start.elapsed();
                 if slice != CheckpointProgress::More {
                     bench.engine.begin_checkpoint(&mut |_| ());
                 }
             }
-            took
+            elapsed
         });
     });
     group.finish();

@@ -1,4 +1,4 @@
-//! Append a batch of 256-byte records and wait until it is durable.
+//! Measures appending a batch of 256-byte records and waiting until it is durable.
 //!
 //! `cargo bench -p benches --bench log`; `BENCH_DIR` names a directory on the
 //! disk to measure (default: the build's target directory).
@@ -29,7 +29,7 @@ fn durable(criterion: &mut Criterion) {
             group.bench_function(records.to_string(), |bencher| {
                 bencher.iter(|| {
                     for _ in 0..records {
-                        log.append(&note(&payload)).expect("room");
+                        log.append(&note_frame(&payload)).expect("room");
                     }
                     flush(&mut log, &notify);
                 });
@@ -39,7 +39,7 @@ fn durable(criterion: &mut Criterion) {
     }
 }
 
-fn note(payload: &[u8]) -> Frame<'_> {
+fn note_frame(payload: &[u8]) -> Frame<'_> {
     Frame { kind: FrameKind::Note, shard: 0, term: 1, index: 0, chain: [0; 32], payload }
 }
 

@@ -1,5 +1,5 @@
-//! Measures the CPU cost of a WeChat Pay code payment, and separately that of its one signature and
-//! one verification. The bench `engine` measures the engine's share.
+//! Measures the CPU cost of a WeChat Pay barcode payment, and separately that of its one signature
+//! and one verification. The bench `engine` measures the engine's share.
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use protocol::channel::{ChannelRequest, ChannelStatus, charge_number, kind};
@@ -20,7 +20,7 @@ const PLATFORM: &[u8] =
 const PUBLIC: &[u8] =
     include_bytes!("../../switch/channel/src/wechatpay/vectors/wx_platform_pub.pem");
 const NOW: HostTime = HostTime(1_767_225_600_000);
-/// As the log keeps it: no notify target, the payer's code, no device, no tags.
+/// The request's content as logged: no notify target, the payer's barcode, no device, no tags.
 const CONTENT: &[u8] = b"\0\x12134567890123456789\0\0";
 
 fn adapter() -> WechatPay {
@@ -36,7 +36,7 @@ fn adapter() -> WechatPay {
     WechatPay::new(&BARCODE, shop, vec![account.expect("32 bytes")])
 }
 
-fn asked() -> ProviderCall<'static> {
+fn charge_call() -> ProviderCall<'static> {
     let amount = Amount::new(1_234).expect("positive");
     ProviderCall {
         method: Method::Micropay,
@@ -72,11 +72,11 @@ fn asked() -> ProviderCall<'static> {
     }
 }
 
-fn code_payment(criterion: &mut Criterion) {
-    let (adapter, asked, nonce) = (adapter(), asked(), [7; 16]);
-    let number = asked.request.charge_no;
+fn barcode_payment(criterion: &mut Criterion) {
+    let (adapter, call, nonce) = (adapter(), charge_call(), [7; 16]);
+    let charge_id = call.request.charge_no;
     let body = format!(
-        r#"{{"appid":"wxd678efh567hg6787","mchid":"1900000109","out_trade_no":"{number}","transaction_id":"4200002026010100000000000000","trade_type":"MICROPAY","trade_state":"SUCCESS","trade_state_desc":"","bank_type":"OTHERS","success_time":"2026-01-01T08:00:00+08:00","payer":{{"openid":"o1"}},"amount":{{"total":1234,"payer_total":1234,"currency":"CNY","payer_currency":"CNY"}}}}"#
+        r#"{{"appid":"wxd678efh567hg6787","mchid":"1900000109","out_trade_no":"{charge_id}","transaction_id":"4200002026010100000000000000","trade_type":"MICROPAY","trade_state":"SUCCESS","trade_state_desc":"","bank_type":"OTHERS","success_time":"2026-01-01T08:00:00+08:00","payer":{{"openid":"o1"}},"amount":{{"total":1234,"payer_total":1234,"currency":"CNY","payer_currency":"CNY"}}}}"#
     );
     let (time, signer) =
         (NOW.seconds().to_string(), SigningKey::from_pem(PLATFORM).expect("a key"));
@@ -88,13 +88,13 @@ fn code_payment(criterion: &mut Criterion) {
         ("Wechatpay-Serial", "PUB_KEY_ID_1"),
         ("Wechatpay-Signature", &signature),
     ];
-    let heard = HttpMessage { status: 200, headers: &headers, body: body.as_bytes() };
+    let response = HttpMessage { status: 200, headers: &headers, body: body.as_bytes() };
     let mut group = criterion.benchmark_group("code payment");
     group.bench_function("request and answer", |bencher| {
         bencher.iter(|| {
-            assert!(black_box(adapter.request(&asked, NOW, &nonce)).is_ok());
-            let said = adapter.response(&asked, &heard, NOW, &nonce);
-            assert_eq!(said.status, ChannelStatus::Success);
+            assert!(black_box(adapter.request(&call, NOW, &nonce)).is_ok());
+            let outcome = adapter.response(&call, &response, NOW, &nonce);
+            assert_eq!(outcome.status, ChannelStatus::Success);
         });
     });
     group.bench_function("signature alone", |bencher| bencher.iter(|| signer.sign(&message)));
@@ -105,5 +105,5 @@ fn code_payment(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, code_payment);
+criterion_group!(benches, barcode_payment);
 criterion_main!(benches);

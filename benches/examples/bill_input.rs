@@ -3,10 +3,13 @@
 //! ```text
 //! cargo run --release -p benches --example bill_input -- DIR 1000000
 //! ```
-//! It prints the commands to measure. One line in fifty is a refund, of which every fifth ends on
-//! the next day. The bill lacks one payment and has one with another amount.
+//! The program prints the commands to measure. One record in fifty is a refund, of which every
+//! fifth ends on the next day. The bill lacks one payment and has one with another amount.
 
-use books::{Books, Chain, Day, FILE_LINES, FileName, Growing, Kind, Line, Part, ReceiptKey};
+use books::{
+    BookRecord, Books, ChainPosition, Day, FILE_RECORDS, FileName, GrowingFile, Kind, Part,
+    ReceiptKey,
+};
 use books::{State, Tags};
 use protocol::channel::{charge_number, hashed_refund_number, order_digest};
 use protocol::code::{Method, Reason, Scene};
@@ -38,23 +41,25 @@ fn main() -> Result<()> {
     let mut neutral = BufWriter::new(File::create(Path::new(dir).join("neutral.csv"))?);
     writeln!(neutral, "kind,reference,amount,currency,fee,time")?;
     let (key, mut files) = (ReceiptKey::from_seed([7; 32]), BTreeMap::new());
-    let seal = |file: &Growing| books.seal(file, Chain { last_block: count, value: [0; 32] }, &key);
+    let seal = |file: &GrowingFile| {
+        books.seal(file, ChainPosition { last_block: count, value: [0; 32] }, &key)
+    };
     let (mut billed, mut sums) = (0, [0; 2]);
-    for number in 0..count {
-        let line = line(number, start_ms + number * DAY_MS / count).ok_or("a line is invalid")?;
-        if number != count / 2 {
-            let fen = line.moved + i64::from(number == count / 3);
-            write_entry(&mut bill, &line, fen)?;
-            sums[usize::from(line.kind == Kind::Refund)] += fen;
-            let kind = if line.kind == Kind::Refund { "refund" } else { "charge" };
-            let reference = line.channel_ref.unwrap_or_default();
+    for index in 0..count {
+        let record = record(index, start_ms + index * DAY_MS / count).ok_or("a line is invalid")?;
+        if index != count / 2 {
+            let fen = record.moved + i64::from(index == count / 3);
+            write_entry(&mut bill, &record, fen)?;
+            sums[usize::from(record.kind == Kind::Refund)] += fen;
+            let kind = if record.kind == Kind::Refund { "refund" } else { "charge" };
+            let reference = record.channel_ref.unwrap_or_default();
             writeln!(neutral, "{kind},{reference},{fen},CNY,1,{DAY} 12:00:00")?;
             billed += 1;
         }
-        let name = FileName { day: line.day(), shard: 0, part: Part::Block(number) };
-        let file = files.entry(name.day).or_insert_with(|| Growing::new(name));
-        file.push(line);
-        if file.len() == FILE_LINES {
+        let name = FileName { day: record.day(), shard: 0, part: Part::Block(index) };
+        let file = files.entry(name.day).or_insert_with(|| GrowingFile::new(name));
+        file.push(record);
+        if file.len() == FILE_RECORDS {
             files.remove(&name.day).iter().try_for_each(seal)?;
         }
     }
@@ -80,16 +85,16 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn line(number: u64, created_at: u64) -> Option<Line> {
-    let is_refund = number % 50 == 49;
-    let payment = number - u64::from(is_refund);
+fn record(index: u64, created_at: u64) -> Option<BookRecord> {
+    let is_refund = index % 50 == 49;
+    let payment = index - u64::from(is_refund);
     let mch_id = MchId::parse(format!("M{:06}", payment % 1_000).as_bytes()).ok()?;
     let out_trade_no = OutTradeNo::parse(format!("order-{payment}").as_bytes()).ok()?;
     let out_refund_no = OutRefundNo::parse(b"refund-1").ok().filter(|_| is_refund);
     let (digest, amount) = (order_digest(&mch_id, &out_trade_no), 100 + (payment % 9_973) as i64);
-    Some(Line {
+    Some(BookRecord {
         kind: if is_refund { Kind::Refund } else { Kind::Payment },
-        at: created_at + if number % 250 == 249 { DAY_MS } else { 300 },
+        at: created_at + if index % 250 == 249 { DAY_MS } else { 300 },
         created_at,
         transaction_id: TransactionId::new(0, payment),
         ordinal: is_refund.into(),
@@ -108,28 +113,29 @@ fn line(number: u64, created_at: u64) -> Option<Line> {
         account: Some(ACCOUNT.into()),
         charge_no: Some(charge_number(&digest, 1)),
         refund_no: out_refund_no.map(|no| hashed_refund_number(&digest, &no)),
-        channel_ref: ShortText::new(format!("4200002791202601{number:012}").as_bytes()),
+        channel_ref: ShortText::new(format!("4200002791202601{index:012}").as_bytes()),
         capture_ref: None,
         refund_reason: None,
         receiver: None,
         origin: None,
         tags: Some(Tags::new([("store", (payment % 97).to_string())])),
-        block: Some(number),
+        block: Some(index),
     })
 }
 
-fn write_entry(bill: &mut impl Write, line: &Line, fen: i64) -> Result<()> {
-    let time = books::rfc3339(line.created_at, UTC_OFFSET_MIN)[..19].replace('T', " ");
-    let (theirs, ours) = line.channel_ref.zip(line.charge_no).ok_or("a line has no number")?;
-    let (state, refund_no, refund_state, [paid, back]) = match line.refund_no {
-        Some(number) => ("REFUND", number.to_string(), "PROCESSING", [0, fen].map(yuan)),
+fn write_entry(bill: &mut impl Write, record: &BookRecord, fen: i64) -> Result<()> {
+    let time = books::rfc3339(record.created_at, UTC_OFFSET_MIN)[..19].replace('T', " ");
+    let (provider_id, charge_id) =
+        record.channel_ref.zip(record.charge_no).ok_or("a line has no number")?;
+    let (state, refund_no, refund_state, [paid, refunded]) = match record.refund_no {
+        Some(id) => ("REFUND", id.to_string(), "PROCESSING", [0, fen].map(yuan)),
         None => ("SUCCESS", "0".to_owned(), "", [fen, 0].map(yuan)),
     };
     Ok(write!(
         bill,
-        "`{time},`wxab8acd895ab1638a,`{ACCOUNT},`0,`till-7,`{theirs},`{ours},\
+        "`{time},`wxab8acd895ab1638a,`{ACCOUNT},`0,`till-7,`{provider_id},`{charge_id},\
          `oPayer0000000000000000000001,`MICROPAY,`{state},`OTHERS,`CNY,`{paid},`0.00,`0,`{refund_no},\
-         `{back},`0.00,`,`{refund_state},`咖啡,`{},`0.01000,`0.60%,`{paid},`{back},`\r\n",
-        line.out_trade_no
+         `{refunded},`0.00,`,`{refund_state},`咖啡,`{},`0.01000,`0.60%,`{paid},`{refunded},`\r\n",
+        record.out_trade_no
     )?)
 }

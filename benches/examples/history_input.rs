@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 
-use history::{DiskHistory, History, Opening, Row};
+use history::{DiskHistory, History, HistoryLoader, Row};
 use protocol::channel::order_digest;
 use protocol::code::{Method, OrderState, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -28,14 +28,14 @@ use switch::engine::{CheckpointProgress, Engine, Now, Outputs, Restore, digest_o
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// Payments of a block.
+/// The number of payments per log block.
 const BLOCK: u64 = 256;
-/// Payments that a checkpoint looks at in one step.
+/// The number of payments that a checkpoint visits in one step.
 const SLICE: u64 = 4096;
 /// How many of the merchants from `init` are used, counted from the first.
 const MERCHANTS: u32 = 200;
 /// Offset of the flag in a checkpoint's note that says the log does not lead up to it.
-const RECEIVED_AT: usize = CHECKPOINT_NOTE_BYTES - 3;
+const RECEIVED_OFFSET: usize = CHECKPOINT_NOTE_BYTES - 3;
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -44,10 +44,10 @@ fn main() -> Result<()> {
     if config.sites.len() > 1 {
         return Err("the site must be alone".into());
     }
-    let each = payments.parse::<u64>()? / u64::from(config.shards);
-    // Fails while the site runs.
-    let opening =
-        Opening::start(&config.data_dir.join(HISTORY)).with_filter_mib(config.history.filter_mib);
+    let per_shard = payments.parse::<u64>()? / u64::from(config.shards);
+    // This fails while the site is running.
+    let opening = HistoryLoader::start(&config.data_dir.join(HISTORY))
+        .with_filter_mib(config.history.filter_mib);
     let history = &opening.finish(config.cluster, config.history.generation_keys)?;
     let mut shards = Shard::restore_all(config)?;
     if shards.iter().any(|shard| shard.engine.level().has_generations()) {
@@ -59,11 +59,11 @@ fn main() -> Result<()> {
     let half = shards.len().div_ceil(2);
     std::thread::scope(|scope| {
         let fill = |shards: &mut [Shard]| -> Result<()> {
-            shards.iter_mut().try_for_each(|shard| shard.fill(each, config, history))
+            shards.iter_mut().try_for_each(|shard| shard.fill(per_shard, config, history))
         };
         let threads: Vec<_> =
             shards.chunks_mut(half).map(|shards| scope.spawn(move || fill(shards))).collect();
-        // Epochs that are sealed at once are spared the merge of their tables.
+        // Sealing each epoch promptly avoids having to merge its tables first.
         while !threads.iter().all(|thread| thread.is_finished()) {
             if !history.merge_step()? {
                 std::thread::sleep(Duration::from_millis(20));
@@ -76,7 +76,7 @@ fn main() -> Result<()> {
 
 struct Shard {
     engine: Engine,
-    at: Checkpoint,
+    checkpoint: Checkpoint,
     note: CheckpointNote,
 }
 
@@ -93,7 +93,7 @@ impl Shard {
                 && frame.kind == FrameKind::Block
                 && frame.index > shard.engine.applied()
             {
-                shard.at.term = frame.term;
+                shard.checkpoint.term = frame.term;
                 applied = shard.apply(frame.payload);
             }
             if applied.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -111,21 +111,21 @@ impl Shard {
             restore.chunk(&chunk)?;
         }
         let note = reader.note().ok_or("the checkpoint is of an earlier version")?;
-        Ok(Self { engine: restore.finish()?, at: reader.of(), note })
+        Ok(Self { engine: restore.finish()?, checkpoint: reader.checkpoint(), note })
     }
 
     fn apply(&mut self, block: &[u8]) -> Result<()> {
         let (index, out) = (self.engine.applied() + 1, &mut Outputs::default());
-        Ok(self.engine.apply(index, self.at.term, block, Now::default(), out)?)
+        Ok(self.engine.apply(index, self.checkpoint.term, block, Now::default(), out)?)
     }
 
     fn fill(&mut self, payments: u64, config: &Config, history: &DiskHistory) -> Result<()> {
-        let shard = self.at.shard;
+        let shard = self.checkpoint.shard;
         let all = (1..=MERCHANTS).flat_map(|n| MchId::parse(format!("M{n:06}").as_bytes()));
         let merchants: Vec<_> = all.filter(|id| id.shard(config.shards) == shard).collect();
         let mut block = Vec::new();
         for _ in 0..payments.div_ceil(BLOCK) {
-            let (next, now_us) = (self.begun() + 1, clock::host().wall_us);
+            let (next, now_us) = (self.payment_count() + 1, clock::host().wall_us);
             for (sequence, mch_id) in (next..next + BLOCK).zip(merchants.iter().cycle()) {
                 pay(&mut block, now_us, sequence, *mch_id);
             }
@@ -137,15 +137,15 @@ impl Shard {
         }
         self.store(history)?;
         self.write_checkpoint(config, history)?;
-        println!("shard {shard} has {} payments", self.begun());
+        println!("shard {shard} has {} payments", self.payment_count());
         Ok(())
     }
 
-    fn begun(&self) -> u64 {
+    fn payment_count(&self) -> u64 {
         self.engine.evicted_count() + self.engine.resident_count()
     }
 
-    /// Moves the settled payments from memory to the history.
+    /// Moves the final payments from memory to the history.
     fn store(&mut self, history: &DiskHistory) -> Result<()> {
         let index = self.engine.begin_checkpoint(&mut |_| {});
         while self.engine.checkpoint_slice(SLICE, &mut |_| {}) != CheckpointProgress::None {}
@@ -155,19 +155,20 @@ impl Shard {
             digest: digest_of(state).expect("a payment"),
             state: state.to_vec(),
         };
-        // Collected, so that the store knows how many come.
+        // The rows are collected first, so that the store knows their count.
         let all: Vec<_> = rows(&packed).collect();
-        history.put(self.at.shard, index, &mut all.into_iter().map(row))?;
+        history.put(self.checkpoint.shard, index, &mut all.into_iter().map(row))?;
         self.engine.checkpoint_is_durable(Now::default());
         self.engine.evict(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
         Ok(())
     }
 
     fn write_checkpoint(&mut self, config: &Config, history: &DiskHistory) -> Result<()> {
-        (self.at.index, self.note[RECEIVED_AT]) = (self.engine.applied(), 1);
-        history.cover(self.at.shard, self.at.index)?;
+        (self.checkpoint.index, self.note[RECEIVED_OFFSET]) = (self.engine.applied(), 1);
+        history.cover(self.checkpoint.shard, self.checkpoint.index)?;
         let checkpoints = storage::checkpoints(&config.worker_log().dir)?;
-        let (mut writer, mut chunks) = (checkpoints.create(self.at, &self.note)?, Vec::new());
+        let (mut writer, mut chunks) =
+            (checkpoints.create(self.checkpoint, &self.note)?, Vec::new());
         self.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
         chunks.iter().try_for_each(|chunk| writer.chunk(chunk))?;
         Ok(writer.commit().map(drop)?)
@@ -177,7 +178,7 @@ impl Shard {
 /// Appends the two records of a payment that is as large, and as random, as the load generator's.
 fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
     let out_trade_no =
-        OutTradeNo::parse(&numbered(*b"old-0000000000000000", sequence)).expect("valid");
+        OutTradeNo::parse(&with_suffix(*b"old-0000000000000000", sequence)).expect("valid");
     let digest = order_digest(&mch_id, &out_trade_no);
     let random =
         u128::from_le_bytes(digest).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
@@ -216,7 +217,7 @@ fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
         order_state: OrderState::Paid,
         reason: Reason::None,
         amount,
-        channel_ref: ShortText::new(&numbered(*b"P000000000000", (random >> 80) as u64))
+        channel_ref: ShortText::new(&with_suffix(*b"P000000000000", (random >> 80) as u64))
             .expect("short"),
         offer: None,
         discount: None,
@@ -225,9 +226,9 @@ fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
 }
 
 /// Overwrites the last 12 bytes with a number in hexadecimal, more cheaply than `format!`.
-fn numbered<const N: usize>(mut text: [u8; N], number: u64) -> [u8; N] {
-    for (place, digit) in text.iter_mut().rev().take(12).enumerate() {
-        *digit = b"0123456789abcdef"[(number >> (4 * place)) as usize % 16];
+fn with_suffix<const N: usize>(mut text: [u8; N], number: u64) -> [u8; N] {
+    for (index, digit) in text.iter_mut().rev().take(12).enumerate() {
+        *digit = b"0123456789abcdef"[(number >> (4 * index)) as usize % 16];
     }
     text
 }

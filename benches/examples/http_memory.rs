@@ -1,5 +1,5 @@
-//! An `axum` server that answers each payment from memory, on one thread like the switch's HTTP
-//! front. It is the baseline for `loadgen run --http` (docs/internals/benchmarks.md).
+//! An `axum` server that responds to each payment from memory, on one thread like the HTTP API
+//! server. It is the baseline for `loadgen run --http` (docs/internals/benchmarks.md).
 
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::put;
@@ -10,8 +10,9 @@ const PAID: &str = r#"{"state":"PAID","reason":"NONE","final":true,"replayed":fa
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::io::Result<()> {
-    let answer = |_: Bytes| async { ([(CONTENT_TYPE, "application/json")], PAID) };
-    let app = Router::new().route("/v1/payments/{mch_id}/{out_trade_no}", put(answer).get(answer));
+    let handler = |_: Bytes| async { ([(CONTENT_TYPE, "application/json")], PAID) };
+    let app =
+        Router::new().route("/v1/payments/{mch_id}/{out_trade_no}", put(handler).get(handler));
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 7416)).await?;
     axum::serve(listener, app).await
 }

@@ -1,10 +1,10 @@
-//! The directory of the books: which files there are, and how they come and go.
+//! The books' directory: lists, writes and deletes the Parquet files.
 //!
-//! At no moment does a seal stand beside other bytes than it signs, or beside none: it is written
-//! after its file, and removed before it.
+//! A seal is a finished file's signature. It is written after its file and removed before it, so it
+//! never exists without the exact bytes that it signs.
 
-use crate::format::{Data, Index};
-use crate::{Day, Error, FileName, Growing, Part};
+use crate::format::{FileData, Index};
+use crate::{Day, Error, FileName, GrowingFile, Part};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
@@ -12,55 +12,55 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The books in one directory. Clones share what they know of the files' footers.
+/// The books in one directory. Clones share a cache of the files' footers.
 #[derive(Clone)]
 pub struct Books(Arc<Shared>);
 
 struct Shared {
     dir: PathBuf,
-    footers: Mutex<BTreeMap<FileName, Arc<Stored>>>,
+    footers: Mutex<BTreeMap<FileName, Arc<StoredFile>>>,
 }
 
-/// A file of one day.
+/// An entry in the listing of a day's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Listed {
-    /// Its name.
+pub struct ListedFile {
+    /// The file's name.
     pub name: FileName,
-    /// Whether it has a seal. It is listed even if only the seal is left.
+    /// Whether the file has a seal. The file is listed even if only its seal is left.
     pub sealed: bool,
 }
 
-/// One version of one file.
-pub(crate) struct Stored {
+/// The cached footer of one version of a file.
+pub(crate) struct StoredFile {
     pub(crate) name: FileName,
     pub(crate) index: Index,
     path: PathBuf,
     version: Version,
 }
 
-/// Inode, length and time of the last change.
+/// A file's inode, length and modification time (seconds and nanoseconds).
 type Version = (u64, u64, i64, i64);
 
 impl Books {
-    /// Books that exist.
+    /// Opens existing books.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, Error> {
         let books = Self(Arc::new(Shared { dir: dir.into(), footers: Mutex::default() }));
-        let lines = books.lines_dir();
-        fs::read_dir(&lines).map_err(Error::io(&lines))?;
+        let records = books.records_dir();
+        fs::read_dir(&records).map_err(Error::io(&records))?;
         Ok(books)
     }
 
-    /// For the one writer: makes the directory, or clears away what a crash left half done.
+    /// Opens the books for their only writer. Creates the directory, or cleans up after a crash.
     pub fn create(dir: impl Into<PathBuf>) -> Result<Self, Error> {
         let dir = dir.into();
-        let lines = dir.join(LINES);
-        make_dir(&lines)?;
+        let records = dir.join(RECORDS_DIR);
+        make_dir(&records)?;
         let books = Self::open(dir)?;
-        for name in names(&lines)?.iter().filter(|name| is_temporary(name)) {
-            fs::remove_dir_all(lines.join(name)).map_err(Error::io(&lines.join(name)))?;
+        for name in list_dir(&records)?.iter().filter(|name| is_temporary(name)) {
+            fs::remove_dir_all(records.join(name)).map_err(Error::io(&records.join(name)))?;
         }
         for day in books.days()?.into_iter().map(|day| books.day_dir(day)) {
-            for name in names(&day)?.iter().filter(|name| is_temporary(name)) {
+            for name in list_dir(&day)?.iter().filter(|name| is_temporary(name)) {
                 remove_file(&day.join(name))?;
             }
         }
@@ -72,37 +72,37 @@ impl Books {
         &self.0.dir
     }
 
-    /// Where a file lies.
+    /// Returns the path of a file.
     pub fn path(&self, name: FileName) -> PathBuf {
-        self.lines_dir().join(name.to_string())
+        self.records_dir().join(name.to_string())
     }
 
     /// The UTC days that have a directory, oldest first.
     pub fn days(&self) -> Result<Vec<Day>, Error> {
-        let names = names(&self.lines_dir())?;
+        let names = list_dir(&self.records_dir())?;
         Ok(names.iter().filter_map(|name| name.strip_prefix("day=")?.parse().ok()).collect())
     }
 
     /// The files of a day, by shard and part.
-    pub fn files(&self, day: Day) -> Result<Vec<Listed>, Error> {
+    pub fn files(&self, day: Day) -> Result<Vec<ListedFile>, Error> {
         Ok(self.listing(day)?.unwrap_or_default())
     }
 
-    /// A name that no file with filled-in lines has yet.
-    pub fn next_fill(&self, day: Day, shard: u16) -> Result<FileName, Error> {
+    /// Returns the next unused name for a file of backfilled records.
+    pub fn next_backfill(&self, day: Day, shard: u16) -> Result<FileName, Error> {
         let counts = self.files(day)?.into_iter().filter_map(|file| match file.name.part {
-            Part::Fill(count) if file.name.shard == shard => Some(count),
+            Part::Backfill(count) if file.name.shard == shard => Some(count),
             _ => None,
         });
-        Ok(FileName { day, shard, part: Part::Fill(counts.max().unwrap_or(0) + 1) })
+        Ok(FileName { day, shard, part: Part::Backfill(counts.max().unwrap_or(0) + 1) })
     }
 
-    /// Writes a file without a seal, in place of any file of that name.
-    pub fn write(&self, growing: &Growing) -> Result<(), Error> {
+    /// Writes a file without a seal, replacing any file of that name.
+    pub fn write(&self, growing: &GrowingFile) -> Result<(), Error> {
         self.write_encoded(growing.name(), &growing.encode())
     }
 
-    /// As [`Self::write`], with the bytes of [`Growing::encode`].
+    /// As [`Self::write`], with the bytes of [`GrowingFile::encode`].
     pub fn write_encoded(&self, name: FileName, bytes: &[u8]) -> Result<(), Error> {
         make_dir(&self.day_dir(name.day))?;
         remove_file(&self.seal_path(name))?;
@@ -110,9 +110,12 @@ impl Books {
         write_atomically(&path, bytes).map_err(Error::io(&path))
     }
 
-    /// All lines of a file. Its checksums are checked, and its seal is not.
-    pub fn read(&self, name: FileName) -> Result<Growing, Error> {
-        Growing::read(name, &Data::in_memory(&self.path(name), self.bytes(name)?.into()))
+    /// Reads all records of a file. Verifies its checksums, but not its seal.
+    pub fn read(&self, name: FileName) -> Result<GrowingFile, Error> {
+        GrowingFile::read(
+            name,
+            &FileData::in_memory(&self.path(name), self.read_bytes(name)?.into()),
+        )
     }
 
     /// Removes a file and its seal, if they are there.
@@ -121,32 +124,32 @@ impl Books {
         remove_file(&self.path(name))
     }
 
-    /// Deletes the days before this one, and names them. A reader sees a day whole or not at all.
+    /// Deletes and returns the days before `first_kept`. Each day disappears atomically.
     pub fn delete_before(&self, first_kept: Day) -> Result<Vec<Day>, Error> {
         let mut days = self.days()?;
         days.retain(|day| *day < first_kept);
-        let note = || days.last().map_or(Ok(()), |last| self.note_dropped(*last));
-        // A full disk may have room for the note only afterwards.
-        let noted = note();
+        let mark = || days.last().map_or(Ok(()), |last| self.note_dropped(*last));
+        // A full disk may have space for the marker file only after the deletion.
+        let marked = mark();
         for dir in days.iter().map(|day| self.day_dir(*day)) {
-            let aside = temporary(&dir);
+            let temp = temporary(&dir);
             let delete = || {
-                // What an earlier failure left would be in the way.
-                if aside.exists() {
-                    fs::remove_dir_all(&aside)?;
+                // Leftovers from an earlier failure would block the rename.
+                if temp.exists() {
+                    fs::remove_dir_all(&temp)?;
                 }
-                fs::rename(&dir, &aside)?;
+                fs::rename(&dir, &temp)?;
                 sync_parent(&dir)?;
-                fs::remove_dir_all(&aside)
+                fs::remove_dir_all(&temp)
             };
             delete().map_err(Error::io(&dir))?;
         }
         self.footers().retain(|name, _| name.day >= first_kept);
-        noted.or_else(|_| note())?;
+        marked.or_else(|_| mark())?;
         Ok(days)
     }
 
-    /// Notes that lines of this day are deleted or left out, so that it never passes for empty.
+    /// Notes that this day's records were deleted or skipped, so it is not mistaken for empty.
     pub fn note_dropped(&self, day: Day) -> Result<(), Error> {
         if self.kept_from()? > Some(day) {
             return Ok(());
@@ -156,17 +159,17 @@ impl Books {
     }
 
     /// Call this before the writer adds a file to a day. If the day was dropped, its new directory
-    /// is marked, so that it does not pass for a whole day that operators have copied back.
+    /// is marked, so that it is not mistaken for a complete day that operators have copied back.
     pub fn mark_if_dropped(&self, day: Day) -> Result<(), Error> {
         let dir = self.day_dir(day);
         if dir.is_dir() || self.kept_from()? <= Some(day) {
             return Ok(());
         }
-        let aside = temporary(&dir);
-        make_dir(&aside)?;
-        let marked = write_atomically(&aside.join(PARTIAL), b"");
+        let temp = temporary(&dir);
+        make_dir(&temp)?;
+        let marked = write_atomically(&temp.join(PARTIAL), b"");
         marked
-            .and_then(|()| fs::rename(&aside, &dir))
+            .and_then(|()| fs::rename(&temp, &dir))
             .and_then(|()| sync_parent(&dir))
             .map_err(Error::io(&dir))
     }
@@ -187,9 +190,9 @@ impl Books {
         text.trim().parse().map(Some).map_err(|cause| Error::damaged(&path, cause))
     }
 
-    /// `None`: the day has no directory.
-    pub(crate) fn listing(&self, day: Day) -> Result<Option<Vec<Listed>>, Error> {
-        let names = match names(&self.day_dir(day)) {
+    /// Lists a day's files, or returns `None` if the day has no directory.
+    pub(crate) fn listing(&self, day: Day) -> Result<Option<Vec<ListedFile>>, Error> {
+        let names = match list_dir(&self.day_dir(day)) {
             Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
                 return Ok(None);
             }
@@ -202,65 +205,65 @@ impl Books {
                 *files.entry(file).or_insert(false) |= sealed.is_some();
             }
         }
-        Ok(Some(files.into_iter().map(|(name, sealed)| Listed { name, sealed }).collect()))
+        Ok(Some(files.into_iter().map(|(name, sealed)| ListedFile { name, sealed }).collect()))
     }
 
-    /// The file as it is now.
-    pub(crate) fn stored(&self, name: FileName) -> Result<Arc<Stored>, Error> {
-        let now = fs::metadata(self.path(name)).map_err(|error| self.absent(name, error))?;
-        match self.known(name, version(&now)) {
+    /// Returns the footer of the file's current version.
+    pub(crate) fn stored(&self, name: FileName) -> Result<Arc<StoredFile>, Error> {
+        let metadata =
+            fs::metadata(self.path(name)).map_err(|error| self.open_error(name, error))?;
+        match self.cached(name, version(&metadata)) {
             Some(stored) => Ok(stored),
-            None => self.opened(name).map(|(stored, _)| stored),
+            None => self.open_file(name).map(|(stored, _)| stored),
         }
     }
 
-    /// The file as it is now, and its bytes, which stay even if it is replaced.
-    pub(crate) fn opened(&self, name: FileName) -> Result<(Arc<Stored>, Data), Error> {
+    /// Opens the file's current version, which stays readable even if the file is replaced.
+    pub(crate) fn open_file(&self, name: FileName) -> Result<(Arc<StoredFile>, FileData), Error> {
         let path = self.path(name);
-        let (data, version) = open(&path).map_err(|error| self.absent(name, error))?;
-        if let Some(stored) = self.known(name, version) {
+        let (data, version) = open(&path).map_err(|error| self.open_error(name, error))?;
+        if let Some(stored) = self.cached(name, version) {
             return Ok((stored, data));
         }
-        let stored = Arc::new(Stored { name, index: Index::read(&data, name)?, path, version });
+        let stored = Arc::new(StoredFile { name, index: Index::read(&data, name)?, path, version });
         let mut footers = self.footers();
         footers.insert(name, Arc::clone(&stored));
         if footers.len() > FOOTERS_MAX {
-            // The oldest day goes: most questions are about the newest.
+            // Evict from the oldest day, because most queries are about the newest.
             footers.pop_first();
         }
         Ok((stored, data))
     }
 
-    /// All bytes of a file.
-    pub(crate) fn bytes(&self, name: FileName) -> Result<Vec<u8>, Error> {
-        fs::read(self.path(name)).map_err(|error| self.absent(name, error))
+    pub(crate) fn read_bytes(&self, name: FileName) -> Result<Vec<u8>, Error> {
+        fs::read(self.path(name)).map_err(|error| self.open_error(name, error))
     }
 
-    /// The files of a day and shard whose footers were read before. There may be others.
-    pub(crate) fn seen(&self, day: Day, shard: u16) -> Vec<Arc<Stored>> {
+    /// Returns the files of a day and shard whose footers are cached. There may be others.
+    pub(crate) fn cached_files(&self, day: Day, shard: u16) -> Vec<Arc<StoredFile>> {
         let name = |part| FileName { day, shard, part };
-        let all = name(Part::Fill(0))..=name(Part::Block(u64::MAX));
+        let all = name(Part::Backfill(0))..=name(Part::Block(u64::MAX));
         self.footers().range(all).map(|(_, stored)| Arc::clone(stored)).collect()
     }
 
     pub(crate) fn day_dir(&self, day: Day) -> PathBuf {
-        self.lines_dir().join(format!("day={day}"))
+        self.records_dir().join(format!("day={day}"))
     }
 
     pub(crate) fn seal_path(&self, name: FileName) -> PathBuf {
         self.day_dir(name.day).join(format!("_{}.jws", name.file()))
     }
 
-    fn lines_dir(&self) -> PathBuf {
-        self.0.dir.join(LINES)
+    fn records_dir(&self) -> PathBuf {
+        self.0.dir.join(RECORDS_DIR)
     }
 
-    fn known(&self, name: FileName, version: Version) -> Option<Arc<Stored>> {
+    fn cached(&self, name: FileName, version: Version) -> Option<Arc<StoredFile>> {
         self.footers().get(&name).filter(|stored| stored.version == version).cloned()
     }
 
-    /// Tells why a file that was listed cannot be opened.
-    fn absent(&self, name: FileName, error: io::Error) -> Error {
+    /// Returns the error for a listed file that cannot be opened.
+    fn open_error(&self, name: FileName, error: io::Error) -> Error {
         let file = self.path(name);
         match error.kind() {
             ErrorKind::NotFound if self.seal_path(name).exists() => Error::Missing { file },
@@ -269,15 +272,15 @@ impl Books {
         }
     }
 
-    fn footers(&self) -> MutexGuard<'_, BTreeMap<FileName, Arc<Stored>>> {
-        // Entries are whole and are checked before use, whatever thread has panicked.
+    fn footers(&self) -> MutexGuard<'_, BTreeMap<FileName, Arc<StoredFile>>> {
+        // Poisoning is harmless: entries are inserted whole, and are validated before use.
         self.0.footers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Stored {
-    /// The bytes that the index describes.
-    pub(crate) fn open(&self) -> Result<Data, Error> {
+impl StoredFile {
+    /// Opens the file. Fails if it is no longer the version that the index describes.
+    pub(crate) fn open(&self) -> Result<FileData, Error> {
         match open(&self.path) {
             Ok((data, version)) if version == self.version => Ok(data),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io(&self.path)(error)),
@@ -294,9 +297,9 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// As [`write_atomically`], with the concatenation of these parts.
 pub fn write_parts_atomically(path: &Path, parts: &[impl AsRef<[u8]>]) -> io::Result<()> {
-    let aside = temporary(path);
+    let temp = temporary(path);
     let write = || {
-        let (mut file, mut unsynced) = (File::create(&aside)?, 0);
+        let (mut file, mut unsynced) = (File::create(&temp)?, 0);
         for part in parts.iter().flat_map(|part| part.as_ref().chunks(SYNC_BYTES)) {
             file.write_all(part)?;
             unsynced += part.len();
@@ -307,14 +310,14 @@ pub fn write_parts_atomically(path: &Path, parts: &[impl AsRef<[u8]>]) -> io::Re
             }
         }
         file.sync_data()?;
-        fs::rename(&aside, path)?;
+        fs::rename(&temp, path)?;
         sync_parent(path)
     };
-    // On a full disk the space matters more than why it cannot be given back.
-    write().inspect_err(|_| drop(fs::remove_file(&aside)))
+    // Free the space, in case the disk is full. A failure of this cleanup is ignored.
+    write().inspect_err(|_| drop(fs::remove_file(&temp)))
 }
 
-/// Makes a directory and those above it, durably.
+/// Durably creates a directory and its parents.
 pub(crate) fn make_dir(dir: &Path) -> Result<(), Error> {
     if dir.as_os_str().is_empty() || dir.is_dir() {
         return Ok(());
@@ -324,7 +327,7 @@ pub(crate) fn make_dir(dir: &Path) -> Result<(), Error> {
 }
 
 /// The entries of a directory, sorted.
-pub(crate) fn names(dir: &Path) -> Result<BTreeSet<String>, Error> {
+pub(crate) fn list_dir(dir: &Path) -> Result<BTreeSet<String>, Error> {
     let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into());
     fs::read_dir(dir).and_then(|entries| entries.map(name).collect()).map_err(Error::io(dir))
 }
@@ -341,10 +344,10 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-fn open(path: &Path) -> io::Result<(Data, Version)> {
+fn open(path: &Path) -> io::Result<(FileData, Version)> {
     let file = File::open(path)?;
     let metadata = file.metadata()?;
-    Ok((Data::on_disk(path, file, metadata.len()), version(&metadata)))
+    Ok((FileData::on_disk(path, file, metadata.len()), version(&metadata)))
 }
 
 fn version(file: &Metadata) -> Version {
@@ -359,9 +362,9 @@ fn is_temporary(name: &str) -> bool {
     name.starts_with('.') && name.ends_with(".tmp")
 }
 
-const LINES: &str = "lines";
+const RECORDS_DIR: &str = "lines";
 const KEPT_FROM: &str = "kept-from";
 const PARTIAL: &str = "_partial";
 const SYNC_BYTES: usize = 1 << 20;
-/// The footers of a billion lines: 18 KB for a full file, 150 MB in all.
+/// The cache's capacity, enough for a billion records: 18 KB per full file, 150 MB in all.
 const FOOTERS_MAX: usize = 8_192;

@@ -22,17 +22,17 @@ impl Day {
         Self(local_ms(ms, offset_min).div_euclid(DAY_MS) as i32)
     }
 
-    /// When the UTC day begins.
+    /// Returns the start of the UTC day, in Unix milliseconds.
     pub fn start_ms(self) -> u64 {
         self.local_start_ms(0)
     }
 
-    /// When the day begins where clocks are `offset_min` ahead of UTC; not before 1970.
+    /// Returns the start of the day at a UTC offset, in Unix milliseconds, or 0 before 1970.
     pub fn local_start_ms(self, offset_min: i16) -> u64 {
         (i64::from(self.0) * DAY_MS - i64::from(offset_min) * MINUTE_MS).max(0) as u64
     }
 
-    /// The day so many days later.
+    /// Returns the date `days` days later.
     #[must_use]
     pub fn plus(self, days: i32) -> Self {
         Self(self.0.saturating_add(days))
@@ -110,10 +110,10 @@ pub(crate) fn parse_offset(text: &str) -> Result<i16, &'static str> {
         .ok_or("expected a UTC offset from -12:00 to +14:00")
 }
 
-/// The time that a text names: a day or a month, or an empty range at an instant.
+/// Parses a day or a month into a range of Unix milliseconds, and an instant into an empty range.
 ///
 /// # Errors
-/// What was expected instead.
+/// Returns a message that describes the expected format.
 pub fn parse_time(text: &str, now_ms: u64, zone: &Zone) -> Result<Range<u64>, &'static str> {
     let days = |days: Range<Day>| zone.start_ms(days.start)..zone.start_ms(days.end);
     let today = zone.day_of(now_ms);
@@ -139,7 +139,7 @@ fn unix_ms(text: &str) -> Result<u64, &'static str> {
     }
 }
 
-/// A day or a month. The year comes first: `03/04/2026` is two different days in two countries.
+/// Parses a day or a month. The year must come first, because `03/04/2026` is ambiguous.
 fn parse_days(text: &str) -> Result<Range<Day>, &'static str> {
     let parts: Vec<_> = match text.len() == 8 && digits(text).is_some() {
         true => vec![&text[..4], &text[4..6], &text[6..]],
@@ -161,7 +161,7 @@ fn parse_days(text: &str) -> Result<Range<Day>, &'static str> {
     days.ok_or("the calendar has no such date")
 }
 
-/// A date and a time of day, with or without its own offset.
+/// Parses a date and a time of day, which may have its own UTC offset.
 fn parse_instant(date: &str, clock: &str, default: &Zone) -> Result<u64, &'static str> {
     let days = parse_days(date)?;
     if days.end != days.start.plus(1) {

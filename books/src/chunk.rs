@@ -1,27 +1,27 @@
-//! Lines packed in memory. They take about half the space of [`Line`]s, and own no allocations.
+//! Packs records in memory, in about half the space of [`BookRecord`]s and with no allocation each.
 
 use crate::column::{Cell, Column, Scratch, put_digits};
-use crate::{Kind, Line, Position, State};
+use crate::{BookRecord, Kind, Position, State};
 use protocol::code::{Method, Reason, Scene};
 use protocol::id::ShortText;
 use protocol::message::RefundOrigin;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The most lines that a writer copies because a reader holds a snapshot.
-pub(crate) const CHUNK_LINES: usize = 512;
+/// A chunk's capacity. It limits what the writer must copy while a reader holds a snapshot.
+pub(crate) const CHUNK_RECORDS: usize = 512;
 
-/// Some lines, at least one.
+/// A non-empty batch of packed records.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
-    rows: Vec<Fixed>,
+    rows: Vec<FixedPart>,
     /// For each row, its IDs and then its free texts.
     texts: Vec<u8>,
     pub(crate) at: RangeInclusive<u64>,
 }
 
-/// Rows whose texts are loaded in one short loop, so that their cache misses overlap.
-const GATHERED: usize = 32;
+/// How many rows' texts are prefetched in one short loop, so that their cache misses overlap.
+const PREFETCH_ROWS: usize = 32;
 const IDS: usize = 7;
 const FREE_TEXTS: usize = 3;
 const ORIGIN_SHIFT: u32 = 29;
@@ -29,9 +29,9 @@ const _: () = assert!(IDS * ShortText::MAX <= u8::MAX as usize);
 const _: () = assert!(Column::ALL.len() <= ORIGIN_SHIFT as usize);
 const _: () = assert!(RefundOrigin::ALL.len() < 1 << (u32::BITS - ORIGIN_SHIFT));
 
-/// The fixed-size part of a line.
+/// The fixed-size part of a record.
 #[derive(Clone, Debug)]
-struct Fixed {
+struct FixedPart {
     at: u64,
     created_at: u64,
     transaction_id: u64,
@@ -39,13 +39,13 @@ struct Fixed {
     moved: i64,
     net: i64,
     block: u64,
-    /// The offset of the line's texts. The ends below are relative to it.
+    /// The offset of the record's texts. The ends below are relative to it.
     start: u32,
     id_ends: [u8; IDS],
     free_ends: [u32; FREE_TEXTS],
-    /// The receiver follows the free texts. A fourth end would enlarge every row.
+    /// The length of the receiver, which follows the free texts. A `u32` would enlarge every row.
     receiver_len: u8,
-    /// A bit for each column. The top bits hold the origin, for which the row has no other room.
+    /// One bit per column, set if it is null. To save space, the top bits hold the refund's origin.
     nulls: u32,
     channel: u16,
     ordinal: u8,
@@ -57,30 +57,30 @@ struct Fixed {
     currency: [u8; 3],
 }
 
-/// Adds lines to the last chunk, and to new ones when that is full.
-pub(crate) fn append(chunks: &mut Vec<Arc<Chunk>>, mut lines: &[Line]) {
-    while let Some(first) = lines.first() {
-        let Some(last) = chunks.last_mut().filter(|last| last.len() < CHUNK_LINES) else {
+/// Adds records to the last chunk, and to new ones when that is full.
+pub(crate) fn append(chunks: &mut Vec<Arc<Chunk>>, mut records: &[BookRecord]) {
+    while let Some(first) = records.first() {
+        let Some(last) = chunks.last_mut().filter(|last| last.len() < CHUNK_RECORDS) else {
             let texts = Vec::with_capacity(chunks.last().map_or(0, |last| last.texts.len()));
             chunks.push(Arc::new(Chunk { rows: Vec::new(), texts, at: first.at..=first.at }));
             continue;
         };
         let last = Arc::make_mut(last);
-        let room = CHUNK_LINES - last.len();
-        // Once for a chunk, and again after each copy: doubling would overshoot.
-        last.rows.reserve_exact(room);
-        let (fitting, rest) = lines.split_at(room.min(lines.len()));
-        fitting.iter().for_each(|line| last.push(line));
-        if last.len() == CHUNK_LINES {
+        let space = CHUNK_RECORDS - last.len();
+        // This allocates once per chunk and once after each copy. Doubling would overshoot.
+        last.rows.reserve_exact(space);
+        let (fitting, rest) = records.split_at(space.min(records.len()));
+        fitting.iter().for_each(|record| last.push(record));
+        if last.len() == CHUNK_RECORDS {
             last.texts.shrink_to_fit();
         }
-        lines = rest;
+        records = rest;
     }
 }
 
-pub(crate) fn pack(lines: &[Line]) -> Vec<Arc<Chunk>> {
+pub(crate) fn pack(records: &[BookRecord]) -> Vec<Arc<Chunk>> {
     let mut chunks = Vec::new();
-    append(&mut chunks, lines);
+    append(&mut chunks, records);
     chunks
 }
 
@@ -88,8 +88,8 @@ pub(crate) fn rows(chunks: &[Arc<Chunk>]) -> impl Iterator<Item = Row<'_>> {
     chunks.iter().flat_map(|chunk| (0..chunk.len()).map(|row| chunk.row(row)))
 }
 
-/// The columns in which these rows may differ, a bit each. Most columns have one value for a whole
-/// page, and one pass over the rows costs less than one for each of them.
+/// Returns a bit mask of the columns in which these rows may differ. Most columns are constant
+/// within a page, and one pass over the rows costs less than one pass per column.
 pub(crate) fn varying_columns(rows: &[Row<'_>]) -> u32 {
     let Some(first) = rows.first() else { return 0 };
     let compare = |row: &Row<'_>| {
@@ -112,12 +112,12 @@ pub(crate) fn varying_columns(rows: &[Row<'_>]) -> u32 {
 }
 
 impl Chunk {
-    /// Copies rows that lie all over the memory. Otherwise every column would miss the cache and
-    /// the TLB for each of them.
+    /// Copies scattered rows into contiguous memory. Otherwise encoding would miss the cache and
+    /// the TLB for every row of every column.
     pub(crate) fn gather(rows: &[Row<'_>]) -> Self {
-        let mut texts = Vec::with_capacity(rows.len() * size_of::<Fixed>());
+        let mut texts = Vec::with_capacity(rows.len() * size_of::<FixedPart>());
         let mut fixed = Vec::with_capacity(rows.len());
-        for rows in rows.chunks(GATHERED) {
+        for rows in rows.chunks(PREFETCH_ROWS) {
             let first = fixed.len();
             fixed.extend(rows.iter().map(|row| row.fixed.clone()));
             let touch = |sum, it: &[u8]| sum | it[0] | it[it.len() / 2] | it[it.len() - 1];
@@ -138,9 +138,10 @@ impl Chunk {
         Row { fixed: &self.rows[row], chunk: self }
     }
 
-    fn push(&mut self, line: &Line) {
-        let mut texts = Packer { start: self.texts.len(), texts: &mut self.texts, nulls: 0, line };
-        // In the order in which `Row::cell` numbers them.
+    fn push(&mut self, record: &BookRecord) {
+        let mut texts =
+            Packer { start: self.texts.len(), texts: &mut self.texts, nulls: 0, record };
+        // The order must match the indexes in `Row::cell`.
         let id_ends = [
             texts.add(Column::MchId) as u8,
             texts.add_transaction_id() as u8,
@@ -153,42 +154,42 @@ impl Chunk {
         let free_ends =
             [texts.add(Column::Account), texts.add(Column::RefundReason), texts.add(Column::Tags)];
         let receiver_len = texts.add(Column::Receiver) - free_ends[FREE_TEXTS - 1];
-        // Few lines have one, so its length is among the texts.
-        texts.texts.extend(line.capture_ref.map(|it| it.len() as u8));
+        // Few records have a `capture_ref`, so its length is stored with the texts.
+        texts.texts.extend(record.capture_ref.map(|it| it.len() as u8));
         texts.add(Column::CaptureRef);
-        self.rows.push(Fixed {
-            at: line.at,
-            created_at: line.created_at,
-            transaction_id: line.transaction_id.as_u64(),
-            amount: line.amount,
-            moved: line.moved,
-            net: line.net,
-            block: line.block.unwrap_or(0),
+        self.rows.push(FixedPart {
+            at: record.at,
+            created_at: record.created_at,
+            transaction_id: record.transaction_id.as_u64(),
+            amount: record.amount,
+            moved: record.moved,
+            net: record.net,
+            block: record.block.unwrap_or(0),
             start: texts.start as u32,
             id_ends,
             free_ends,
             receiver_len: receiver_len.try_into().expect("a record's texts are bounded"),
             nulls: texts.nulls
-                | u32::from(line.origin.map_or(0, RefundOrigin::wire)) << ORIGIN_SHIFT
-                | u32::from(line.channel.is_none()) << Column::Channel as u32
-                | u32::from(line.block.is_none()) << Column::Block as u32,
-            channel: line.channel.unwrap_or(0),
-            ordinal: line.ordinal,
-            kind: line.kind,
-            state: line.state,
-            reason: line.reason,
-            method: line.method,
-            scene: line.scene,
-            currency: line.currency.bytes(),
+                | u32::from(record.origin.map_or(0, RefundOrigin::wire)) << ORIGIN_SHIFT
+                | u32::from(record.channel.is_none()) << Column::Channel as u32
+                | u32::from(record.block.is_none()) << Column::Block as u32,
+            channel: record.channel.unwrap_or(0),
+            ordinal: record.ordinal,
+            kind: record.kind,
+            state: record.state,
+            reason: record.reason,
+            method: record.method,
+            scene: record.scene,
+            currency: record.currency.bytes(),
         });
         assert!(u32::try_from(self.texts.len()).is_ok(), "a record's texts are bounded");
-        self.at = line.at.min(*self.at.start())..=line.at.max(*self.at.end());
+        self.at = record.at.min(*self.at.start())..=record.at.max(*self.at.end());
     }
 }
 
-/// Appends the texts of one line.
+/// Appends the texts of one record.
 struct Packer<'a> {
-    line: &'a Line,
+    record: &'a BookRecord,
     texts: &'a mut Vec<u8>,
     start: usize,
     nulls: u32,
@@ -200,14 +201,14 @@ impl Packer<'_> {
     fn add_transaction_id(&mut self) -> u32 {
         self.texts.extend_from_slice(&Scratch::default());
         let digits = self.texts.last_chunk_mut().expect("they were just added");
-        put_digits(self.line.transaction_id.as_u64(), digits);
+        put_digits(self.record.transaction_id.as_u64(), digits);
         (self.texts.len() - self.start) as u32
     }
 
-    /// Returns where the text ends. Inlined, so that the column is a constant.
+    /// Appends a column's text and returns its end. Inlined, so that the column is a constant.
     #[inline(always)]
     fn add(&mut self, column: Column) -> u32 {
-        match self.line.cell(column, &mut Scratch::default()) {
+        match self.record.cell(column, &mut Scratch::default()) {
             Cell::Text(text) => self.texts.extend_from_slice(text),
             _ => self.nulls |= 1 << column as u32,
         }
@@ -215,32 +216,32 @@ impl Packer<'_> {
     }
 }
 
-/// A packed line.
+/// A packed record.
 #[derive(Clone, Copy)]
 pub(crate) struct Row<'a> {
-    fixed: &'a Fixed,
+    fixed: &'a FixedPart,
     chunk: &'a Chunk,
 }
 
 impl<'a> Row<'a> {
-    /// As [`Line::cell`], except that an open line has its `at`.
+    /// As [`BookRecord::cell`], except that `at` is not null for an open record.
     #[inline(always)]
     pub(crate) fn cell(self, column: Column) -> Cell<'a> {
         let row = self.fixed;
-        let word = |text: &'a str| Cell::Text(text.as_bytes());
+        let name = |text: &'a str| Cell::Text(text.as_bytes());
         let (ids, free) = (&row.id_ends, &row.free_ends);
         match column {
             _ if row.nulls >> column as u32 & 1 == 1 => Cell::Null,
-            Column::Kind => word(row.kind.name()),
+            Column::Kind => name(row.kind.name()),
             Column::At => Cell::Integer(row.at as i64),
             Column::CreatedAt => Cell::Integer(row.created_at as i64),
             Column::Ordinal => Cell::Integer(row.ordinal.into()),
-            Column::State => word(row.state.name()),
-            Column::Reason => word(row.reason.name()),
-            Column::Method => word(row.method.name()),
-            Column::Scene => word(row.scene.name()),
+            Column::State => name(row.state.name()),
+            Column::Reason => name(row.reason.name()),
+            Column::Method => name(row.method.name()),
+            Column::Scene => name(row.scene.name()),
             Column::Origin => RefundOrigin::from_wire((row.nulls >> ORIGIN_SHIFT) as u8)
-                .map_or(Cell::Null, |it| word(it.name())),
+                .map_or(Cell::Null, |it| name(it.name())),
             Column::Currency => Cell::Text(&row.currency),
             Column::Amount => Cell::Integer(row.amount),
             Column::Moved => Cell::Integer(row.moved),
@@ -280,12 +281,12 @@ impl<'a> Row<'a> {
     }
 
     pub(crate) fn position(self) -> Position {
-        let Fixed { at, transaction_id, ordinal, .. } = *self.fixed;
+        let FixedPart { at, transaction_id, ordinal, .. } = *self.fixed;
         Position { at, transaction_id, ordinal }
     }
 
-    pub(crate) fn line(self) -> Line {
-        Line::from_cells(|column| self.cell(column)).expect("the cells are those of a line")
+    pub(crate) fn record(self) -> BookRecord {
+        BookRecord::from_cells(|column| self.cell(column)).expect("the cells are those of a line")
     }
 
     #[inline]
@@ -307,6 +308,6 @@ impl<'a> Row<'a> {
 #[cfg(test)]
 impl Chunk {
     pub(crate) fn allocated(&self) -> usize {
-        self.rows.capacity() * size_of::<Fixed>() + self.texts.capacity()
+        self.rows.capacity() * size_of::<FixedPart>() + self.texts.capacity()
     }
 }

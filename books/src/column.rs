@@ -2,25 +2,25 @@
 //!
 //! Columns are only ever added, at the end.
 
-use crate::line::FromText;
-use crate::{Line, Tags};
+use crate::record::FromText;
+use crate::{BookRecord, Tags};
 
-/// What a column holds.
+/// The type of a column's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holds {
+pub(crate) enum ColumnType {
     /// Unix milliseconds.
     Time,
     /// An amount, or a small number.
     Integer,
-    /// A word from a short list.
-    Word,
-    /// A number by which a line is looked up. It is text, and has a Bloom filter.
-    Number,
+    /// A name from a short list, such as a state or a currency.
+    Enum,
+    /// An ID by which records are looked up. It is stored as text, with a Bloom filter.
+    Id,
     /// Any text.
     Text,
 }
 
-impl Holds {
+impl ColumnType {
     pub(crate) fn is_integer(self) -> bool {
         matches!(self, Self::Time | Self::Integer)
     }
@@ -38,14 +38,14 @@ macro_rules! columns {
                 match self { $(Self::$column => $name,)* }
             }
 
-            /// Compiles `work` once for each column, so that its loops need not choose the cell.
+            /// Compiles `work` once per column, so that its loops need not branch on the column.
             #[inline(always)]
             pub(crate) fn specialize(self, work: impl FnOnce(Self)) {
                 match self { $(Self::$column => work(Self::$column),)* }
             }
 
-            pub(crate) fn holds(self) -> Holds {
-                match self { $(Self::$column => Holds::$holds,)* }
+            pub(crate) fn holds(self) -> ColumnType {
+                match self { $(Self::$column => ColumnType::$holds,)* }
             }
 
             pub(crate) fn is_nullable(self) -> bool {
@@ -56,40 +56,40 @@ macro_rules! columns {
 }
 
 columns! {
-    Kind "kind" Word false,
-    // Null only in an export of open lines.
+    Kind "kind" Enum false,
+    // This is null only in an export of open records.
     At "at" Time true,
     CreatedAt "created_at" Time false,
-    TransactionId "transaction_id" Number false,
+    TransactionId "transaction_id" Id false,
     Ordinal "ordinal" Integer false,
     MchId "mch_id" Text false,
-    OutTradeNo "out_trade_no" Number false,
-    OutRefundNo "out_refund_no" Number true,
-    State "state" Word false,
-    Reason "reason" Word false,
-    Method "method" Word false,
-    Scene "scene" Word false,
-    Currency "currency" Word false,
+    OutTradeNo "out_trade_no" Id false,
+    OutRefundNo "out_refund_no" Id true,
+    State "state" Enum false,
+    Reason "reason" Enum false,
+    Method "method" Enum false,
+    Scene "scene" Enum false,
+    Currency "currency" Enum false,
     Amount "amount" Integer false,
     Moved "moved" Integer false,
     Net "net" Integer false,
     Channel "channel" Integer true,
     Account "account" Text true,
-    ChargeNo "charge_no" Number true,
-    RefundNo "refund_no" Number true,
-    ChannelRef "channel_ref" Number true,
+    ChargeNo "charge_no" Id true,
+    RefundNo "refund_no" Id true,
+    ChannelRef "channel_ref" Id true,
     RefundReason "refund_reason" Text true,
     Tags "tags" Text true,
     Block "block" Integer true,
     Receiver "receiver" Text true,
-    CaptureRef "capture_ref" Number true,
-    Origin "origin" Word true,
+    CaptureRef "capture_ref" Id true,
+    Origin "origin" Enum true,
 }
 
 /// How many columns every release has. Later ones are null in files that lack them.
 pub(crate) const FIRST_COLUMNS: usize = Column::Block as usize + 1;
 
-/// One value of one line.
+/// One value of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cell<'a> {
     Null,
@@ -117,10 +117,10 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// Room for the text of a value that a line holds in another form.
+/// A buffer for the decimal digits of a transaction ID.
 pub(crate) type Scratch = [u8; 18];
 
-/// The 18 digits of a transaction ID, in three groups whose divisions run in parallel.
+/// Writes the 18 digits of a transaction ID, in three groups whose divisions run in parallel.
 #[inline]
 pub(crate) fn put_digits(id: u64, digits: &mut Scratch) {
     let groups = [id / 1_000_000_000_000, id / 1_000_000 % 1_000_000, id % 1_000_000];
@@ -132,14 +132,14 @@ pub(crate) fn put_digits(id: u64, digits: &mut Scratch) {
     }
 }
 
-impl Line {
+impl BookRecord {
     #[inline(always)]
     pub(crate) fn cell<'a>(&'a self, column: Column, scratch: &'a mut Scratch) -> Cell<'a> {
-        let word = |text: &'a str| Cell::Text(text.as_bytes());
+        let name = |text: &'a str| Cell::Text(text.as_bytes());
         let text = |text: Option<&'a [u8]>| text.map_or(Cell::Null, Cell::Text);
         let integer = |value: Option<u64>| value.map_or(Cell::Null, |it| Cell::Integer(it as i64));
         match column {
-            Column::Kind => word(self.kind.name()),
+            Column::Kind => name(self.kind.name()),
             Column::At => integer(self.state.is_final().then_some(self.at)),
             Column::CreatedAt => integer(Some(self.created_at)),
             Column::TransactionId => {
@@ -150,11 +150,11 @@ impl Line {
             Column::MchId => Cell::Text(self.mch_id.as_bytes()),
             Column::OutTradeNo => Cell::Text(self.out_trade_no.as_bytes()),
             Column::OutRefundNo => text(self.out_refund_no.as_ref().map(|it| it.as_bytes())),
-            Column::State => word(self.state.name()),
-            Column::Reason => word(self.reason.name()),
-            Column::Method => word(self.method.name()),
-            Column::Scene => word(self.scene.name()),
-            Column::Currency => word(self.currency.as_str()),
+            Column::State => name(self.state.name()),
+            Column::Reason => name(self.reason.name()),
+            Column::Method => name(self.method.name()),
+            Column::Scene => name(self.scene.name()),
+            Column::Currency => name(self.currency.as_str()),
             Column::Amount => Cell::Integer(self.amount),
             Column::Moved => Cell::Integer(self.moved),
             Column::Net => Cell::Integer(self.net),
@@ -167,12 +167,12 @@ impl Line {
             Column::RefundReason => text(self.refund_reason.as_deref().map(str::as_bytes)),
             Column::Tags => text(self.tags.as_ref().map(|tags| tags.as_json().as_bytes())),
             Column::Block => integer(self.block),
-            Column::Origin => self.origin.map_or(Cell::Null, |it| word(it.name())),
+            Column::Origin => self.origin.map_or(Cell::Null, |it| name(it.name())),
             Column::Receiver => text(self.receiver.as_deref().map(str::as_bytes)),
         }
     }
 
-    /// The line that has these cells. `None`: one of them is not valid.
+    /// Builds a record from its cells, or returns `None` if one is invalid.
     pub(crate) fn from_cells<'a>(cell: impl Fn(Column) -> Cell<'a>) -> Option<Self> {
         Some(Self {
             kind: cell(Column::Kind).value()?,

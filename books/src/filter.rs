@@ -1,50 +1,50 @@
-//! Which lines a question is about.
+//! The filter that selects a query's records.
 
-use crate::{Kind, Line, State};
+use crate::{BookRecord, Kind, State};
 use protocol::channel::is_part_of_card_ref;
 use protocol::code::Method;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
 use protocol::money::Currency;
 
-/// Conditions that must all hold. The default lets every final line pass.
+/// Conditions that must all hold. The default matches every final record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// The merchant.
     pub mch: Option<MchId>,
-    /// The earliest `at`.
+    /// The inclusive lower bound of `at`, in Unix milliseconds.
     pub from: Option<u64>,
-    /// The first `at` that is too late.
+    /// The exclusive upper bound of `at`, in Unix milliseconds.
     pub to: Option<u64>,
-    /// Payment, or which kind of refund.
+    /// The kind of record.
     pub kind: Option<Kind>,
-    /// `None`: every final state.
-    pub state: Option<States>,
+    /// The state, or `None` for every final state.
+    pub state: Option<StateFilter>,
     /// The currency.
     pub currency: Option<Currency>,
-    /// The least `amount`.
+    /// The minimum requested amount.
     pub amount_min: Option<i64>,
-    /// The greatest `amount`.
+    /// The maximum requested amount.
     pub amount_max: Option<i64>,
-    /// The least `moved`.
+    /// The minimum amount that the provider transferred.
     pub moved_min: Option<i64>,
-    /// The greatest `moved`.
+    /// The maximum amount that the provider transferred.
     pub moved_max: Option<i64>,
     /// The channel.
     pub channel: Option<u16>,
-    /// The account at the payment service. A partner's covers its sub-merchants, `PARTNER/...`.
+    /// The account at the provider. A partner's also matches its sub-merchants, `PARTNER/...`.
     pub account: Option<String>,
     /// How the payer paid.
     pub method: Option<Method>,
-    /// The merchant's number of the payment, which its refunds have too.
+    /// The order ID. It matches the payment and its refunds.
     pub out_trade_no: Option<OutTradeNo>,
-    /// The merchant's number of a refund.
+    /// The refund ID.
     pub out_refund_no: Option<OutRefundNo>,
-    /// The switch's number of the payment, which its refunds have too.
+    /// The transaction ID. It matches the payment and its refunds.
     pub transaction_id: Option<TransactionId>,
     /// Any of `channel_ref`, `capture_ref`, `charge_no` and `refund_no`.
     pub reference: Option<ShortText>,
-    /// Any of those four, `out_trade_no`, `out_refund_no` and `transaction_id`.
-    pub number: Option<ShortText>,
+    /// An ID of any kind: those of `reference`, or an order, refund or transaction ID.
+    pub any_id: Option<ShortText>,
     /// The approval code or the acquirer's reference in a card's `channel_ref` or `capture_ref`. It
     /// has no index.
     pub card_ref: Option<ShortText>,
@@ -54,82 +54,82 @@ pub struct Filter {
     pub tags: Vec<(String, String)>,
 }
 
-/// The states that a filter asks for.
+/// The states that a filter matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum States {
+pub enum StateFilter {
     /// Every state that is not final.
     Open,
-    /// This one.
+    /// Exactly this state.
     Only(State),
 }
 
 impl Filter {
-    /// Whether it asks for unfinished payments and refunds, which no file holds.
+    /// Whether the filter selects unfinished payments and refunds, which are in no file.
     pub fn wants_open(&self) -> bool {
         match self.state {
             None => false,
-            Some(States::Open) => true,
-            Some(States::Only(state)) => !state.is_final(),
+            Some(StateFilter::Open) => true,
+            Some(StateFilter::Only(state)) => !state.is_final(),
         }
     }
 
-    /// Whether it names one payment or refund by a number.
-    pub fn has_number(&self) -> bool {
+    /// Whether the filter selects a payment or refund by an ID.
+    pub fn has_id(&self) -> bool {
         self.out_trade_no.is_some()
             || self.out_refund_no.is_some()
             || self.transaction_id.is_some()
             || self.reference.is_some()
-            || self.number.is_some()
+            || self.any_id.is_some()
             || self.card_ref.is_some()
     }
 
-    /// Whether the line passes.
-    pub fn matches(&self, line: &Line) -> bool {
-        self.matches_but_for_tags(line) && self.matches_tags(line)
+    /// Whether the record meets all conditions.
+    pub fn matches(&self, record: &BookRecord) -> bool {
+        self.matches_ignoring_tags(record) && self.matches_tags(record)
     }
 
-    pub(crate) fn matches_but_for_tags(&self, line: &Line) -> bool {
+    pub(crate) fn matches_ignoring_tags(&self, record: &BookRecord) -> bool {
         let state = match self.state {
-            None => line.state.is_final(),
-            Some(States::Open) => !line.state.is_final(),
-            Some(States::Only(state)) => line.state == state,
+            None => record.state.is_final(),
+            Some(StateFilter::Open) => !record.state.is_final(),
+            Some(StateFilter::Only(state)) => record.state == state,
         };
         state
-            && self.mch.is_none_or(|mch| line.mch_id == mch)
-            && self.from.is_none_or(|from| line.at >= from)
-            && self.to.is_none_or(|to| line.at < to)
-            && self.kind.is_none_or(|kind| line.kind == kind)
-            && self.currency.is_none_or(|currency| line.currency == currency)
-            && self.amount_min.is_none_or(|least| line.amount >= least)
-            && self.amount_max.is_none_or(|most| line.amount <= most)
-            && self.moved_min.is_none_or(|least| line.moved >= least)
-            && self.moved_max.is_none_or(|most| line.moved <= most)
-            && self.channel.is_none_or(|channel| line.channel == Some(channel))
+            && self.mch.is_none_or(|mch| record.mch_id == mch)
+            && self.from.is_none_or(|from| record.at >= from)
+            && self.to.is_none_or(|to| record.at < to)
+            && self.kind.is_none_or(|kind| record.kind == kind)
+            && self.currency.is_none_or(|currency| record.currency == currency)
+            && self.amount_min.is_none_or(|min| record.amount >= min)
+            && self.amount_max.is_none_or(|max| record.amount <= max)
+            && self.moved_min.is_none_or(|min| record.moved >= min)
+            && self.moved_max.is_none_or(|max| record.moved <= max)
+            && self.channel.is_none_or(|channel| record.channel == Some(channel))
             && self.account.as_deref().is_none_or(|wanted| {
-                line.account.as_deref().is_some_and(|it| is_of_account(it, wanted))
+                record.account.as_deref().is_some_and(|it| is_of_account(it, wanted))
             })
-            && self.method.is_none_or(|method| line.method == method)
-            && self.out_trade_no.is_none_or(|number| line.out_trade_no == number)
-            && self.out_refund_no.is_none_or(|number| line.out_refund_no == Some(number))
-            && self.transaction_id.is_none_or(|id| line.transaction_id == id)
-            && self.reference.is_none_or(|number| has_reference(line, number))
-            && self.number.is_none_or(|number| has_number(line, number))
+            && self.method.is_none_or(|method| record.method == method)
+            && self.out_trade_no.is_none_or(|wanted_id| record.out_trade_no == wanted_id)
+            && self.out_refund_no.is_none_or(|wanted_id| record.out_refund_no == Some(wanted_id))
+            && self.transaction_id.is_none_or(|id| record.transaction_id == id)
+            && self.reference.is_none_or(|wanted_id| has_reference(record, wanted_id))
+            && self.any_id.is_none_or(|wanted_id| has_id(record, wanted_id))
             && self.id_suffix.is_none_or(|end| {
-                line.transaction_id.to_string().ends_with(end.as_str())
-                    || line.channel_ref.is_some_and(|it| it.as_str().ends_with(end.as_str()))
+                record.transaction_id.to_string().ends_with(end.as_str())
+                    || record.channel_ref.is_some_and(|it| it.as_str().ends_with(end.as_str()))
             })
             && self.card_ref.is_none_or(|part| {
-                line.method == Method::Card
-                    && [line.channel_ref, line.capture_ref]
+                record.method == Method::Card
+                    && [record.channel_ref, record.capture_ref]
                         .iter()
                         .flatten()
                         .any(|it| is_part_of_card_ref(part.as_str(), it.as_str()))
             })
     }
 
-    fn matches_tags(&self, line: &Line) -> bool {
+    fn matches_tags(&self, record: &BookRecord) -> bool {
         self.tags.iter().all(|(name, value)| {
-            line.tags.as_ref().and_then(|tags| tags.get(name)).is_some_and(|has| has == *value)
+            record.tags.as_ref().and_then(|tags| tags.get(name)).is_some_and(|it| it == *value)
         })
     }
 }
@@ -138,19 +138,19 @@ pub(crate) fn is_of_account(account: &str, wanted: &str) -> bool {
     account.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn has_reference(line: &Line, number: ShortText) -> bool {
+fn has_reference(record: &BookRecord, id: ShortText) -> bool {
     [
-        line.channel_ref,
-        line.capture_ref,
-        line.charge_no.map(Into::into),
-        line.refund_no.map(Into::into),
+        record.channel_ref,
+        record.capture_ref,
+        record.charge_no.map(Into::into),
+        record.refund_no.map(Into::into),
     ]
-    .contains(&Some(number))
+    .contains(&Some(id))
 }
 
-fn has_number(line: &Line, number: ShortText) -> bool {
-    has_reference(line, number)
-        || [Some(line.out_trade_no.into()), line.out_refund_no.map(Into::into)]
-            .contains(&Some(number))
-        || number.len() == 18 && number.as_str().parse() == Ok(line.transaction_id.as_u64())
+fn has_id(record: &BookRecord, id: ShortText) -> bool {
+    has_reference(record, id)
+        || [Some(record.out_trade_no.into()), record.out_refund_no.map(Into::into)]
+            .contains(&Some(id))
+        || id.len() == 18 && id.as_str().parse() == Ok(record.transaction_id.as_u64())
 }

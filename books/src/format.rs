@@ -1,34 +1,36 @@
-//! The bytes of a file: Parquet, with checksums that other readers do not notice.
+//! The file format: Parquet, with added checksums that other readers ignore.
 
 mod bloom;
+mod checksums;
 mod read;
 mod runs;
-mod sums;
 mod texts;
 mod write;
 
 pub(crate) use bloom::Needle;
+pub(crate) use checksums::FileData;
 pub(crate) use read::{Cells, Index, RowGroup, RowGroupIndex};
-pub(crate) use sums::Data;
 #[cfg(test)]
 pub(crate) use write::encode_in_groups;
 pub(crate) use write::{Stream, encode};
 
-use crate::column::{Column, Holds};
+use crate::column::{Column, ColumnType};
 use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::schema::types::{SchemaDescriptor, Type};
 use std::sync::{Arc, LazyLock};
 
-/// Lines of a row group: what a search reads or skips at once.
-const GROUP_LINES: usize = 8_192;
+/// The number of records per row group, which is the unit that a search reads or skips.
+const GROUP_RECORDS: usize = 8_192;
 /// The key under which the footer holds the file's own name.
 const NAME_KEY: &str = "payswitch.file";
 
 static SCHEMA: LazyLock<SchemaDescriptor> = LazyLock::new(|| {
     let fields = Column::ALL.iter().map(|column| {
         let (physical, logical) = match column.holds() {
-            Holds::Time => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
-            Holds::Integer => (Physical::INT64, None),
+            ColumnType::Time => {
+                (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS)))
+            }
+            ColumnType::Integer => (Physical::INT64, None),
             _ => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         };
         let repetition =
@@ -38,6 +40,6 @@ static SCHEMA: LazyLock<SchemaDescriptor> = LazyLock::new(|| {
             .with_repetition(repetition);
         Arc::new(field.build().expect("the types fit each other"))
     });
-    let line = Type::group_type_builder("line").with_fields(fields.collect());
-    SchemaDescriptor::new(Arc::new(line.build().expect("a group of plain fields is valid")))
+    let record = Type::group_type_builder("line").with_fields(fields.collect());
+    SchemaDescriptor::new(Arc::new(record.build().expect("a group of plain fields is valid")))
 });

@@ -1,47 +1,47 @@
-//! The lines of a file that is not sealed yet, in memory.
+//! Holds a file's records in memory until the file is sealed, that is, finished and signed.
 
-use crate::chunk::{self, CHUNK_LINES, Chunk, Row};
-use crate::format::{self, Data, Index};
-use crate::{Error, FileName, Line};
+use crate::chunk::{self, CHUNK_RECORDS, Chunk, Row};
+use crate::format::{self, FileData, Index};
+use crate::{BookRecord, Error, FileName};
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A file is sealed once it has this many lines, at the latest.
-pub const FILE_LINES: usize = 131_072;
+/// A file is sealed once it has this many records, at the latest.
+pub const FILE_RECORDS: usize = 131_072;
 
-/// The lines of one file. A clone is a snapshot that shares them.
+/// The records of one file. A clone is a snapshot that shares them.
 #[derive(Clone, Debug)]
-pub struct Growing {
+pub struct GrowingFile {
     name: FileName,
     pub(crate) chunks: Vec<Arc<Chunk>>,
 }
 
-impl Growing {
-    /// A file without lines.
+impl GrowingFile {
+    /// A file without records.
     pub fn new(name: FileName) -> Self {
         Self { name, chunks: Vec::new() }
     }
 
-    /// Adds a line.
+    /// Adds a record.
     ///
     /// # Panics
-    /// If the line is open, or of another day or shard: searches would never find it.
-    pub fn push(&mut self, line: Line) {
-        self.extend(&[line]);
+    /// If the record is not final, or belongs to another day or shard: no search would find it.
+    pub fn push(&mut self, record: BookRecord) {
+        self.extend(&[record]);
     }
 
-    /// Adds several lines, which is faster than adding each.
+    /// Adds several records, which is faster than adding each.
     ///
     /// # Panics
     /// As [`Self::push`].
-    pub fn extend(&mut self, lines: &[Line]) {
-        for line in lines {
-            assert!(line.state.is_final(), "an open line for {}", self.name);
-            assert_eq!(line.day(), self.name.day);
-            assert_eq!(line.transaction_id.shard(), self.name.shard);
+    pub fn extend(&mut self, records: &[BookRecord]) {
+        for record in records {
+            assert!(record.state.is_final(), "an open line for {}", self.name);
+            assert_eq!(record.day(), self.name.day);
+            assert_eq!(record.transaction_id.shard(), self.name.shard);
         }
-        chunk::append(&mut self.chunks, lines);
+        chunk::append(&mut self.chunks, records);
     }
 
     /// The file's name.
@@ -49,40 +49,40 @@ impl Growing {
         self.name
     }
 
-    /// How many lines it has.
+    /// Returns the number of records.
     pub fn len(&self) -> usize {
-        self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK_LINES + last.len())
+        self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK_RECORDS + last.len())
     }
 
-    /// Whether it has no lines.
+    /// Whether the file has no records.
     pub fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    /// The lines as they were added. After [`Self::decode`] the older ones are sorted by time.
-    pub fn lines(&self) -> impl Iterator<Item = Line> {
-        chunk::rows(&self.chunks).map(Row::line)
+    /// Returns the records in insertion order. Those from [`Self::decode`] are sorted by time.
+    pub fn records(&self) -> impl Iterator<Item = BookRecord> {
+        chunk::rows(&self.chunks).map(Row::record)
     }
 
-    /// The file's bytes.
+    /// Encodes the records as a Parquet file.
     pub fn encode(&self) -> Vec<u8> {
         format::encode(self.name, &self.chunks)
     }
 
-    /// Reads what [`Self::encode`] gave.
+    /// Decodes the output of [`Self::encode`].
     pub fn decode(name: FileName, bytes: Bytes) -> Result<Self, Error> {
-        Self::read(name, &Data::in_memory(Path::new(&name.to_string()), bytes))
+        Self::read(name, &FileData::in_memory(Path::new(&name.to_string()), bytes))
     }
 
-    pub(crate) fn read(name: FileName, data: &Data) -> Result<Self, Error> {
+    pub(crate) fn read(name: FileName, data: &FileData) -> Result<Self, Error> {
         let index = Index::read(data, name)?;
         index.check(data)?;
-        let mut lines = Vec::new();
-        for (number, group) in index.groups.iter().enumerate() {
-            lines.extend(index.group(number, data).lines(&Vec::from_iter(0..group.rows))?);
+        let mut records = Vec::new();
+        for (i, group) in index.groups.iter().enumerate() {
+            records.extend(index.group(i, data).records(&Vec::from_iter(0..group.rows))?);
         }
         // Searches skip chunks by time.
-        lines.sort_by_cached_key(Line::position);
-        Ok(Self { name, chunks: chunk::pack(&lines) })
+        records.sort_by_cached_key(BookRecord::position);
+        Ok(Self { name, chunks: chunk::pack(&records) })
     }
 }

@@ -1,6 +1,6 @@
 //! Signatures of receipts and seals: compact JWS (RFC 7515) with Ed25519 (RFC 8037).
 //!
-//! One key signs both. The header's `typ` keeps a seal from passing for a receipt.
+//! A seal signs a whole file. Both use one key, so the header's `typ` distinguishes them.
 
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
@@ -14,7 +14,7 @@ use std::fmt;
 pub struct ReceiptKey(SigningKey);
 
 impl ReceiptKey {
-    /// Makes a key of 32 random bytes.
+    /// Creates a key from 32 random bytes.
     pub fn from_seed(seed: [u8; 32]) -> Self {
         Self(SigningKey::from_bytes(&seed))
     }
@@ -35,7 +35,7 @@ impl ReceiptKey {
         format!("{PEM_BEGIN}\n{}\n{PEM_END}\n", BASE64.encode(&der))
     }
 
-    /// The key's name: the thumbprint (RFC 7638) of its public half.
+    /// Returns the key ID: the thumbprint (RFC 7638) of the public key.
     pub fn kid(&self) -> String {
         thumbprint(&self.0.verifying_key())
     }
@@ -57,12 +57,12 @@ impl fmt::Debug for ReceiptKey {
 /// Why keys cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// Not the kind of key that signs receipts.
+    /// The text is not an Ed25519 private key in PEM.
     #[error(
         "expected a private Ed25519 key in PEM, as created by `openssl genpkey -algorithm ed25519`"
     )]
     NoPrivateKey,
-    /// Not the JSON of a JWK set.
+    /// The text is not a valid JWK set.
     #[error("expected a JWK set, as returned by /v1/receipt-keys: {0}")]
     NoKeySet(String),
 }
@@ -72,7 +72,7 @@ pub enum KeyError {
 pub struct KeySet(Vec<(String, VerifyingKey)>);
 
 impl KeySet {
-    /// Adds the public half of a key. Whether it was new.
+    /// Adds the public half of a key, and returns whether it was new.
     pub fn insert(&mut self, key: &ReceiptKey) -> bool {
         let entry = (key.kid(), key.0.verifying_key());
         let new = !self.0.contains(&entry);
@@ -80,7 +80,7 @@ impl KeySet {
         new
     }
 
-    /// Reads a JWK set (RFC 7517). As that standard asks, keys of other kinds are ignored.
+    /// Reads a JWK set (RFC 7517). As that standard recommends, keys of other kinds are ignored.
     pub fn from_json(json: &str) -> Result<Self, KeyError> {
         let set: JwkSet = serde_json::from_str(json.trim_start_matches('\u{feff}'))
             .map_err(|error| KeyError::NoKeySet(error.to_string()))?;
@@ -108,7 +108,7 @@ impl KeySet {
         serde_json::to_string(&set).expect("strings have a JSON form")
     }
 
-    /// The payload of a JWS of this `typ` that one of the keys has signed.
+    /// Verifies a JWS of this `typ` against the keys, and returns its payload.
     pub(crate) fn verify<T: DeserializeOwned>(&self, typ: &str, jws: &str) -> Result<T, JwsError> {
         let jws = jws.trim_start_matches('\u{feff}').trim();
         let (signed, signature) = jws.rsplit_once('.').ok_or(JwsError::Malformed)?;
@@ -133,13 +133,13 @@ pub enum JwsError {
     /// Not a compact JWS.
     #[error("expected three parts in base64url, separated by dots")]
     Malformed,
-    /// A JWS, but of something else.
+    /// The JWS has another type, algorithm or payload.
     #[error("it has an unexpected JWS type, algorithm or payload")]
     OtherKind,
-    /// It names this key, which the set lacks.
+    /// The JWS names this key ID, which is not in the set.
     #[error("its signing key {0:.64?} is not in the key set")]
     UnknownKey(String),
-    /// It was changed, or never signed with that key.
+    /// The JWS was modified, or was not signed with the key that it names.
     #[error("the signature does not match the content")]
     BadSignature,
 }
@@ -151,7 +151,7 @@ struct Header {
     kid: String,
     #[serde(default)]
     typ: String,
-    /// Extensions that a reader must understand. We know none.
+    /// Extensions that a reader must understand. We support none.
     #[serde(skip_serializing_if = "Option::is_none")]
     crit: Option<serde_json::Value>,
 }
@@ -188,5 +188,5 @@ fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
 const ALGORITHM: &str = "EdDSA";
 const PEM_BEGIN: &str = "-----BEGIN PRIVATE KEY-----";
 const PEM_END: &str = "-----END PRIVATE KEY-----";
-/// All of an Ed25519 key in PKCS #8 (RFC 8410, section 7) but its seed.
+/// The bytes that precede the seed in a PKCS #8 Ed25519 key (RFC 8410, section 7).
 const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";

@@ -1,11 +1,11 @@
-//! Finished payments and refunds as Parquet files. This crate knows no log and no engine.
+//! The books: final payments and refunds as Parquet files, independent of the log and the engine.
 //!
-//! A writer collects [`Line`]s in a [`Growing`] file, and has [`Books`] write and seal it. A reader
-//! takes a [`View`] of the files and the growing lines, and asks it for a page, totals, an export
-//! or a receipt. An answer that meets a damaged or missing file is an [`Error`] that names it.
+//! A writer collects [`BookRecord`]s in a [`GrowingFile`], which [`Books`] writes and seals
+//! (signs). A reader takes a [`View`] of the files and the records in memory, and queries it for a
+//! page, totals, an export or a receipt. A damaged or missing file fails the query with an
+//! [`Error`].
 //!
-//! `docs/reference/books-format.md` describes the files. The tests compare every answer with a
-//! naive model.
+//! `docs/reference/books-format.md` describes the files.
 #![forbid(unsafe_code)]
 
 mod books;
@@ -18,12 +18,12 @@ mod filter;
 mod format;
 mod growing;
 mod jws;
-mod line;
 mod lost;
 mod name;
 mod page;
 mod query;
 mod receipt;
+mod record;
 mod seal;
 mod search;
 mod tags;
@@ -33,29 +33,29 @@ mod totals;
 mod view;
 mod zone;
 
-pub use books::{Books, Listed, write_atomically, write_parts_atomically};
+pub use books::{Books, ListedFile, write_atomically, write_parts_atomically};
 pub use calendar::{Day, parse_time, rfc3339};
 pub use error::{Error, GROUPS_MAX};
 pub use export::{Export, spreadsheet_cell};
-pub use filter::{Filter, States};
-pub use growing::{FILE_LINES, Growing};
+pub use filter::{Filter, StateFilter};
+pub use growing::{FILE_RECORDS, GrowingFile};
 pub use jws::{JwsError, KeyError, KeySet, ReceiptKey};
-pub use line::{Key, Kind, Line, Position, State};
-pub use lost::Losing;
+pub use lost::LossScope;
 pub use name::{FileName, Part};
 pub use page::{Days, Page};
 pub use query::{
-    By, Defaults, ExportQuery, Format, LIMIT_DEFAULT, LIMIT_MAX, ListQuery, QueryError,
+    Defaults, ExportQuery, Format, GroupBy, LIMIT_DEFAULT, LIMIT_MAX, ListQuery, QueryError,
     TOTALS_DAYS_MAX, TotalsQuery,
 };
-pub use receipt::{Draft, Receipt, Wanted};
-pub use seal::{Chain, Verified};
+pub use receipt::{Receipt, ReceiptDraft, ReceiptQuery};
+pub use record::{BookRecord, Key, Kind, Position, State};
+pub use seal::{ChainPosition, Verified};
 pub use tags::Tags;
-pub use totals::{Group, Totalling, Totals};
-pub use view::{Live, Scan, View};
+pub use totals::{Group, Totals, TotalsScan};
+pub use view::{LiveState, Scan, View};
 pub use zone::Zone;
 
-/// Makes a type a JSON string, by its `Display` and `FromStr`.
+/// Serialises a type as a string, using its `Display` and `FromStr`.
 macro_rules! text_serde {
     ($type:ty) => {
         impl serde::Serialize for $type {

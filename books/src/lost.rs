@@ -1,79 +1,82 @@
-//! Sets aside the lines that a restored log no longer knows.
+//! Moves records out of the books when a restore has removed them from the log.
 
 use crate::books::make_dir;
-use crate::format::{self, Data};
-use crate::{Books, Chain, Day, Error, FileName, Growing, Line, Listed, ReceiptKey, chunk};
+use crate::format::{self, FileData};
+use crate::{
+    BookRecord, Books, ChainPosition, Day, Error, FileName, GrowingFile, ListedFile, ReceiptKey,
+    chunk,
+};
 use std::io::ErrorKind;
 
-/// Where lost lines are looked for, and where they go.
+/// Where to look for lost records, and where to move them.
 #[derive(Clone, Copy, Debug)]
-pub struct Losing<'a> {
+pub struct LossScope<'a> {
     /// The shard whose log was restored.
     pub shard: u16,
-    /// The first day that can hold a lost line.
+    /// The first day that can hold a lost record.
     pub since: Day,
-    /// The name of their directory below `lost/`.
+    /// The name of the destination directory below `lost/`.
     pub label: &'a str,
-    /// For the new seals of the files that stay.
-    pub chain: Chain,
+    /// The log position for the new seals (signatures) of the remaining files.
+    pub chain: ChainPosition,
 }
 
 impl Books {
-    /// Moves lines from the shard's files to `lost/LABEL/`, and seals what stays. Returns how many.
-    /// Lines are written there before they are removed here, so a crash is healed by repeating it.
-    pub fn lose(
+    /// Moves lost records to `lost/LABEL/`, reseals the rest, and returns how many were moved.
+    /// Records are copied before they are removed, so the call can be repeated after a crash.
+    pub fn move_lost(
         &self,
-        losing: &Losing<'_>,
-        is_lost: impl Fn(&Line) -> bool,
+        scope: &LossScope<'_>,
+        is_lost: impl Fn(&BookRecord) -> bool,
         key: &ReceiptKey,
     ) -> Result<u64, Error> {
-        let keys = self.keep_key(key)?;
+        let keys = self.register_key(key)?;
         let mut count = 0;
-        for day in self.days()?.into_iter().filter(|day| *day >= losing.since) {
-            for Listed { name, sealed } in self.files(day)? {
-                if name.shard != losing.shard {
+        for day in self.days()?.into_iter().filter(|day| *day >= scope.since) {
+            for ListedFile { name, sealed } in self.files(day)? {
+                if name.shard != scope.shard {
                     continue;
                 }
-                // A new seal must not vouch for what the old one would have refused.
+                // Verify the old seal first, so that the new one never signs modified data.
                 let file = match sealed {
-                    true => Growing::read(name, &self.sealed_data(name, &keys)?)?,
+                    true => GrowingFile::read(name, &self.sealed_data(name, &keys)?)?,
                     false => self.read(name)?,
                 };
-                let (lost, kept): (Vec<_>, Vec<_>) = file.lines().partition(&is_lost);
+                let (lost, kept): (Vec<_>, Vec<_>) = file.records().partition(&is_lost);
                 if sealed && lost.is_empty() {
                     continue;
                 }
                 count += lost.len() as u64;
-                self.set_aside(losing.label, name, lost)?;
-                let mut rest = Growing::new(name);
+                self.set_aside(scope.label, name, lost)?;
+                let mut rest = GrowingFile::new(name);
                 rest.extend(&kept);
                 match rest.is_empty() {
                     true => self.remove(name)?,
-                    false => self.seal(&rest, losing.chain, key)?,
+                    false => self.seal(&rest, scope.chain, key)?,
                 }
             }
         }
         Ok(count)
     }
 
-    /// Adds to what an earlier run has put under the same name.
-    fn set_aside(&self, label: &str, name: FileName, lost: Vec<Line>) -> Result<(), Error> {
+    /// Writes records to `lost/`, merged with those that an earlier run put in the same file.
+    fn set_aside(&self, label: &str, name: FileName, lost: Vec<BookRecord>) -> Result<(), Error> {
         if lost.is_empty() {
             return Ok(());
         }
         let path = self.dir().join("lost").join(label).join(name.to_string());
         let earlier = match std::fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Growing::new(name),
+            Err(error) if error.kind() == ErrorKind::NotFound => GrowingFile::new(name),
             bytes => {
                 let bytes = bytes.map_err(Error::io(&path))?;
-                Growing::read(name, &Data::in_memory(&path, bytes.into()))?
+                GrowingFile::read(name, &FileData::in_memory(&path, bytes.into()))?
             }
         };
-        let mut lines: Vec<_> = earlier.lines().chain(lost).collect();
-        lines.sort_by_key(|line| line.position());
-        lines.dedup();
+        let mut records: Vec<_> = earlier.records().chain(lost).collect();
+        records.sort_by_key(|record| record.position());
+        records.dedup();
         path.parent().map_or(Ok(()), make_dir)?;
-        let bytes = format::encode(name, &chunk::pack(&lines));
+        let bytes = format::encode(name, &chunk::pack(&records));
         crate::write_atomically(&path, &bytes).map_err(Error::io(&path))
     }
 }

@@ -6,30 +6,30 @@ use std::fmt;
 /// Names a file below `lines/`: `day=2026-12-17/s005-000000000077.parquet`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FileName {
-    /// The UTC day of all its lines.
+    /// The UTC day of all its records.
     pub day: Day,
-    /// The shard of all its lines.
+    /// The shard of all its records.
     pub shard: u16,
     /// Which file of that day and shard.
     pub part: Part,
 }
 
-/// Tells the files of one day and shard apart.
+/// Distinguishes the files of one day and shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Part {
-    /// Lines that were filled in; the files are counted.
-    Fill(u64),
-    /// Lines from the log, from this block on.
+    /// Records that were backfilled from the history. The value is the file's sequence number.
+    Backfill(u64),
+    /// Records from the log, from this block on.
     Block(u64),
 }
 
 impl FileName {
-    /// Reads the name of a file in a day's directory. Only one spelling is valid, so that no copy
-    /// of a file counts beside it.
+    /// Parses the name of a file in a day's directory. Only the canonical spelling is valid, so
+    /// that a copy of a file is never counted as well.
     pub fn parse(day: Day, file: &str) -> Option<Self> {
         let (shard, part) = file.strip_prefix('s')?.strip_suffix(".parquet")?.split_once('-')?;
         let part = match part.strip_prefix("fill-") {
-            Some(count) => Part::Fill(count.parse().ok()?),
+            Some(count) => Part::Backfill(count.parse().ok()?),
             None => Part::Block(part.parse().ok()?),
         };
         Some(Self { day, shard: shard.parse().ok()?, part }).filter(|name| name.file() == file)
@@ -38,7 +38,7 @@ impl FileName {
     /// The name within the day's directory.
     pub fn file(&self) -> String {
         match self.part {
-            Part::Fill(count) => format!("s{:03}-fill-{count}.parquet", self.shard),
+            Part::Backfill(count) => format!("s{:03}-fill-{count}.parquet", self.shard),
             Part::Block(first) => format!("s{:03}-{first:012}.parquet", self.shard),
         }
     }

@@ -1,54 +1,55 @@
-//! One page of lines, newest first.
+//! One page of records, newest first.
 //!
-//! Runs are searched in the order of their newest lines. So when one is next, every line that is
-//! newer than all of it has been seen, and the page can end there.
+//! Runs (row groups, or chunks in memory) are searched in the order of their newest records. All
+//! records newer than the next run have therefore been seen, so a page can end before any run.
 
 use crate::search::{Run, Search};
-use crate::{Day, Error, Line, ListQuery, Position, View};
+use crate::{BookRecord, Day, Error, ListQuery, Position, View};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// Lines, newest first, and how to go on.
+/// A page of records, newest first, with the cursor for the next page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// There may be none although more follow.
-    pub lines: Vec<Line>,
+    /// The records. A page may be empty even though more pages follow.
+    #[serde(rename = "lines")]
+    pub records: Vec<BookRecord>,
     /// The `after` of the next page. Only its absence means the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Position>,
-    /// With `next`: no later page has a line that is newer than this.
+    /// No later page has a record that is newer than this time. Set only together with `next`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub searched_back_to: Option<u64>,
-    /// The earliest time that the question covers.
+    /// The earliest time that the query covers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
-    /// The kept days in which this page looked.
+    /// The retained days that were searched for this page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub days: Option<Days>,
-    /// Up to when the books are complete, if a site answers.
+    /// The time up to which the books are complete. Set only if a running site serves the query.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_of: Option<u64>,
-    /// The range reaches into deleted days, which end at this time.
+    /// The time at which the deleted days end, if the range includes any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_before: Option<u64>,
-    /// A line has unknown tags: one of the page, or one that a filter on tags could not judge.
+    /// Whether a record on the page, or one that a tag filter had to test, has unknown tags.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tags_missing: bool,
 }
 
-/// UTC days, both included.
+/// An inclusive range of UTC days.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Days {
-    /// The oldest.
+    /// The oldest day.
     pub first: Day,
-    /// The newest.
+    /// The newest day.
     pub last: Day,
 }
 
 impl View {
-    /// Soon after the deadline the page ends with what it has, but never where it began.
+    /// Returns one page. The search stops soon after the deadline, but always makes progress.
     pub fn page(&self, query: &ListQuery, deadline: Option<Instant>) -> Result<Page, Error> {
         let mut paging = Paging::new(query, deadline);
         let (mut searched, mut ended_at) = (None::<Days>, None);
@@ -67,10 +68,10 @@ impl View {
             }
         }
         let tags_missing = paging.search.tags_missing;
-        let (lines, next) = paging.finish(ended_at)?;
+        let (records, next) = paging.finish(ended_at)?;
         Ok(Page {
-            tags_missing: tags_missing || lines.iter().any(|line| line.tags.is_none()),
-            lines,
+            tags_missing: tags_missing || records.iter().any(|record| record.tags.is_none()),
+            records,
             next,
             searched_back_to: next.map(|next| next.at),
             from: query.filter.from,
@@ -86,14 +87,14 @@ struct Paging {
     limit: usize,
     after: Option<Position>,
     deadline: Option<Instant>,
-    /// The newest lines so far, newest first, one more than the limit at most.
-    best: Vec<Found>,
-    /// The runs that they name.
+    /// The newest matches so far, newest first. There are at most `limit + 1`.
+    newest: Vec<Hit>,
+    /// The runs that the matches refer to.
     runs: Vec<Run>,
 }
 
-/// Only the lines that stay on the page are read whole.
-struct Found {
+/// The location of a matching record. Only those that end up on the page are read in full.
+struct Hit {
     position: Position,
     run: usize,
     row: usize,
@@ -107,31 +108,31 @@ impl Paging {
             search.filter.to = Some(to.min(search.filter.to.unwrap_or(to)));
         }
         let limit = query.limit.max(1);
-        Self { search, limit, after: query.after, deadline, best: Vec::new(), runs: Vec::new() }
+        Self { search, limit, after: query.after, deadline, newest: Vec::new(), runs: Vec::new() }
     }
 
-    /// The line beyond the limit shows that there is a next page.
+    /// The record beyond the limit shows that there is a next page.
     fn is_full(&self) -> bool {
-        self.best.len() > self.limit
+        self.newest.len() > self.limit
     }
 
     fn is_late(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
-    /// `Some`: time ran out, and only lines from that time on are complete.
+    /// Searches a day. If the deadline passes, returns the time from which results are complete.
     fn search_day(&mut self, mut runs: Vec<Run>) -> Result<Option<u64>, Error> {
-        runs.sort_by_key(|run| Reverse(*run.at().end()));
+        runs.sort_by_key(|run| Reverse(*run.time_range().end()));
         // Runs that reach past the page's start may have been searched for the page before. At
-        // least as many new ones follow them, or a slow machine would creep through the books.
+        // least as many new ones follow them, or a slow machine would barely advance.
         let to = self.search.filter.to.unwrap_or(u64::MAX);
-        let again = runs.partition_point(|run| run.at().end().saturating_add(1) >= to);
+        let repeated = runs.partition_point(|run| run.time_range().end().saturating_add(1) >= to);
         for (done, run) in runs.into_iter().enumerate() {
-            if !self.search.overlaps(run.at()) {
+            if !self.search.overlaps(run.time_range()) {
                 break;
             }
-            if done > 2 * again && self.is_late() {
-                return Ok(Some(run.at().end() + 1));
+            if done > 2 * repeated && self.is_late() {
+                return Ok(Some(run.time_range().end() + 1));
             }
             self.search_run(run)?;
         }
@@ -149,34 +150,37 @@ impl Paging {
         }
         let found = std::iter::zip(positions, rows)
             .filter(|(position, _)| self.after.is_none_or(|after| *position < after))
-            .map(|(position, row)| Found { position, run: self.runs.len(), row });
-        self.best.extend(found);
+            .map(|(position, row)| Hit { position, run: self.runs.len(), row });
+        self.newest.extend(found);
         self.runs.push(run);
-        self.best.sort_by_key(|found| Reverse(found.position));
-        self.best.truncate(self.limit.saturating_add(1));
-        if let Some(oldest) = self.best.get(self.limit) {
+        self.newest.sort_by_key(|found| Reverse(found.position));
+        self.newest.truncate(self.limit.saturating_add(1));
+        if let Some(oldest) = self.newest.get(self.limit) {
             self.search.filter.from = Some(oldest.position.at);
         }
         Ok(())
     }
 
-    fn finish(mut self, ended_at: Option<u64>) -> Result<(Vec<Line>, Option<Position>), Error> {
+    fn finish(
+        mut self,
+        ended_at: Option<u64>,
+    ) -> Result<(Vec<BookRecord>, Option<Position>), Error> {
         let mut next = ended_at.map(Position::start_of);
-        self.best.retain(|found| next.is_none_or(|next| found.position >= next));
+        self.newest.retain(|found| next.is_none_or(|next| found.position >= next));
         if self.is_full() {
-            self.best.truncate(self.limit);
-            next = self.best.last().map(|found| found.position);
+            self.newest.truncate(self.limit);
+            next = self.newest.last().map(|found| found.position);
         }
         let mut wanted: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-        for found in &self.best {
+        for found in &self.newest {
             wanted.entry(found.run).or_default().push(found.row);
         }
-        let mut lines = Vec::with_capacity(self.best.len());
+        let mut records = Vec::with_capacity(self.newest.len());
         for (run, mut rows) in wanted {
             rows.sort_unstable();
-            lines.extend(self.runs[run].read(|run| run.lines(&rows))?);
+            records.extend(self.runs[run].read(|run| run.records(&rows))?);
         }
-        lines.sort_by_key(|line| Reverse(line.position()));
-        Ok((lines, next))
+        records.sort_by_key(|record| Reverse(record.position()));
+        Ok((records, next))
     }
 }

@@ -1,33 +1,33 @@
-//! Questions to the books, read from the parameters of a request.
+//! Parses queries on the books from the parameters of a request.
 //!
-//! A parameter that is unknown, empty or repeated is refused: to ignore it would widen the answer.
+//! An unknown, empty or repeated parameter is rejected, because ignoring it would widen the result.
 
 use crate::calendar::{DAY_MS, parse_time};
-use crate::line::FromText;
-use crate::{Filter, Position, State, States, Zone, text_serde};
+use crate::record::FromText;
+use crate::{Filter, Position, State, StateFilter, Zone, text_serde};
 use protocol::id::ShortText;
 use std::fmt;
 use std::str::FromStr;
 
-/// Lines of a page, unless the question says otherwise.
+/// The default number of records per page.
 pub const LIMIT_DEFAULT: usize = 50;
-/// Most lines of a page.
+/// The maximum number of records per page.
 pub const LIMIT_MAX: usize = 1_000;
-/// Most days of one question for totals.
+/// The maximum number of days in a totals query.
 pub const TOTALS_DAYS_MAX: u64 = 92;
 const DAYS_DEFAULT: i32 = 7;
 const PARAMETERS_MAX: usize = 64;
 
-/// What a question means by "today", and by a day without an offset.
+/// The context for interpreting "today", and dates without a UTC offset.
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults {
-    /// The time of the question.
+    /// The time of the query, in Unix milliseconds.
     pub now_ms: u64,
     /// Minutes ahead of UTC.
     pub utc_offset_min: i16,
 }
 
-/// Why a question cannot be read.
+/// An invalid query parameter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {cause}", parameter.escape_debug())]
 pub struct QueryError {
@@ -37,24 +37,24 @@ pub struct QueryError {
     pub cause: String,
 }
 
-/// Asks for one page of lines, newest first.
+/// A query for one page of records, newest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListQuery {
-    /// Which lines.
+    /// The records to list.
     pub filter: Filter,
-    /// Most lines.
+    /// The maximum number of records on the page.
     pub limit: usize,
-    /// The `next` of the page before.
+    /// The cursor: `next` from the previous page.
     pub after: Option<Position>,
 }
 
 impl ListQuery {
-    /// The first page.
+    /// Returns the query for the first page.
     pub fn of(filter: Filter) -> Self {
         Self { filter, limit: LIMIT_DEFAULT, after: None }
     }
 
-    /// Reads decoded names and values: a filter's, `limit` and `after`.
+    /// Parses URL-decoded parameters: those of a filter, `limit` and `after`.
     pub fn parse(
         pairs: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
         defaults: Defaults,
@@ -71,19 +71,19 @@ impl ListQuery {
     }
 }
 
-/// Asks for sums by day and currency.
+/// A query for totals by day and currency.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TotalsQuery {
-    /// Which lines.
+    /// The records to add up.
     pub filter: Filter,
-    /// Where days begin.
+    /// The time zone that defines the days.
     pub zone: Zone,
-    /// What else divides the sums.
-    pub by: Option<By>,
+    /// An additional grouping.
+    pub by: Option<GroupBy>,
 }
 
 impl TotalsQuery {
-    /// Reads decoded names and values: a filter's and `by`.
+    /// Parses URL-decoded parameters: those of a filter, and `by`.
     pub fn parse(
         pairs: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
         defaults: Defaults,
@@ -93,23 +93,23 @@ impl TotalsQuery {
         let by = parameters.take("by", str::parse)?;
         parameters.finish()?;
         if filter.wants_open() {
-            return Err(refusal("state", "totals include only final states"));
+            return Err(invalid("state", "totals include only final states"));
         }
         let end = filter.to.unwrap_or(defaults.now_ms);
-        // By local clocks, because a quarter may have an extra hour.
+        // The range is measured in local time, because daylight saving can add an hour to it.
         let local = |ms: u64| ms.saturating_add_signed(i64::from(zone.offset_min(ms)) * 60_000);
         let length = filter.from.map_or(0, |from| local(end).saturating_sub(local(from)));
         if length > TOTALS_DAYS_MAX * DAY_MS as u64 {
             let cause = format!("totals cover {TOTALS_DAYS_MAX} days at most; split the range");
-            return Err(refusal("from", cause));
+            return Err(invalid("from", cause));
         }
         Ok(Self { filter, zone, by })
     }
 }
 
-/// What divides totals, besides day and currency.
+/// The field by which totals are grouped, besides day and currency.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum By {
+pub enum GroupBy {
     /// The merchant.
     Mch,
     /// The channel.
@@ -124,7 +124,7 @@ pub enum By {
     Tag(String),
 }
 
-impl fmt::Display for By {
+impl fmt::Display for GroupBy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Mch => f.write_str("mch"),
@@ -137,7 +137,7 @@ impl fmt::Display for By {
     }
 }
 
-impl FromStr for By {
+impl FromStr for GroupBy {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -153,12 +153,12 @@ impl FromStr for By {
     }
 }
 
-text_serde!(By);
+text_serde!(GroupBy);
 
-/// Asks for lines as a file.
+/// A query that exports records as a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportQuery {
-    /// Which lines.
+    /// The records to export.
     pub filter: Filter,
     /// The zone of the times in CSV.
     pub zone: Zone,
@@ -167,7 +167,7 @@ pub struct ExportQuery {
 }
 
 impl ExportQuery {
-    /// Reads decoded names and values: a filter's, `format` and `excel`.
+    /// Parses URL-decoded parameters: those of a filter, `format` and `excel`.
     pub fn parse(
         pairs: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
         defaults: Defaults,
@@ -189,7 +189,7 @@ impl ExportQuery {
         let format = match (format.unwrap_or(Format::Csv), excel == Some(true)) {
             (format, false) => format,
             (Format::Csv, true) => Format::Excel,
-            (_, true) => return Err(refusal("excel", "requires the format csv")),
+            (_, true) => return Err(invalid("excel", "requires the format csv")),
         };
         Ok(Self { filter, zone, format })
     }
@@ -204,12 +204,12 @@ pub enum Format {
     Excel,
     /// The columns of the books' own files.
     Parquet,
-    /// One line of JSON for each line.
+    /// One line of JSON for each record.
     Jsonl,
 }
 
 impl Format {
-    /// Its media type.
+    /// Returns the media type.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::Csv | Self::Excel => "text/csv; charset=utf-8",
@@ -218,7 +218,7 @@ impl Format {
         }
     }
 
-    /// The end of a file's name, without the dot.
+    /// Returns the file extension, without the dot.
     pub fn extension(self) -> &'static str {
         match self {
             Self::Csv | Self::Excel => "csv",
@@ -228,16 +228,15 @@ impl Format {
     }
 }
 
-/// Numbers are pasted: space around them does not count, nor the mark that keeps them text in an
-/// export or a bill.
-fn pasted(text: &str) -> &str {
+/// Trims a pasted ID: whitespace, and the quote that marks it as text in an export or a bill.
+fn trim_pasted(text: &str) -> &str {
     text.trim().trim_start_matches(['\'', '`'])
 }
 
-/// The parameters that nobody has taken yet.
+/// The parameters that have not been parsed yet.
 struct Parameters {
-    left: Vec<(String, String)>,
-    /// The names that were asked for, to tell those that are valid.
+    remaining: Vec<(String, String)>,
+    /// The names looked up so far, which the error for an unknown parameter lists.
     known: Vec<&'static str>,
 }
 
@@ -245,18 +244,18 @@ impl Parameters {
     fn new(
         pairs: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
     ) -> Result<Self, QueryError> {
-        let mut left: Vec<(String, String)> = Vec::new();
+        let mut remaining: Vec<(String, String)> = Vec::new();
         for (name, value) in pairs {
             let name = name.as_ref();
-            if left.iter().any(|(known, _)| known == name) {
-                return Err(refusal(name, "appears more than once"));
+            if remaining.iter().any(|(known, _)| known == name) {
+                return Err(invalid(name, "appears more than once"));
             }
-            if left.len() == PARAMETERS_MAX {
-                return Err(refusal(name, format!("more than {PARAMETERS_MAX} parameters")));
+            if remaining.len() == PARAMETERS_MAX {
+                return Err(invalid(name, format!("more than {PARAMETERS_MAX} parameters")));
             }
-            left.push((name.into(), value.as_ref().into()));
+            remaining.push((name.into(), value.as_ref().into()));
         }
-        Ok(Self { left, known: Vec::new() })
+        Ok(Self { remaining, known: Vec::new() })
     }
 
     fn take<T, E: fmt::Display>(
@@ -265,25 +264,27 @@ impl Parameters {
         read: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, QueryError> {
         self.known.push(name);
-        let Some(place) = self.left.iter().position(|(known, _)| known == name) else {
+        let Some(index) = self.remaining.iter().position(|(known, _)| known == name) else {
             return Ok(None);
         };
-        let (_, text) = self.left.remove(place);
+        let (_, text) = self.remaining.remove(index);
         if text.is_empty() {
-            return Err(refusal(name, "it is empty; give a value, or leave it out"));
+            return Err(invalid(name, "it is empty; give a value, or leave it out"));
         }
-        read(&text).map(Some).map_err(|cause| refusal(name, format!("{:?}: {cause}", cut(&text))))
+        read(&text)
+            .map(Some)
+            .map_err(|cause| invalid(name, format!("{:?}: {cause}", excerpt(&text))))
     }
 
     fn value<T: FromText>(&mut self, name: &'static str) -> Result<Option<T>, QueryError> {
         self.take(name, |text| {
-            let text = pasted(text);
+            let text = trim_pasted(text);
             let value = T::from_text(text).filter(|_| !text.is_empty());
             value.ok_or_else(|| format!("expected {}", T::expected()))
         })
     }
 
-    /// The filter, and the zone in which its days were read.
+    /// Parses the filter, and returns it with the time zone of its dates.
     fn filter(&mut self, defaults: Defaults) -> Result<(Filter, Zone), QueryError> {
         let zone =
             self.take("utc_offset", str::parse)?.unwrap_or(Zone::Fixed(defaults.utc_offset_min));
@@ -307,21 +308,21 @@ impl Parameters {
             out_refund_no: self.value("out_refund_no")?,
             transaction_id: self.value("transaction_id")?,
             reference: self.take("ref", |text| {
-                let stored = ShortText::truncated(pasted(text).as_bytes());
+                let stored = ShortText::truncated(trim_pasted(text).as_bytes());
                 stored.filter(|it| !it.is_empty()).ok_or("expected printable ASCII")
             })?,
-            number: self.value("number")?,
+            any_id: self.value("number")?,
             card_ref: self.value("card_ref")?,
             id_suffix: self.value("id_suffix")?,
             tags: self.tags()?,
         };
-        if filter.amount_min.zip(filter.amount_max).is_some_and(|(least, most)| least > most) {
-            return Err(refusal("amount_max", "must be at least amount_min"));
+        if filter.amount_min.zip(filter.amount_max).is_some_and(|(min, max)| min > max) {
+            return Err(invalid("amount_max", "must be at least amount_min"));
         }
-        if filter.moved_min.zip(filter.moved_max).is_some_and(|(least, most)| least > most) {
-            return Err(refusal("moved_max", "must be at least moved_min"));
+        if filter.moved_min.zip(filter.moved_max).is_some_and(|(min, max)| min > max) {
+            return Err(invalid("moved_max", "must be at least moved_min"));
         }
-        if from.is_none() && !filter.has_number() && !filter.wants_open() {
+        if from.is_none() && !filter.has_id() && !filter.wants_open() {
             let last = to.map_or(defaults.now_ms, |to| to.saturating_sub(1));
             let first = zone.day_of(last).plus(1 - DAYS_DEFAULT);
             filter.from = Some(zone.start_ms(first));
@@ -335,12 +336,12 @@ impl Parameters {
         let to = self.take("to", time)?.map(|time| time.end);
         match self.take("day", time)? {
             Some(_) if from.or(to).is_some() => {
-                Err(refusal("day", "give either day, or from and to"))
+                Err(invalid("day", "give either day, or from and to"))
             }
-            Some(day) if day.is_empty() => Err(refusal("day", "expected a day or a month")),
+            Some(day) if day.is_empty() => Err(invalid("day", "expected a day or a month")),
             Some(day) => Ok((Some(day.start), Some(day.end))),
             None if from.zip(to).is_some_and(|(from, to)| from >= to) => {
-                Err(refusal("to", "must be later than `from`"))
+                Err(invalid("to", "must be later than `from`"))
             }
             None => Ok((from, to)),
         }
@@ -348,18 +349,18 @@ impl Parameters {
 
     fn tags(&mut self) -> Result<Vec<(String, String)>, QueryError> {
         self.known.push("tag.NAME");
-        let tags = self.left.extract_if(.., |(name, _)| name.starts_with("tag."));
+        let tags = self.remaining.extract_if(.., |(name, _)| name.starts_with("tag."));
         tags.map(|(name, value)| match &name["tag.".len()..] {
-            "" => Err(refusal(&name, "the tag's name is missing")),
+            "" => Err(invalid(&name, "the tag's name is missing")),
             name => Ok((name.into(), value)),
         })
         .collect()
     }
 
     fn finish(self) -> Result<(), QueryError> {
-        match self.left.first() {
+        match self.remaining.first() {
             None => Ok(()),
-            Some((name, _)) => Err(refusal(
+            Some((name, _)) => Err(invalid(
                 name,
                 format!("unknown parameter; expected one of {}", self.known.join(", ")),
             )),
@@ -367,10 +368,10 @@ impl Parameters {
     }
 }
 
-fn states(text: &str) -> Result<States, String> {
+fn states(text: &str) -> Result<StateFilter, String> {
     match State::from_text(text) {
-        Some(state) => Ok(States::Only(state)),
-        None if text.eq_ignore_ascii_case("open") => Ok(States::Open),
+        Some(state) => Ok(StateFilter::Only(state)),
+        None if text.eq_ignore_ascii_case("open") => Ok(StateFilter::Open),
         None => Err(format!("expected open, or {}", State::expected())),
     }
 }
@@ -380,11 +381,11 @@ fn minor_units(text: &str) -> Result<i64, &'static str> {
     amount.ok_or("expected a whole number of minor units: 1250 is 12.50 CNY")
 }
 
-fn refusal(parameter: &str, cause: impl Into<String>) -> QueryError {
-    QueryError { parameter: cut(parameter).into(), cause: cause.into() }
+fn invalid(parameter: &str, cause: impl Into<String>) -> QueryError {
+    QueryError { parameter: excerpt(parameter).into(), cause: cause.into() }
 }
 
-/// As much of a caller's text as a message repeats.
-fn cut(text: &str) -> &str {
+/// Shortens a caller's text for use in an error message.
+fn excerpt(text: &str) -> &str {
     &text[..text.floor_char_boundary(64)]
 }

@@ -1,8 +1,10 @@
-//! Seals: a signed statement, beside each finished file, of what it holds.
+//! Writes and verifies seals. A seal is a signed hash of a finished file, stored next to it.
 
-use crate::books::names;
-use crate::format::{Data, Index};
-use crate::{Books, Error, FileName, Growing, KeySet, Listed, Part, ReceiptKey, write_atomically};
+use crate::books::list_dir;
+use crate::format::{FileData, Index};
+use crate::{
+    Books, Error, FileName, GrowingFile, KeySet, ListedFile, Part, ReceiptKey, write_atomically,
+};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use hashing::Sha256;
@@ -11,25 +13,25 @@ use std::collections::HashMap;
 use std::fs;
 use std::io::ErrorKind;
 
-/// The place in a shard's log up to which a file's lines reach.
+/// The position in a shard's log up to which a file has records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Chain {
+pub struct ChainPosition {
     /// The last block that was booked.
     pub last_block: u64,
     /// The log's hash chain after that block.
     pub value: [u8; 32],
 }
 
-/// What a check of all files found.
+/// The result of verifying all files.
 #[derive(Debug, Default)]
 pub struct Verified {
-    /// How many files fit their seals.
+    /// The number of files that match their seals.
     pub sealed: u64,
-    /// The lines in those.
-    pub lines: u64,
-    /// Files that are whole, and the newest of their shards. Nothing proves who wrote them.
+    /// The number of records in those files.
+    pub records: u64,
+    /// Intact unsealed files that are the newest of their shards. Nothing proves who wrote them.
     pub growing: Vec<FileName>,
-    /// One for each other file.
+    /// An error for each of the other files.
     pub problems: Vec<Error>,
 }
 
@@ -37,26 +39,32 @@ pub struct Verified {
 struct Seal {
     file: String,
     sha256: String,
-    lines: u64,
+    #[serde(rename = "lines")]
+    records: u64,
     last_block: u64,
     chain: String,
 }
 
 impl Books {
-    /// Writes a file for good, and then its seal.
-    pub fn seal(&self, growing: &Growing, chain: Chain, key: &ReceiptKey) -> Result<(), Error> {
+    /// Writes the final version of a file, and then its seal.
+    pub fn seal(
+        &self,
+        growing: &GrowingFile,
+        chain: ChainPosition,
+        key: &ReceiptKey,
+    ) -> Result<(), Error> {
         self.seal_encoded(growing.name(), &growing.encode().into(), chain, key)
     }
 
-    /// As [`Self::seal`], with the bytes of [`Growing::encode`].
+    /// As [`Self::seal`], with the bytes of [`GrowingFile::encode`].
     pub fn seal_encoded(
         &self,
         name: FileName,
         bytes: &Bytes,
-        chain: Chain,
+        chain: ChainPosition,
         key: &ReceiptKey,
     ) -> Result<(), Error> {
-        let index = Index::read(&Data::in_memory(&self.path(name), bytes.clone()), name)?;
+        let index = Index::read(&FileData::in_memory(&self.path(name), bytes.clone()), name)?;
         let mut sha256 = Sha256::new();
         for part in bytes.chunks(64 << 10) {
             sha256.update(part);
@@ -65,7 +73,7 @@ impl Books {
         let seal = Seal {
             file: name.to_string(),
             sha256: HEXLOWER.encode(&sha256.finalize()),
-            lines: index.groups.iter().map(|group| group.rows as u64).sum(),
+            records: index.groups.iter().map(|group| group.rows as u64).sum(),
             last_block: chain.last_block,
             chain: HEXLOWER.encode(&chain.value),
         };
@@ -74,8 +82,8 @@ impl Books {
         write_atomically(&path, key.sign(TYP, &seal).as_bytes()).map_err(Error::io(&path))
     }
 
-    /// Adds the key to the public keys that the directory keeps for ever, and gives them all.
-    pub fn keep_key(&self, key: &ReceiptKey) -> Result<KeySet, Error> {
+    /// Adds the key to the directory's permanent set of public keys, and returns the set.
+    pub fn register_key(&self, key: &ReceiptKey) -> Result<KeySet, Error> {
         let mut keys = match self.keys() {
             Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
                 KeySet::default()
@@ -103,7 +111,7 @@ impl Books {
         for day in self.days()? {
             files.extend(self.files(day)?);
             let dir = self.day_dir(day);
-            let mut strays = names(&dir)?;
+            let mut strays = list_dir(&dir)?;
             strays
                 .retain(|name| name.ends_with(".parquet") && FileName::parse(day, name).is_none());
             let cause =
@@ -113,17 +121,17 @@ impl Books {
                 .extend(strays.iter().map(|name| Error::damaged(&dir.join(name), cause)));
         }
         let mut last_sealed: HashMap<u16, Part> = HashMap::new();
-        for Listed { name, .. } in files.iter().filter(|file| file.sealed) {
+        for ListedFile { name, .. } in files.iter().filter(|file| file.sealed) {
             let last = last_sealed.entry(name.shard).or_insert(name.part);
             *last = name.part.max(*last);
         }
-        for Listed { name, sealed } in files {
+        for ListedFile { name, sealed } in files {
             let newest = last_sealed.get(&name.shard).is_none_or(|last| name.part >= *last);
             let checked = match !sealed && newest && matches!(name.part, Part::Block(_)) {
-                true => self.check_sums(name).map(|()| verified.growing.push(name)),
+                true => self.verify_checksums(name).map(|()| verified.growing.push(name)),
                 false => self.check_seal(name, keys).map(|(seal, _)| {
                     verified.sealed += 1;
-                    verified.lines += seal.lines;
+                    verified.records += seal.records;
                 }),
             };
             verified.problems.extend(checked.err());
@@ -131,20 +139,20 @@ impl Books {
         Ok(verified)
     }
 
-    /// The very bytes that were found to fit their seal.
-    pub(crate) fn sealed_data(&self, name: FileName, keys: &KeySet) -> Result<Data, Error> {
+    /// Returns the exact bytes that were verified against the file's seal.
+    pub(crate) fn sealed_data(&self, name: FileName, keys: &KeySet) -> Result<FileData, Error> {
         self.check_seal(name, keys).map(|(_, data)| data)
     }
 
-    /// The lines of a file that matches its seal, and the place in the log that the seal names.
-    pub fn read_sealed(&self, name: FileName) -> Result<(Growing, Chain), Error> {
+    /// Verifies a file against its seal. Returns its records and the seal's log position.
+    pub fn read_sealed(&self, name: FileName) -> Result<(GrowingFile, ChainPosition), Error> {
         let (Seal { last_block, chain, .. }, data) = self.check_seal(name, &self.keys()?)?;
         let value = HEXLOWER.decode(chain.as_bytes()).ok().and_then(|it| it.try_into().ok());
         let value = value.ok_or_else(|| Error::damaged(&self.seal_path(name), "invalid chain"))?;
-        Ok((Growing::read(name, &data)?, Chain { last_block, value }))
+        Ok((GrowingFile::read(name, &data)?, ChainPosition { last_block, value }))
     }
 
-    /// The block up to which a file's seal says that it reaches.
+    /// Returns the last log block that a file covers, according to its seal.
     pub fn sealed_through(&self, name: FileName, keys: &KeySet) -> Result<u64, Error> {
         self.read_seal(name, keys).map(|seal| seal.last_block)
     }
@@ -169,17 +177,17 @@ impl Books {
         Ok(seal)
     }
 
-    fn check_seal(&self, name: FileName, keys: &KeySet) -> Result<(Seal, Data), Error> {
+    fn check_seal(&self, name: FileName, keys: &KeySet) -> Result<(Seal, FileData), Error> {
         let (file, seal) = (self.path(name), self.read_seal(name, keys)?);
-        let bytes = self.bytes(name)?;
+        let bytes = self.read_bytes(name)?;
         if seal.sha256 != HEXLOWER.encode(&Sha256::digest(&bytes)) {
             return Err(Error::damaged(&file, "its SHA-256 does not match its seal"));
         }
-        Ok((seal, Data::in_memory(&file, bytes.into())))
+        Ok((seal, FileData::in_memory(&file, bytes.into())))
     }
 
-    fn check_sums(&self, name: FileName) -> Result<(), Error> {
-        let data = Data::in_memory(&self.path(name), self.bytes(name)?.into());
+    fn verify_checksums(&self, name: FileName) -> Result<(), Error> {
+        let data = FileData::in_memory(&self.path(name), self.read_bytes(name)?.into());
         Index::read(&data, name)?.check(&data)
     }
 }

@@ -1,29 +1,29 @@
-//! Applies a filter to one run of lines: a row group of a file, or a chunk in memory.
+//! Applies a filter to one run of records: a row group of a file, or a chunk in memory.
 //!
-//! In a file it asks the footer first, then the Bloom filters, then one column after the other,
-//! each only for the rows that are left.
+//! In a file, the search checks the footer, then the Bloom filters, then one column at a time. Each
+//! column is read only for the rows that still match.
 
-use crate::books::Stored;
+use crate::books::StoredFile;
 use crate::chunk::Chunk;
 use crate::column::{Cell, Column};
 use crate::filter::is_of_account;
-use crate::format::{Cells, Data, Needle, RowGroup, RowGroupIndex};
-use crate::{Error, Filter, Line, Position, States, Tags, tags};
+use crate::format::{Cells, FileData, Needle, RowGroup, RowGroupIndex};
+use crate::{BookRecord, Error, Filter, Position, StateFilter, Tags, tags};
 use protocol::channel::is_part_of_card_ref;
 use protocol::code::Method;
 use protocol::id::TransactionId;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The lines that one step of a search reads.
+/// The records that one step of a search reads.
 #[derive(Clone)]
 pub(crate) enum Run {
     Memory(Arc<Chunk>),
     File {
-        file: Arc<Stored>,
+        file: Arc<StoredFile>,
         group: usize,
-        /// Kept open if the writer may replace the file meanwhile.
-        held: Option<Arc<Data>>,
+        /// The open file, if the writer may replace it during the search.
+        handle: Option<Arc<FileData>>,
     },
 }
 
@@ -34,8 +34,8 @@ pub(crate) enum Rows<'a> {
 }
 
 impl Run {
-    /// The earliest and the latest `at`.
-    pub(crate) fn at(&self) -> &RangeInclusive<u64> {
+    /// The earliest and the latest `time_range`.
+    pub(crate) fn time_range(&self) -> &RangeInclusive<u64> {
         match self {
             Self::Memory(chunk) => &chunk.at,
             Self::File { file, group, .. } => &file.index.groups[*group].at,
@@ -48,10 +48,10 @@ impl Run {
     ) -> Result<T, Error> {
         match self {
             Self::Memory(chunk) => read(Rows::Memory(chunk)),
-            Self::File { file, group, held: Some(data) } => {
+            Self::File { file, group, handle: Some(data) } => {
                 read(Rows::File(file.index.group(*group, data)))
             }
-            Self::File { file, group, held: None } => {
+            Self::File { file, group, handle: None } => {
                 read(Rows::File(file.index.group(*group, &file.open()?)))
             }
         }
@@ -59,10 +59,10 @@ impl Run {
 }
 
 impl Rows<'_> {
-    pub(crate) fn lines(&self, rows: &[usize]) -> Result<Vec<Line>, Error> {
+    pub(crate) fn records(&self, rows: &[usize]) -> Result<Vec<BookRecord>, Error> {
         match self {
-            Self::Memory(chunk) => Ok(rows.iter().map(|row| chunk.row(*row).line()).collect()),
-            Self::File(group) => group.lines(rows),
+            Self::Memory(chunk) => Ok(rows.iter().map(|row| chunk.row(*row).record()).collect()),
+            Self::File(group) => group.records(rows),
         }
     }
 
@@ -74,7 +74,7 @@ impl Rows<'_> {
             }
             Self::File(group) => {
                 let cells = group.cells(Column::Tags, rows)?;
-                (0..rows.len()).map(|place| read(cells.get(place))).collect()
+                (0..rows.len()).map(|index| read(cells.get(index))).collect()
             }
         })
     }
@@ -89,24 +89,24 @@ impl Rows<'_> {
         let at = group.cells(Column::At, rows)?;
         let ids = group.cells(Column::TransactionId, rows)?;
         let ordinals = group.cells(Column::Ordinal, rows)?;
-        let position = |place| {
+        let position = |index| {
             Some(Position {
-                at: at.get(place).integer()?,
-                transaction_id: ids.get(place).value::<TransactionId>()?.as_u64(),
-                ordinal: ordinals.get(place).integer()?,
+                at: at.get(index).integer()?,
+                transaction_id: ids.get(index).value::<TransactionId>()?.as_u64(),
+                ordinal: ordinals.get(index).integer()?,
             })
         };
-        (0..rows.len()).map(|place| position(place).ok_or_else(|| group.invalid())).collect()
+        (0..rows.len()).map(|index| position(index).ok_or_else(|| group.invalid())).collect()
     }
 }
 
-/// A filter, and the same as conditions on columns.
+/// A filter, together with its translation into conditions on columns.
 pub(crate) struct Search {
-    /// Its `from` and `to` may be narrowed during the search.
+    /// The filter. Its `from` and `to` may be narrowed during the search.
     pub(crate) filter: Filter,
-    /// Each is a text that one of the columns must have. The most telling come first.
+    /// Texts that must each appear in one of the given columns. The most selective come first.
     texts: Vec<(&'static [Column], Needle)>,
-    /// A line that might have passed had unknown tags.
+    /// Whether a record that might have matched had unknown tags.
     pub(crate) tags_missing: bool,
 }
 
@@ -116,16 +116,16 @@ impl Search {
             value.map(|value| value.to_string())
         }
         let state = match filter.state {
-            Some(States::Only(state)) => Some(state.name()),
-            Some(States::Open) | None => None,
+            Some(StateFilter::Only(state)) => Some(state.name()),
+            Some(StateFilter::Open) | None => None,
         };
         let texts: [(&'static [Column], _); _] = [
             (&[Column::MchId], text(filter.mch)),
             (&[Column::TransactionId], text(filter.transaction_id)),
             (&[Column::OutRefundNo], text(filter.out_refund_no)),
             (&[Column::OutTradeNo], text(filter.out_trade_no)),
-            (&NUMBERS[..4], text(filter.reference)),
-            (NUMBERS, text(filter.number)),
+            (&ID_COLUMNS[..4], text(filter.reference)),
+            (ID_COLUMNS, text(filter.any_id)),
             (&[Column::Kind], text(filter.kind.map(|kind| kind.name()))),
             (&[Column::State], text(state)),
             (&[Column::Currency], text(filter.currency)),
@@ -137,26 +137,26 @@ impl Search {
         Self { filter: filter.clone(), texts: texts.collect(), tags_missing: false }
     }
 
-    /// `false`: no line between these times passes.
+    /// Whether this time range overlaps the filter's.
     pub(crate) fn overlaps(&self, at: &RangeInclusive<u64>) -> bool {
         self.filter.from.is_none_or(|from| *at.end() >= from)
             && self.filter.to.is_none_or(|to| *at.start() < to)
     }
 
-    /// `false`: the footer shows that no line of the row group passes.
-    pub(crate) fn admits(&self, group: &RowGroupIndex) -> bool {
+    /// Returns `false` if the footer shows that no record in the row group matches.
+    pub(crate) fn may_match(&self, group: &RowGroupIndex) -> bool {
         self.overlaps(&group.at)
             && self.texts.iter().all(|(columns, needle)| {
-                columns.iter().any(|column| group.admits(*column, &needle.text))
+                columns.iter().any(|column| group.may_match(*column, &needle.text))
             })
     }
 
-    /// The lines of a run that pass.
-    pub(crate) fn lines(&mut self, run: &Run) -> Result<Vec<Line>, Error> {
-        run.read(|rows| rows.lines(&self.select(&rows)?))
+    /// Returns the matching records of a run.
+    pub(crate) fn records(&mut self, run: &Run) -> Result<Vec<BookRecord>, Error> {
+        run.read(|rows| rows.records(&self.select(&rows)?))
     }
 
-    /// The rows that pass, in rising order. The view has chosen between open and final lines.
+    /// Returns the matching rows, ascending. The view has already chosen open or final records.
     pub(crate) fn select(&mut self, run: &Rows<'_>) -> Result<Vec<usize>, Error> {
         let (rows, at) = match run {
             Rows::Memory(chunk) => (Some(self.select_in_memory(chunk)), &chunk.at),
@@ -177,7 +177,7 @@ impl Search {
                 Rows::Memory(chunk) => rows.retain(|row| passes(chunk.row(*row).cell(column))),
                 Rows::File(group) => {
                     let cells = group.cells(column, &rows)?;
-                    retain_by_place(&mut rows, |place| passes(cells.get(place)));
+                    retain_by_index(&mut rows, |index| passes(cells.get(index)));
                 }
             }
             Ok::<_, Error>(())
@@ -194,12 +194,12 @@ impl Search {
                 it.text().is_some_and(|it| is_of_account(it, account))
             })?;
         }
-        for (column, least, most) in [
+        for (column, min, max) in [
             (Column::Amount, filter.amount_min, filter.amount_max),
             (Column::Moved, filter.moved_min, filter.moved_max),
         ] {
-            if least.or(most).is_some() {
-                let amounts = least.unwrap_or(i64::MIN)..=most.unwrap_or(i64::MAX);
+            if min.or(max).is_some() {
+                let amounts = min.unwrap_or(i64::MIN)..=max.unwrap_or(i64::MAX);
                 narrow(column, &mut |it| {
                     it.integer().is_some_and(|it: i64| amounts.contains(&it))
                 })?;
@@ -225,24 +225,24 @@ impl Search {
         rows
     }
 
-    /// `None`: no row is left, and no column had to be read to know it.
+    /// Returns the rows with the wanted texts, or `None` if the metadata alone rules them all out.
     fn select_by_texts(&mut self, group: &RowGroup<'_>) -> Result<Option<Vec<usize>>, Error> {
-        let mut likely = Vec::with_capacity(self.texts.len());
+        let mut candidates = Vec::with_capacity(self.texts.len());
         for (columns, needle) in &mut self.texts {
-            let mut left = Vec::new();
+            let mut possible = Vec::new();
             for &column in *columns {
-                left.extend(group.may_hold(column, needle)?.then_some(column));
+                possible.extend(group.may_contain(column, needle)?.then_some(column));
             }
-            if left.is_empty() {
+            if possible.is_empty() {
                 return Ok(None);
             }
-            likely.push((left, Cell::Text(&needle.text)));
+            candidates.push((possible, Cell::Text(&needle.text)));
         }
         let mut rows = Vec::from_iter(0..group.index.rows);
-        for (columns, wanted) in likely {
+        for (columns, wanted) in candidates {
             let columns = columns.into_iter().map(|column| group.cells(column, &rows));
             let columns: Vec<Cells> = columns.collect::<Result<_, _>>()?;
-            retain_by_place(&mut rows, |place| columns.iter().any(|it| it.get(place) == wanted));
+            retain_by_index(&mut rows, |index| columns.iter().any(|it| it.get(index) == wanted));
         }
         Ok(Some(rows))
     }
@@ -262,19 +262,19 @@ fn retain_by_either(
         }
         Rows::File(group) => {
             let cells = [group.cells(columns[0], rows)?, group.cells(columns[1], rows)?];
-            retain_by_place(rows, |place| cells.iter().any(|it| has_it(it.get(place))));
+            retain_by_index(rows, |index| cells.iter().any(|it| has_it(it.get(index))));
         }
     }
     Ok(())
 }
 
-fn retain_by_place(rows: &mut Vec<usize>, mut stays: impl FnMut(usize) -> bool) {
-    let mut places = 0..;
-    rows.retain(|_| places.next().is_some_and(&mut stays));
+fn retain_by_index(rows: &mut Vec<usize>, mut keep: impl FnMut(usize) -> bool) {
+    let mut indexes = 0..;
+    rows.retain(|_| indexes.next().is_some_and(&mut keep));
 }
 
-/// The columns of `number`. The first four are those of `ref`.
-const NUMBERS: &[Column] = &[
+/// The columns that hold IDs. The query parameter `ref` searches only the first four.
+const ID_COLUMNS: &[Column] = &[
     Column::ChannelRef,
     Column::CaptureRef,
     Column::ChargeNo,

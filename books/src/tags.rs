@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Names and values of the merchant's own: a JSON object of strings, sorted by name.
+/// A merchant's own key-value pairs: a JSON object of strings, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tags(Option<Arc<str>>);
 
 impl Tags {
-    /// Takes decoded names and values. Of two equal names the last one counts.
+    /// Creates tags from decoded names and values. If a name is repeated, the last value wins.
     pub fn new(pairs: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Self {
         let mut pairs: Vec<_> = pairs.into_iter().collect();
         if pairs.is_empty() {
@@ -26,12 +26,12 @@ impl Tags {
         Self::from_stored(str::from_utf8(&json).expect("JSON is UTF-8"))
     }
 
-    /// `None` unless the text is a JSON object of strings.
+    /// Parses a JSON object of strings, or returns `None` for any other text.
     pub fn from_json(json: &str) -> Option<Self> {
         serde_json::from_str(json).ok()
     }
 
-    /// Takes what [`Self::as_json`] gave.
+    /// Wraps the output of [`Self::as_json`] without validating it.
     pub(crate) fn from_stored(json: &str) -> Self {
         Self((json != "{}").then(|| json.into()))
     }
@@ -64,7 +64,7 @@ impl<'de> Deserialize<'de> for Tags {
     }
 }
 
-/// The value of one tag in stored text. Scans ask this of every line, so it builds no map.
+/// Finds one tag in stored JSON. Scans call this for every record, so it builds no map.
 pub(crate) fn value_of<'a>(json: &'a str, name: &str) -> Option<Cow<'a, str>> {
     pairs(json).find(|(known, _)| known == name).map(|(_, value)| value)
 }

@@ -1,4 +1,4 @@
-//! What the tests share: lines, and sites that hold them.
+//! Test fixtures: records, and sites that hold them.
 
 mod encoding;
 mod exports;
@@ -17,7 +17,7 @@ const SHARDS: u16 = 3;
 /// 2026-12-17 00:00 UTC.
 const MIDNIGHT: u64 = 1_797_465_600_000;
 const HOUR: u64 = 3_600_000;
-const CHAIN: Chain = Chain { last_block: 9, value: [7; 32] };
+const CHAIN: ChainPosition = ChainPosition { last_block: 9, value: [7; 32] };
 
 fn key() -> ReceiptKey {
     ReceiptKey::from_seed([1; 32])
@@ -31,9 +31,9 @@ fn short(text: &str) -> ShortText {
     ShortText::new(text.as_bytes()).unwrap()
 }
 
-/// Payment number `n`, paid.
-fn payment(merchant: &str, n: u64, at: u64) -> Line {
-    Line {
+/// Returns a paid payment with the sequence number `n`.
+fn payment(merchant: &str, n: u64, at: u64) -> BookRecord {
+    BookRecord {
         kind: Kind::Payment,
         at,
         created_at: at - 40,
@@ -64,10 +64,10 @@ fn payment(merchant: &str, n: u64, at: u64) -> Line {
     }
 }
 
-/// Gives back 250 of the payment.
-fn refund(of: &Line, ordinal: u8, at: u64) -> Line {
+/// Returns a refund of 250 minor units.
+fn refund(of: &BookRecord, ordinal: u8, at: u64) -> BookRecord {
     let n = of.transaction_id.sequence();
-    Line {
+    BookRecord {
         kind: Kind::Refund,
         at,
         created_at: at - 40,
@@ -84,30 +84,30 @@ fn refund(of: &Line, ordinal: u8, at: u64) -> Line {
     }
 }
 
-/// Lines of one day and shard as the file that begins with this block.
-fn file(first_block: u64, lines: &[Line]) -> Growing {
-    let (day, shard) = (lines[0].day(), lines[0].transaction_id.shard());
-    let mut file = Growing::new(FileName { day, shard, part: Part::Block(first_block) });
-    lines.iter().for_each(|line| file.push(line.clone()));
+/// Returns a file of records, which must share a day and a shard.
+fn file(first_block: u64, records: &[BookRecord]) -> GrowingFile {
+    let (day, shard) = (records[0].day(), records[0].transaction_id.shard());
+    let mut file = GrowingFile::new(FileName { day, shard, part: Part::Block(first_block) });
+    records.iter().for_each(|record| file.push(record.clone()));
     file
 }
 
 struct Site {
     books: Books,
-    live: Live,
+    live: LiveState,
     _dir: TempDir,
 }
 
 impl Site {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let live = Live { shards: Some(SHARDS), ..Live::default() };
+        let live = LiveState { shards: Some(SHARDS), ..LiveState::default() };
         Self { books: Books::create(dir.path().join("books")).unwrap(), live, _dir: dir }
     }
 
-    fn seal(&self, first_block: u64, lines: &[Line]) -> FileName {
-        let file = file(first_block, lines);
-        self.books.keep_key(&key()).unwrap();
+    fn seal(&self, first_block: u64, records: &[BookRecord]) -> FileName {
+        let file = file(first_block, records);
+        self.books.register_key(&key()).unwrap();
         self.books.seal(&file, CHAIN, &key()).unwrap();
         file.name()
     }
@@ -116,7 +116,7 @@ impl Site {
         self.books.view(self.live.clone())
     }
 
-    fn lines(&self) -> Result<Vec<Line>, Error> {
+    fn records(&self) -> Result<Vec<BookRecord>, Error> {
         self.view().all(&Filter::default())
     }
 

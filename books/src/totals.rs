@@ -1,53 +1,53 @@
-//! Sums by day, currency and one more thing. They are scanned, never stored.
+//! Totals by day, currency and an optional third field. They are computed by a scan, never stored.
 
 use crate::calendar::offset_text;
 use crate::chunk::Row;
 use crate::column::{Cell, Column};
 use crate::search::Rows;
-use crate::{By, Day, Error, GROUPS_MAX, Kind, Scan, State, TotalsQuery, View, Zone, tags};
+use crate::{Day, Error, GROUPS_MAX, GroupBy, Kind, Scan, State, TotalsQuery, View, Zone, tags};
 use protocol::money::Currency;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-/// The answer to a question for totals.
+/// The result of a totals query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
-    /// The earliest time that counts.
+    /// The inclusive start of the range, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
-    /// The first time that is too late.
+    /// The exclusive end of the range, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
-    /// Where the days begin, such as `+08:00`. With `time_zone`: where the first one begins.
+    /// The days' UTC offset, such as `+08:00`. With `time_zone`, it is that of the first day.
     pub utc_offset: String,
-    /// The named zone, if the question had one.
+    /// The named zone, if the query had one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
-    /// What `group` is.
+    /// The field whose value is in each `group`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub by: Option<By>,
-    /// Up to when the books are complete, if a site answers.
+    pub by: Option<GroupBy>,
+    /// The time up to which the books are complete. Set only if a running site serves the query.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_of: Option<u64>,
-    /// The question is about tags, and met lines whose tags are unknown.
+    /// Whether the query uses tags and found records whose tags are unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tags_missing: bool,
-    /// Sorted by day, currency and group.
+    /// The totals, sorted by day, currency and group.
     pub groups: Vec<Group>,
 }
 
 /// The sums of one group, in minor units.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// The local day on which its lines became final.
+    /// The local day on which its records became final.
     pub day: Day,
-    /// ISO 4217.
+    /// The ISO 4217 currency code.
     pub currency: String,
-    /// The value that `by` names. `None`: not asked, or its lines have none.
+    /// The value of the `by` field, or `None` if the query or the records have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// Its lines' tags are unknown.
+    /// Whether the tags of the group's records are unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tags_unknown: bool,
     /// Payments that are PAID.
@@ -58,15 +58,15 @@ pub struct Group {
     pub closed_count: u64,
     /// Successful refunds and reversals of PAID payments.
     pub refund_count: u64,
-    /// What was paid.
+    /// The gross amount paid.
     pub paid: i128,
-    /// What was given back of PAID payments; not negative.
+    /// The amount refunded or reversed from PAID payments. It is never negative.
     pub refunded: i128,
     /// `paid` less `refunded`.
     pub net: i128,
-    /// What was given back of charges that never counted as paid.
+    /// The amount returned to payers from charges that never counted as paid.
     pub returned: i128,
-    /// What was paid to the receivers of shares. It is not deducted from `net`.
+    /// The amount paid to the receivers of shares. It is not deducted from `net`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub shared: i128,
 }
@@ -75,33 +75,33 @@ fn is_zero(sum: &i128) -> bool {
     *sum == 0
 }
 
-/// Totals under way.
-pub struct Totalling {
+/// A totals query in progress.
+pub struct TotalsScan {
     scan: Scan,
     sums: Sums,
-    /// No answer follows an error or another answer.
+    /// Whether the result or an error has been returned.
     ended: bool,
 }
 
 impl View {
-    /// Begins to add up. This reads nothing yet.
-    pub fn totals(&self, query: &TotalsQuery) -> Totalling {
+    /// Starts a totals query. This reads nothing yet.
+    pub fn totals(&self, query: &TotalsQuery) -> TotalsScan {
         let sums = Sums {
             by: query.by.clone(),
             zone: query.zone.clone(),
             groups: Vec::new(),
-            places: HashMap::new(),
+            indexes: HashMap::new(),
             last: 0,
         };
-        Totalling { scan: self.scan(&query.filter), sums, ended: false }
+        TotalsScan { scan: self.scan(&query.filter), sums, ended: false }
     }
 }
 
-impl Totalling {
-    /// Adds one row group, or gives the answer.
+impl TotalsScan {
+    /// Adds one more row group, or returns the result if none is left.
     ///
     /// # Panics
-    /// If called after an answer or an error: what it has then is no total.
+    /// If called after the result or an error, because the sums would be incomplete.
     pub fn step(&mut self) -> Result<Option<Totals>, Error> {
         assert!(!self.ended, "the totals have ended");
         let step = self
@@ -110,11 +110,11 @@ impl Totalling {
         self.ended = !matches!(step, Some(Ok(())));
         match step {
             Some(step) => step.map(|()| None),
-            None => Ok(Some(self.answer())),
+            None => Ok(Some(self.take_result())),
         }
     }
 
-    /// Takes all steps.
+    /// Runs the query to completion.
     pub fn finish(mut self) -> Result<Totals, Error> {
         loop {
             if let Some(totals) = self.step()? {
@@ -123,9 +123,9 @@ impl Totalling {
         }
     }
 
-    fn answer(&mut self) -> Totals {
+    fn take_result(&mut self) -> Totals {
         let mut groups = std::mem::take(&mut self.sums.groups);
-        let numeric = self.sums.by == Some(By::Channel);
+        let numeric = self.sums.by == Some(GroupBy::Channel);
         groups.sort_by_cached_key(|it| {
             let digits = it.group.as_ref().filter(|_| numeric).map(String::len);
             (
@@ -153,22 +153,22 @@ impl Totalling {
 }
 
 struct Sums {
-    by: Option<By>,
+    by: Option<GroupBy>,
     zone: Zone,
     groups: Vec<Group>,
-    /// Places in `groups`: by day, currency and `tags_unknown`, then by `group`.
-    places: HashMap<(Day, Currency, bool), Places>,
-    /// The place of the line before: neighbours mostly share their group.
+    /// Indexes into `groups`: by day, currency and `tags_unknown`, then by `group`.
+    indexes: HashMap<(Day, Currency, bool), GroupIndexes>,
+    /// The index of the previous record's group. Adjacent records mostly share a group.
     last: usize,
 }
 
 #[derive(Default)]
-struct Places {
+struct GroupIndexes {
     unnamed: Option<usize>,
     named: HashMap<String, usize>,
 }
 
-/// What totals need of a line.
+/// The fields of a record that totals need.
 struct Entry<'a> {
     at: u64,
     kind: Kind,
@@ -197,12 +197,12 @@ impl<'a> Entry<'a> {
 impl Sums {
     fn add_rows(&mut self, rows: &Rows<'_>, selected: &[usize]) -> Result<(), Error> {
         let column = self.by.as_ref().map(|by| match by {
-            By::Mch => Column::MchId,
-            By::Channel => Column::Channel,
-            By::Account => Column::Account,
-            By::Method => Column::Method,
-            By::Receiver => Column::Receiver,
-            By::Tag(_) => Column::Tags,
+            GroupBy::Mch => Column::MchId,
+            GroupBy::Channel => Column::Channel,
+            GroupBy::Account => Column::Account,
+            GroupBy::Method => Column::Method,
+            GroupBy::Receiver => Column::Receiver,
+            GroupBy::Tag(_) => Column::Tags,
         });
         match rows {
             Rows::Memory(chunk) => selected.iter().try_for_each(|row| {
@@ -214,22 +214,22 @@ impl Sums {
                 let cells = |column| group.cells(column, selected);
                 let (at, by) = (cells(Column::At)?, column.map(cells).transpose()?);
                 let (moved, net) = (cells(Column::Moved)?, cells(Column::Net)?);
-                let kinds: Vec<Kind> = group.words(Column::Kind, selected)?;
-                let states: Vec<State> = group.words(Column::State, selected)?;
-                let currencies: Vec<Currency> = group.words(Column::Currency, selected)?;
-                let entry = |place| {
+                let kinds: Vec<Kind> = group.enums(Column::Kind, selected)?;
+                let states: Vec<State> = group.enums(Column::State, selected)?;
+                let currencies: Vec<Currency> = group.enums(Column::Currency, selected)?;
+                let entry = |index| {
                     Some(Entry {
-                        at: at.get(place).integer()?,
-                        kind: kinds[place],
-                        state: states[place],
-                        currency: currencies[place],
-                        moved: moved.get(place).integer()?,
-                        net: net.get(place).integer()?,
-                        by: by.as_ref().map_or(Cell::Null, |by| by.get(place)),
+                        at: at.get(index).integer()?,
+                        kind: kinds[index],
+                        state: states[index],
+                        currency: currencies[index],
+                        moved: moved.get(index).integer()?,
+                        net: net.get(index).integer()?,
+                        by: by.as_ref().map_or(Cell::Null, |by| by.get(index)),
                     })
                 };
                 (0..selected.len())
-                    .try_for_each(|place| self.add(&entry(place).ok_or_else(|| group.invalid())?))
+                    .try_for_each(|index| self.add(&entry(index).ok_or_else(|| group.invalid())?))
             }
         }
     }
@@ -255,8 +255,8 @@ impl Sums {
     fn group_of(&mut self, entry: &Entry<'_>) -> Result<&mut Group, Error> {
         let day = self.zone.day_of(entry.at);
         let (name, tags_unknown) = match (&self.by, entry.by) {
-            (Some(By::Tag(_)), Cell::Null) => (None, true),
-            (Some(By::Tag(tag)), tags) => {
+            (Some(GroupBy::Tag(_)), Cell::Null) => (None, true),
+            (Some(GroupBy::Tag(tag)), tags) => {
                 (tags.text().and_then(|it| tags::value_of(it, tag)), false)
             }
             (_, Cell::Integer(number)) => (Some(Cow::Owned(number.to_string())), false),
@@ -268,16 +268,16 @@ impl Sums {
                 && last.currency.as_bytes() == entry.currency.bytes()
         });
         if !same {
-            let places = self.places.entry((day, entry.currency, tags_unknown)).or_default();
-            let known = name.map_or(places.unnamed, |name| places.named.get(name).copied());
+            let indexes = self.indexes.entry((day, entry.currency, tags_unknown)).or_default();
+            let known = name.map_or(indexes.unnamed, |name| indexes.named.get(name).copied());
             self.last = known.unwrap_or(self.groups.len());
             if known.is_none() {
                 if self.groups.len() == GROUPS_MAX {
                     return Err(Error::TooManyGroups);
                 }
                 match name {
-                    Some(name) => places.named.extend([(name.into(), self.last)]),
-                    None => places.unnamed = Some(self.last),
+                    Some(name) => indexes.named.extend([(name.into(), self.last)]),
+                    None => indexes.unnamed = Some(self.last),
                 }
                 self.groups.push(Group::empty(day, entry.currency, name, tags_unknown));
             }

@@ -1,36 +1,39 @@
-//! The books as one question sees them: the files, and what the writer holds in memory.
+//! The books as one query sees them: the files, and the records in the writer's memory.
 
-use crate::books::Stored;
-use crate::format::Data;
+use crate::books::StoredFile;
+use crate::format::FileData;
 use crate::search::{Run, Search};
-use crate::{Books, Day, Error, FileName, Filter, Growing, Key, Kind, Line, Listed, Tags, chunk};
+use crate::{
+    BookRecord, Books, Day, Error, FileName, Filter, GrowingFile, Key, Kind, ListedFile, Tags,
+    chunk,
+};
 use protocol::id::{MchId, TransactionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What a site knows beyond its files. A directory without a site has the default.
+/// A running site's in-memory part of the books. Use the default to read a directory alone.
 #[derive(Clone, Debug, Default)]
-pub struct Live {
-    /// The files that are not sealed yet. Their copies on disk do not count.
-    pub growing: Vec<Growing>,
-    /// Unfinished payments and refunds. Only a filter that [wants](Filter::wants_open) them looks.
-    pub open: Arc<[Line]>,
+pub struct LiveState {
+    /// The files that are not sealed yet. Their copies on disk are ignored.
+    pub growing: Vec<GrowingFile>,
+    /// Unfinished payments and refunds, searched only if [`Filter::wants_open`] is true.
+    pub open: Arc<[BookRecord]>,
     /// How many shards there are. With it, a search for a merchant skips the other shards.
     pub shards: Option<u16>,
-    /// Every line with an earlier time is booked.
+    /// The time before which every record is in the books.
     pub as_of: Option<u64>,
 }
 
-/// Answers questions. It has every line that was booked when its [`Live`] was taken, each once.
+/// Serves queries. Every record booked before its [`LiveState`] was taken appears exactly once.
 #[derive(Clone)]
 pub struct View {
     pub(crate) books: Books,
-    pub(crate) live: Live,
+    pub(crate) live: LiveState,
 }
 
 impl Books {
-    /// A view for one question. This reads nothing yet.
-    pub fn view(&self, live: Live) -> View {
+    /// Creates a view for one query. This reads nothing yet.
+    pub fn view(&self, live: LiveState) -> View {
         View { books: self.clone(), live }
     }
 }
@@ -42,45 +45,49 @@ impl View {
         Ok(Vec::from_iter(BTreeSet::from_iter(self.books.days()?.into_iter().chain(growing))))
     }
 
-    /// The lines that pass, day by day from the oldest, and file by file.
+    /// Scans the matching records, day by day from the oldest, and file by file.
     pub fn scan(&self, filter: &Filter) -> Scan {
         Scan { view: self.clone(), search: Search::new(filter), days: None, runs: Vec::new() }
     }
 
-    /// The lines that pass, oldest first. For filters that let few pass.
-    pub fn all(&self, filter: &Filter) -> Result<Vec<Line>, Error> {
-        let mut lines = Vec::new();
-        for some in self.scan(filter) {
-            lines.extend(some?);
+    /// Collects the matching records, oldest first. Use this only with selective filters.
+    pub fn all(&self, filter: &Filter) -> Result<Vec<BookRecord>, Error> {
+        let mut records = Vec::new();
+        for batch in self.scan(filter) {
+            records.extend(batch?);
         }
-        lines.sort_by_key(Line::position);
-        Ok(lines)
+        records.sort_by_key(BookRecord::position);
+        Ok(records)
     }
 
-    /// Those of the lines whose keys the books lack on that day and shard.
-    pub fn lacking(&self, day: Day, shard: u16, mut lines: Vec<Line>) -> Result<Vec<Line>, Error> {
-        let mut lacking: BTreeSet<Key> = lines.iter().map(Line::key).collect();
+    /// Returns those of the given records whose keys are missing from that day and shard.
+    pub fn missing(
+        &self,
+        day: Day,
+        shard: u16,
+        mut records: Vec<BookRecord>,
+    ) -> Result<Vec<BookRecord>, Error> {
+        let mut missing: BTreeSet<Key> = records.iter().map(BookRecord::key).collect();
         let mut search = Search::new(&Filter::default());
         for run in self.runs_of(day, Some(shard), self.books.files(day)?, &search)? {
             if let Run::File { file, group, .. } = &run {
                 let ids = &file.index.groups[*group].transaction_ids;
                 let first =
-                    lacking.range(Key { transaction_id: *ids.start(), ordinal: 0 }..).next();
+                    missing.range(Key { transaction_id: *ids.start(), ordinal: 0 }..).next();
                 if !first.is_some_and(|key| ids.contains(&key.transaction_id)) {
                     continue;
                 }
             }
             let positions = run.read(|rows| rows.positions(&search.select(&rows)?))?;
             for key in positions.iter().filter_map(|position| position.key()) {
-                lacking.remove(&key);
+                missing.remove(&key);
             }
         }
-        lines.retain(|line| lacking.contains(&line.key()));
-        Ok(lines)
+        records.retain(|record| missing.contains(&record.key()));
+        Ok(records)
     }
 
-    /// The tags of the payment that became final at that time. `None`: it has no line, or its tags
-    /// are unknown.
+    /// Returns the tags of the payment that became final at `at`, if it is booked with known tags.
     pub fn tags(&self, mch: MchId, id: TransactionId, at: u64) -> Result<Option<Tags>, Error> {
         let mut search = Search::new(&Filter {
             mch: Some(mch),
@@ -91,19 +98,19 @@ impl View {
             ..Filter::default()
         });
         let (day, shard) = (Day::of(at), id.shard());
-        // Every refund asks this, so the directory is listed only if no file seen before helps.
-        let mut near = self.runs_of(day, Some(shard), Vec::new(), &search)?;
-        for file in self.books.seen(day, shard) {
-            add_groups(&mut near, &file, None, &search);
+        // This runs for every refund, so try the cached files before listing the directory.
+        let mut cached = self.runs_of(day, Some(shard), Vec::new(), &search)?;
+        for file in self.books.cached_files(day, shard) {
+            add_groups(&mut cached, &file, None, &search);
         }
-        if let Ok(Some(tags)) = first_tags(&near, &mut search) {
+        if let Ok(Some(tags)) = first_tags(&cached, &mut search) {
             return Ok(tags);
         }
         let all = self.runs_of(day, Some(shard), self.books.files(day)?, &search)?;
         Ok(first_tags(&all, &mut search)?.flatten())
     }
 
-    /// The known tags in one day's lines of `count` consecutive transaction IDs.
+    /// Returns the known tags of `count` consecutive transaction IDs, from one day's records.
     pub fn tags_from(
         &self,
         day: Day,
@@ -114,8 +121,8 @@ impl View {
         let ids = first.as_u64()..first.as_u64().saturating_add(count);
         for run in self.runs_of(day, Some(first.shard()), self.books.files(day)?, &search)? {
             if let Run::File { file, group, .. } = &run
-                && let held = &file.index.groups[*group].transaction_ids
-                && (*held.end() < first || held.start().as_u64() >= ids.end)
+                && let range = &file.index.groups[*group].transaction_ids
+                && (*range.end() < first || range.start().as_u64() >= ids.end)
             {
                 continue;
             }
@@ -133,7 +140,7 @@ impl View {
         Ok(known)
     }
 
-    /// The transaction ID and the time of each line of a file whose tags are unknown, sorted.
+    /// Returns the transaction ID and time of a file's records with unknown tags, sorted.
     pub fn untagged(&self, name: FileName) -> Result<Vec<(u64, u64)>, Error> {
         let (mut search, mut runs, mut found) = (Search::new(&Filter::default()), vec![], vec![]);
         match self.live.growing.iter().find(|file| file.name() == name) {
@@ -153,10 +160,10 @@ impl View {
         Ok(found)
     }
 
-    /// The days that can hold a line that passes, oldest first.
+    /// Returns the days that may hold a matching record, oldest first.
     pub(crate) fn days_of(&self, search: &Search) -> Result<Vec<Day>, Error> {
         let mut days = match search.filter.wants_open() {
-            true => Vec::from_iter(BTreeSet::from_iter(self.live.open.iter().map(Line::day))),
+            true => Vec::from_iter(BTreeSet::from_iter(self.live.open.iter().map(BookRecord::day))),
             false => self.days()?,
         };
         days.retain(|day| {
@@ -165,7 +172,7 @@ impl View {
         Ok(days)
     }
 
-    /// As [`Self::days_of`], unless the search reaches into days that are deleted.
+    /// As [`Self::days_of`], but fails if the search has a start time and includes deleted days.
     fn all_days_of(&self, search: &Search) -> Result<Vec<Day>, Error> {
         let days = self.days_of(search)?;
         if search.filter.from.is_some()
@@ -178,18 +185,18 @@ impl View {
 
     /// The day after the last deleted one, if the filter reaches into any.
     pub(crate) fn deleted_before(&self, filter: &Filter) -> Result<Option<Day>, Error> {
-        let noted = if filter.wants_open() { None } else { self.books.kept_from()? };
-        let days = Day::of(filter.from.unwrap_or(0)).0..noted.map_or(0, |day| day.0);
-        // Operators may have copied days back, and not all of them.
-        let mut gone = days.map(Day).filter(|day| !self.books.is_restored(*day));
-        let first = gone.next().filter(|day| filter.to.is_none_or(|to| day.start_ms() < to));
-        Ok(first.map(|first| gone.next_back().unwrap_or(first).plus(1)))
+        let kept_from = if filter.wants_open() { None } else { self.books.kept_from()? };
+        let days = Day::of(filter.from.unwrap_or(0)).0..kept_from.map_or(0, |day| day.0);
+        // Operators may have copied some of the deleted days back.
+        let mut deleted = days.map(Day).filter(|day| !self.books.is_restored(*day));
+        let first = deleted.next().filter(|day| filter.to.is_none_or(|to| day.start_ms() < to));
+        Ok(first.map(|first| deleted.next_back().unwrap_or(first).plus(1)))
     }
 
-    /// As [`Self::days_of`], unless a list would show part of a day. A search by ID needs no more.
+    /// As [`Self::days_of`], but fails if a list would show a partial day. ID lookups are exempt.
     pub(crate) fn whole_days_of(&self, search: &Search) -> Result<Vec<Day>, Error> {
         let days = self.days_of(search)?;
-        if search.filter.wants_open() || search.filter.has_number() {
+        if search.filter.wants_open() || search.filter.has_id() {
             return Ok(days);
         }
         let kept_from = self.books.kept_from()?;
@@ -199,14 +206,14 @@ impl View {
         }
     }
 
-    /// The runs of one of [those days](Self::days_of) that can hold a line that passes.
+    /// Returns a day's runs (row groups, or chunks in memory) that may hold a matching record.
     pub(crate) fn runs(&self, day: Day, search: &Search) -> Result<Vec<Run>, Error> {
         let filter = &search.filter;
         if filter.wants_open() {
             let mut chunks = Vec::new();
-            for line in self.live.open.iter().filter(|line| line.day() == day) {
-                if filter.matches_but_for_tags(line) {
-                    chunk::append(&mut chunks, std::slice::from_ref(line));
+            for record in self.live.open.iter().filter(|record| record.day() == day) {
+                if filter.matches_ignoring_tags(record) {
+                    chunk::append(&mut chunks, std::slice::from_ref(record));
                 }
             }
             return Ok(chunks.into_iter().map(Run::Memory).collect());
@@ -224,24 +231,24 @@ impl View {
         &self,
         day: Day,
         shard: Option<u16>,
-        files: Vec<Listed>,
+        files: Vec<ListedFile>,
         search: &Search,
     ) -> Result<Vec<Run>, Error> {
         let wanted = |of: u16| shard.is_none_or(|shard| shard == of);
         let growing = self.live.growing.iter();
         let growing: Vec<_> =
             growing.filter(|file| file.name().day == day && wanted(file.name().shard)).collect();
-        let (mut runs, mut held) = (Vec::new(), 0);
-        for Listed { name, sealed } in files {
+        let (mut runs, mut open_files) = (Vec::new(), 0);
+        for ListedFile { name, sealed } in files {
             if !wanted(name.shard) || growing.iter().any(|file| file.name() == name) {
                 continue;
             }
-            if sealed || held == HELD_MAX {
+            if sealed || open_files == OPEN_FILES_MAX {
                 add_groups(&mut runs, &self.books.stored(name)?, None, search);
             } else {
-                let (file, data) = self.books.opened(name)?;
+                let (file, data) = self.books.open_file(name)?;
                 add_groups(&mut runs, &file, Some(&Arc::new(data)), search);
-                held += 1;
+                open_files += 1;
             }
         }
         let chunks = growing.iter().flat_map(|file| &file.chunks);
@@ -250,16 +257,21 @@ impl View {
     }
 }
 
-fn add_groups(runs: &mut Vec<Run>, file: &Arc<Stored>, held: Option<&Arc<Data>>, search: &Search) {
-    let groups = file.index.groups.iter().enumerate().filter(|(_, group)| search.admits(group));
+fn add_groups(
+    runs: &mut Vec<Run>,
+    file: &Arc<StoredFile>,
+    handle: Option<&Arc<FileData>>,
+    search: &Search,
+) {
+    let groups = file.index.groups.iter().enumerate().filter(|(_, group)| search.may_match(group));
     runs.extend(groups.map(|(group, _)| Run::File {
         file: file.clone(),
         group,
-        held: held.cloned(),
+        handle: handle.cloned(),
     }));
 }
 
-/// The tags of the first line that passes, if one does.
+/// Returns the tags of the first matching record, if there is one.
 fn first_tags(runs: &[Run], search: &mut Search) -> Result<Option<Option<Tags>>, Error> {
     for run in runs {
         let tags = run.read(|rows| {
@@ -273,23 +285,23 @@ fn first_tags(runs: &[Run], search: &mut Search) -> Result<Option<Option<Tags>>,
     Ok(None)
 }
 
-/// Gives the lines of one row group at a time, which may be none. It ends after an error.
+/// Yields the matching records, if any, of one row group at a time. It ends after an error.
 pub struct Scan {
     pub(crate) view: View,
     pub(crate) search: Search,
-    /// Still to come, the next one last. `None`: not listed yet.
+    /// The remaining days in reverse order, or `None` until they have been listed.
     days: Option<Vec<Day>>,
-    /// Of the present day, the next one last.
+    /// The current day's remaining runs, in reverse order.
     runs: Vec<Run>,
 }
 
 impl Scan {
-    /// Whether a filter on tags has met a line whose tags are unknown.
+    /// Whether a filter on tags has met a record whose tags are unknown.
     pub fn tags_missing(&self) -> bool {
         self.search.tags_missing
     }
 
-    /// Reads one run, or lists one day and gives the default. `None` at the end.
+    /// Reads one run, or lists one day and returns `T::default()`. Returns `None` at the end.
     pub(crate) fn step<T: Default>(
         &mut self,
         read: impl FnOnce(&mut Search, &Run) -> Result<T, Error>,
@@ -313,13 +325,13 @@ impl Scan {
 }
 
 impl Iterator for Scan {
-    type Item = Result<Vec<Line>, Error>;
+    type Item = Result<Vec<BookRecord>, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.step(Search::lines)
+        self.step(Search::records)
     }
 }
 
-/// Most files that one day of one question keeps open. Only a copy without its seals has more that
-/// are not sealed, and nobody replaces those.
-const HELD_MAX: usize = 128;
+/// The maximum number of unsealed files that a query keeps open per day. Only a copy of the books
+/// without its seals has more, and no writer replaces those.
+const OPEN_FILES_MAX: usize = 128;

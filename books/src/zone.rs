@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use std::str::FromStr;
 
-/// Where a report's days begin.
+/// The time zone that defines a report's days.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Zone {
     /// Minutes ahead of UTC.
@@ -39,13 +39,13 @@ impl Zone {
         Day::local(ms, self.offset_min(ms))
     }
 
-    /// When a local day begins.
+    /// Returns the start of a local day, in Unix milliseconds.
     pub fn start_ms(&self, day: Day) -> u64 {
         self.instant_ms(i64::from(day.0) * DAY_MS)
     }
 
-    /// When local clocks show `local_ms`; not before 1970. A repeated time means its first
-    /// occurrence, and a skipped one is moved forward by the gap.
+    /// Converts a local time to Unix milliseconds, or 0 before 1970. A repeated time means its
+    /// first occurrence, and a skipped one is moved forward by the gap.
     pub(crate) fn instant_ms(&self, local_ms: i64) -> u64 {
         let ms = match self {
             Self::Fixed(minutes) => local_ms - i64::from(*minutes) * 60_000,

@@ -1,4 +1,4 @@
-//! What the fuzz targets share (docs/internals/testing.md#fuzzing).
+//! Helpers shared by the fuzz targets (docs/internals/testing.md#fuzzing).
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};

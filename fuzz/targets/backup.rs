@@ -1,5 +1,6 @@
-//! Manifests and tails. Input: a line with a backup's manifest, a line with a tail's manifest, and
-//! the tail's other objects. Both manifests get valid checksums.
+//! Fuzzes backup manifests and tails (files of log blocks between snapshots). Input: a line with a
+//! backup's manifest, a line with a tail's manifest, and the tail's other objects. Both manifests
+//! get valid checksums.
 #![no_main]
 
 #[path = "../../switch/base/src/hex.rs"]

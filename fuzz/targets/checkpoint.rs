@@ -1,5 +1,5 @@
 //! A shard's state, as checkpoint files, backups and snapshots carry it. Input: its chunks, whose
-//! shard, number and hash are repaired.
+//! shard, sequence number and hash are repaired.
 #![no_main]
 
 #[path = "records/logs.rs"]

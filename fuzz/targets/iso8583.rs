@@ -47,7 +47,7 @@ fn decode<'a>(acquirer: &Acquirer, bytes: &'a [u8]) -> Option<Message<'a>> {
     Some(message)
 }
 
-/// Apart from its code, our response has only fields of the request, unchanged.
+/// Checks that our response only echoes fields of the request, apart from its response code.
 fn check_echo(acquirer: &Acquirer, header: &[u8], request: &Message<'_>) {
     let Ok(wire) = acquirer.acknowledge(header, request) else { return };
     let frame = acquirer.profile.split(&wire).unwrap().unwrap();

@@ -37,7 +37,7 @@ fn check(data: &[u8]) -> bool {
     let Ok((frames, first)) = recover(&disk) else { return false };
     assert_eq!(first.frames, frames.len() as u64);
     let (again, second) = recover(&disk).unwrap();
-    assert_eq!((again, second.shards, second.cut), (frames, first.shards, None));
+    assert_eq!((again, second.shards, second.torn_tail), (frames, first.shards, None));
     first.frames > 0
 }
 
@@ -77,7 +77,7 @@ fn recover(disk: &SimDisk) -> Result<(Vec<String>, Recovery), LogError> {
     Ok((frames, recovery))
 }
 
-/// A log after each of its writes. The third replaces a block.
+/// Returns an image of a log after each of its writes. The third write replaces a block.
 fn seeds() -> Vec<Vec<u8>> {
     use FrameKind::{Base, Block, HardState};
     let ((disk, mut log), mut seeds) = (new_log(), Vec::new());

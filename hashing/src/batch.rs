@@ -5,34 +5,34 @@ use crate::{
     BLOCK, Block, Digest, HmacKey, INITIAL, State, digest_of, outer_block, pad, padded_len,
 };
 
-/// Fewer messages are faster one by one.
+/// With fewer messages than this, hashing them one by one is faster.
 const LANES_MIN: usize = 3;
 
 /// Messages to hash together. Use it only if [`prefers_batches`](crate::prefers_batches), and
 /// reuse it, so that it stops allocating.
 #[derive(Default)]
 pub struct Batch {
-    /// The padded messages. An HMAC's is followed by room for its outer block.
+    /// The padded messages. An HMAC's message is followed by space for its outer block.
     bytes: Vec<u8>,
     jobs: Vec<Job>,
 }
 
-/// A message of a [`Batch`], until that is cleared.
+/// A handle to a message in a [`Batch`], valid until the batch is cleared.
 #[derive(Clone, Copy, Debug)]
 pub struct Message(u32);
 
 struct Job {
     state: State,
-    /// Where the message is, without its padding.
+    /// The message's byte range, without its padding.
     bytes: std::ops::Range<usize>,
-    /// The blocks that `state` lacks.
+    /// The blocks that remain to be hashed.
     blocks: std::ops::Range<usize>,
-    /// For an HMAC whose inner hash is unfinished.
+    /// The HMAC key's outer state, while the inner hash is unfinished.
     outer: Option<State>,
 }
 
 impl Job {
-    /// Call it when `blocks` is empty. Returns whether an outer hash follows.
+    /// Starts an HMAC's outer hash once `blocks` is empty. Returns `false` if there is none.
     fn start_outer(&mut self, blocks: &mut [Block]) -> bool {
         let Some(outer) = self.outer.take() else { return false };
         blocks[self.blocks.end] = outer_block(&digest_of(self.state));
@@ -112,7 +112,7 @@ impl Batch {
     }
 
     /// # Panics
-    /// The batch has not run since the message was added.
+    /// If the batch has not run since the message was added.
     pub fn digest(&self, message: Message) -> Digest {
         let job = &self.jobs[message.0 as usize];
         assert!(job.blocks.is_empty(), "the batch has not run");

@@ -21,7 +21,7 @@ static X86: LazyLock<X86> = LazyLock::new(|| {
     }
     #[cfg(target_arch = "x86_64")]
     return X86 {
-        // The value with which benchmarks hide the SHA instructions from aws-lc.
+        // Benchmarks set this value to hide the SHA instructions from aws-lc.
         sha: is_x86_feature_detected!("sha")
             && std::env::var_os("OPENSSL_ia32cap").is_none_or(|mask| mask != "~0:~0x20000000"),
         avx2: is_x86_feature_detected!("avx2"),
@@ -45,7 +45,7 @@ pub(crate) fn compress(state: &mut State, blocks: &[Block]) {
     compress_sha2(state, blocks);
 }
 
-/// The SHA instructions of x86-64, or else portable code.
+/// Compresses with the SHA instructions of x86-64, or else portable code.
 #[inline]
 pub(crate) fn compress_sha2(state: &mut State, blocks: &[Block]) {
     if !blocks.is_empty() {
@@ -55,7 +55,7 @@ pub(crate) fn compress_sha2(state: &mut State, blocks: &[Block]) {
     }
 }
 
-/// The SHA instructions of ARM64, or else vector code.
+/// Compresses with the SHA instructions of ARM64, or else vector code.
 #[cfg(feature = "aws-lc")]
 pub(crate) fn compress_aws_lc(state: &mut State, blocks: &[Block]) {
     if !blocks.is_empty() {
@@ -84,7 +84,7 @@ mod avx2 {
 
     use super::{Block, LANES, State};
 
-    /// FIPS 180-4, 4.2.2.
+    /// The round constants (FIPS 180-4, 4.2.2).
     const K: [u32; 64] = [
         0x428a2f98, 0x71374491, 0xb5c0fbcf, 0xe9b5dba5, 0x3956c25b, 0x59f111f1, 0x923f82a4,
         0xab1c5ed5, 0xd807aa98, 0x12835b01, 0x243185be, 0x550c7dc3, 0x72be5d74, 0x80deb1fe,

@@ -18,23 +18,23 @@ use cpu::compress;
 pub type Digest = [u8; 32];
 
 const BLOCK: usize = 64;
-/// The bytes of the length that ends the last block.
-const LENGTH: usize = 8;
+/// The size of the length field at the end of the last block.
+const LENGTH_BYTES: usize = 8;
 
 type Block = [u8; BLOCK];
 /// The state between two blocks.
 type State = [u32; 8];
 
-/// FIPS 180-4, 5.3.3.
+/// The initial hash value (FIPS 180-4, 5.3.3).
 const INITIAL: State = [
     0x6a09e667, 0xbb67ae85, 0x3c6ef372, 0xa54ff53a, 0x510e527f, 0x9b05688c, 0x1f83d9ab, 0x5be0cd19,
 ];
 
-/// The SHA-256 of a message that comes in pieces.
+/// An incremental SHA-256 hasher.
 #[derive(Clone, Debug)]
 pub struct Sha256 {
     state: State,
-    /// Begins with the last `len % BLOCK` bytes.
+    /// Buffers the message's last `len % BLOCK` bytes.
     partial: Block,
     len: u64,
 }
@@ -60,10 +60,10 @@ impl Sha256 {
     /// Appends to the message.
     #[inline]
     pub fn update(&mut self, bytes: impl AsRef<[u8]>) {
-        let (bytes, held) = (bytes.as_ref(), self.len as usize % BLOCK);
+        let (bytes, buffered) = (bytes.as_ref(), self.len as usize % BLOCK);
         self.len += bytes.len() as u64;
-        match bytes.split_at_checked(BLOCK - held) {
-            None => self.partial[held..held + bytes.len()].copy_from_slice(bytes),
+        match bytes.split_at_checked(BLOCK - buffered) {
+            None => self.partial[buffered..buffered + bytes.len()].copy_from_slice(bytes),
             Some((head, tail)) => self.complete_block(head, tail),
         }
     }
@@ -78,8 +78,8 @@ impl Sha256 {
 
     /// The hash of all that was appended.
     pub fn finalize(&self) -> Digest {
-        let held = self.len as usize % BLOCK;
-        finish(self.state, self.len - held as u64, &self.partial[..held])
+        let buffered = self.len as usize % BLOCK;
+        finish(self.state, self.len - buffered as u64, &self.partial[..buffered])
     }
 }
 
@@ -135,12 +135,12 @@ fn finish(mut state: State, hashed: u64, message: &[u8]) -> Digest {
 }
 
 fn padded_len(len: usize) -> usize {
-    (len + 1 + LENGTH).next_multiple_of(BLOCK)
+    (len + 1 + LENGTH_BYTES).next_multiple_of(BLOCK)
 }
 
 /// Turns the zeros after a message of `len` bytes into its padding.
 fn pad(zeros: &mut [u8], len: u64) {
-    let (marker, length) = zeros.split_at_mut(zeros.len() - LENGTH);
+    let (marker, length) = zeros.split_at_mut(zeros.len() - LENGTH_BYTES);
     marker[0] = 0x80;
     length.copy_from_slice(&(len * 8).to_be_bytes());
 }

@@ -1,4 +1,4 @@
-//! Every path against `sha2`'s own hasher.
+//! Checks every code path against the `sha2` crate's hasher.
 
 use sha2::Digest as _;
 
@@ -76,7 +76,7 @@ fn batches_are_right_at_every_length_and_size() {
 /// The CPU's features are read once, so this runs the other tests in a new process.
 #[test]
 #[cfg(target_arch = "x86_64")]
-fn all_is_right_without_sha_instructions() {
+fn all_tests_pass_without_sha_instructions() {
     const MASK: &str = "~0:~0x20000000";
     if std::env::var("OPENSSL_ia32cap").as_deref() == Ok(MASK) {
         return assert_eq!(prefers_batches(), is_x86_feature_detected!("avx2"));

@@ -18,14 +18,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use history::{DiskHistory, GENERATION_KEYS, History, Opening, Row};
+use history::{DiskHistory, GENERATION_KEYS, History, HistoryLoader, Row};
 use xxhash_rust::xxh3::xxh3_128;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const CHILD: &str = "BOUNDED_CHILD";
 const SHARDS: u64 = 12;
-/// Rows of a checkpoint under load.
+/// The typical number of rows that a checkpoint stores under load.
 const PUT_ROWS: u64 = 1 << 18;
 const REPORTS: u64 = 10;
 const READERS: u64 = 32;
@@ -69,7 +69,7 @@ impl Plan {
     fn open(&self) -> Result<DiskHistory> {
         let limit = Some(self.filter_mib).filter(|mib| *mib > 0);
         let history =
-            Opening::start(&self.dir).with_filter_mib(limit).finish(1, GENERATION_KEYS)?;
+            HistoryLoader::start(&self.dir).with_filter_mib(limit).finish(1, GENERATION_KEYS)?;
         history.allow_generations();
         if limit.is_some() {
             history.allow_folding();
@@ -77,7 +77,7 @@ impl Plan {
         Ok(history.with_checked_keys(|state| state.first_chunk().copied())?)
     }
 
-    /// Runs until it is killed.
+    /// Stores payments until the process is killed.
     fn fill(&self) -> Result<()> {
         let history = Arc::new(self.open()?);
         let merged = Arc::clone(&history);
@@ -86,7 +86,7 @@ impl Plan {
         while !merging.is_finished() {
             let status = history.status()?;
             let filter_mib = status.filter_bytes >> 20;
-            // No site receives payments as fast as this loop.
+            // Wait for merging to catch up, since no real site receives payments this fast.
             let is_over = self.filter_mib > 0 && filter_mib > u64::from(self.filter_mib) * 5 / 4;
             if status.unsealed_epochs > 1 || is_over && status.backlog_keys > 0 {
                 thread::sleep(Duration::from_millis(10));
@@ -106,8 +106,8 @@ impl Plan {
         Err("merging has failed".into())
     }
 
-    fn shard(&self, number: u64) -> u16 {
-        (number / self.put_rows % SHARDS) as u16
+    fn shard(&self, sequence: u64) -> u16 {
+        (sequence / self.put_rows % SHARDS) as u16
     }
 
     fn reopen(&self) -> Result<()> {
@@ -118,7 +118,7 @@ impl Plan {
         time("stored payments", |n| {
             let Row { sequence, digest, state } = row(n * self.payments / (READERS * LOOKUPS));
             let shard = self.shard(sequence);
-            assert!(history.perhaps(&digest));
+            assert!(history.may_contain(&digest));
             assert_eq!(history.find(&digest).expect("sound"), Some((shard, sequence)));
             assert_eq!(history.state(shard, sequence).expect("sound"), Some(state));
         });
@@ -144,7 +144,7 @@ fn time(what: &str, look_up: impl Fn(u64) + Sync) {
     println!("{what}: {:.0} lookups/s", (READERS * LOOKUPS) as f64 / began.elapsed().as_secs_f64());
 }
 
-/// Rows that announce a full checkpoint, however few they are.
+/// Rows whose size hint claims a full checkpoint, however few they are.
 struct LargePut(Range<u64>);
 
 impl Iterator for LargePut {
@@ -159,8 +159,8 @@ impl Iterator for LargePut {
     }
 }
 
-fn digest(number: u64) -> [u8; 16] {
-    xxh3_128(&number.to_le_bytes()).to_be_bytes()
+fn digest(sequence: u64) -> [u8; 16] {
+    xxh3_128(&sequence.to_le_bytes()).to_be_bytes()
 }
 
 fn row(sequence: u64) -> Row {

@@ -1,9 +1,9 @@
-//! The cold run: a keyspace's oldest keys, which have no filter in memory.
+//! The cold run: a keyspace's oldest keys, sorted on disk, with no Bloom filter in memory.
 //!
-//! It consists of [`PARTS`] files, divided by the digest's first bits. A *fold* adds the oldest runs
-//! to it. It rewrites one part at a time, in order, and commits each in the manifest. The runs stay
-//! until the last part has their keys. So a fold needs little free disk, and the parts' epochs tell
-//! where it resumes after a crash. Tested by `tests/cold.rs`.
+//! The cold run consists of [`PARTS`] files, divided by the digest's first bits. A *fold* merges
+//! the oldest runs (sorted key files) into it. A fold rewrites one part at a time, in order, and
+//! commits each in the manifest. The runs stay until the last part has their keys. So a fold needs
+//! little free disk, and the parts' epochs show where to resume after a crash.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -16,48 +16,48 @@ use crate::index::View;
 use crate::manifest::Part;
 use crate::run::{BLOCK_ENTRIES, Run, RunWriter};
 
-/// Unit tests start a process for every step of a fold.
+/// The digest bits that select a part. Tests use few, since they start a process per fold step.
 const PART_BITS: u32 = if cfg!(test) { 2 } else { 6 };
 pub(crate) const PARTS: usize = 1 << PART_BITS;
-/// Fences of a part: 64 MiB for all parts together.
+/// The maximum fences (sparse index entries) per part: 64 MiB for all parts together.
 const FENCES_MAX: u64 = 1 << 16;
-/// Interpolation over this many blocks almost never needs a second read.
+/// The minimum blocks between fences. Interpolating over so few rarely needs a second read.
 const STRIDE_MIN: u64 = 16;
 
 /// The parts, in order. Some are missing until the first fold ends.
 #[derive(Clone, Default)]
-pub(crate) struct Cold(pub(crate) Vec<Arc<Run>>);
+pub(crate) struct ColdRun(pub(crate) Vec<Arc<Run>>);
 
-impl Cold {
-    /// Only the cold run has the epochs before this one.
+impl ColdRun {
+    /// Returns the first epoch that is not completely folded.
     pub(crate) fn end(&self) -> u32 {
-        self.0.get(PARTS - 1).map_or(0, |part| part.listed.epochs.end)
+        self.0.get(PARTS - 1).map_or(0, |part| part.meta.epochs.end)
     }
 
     /// What [`Self::end`] will be after the fold in progress, if there is one.
     pub(crate) fn target(&self) -> u32 {
-        self.0.first().map_or(0, |part| part.listed.epochs.end)
+        self.0.first().map_or(0, |part| part.meta.epochs.end)
     }
 
-    /// 0 as long as every key has a filter.
+    /// Returns the number of cold keys, or 0 until the first fold has ended.
     pub(crate) fn keys(&self) -> u64 {
-        if self.end() == 0 { 0 } else { self.0.iter().map(|part| part.listed.keys).sum() }
+        if self.end() == 0 { 0 } else { self.0.iter().map(|part| part.meta.keys).sum() }
     }
 
-    /// The first fold must have ended.
+    /// Looks up a digest. The first fold must have ended.
     pub(crate) fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError> {
         self.0[usize::from(digest[0] >> (u8::BITS - PART_BITS))].find(digest)
     }
 
-    pub(crate) fn replace(&mut self, number: usize, part: Arc<Run>) {
-        self.0.splice(number..self.0.len().min(number + 1), [part]);
+    pub(crate) fn replace(&mut self, index: usize, part: Arc<Run>) {
+        self.0.splice(index..self.0.len().min(index + 1), [part]);
     }
 }
 
 /// One step of a fold: it writes one part.
 pub(crate) struct Fold {
-    number: usize,
-    /// The part so far, if it exists, and the runs that are folded. Oldest first.
+    index: usize,
+    /// The part's previous version, if any, and the runs being folded, oldest first.
     sources: Vec<Arc<Run>>,
 }
 
@@ -68,7 +68,7 @@ impl Fold {
         (view.cold.end() < target).then(|| Fold::up_to(view, target))
     }
 
-    /// If the filters exceed the limit, begins to fold at least half of the larger keyspace's.
+    /// If the filters exceed `limit` bytes, starts to fold half or more of the larger keyspace.
     pub(crate) fn begin(views: &[View], limit: u64) -> Option<Fold> {
         if views.iter().map(View::run_bytes).sum::<u64>() <= limit {
             return None;
@@ -79,17 +79,17 @@ impl Fold {
             kept += run.memory_bytes();
             kept > kept_max
         })?;
-        Some(Fold::up_to(view, newest.listed.epochs.end))
+        Some(Fold::up_to(view, newest.meta.epochs.end))
     }
 
     fn up_to(view: &View, target: u32) -> Fold {
-        let number = view.cold.0.partition_point(|part| part.listed.epochs.end == target);
-        let runs = view.runs.iter().take_while(|run| run.listed.epochs.end <= target);
-        Fold { number, sources: view.cold.0.get(number).into_iter().chain(runs).cloned().collect() }
+        let index = view.cold.0.partition_point(|part| part.meta.epochs.end == target);
+        let runs = view.runs.iter().take_while(|run| run.meta.epochs.end <= target);
+        Fold { index, sources: view.cold.0.get(index).into_iter().chain(runs).cloned().collect() }
     }
 
     fn digests(&self) -> RangeInclusive<u128> {
-        let first = (self.number as u128) << (u128::BITS - PART_BITS);
+        let first = (self.index as u128) << (u128::BITS - PART_BITS);
         first..=first | (u128::MAX >> PART_BITS)
     }
 
@@ -98,21 +98,21 @@ impl Fold {
         self.sources.iter().map(|run| run.blocks_of(&self.digests()).len() as u64).sum()
     }
 
-    /// About how many keys this step and the following ones write.
+    /// Estimates how many keys this step and the following ones will write.
     pub(crate) fn keys_left(&self) -> u64 {
-        self.blocks() * (BLOCK_ENTRIES * (PARTS - self.number)) as u64
+        self.blocks() * (BLOCK_ENTRIES * (PARTS - self.index)) as u64
     }
 
     pub(crate) fn write(&self, dir: &Path) -> Result<Run, HistoryError> {
-        // The seed follows from the content. So no block of another part, fold or site passes, and
-        // a repeated step writes the same file, which a failed commit may have listed already.
-        let sums = self.sources.iter().map(|run| run.listed.sum.to_le_bytes());
-        let seed = sums.fold(self.number as u64, |seed, sum| xxh3_64_with_seed(&sum, seed));
+        // The seed depends on the content, so blocks of another part, fold or site fail their
+        // checksums. A repeated step writes the same file, which a failed commit may have listed.
+        let sums = self.sources.iter().map(|run| run.meta.sum.to_le_bytes());
+        let seed = sums.fold(self.index as u64, |seed, sum| xxh3_64_with_seed(&sum, seed));
         let stride = self.blocks().div_ceil(FENCES_MAX).max(STRIDE_MIN);
-        let part = Part { number: self.number as u8, seed, stride };
+        let part = Part { index: self.index as u8, seed, stride };
         let mut writer = RunWriter::cold(dir, self.blocks() * BLOCK_ENTRIES as u64, part)?;
         writer.push_merged(&self.sources, &self.digests())?;
-        let newest = &self.sources[self.sources.len() - 1].listed;
+        let newest = &self.sources[self.sources.len() - 1].meta;
         writer.finish(newest.kind, 0..newest.epochs.end)
     }
 }

@@ -1,7 +1,6 @@
-//! The file that records a store's cluster, and the block up to which the store has each shard's
-//! payments. It distinguishes an older copy of a store from the one that a log needs. The number of
-//! rows cannot: a refund changes a row and adds none. Tested by `tests/model.rs` and
-//! `tests/damage.rs`.
+//! The file `covered`, which records a store's cluster, and the log block up to which the store has
+//! each shard's payments. It reveals a copy of the store that is too old for the log. A row count
+//! would not, because a refund changes a row without adding one.
 //!
 //! It also records the store's [`Progress`], as entries of shards that no cluster has. Earlier
 //! versions keep those entries unchanged, and they remain valid as lower bounds.
@@ -14,19 +13,19 @@ use crate::files;
 use crate::progress::Progress;
 
 const NAME: &str = "covered";
-/// The shard numbers whose entries hold the [`Progress`].
+/// The shard IDs whose entries hold the [`Progress`].
 const RESERVED: [u16; 3] = [0xfff0, 0xfff1, 0xfff2];
 
-/// Shards and their blocks, and the progress when those were covered.
+/// Returns each shard's covered block, and the progress that was recorded with them.
 pub(crate) fn read(
     store: &Path,
     cluster: u64,
 ) -> Result<(Vec<(u16, u64)>, Progress), HistoryError> {
     let file = store.join(NAME);
-    let bytes = files::read_summed(&file)?;
+    let bytes = files::read_checksummed(&file)?;
     let (owner, body) = bytes.split_first_chunk().ok_or(Damage::Checksum(file))?;
     if *owner != cluster.to_le_bytes() {
-        return Err(HistoryError::Foreign(u64::from_le_bytes(*owner)));
+        return Err(HistoryError::OtherCluster(u64::from_le_bytes(*owner)));
     }
     let entry = |&[low, high, ref block @ ..]: &[u8; 10]| {
         (u16::from_le_bytes([low, high]), u64::from_le_bytes(*block))
@@ -54,5 +53,5 @@ pub(crate) fn write(
         bytes.extend(shard.to_le_bytes());
         bytes.extend(block.to_le_bytes());
     }
-    files::write_summed(&store.join(NAME), bytes)
+    files::write_checksummed(&store.join(NAME), bytes)
 }

@@ -1,7 +1,6 @@
-//! A store in a directory, which reopens itself after a failure.
+//! The on-disk history: a store in a directory, which reopens itself after a failure.
 //!
-//! Tested by `tests/model.rs` against a map, by `tests/kill.rs` with a process that is killed,
-//! and by `tests/damage.rs` with damaged files.
+//! `lib.rs` defines the terms: put, epoch, run, generation, fold and volume.
 
 use std::collections::HashMap;
 use std::fs;
@@ -13,22 +12,23 @@ use std::thread::{self, JoinHandle};
 use storage::pace::Job;
 
 use crate::cold::PARTS;
-use crate::generations::{Generations, Loaded, Step};
+use crate::generations::{Generations, LoadedRuns, Step};
 use crate::manifest::{self, Kind, Manifest};
-use crate::packing::{Packing, States};
+use crate::packing::{Packing, StateKind};
 use crate::progress::{self, Progress};
 use crate::sizes::{GENERATION_KEYS, Sizes};
 use crate::store::Store;
 use crate::{
-    Damage, Extent, History, HistoryError, Notice, Row, Scrub, Status, covered, files, foreign,
+    Damage, Extent, History, HistoryError, HistoryWarning, Row, Scrub, Status, covered, files,
+    foreign,
 };
 
 /// The store's subdirectory, and its temporary name during creation.
-const NAMES: [&str; 2] = ["store", "store.new"];
-/// The subdirectory that takes other programs' files.
+const STORE_DIRS: [&str; 2] = ["store", "store.new"];
+/// The subdirectory into which other programs' files are moved.
 const FOREIGN: &str = "foreign";
-/// Free space required before a store is reopened: after a failed reopen nothing could be read.
-const SPACE: usize = 16 << 20;
+/// The free bytes required to reopen a store, since a failed reopen makes it unreadable.
+const REOPEN_SPACE: usize = 16 << 20;
 
 /// A store in a directory.
 ///
@@ -40,25 +40,25 @@ pub struct DiskHistory {
     cluster: u64,
     sizes: Sizes,
     damaged: AtomicBool,
-    /// Outside the store's lock, because the payment path must not block.
+    /// The key indexes. They are outside the store's lock, so the payment path never blocks.
     generations: Generations,
     allows_generations: AtomicBool,
     allows_folding: AtomicBool,
-    /// Held during a step of merging.
+    /// The progress of deleting replaced tables. The lock is held during each merge step.
     retired: Mutex<Retired>,
-    /// `None` after a failed reopen.
+    /// The open store, or `None` after a failed reopen.
     store: RwLock<Option<Store>>,
     extents: Mutex<HashMap<u16, Extent>>,
-    /// As of the last successful put.
+    /// The progress as of the last successful put.
     progress: Mutex<Progress>,
-    /// The store was opened with rows beyond its recorded progress.
+    /// Whether the store was opened with rows beyond its recorded progress.
     has_unrecorded_rows: bool,
-    /// Held during a put. `false`: the last put failed.
-    sound: Mutex<bool>,
-    notices: Notices,
+    /// Whether the last put succeeded. The lock is held during each put.
+    healthy: Mutex<bool>,
+    warnings: Warnings,
 }
 
-/// How many epochs are known to have lost their tables.
+/// How many epochs of each keyspace have had their tables deleted.
 #[derive(Default)]
 struct Retired {
     keys: Option<u32>,
@@ -66,51 +66,51 @@ struct Retired {
 }
 
 #[derive(Default)]
-struct Notices(Mutex<Vec<Notice>>);
+struct Warnings(Mutex<Vec<HistoryWarning>>);
 
-impl Notices {
-    fn lock(&self) -> MutexGuard<'_, Vec<Notice>> {
+impl Warnings {
+    fn lock(&self) -> MutexGuard<'_, Vec<HistoryWarning>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A store whose filters are loaded in the background. Nothing is written before [`Self::finish`].
-pub struct Opening {
+pub struct HistoryLoader {
     dir: PathBuf,
     filter_mib: Option<u32>,
     site: u64,
-    loading: Option<JoinHandle<Result<Loaded, HistoryError>>>,
+    loading: Option<JoinHandle<Result<LoadedRuns, HistoryError>>>,
 }
 
-impl Opening {
+impl HistoryLoader {
     /// Starts to load the store in a directory, if there is one.
-    pub fn start(dir: &Path) -> Opening {
+    pub fn start(dir: &Path) -> HistoryLoader {
         let (store, thread) =
-            (dir.join(NAMES[0]), thread::Builder::new().name("history-load".into()));
-        let loading = thread.spawn(move || Loaded::read(&store)).ok();
-        Opening { dir: dir.to_owned(), filter_mib: None, site: 0, loading }
+            (dir.join(STORE_DIRS[0]), thread::Builder::new().name("history-load".into()));
+        let loading = thread.spawn(move || LoadedRuns::read(&store)).ok();
+        HistoryLoader { dir: dir.to_owned(), filter_mib: None, site: 0, loading }
     }
 
     /// Limits the filters' memory, from [`History::allow_folding`] on.
     #[must_use]
-    pub fn with_filter_mib(self, filter_mib: Option<u32>) -> Opening {
-        Opening { filter_mib, ..self }
+    pub fn with_filter_mib(self, filter_mib: Option<u32>) -> HistoryLoader {
+        HistoryLoader { filter_mib, ..self }
     }
 
-    /// Makes this site merge at other times than the others, although all store the same keys.
+    /// Staggers this site's merges against those of the other sites, which store the same keys.
     #[must_use]
-    pub fn at_site(self, site: u64) -> Opening {
-        Opening { site, ..self }
+    pub fn at_site(self, site: u64) -> HistoryLoader {
+        HistoryLoader { site, ..self }
     }
 
-    /// As [`DiskHistory::open`], with generations of so many keys.
+    /// As [`DiskHistory::open`], with `generation_keys` keys per generation.
     ///
     /// # Errors
     /// [`HistoryError`].
     pub fn finish(self, cluster: u64, generation_keys: u64) -> Result<DiskHistory, HistoryError> {
         let sizes = Sizes::new(generation_keys).at_site(self.site);
         let sizes = self.filter_mib.map_or(sizes, |mib| sizes.with_filter_mib(mib));
-        // What has failed is repeated under the store's lock, and reported then.
+        // If the background load failed, it is repeated and reported under the store's lock.
         let loaded =
             || self.loading.and_then(|thread| thread.join().ok()?.ok()).unwrap_or_default();
         DiskHistory::open_loaded(&self.dir, cluster, sizes, loaded)
@@ -126,14 +126,14 @@ impl DiskHistory {
         DiskHistory::open_with(dir, cluster, Sizes::new(GENERATION_KEYS))
     }
 
-    /// Opens another store with this one's sizes, which may take the form that this one has.
+    /// Opens another store with the same sizes and the same permitted on-disk formats.
     ///
     /// # Errors
     /// [`HistoryError`].
     pub fn open_alike(&self, dir: &Path) -> Result<DiskHistory, HistoryError> {
         let mut other = DiskHistory::open_with(dir, self.cluster, self.sizes)?;
         *other.allows_generations.get_mut() |= self.generations.sealed_keys().is_some();
-        *other.allows_folding.get_mut() |= self.folds();
+        *other.allows_folding.get_mut() |= self.may_fold();
         Ok(other)
     }
 
@@ -142,21 +142,21 @@ impl DiskHistory {
         cluster: u64,
         sizes: Sizes,
     ) -> Result<DiskHistory, HistoryError> {
-        DiskHistory::open_loaded(dir, cluster, sizes, Loaded::default)
+        DiskHistory::open_loaded(dir, cluster, sizes, LoadedRuns::default)
     }
 
     fn open_loaded(
         dir: &Path,
         cluster: u64,
         sizes: Sizes,
-        loaded: impl FnOnce() -> Loaded,
+        loaded: impl FnOnce() -> LoadedRuns,
     ) -> Result<DiskHistory, HistoryError> {
-        let [name, new] = NAMES.map(|name| dir.join(name));
+        let [name, new] = STORE_DIRS.map(|name| dir.join(name));
         if !name.try_exists()? {
             create(&new, &name, cluster, sizes)?;
         }
-        let notices = Notices::default();
-        let store = open(dir, sizes, &notices)?;
+        let warnings = Warnings::default();
+        let store = open(dir, sizes, &warnings)?;
         let mut extents = store.extents();
         let (covered, recorded) = covered::read(&name, cluster)?;
         for (shard, block) in covered {
@@ -167,7 +167,7 @@ impl DiskHistory {
         let reached = progress.with_sealed_keys(generations.sealed_keys().unwrap_or(0));
         reached.check(recorded)?;
         reached.check(Progress([0, 0, store.needed_keys().unwrap_or(0)]))?;
-        if store.has_outrun_pages() {
+        if store.late_is_ahead() {
             return Err(Damage::Torn(progress::PAGES).into());
         }
         Ok(DiskHistory {
@@ -177,15 +177,15 @@ impl DiskHistory {
             damaged: AtomicBool::new(false),
             generations,
             allows_generations: AtomicBool::new(false),
-            // Once a put has recorded its needs, every later one must.
+            // Once a put has recorded its dependencies, every later put must do so too.
             allows_folding: AtomicBool::new(store.needed_keys().is_some()),
             retired: Mutex::default(),
             extents: Mutex::new(extents),
             progress: Mutex::new(progress),
             has_unrecorded_rows: progress != recorded,
             store: RwLock::new(Some(store)),
-            sound: Mutex::new(true),
-            notices,
+            healthy: Mutex::new(true),
+            warnings,
         })
     }
 
@@ -200,13 +200,14 @@ impl DiskHistory {
         digest_of: fn(&[u8]) -> Option<[u8; 16]>,
     ) -> Result<DiskHistory, HistoryError> {
         let digest = |(_, state): (u64, Vec<u8>)| digest_of(&state);
-        let is_torn = self.ask(|store| {
+        let is_torn = self.with_store(|store| {
             let mut borders = store.border_rows().flatten().filter_map(digest);
             let is_lost =
                 |digest: [u8; 16]| matches!(store.find(&digest, &self.generations), Ok(None));
-            // These may be many, so a filter's match is enough. Recorded needs are checked already.
+            // There may be many late rows, so a filter match is enough. Recorded dependencies were
+            // checked already.
             let is_unchecked =
-                self.has_unrecorded_rows && store.states(States::Late).needs().is_none();
+                self.has_unrecorded_rows && store.states(StateKind::Late).deps().is_none();
             let keys = self.generations.index(Kind::Keys);
             let late = store.newest_late_rows().map_while(Result::ok).filter_map(digest);
             let mut late = late.filter(|digest| !keys.view().matches_filter(digest));
@@ -216,8 +217,8 @@ impl DiskHistory {
     }
 
     /// Takes the next step of merging, packing or folding, which may last many seconds. Puts and
-    /// lookups go on meanwhile. `false`: there is nothing to do for now, or the store waits for
-    /// [`History::allow_generations`].
+    /// lookups continue meanwhile. Returns `false` if there is nothing to do for now, or the store
+    /// waits for [`History::allow_generations`].
     ///
     /// # Errors
     /// [`HistoryError`]. Nothing is lost, and the step can be repeated.
@@ -227,75 +228,78 @@ impl DiskHistory {
         match generations.sealed_keys() {
             None if !self.allows_generations.load(Ordering::Relaxed) => return Ok(false),
             None => {
-                let _writes = self.lock_sound()?;
-                self.ask(|store| generations.begin(store))?;
+                let _writes = self.lock_healthy()?;
+                self.with_store(|store| generations.begin_conversion(store))?;
             }
             Some(sealed) if retired.keys != Some(sealed) => {
                 let is_converted = generations.index(Kind::Keys).view().is_converted();
-                let tables =
-                    self.ask(|store| Ok(crate::tables::hold(&store.epochs(Kind::Keys).keyspace)))?;
-                self.ask(|store| store.retire(sealed, is_converted))?;
+                let tables = self.with_store(|store| {
+                    Ok(crate::tables::hold(&store.epochs(Kind::Keys).keyspace))
+                })?;
+                self.with_store(|store| store.retire(sealed, is_converted))?;
                 tables.into_iter().for_each(storage::disk::LargeFile::free_if_deleted);
                 retired.keys = Some(sealed);
             }
-            Some(_) => return self.write_file(&mut retired).inspect_err(|error| self.note(error)),
+            Some(_) => {
+                return self.write_file(&mut retired).inspect_err(|error| self.note_damage(error));
+            }
         }
         Ok(true)
     }
 
-    fn folds(&self) -> bool {
+    fn may_fold(&self) -> bool {
         self.allows_folding.load(Ordering::Relaxed)
     }
 
-    /// `false`: none is due. A fold comes last, because it may take hours.
+    /// Writes the next file, or returns `false` if none is due. Folds may take hours, so go last.
     fn write_file(&self, retired: &mut Retired) -> Result<bool, HistoryError> {
         if self.write_run()? {
             return Ok(true);
         }
-        if !self.folds() {
+        if !self.may_fold() {
             return Ok(false);
         }
         let [pages, late] = &mut retired.states;
-        Ok(self.pack_step(States::Pages, pages)?
-            || self.pack_step(States::Late, late)?
+        Ok(self.pack_step(StateKind::Pages, pages)?
+            || self.pack_step(StateKind::Late, late)?
             || self.generations.fold_step()?)
     }
 
-    /// Deletes the tables of the last volume, or writes the next. `false`: neither is due.
-    fn pack_step(&self, states: States, retired: &mut u32) -> Result<bool, HistoryError> {
-        let packed = self.ask(|store| Ok(store.states(states).packed()))?;
+    /// Deletes the last volume's tables, or writes the next volume. Returns `false` if idle.
+    fn pack_step(&self, states: StateKind, retired: &mut u32) -> Result<bool, HistoryError> {
+        let packed = self.with_store(|store| Ok(store.states(states).packed()))?;
         if *retired < packed {
-            if self.ask(|store| store.drop_packed(states))? {
+            if self.with_store(|store| store.drop_packed(states))? {
                 *retired = packed;
             }
             return Ok(*retired == packed);
         }
         let ended = match states {
-            States::Pages => self.ask(|store| Ok(store.states(states).newest()))?,
-            States::Late => self.generations.index(Kind::Late).view().sealed(),
+            StateKind::Pages => self.with_store(|store| Ok(store.states(states).newest()))?,
+            StateKind::Late => self.generations.index(Kind::Late).view().sealed(),
         };
-        // Recent epochs stay apart, so that a site that was down briefly is sent only those.
+        // Recent epochs stay unpacked, so that a site that was down briefly is sent only those.
         let count = self.sizes.volume_epochs[states as usize];
         if ended < packed + count + count.div_ceil(2) {
             return Ok(false);
         }
-        let (dir, epochs) = (states.dir(&self.dir.join(NAMES[0])), packed..packed + count);
-        let mut packing = self.ask(|store| Packing::begin(&dir, store, states, epochs))?;
-        while self.ask(|store| packing.copy_slice(store))? {}
+        let (dir, epochs) = (states.dir(&self.dir.join(STORE_DIRS[0])), packed..packed + count);
+        let mut packing = self.with_store(|store| Packing::begin(&dir, store, states, epochs))?;
+        while self.with_store(|store| packing.copy_slice(store))? {}
         let volume = packing.finish()?;
-        self.ask(|store| {
+        self.with_store(|store| {
             volume.commit(&dir)?;
             store.add_volume(states, volume);
             Ok(true)
         })
     }
 
-    /// Does not read the disk.
+    /// Returns the store's status, without reading the disk.
     ///
     /// # Errors
     /// [`HistoryError::Stopped`].
     pub fn status(&self) -> Result<Status, HistoryError> {
-        self.ask(|store| Ok(self.generations.status(store, self.folds())))
+        self.with_store(|store| Ok(self.generations.status(store, self.may_fold())))
     }
 
     /// [`Status::cold_keys`] of a store that another process may have open.
@@ -303,18 +307,18 @@ impl DiskHistory {
     /// # Errors
     /// [`HistoryError`].
     pub fn cold_keys(dir: &Path) -> Result<u64, HistoryError> {
-        let manifest = Manifest::read(&dir.join(NAMES[0]).join(manifest::DIR))?;
+        let manifest = Manifest::read(&dir.join(STORE_DIRS[0]).join(manifest::DIR))?;
         let mut parts = manifest.map_or_else(Vec::new, |manifest| manifest.runs);
         parts.retain(|run| run.kind == Kind::Keys && run.part.is_some());
         Ok(if parts.len() < PARTS { 0 } else { parts.iter().map(|part| part.keys).sum() })
     }
 
-    /// `false`: no run is due.
+    /// Seals an epoch or merges runs. Returns `false` if neither is due.
     fn write_run(&self) -> Result<bool, HistoryError> {
-        match self.ask(|store| Ok(self.generations.next_step(store)))? {
+        match self.with_store(|store| Ok(self.generations.next_step(store)))? {
             Some(Step::Seal(kind, epoch)) => {
                 let mut entries = Vec::with_capacity(self.sizes.filter_capacity() as usize);
-                self.ask(|store| store.entries(kind, epoch, |entry| entries.push(entry)))?;
+                self.with_store(|store| store.entries(kind, epoch, |entry| entries.push(entry)))?;
                 self.generations.seal(kind, epoch, entries)?;
             }
             Some(Step::Merge(runs)) => self.generations.merge(runs)?,
@@ -323,7 +327,7 @@ impl DiskHistory {
         Ok(true)
     }
 
-    /// Whether the store has generations, and earlier payments that are in none yet.
+    /// Whether the conversion of a legacy store to generations is still in progress.
     pub fn is_converting(&self) -> bool {
         self.generations.is_converting()
     }
@@ -339,7 +343,9 @@ impl DiskHistory {
     /// # Errors
     /// [`HistoryError`].
     pub fn scrub(&self, scrub: &mut Scrub) -> Result<Option<usize>, HistoryError> {
-        scrub.step(&self.dir.join(NAMES[0]), self.cluster).inspect_err(|error| self.note(error))
+        scrub
+            .step(&self.dir.join(STORE_DIRS[0]), self.cluster)
+            .inspect_err(|error| self.note_damage(error))
     }
 
     /// Scrubs a whole store at full speed, from the disk and not from the page cache. Does not open
@@ -348,30 +354,30 @@ impl DiskHistory {
     /// # Errors
     /// [`HistoryError`].
     pub fn verify(dir: &Path, cluster: u64) -> Result<(), HistoryError> {
-        let (store, mut scrub) = (dir.join(NAMES[0]), Scrub::from_disk());
+        let (store, mut scrub) = (dir.join(STORE_DIRS[0]), Scrub::from_disk());
         while scrub.step(&store, cluster)?.is_some() {}
         Ok(())
     }
 
-    /// What has happened since the last call. May wait for a put.
-    pub fn take_notices(&self) -> Vec<Notice> {
+    /// Returns the warnings since the last call. May wait for a put.
+    pub fn take_warnings(&self) -> Vec<HistoryWarning> {
         self.note_failed_merge(&self.store.read().unwrap_or_else(PoisonError::into_inner));
-        std::mem::take(&mut self.notices.lock())
+        std::mem::take(&mut self.warnings.lock())
     }
 
-    /// Whether the store is open and merges its tables.
-    pub(crate) fn merges(&self) -> bool {
-        self.ask(Store::merges).is_ok()
+    /// Whether the store is open and its background merging has not failed.
+    pub(crate) fn is_merging(&self) -> bool {
+        self.with_store(Store::check_merging).is_ok()
     }
 
     #[cfg(test)]
-    pub(crate) fn waiting(&self) -> usize {
-        self.ask(|store| Ok(store.waiting())).unwrap()
+    pub(crate) fn l0_tables(&self) -> usize {
+        self.with_store(|store| Ok(store.l0_tables())).unwrap()
     }
 
     fn note_failed_merge(&self, store: &Option<Store>) {
         if store.as_ref().is_some_and(Store::take_failed_merge) {
-            self.notices.lock().push(Notice::MergeFailed);
+            self.warnings.lock().push(HistoryWarning::MergeFailed);
         }
     }
 
@@ -383,44 +389,45 @@ impl DiskHistory {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, shard: u16, change: impl FnOnce(&mut Extent)) {
+    fn update_extent(&self, shard: u16, change: impl FnOnce(&mut Extent)) {
         change(self.extents().entry(shard).or_default());
     }
 
-    /// Calls `ask` with the store, which stays open meanwhile.
-    fn ask<T>(
+    /// Calls `f` with the store, which stays open meanwhile.
+    fn with_store<T>(
         &self,
-        ask: impl FnOnce(&Store) -> Result<T, HistoryError>,
+        f: impl FnOnce(&Store) -> Result<T, HistoryError>,
     ) -> Result<T, HistoryError> {
         let store: RwLockReadGuard<_> = self.store.read().unwrap_or_else(PoisonError::into_inner);
-        ask(store.as_ref().ok_or(HistoryError::Stopped)?).inspect_err(|error| self.note(error))
+        f(store.as_ref().ok_or(HistoryError::Stopped)?).inspect_err(|error| self.note_damage(error))
     }
 
-    fn note(&self, error: &HistoryError) {
+    fn note_damage(&self, error: &HistoryError) {
         self.damaged.fetch_or(error.is_damage(), Ordering::Relaxed);
     }
 
-    /// A checkpoint may pause with this lock, and a snapshot must not wait for that.
+    /// Takes the writer's lock. A checkpoint may pause while holding it, so it is hurried: a
+    /// snapshot must not wait for that pause.
     fn lock_writes(&self) -> MutexGuard<'_, bool> {
         let _hurry = Job::Checkpoint.hurry();
-        self.sound.lock().unwrap_or_else(PoisonError::into_inner)
+        self.healthy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes the writer's lock, and reopens the store if it has failed.
-    fn lock_sound(&self) -> Result<MutexGuard<'_, bool>, HistoryError> {
-        let mut sound = self.lock_writes();
-        if !*sound || !self.merges() {
-            self.open_again().inspect_err(|error| self.note(error))?;
-            *sound = true;
+    fn lock_healthy(&self) -> Result<MutexGuard<'_, bool>, HistoryError> {
+        let mut healthy = self.lock_writes();
+        if !*healthy || !self.is_merging() {
+            self.reopen().inspect_err(|error| self.note_damage(error))?;
+            *healthy = true;
         }
-        Ok(sound)
+        Ok(healthy)
     }
 
     /// Reopens the store, which removes a failed put's leftovers and restarts merging.
-    fn open_again(&self) -> Result<(), HistoryError> {
+    fn reopen(&self) -> Result<(), HistoryError> {
         let probe = self.dir.join("space");
-        let space = fs::write(&probe, vec![0; SPACE]);
-        // Nothing else depends on it.
+        let space = fs::write(&probe, vec![0; REOPEN_SPACE]);
+        // A leftover probe file is harmless.
         let _ = fs::remove_file(&probe);
         space?;
         // A merge may pause with the read lock, and lookups queue behind a waiting writer.
@@ -429,15 +436,19 @@ impl DiskHistory {
         self.note_failed_merge(&store);
         // The old instance must close before the new one opens.
         drop(store.take());
-        self.generations.direct(store.insert(open(&self.dir, self.sizes, &self.notices)?));
+        self.generations.skip_closed_epochs(store.insert(open(
+            &self.dir,
+            self.sizes,
+            &self.warnings,
+        )?));
         Ok(())
     }
 }
 
-fn open(dir: &Path, sizes: Sizes, notices: &Notices) -> Result<Store, HistoryError> {
-    let store = dir.join(NAMES[0]);
+fn open(dir: &Path, sizes: Sizes, warnings: &Warnings) -> Result<Store, HistoryError> {
+    let store = dir.join(STORE_DIRS[0]);
     files::check(&store)?;
-    foreign::clear(&store, &dir.join(FOREIGN), |notice| notices.lock().push(notice))?;
+    foreign::clear(&store, &dir.join(FOREIGN), |warning| warnings.lock().push(warning))?;
     Store::open(&store, sizes)
 }
 
@@ -459,17 +470,17 @@ impl History for DiskHistory {
         block: u64,
         rows: &mut dyn Iterator<Item = Row>,
     ) -> Result<(), HistoryError> {
-        let mut sound = self.lock_sound()?;
-        *sound = false;
-        // Updated before any reader can see the rows.
-        self.change(shard, |extent| extent.newest = extent.newest.max(block));
-        let count = self.ask(|store| {
-            store.put(shard, block, rows, &self.generations, self.folds())?;
+        let mut healthy = self.lock_healthy()?;
+        *healthy = false;
+        // Update the extent before any reader can see the rows.
+        self.update_extent(shard, |extent| extent.newest = extent.newest.max(block));
+        let count = self.with_store(|store| {
+            store.put(shard, block, rows, &self.generations, self.may_fold())?;
             *self.progress() = store.progress();
             Ok(store.count(shard))
         })?;
-        self.change(shard, |extent| extent.payments = count);
-        *sound = true;
+        self.update_extent(shard, |extent| extent.payments = count);
+        *healthy = true;
         Ok(())
     }
 
@@ -478,25 +489,25 @@ impl History for DiskHistory {
         let mut all = self.extents().clone();
         all.entry(shard).or_default().covered = block;
         let all = all.into_iter().map(|(shard, extent)| (shard, extent.covered));
-        covered::write(&self.dir.join(NAMES[0]), self.cluster, all, *self.progress())?;
-        self.change(shard, |extent| extent.covered = block);
+        covered::write(&self.dir.join(STORE_DIRS[0]), self.cluster, all, *self.progress())?;
+        self.update_extent(shard, |extent| extent.covered = block);
         Ok(())
     }
 
     fn state(&self, shard: u16, sequence: u64) -> Result<Option<Vec<u8>>, HistoryError> {
-        self.ask(|store| store.state(shard, sequence, &self.generations))
+        self.with_store(|store| store.state(shard, sequence, &self.generations))
     }
 
     fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError> {
-        self.ask(|store| store.find(digest, &self.generations))
+        self.with_store(|store| store.find(digest, &self.generations))
     }
 
-    fn perhaps(&self, digest: &[u8; 16]) -> bool {
+    fn may_contain(&self, digest: &[u8; 16]) -> bool {
         self.generations.index(Kind::Keys).view().contains(digest)
     }
 
-    fn warm(&self, digest: &[u8; 16]) {
-        self.generations.index(Kind::Keys).view().warm(digest);
+    fn prefetch(&self, digest: &[u8; 16]) {
+        self.generations.index(Kind::Keys).view().prefetch(digest);
     }
 
     fn allow_generations(&self) {
@@ -522,7 +533,7 @@ impl History for DiskHistory {
         from: u64,
         take: &mut dyn FnMut(u64, &[u8]) -> bool,
     ) -> Result<(), HistoryError> {
-        self.ask(|store| {
+        self.with_store(|store| {
             let _layout = store.hold_layout();
             for row in store.rows(shard, since, from) {
                 let (sequence, state) = row?;

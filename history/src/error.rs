@@ -1,4 +1,4 @@
-//! A store's errors and notices, worded for operators.
+//! A store's errors and warnings, worded for operators.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -10,23 +10,23 @@ pub enum HistoryError {
     /// The caller's mistake: rows out of order, or a state that is empty or too long.
     #[error("payment {sequence} of shard {shard} is out of order, or its state has a wrong size")]
     Row {
-        /// Shard.
+        /// The row's shard.
         shard: u16,
-        /// Sequence.
+        /// The row's sequence.
         sequence: u64,
     },
     /// The disk is full. Stored payments can still be read.
     #[error("the history's disk is full: free some space, and writing resumes automatically")]
     Full,
-    /// Two processes, or one twice, opened the same directory.
+    /// The directory is already open, in this process or another.
     #[error("the history is already open: stop the process that uses it")]
     Locked,
-    /// The store is another cluster's. It would treat this cluster's order numbers as new.
+    /// The store is another cluster's. It would treat this cluster's order IDs as new.
     #[error("the history belongs to another cluster, {0:016x}")]
-    Foreign(u64),
+    OtherCluster(u64),
     /// Another program's file or directory keeps the store from opening.
     #[error("{} does not belong in the history's directory, and cannot be moved: {}. Remove it", .0.display(), .1)]
-    InTheWay(PathBuf, #[source] io::Error),
+    ForeignFile(PathBuf, #[source] io::Error),
     /// Stored data is damaged. Damage is never reported as a missing payment.
     #[error("the history is damaged: {0}")]
     Damaged(Damage),
@@ -61,7 +61,7 @@ pub enum Damage {
     /// The disk cannot read a file.
     #[error("{} cannot be read: {}", .0.display(), .1)]
     Unreadable(PathBuf, #[source] io::Error),
-    /// The generations or volumes lack what the tables no longer have.
+    /// Data that was deleted from the tables is missing from the files that should replace it.
     #[error("{} is missing, or older than the rest of the history", .0.display())]
     Outdated(PathBuf),
     /// One keyspace is older than the others.
@@ -75,21 +75,21 @@ pub enum Damage {
     Row,
 }
 
-/// Something that operators should know, and that failed no call.
+/// An event that operators should know about, although no call failed.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// Another program's file or directory was in the way.
+pub enum HistoryWarning {
+    /// Another program's file or directory was moved out of the store.
     Moved {
-        /// Where it was.
+        /// The original path.
         from: PathBuf,
-        /// Where it is.
+        /// The new path.
         to: PathBuf,
     },
     /// Merging tables failed in the background. The next put starts it again.
     MergeFailed,
 }
 
-impl fmt::Display for Notice {
+impl fmt::Display for HistoryWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Moved { from, to } => {

@@ -1,8 +1,8 @@
-//! Checks a store's files without the library.
+//! Checks a store's files directly, without fjall, the LSM-tree library that writes them.
 //!
-//! The library treats a directory without a table list as new, deletes the tables that the list
-//! does not name, and does not verify the list's checksum. So a lost or damaged list would silently
-//! lose payments. Its errors name no file either. Tested by `tests/damage.rs` and `tests/scrub.rs`.
+//! fjall treats a directory without a table list as new, deletes the tables that the list does not
+//! name, and does not verify the list's checksum. So a lost or damaged list would silently lose
+//! payments. Its errors name no file either.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,17 +13,17 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use crate::crash_point;
 use crate::error::{Damage, HistoryError};
 use crate::manifest::{self, Manifest};
-use crate::packing::{self, Packed};
+use crate::packing::{self, VolumeMeta};
 use crate::sections::{self, take};
 
-/// Numbers of the library's own list of keyspaces, and of those that `store` opens.
+/// The IDs of fjall's internal keyspace and of the four that the store opens.
 pub(crate) const KEYSPACES: std::ops::RangeInclusive<u64> = 0..=4;
-/// The journal is empty. Without it the library forgets which of two rows is the newer one.
+/// fjall's journal. It is empty, but without it fjall forgets which of two rows is newer.
 pub(crate) const JOURNAL: &str = "0.jnl";
 /// The content of the file `version`.
 const VERSION: &[u8] = b"FJL\x03";
 
-/// A table or volume that a list names, or a run that the manifest names.
+/// A data file that a list or the manifest names: a fjall table, a volume or a run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Table {
     /// The directory of its list.
@@ -38,14 +38,14 @@ impl Table {
         self.dir.join(&self.name)
     }
 
-    /// Calls `open` with the table's file. `None`: a merge has replaced the table.
+    /// Calls `open` with the file's path. Returns `None` if a merge has replaced the file.
     pub(crate) fn open<T>(
         &self,
         open: impl FnOnce(&Path) -> Result<T, HistoryError>,
     ) -> Result<Option<T>, HistoryError> {
         let list = match self.dir.ends_with(manifest::DIR) {
             true => runs,
-            false if self.name.starts_with("tables/") => listed,
+            false if self.name.starts_with("tables/") => keyspace_tables,
             false => volumes,
         };
         match open(&self.path()) {
@@ -55,41 +55,41 @@ impl Table {
     }
 }
 
-/// Checks what the library would take on trust when it opens the store.
+/// Verifies what fjall would trust blindly when it opens the store.
 pub(crate) fn check(store: &Path) -> Result<(), HistoryError> {
-    // The library allocates by a table's directory before it has verified it.
+    // fjall sizes allocations from a table's section directory before verifying it.
     tables(store)?.iter().try_for_each(|table| table.open(sections::read).map(drop))
 }
 
-/// Checks the files that are no tables, and returns the tables. The store may be open.
+/// Checks the store's other files, and returns its tables. The store may be open.
 pub(crate) fn tables(store: &Path) -> Result<Vec<Table>, HistoryError> {
     let version = store.join("version");
     if read(&version)? != VERSION {
         return Err(Damage::Checksum(version).into());
     }
     for file in [JOURNAL, "lock"].map(|name| store.join(name)) {
-        fs::metadata(&file).map_err(|error| failed(&file, error))?;
+        fs::metadata(&file).map_err(|error| read_error(&file, error))?;
     }
     let mut tables = Vec::new();
-    for number in KEYSPACES {
-        tables.extend(listed(&store.join(format!("keyspaces/{number}")))?);
+    for id in KEYSPACES {
+        tables.extend(keyspace_tables(&store.join(format!("keyspaces/{id}")))?);
     }
     Ok(tables)
 }
 
 pub(crate) fn read(file: &Path) -> Result<Vec<u8>, HistoryError> {
-    fs::read(file).map_err(|error| failed(file, error))
+    fs::read(file).map_err(|error| read_error(file, error))
 }
 
-/// Reads a file that [`write_summed`] wrote.
-pub(crate) fn read_summed(file: &Path) -> Result<Vec<u8>, HistoryError> {
+/// Reads a file that [`write_checksummed`] wrote.
+pub(crate) fn read_checksummed(file: &Path) -> Result<Vec<u8>, HistoryError> {
     let bytes = read(file)?;
-    let sound = bytes.split_last_chunk().filter(|(body, sum)| xxh3_64(body).to_le_bytes() == **sum);
-    Ok(sound.ok_or_else(|| Damage::Checksum(file.to_owned()))?.0.to_vec())
+    let valid = bytes.split_last_chunk().filter(|(body, sum)| xxh3_64(body).to_le_bytes() == **sum);
+    Ok(valid.ok_or_else(|| Damage::Checksum(file.to_owned()))?.0.to_vec())
 }
 
 /// Replaces a file by these bytes and their checksum, durably and atomically.
-pub(crate) fn write_summed(path: &Path, mut bytes: Vec<u8>) -> io::Result<()> {
+pub(crate) fn write_checksummed(path: &Path, mut bytes: Vec<u8>) -> io::Result<()> {
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;
@@ -111,8 +111,8 @@ pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }
 
-/// The error for a file of the store that cannot be read. Damage names the file.
-pub(crate) fn failed(file: &Path, error: io::Error) -> HistoryError {
+/// Converts a read error. If it indicates damage, the result names the file.
+pub(crate) fn read_error(file: &Path, error: io::Error) -> HistoryError {
     match error.kind() {
         io::ErrorKind::NotFound => Damage::Missing(file.to_owned()).into(),
         io::ErrorKind::UnexpectedEof => Damage::Checksum(file.to_owned()).into(),
@@ -131,7 +131,7 @@ pub(crate) fn runs(dir: &Path) -> Result<Vec<Table>, HistoryError> {
 
 /// The volumes in a directory.
 pub(crate) fn volumes(dir: &Path) -> Result<Vec<Table>, HistoryError> {
-    let table = |it: Packed| Table {
+    let table = |it: VolumeMeta| Table {
         dir: dir.to_owned(),
         name: packing::name(&it.epochs),
         sum: it.volume.sum,
@@ -139,8 +139,7 @@ pub(crate) fn volumes(dir: &Path) -> Result<Vec<Table>, HistoryError> {
     Ok(packing::list(dir)?.into_iter().map(table).collect())
 }
 
-/// The tables of a keyspace.
-fn listed(keyspace: &Path) -> Result<Vec<Table>, HistoryError> {
+fn keyspace_tables(keyspace: &Path) -> Result<Vec<Table>, HistoryError> {
     let file = keyspace.join("current");
     loop {
         let current = read(&file)?;
@@ -152,15 +151,15 @@ fn listed(keyspace: &Path) -> Result<Vec<Table>, HistoryError> {
     }
 }
 
-/// `current` holds the number of the list in force, its checksum, and the checksum's kind.
+/// Reads a table list. `current` holds the list's ID, its checksum and the checksum's type.
 fn read_list(keyspace: &Path, current: &[u8]) -> Result<Vec<Table>, HistoryError> {
-    let Some((number, sum)) = current.split_first_chunk() else {
+    let Some((id, sum)) = current.split_first_chunk() else {
         return Err(Damage::Checksum(keyspace.join("current")).into());
     };
-    let file = keyspace.join(format!("v{}", u64::from_le_bytes(*number)));
+    let file = keyspace.join(format!("v{}", u64::from_le_bytes(*id)));
     let list = read(&file)?;
-    let is_sound = sum == [&xxh3_128(&list).to_le_bytes()[..], &[0]].concat();
-    let tables = is_sound.then(|| decode_list(keyspace, &list)).flatten();
+    let is_valid = sum == [&xxh3_128(&list).to_le_bytes()[..], &[0]].concat();
+    let tables = is_valid.then(|| decode_list(keyspace, &list)).flatten();
     Ok(tables.ok_or(Damage::Checksum(file))?)
 }
 
@@ -173,15 +172,11 @@ fn decode_list(keyspace: &Path, list: &[u8]) -> Option<Vec<Table>> {
     for _level in 0..u8::from_le_bytes(take(rest)?) {
         for _run in 0..u8::from_le_bytes(take(rest)?) {
             for _table in 0..u32::from_le_bytes(take(rest)?) {
-                let number = u64::from_le_bytes(take(rest)?);
+                let id = u64::from_le_bytes(take(rest)?);
                 let _sum_kind: [u8; 1] = take(rest)?;
                 let sum = u128::from_le_bytes(take(rest)?);
                 let _sequence: [u8; 8] = take(rest)?;
-                tables.push(Table {
-                    dir: keyspace.to_owned(),
-                    name: format!("tables/{number}"),
-                    sum,
-                });
+                tables.push(Table { dir: keyspace.to_owned(), name: format!("tables/{id}"), sum });
             }
         }
     }

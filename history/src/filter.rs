@@ -1,21 +1,19 @@
-//! The filter of a legacy store, one without generations: it has the digests of all epochs.
+//! The Bloom filter of a legacy store (one without generations), which covers all its digests.
 //!
-//! The filter grows by parts, each for four times as many digests as the one before, up to a
-//! size at which further growth would come in too large steps. **A part says nothing about where a
-//! key is**: a digest that an older part falsely contains is in no other one.
-//!
-//! Tested by `tests/parts.rs`.
+//! The filter grows by adding parts, each four times as large as the previous one, up to a maximum.
+//! **A part does not locate a key**: a digest that is a false positive in an older part is never
+//! inserted into a newer one.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::bloom::Bloom;
 
-/// Digests of the first part: 4.5 MiB.
+/// The first part's capacity in digests (4.5 MiB).
 const FIRST: u64 = 1 << 21;
-/// Digests of the largest parts: 288 MiB each.
+/// The largest parts' capacity in digests (288 MiB each).
 const LARGEST: u64 = 1 << 27;
-/// Enough for 34 thousand million digests. Beyond that the last part has more false positives.
+/// The maximum number of parts, for 34 billion digests. Beyond that, false positives increase.
 const PARTS: usize = 260;
 /// Bits per digest. A full part has one false positive in 2,000.
 const BITS: u64 = 18;
@@ -26,7 +24,7 @@ pub(crate) struct Filter {
 
 struct Part {
     bloom: Bloom,
-    /// Inserted so far.
+    /// The number of digests inserted so far.
     digests: AtomicU64,
 }
 
@@ -55,30 +53,30 @@ impl Filter {
         self.parts.iter().map_while(OnceLock::get)
     }
 
-    /// `false`: never inserted.
+    /// Returns `false` only if the digest was never inserted.
     pub(crate) fn contains(&self, digest: &[u8; 16]) -> bool {
         self.parts().any(|part| part.bloom.contains(digest))
     }
 
-    pub(crate) fn warm(&self, digest: &[u8; 16]) {
-        self.parts().for_each(|part| part.bloom.warm(digest));
+    pub(crate) fn prefetch(&self, digest: &[u8; 16]) {
+        self.parts().for_each(|part| part.bloom.prefetch(digest));
     }
 
-    /// Makes room for that many digests in one part. Sorted digests fill it line by line:
-    /// a part that ended among them would have full lines and empty ones.
+    /// Reserves capacity for all these digests in one part. Sorted digests fill its cache lines in
+    /// order, so splitting them between parts would overfill some lines and leave others empty.
     pub(crate) fn reserve(&self, digests: u64) {
         if digests == 0 {
             return;
         }
         let fits = |part: &usize| {
-            let (there, room) = (self.digests(*part), capacity(*part));
-            there + digests <= room || there == 0 && room == LARGEST
+            let (used, limit) = (self.digests(*part), capacity(*part));
+            used + digests <= limit || used == 0 && limit == LARGEST
         };
         // Accessing a part creates it.
         let _ = (self.newest()..PARTS).find(fits);
     }
 
-    /// One thread inserts, into the newest part.
+    /// Inserts into the newest part. Only one thread may insert.
     pub(crate) fn insert(&self, digest: &[u8; 16]) {
         if !self.contains(digest) {
             self.part(self.newest()).insert(digest);
@@ -116,7 +114,7 @@ impl Filter {
         self.part(part).bloom.chunks().map(|chunk| chunk.save())
     }
 
-    /// Loads a part's saved chunks, in order. `false`: they are missing or malformed.
+    /// Loads a part's saved chunks, in order. Returns `false` if one is missing or malformed.
     pub(crate) fn restore<E>(
         &self,
         part: usize,
@@ -125,8 +123,8 @@ impl Filter {
     ) -> Result<bool, E> {
         let part = self.part(part);
         part.digests.store(digests, Relaxed);
-        for (number, lines) in part.bloom.chunks().enumerate() {
-            let Some(bytes) = chunk(number)?.filter(|bytes| bytes.len() == lines.bytes()) else {
+        for (index, lines) in part.bloom.chunks().enumerate() {
+            let Some(bytes) = chunk(index)?.filter(|bytes| bytes.len() == lines.bytes()) else {
                 return Ok(false);
             };
             lines.restore(&bytes);

@@ -1,12 +1,11 @@
-//! Turns ended epochs into runs, and runs into generations.
+//! Turns finished epochs (slices of a keyspace) into runs (sorted key files), and merges those.
 //!
 //! An epoch that has ended is *sealed*: its keys become a run. The newest runs are merged like the
-//! digits of a binary counter, so that a new payment asks few filters. A run that is large enough
-//! is a *generation*, and stays as it is until it is folded into the cold run.
+//! digits of a binary counter, so that a new payment checks few Bloom filters. A run that is large
+//! enough is a *generation*, and stays as it is until it is folded into the cold run.
 //!
-//! A legacy store converts by the same steps. Each writes a run, then the manifest, then switches
-//! the readers over, and only then deletes anything. Tested by `tests/generations.rs` and
-//! `tests/conversion.rs`.
+//! A legacy store converts by the same steps. Each step writes a run, then the manifest, then
+//! switches the readers over, and only then deletes anything.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +13,7 @@ use std::sync::Arc;
 use std::thread;
 
 use crate::bloom::Bloom;
-use crate::cold::{Cold, Fold};
+use crate::cold::{ColdRun, Fold};
 use crate::error::{Damage, HistoryError};
 use crate::index::{Index, View};
 use crate::manifest::{self, Kind, Manifest};
@@ -23,34 +22,34 @@ use crate::sizes::Sizes;
 use crate::store::Store;
 use crate::{Status, progress};
 
-/// Threads that load filters at a start.
+/// The number of threads that load filters at startup.
 const LOADERS: usize = 4;
 
 /// A store's runs, with their filters in memory.
 #[derive(Default)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedRuns {
     manifest: Option<Manifest>,
     runs: Vec<Arc<Run>>,
 }
 
-impl Loaded {
-    /// Writes nothing, and needs no lock.
-    pub(crate) fn read(store: &Path) -> Result<Loaded, HistoryError> {
+impl LoadedRuns {
+    /// Loads the runs. This writes nothing, and needs no lock.
+    pub(crate) fn read(store: &Path) -> Result<LoadedRuns, HistoryError> {
         let dir = store.join(manifest::DIR);
-        let Some(manifest) = Manifest::read(&dir)? else { return Ok(Loaded::default()) };
+        let Some(manifest) = Manifest::read(&dir)? else { return Ok(LoadedRuns::default()) };
         let mut runs = Vec::new();
-        for some in manifest.runs.chunks(LOADERS) {
-            runs.extend(in_parallel(some, |listed| Run::open(&dir, listed).map(Arc::new))?);
+        for batch in manifest.runs.chunks(LOADERS) {
+            runs.extend(in_parallel(batch, |meta| Run::open(&dir, meta).map(Arc::new))?);
         }
-        Ok(Loaded { manifest: Some(manifest), runs })
+        Ok(LoadedRuns { manifest: Some(manifest), runs })
     }
 
-    /// Adds the filters that have no file, from the tables.
+    /// Builds a keyspace's view. The filters of unsealed epochs are rebuilt from the tables.
     fn view(&self, kind: Kind, store: &Store, sizes: Sizes) -> Result<View, HistoryError> {
-        let runs = self.runs.iter().filter(|run| run.listed.kind == kind).cloned();
-        let (parts, runs): (Vec<_>, Vec<_>) = runs.partition(|run| run.listed.part.is_some());
+        let runs = self.runs.iter().filter(|run| run.meta.kind == kind).cloned();
+        let (parts, runs): (Vec<_>, Vec<_>) = runs.partition(|run| run.meta.part.is_some());
         let legacy_epochs = self.manifest.as_ref().map(|it| it.legacy_epochs[kind as usize]);
-        let mut view = View { cold: Cold(parts), runs, legacy_epochs, ..View::default() };
+        let mut view = View { cold: ColdRun(parts), runs, legacy_epochs, ..View::default() };
         let (sealed, count) = (view.sealed(), store.epochs(kind).count());
         let legacy_end = legacy_epochs.unwrap_or(count);
         if kind == Kind::Keys && !view.is_converted() {
@@ -92,25 +91,25 @@ pub(crate) enum Step {
     Merge(Vec<Arc<Run>>),
 }
 
-/// One thread at a time begins, seals or merges.
+/// The indexes of a store. Only one thread at a time may begin, seal or merge.
 pub(crate) struct Generations {
     dir: PathBuf,
     sizes: Sizes,
-    /// One for each kind.
+    /// One index for each [`Kind`].
     indexes: Vec<Index>,
 }
 
 impl Generations {
-    /// `loaded` may have been read before the store was locked.
+    /// Opens and checks the indexes. `loaded` may predate the store's lock, and so be stale.
     pub(crate) fn open(
         store_dir: &Path,
         store: &Store,
         sizes: Sizes,
-        mut loaded: Loaded,
+        mut loaded: LoadedRuns,
     ) -> Result<Generations, HistoryError> {
         let dir = store_dir.join(manifest::DIR);
         if loaded.manifest != Manifest::read(&dir)? {
-            loaded = Loaded::read(store_dir)?;
+            loaded = LoadedRuns::read(store_dir)?;
         }
         let index = |kind: &Kind| {
             Ok(Index::new(loaded.view(*kind, store, sizes)?, sizes.filter_capacity()))
@@ -119,7 +118,7 @@ impl Generations {
         if store.retired()? > this.sealed_keys() || this.lacks_epochs(store) {
             return Err(Damage::Outdated(this.dir).into());
         }
-        if this.has_outrun_keys(store) {
+        if this.is_ahead_of_keys(store) {
             return Err(Damage::Torn(progress::KEYS).into());
         }
         if store.epochs(Kind::Late).count() < this.index(Kind::Late).view().sealed() {
@@ -128,12 +127,12 @@ impl Generations {
         if let Some(manifest) = &loaded.manifest {
             manifest.sweep(&this.dir)?;
         }
-        this.direct(store);
+        this.skip_closed_epochs(store);
         Ok(this)
     }
 
-    /// Whether epochs have left the tables that are in no run. The note on deleted keys misses this
-    /// if it is as outdated as the runs.
+    /// Whether some epochs are in neither the tables nor a run. The note on deleted keys cannot
+    /// reveal this if it is as outdated as the runs.
     fn lacks_epochs(&self, store: &Store) -> bool {
         let (keys, sealed) = (store.epochs(Kind::Keys), |kind| self.index(kind).view().sealed());
         (sealed(Kind::Keys)..keys.count()).any(|epoch| keys.bytes(epoch) == 0)
@@ -142,7 +141,7 @@ impl Generations {
 
     /// Whether the runs are newer than the tables of `keys`. An epoch is sealed only when a later
     /// one has rows, except for the last legacy epoch.
-    fn has_outrun_keys(&self, store: &Store) -> bool {
+    fn is_ahead_of_keys(&self, store: &Store) -> bool {
         let count = store.epochs(Kind::Keys).count();
         let view = self.index(Kind::Keys).view();
         let sealed = view.sealed();
@@ -153,7 +152,7 @@ impl Generations {
         &self.indexes[kind as usize]
     }
 
-    /// How many epochs of `keys` are in runs. `None`: the store has no generations.
+    /// Returns how many epochs of `keys` are in runs, or `None` if there are no generations.
     pub(crate) fn sealed_keys(&self) -> Option<u32> {
         let view = self.index(Kind::Keys).view();
         view.legacy_epochs.map(|_| view.sealed())
@@ -166,7 +165,7 @@ impl Generations {
     }
 
     /// Keeps the puts of a newly opened store out of legacy and sealed epochs.
-    pub(crate) fn direct(&self, store: &Store) {
+    pub(crate) fn skip_closed_epochs(&self, store: &Store) {
         for kind in Kind::ALL {
             let view = self.index(kind).view();
             let Some(first) = view.legacy_epochs.map(|end| end.max(view.sealed())) else { return };
@@ -176,7 +175,7 @@ impl Generations {
     }
 
     /// Ends the legacy epochs. No put may run meanwhile.
-    pub(crate) fn begin(&self, store: &Store) -> Result<(), HistoryError> {
+    pub(crate) fn begin_conversion(&self, store: &Store) -> Result<(), HistoryError> {
         let legacy_epochs = Kind::ALL.map(|kind| store.epochs(kind).count());
         Manifest { legacy_epochs, runs: Vec::new() }.write(&self.dir)?;
         for (index, count) in self.indexes.iter().zip(legacy_epochs) {
@@ -185,11 +184,11 @@ impl Generations {
                 view.prune();
             });
         }
-        self.direct(store);
+        self.skip_closed_epochs(store);
         Ok(())
     }
 
-    /// `late` comes first: it is small, and must not starve.
+    /// Returns the next step that is due. `late` has priority: it is small, and must not starve.
     pub(crate) fn next_step(&self, store: &Store) -> Option<Step> {
         [Kind::Late, Kind::Keys].into_iter().find_map(|kind| self.next_step_of(kind, store))
     }
@@ -199,9 +198,9 @@ impl Generations {
         let view = self.index(kind).view();
         // A merge must not reach into the runs that are being folded.
         let is_final =
-            |run: &Arc<Run>| run.listed.keys >= full || run.listed.epochs.end <= view.cold.target();
+            |run: &Arc<Run>| run.meta.keys >= full || run.meta.epochs.end <= view.cold.target();
         let open = view.runs.rsplit(is_final).next().unwrap_or_default();
-        let keys = |runs: &[Arc<Run>]| runs.iter().map(|run| run.listed.keys).sum::<u64>();
+        let keys = |runs: &[Arc<Run>]| runs.iter().map(|run| run.meta.keys).sum::<u64>();
         if let Some(end) = (2..=open.len()).find(|end| keys(&open[..*end]) >= full) {
             return Some(Step::Merge(open[..end].to_vec()));
         }
@@ -209,8 +208,8 @@ impl Generations {
         if view.sealed() < newest {
             return Some(Step::Seal(kind, view.sealed()));
         }
-        // Epochs differ a little in size.
-        let is_matched = |at: &usize| 9 * open[*at].listed.keys <= 10 * keys(&open[at + 1..]);
+        // Allow 10 % of slack, because epochs differ a little in size.
+        let is_matched = |at: &usize| 9 * open[*at].meta.keys <= 10 * keys(&open[at + 1..]);
         let first = (0..open.len().saturating_sub(1)).find(is_matched)?;
         Some(Step::Merge(open[first..].to_vec()))
     }
@@ -243,7 +242,7 @@ impl Generations {
         views.iter().find_map(Fold::resume).or_else(|| Fold::begin(&views, self.sizes.filter_bytes))
     }
 
-    /// Writes one part of the cold run. `false`: no fold is due.
+    /// Writes one part of the cold run. Returns `false` if no fold is due.
     pub(crate) fn fold_step(&self) -> Result<bool, HistoryError> {
         let Some(fold) = self.next_fold() else { return Ok(false) };
         let part = fold.write(&self.dir)?;
@@ -269,19 +268,19 @@ impl Generations {
             status.unsealed_epochs += unsealed;
             status.backlog_keys += unsealed * self.sizes.epoch_rows;
             if let Some(Step::Merge(runs)) = self.next_step_of(kind, store) {
-                status.backlog_keys += runs.iter().map(|run| run.listed.keys).sum::<u64>();
+                status.backlog_keys += runs.iter().map(|run| run.meta.keys).sum::<u64>();
             }
         }
         status
     }
 
-    /// Puts a run in the place of those that it covers.
+    /// Durably replaces the runs that this run covers.
     fn commit(&self, run: Run) -> Result<(), HistoryError> {
-        let (kind, run, mut views) = (run.listed.kind, Arc::new(run), self.views());
+        let (kind, run, mut views) = (run.meta.kind, Arc::new(run), self.views());
         views[kind as usize].add(Arc::clone(&run));
         let manifest = Manifest {
             legacy_epochs: views.each_ref().map(|view| view.legacy_epochs.expect("it has begun")),
-            runs: views.iter().flat_map(View::files).map(|run| run.listed.clone()).collect(),
+            runs: views.iter().flat_map(View::files).map(|run| run.meta.clone()).collect(),
         };
         manifest.write(&self.dir)?;
         self.index(kind).change(|view| view.add(run));

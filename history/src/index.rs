@@ -1,8 +1,7 @@
-//! Knows in memory which epochs and runs of a keyspace may have a digest.
+//! The in-memory index of which epochs and runs of a keyspace may contain a digest.
 //!
-//! Every filter here has all digests of its own epoch or run, whatever other filters say of them.
-//! Otherwise a false positive elsewhere would hide a payment, and it would be charged twice.
-//! Tested by `tests/generations.rs`.
+//! Each Bloom filter contains all digests of its own epoch or run, even if another filter matches
+//! them. Otherwise a false positive could hide a payment, which would then be charged twice.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -12,25 +11,25 @@ use arc_swap::{ArcSwap, Guard};
 
 use crate::HistoryError;
 use crate::bloom::Bloom;
-use crate::cold::Cold;
+use crate::cold::ColdRun;
 use crate::filter::Filter;
 use crate::run::Run;
 
 /// The current [`View`]. Readers take no lock.
 pub(crate) struct Index {
     view: ArcSwap<View>,
-    changing: Mutex<()>,
+    write_lock: Mutex<()>,
     /// Digests that the filter of an epoch is sized for.
     capacity: u64,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct View {
-    /// Has the epochs before those of the runs.
-    pub(crate) cold: Cold,
-    /// Oldest first.
+    /// The cold run, which covers the epochs before those of `runs`.
+    pub(crate) cold: ColdRun,
+    /// The runs (sorted key files), oldest first.
     pub(crate) runs: Vec<Arc<Run>>,
-    /// How many epochs have no filter of their own. `None`: all, as the store has no generations.
+    /// How many epochs have no filter of their own, or `None` for all: there are no generations.
     pub(crate) legacy_epochs: Option<u32>,
     /// The common filter of those epochs, until all of them are in runs. `late` has none.
     pub(crate) legacy: Option<Arc<Filter>>,
@@ -40,18 +39,18 @@ pub(crate) struct View {
 
 impl Index {
     pub(crate) fn new(view: View, capacity: u64) -> Index {
-        Index { view: ArcSwap::from_pointee(view), changing: Mutex::new(()), capacity }
+        Index { view: ArcSwap::from_pointee(view), write_lock: Mutex::new(()), capacity }
     }
 
-    /// The holder must wait for no lock, and must not change the index.
+    /// Returns the current view. Its holder must not wait for a lock or change the index.
     pub(crate) fn view(&self) -> Guard<Arc<View>> {
         self.view.load()
     }
 
-    /// Returns when no reader has an earlier view. So the caller may delete what only those relied
-    /// on, and it never falls to the payment path to free a filter.
+    /// Updates the view, and waits until no reader holds the old one. The caller may then delete
+    /// what only the old view used, and the payment path never has to free a filter.
     pub(crate) fn change(&self, change: impl FnOnce(&mut View)) {
-        let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _lock = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut view = View::clone(&self.view());
         change(&mut view);
         let mut earlier = self.view.swap(Arc::new(view));
@@ -61,7 +60,8 @@ impl Index {
         }
     }
 
-    /// Returns a function that notes a digest before it is written to an epoch. One thread inserts.
+    /// Returns a function that adds a digest to an epoch's filter. Only one thread may call it,
+    /// before it writes the digest's row.
     pub(crate) fn inserter(&self) -> impl FnMut(u32, &[u8; 16]) {
         let mut current: Option<(u32, Option<Arc<Bloom>>)> = None;
         move |epoch: u32, digest: &[u8; 16]| {
@@ -73,7 +73,7 @@ impl Index {
         }
     }
 
-    /// Finds or adds an epoch's filter. `None`: it is a legacy epoch.
+    /// Finds or adds an epoch's filter. Returns `None` for a legacy epoch.
     fn filter_for(&self, epoch: u32) -> Option<Arc<Bloom>> {
         let view = self.view();
         if view.is_legacy(epoch) {
@@ -90,9 +90,9 @@ impl Index {
 }
 
 impl View {
-    /// The epochs before this one are in runs.
+    /// Returns the number of epochs that are sealed into runs.
     pub(crate) fn sealed(&self) -> u32 {
-        self.runs.last().map_or(self.cold.end(), |run| run.listed.epochs.end)
+        self.runs.last().map_or(self.cold.end(), |run| run.meta.epochs.end)
     }
 
     /// The memory that folding can free.
@@ -111,18 +111,18 @@ impl View {
         self.cold.0.iter().chain(&self.runs)
     }
 
-    /// Puts a run in the place of those that it covers.
+    /// Adds a run, replacing those that it covers.
     pub(crate) fn add(&mut self, run: Arc<Run>) {
-        if let Some(part) = run.listed.part {
-            self.cold.replace(part.number.into(), run);
-            self.runs.retain(|run| run.listed.epochs.end > self.cold.end());
+        if let Some(part) = run.meta.part {
+            self.cold.replace(part.index.into(), run);
+            self.runs.retain(|run| run.meta.epochs.end > self.cold.end());
         } else {
-            let at = |epoch| self.runs.partition_point(|run| run.listed.epochs.start < epoch);
-            let covered = at(run.listed.epochs.start)..at(run.listed.epochs.end);
+            let at = |epoch| self.runs.partition_point(|run| run.meta.epochs.start < epoch);
+            let covered = at(run.meta.epochs.start)..at(run.meta.epochs.end);
             self.runs.splice(covered, [run]);
         }
         let follows =
-            |end, run: &Arc<Run>| (run.listed.epochs.start == end).then_some(run.listed.epochs.end);
+            |end, run: &Arc<Run>| (run.meta.epochs.start == end).then_some(run.meta.epochs.end);
         let end = self.runs.iter().try_fold(self.cold.end(), follows);
         assert!(end.is_some(), "runs leave no epoch out");
         self.prune();
@@ -146,7 +146,7 @@ impl View {
         unsealed.chain(self.runs.iter().flat_map(|run| &run.filter))
     }
 
-    /// Of `keys`. `false`: never inserted.
+    /// Returns `false` only if the digest was never inserted. Valid only for the keyspace `keys`.
     pub(crate) fn contains(&self, digest: &[u8; 16]) -> bool {
         self.cold.end() > 0 || self.matches_filter(digest)
     }
@@ -156,12 +156,12 @@ impl View {
             || self.legacy.as_ref().is_some_and(|filter| filter.contains(digest))
     }
 
-    pub(crate) fn warm(&self, digest: &[u8; 16]) {
+    pub(crate) fn prefetch(&self, digest: &[u8; 16]) {
         if self.cold.end() > 0 {
             return;
         }
-        self.filters().for_each(|filter| filter.warm(digest));
-        self.legacy.iter().for_each(|filter| filter.warm(digest));
+        self.filters().for_each(|filter| filter.prefetch(digest));
+        self.legacy.iter().for_each(|filter| filter.prefetch(digest));
     }
 
     /// Whether an epoch's tables must be searched before the runs.

@@ -1,5 +1,5 @@
-//! The directory `generations`, and the file in it that lists the runs in force. Replacing that
-//! file commits a step of merging. Tested by `tests/conversion.rs` and `tests/generations.rs`.
+//! The manifest, which lists the current runs (sorted key files) in the directory `generations`.
+//! Replacing the manifest commits a merge step.
 
 use std::fs;
 use std::io;
@@ -16,15 +16,15 @@ pub(crate) const NAME: &str = "manifest";
 /// The run that is being written.
 pub(crate) const UNFINISHED: &str = "run.new";
 const MAGIC: &[u8] = b"GEN\x01";
-/// Set in the kind of a part of the cold run. Earlier versions reject it.
+/// A flag in the kind byte that marks a part of the cold run. Earlier versions reject it.
 const COLD: u8 = 0x80;
 
 /// The keyspace that a run is made from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// An entry leads from a payment's digest to its sequence. The run replaces its epochs.
+    /// An entry maps a payment's digest to its sequence. The run replaces its epochs.
     Keys,
-    /// An entry leads from a hash of shard and sequence to the epoch of the newest late row.
+    /// An entry maps a hash of shard and sequence to the epoch of the newest late row.
     Late,
 }
 
@@ -42,24 +42,24 @@ impl Kind {
 /// What distinguishes a part of the cold run from other runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Part {
-    pub(crate) number: u8,
+    pub(crate) index: u8,
     /// Identifies the file in the checksums of its blocks, since most of them have no fence.
     pub(crate) seed: u64,
-    /// Blocks from one fence to the next.
+    /// The number of blocks from one fence (sparse index entry) to the next.
     pub(crate) stride: u64,
 }
 
 impl Part {
     fn decode(rest: &mut &[u8]) -> Option<Part> {
-        let number = u8::from_le_bytes(take(rest)?);
+        let index = u8::from_le_bytes(take(rest)?);
         let [seed, stride] = [take(rest)?, take(rest)?].map(u64::from_le_bytes);
-        (stride > 0).then_some(Part { number, seed, stride })
+        (stride > 0).then_some(Part { index, seed, stride })
     }
 }
 
-/// Describes a run.
+/// A run's entry in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Listed {
+pub(crate) struct RunMeta {
     pub(crate) kind: Kind,
     pub(crate) epochs: Range<u32>,
     /// The sum of its epochs' keys. A digest that several epochs have counts several times,
@@ -73,12 +73,12 @@ pub(crate) struct Listed {
     pub(crate) part: Option<Part>,
 }
 
-impl Listed {
+impl RunMeta {
     pub(crate) fn name(&self) -> String {
         let (kind, Range { start, end }) = (self.kind.name(), &self.epochs);
         match self.part {
             None => format!("{kind}-{start}-{end}"),
-            Some(part) => format!("cold-{kind}-{end}-{}", part.number),
+            Some(part) => format!("cold-{kind}-{end}-{}", part.index),
         }
     }
 
@@ -88,14 +88,14 @@ impl Listed {
         bytes.extend([self.keys, self.blocks].map(u64::to_le_bytes).as_flattened());
         bytes.extend([self.tail_sum, self.sum].map(u128::to_le_bytes).as_flattened());
         if let Some(part) = self.part {
-            bytes.push(part.number);
+            bytes.push(part.index);
             bytes.extend([part.seed, part.stride].map(u64::to_le_bytes).as_flattened());
         }
     }
 
-    fn decode(rest: &mut &[u8]) -> Option<Listed> {
+    fn decode(rest: &mut &[u8]) -> Option<RunMeta> {
         let kind = u8::from_le_bytes(take(rest)?);
-        Some(Listed {
+        Some(RunMeta {
             kind: *Kind::ALL.get(usize::from(kind & !COLD))?,
             epochs: u32::from_le_bytes(take(rest)?)..u32::from_le_bytes(take(rest)?),
             keys: u64::from_le_bytes(take(rest)?),
@@ -111,18 +111,18 @@ impl Listed {
 pub(crate) struct Manifest {
     /// For each kind, how many epochs were written before the store had generations.
     pub(crate) legacy_epochs: [u32; 2],
-    /// Those of each kind cover its epochs from 0 on, without a gap. Cold parts come first.
-    pub(crate) runs: Vec<Listed>,
+    /// The runs. For each kind they cover the epochs from 0 without a gap, cold parts first.
+    pub(crate) runs: Vec<RunMeta>,
 }
 
 impl Manifest {
-    /// `None`: the store has no generations.
+    /// Reads the manifest, or returns `None` if the store has no generations.
     pub(crate) fn read(dir: &Path) -> Result<Option<Manifest>, HistoryError> {
         if !dir.try_exists()? {
             return Ok(None);
         }
         let file = dir.join(NAME);
-        Ok(Some(Manifest::decode(&files::read_summed(&file)?).ok_or(Damage::Checksum(file))?))
+        Ok(Some(Manifest::decode(&files::read_checksummed(&file)?).ok_or(Damage::Checksum(file))?))
     }
 
     fn decode(bytes: &[u8]) -> Option<Manifest> {
@@ -130,31 +130,31 @@ impl Manifest {
         let legacy_epochs = [take(rest)?, take(rest)?].map(u32::from_le_bytes);
         let mut runs = Vec::new();
         while !rest.is_empty() {
-            runs.push(Listed::decode(rest)?);
+            runs.push(RunMeta::decode(rest)?);
         }
         Some(Manifest { legacy_epochs, runs })
     }
 
-    /// The directory appears together with its first manifest, so one missing later was lost.
+    /// Writes the manifest. The directory is created with it, so a missing one means damage.
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let mut bytes = [MAGIC, self.legacy_epochs.map(u32::to_le_bytes).as_flattened()].concat();
         self.runs.iter().for_each(|run| run.encode(&mut bytes));
         if dir.try_exists()? {
-            files::write_summed(&dir.join(NAME), bytes)?;
+            files::write_checksummed(&dir.join(NAME), bytes)?;
             // The process that made the directory may have died before it was durable.
             return files::sync_parent(dir);
         }
         let new = dir.with_extension("new");
         fs::create_dir_all(&new)?;
-        files::write_summed(&new.join(NAME), bytes)?;
+        files::write_checksummed(&new.join(NAME), bytes)?;
         files::rename(&new, dir)
     }
 
     /// Deletes the runs that are not listed. Other programs' files stay.
     pub(crate) fn sweep(&self, dir: &Path) -> io::Result<()> {
-        // The manifest may be that of a process that died before it was durable.
+        // The process that wrote the manifest may have died before syncing it.
         files::sync_parent(&dir.join(NAME))?;
-        let listed: Vec<_> = self.runs.iter().map(Listed::name).collect();
+        let listed: Vec<_> = self.runs.iter().map(RunMeta::name).collect();
         for entry in fs::read_dir(dir)? {
             let Ok(name) = entry?.file_name().into_string() else { continue };
             if name == UNFINISHED || is_run(&name) && !listed.contains(&name) {

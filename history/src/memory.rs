@@ -1,9 +1,9 @@
-//! The store as maps in memory, for tests and the seeded simulation. Tested by `tests/model.rs`.
+//! The store as maps in memory, for tests and the seeded simulation.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use crate::{Extent, History, HistoryError, Row, check};
+use crate::{Extent, History, HistoryError, Row, check_row};
 
 /// A store that ends with the process. Clones share it, so that a simulated site finds its
 /// payments again after a restart.
@@ -12,9 +12,9 @@ pub struct MemoryHistory(Arc<RwLock<Maps>>);
 
 #[derive(Debug, Default)]
 struct Maps {
-    /// With the block that each was put at.
+    /// Each payment's log block and state, by shard and sequence.
     states: BTreeMap<(u16, u64), (u64, Vec<u8>)>,
-    places: HashMap<[u8; 16], (u16, u64)>,
+    by_digest: HashMap<[u8; 16], (u16, u64)>,
     extents: HashMap<u16, Extent>,
 }
 
@@ -33,12 +33,12 @@ impl History for MemoryHistory {
     ) -> Result<(), HistoryError> {
         let mut last = None;
         for row in rows {
-            check(shard, last, &row)?;
+            check_row(shard, last, &row)?;
             last = Some(row.sequence);
             let mut maps = self.0.write().unwrap_or_else(PoisonError::into_inner);
-            let place = (shard, row.sequence);
-            maps.places.insert(row.digest, place);
-            let is_new = maps.states.insert(place, (block, row.state)).is_none();
+            let key = (shard, row.sequence);
+            maps.by_digest.insert(row.digest, key);
+            let is_new = maps.states.insert(key, (block, row.state)).is_none();
             let extent = maps.extents.entry(shard).or_default();
             extent.payments += u64::from(is_new);
             extent.newest = extent.newest.max(block);
@@ -57,13 +57,13 @@ impl History for MemoryHistory {
     }
 
     fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError> {
-        Ok(self.maps().places.get(digest).copied())
+        Ok(self.maps().by_digest.get(digest).copied())
     }
 
     /// Also `true` for one new digest in 16, always the same ones, so that tests on this store meet
     /// false positives.
-    fn perhaps(&self, digest: &[u8; 16]) -> bool {
-        digest[15].is_multiple_of(16) || self.maps().places.contains_key(digest)
+    fn may_contain(&self, digest: &[u8; 16]) -> bool {
+        digest[15].is_multiple_of(16) || self.maps().by_digest.contains_key(digest)
     }
 
     fn extent(&self, shard: u16) -> Extent {

@@ -57,7 +57,7 @@ impl Output {
 
 impl Drop for Output {
     fn drop(&mut self) {
-        // A failed file gives its space back at once. A finished one has another name by now.
+        // Free a failed file's space at once. A finished file has already been renamed.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! Each keyspace has its own table list. A copy of a running store can therefore combine keyspaces
 //! of different ages, and still pass every checksum. Older keys would make used order IDs look new,
-//! and older late rows would undo refunds. Tested by `tests/torn.rs`.
+//! and older late rows (updates) would undo refunds.
 
 use crate::error::Damage;
 
-/// The keyspaces `pages`, `late` and `keys`, as operators are told of them.
+/// The names of the keyspaces `pages`, `late` and `keys` in messages to operators.
 pub(crate) const NAMES: [&str; 3] = [PAGES, LATE, KEYS];
 pub(crate) const PAGES: &str = "pages";
 pub(crate) const LATE: &str = "updates";

@@ -1,5 +1,4 @@
-//! The directory at the end of the library's files, which says where their sections lie. Tables
-//! and table lists have one. Tested by `tests/scrub.rs`.
+//! Parses the section directory at the end of fjall's tables and table lists.
 
 use std::fs::File;
 use std::ops::Range;
@@ -13,7 +12,7 @@ use crate::files;
 
 /// Magic and version (6 bytes), then the directory's checksum (16), position (8) and length (8).
 const TRAILER_BYTES: usize = 38;
-/// Directory and trailer of any file are shorter.
+/// An upper bound on the size of a file's directory and trailer.
 const TAIL_BYTES: u64 = 1024;
 
 /// A section's name and its bytes in the file.
@@ -21,7 +20,7 @@ pub(crate) type Section = (Vec<u8>, Range<u64>);
 
 /// Reads a file's directory and verifies its checksum.
 pub(crate) fn read(path: &Path) -> Result<Vec<Section>, HistoryError> {
-    let failed = |error| files::failed(path, error);
+    let failed = |error| files::read_error(path, error);
     let file = File::open(path).map_err(failed)?;
     let end = file.metadata().map_err(failed)?.len();
     let start = end.saturating_sub(TAIL_BYTES);
@@ -30,7 +29,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Section>, HistoryError> {
     Ok(decode(&tail, start).ok_or_else(|| Damage::Checksum(path.to_owned()))?)
 }
 
-/// `tail` is the file from `start` on.
+/// Decodes the directory from `tail`, which is the file's content from offset `start`.
 pub(crate) fn decode(tail: &[u8], start: u64) -> Option<Vec<Section>> {
     let (body, trailer) = tail.split_last_chunk::<TRAILER_BYTES>()?;
     let mut trailer = trailer.strip_prefix(b"SFA!\x01\0")?;

@@ -2,13 +2,13 @@
 
 use crate::manifest::Kind;
 
-/// Keys at which a generation is full, unless the caller says otherwise: a file of 3.9 GB.
+/// The default number of keys in a generation (a full-size run): a file of 3.9 GB.
 pub const GENERATION_KEYS: u64 = 1 << 27;
 /// Keys whose filters and fences take one MiB.
 pub const KEYS_PER_FILTER_MIB: u64 = 403_000;
-/// Generations that fit a filter limit, at least. A merge needs memory for one more.
+/// At least this many generations must fit the filter limit. A merge needs memory for one more.
 const GENERATIONS_MIN: u64 = 8;
-/// A start reads the unsealed epochs row by row.
+/// The maximum rows per epoch. Startup reads the unsealed epochs row by row.
 const EPOCH_ROWS_MAX: u64 = 1_600_000;
 
 #[derive(Debug, Clone, Copy)]
@@ -20,7 +20,7 @@ pub(crate) struct Sizes {
     pub(crate) epoch_rows: u64,
     pub(crate) generation_keys: u64,
     pub(crate) cache_bytes: u64,
-    /// Memory of the runs above which the oldest are folded.
+    /// The memory limit for the runs' filters and fences. Above it, the oldest runs are folded.
     pub(crate) filter_bytes: u64,
     /// Epochs in a volume of `pages`, and of `late`, whose epochs are larger.
     pub(crate) volume_epochs: [u32; 2],
@@ -67,7 +67,7 @@ impl Sizes {
         self.epoch_rows * Sizes::row_bytes(kind)
     }
 
-    /// With room to spare: an epoch that ends within a sorted put fills its filter unevenly.
+    /// Includes 25 % headroom: an epoch that ends within a sorted put fills its filter unevenly.
     pub(crate) fn filter_capacity(self) -> u64 {
         self.epoch_rows * 5 / 4
     }

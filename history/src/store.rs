@@ -1,19 +1,19 @@
-//! The tables of a store, and the layout of payments in them.
+//! The store's keyspaces in fjall (an LSM tree), and the layout of payments in them.
 //!
-//! | keyspace | key behind the epoch | value |
+//! | keyspace | key after the epoch | value |
 //! |---|---|---|
-//! | `pages` | shard, sequence / 64 | states of a shard's payments in the order they came |
-//! | `late` | shard, sequence | state of a payment that settled late, or changed later |
+//! | `pages` | shard, sequence / 64 | states of a shard's payments in sequence order |
+//! | `late` | shard, sequence | state of a payment that became final late, or changed later |
 //! | `keys` | digest | shard, sequence |
 //! | `saved` | (no epoch) | the legacy filter, and a note on it and on the deleted epochs of `keys` |
 //!
-//! A shard's border is the highest sequence in its pages. Rows up to it are late, and rows above it
-//! go into pages, so a complete page is never rewritten. A payment's newest late row overrides its
-//! other late rows, and any late row overrides the page.
+//! A shard's *border* is the highest sequence in its pages. Rows up to it are late, and rows above
+//! it go into pages, so a complete page is never rewritten. A payment's newest late row overrides
+//! its other late rows, and any late row overrides the page.
 //!
-//! A put makes keys durable before states. So every stored state has its digest in the filter, even
-//! after a crash in between. A digest that the filter does not know belongs to a payment without a
-//! row, so counting payments needs no disk read for most of them.
+//! A put (a batch write) makes keys durable before states. So every stored state has its digest in
+//! the filter, even after a crash in between. A digest that the filter does not know belongs to a
+//! payment without a row, so counting payments needs no disk read for most of them.
 
 use std::collections::HashMap;
 use std::iter::Peekable;
@@ -39,26 +39,26 @@ use crate::filter::Filter;
 use crate::generations::Generations;
 use crate::index::Index;
 use crate::manifest::Kind;
-use crate::packing::{self, Packed, States};
+use crate::packing::{self, StateKind, VolumeMeta};
 use crate::page::{self, PAGE};
 use crate::progress::{self, Progress};
 use crate::run::{self, Entry};
 use crate::sizes::Sizes;
-use crate::{Extent, Row, check, crash_point};
+use crate::{Extent, Row, check_row, crash_point};
 
-/// Tables that stay open. Many systems let a process open 1,024 files, and the log needs some.
+/// The maximum open tables. Many systems allow a process 1,024 files, and the log needs some.
 const FILES_MAX: usize = 256;
-/// Added to the nice value of the thread that merges: it gets a tenth of what others get.
+/// Added to the merge thread's nice value, giving it a tenth of another thread's CPU share.
 const MERGE_NICE: i32 = 10;
-/// Number of waiting tables at which a keyspace is merged. Each merge rewrites its whole epoch, so
+/// The number of level-0 tables that triggers a merge. Each merge rewrites its whole epoch, so a
 /// few merges of many tables cost least.
-pub(crate) const MERGED_AT: u8 = 64;
-/// Waiting tables at which a put blocks. The library never blocks, and its format ends at 255.
-const WAITING_MAX: usize = 160;
-/// A put that announces this many rows gets pages that are not merged with others.
+pub(crate) const L0_MERGE_AT: u8 = 64;
+/// A put blocks above this many level-0 tables. fjall never blocks, but its limit is 255.
+const L0_TABLES_MAX: usize = 160;
+/// A put whose size hint reaches this many rows gets its own epoch of pages.
 const LARGE_ROWS: usize = if cfg!(test) { 150 } else { 1 << 15 };
 /// Legacy epochs of late rows are this many times larger, because every state lookup searches them.
-const LATE: u64 = 2;
+const LATE_FACTOR: u64 = 2;
 /// Epochs of keys by which a large saved filter may lag. Start-up adds their keys.
 const UNSAVED_MAX: u64 = 2;
 
@@ -72,17 +72,17 @@ pub(crate) struct Store {
     late: Epochs,
     keys: Epochs,
     saved: Keyspace,
-    /// Readers of states share it, so that no volume replaces the epochs that they have chosen.
+    /// Held for reading during state lookups, so that no volume replaces their epochs meanwhile.
     layout: RwLock<()>,
-    /// The failure of a merge has been reported.
+    /// Whether the failure of a merge has been reported.
     reported: AtomicBool,
-    /// Last, because its threads end with it.
+    /// The database. It is declared last, because dropping it stops its threads.
     db: Database,
 }
 
 fn options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
-        .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(MERGED_AT)))
+        .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(L0_MERGE_AT)))
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
         .data_block_compression_policy(CompressionPolicy::disabled())
@@ -97,49 +97,49 @@ fn page_options() -> KeyspaceCreateOptions {
     options().data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
 }
 
-/// Where a payment, or a page, lies in `pages` and `late`.
-fn place(shard: u16, number: u64) -> [u8; 10] {
-    let mut place = [0; 10];
-    place[..2].copy_from_slice(&shard.to_be_bytes());
-    place[2..].copy_from_slice(&number.to_be_bytes());
-    place
+/// Returns the key of a page in `pages`, or of a payment in `late`.
+fn state_key(shard: u16, index: u64) -> [u8; 10] {
+    let mut key = [0; 10];
+    key[..2].copy_from_slice(&shard.to_be_bytes());
+    key[2..].copy_from_slice(&index.to_be_bytes());
+    key
 }
 
-/// Stands for a place of `late` in filters and runs.
-fn late_digest(place: &[u8]) -> [u8; 16] {
-    xxh3_128(place).to_be_bytes()
+/// Hashes a key of `late` into the digest under which filters and runs store it.
+fn late_digest(key: &[u8]) -> [u8; 16] {
+    xxh3_128(key).to_be_bytes()
 }
 
 /// Deletes the tables that have only keys before `end`. A running read keeps its files.
 fn drop_tables(keyspace: &Keyspace, end: &[u8]) -> fjall::Result<()> {
     keyspace.tree.drop_range::<&[u8], _>(..end)?;
     crash_point();
-    // Earlier lists keep the files until the library's next merge, which may never come.
+    // Older table lists keep the files alive until fjall's next merge, which may never come.
     keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), SeqNo::MAX)?;
     crash_point();
     Ok(())
 }
 
-/// The sequence, or the number of the page.
-fn number(place: &[u8]) -> Result<u64, Damage> {
-    place.last_chunk().map(|number| u64::from_be_bytes(*number)).ok_or(Damage::Row)
+/// Returns the sequence or page index in a key.
+fn key_index(key: &[u8]) -> Result<u64, Damage> {
+    key.last_chunk().map(|number| u64::from_be_bytes(*number)).ok_or(Damage::Row)
 }
 
-/// A row of `keys`: shard, then the sequence without the zeros before it.
-fn encode_found(shard: u16, sequence: u64, bytes: &mut Vec<u8>) {
+/// Encodes a value of `keys`: the shard, then the sequence without leading zero bytes.
+fn encode_location(shard: u16, sequence: u64, bytes: &mut Vec<u8>) {
     bytes.clear();
     bytes.extend(shard.to_be_bytes());
     bytes.extend(&sequence.to_be_bytes()[sequence.leading_zeros() as usize / 8..]);
 }
 
-fn decode_found(bytes: &[u8]) -> Result<(u16, u64), Damage> {
+fn decode_location(bytes: &[u8]) -> Result<(u16, u64), Damage> {
     let (shard, sequence) = bytes.split_first_chunk().ok_or(Damage::Row)?;
     let sequence = sequence.iter().fold(0, |sequence, byte| sequence << 8 | u64::from(*byte));
     Ok((u16::from_be_bytes(*shard), sequence))
 }
 
-/// A merge takes a core for seconds, and can wait while payments need it. Its thread inherits
-/// the priority of the one that opens the database.
+/// Opens fjall on a low-priority thread, whose priority its merge thread inherits. A merge takes a
+/// core for seconds, and can wait while payments need it.
 fn open_database(dir: &Path, cache_bytes: u64) -> Result<Database, HistoryError> {
     let open = || {
         // Best effort: the lower priority only helps other threads.
@@ -154,16 +154,16 @@ fn open_database(dir: &Path, cache_bytes: u64) -> Result<Database, HistoryError>
     })
 }
 
-/// Fails if the volumes and the tables are of different ages.
+/// Opens `pages` or `late`. Fails if its volumes and tables are of different ages.
 fn open_states(
     store: &Path,
-    states: States,
+    states: StateKind,
     keyspace: Keyspace,
     epoch_bytes: u64,
 ) -> Result<Epochs, HistoryError> {
     let dir = states.dir(store);
     let epochs = Epochs::open(keyspace, 0, packing::open(&dir)?, epoch_bytes)?;
-    if epochs.needs().unwrap_or_default().packed > epochs.packed() {
+    if epochs.deps().unwrap_or_default().packed > epochs.packed() {
         return Err(Damage::Outdated(dir).into());
     }
     // The newest epoch is never packed.
@@ -176,13 +176,13 @@ fn open_states(
 impl Store {
     pub(crate) fn open(dir: &Path, sizes: Sizes) -> Result<Store, HistoryError> {
         let (db, epoch_bytes) = (open_database(dir, sizes.cache_bytes)?, sizes.epoch_bytes);
-        // The order gives the keyspaces of a new store their numbers.
+        // This order determines the keyspace IDs of a new store.
         let (pages, late) = (db.keyspace("pages", page_options)?, db.keyspace("late", options)?);
         let (keys, saved) = (db.keyspace("keys", options)?, db.keyspace("saved", saved_options)?);
         let retired = Note::read(&saved)?.retired.unwrap_or(0);
         Ok(Store {
-            pages: open_states(dir, States::Pages, pages, epoch_bytes)?,
-            late: open_states(dir, States::Late, late, LATE * epoch_bytes)?,
+            pages: open_states(dir, StateKind::Pages, pages, epoch_bytes)?,
+            late: open_states(dir, StateKind::Late, late, LATE_FACTOR * epoch_bytes)?,
             keys: Epochs::open(keys, retired, Vec::new(), epoch_bytes)?,
             saved,
             layout: RwLock::new(()),
@@ -191,10 +191,10 @@ impl Store {
         })
     }
 
-    pub(crate) fn states(&self, states: States) -> &Epochs {
+    pub(crate) fn states(&self, states: StateKind) -> &Epochs {
         match states {
-            States::Pages => &self.pages,
-            States::Late => &self.late,
+            StateKind::Pages => &self.pages,
+            StateKind::Late => &self.late,
         }
     }
 
@@ -203,29 +203,29 @@ impl Store {
     }
 
     /// Switches the readers over to a listed volume.
-    pub(crate) fn add_volume(&self, states: States, packed: Packed) {
-        let _alone = self.layout.write().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn add_volume(&self, states: StateKind, packed: VolumeMeta) {
+        let _lock = self.layout.write().unwrap_or_else(PoisonError::into_inner);
         self.states(states).add_volume(packed);
     }
 
-    /// Deletes the tables that volumes have replaced. `false`: no put has recorded that yet.
-    pub(crate) fn drop_packed(&self, states: States) -> Result<bool, HistoryError> {
+    /// Deletes the tables that volumes replaced. Returns `false` if no put has recorded that yet.
+    pub(crate) fn drop_packed(&self, states: StateKind) -> Result<bool, HistoryError> {
         let epochs = self.states(states);
-        let is_recorded = epochs.needs().unwrap_or_default().packed == epochs.packed();
+        let is_recorded = epochs.deps().unwrap_or_default().packed == epochs.packed();
         if is_recorded {
             drop_tables(&epochs.keyspace, &epochs.packed().to_be_bytes())?;
         }
         Ok(is_recorded)
     }
 
-    /// The position of `keys` that the states rely on. `None`: no put has recorded it.
+    /// Returns the position of `keys` that the states depend on, if a put has recorded it.
     pub(crate) fn needed_keys(&self) -> Option<u64> {
-        self.pages.needs().max(self.late.needs()).map(|needs| needs.keys)
+        self.pages.deps().max(self.late.deps()).map(|deps| deps.keys)
     }
 
     /// Whether late rows lie above a border. They would override the newer states in future pages.
-    pub(crate) fn has_outrun_pages(&self) -> bool {
-        let last = |epochs: &Epochs, shard| epochs.end(shard).map(|end| end.last);
+    pub(crate) fn late_is_ahead(&self) -> bool {
+        let last = |epochs: &Epochs, shard| epochs.totals(shard).map(|end| end.last);
         self.late
             .shards()
             .into_iter()
@@ -236,43 +236,42 @@ impl Store {
         self.keyspaces().into_iter().map(|keyspace| keyspace.tree.table_count()).sum()
     }
 
-    /// Checks that merging runs. `Err`: it has stopped, and restarts when the store is reopened.
-    pub(crate) fn merges(&self) -> Result<(), HistoryError> {
+    /// Fails if background merging has stopped. Reopening the store restarts it.
+    pub(crate) fn check_merging(&self) -> Result<(), HistoryError> {
         Ok(self.db.persist(PersistMode::Buffer)?)
     }
 
-    /// Whether merging has stopped. `true` only once.
+    /// Returns `true` the first time that it is called after merging has stopped.
     pub(crate) fn take_failed_merge(&self) -> bool {
-        self.merges().is_err() && !self.reported.swap(true, Ordering::Relaxed)
+        self.check_merging().is_err() && !self.reported.swap(true, Ordering::Relaxed)
     }
 
     fn keyspaces(&self) -> [&Keyspace; 4] {
         [&self.pages.keyspace, &self.late.keyspace, &self.keys.keyspace, &self.saved]
     }
 
-    /// The most tables that wait for a merge in any keyspace.
-    pub(crate) fn waiting(&self) -> usize {
+    /// Returns the highest count of unmerged (level-0) tables in any keyspace.
+    pub(crate) fn l0_tables(&self) -> usize {
         self.keyspaces().into_iter().map(Keyspace::l0_table_count).max().unwrap_or(0)
     }
 
-    /// Waits until merging has caught up.
-    fn wait(&self) -> Result<(), HistoryError> {
-        while self.waiting() > WAITING_MAX {
-            self.merges()?;
+    fn wait_for_merges(&self) -> Result<(), HistoryError> {
+        while self.l0_tables() > L0_TABLES_MAX {
+            self.check_merging()?;
             thread::sleep(Duration::from_millis(5));
         }
         Ok(())
     }
 
     pub(crate) fn count(&self, shard: u16) -> u64 {
-        let payments = |epochs: &Epochs| epochs.end(shard).map_or(0, |end| end.payments);
+        let payments = |epochs: &Epochs| epochs.totals(shard).map_or(0, |end| end.payments);
         payments(&self.pages) + payments(&self.late)
     }
 
-    /// Of each shard, as far as the tables tell.
+    /// Returns each shard's extent. `covered` is left at 0, because the tables do not record it.
     pub(crate) fn extents(&self) -> HashMap<u16, Extent> {
         let extent = |shard| {
-            let block = |epochs: &Epochs| epochs.end(shard).map_or(0, |end| end.block);
+            let block = |epochs: &Epochs| epochs.totals(shard).map_or(0, |end| end.block);
             let newest = block(&self.pages).max(block(&self.late));
             (shard, Extent { payments: self.count(shard), covered: 0, newest })
         };
@@ -284,15 +283,15 @@ impl Store {
     }
 
     /// The row that each shard's pages end with.
-    pub(crate) fn border_rows(&self) -> impl Iterator<Item = Found> {
-        let row = |shard| self.paged_rows(shard, ALL_EPOCHS, self.pages.end(shard)?.last).next();
+    pub(crate) fn border_rows(&self) -> impl Iterator<Item = RowResult> {
+        let row = |shard| self.paged_rows(shard, ALL_EPOCHS, self.pages.totals(shard)?.last).next();
         self.pages.shards().into_iter().filter_map(row)
     }
 
     /// The late rows of each shard's newest epoch.
-    pub(crate) fn newest_late_rows(&self) -> impl Iterator<Item = Found> {
+    pub(crate) fn newest_late_rows(&self) -> impl Iterator<Item = RowResult> {
         self.late.shards().into_iter().flat_map(|shard| {
-            let newest = self.late.until(shard, u64::MAX).map_or(0, |(epoch, _)| epoch);
+            let newest = self.late.last_up_to(shard, u64::MAX).map_or(0, |(epoch, _)| epoch);
             self.late_rows(shard, newest..u32::MAX, 0..=u64::MAX).into_iter().flatten()
         })
     }
@@ -304,7 +303,7 @@ impl Store {
         }
     }
 
-    /// Passes on an entry for each row of an epoch.
+    /// Calls `take` with a run entry for each row of an epoch.
     pub(crate) fn entries(
         &self,
         kind: Kind,
@@ -316,7 +315,7 @@ impl Store {
             let key = row_key(&key);
             take(match kind {
                 Kind::Keys => {
-                    let (shard, sequence) = decode_found(&value)?;
+                    let (shard, sequence) = decode_location(&value)?;
                     run::entry(key.try_into().map_err(|_| Damage::Row)?, shard, sequence)
                 }
                 Kind::Late => run::entry(&late_digest(key), 0, epoch.into()),
@@ -339,7 +338,7 @@ impl Store {
         if let Some(volume) = self.pages.volume(epoch) {
             return volume.state(shard, sequence);
         }
-        let page = self.pages.get(epoch, &place(shard, sequence / PAGE))?.unwrap_or_default();
+        let page = self.pages.get(epoch, &state_key(shard, sequence / PAGE))?.unwrap_or_default();
         Ok(page::state(&page, sequence)?)
     }
 
@@ -349,17 +348,17 @@ impl Store {
         sequence: u64,
         index: &Index,
     ) -> Result<Option<Vec<u8>>, HistoryError> {
-        let (place, epochs) = (place(shard, sequence), self.late.of_shard(shard, sequence));
+        let (key, epochs) = (state_key(shard, sequence), self.late.of_shard(shard, sequence));
         let Some(&oldest) = epochs.first() else { return Ok(None) };
-        let (digest, view) = (late_digest(&place), index.view());
+        let (digest, view) = (late_digest(&key), index.view());
         let unsealed = epochs.into_iter().filter(|epoch| view.must_search(*epoch, &digest));
-        if let Some(state) = self.late.newest_of(unsealed, &place)? {
+        if let Some(state) = self.late.newest_of(unsealed, &key)? {
             return Ok(Some(state.to_vec()));
         }
         let Some((_, epoch)) = view.find(&digest, oldest)? else { return Ok(None) };
         let state = match self.late.volume(epoch as u32) {
             Some(volume) => volume.state(shard, sequence)?,
-            None => self.late.get(epoch as u32, &place)?.map(|state| state.to_vec()),
+            None => self.late.get(epoch as u32, &key)?.map(|state| state.to_vec()),
         };
         Ok(Some(state.ok_or(Damage::Row)?))
     }
@@ -369,11 +368,11 @@ impl Store {
         digest: &[u8; 16],
         generations: &Generations,
     ) -> Result<Option<(u16, u64)>, HistoryError> {
-        // While the view is held, the tables of its unsealed epochs stay.
+        // Holding the view keeps the tables of its unsealed epochs from being deleted.
         let (count, view) = (self.keys.count(), generations.index(Kind::Keys).view());
         let unsealed = (view.sealed()..count).filter(|epoch| view.must_search(*epoch, digest));
         match self.keys.newest_of(unsealed, digest)? {
-            Some(found) => Ok(Some(decode_found(&found)?)),
+            Some(found) => Ok(Some(decode_location(&found)?)),
             None => view.find(digest, 0),
         }
     }
@@ -386,27 +385,27 @@ impl Store {
         generations: &Generations,
         folds: bool,
     ) -> Result<(), HistoryError> {
-        self.wait()?;
-        let border = self.pages.end(shard).map(|end| end.last);
+        self.wait_for_merges()?;
+        let border = self.pages.totals(shard).map(|end| end.last);
         let is_large = rows.size_hint().0 >= LARGE_ROWS;
-        let mut pages = Pages::new(self.pages.writer(shard, block, is_large), shard, border);
+        let mut pages = PageWriter::new(self.pages.writer(shard, block, is_large), shard, border);
         let mut late = self.late.writer(shard, block, false);
-        let mut note_late = generations.index(Kind::Late).inserter();
+        let mut add_to_filter = generations.index(Kind::Late).inserter();
         let mut keys = Vec::with_capacity(rows.size_hint().0);
         let mut last = None;
         for row in pausing(rows) {
-            check(shard, last, &row)?;
+            check_row(shard, last, &row)?;
             last = Some(row.sequence);
             keys.push((u128::from_be_bytes(row.digest), row.sequence));
             if border.is_none_or(|border| border < row.sequence) {
                 pages.push(row.sequence, &row.state)?;
                 continue;
             }
-            late.end.payments += u64::from(self.is_new(shard, &row, generations)?);
-            late.end.last = late.end.last.max(row.sequence);
-            let place = place(shard, row.sequence);
-            note_late(late.epoch, &late_digest(&place));
-            late.write(&place, &row.state)?;
+            late.totals.payments += u64::from(self.is_new(shard, &row, generations)?);
+            late.totals.last = late.totals.last.max(row.sequence);
+            let key = state_key(shard, row.sequence);
+            add_to_filter(late.epoch, &late_digest(&key));
+            late.write(&key, &row.state)?;
         }
         let index = generations.index(Kind::Keys);
         let legacy = index.view().legacy.clone().filter(|_| generations.sealed_keys().is_none());
@@ -415,7 +414,7 @@ impl Store {
         let needed = folds.then(|| self.keys.position());
         late.finish(needed)?;
         pages.finish(needed)?;
-        legacy.map_or(Ok(()), |filter| self.save(&filter))
+        legacy.map_or(Ok(()), |filter| self.save_filter(&filter))
     }
 
     /// Whether a late row is the payment's first row.
@@ -442,18 +441,18 @@ impl Store {
             same
         });
         let mut writer = self.keys.writer(shard, 0, false);
-        let (mut found, mut note) = (Vec::new(), index.inserter());
+        let (mut value, mut add_to_filter) = (Vec::new(), index.inserter());
         for (digest, sequence) in pausing(keys) {
             let digest = digest.to_be_bytes();
-            encode_found(shard, sequence, &mut found);
-            note(writer.epoch, &digest);
-            writer.write(&digest, &found)?;
+            encode_location(shard, sequence, &mut value);
+            add_to_filter(writer.epoch, &digest);
+            writer.write(&digest, &value)?;
         }
         Ok(writer.finish(None)?)
     }
 
     /// Saves the filter once the unsaved keys reach about its size, or `UNSAVED_MAX` epochs.
-    fn save(&self, filter: &Filter) -> Result<(), HistoryError> {
+    fn save_filter(&self, filter: &Filter) -> Result<(), HistoryError> {
         let newest = self.keys.newest();
         let note = Note::read(&self.saved)?;
         let unsaved = (filter.newest_bytes() / self.keys.bytes_max()).min(UNSAVED_MAX) as u32;
@@ -467,20 +466,20 @@ impl Store {
         rows(Some((&NOTE, &saved.encode())))?;
         // Parts before the one that was being filled last time have not changed since.
         for part in (note.parts as usize).saturating_sub(1)..parts {
-            for (number, chunk) in filter.chunks(part).enumerate() {
-                rows(Some((&chunk_key(part, number), &chunk)))?;
+            for (index, chunk) in filter.chunks(part).enumerate() {
+                rows(Some((&chunk_key(part, index), &chunk)))?;
             }
         }
         Ok(rows(None)?)
     }
 
-    /// How many epochs of `keys` may be deleted. `None`: the store relies on no generations.
+    /// Returns how many epochs of `keys` may be deleted, or `None` if no run is relied on.
     pub(crate) fn retired(&self) -> Result<Option<u32>, HistoryError> {
         Ok(Note::read(&self.saved)?.retired)
     }
 
     /// Deletes the sealed epochs of `keys`, and the saved filter once the store is converted. The
-    /// note comes first, so that a store whose runs are lost never passes for whole.
+    /// note is written first, so that a store that loses its runs never appears complete.
     pub(crate) fn retire(&self, sealed: u32, is_converted: bool) -> Result<(), HistoryError> {
         let mut note = Note::read(&self.saved)?;
         if is_converted && note.parts > 0 {
@@ -501,12 +500,12 @@ impl Store {
         Ok(())
     }
 
-    /// The filter as it was saved, and the digests of those of these epochs that came since.
+    /// Loads the saved filter, and adds the digests that these epochs have gained since.
     pub(crate) fn legacy_filter(&self, epochs: Range<u32>) -> Result<Filter, HistoryError> {
         let filter = Filter::new();
         let note = Note::read(&self.saved)?;
         for part in 0..note.parts as usize {
-            let chunk = |number| self.saved.get(chunk_key(part, number));
+            let chunk = |index| self.saved.get(chunk_key(part, index));
             let newest = part + 1 == note.parts as usize;
             if !filter.restore(part, if newest { note.digests } else { u64::MAX }, chunk)? {
                 return Err(Damage::Row.into());
@@ -520,19 +519,24 @@ impl Store {
     }
 
     /// A shard's rows from a sequence on, in ascending order, without those of epochs that have
-    /// nothing newer than `since`. The caller holds the layout.
-    pub(crate) fn rows(&self, shard: u16, since: u64, from: u64) -> impl Iterator<Item = Found> {
-        let old_pages_end = self.pages.until(shard, since).map(|(_, end)| end.last);
-        let new_epoch = self.late.until(shard, since).map_or(0, |(epoch, _)| epoch + 1);
+    /// nothing newer than `since`. The caller must hold the layout lock.
+    pub(crate) fn rows(
+        &self,
+        shard: u16,
+        since: u64,
+        from: u64,
+    ) -> impl Iterator<Item = RowResult> {
+        let old_pages_end = self.pages.last_up_to(shard, since).map(|(_, end)| end.last);
+        let new_epoch = self.late.last_up_to(shard, since).map_or(0, |(epoch, _)| epoch + 1);
         let changed = old_pages_end.filter(|end| from <= *end);
         let changed =
-            changed.map(|end| Rows(self.late_rows(shard, new_epoch..u32::MAX, from..=end)));
+            changed.map(|end| MergedRows(self.late_rows(shard, new_epoch..u32::MAX, from..=end)));
         let first = old_pages_end.map_or(Some(from), |end| Some(end.checked_add(1)?.max(from)));
         // A late row of an old epoch may override a row of a new page.
         let new = first.into_iter().flat_map(move |first| {
             let mut sources = self.late_rows(shard, ALL_EPOCHS, first..=u64::MAX);
             sources.push(self.paged_rows(shard, ALL_EPOCHS, first).peekable());
-            Rows(sources)
+            MergedRows(sources)
         });
         changed.into_iter().flatten().chain(new)
     }
@@ -540,41 +544,41 @@ impl Store {
     /// A shard's newest rows within some epochs of one keyspace, from a sequence on.
     pub(crate) fn rows_in(
         &self,
-        states: States,
+        states: StateKind,
         shard: u16,
         epochs: Range<u32>,
         from: u64,
     ) -> Source<'_> {
         match states {
-            States::Pages => self.paged_rows(shard, epochs, from),
-            States::Late => Box::new(Rows(self.late_rows(shard, epochs, from..=u64::MAX))),
+            StateKind::Pages => self.paged_rows(shard, epochs, from),
+            StateKind::Late => Box::new(MergedRows(self.late_rows(shard, epochs, from..=u64::MAX))),
         }
     }
 
-    /// Those of each of these epochs, the newest epoch first.
+    /// Returns a source of late rows for each of these epochs, newest first.
     fn late_rows(
         &self,
         shard: u16,
         within: Range<u32>,
-        of: RangeInclusive<u64>,
+        range: RangeInclusive<u64>,
     ) -> Vec<Peekable<Source<'_>>> {
-        let (first, last) = (place(shard, *of.start()), place(shard, *of.end()));
+        let (first, last) = (state_key(shard, *range.start()), state_key(shard, *range.end()));
         let source = |epoch| {
             if let Some(volume) = self.late.volume(epoch) {
-                return (Box::new(volume.rows(shard, of.clone())) as Source).peekable();
+                return (Box::new(volume.rows(shard, range.clone())) as Source).peekable();
             }
             let rows = self.late.range(epoch, &first, &last).map(|row| {
                 let (key, state) = row?;
-                Ok((number(&key)?, state.to_vec()))
+                Ok((key_index(&key)?, state.to_vec()))
             });
             (Box::new(rows) as Source).peekable()
         };
-        let epochs = self.late.of_shard(shard, *of.start()).into_iter().rev();
+        let epochs = self.late.of_shard(shard, *range.start()).into_iter().rev();
         epochs.filter(|epoch| within.contains(epoch)).map(source).collect()
     }
 
     fn paged_rows(&self, shard: u16, within: Range<u32>, from: u64) -> Source<'_> {
-        let (first, last) = (place(shard, from / PAGE), place(shard, u64::MAX));
+        let (first, last) = (state_key(shard, from / PAGE), state_key(shard, u64::MAX));
         let epochs = self.pages.of_shard(shard, from).into_iter();
         let source = move |epoch: u32| -> Source<'static> {
             if let Some(volume) = self.pages.volume(epoch) {
@@ -588,33 +592,34 @@ impl Store {
 }
 
 /// Packs a put's rows into pages.
-struct Pages<'a> {
+struct PageWriter<'a> {
     writer: Writer<'a>,
     shard: u16,
     border: Option<u64>,
-    /// The page that is being filled.
-    number: u64,
+    /// The index of the page that is being filled.
+    index: u64,
     page: Vec<u8>,
 }
 
-impl<'a> Pages<'a> {
-    fn new(writer: Writer<'a>, shard: u16, border: Option<u64>) -> Pages<'a> {
-        Pages { writer, shard, border, number: 0, page: Vec::new() }
+impl<'a> PageWriter<'a> {
+    fn new(writer: Writer<'a>, shard: u16, border: Option<u64>) -> PageWriter<'a> {
+        PageWriter { writer, shard, border, index: 0, page: Vec::new() }
     }
 
     fn push(&mut self, sequence: u64, state: &[u8]) -> Result<(), HistoryError> {
-        let number = sequence / PAGE;
-        if number != self.number {
+        let index = sequence / PAGE;
+        if index != self.index {
             self.write()?;
-            self.number = number;
+            self.index = index;
         }
-        if self.page.is_empty() && self.border.is_some_and(|border| border / PAGE == number) {
+        if self.page.is_empty() && self.border.is_some_and(|border| border / PAGE == index) {
             // An earlier put began this page.
-            self.page = self.writer.get(&place(self.shard, number))?.unwrap_or_default().to_vec();
+            self.page =
+                self.writer.get(&state_key(self.shard, index))?.unwrap_or_default().to_vec();
         }
         page::push(&mut self.page, sequence, state);
-        self.writer.end.last = sequence;
-        self.writer.end.payments += 1;
+        self.writer.totals.last = sequence;
+        self.writer.totals.payments += 1;
         Ok(())
     }
 
@@ -622,7 +627,7 @@ impl<'a> Pages<'a> {
         if self.page.is_empty() {
             return Ok(());
         }
-        self.writer.write(&place(self.shard, self.number), &self.page)?;
+        self.writer.write(&state_key(self.shard, self.index), &self.page)?;
         self.page.clear();
         Ok(())
     }
@@ -639,9 +644,9 @@ struct Note {
     /// The filter holds all keys of the epochs before this one.
     epoch: u32,
     parts: u32,
-    /// Digests of its last part.
+    /// The number of digests in the filter's last part.
     digests: u64,
-    /// See [`Store::retired`]. Versions without generations refuse a note that has it.
+    /// See [`Store::retired`]. Versions without generations reject a note that has it.
     retired: Option<u32>,
 }
 
@@ -668,7 +673,7 @@ impl Note {
     }
 }
 
-/// Key in `saved` of a chunk of the filter: behind [`NOTE`].
+/// Returns the key of a filter chunk in `saved`. It sorts after [`NOTE`].
 fn chunk_key(part: usize, chunk: usize) -> [u8; 9] {
     let mut key = [1; 9];
     key[1..].copy_from_slice(&((part as u64) << 32 | chunk as u64).to_be_bytes());
@@ -676,18 +681,17 @@ fn chunk_key(part: usize, chunk: usize) -> [u8; 9] {
 }
 
 /// A sequence and its state.
-pub(crate) type Found = Result<(u64, Vec<u8>), HistoryError>;
-type Source<'a> = Box<dyn Iterator<Item = Found> + 'a>;
+pub(crate) type RowResult = Result<(u64, Vec<u8>), HistoryError>;
+type Source<'a> = Box<dyn Iterator<Item = RowResult> + 'a>;
 
-/// Merges rows of several sources, each in ascending order. Of those with the same sequence the
-/// first source's counts.
-struct Rows<'a>(Vec<Peekable<Source<'a>>>);
+/// Merges ascending sources of rows. For equal sequences, the first source wins.
+struct MergedRows<'a>(Vec<Peekable<Source<'a>>>);
 
-impl Iterator for Rows<'_> {
-    type Item = Found;
+impl Iterator for MergedRows<'_> {
+    type Item = RowResult;
 
     fn next(&mut self) -> Option<Self::Item> {
-        // An error comes before all rows.
+        // Errors sort before all rows.
         let sequence =
             |row: &Self::Item| row.as_ref().map_or(None, |(sequence, _)| Some(*sequence));
         let next = self.0.iter_mut().filter_map(Peekable::peek).map(sequence).min()?;
@@ -700,10 +704,10 @@ impl Iterator for Rows<'_> {
 }
 
 /// The rows of a page from a sequence on.
-fn page_rows(page: fjall::Result<(Slice, Slice)>, from: u64) -> Vec<Found> {
+fn page_rows(page: fjall::Result<(Slice, Slice)>, from: u64) -> Vec<RowResult> {
     let rows = || {
         let (key, page) = page?;
-        let first = number(&key)? * PAGE;
+        let first = key_index(&key)? * PAGE;
         let rows =
             page::states(&page).map(|row| row.map(|(slot, state)| (first + slot, state.to_vec())));
         Ok(rows.collect::<Result<Vec<_>, _>>()?)

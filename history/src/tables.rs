@@ -1,5 +1,5 @@
-//! Keeps the library's table files from stalling the log, which shares the disk. The library syncs
-//! a table only at its end and deletes it at once, and log writes wait 20 ms behind either.
+//! Keeps fjall's table files from stalling the log, which shares the disk. fjall syncs a table only
+//! when it is complete and deletes it in one step. Either delays log writes by 20 ms.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,16 +9,16 @@ use fjall::Keyspace;
 use storage::disk::LargeFile;
 
 const SYNC_BYTES: usize = 512 << 10;
-/// Bounds the open files.
+/// The maximum number of table files that are held open for gradual deletion.
 const HELD_MAX: usize = 64;
 
-/// Numbers and paths. Both callers only smooth the load, so they can do without.
+/// Lists the tables' IDs and paths. Errors are ignored, since the callers only smooth the load.
 fn list(keyspace: &Keyspace) -> impl Iterator<Item = (u64, PathBuf)> {
     let entries = fs::read_dir(keyspace.path().join("tables")).into_iter().flatten().flatten();
     entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path())))
 }
 
-/// The tables whose space can be freed gradually after the library has deleted them.
+/// Opens tables so that their space can be freed gradually after fjall has deleted them.
 pub(crate) fn hold(keyspace: &Keyspace) -> Vec<LargeFile> {
     list(keyspace).filter_map(|(_, path)| LargeFile::hold(&path)).take(HELD_MAX).collect()
 }
@@ -36,7 +36,7 @@ impl EarlySync {
             return Ok(());
         }
         storage::pace::transferred(std::mem::take(&mut self.unsynced));
-        // The library does not name the file. It is the newest, unless a merge has just begun.
+        // fjall does not expose the file's name. It is the newest, unless a merge has just begun.
         let newest = list(keyspace).max().and_then(|(_, path)| File::open(path).ok());
         newest.map_or(Ok(()), |file| file.sync_data())
     }

@@ -18,7 +18,7 @@ use crate::sizes::Sizes;
 use crate::{DiskHistory, History, Row};
 
 const CLUSTER: u64 = 7;
-/// Epochs that end after some puts of a few rows.
+/// Sizes with which an epoch ends after a few small puts.
 const SMALL: Sizes = Sizes {
     epoch_bytes: 2048,
     epoch_rows: 100,
@@ -42,7 +42,7 @@ fn fold_all(history: &DiskHistory) {
     merge_all(history);
 }
 
-/// In memory where there is such a place: each put waits for the disk some twenty times.
+/// Creates a temporary directory, in memory if possible: each put syncs about 20 times.
 fn dir() -> tempfile::TempDir {
     let memory = tempfile::tempdir_in("/dev/shm");
     memory.or_else(|_| tempfile::tempdir()).unwrap()
@@ -55,8 +55,8 @@ fn mix(x: u64) -> u64 {
 }
 
 fn digest(shard: u16, sequence: u64) -> [u8; 16] {
-    let place = mix(mix(u64::from(shard) + 1) ^ sequence);
-    (u128::from(mix(place)) << 64 | u128::from(mix(!place))).to_be_bytes()
+    let seed = mix(mix(u64::from(shard) + 1) ^ sequence);
+    (u128::from(mix(seed)) << 64 | u128::from(mix(!seed))).to_be_bytes()
 }
 
 /// A state of some 70 bytes that names its payment and its version.

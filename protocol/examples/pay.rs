@@ -1,4 +1,4 @@
-//! Pays once and asks for the state: everything a gateway needs, to be copied.
+//! A minimal gateway to copy from: makes one payment and queries its state.
 //!
 //! ```text
 //! payswitch init --dir demo
@@ -20,13 +20,13 @@ use protocol::sign::SigningKey;
 use std::error::Error;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How long to wait for an answer. After that the outcome is unknown.
-const WITHIN: Duration = Duration::from_secs(10);
+/// How long to wait for a response. After that the outcome is unknown.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [address, certs, merchant, key_id, secret, number] = args.as_slice() else {
+    let [address, certs, merchant, key_id, secret, order_id] = args.as_slice() else {
         return Err("usage: pay ADDRESS CERTS MERCHANT KEY_ID SECRET_HEX ORDER_NUMBER".into());
     };
     let site = Site { address: address.parse()?, server_name: "site-1.site.payswitch".into() };
@@ -36,8 +36,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let signer = Signer::new(key_id.parse()?, SigningKey::hmac(&unhex(secret)?));
     let mch_id = MchId::parse(merchant.as_bytes()).map_err(|_| "not a merchant id")?;
-    // Store the number before the first send: it is the idempotency key.
-    let out_trade_no = OutTradeNo::parse(number.as_bytes()).map_err(|_| "not an order number")?;
+    // Store the order ID before the first send: it is the idempotency key.
+    let out_trade_no = OutTradeNo::parse(order_id.as_bytes()).map_err(|_| "not an order number")?;
     let pay = Pay {
         mch_id,
         out_trade_no,
@@ -55,22 +55,22 @@ async fn main() -> Result<(), Box<dyn Error>> {
         auth: Auth::NONE, // filled by the signer
         second: Auth::NONE,
     };
-    match client.pay_with_parts(&pay, &signer, WITHIN).await {
-        Ok(told) => {
-            println!("pay: {} {}", told.reply.code.name(), told.reply.state.name());
-            if let Some(FieldAtFault(name)) = FieldAtFault::of(told.parts()) {
+    match client.pay_with_parts(&pay, &signer, TIMEOUT).await {
+        Ok(response) => {
+            println!("pay: {} {}", response.reply.code.name(), response.reply.state.name());
+            if let Some(FieldAtFault(name)) = FieldAtFault::of(response.parts()) {
                 println!("refused for its field {name}");
             }
         }
-        // Never retry under a new number: query, or send the same content again.
+        // Never retry under a new order ID: query, or send the same content again.
         Err(error) if error.may_have_acted() => println!("pay: {error}"),
         Err(error) => return Err(error.into()),
     }
     let order = OrderRef::OutTradeNo(out_trade_no);
     let query = OrderRequest { mch_id, order, refresh: false, wait_ms: 1_000, auth: Auth::NONE };
-    let found = client.query(&query, &signer, WITHIN).await?;
+    let found = client.query(&query, &signer, TIMEOUT).await?;
     println!("query: {} {} {}", found.code.name(), found.state.name(), found.amount);
-    client.shutdown(WITHIN).await;
+    client.shutdown(TIMEOUT).await;
     Ok(())
 }
 

@@ -1,13 +1,10 @@
-//! The native channel protocol: our own frames over QUIC (ALPN
-//! `payswitch-channel/1`) between the switch and a payment service beside it.
+//! The native channel protocol: frames over QUIC (ALPN `payswitch-channel/1`) between the switch
+//! and a provider that you run yourself.
 //!
-//! The correlation id is chosen by the switch and echoed. Every reply names the
-//! operation's channel number, amount and currency, so that an answer to
-//! another question is noticed.
+//! The switch chooses the correlation ID, and the reply echoes it. Every reply also has the charge
+//! ID, amount and currency, so that the switch detects a reply to the wrong request.
 //!
-//! Also the deterministic numbers of attempts and refunds at a channel. Knows
-//! no payment state. Tested by round trips, arbitrary bytes, an injectivity
-//! check of the numbers and the golden vectors.
+//! This module also derives the charge and refund IDs ([`ChannelNo`]) sent to providers.
 
 use crate::code::{Code, Method, Scene};
 use crate::frame;
@@ -21,48 +18,48 @@ use hashing::Sha256;
 
 /// Message kinds of the native channel.
 pub mod kind {
-    /// Charge.
+    /// Charge a payer.
     pub const CHARGE: u8 = 0x40;
-    /// State of a charge.
+    /// Query the state of a charge.
     pub const QUERY: u8 = 0x41;
-    /// Undo a charge, or fence a number that never arrived.
+    /// Reverse a charge. If it has not arrived, block its ID from ever being charged.
     pub const REVERSE: u8 = 0x42;
-    /// Give back part of a charge.
+    /// Refund all or part of a charge.
     pub const REFUND: u8 = 0x43;
-    /// State of a refund.
+    /// Query the state of a refund.
     pub const QUERY_REFUND: u8 = 0x44;
     /// Reserve an amount without taking it. It has the body of a charge.
     pub const AUTHORISE: u8 = 0x45;
     /// Take all or part of an authorised amount, and release the rest.
     pub const CAPTURE: u8 = 0x46;
-    /// State of a capture.
+    /// Query the state of a capture.
     pub const QUERY_CAPTURE: u8 = 0x47;
     /// Pay a part of a frozen charge to a receiver. Never sent to native channels.
     pub const SHARE: u8 = 0x48;
-    /// State of a share. Never sent to native channels.
+    /// Query the state of a share. Never sent to native channels.
     pub const QUERY_SHARE: u8 = 0x49;
     /// Unfreeze what has not been shared. Never sent to native channels.
     pub const FINISH: u8 = 0x4a;
-    /// State of a finish. Never sent to native channels.
+    /// Query the state of a finish. Never sent to native channels.
     pub const QUERY_FINISH: u8 = 0x4b;
-    /// Reply to any of them: kind with the top bit set.
+    /// The bit that is set in a request's kind to form the kind of its reply.
     pub const REPLY: u8 = 0x80;
 }
 
-/// A request to the channel; `kind` tells the operation.
+/// A request to a provider. `kind` selects the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelRequest {
     /// One of [`kind`].
     pub kind: u8,
-    /// Number of the charge.
+    /// The charge ID.
     pub charge_no: ChannelNo,
-    /// Number of the refund; `None` for charge operations.
+    /// The refund ID, or `None` for operations on the charge.
     pub refund_no: Option<ChannelNo>,
     /// Amount of the operation (the charge's for query and reverse).
     pub amount: Amount,
     /// Currency.
     pub currency: Currency,
-    /// Last moment at which the channel may still charge, Unix milliseconds.
+    /// The latest time at which the provider may charge, in Unix milliseconds.
     pub time_expire_ms: u64,
 }
 
@@ -78,15 +75,15 @@ pub struct Details<'a> {
     pub client_ip: [u8; 16],
     /// The merchant.
     pub mch_id: MchId,
-    /// The merchant's number of the payment.
+    /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// The payer, as a token of the service. Never log it.
+    /// The provider's token for the payer. Never log it.
     pub payer_token: &'a [u8],
     /// The paying device; may be empty.
     pub device_id: &'a [u8],
     /// The merchant's tags. Where a text has the [long form](crate::text), the field on the wire
-    /// holds what fits the plain form, for readers that take no other. The part [`part::TAGS`] then
-    /// follows with all of them.
+    /// holds what fits the plain form, for older readers. The part [`part::TAGS`] then follows with
+    /// the complete tags.
     pub tags: Tags<'a>,
 }
 
@@ -100,35 +97,35 @@ crate::code::wire_enum! {
     ChannelStatus: u8 {
         /// Charged, or refunded: money moved.
         Success = 1,
-        /// Declined for good; `detail` carries the class.
+        /// Declined permanently. `detail` has the reason.
         Declined = 2,
-        /// The payer must act, or the channel still works on it.
+        /// The payer must act, or the provider is still processing.
         Pending = 3,
-        /// The channel has no such number.
+        /// The provider does not know the ID.
         NotFound = 4,
-        /// Reversed: nothing stands charged, and the number can never be charged again.
+        /// Reversed: nothing remains charged, and the ID can never be charged again.
         Reversed = 5,
-        /// Busy or broken: says nothing about money.
+        /// The provider is busy or failing. This says nothing about whether money moved.
         Unavailable = 6,
     }
 }
 
-/// The channel's answer.
+/// A provider's reply to a [`ChannelRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelReply {
     /// Request kind with the top bit set.
     pub kind: u8,
     /// Outcome.
     pub status: ChannelStatus,
-    /// Decline class: a [`crate::code::Reason`] number; 0 when none.
+    /// The wire value of the decline's [`crate::code::Reason`], or 0 if there is none.
     pub detail: u16,
-    /// Number of the charge.
+    /// The charge ID.
     pub charge_no: ChannelNo,
-    /// Amount that moved, minor units; 0 when none.
+    /// The amount that moved in minor units, or 0 if none did.
     pub amount: i64,
     /// Currency.
     pub currency: Currency,
-    /// The channel's own number; may be empty.
+    /// The provider's transaction ID, which may be empty.
     pub channel_ref: ShortText,
 }
 
@@ -138,15 +135,15 @@ pub fn is_part_of_card_ref(part: &str, channel_ref: &str) -> bool {
     parts.is_some_and(|(approval, reference)| approval == part || reference == part)
 }
 
-/// First 16 bytes of SHA-256(mch_id, 0x00, out_trade_no): the payment's index
-/// key and the root of its channel numbers.
+/// First 16 bytes of SHA-256(mch_id, 0x00, out_trade_no): the payment's index key and the root of
+/// its charge and refund IDs.
 pub fn order_digest(mch_id: &MchId, out_trade_no: &OutTradeNo) -> [u8; 16] {
     let mut hash = Sha256::new();
     order_digest_input(mch_id, out_trade_no).into_iter().for_each(|piece| hash.update(piece));
     first_half(&hash)
 }
 
-/// For the switch's batches. Not part of the stable interface.
+/// Returns the input of [`order_digest`], for batch hashing. Not part of the stable interface.
 #[doc(hidden)]
 #[inline]
 pub fn order_digest_input<'a>(mch_id: &'a MchId, out_trade_no: &'a OutTradeNo) -> [&'a [u8]; 3] {
@@ -158,7 +155,7 @@ pub(crate) fn first_half(hash: &Sha256) -> [u8; 16] {
     std::array::from_fn(|at| digest[at])
 }
 
-/// The kind of operation that a channel number names: its 27th character.
+/// The kind of operation that a [`ChannelNo`] names: its 27th character.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum NumberKind {
@@ -166,7 +163,7 @@ pub enum NumberKind {
     Charge = b'P',
     /// A merchant's refund.
     Refund = b'R',
-    /// The full refund that a reverse of a paid payment makes.
+    /// The full refund that reverses a paid payment.
     Reversal = b'V',
     /// The refund of a charge that appeared after its attempt was given up.
     Orphan = b'X',
@@ -174,9 +171,9 @@ pub enum NumberKind {
 
 const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
-/// Our number of an operation at a channel: 26 characters of Crockford base32
-/// (the digest, most significant bits first), the kind, and the ordinal as two
-/// more base32 characters. One number names one operation for ever.
+/// Derives the ID that a provider gets for an operation: 26 characters of Crockford base32 (the
+/// digest, most significant bits first), the kind, and the ordinal as two more base32 characters.
+/// An ID is never reused for another operation.
 pub fn channel_number(digest: &[u8; 16], kind: NumberKind, ordinal: u8) -> ChannelNo {
     let mut text = [0; 29];
     let value = u128::from_be_bytes(*digest);
@@ -196,35 +193,35 @@ pub fn channel_number(digest: &[u8; 16], kind: NumberKind, ordinal: u8) -> Chann
     ChannelNo::from_base32(&text)
 }
 
-/// The number of charge attempt `attempt` (from 1).
+/// Derives the charge ID of an attempt, counted from 1.
 pub fn charge_number(digest: &[u8; 16], attempt: u8) -> ChannelNo {
     channel_number(digest, NumberKind::Charge, attempt)
 }
 
-/// The number of the payment's refund `ordinal` (from 1).
+/// Derives the ID of the payment's refund `ordinal`, counted from 1.
 pub fn refund_number(digest: &[u8; 16], kind: NumberKind, ordinal: u8) -> ChannelNo {
     channel_number(digest, kind, ordinal)
 }
 
-/// The number of a merchant's refund that follows from `out_refund_no`: the digest as in
+/// Derives the ID that a provider gets for a refund from `out_refund_no`: the digest as in
 /// [`channel_number`], `R`, and the first 25 bits of SHA-256(digest, `out_refund_no`) as five more
-/// characters. Two refunds of one payment may collide; the switch refuses the second.
+/// characters. Two refunds of one payment may collide; the switch rejects the second.
 pub fn hashed_refund_number(digest: &[u8; 16], out_refund_no: &OutRefundNo) -> ChannelNo {
-    hashed_number(digest, b'R', out_refund_no)
+    hashed_id(digest, b'R', out_refund_no)
 }
 
 /// As [`hashed_refund_number`] for a share, with the letter `S`.
 pub fn share_number(digest: &[u8; 16], out_share_no: &OutRefundNo) -> ChannelNo {
-    hashed_number(digest, b'S', out_share_no)
+    hashed_id(digest, b'S', out_share_no)
 }
 
-/// The same for a finish, with `F`. Under the ID of a share that a restore has lost, a finish would
-/// report success and unfreeze nothing.
+/// As [`share_number`] for a finish, with `F`. The letter differs because a finish under the ID of
+/// a share that a restore has lost would report success and unfreeze nothing.
 pub fn finish_number(digest: &[u8; 16], out_share_no: &OutRefundNo) -> ChannelNo {
-    hashed_number(digest, b'F', out_share_no)
+    hashed_id(digest, b'F', out_share_no)
 }
 
-fn hashed_number(digest: &[u8; 16], letter: u8, out_refund_no: &OutRefundNo) -> ChannelNo {
+fn hashed_id(digest: &[u8; 16], letter: u8, out_refund_no: &OutRefundNo) -> ChannelNo {
     let (no, mut hashed) = (out_refund_no.as_bytes(), [0; 48]);
     hashed[..16].copy_from_slice(digest);
     hashed[16..16 + no.len()].copy_from_slice(no);
@@ -315,12 +312,12 @@ impl<'a> Details<'a> {
         whole.map_or(Some(plain), |whole| Tags::decode(&mut Reader::new(whole)).ok())
     }
 
-    /// Appends them to the body of a charge.
+    /// Appends the details to the body of a charge.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[self.method.wire(), self.scene.wire()]);
         out.extend_from_slice(&self.client_ip);
-        let numbers = [self.mch_id.as_bytes(), self.out_trade_no.as_bytes()];
-        for text in numbers.into_iter().chain([self.payer_token, self.device_id]) {
+        let ids = [self.mch_id.as_bytes(), self.out_trade_no.as_bytes()];
+        for text in ids.into_iter().chain([self.payer_token, self.device_id]) {
             put_text(out, text);
         }
         if self.tags.is_plain() {
@@ -332,14 +329,14 @@ impl<'a> Details<'a> {
 }
 
 impl<'a> RefundReason<'a> {
-    /// Reads it from the body of a refund; `None` if it is absent or malformed.
+    /// Reads the reason from the body of a refund; `None` if it is absent or malformed.
     pub fn of(body: &'a [u8]) -> Option<Self> {
         let reader = &mut Reader::new(body);
         ChannelRequest::read(kind::REFUND, reader).ok()?;
         str::from_utf8(Parts::new(reader.remaining()).find(part::REASON)?).ok().map(Self)
     }
 
-    /// Appends it to the body of a refund.
+    /// Appends the reason to the body of a refund.
     pub fn encode(self, out: &mut Vec<u8>) {
         put_part(out, part::REASON, |out| out.extend_from_slice(self.0.as_bytes()));
     }

@@ -1,8 +1,7 @@
 //! Codes of replies and connection closes. The table with meaning and
 //! client action per code is in `docs/integrate/errors.md`.
 //!
-//! Knows no message. Tested exhaustively below; a test holds the tables of
-//! `docs/reference/quic-protocol.md` to these.
+//! A test checks that the tables in `docs/reference/quic-protocol.md` match these.
 
 // `stringify!` gives the CamelCase name; `name()` must print the SCREAMING_SNAKE
 // form, so that form is computed once per variant at compile time.
@@ -35,7 +34,7 @@ macro_rules! wire_enum {
                 match raw { $($value => Some(Self::$variant),)* _ => None }
             }
 
-            /// The value as it stands on the wire.
+            /// Returns the wire value.
             pub fn wire(self) -> $repr { self as $repr }
 
             /// The value's name in SCREAMING_SNAKE_CASE, as docs, JSON and metrics print it.
@@ -75,10 +74,10 @@ pub(crate) const fn screaming_bytes<const N: usize>(camel: &str) -> [u8; N] {
 }
 
 wire_enum! {
-    /// First level of every reply: was the request carried out, and if not, why.
-    /// Whether money could have moved is told by [`Code::may_have_acted`].
+    /// The result code of every reply: whether the request was executed, and if not, why.
+    /// [`Code::may_have_acted`] says whether money could have moved.
     Code: u16 {
-        /// Carried out; the business state says with what result.
+        /// The request was executed. The payment's or refund's state has the result.
         Ok = 0,
         /// The frame header is not a frame of this protocol.
         MalformedFrame = 100,
@@ -100,7 +99,7 @@ wire_enum! {
         BadSignature = 202,
         /// The timestamp is outside the accepted window.
         StaleTimestamp = 203,
-        /// This gateway certificate may not speak for the merchant.
+        /// This gateway certificate may not act for the merchant.
         GatewayNotAllowed = 204,
         /// The peer's address is outside the merchant's ranges.
         AddressNotAllowed = 205,
@@ -108,21 +107,21 @@ wire_enum! {
         MerchantNotActive = 206,
         /// `time_expire` has passed, or leaves no time to pay.
         Expired = 300,
-        /// Same number, other content.
+        /// The order or refund ID was already used with different content.
         IdempotencyConflict = 301,
         /// No such payment.
         OrderNotFound = 302,
-        /// The payment has no final outcome yet; close or reverse it, or ask again.
+        /// The payment has no final outcome yet; close or reverse it, or retry later.
         OrderNotFinal = 303,
         /// The payment is failed or closed: nothing to refund.
         NotPaid = 304,
         /// The payment is paid: refund it, it cannot be closed.
         OrderPaid = 305,
-        /// A reversal is under way or done: refunds are refused.
+        /// A reversal is in progress or done, so refunds are rejected.
         OrderCancelling = 306,
         /// Refunds exist: the payment cannot be reversed.
         HasRefund = 307,
-        /// Refunded, reserved and this amount exceed what was paid.
+        /// This refund, together with the completed and pending ones, exceeds what was paid.
         RefundExceedsPaid = 308,
         /// The payment has its maximum number of refunds.
         RefundTooMany = 309,
@@ -138,19 +137,19 @@ wire_enum! {
         CurrencyMismatch = 314,
         /// The risk rules reject the payment.
         RiskRejected = 315,
-        /// The merchant's rate for this operation is used up; see `retry_after_ms`.
+        /// The merchant's rate limit for this operation is exceeded; see `retry_after_ms`.
         RateLimited = 400,
         /// The merchant's daily amount cap would be exceeded.
         DailyCapExceeded = 401,
         /// The amount is above the merchant's single-payment limit.
         SingleLimitExceeded = 402,
-        /// The switch sheds load: the queue is older than its bound.
+        /// The switch is shedding load, because requests have queued for too long.
         Overloaded = 500,
-        /// This connection has its maximum of unanswered requests.
+        /// This connection has its maximum of outstanding requests.
         TooManyInFlight = 501,
         /// The only eligible channels are down or full.
         ChannelUnavailable = 502,
-        /// The log's disk is full: no new payments and refunds, queries still answered.
+        /// The log's disk is full. New payments and refunds are rejected, but queries work.
         StorageFull = 503,
         /// The shard holds its maximum number of payments.
         CapacityReached = 504,
@@ -170,7 +169,7 @@ wire_enum! {
 impl Code {
     /// Whether this request, or an earlier forwarded copy of it, may have moved money. `false`
     /// applies to this request only: use a query for the outcome of an earlier request with the
-    /// same number.
+    /// same ID.
     pub fn may_have_acted(self) -> bool {
         matches!(self, Self::Ok | Self::NotLeader | Self::NoLeader)
     }
@@ -184,17 +183,17 @@ impl Code {
 wire_enum! {
     /// A payment's state as the merchant sees it; `docs/concepts/states.md`.
     OrderState: u8 {
-        /// No order: the request was refused before one existed.
+        /// No order: the request was rejected before one existed.
         None = 0,
-        /// An outcome is being obtained.
+        /// The outcome is not known yet.
         Processing = 1,
         /// The payer has to act.
         WaitPayer = 2,
         /// Paid. Final.
         Paid = 3,
-        /// Failed, nothing stands charged. Final.
+        /// Failed, nothing remains charged. Final.
         Failed = 4,
-        /// Cancelled or expired, nothing stands charged. Final.
+        /// Cancelled or expired, nothing remains charged. Final.
         Closed = 5,
         /// Waits for an operator's decision.
         Manual = 6,
@@ -202,7 +201,7 @@ wire_enum! {
 }
 
 impl OrderState {
-    /// Whether the state is never left.
+    /// Whether the state can never change.
     pub fn is_final(self) -> bool {
         matches!(self, Self::Paid | Self::Failed | Self::Closed)
     }
@@ -211,13 +210,13 @@ impl OrderState {
 wire_enum! {
     /// State of a refund.
     RefundState: u8 {
-        /// No refund: the request was refused before one existed.
+        /// No refund: the request was rejected before one existed.
         None = 0,
-        /// Accepted; an outcome is being obtained; the amount is reserved.
+        /// Accepted, with its amount reserved. The outcome is not known yet.
         Processing = 1,
-        /// The money went back. Final.
+        /// The money was refunded. Final.
         Success = 2,
-        /// Nothing went back; the reservation is released. Final.
+        /// Nothing was refunded; the reservation is released. Final.
         Failed = 3,
         /// Waits for an operator's decision; the amount stays reserved.
         Manual = 4,
@@ -229,7 +228,7 @@ wire_enum! {
     Reason: u16 {
         /// No reason applies.
         None = 0,
-        /// The channel declined for the payer's balance.
+        /// The provider declined because the payer's balance is too low.
         InsufficientFunds = 1,
         /// The channel declined on its risk rules.
         ChannelRisk = 2,
@@ -237,8 +236,8 @@ wire_enum! {
         PayerInvalid = 3,
         /// The channel declined for another reason.
         ChannelDeclined = 4,
-        /// Nothing stands charged and no channel declined: none could be reached,
-        /// or what was sent never arrived or was undone.
+        /// Nothing remains charged, and no provider declined: none was reachable, or the charge
+        /// never arrived or was reversed.
         NotSent = 5,
         /// The merchant closed or reversed it.
         Cancelled = 6,
@@ -246,9 +245,9 @@ wire_enum! {
         Expired = 7,
         /// An operator decided.
         Operator = 8,
-        /// The channel's amount, currency or number differs: waits for an operator.
+        /// The provider reported another amount, currency or ID. An operator must decide.
         Integrity = 9,
-        /// The channel gave no definite answer within the budget: waits for an operator.
+        /// The provider gave no definite result within the budget. An operator must decide.
         BudgetSpent = 10,
         /// Paid before the cancel took effect and the channel cannot reverse.
         CancelRefused = 11,
@@ -264,9 +263,9 @@ wire_enum! {
         Card = 2,
         /// An account transfer.
         Bank = 3,
-        /// The merchant scans the payer's code (face to face).
+        /// The merchant scans the payer's barcode (face to face).
         Micropay = 4,
-        /// The payer scans the merchant's code.
+        /// The payer scans the merchant's QR code.
         QrCode = 5,
     }
 }
@@ -288,20 +287,20 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// QUIC application close codes. A closed connection never means
-    /// "not processed": ask by query.
+    /// QUIC application close codes. A closed connection never means "not processed": query the
+    /// outcome.
     CloseCode: u32 {
         /// Normal end.
         Normal = 0,
-        /// The site stops, or the connection is too old: connect anew.
+        /// The site is stopping, or the connection is too old. Reconnect.
         Draining = 1,
         /// The peer broke the protocol.
         ProtocolError = 2,
         /// A frame above the size limit.
         FrameTooLarge = 3,
-        /// The certificate names no role that may speak here.
+        /// The certificate names no role that may connect here.
         NotAuthorised = 4,
-        /// The certificate expired or was withdrawn.
+        /// The certificate expired or was revoked.
         CredentialRevoked = 5,
         /// Too many connections of this identity, or in total.
         TooManyConnections = 6,
@@ -321,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_reads_back_and_nothing_else_reads() {
+    fn only_known_values_decode() {
         fn known(raw: u16) -> Option<Code> {
             Code::ALL.iter().copied().find(|code| code.wire() == raw)
         }
@@ -353,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_and_money_are_told_by_code() {
+    fn codes_determine_retryability_and_possible_effect() {
         let retryable: Vec<_> =
             Code::ALL.iter().filter(|c| c.retryable()).map(|c| c.wire()).collect();
         assert_eq!(retryable, [400, 500, 501, 502, 503, 504, 505, 506, 600, 601]);

@@ -7,9 +7,6 @@
 //! | 5 | flags | u8 |
 //! | 6 | reserved, zero | u16 |
 //! | 8 | correlation id | u64 |
-//!
-//! Knows nothing of what a body means. Tested by splitting random frames at
-//! random chunk boundaries and by arbitrary bytes.
 
 use crate::code::CloseCode;
 
@@ -27,7 +24,7 @@ pub struct Header {
     pub kind: u8,
     /// Per-kind flags. None is defined yet: writers send zero, readers ignore them.
     pub flags: u8,
-    /// Chosen by the asker, echoed in the reply.
+    /// The correlation ID, which the requester chooses and the reply echoes.
     pub correlation: u64,
 }
 
@@ -63,7 +60,7 @@ impl Header {
 /// Why bytes are not frames of this protocol. The stream cannot be resynchronised.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FrameError {
-    /// The body is announced longer than [`BODY_MAX`].
+    /// The header announces a body longer than [`BODY_MAX`].
     TooLarge(u32),
     /// Reserved header bits are set.
     Reserved,
@@ -92,8 +89,8 @@ impl std::fmt::Display for FrameError {
 
 impl std::error::Error for FrameError {}
 
-/// Splits the chunks of one stream into frames. Frames that lie whole in a
-/// chunk are lent from it; only a frame cut by a chunk's end is copied.
+/// Splits the chunks of one stream into frames. A frame within one chunk is borrowed from it, and
+/// only a frame that spans chunks is copied.
 #[derive(Default)]
 pub struct Splitter {
     partial: Vec<u8>,
@@ -105,7 +102,7 @@ impl Splitter {
         Self::default()
     }
 
-    /// Bytes held of an unfinished frame: below `HEADER_LEN + BODY_MAX`.
+    /// Returns the buffered bytes of an incomplete frame, fewer than `HEADER_LEN + BODY_MAX`.
     pub fn pending(&self) -> usize {
         self.partial.len()
     }

@@ -1,9 +1,6 @@
 //! Identifiers, parsed once at the edge and trusted afterwards.
-//!
-//! Knows no message and no table of merchants. Tested below and through every
-//! message that carries an id.
 
-/// Why an identifier was refused.
+/// Why an identifier was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IdError {
     /// Empty, or longer than its limit.
@@ -61,7 +58,7 @@ impl ShortText {
         self.bytes.iter().map(|&byte| u8::from(allowed(byte))).sum::<u8>().into()
     }
 
-    /// Appends the text to `out`: 32 bytes of known size first, then cut.
+    /// Appends the text to `out` with a fixed-size copy of 32 bytes, then truncates the padding.
     #[inline]
     pub(crate) fn append_to(&self, out: &mut Vec<u8>) {
         let end = out.len() + usize::from(self.len);
@@ -151,13 +148,13 @@ fn alphanumeric(byte: u8) -> bool {
 }
 
 #[inline]
-fn merchant(byte: u8) -> bool {
+fn is_mch_id_byte(byte: u8) -> bool {
     alphanumeric(byte) | (byte == b'_') | (byte == b'-')
 }
 
 #[inline]
-fn number(byte: u8) -> bool {
-    merchant(byte) | (byte == b'|') | (byte == b'*')
+fn is_order_id_byte(byte: u8) -> bool {
+    is_mch_id_byte(byte) | (byte == b'|') | (byte == b'*')
 }
 
 #[inline(always)]
@@ -247,23 +244,23 @@ macro_rules! text_id {
 }
 
 text_id!(
-    /// A merchant: 1-32 of `[0-9A-Za-z_-]`.
+    /// A merchant ID: 1-32 of `[0-9A-Za-z_-]`.
     MchId,
-    merchant
+    is_mch_id_byte
 );
 text_id!(
-    /// The merchant's number of a payment: 1-32 of `[0-9A-Za-z_|*-]`.
+    /// An order ID, which the merchant chooses: 1-32 of `[0-9A-Za-z_|*-]`.
     OutTradeNo,
-    number
+    is_order_id_byte
 );
 text_id!(
-    /// The merchant's number of a refund: same alphabet as [`OutTradeNo`].
+    /// A refund ID, which the merchant chooses: same alphabet as [`OutTradeNo`].
     OutRefundNo,
-    number
+    is_order_id_byte
 );
 text_id!(
-    /// Our deterministic number of an attempt or refund at a channel:
-    /// 29 characters (see [`crate::channel::channel_number`]).
+    /// The deterministic charge or refund ID that is sent to a provider: 29 characters (see
+    /// [`crate::channel::channel_number`]), or 32 if it is hashed.
     ChannelNo,
     alphanumeric
 );
@@ -277,7 +274,7 @@ impl ChannelNo {
     }
 }
 
-/// A slice of the merchants with one owner; see [`MchId::shard`].
+/// The ID of a shard, which is a partition of the merchants; see [`MchId::shard`].
 pub type ShardId = u16;
 
 impl MchId {
@@ -292,8 +289,8 @@ impl MchId {
     }
 }
 
-/// 18 decimal digits: `(100 + shard) * 10^15 + sequence`. Assigned by the
-/// shard in log order and tells the shard by itself.
+/// The ID that payswitch assigns to a payment, with 18 decimal digits:
+/// `(100 + shard) * 10^15 + sequence`. Each shard assigns its sequence in log order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct TransactionId(u64);
 
@@ -311,7 +308,7 @@ impl TransactionId {
         (100 * SEQUENCES..1000 * SEQUENCES).contains(&raw).then_some(Self(raw))
     }
 
-    /// The number as it stands on the wire.
+    /// Returns the wire value.
     pub fn as_u64(self) -> u64 {
         self.0
     }
@@ -342,10 +339,10 @@ mod tests {
         for byte in 0..=255_u8 {
             let (alnum, text) = (byte.is_ascii_alphanumeric(), [byte]);
             let merchant = alnum || b"_-".contains(&byte);
-            let number = alnum || b"_|*-".contains(&byte);
+            let order_id = alnum || b"_|*-".contains(&byte);
             assert_eq!(MchId::parse(&text).is_ok(), merchant, "{byte}");
-            assert_eq!(OutTradeNo::parse(&text).is_ok(), number, "{byte}");
-            assert_eq!(OutRefundNo::parse(&text).is_ok(), number, "{byte}");
+            assert_eq!(OutTradeNo::parse(&text).is_ok(), order_id, "{byte}");
+            assert_eq!(OutRefundNo::parse(&text).is_ok(), order_id, "{byte}");
             assert_eq!(ChannelNo::parse(&text).is_ok(), alnum, "{byte}");
         }
         assert_eq!(MchId::parse(b""), Err(IdError::Length));
@@ -355,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_every_length_are_copied_whole_and_judged_at_every_place() {
+    fn texts_of_every_length_are_copied_and_checked_at_every_offset() {
         let text: Vec<u8> = (b'0'..=b'9').chain(b'A'..=b'Z').collect();
         for len in 0..=ShortText::MAX {
             let short = ShortText::new(&text[..len]).unwrap();
@@ -377,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn padded_texts_are_those_that_are_not() {
+    fn padded_texts_parse_like_unpadded_ones() {
         let text: Vec<u8> = (b'0'..=b'9').chain(b'A'..=b'Z').collect();
         let padded = |text: &[u8]| {
             let mut padded = [0; 32];
@@ -416,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn transaction_ids_have_18_digits_and_tell_the_shard() {
+    fn transaction_ids_have_18_digits_and_encode_the_shard() {
         let id = TransactionId::new(7, 42);
         assert_eq!(id.to_string(), "107000000000000042");
         assert_eq!((id.shard(), id.sequence()), (7, 42));

@@ -1,9 +1,8 @@
-//! The payswitch wire: ids, money, frames, messages, codes and signatures.
+//! The payswitch wire protocol: IDs, money, frames, messages, codes and signatures.
 //!
-//! Pure: bytes in, values out. Knows no socket, file or clock. The gateway
-//! client lives behind the feature `client`. `docs/reference/quic-protocol.md` is the
-//! specification; the golden vectors under `protocol/vectors/` hold both sides
-//! to it.
+//! The crate does no I/O, except in the gateway client behind the feature `client`.
+//! `docs/reference/quic-protocol.md` is the specification, and the golden vectors under
+//! `protocol/vectors/` check both sides against it.
 #![forbid(unsafe_code)]
 
 pub mod channel;

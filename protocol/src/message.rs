@@ -50,9 +50,9 @@ pub use webhook::{ChannelRef, DeliveryAttempt, DeliveryCause, DeliveryResult, En
 pub mod kind {
     /// Server to client, first frame of the server's control stream.
     pub const HELLO: u8 = 0x01;
-    /// Server to client on the control stream: finish and reconnect elsewhere.
+    /// Server to client on the control stream: finish outstanding requests and reconnect elsewhere.
     pub const GOAWAY: u8 = 0x02;
-    /// Liveness and round trip.
+    /// Check liveness and measure the round trip.
     pub const PING: u8 = 0x03;
     /// Server to client on the control stream: the leaders of shards.
     pub const LEADER: u8 = 0x04;
@@ -60,15 +60,15 @@ pub mod kind {
     pub const THROTTLE: u8 = 0x05;
     /// Charge a payer.
     pub const PAY: u8 = 0x10;
-    /// State of a payment.
+    /// Query the state of a payment.
     pub const QUERY: u8 = 0x11;
-    /// Give back a part or all of a paid payment.
+    /// Refund all or part of a paid payment.
     pub const REFUND: u8 = 0x12;
-    /// State of a refund.
+    /// Query the state of a refund.
     pub const QUERY_REFUND: u8 = 0x13;
     /// Cancel an unpaid payment.
     pub const CLOSE: u8 = 0x14;
-    /// Undo a payment whose outcome is unknown or just became paid.
+    /// Reverse a payment whose outcome is unknown, or that was just paid.
     pub const REVERSE: u8 = 0x15;
     /// Reserve an amount for a later capture. It has the body of a pay.
     pub const AUTHORISE: u8 = 0x16;
@@ -76,7 +76,7 @@ pub mod kind {
     pub const CAPTURE: u8 = 0x17;
     /// Pay a part of a frozen payment to a receiver, or unfreeze the rest.
     pub const SHARE: u8 = 0x18;
-    /// State of a share. It has the body of a refund query.
+    /// Query the state of a share. It has the body of a refund query.
     pub const QUERY_SHARE: u8 = 0x19;
     /// Record a payment link. It has the body of a pay. For HTTP API servers only.
     pub const LINK: u8 = 0x1a;
@@ -84,13 +84,13 @@ pub mod kind {
     pub const OAUTH: u8 = 0x1b;
     /// Whether an account has a domain verification file. For HTTP API servers only.
     pub const DOMAIN_TOKEN: u8 = 0x1c;
-    /// Ask for outcome events on this stream.
+    /// Subscribe to outcome events on this stream.
     pub const SUBSCRIBE: u8 = 0x20;
     /// Server to client: an outcome event.
     pub const EVENT: u8 = 0x21;
     /// Client to server: acknowledges an event.
     pub const ACK: u8 = 0x22;
-    /// Ask for the events of stored webhooks on this stream. For HTTP API servers only.
+    /// Subscribe to the events of stored webhooks on this stream. For HTTP API servers only.
     pub const SUBSCRIBE_WEBHOOKS: u8 = 0x23;
     /// Top bit of every reply.
     pub const REPLY: u8 = 0x80;
@@ -110,7 +110,7 @@ pub mod kind {
     }
 }
 
-/// Kinds of the [`Parts`] behind a body.
+/// Kinds of [`Parts`]: the optional extensions after a body's last field.
 pub mod part {
     /// See [`Offer`](super::Offer).
     pub const OFFER: u8 = 1;
@@ -199,7 +199,7 @@ pub struct Auth<'a> {
 pub struct Pay<'a> {
     /// The merchant.
     pub mch_id: MchId,
-    /// The merchant's number: the idempotency key together with `mch_id`.
+    /// The order ID, which together with `mch_id` is the idempotency key.
     pub out_trade_no: OutTradeNo,
     /// Amount.
     pub amount: Amount,
@@ -215,13 +215,13 @@ pub struct Pay<'a> {
     pub device_id: &'a [u8],
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
-    /// After this no new attempt starts, Unix milliseconds.
+    /// The time after which no new attempt starts, in Unix milliseconds.
     pub time_expire_ms: u64,
-    /// Where outcome events go (a subscription name), at most 64 bytes; empty: none wanted.
+    /// The name of the subscription for outcome events, at most 64 bytes. Empty for no events.
     pub notify: &'a [u8],
-    /// How long the asker waits for an answer, milliseconds; 0: the server's bound.
+    /// How long the caller waits for a response in milliseconds, or 0 for the server's limit.
     pub wait_ms: u32,
-    /// At most 12 pairs.
+    /// The merchant's tags, at most 12.
     pub tags: Tags<'a>,
     /// Signature data.
     pub auth: Auth<'a>,
@@ -241,9 +241,9 @@ pub struct Tags<'a> {
 /// How a query, close or reverse names its payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OrderRef {
-    /// By the merchant's number.
+    /// By the merchant's order ID.
     OutTradeNo(OutTradeNo),
-    /// By ours.
+    /// By the transaction ID that payswitch assigned.
     TransactionId(TransactionId),
 }
 
@@ -252,45 +252,45 @@ pub enum OrderRef {
 pub struct OrderRequest<'a> {
     /// The merchant.
     pub mch_id: MchId,
-    /// Which payment.
+    /// The payment.
     pub order: OrderRef,
-    /// Query only: ask the channel when the payment is in doubt, within its budget.
+    /// In a query: also query the provider if the payment is in doubt, within its budget.
     pub refresh: bool,
-    /// How long the asker waits, milliseconds; 0: the server's bound.
+    /// How long the caller waits in milliseconds, or 0 for the server's limit.
     pub wait_ms: u32,
     /// Signature data.
     pub auth: Auth<'a>,
 }
 
-/// Give back a part or all of a paid payment.
+/// Refund all or part of a paid payment.
 #[derive(Clone, Copy, Debug)]
 pub struct Refund<'a> {
     /// The merchant.
     pub mch_id: MchId,
-    /// Which payment.
+    /// The payment.
     pub order: OrderRef,
-    /// The merchant's number of the refund.
+    /// The refund ID, which the merchant chooses.
     pub out_refund_no: OutRefundNo,
-    /// Amount to give back.
+    /// The amount to refund.
     pub amount: Amount,
-    /// Must be the payment's.
+    /// The currency, which must be the payment's.
     pub currency: Currency,
     /// Free text, at most 80 bytes.
     pub reason: &'a [u8],
-    /// How long the asker waits, milliseconds; 0: the server's bound.
+    /// How long the caller waits in milliseconds, or 0 for the server's limit.
     pub wait_ms: u32,
     /// Signature data.
     pub auth: Auth<'a>,
 }
 
-/// State of a refund.
+/// Query the state of a refund.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryRefund<'a> {
     /// The merchant.
     pub mch_id: MchId,
-    /// Which payment.
+    /// The payment.
     pub order: OrderRef,
-    /// Which refund of it.
+    /// The refund ID.
     pub out_refund_no: OutRefundNo,
     /// Signature data.
     pub auth: Auth<'a>,
@@ -299,78 +299,78 @@ pub struct QueryRefund<'a> {
 /// Reply to pay, query, close and reverse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrderReply {
-    /// Whether the request was carried out, and if not, why.
+    /// Whether the request was executed, and if not, why.
     pub code: Code,
-    /// When to come back, milliseconds; 0 when it does not apply.
+    /// How long to wait before a retry in milliseconds, or 0 if that does not apply.
     pub retry_after_ms: u32,
-    /// Stored outcome of an earlier identical request.
+    /// Whether this is the stored outcome of an earlier identical request.
     pub replayed: bool,
     /// The payment's state.
     pub state: OrderState,
     /// The reason for the state.
     pub reason: Reason,
-    /// Our number; `None` when the reply describes no payment.
+    /// The transaction ID, or `None` if the reply describes no payment.
     pub transaction_id: Option<TransactionId>,
     /// Amount of the payment in minor units; 0 when the reply describes no payment.
     pub amount: i64,
     /// Currency of the payment; `None` when the reply describes no payment.
     pub currency: Option<Currency>,
-    /// Given back so far, minor units.
+    /// The amount refunded so far, in minor units.
     pub refunded: i64,
     /// Reserved by refunds in progress, minor units.
     pub refunding: i64,
-    /// Channel of the counting attempt; 0 when none.
+    /// The channel ID of the attempt that determines the outcome, or 0 if there is none.
     pub channel: u16,
     /// When the state became final, Unix milliseconds; 0 when it is not.
     pub finished_at_ms: u64,
-    /// The site (1-based) that leads the shard; 0: unknown or this one.
+    /// The ID of the site that leads the shard, or 0 if it is unknown or this site.
     pub leader_hint: u8,
-    /// Merchant's number; empty when the reply describes no payment.
+    /// The order ID, or empty if the reply describes no payment.
     pub out_trade_no: ShortText,
-    /// The channel's own number of the charge; may be empty.
+    /// The provider's transaction ID, which may be empty.
     pub channel_ref: ShortText,
 }
 
 /// Reply to refund and query-refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefundReply {
-    /// Whether the request was carried out, and if not, why.
+    /// Whether the request was executed, and if not, why.
     pub code: Code,
-    /// When to come back, milliseconds; 0 when it does not apply.
+    /// How long to wait before a retry in milliseconds, or 0 if that does not apply.
     pub retry_after_ms: u32,
-    /// Stored outcome of an earlier identical request.
+    /// Whether this is the stored outcome of an earlier identical request.
     pub replayed: bool,
     /// The refund's state.
     pub state: RefundState,
     /// The reason for the state.
     pub reason: Reason,
-    /// Our number of the payment.
+    /// The payment's transaction ID.
     pub transaction_id: Option<TransactionId>,
-    /// Amount of this refund, minor units; 0 when refused.
+    /// The amount of this refund in minor units, or 0 if it was rejected.
     pub amount: i64,
     /// Currency of the payment; `None` when the reply describes no payment.
     pub currency: Option<Currency>,
-    /// Given back so far over all refunds, minor units.
+    /// The sum of the payment's successful refunds, in minor units.
     pub refunded: i64,
     /// Reserved by refunds in progress, minor units.
     pub refunding: i64,
     /// When the state became final, Unix milliseconds; 0 when it is not.
     pub finished_at_ms: u64,
-    /// The site (1-based) that leads the shard; 0: unknown or this one.
+    /// The ID of the site that leads the shard, or 0 if it is unknown or this site.
     pub leader_hint: u8,
-    /// The channel's own number of the refund; may be empty.
+    /// The provider's ID of the refund, which may be empty.
     pub channel_ref: ShortText,
 }
 
-/// Server's first frame on its control stream (a unidirectional stream that
-/// the server opens as soon as it has judged the client's certificate).
+/// The server's first frame on its control stream (a unidirectional stream that the server opens as
+/// soon as it has verified the client's certificate).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Most unanswered requests of one connection.
+    /// The maximum number of outstanding requests per connection.
     pub in_flight_max: u32,
     /// Number of shards, for [`MchId::shard`].
     pub shards: u16,
-    /// The answering site, 1-based.
+    /// The ID of this site, counted from 1.
     pub site: u8,
     /// Number of sites.
     pub sites: u8,
@@ -389,15 +389,15 @@ pub struct Event {
     pub sequence: u32,
     /// The merchant.
     pub mch_id: MchId,
-    /// The merchant's number of the payment.
+    /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// Our number.
+    /// The transaction ID.
     pub transaction_id: TransactionId,
     /// The payment's state.
     pub state: OrderState,
     /// The reason for the state.
     pub reason: Reason,
-    /// Set when the event is about a refund: its number, else empty.
+    /// The refund ID, or empty if the event is not about a refund.
     pub out_refund_no: ShortText,
     /// The refund's state.
     pub refund_state: RefundState,
@@ -414,17 +414,17 @@ pub struct Event {
 pub struct GoAway {
     /// The reason for closing.
     pub code: CloseCode,
-    /// How long the server waits for answers in flight, milliseconds.
+    /// How long the server waits for outstanding requests to finish, in milliseconds.
     pub deadline_ms: u32,
 }
 
-/// An overloaded server's request to refuse callers instead of sending or queuing their requests.
+/// An overloaded server's request to reject callers instead of sending or queuing their requests.
 /// The server does not enforce it. A newer one replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Throttle {
-    /// Most unanswered requests of this connection that the server can use.
+    /// The maximum number of outstanding requests that the server wants on this connection.
     pub in_flight_max: u32,
-    /// For how long, milliseconds.
+    /// How long the limit applies, in milliseconds.
     pub duration_ms: u32,
 }
 
@@ -435,27 +435,25 @@ pub struct Leader {
     pub shard: u16,
     /// The site (1-based) that leads it.
     pub site: u8,
-    /// Since which term, from 1. Terms only grow, and a term has one leader: of
-    /// two notices the one with the higher term is the newer one.
+    /// The leader's Raft term, from 1. Of two announcements, that with the higher term is newer.
     pub term: u64,
 }
 
-/// Server's notice on its control stream: all known leaders after HELLO, and then those that
-/// changed since the last notice. Still encoded. It is only a hint, and a client need not wait for
-/// it.
+/// The encoded body of a LEADER frame: all known leaders after HELLO, and later those that have
+/// changed. It is only a hint, and a client need not wait for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leaders<'a> {
     encoded: &'a [u8],
 }
 
-/// Liveness and round trip.
+/// Checks liveness and measures the round trip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ping {
-    /// Anything; echoed.
+    /// Any value, which the [`Pong`] echoes.
     pub token: u64,
 }
 
-/// The answer to a ping.
+/// The response to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pong {
     /// The ping's token.
@@ -464,8 +462,8 @@ pub struct Pong {
     pub time_ms: u64,
 }
 
-/// Ask for outcome events of the merchants that this gateway may speak for.
-/// The body is empty; events follow on this stream.
+/// Subscribe to the outcome events of the merchants that this gateway may act for. The body is
+/// empty; events follow on this stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subscribe;
 
@@ -476,13 +474,13 @@ pub struct Ack {
     pub event_id: u64,
 }
 
-/// Answer to a frame that cannot be attributed to a request kind.
+/// The response to a frame that cannot be attributed to a request kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ErrorFrame<'a> {
     /// The error code.
     pub code: Code,
-    /// When to come back, milliseconds; 0 when it does not apply.
+    /// How long to wait before a retry in milliseconds, or 0 if that does not apply.
     pub retry_after_ms: u32,
-    /// For people, at most 128 bytes of ASCII.
+    /// A human-readable description, at most 128 bytes of ASCII.
     pub detail: &'a [u8],
 }

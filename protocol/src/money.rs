@@ -35,15 +35,15 @@ impl Currency {
         self.0
     }
 
-    /// Decimals between its minor and its major unit, by ISO 4217: 2 for CNY, 3 for KWD.
-    /// `None`: no such currency, or no money that has minor units (gold, test codes).
-    /// Use it to validate new requests and settings, never stored data: the list changes.
+    /// Returns the number of decimals by ISO 4217: 2 for CNY, 3 for KWD. `None` if the code is
+    /// unknown or has no minor units (gold, test codes). Use it to validate new requests and
+    /// settings, never stored data: the list changes.
     pub fn exponent(self) -> Option<u8> {
-        DECIMALS[place(self.0)].checked_sub(b'0')
+        DECIMALS[index(self.0)].checked_sub(b'0')
     }
 
-    /// An amount in minor units as people write it: `12.34 CNY`. Where the standard knows no
-    /// minor units, the amount as it is kept.
+    /// Formats an amount in minor units, such as `12.34 CNY`. If the standard defines no minor
+    /// units, the amount is not scaled.
     pub fn display(self, minor: i64) -> impl std::fmt::Display {
         Money { currency: self, minor }
     }
@@ -108,14 +108,14 @@ impl std::fmt::Display for Decimal {
 static DECIMALS: [u8; 26 * 26 * 26] = {
     let (mut table, mut list) = ([0; _], ISO_4217);
     while let [a, b, c, decimals, _, rest @ ..] = list {
-        table[place([*a, *b, *c])] = *decimals;
+        table[index([*a, *b, *c])] = *decimals;
         list = rest;
     }
     table
 };
 
-/// Where three upper-case letters stand in [`DECIMALS`].
-const fn place([a, b, c]: [u8; 3]) -> usize {
+/// Returns the index of a currency code in [`DECIMALS`].
+const fn index([a, b, c]: [u8; 3]) -> usize {
     ((a - b'A') as usize * 26 + (b - b'A') as usize) * 26 + (c - b'A') as usize
 }
 

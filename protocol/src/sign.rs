@@ -5,9 +5,9 @@
 
 use ed25519_dalek::{Signer, VerifyingKey};
 
-/// An HMAC-SHA256 key, expanded once: each message continues two hash states
-/// instead of hashing the padded key again. The two have the size of a cache
-/// line, which is all that a signature reads of a merchant.
+/// An HMAC-SHA256 key, expanded once: each message continues two hash states instead of hashing the
+/// padded key again. Both states fit in one cache line, and a signature reads no other merchant
+/// data.
 #[derive(Clone)]
 pub struct HmacKey(hashing::HmacKey);
 
@@ -17,7 +17,7 @@ impl HmacKey {
         Self(hashing::HmacKey::new(secret))
     }
 
-    /// For the switch's batches. Not part of the stable interface.
+    /// Returns the expanded key, for batch hashing. Not part of the stable interface.
     #[doc(hidden)]
     pub fn expanded(&self) -> &hashing::HmacKey {
         &self.0
@@ -45,7 +45,7 @@ impl HmacKey {
 pub enum MerchantKey {
     /// HMAC-SHA256 with a shared secret.
     Hmac(HmacKey),
-    /// Ed25519 public key: boxed, so that it does not triple the common one.
+    /// An Ed25519 public key, boxed so that it does not triple the enum's size.
     Ed25519(Box<VerifyingKey>),
 }
 
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn weak_and_malformed_public_keys_are_refused() {
+    fn weak_and_malformed_public_keys_are_rejected() {
         assert!(MerchantKey::ed25519(&[0; 32]).is_none());
         assert!(MerchantKey::ed25519(&[1; 31]).is_none());
     }

@@ -7,15 +7,15 @@
 
 use std::borrow::Cow;
 
-/// Most bytes of a tag's name on the wire.
+/// The maximum bytes of a tag's name on the wire.
 pub const TAG_NAME_MAX: usize = 32;
-/// Most bytes of a tag's value on the wire.
+/// The maximum bytes of a tag's value on the wire.
 pub const TAG_VALUE_MAX: usize = 128;
-/// Most bytes of a refund's reason on the wire.
+/// The maximum bytes of a refund's reason on the wire.
 pub const REASON_MAX: usize = 80;
 
-/// The wire form of `text` for a field of `max` bytes. `None`: its UTF-8 is longer than that, with
-/// `%`, `&` and `=` counted three times.
+/// The wire form of `text` for a field of `max` bytes. `None` if its UTF-8 is longer than that,
+/// with `%`, `&` and `=` counted three times.
 ///
 /// ```
 /// use protocol::text::{REASON_MAX, encode};
@@ -24,12 +24,12 @@ pub const REASON_MAX: usize = 80;
 /// assert_eq!(encode("商品质量问题，退款 100%", REASON_MAX).unwrap(), "商品质量问题，退款 100%25");
 /// ```
 pub fn encode(text: &str, max: usize) -> Option<String> {
-    let (plain, whole) = encode_plain(text, max);
-    if whole {
+    let (plain, complete) = encode_plain(text, max);
+    if complete {
         return Some(plain);
     }
-    let (long, whole) = escape(text, max, |_| true);
-    whole.then_some(long)
+    let (long, complete) = escape(text, max, |_| true);
+    complete.then_some(long)
 }
 
 /// The plain form of as many characters as fit into `max` bytes, and whether those are all.
@@ -37,12 +37,12 @@ pub(crate) fn encode_plain(text: &str, max: usize) -> (String, bool) {
     escape(text, max, |character| matches!(character, ' '..='~'))
 }
 
-fn escape(text: &str, max: usize, stays: impl Fn(char) -> bool) -> (String, bool) {
+fn escape(text: &str, max: usize, is_literal: impl Fn(char) -> bool) -> (String, bool) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     let mut wire = String::with_capacity(text.len().min(max));
     for character in text.chars() {
         let before = wire.len();
-        if stays(character) && !matches!(character, '%' | '&' | '=') {
+        if is_literal(character) && !matches!(character, '%' | '&' | '=') {
             wire.push(character);
         } else {
             for byte in character.encode_utf8(&mut [0; 4]).bytes().map(usize::from) {
@@ -66,19 +66,19 @@ pub fn decode(wire: &[u8]) -> Cow<'_, str> {
         return String::from_utf8_lossy(wire);
     }
     let (mut bytes, mut rest) = (Vec::with_capacity(wire.len()), wire);
-    while let Some((&first, behind)) = rest.split_first() {
-        let (byte, behind) = escaped_byte(rest).unwrap_or((first, behind));
+    while let Some((&first, tail)) = rest.split_first() {
+        let (byte, tail) = escaped_byte(rest).unwrap_or((first, tail));
         bytes.push(byte);
-        rest = behind;
+        rest = tail;
     }
     String::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(wire), Cow::Owned)
 }
 
 /// The byte of the escape that `wire` begins with, and what follows it.
 fn escaped_byte(wire: &[u8]) -> Option<(u8, &[u8])> {
-    let [b'%', high, low, behind @ ..] = wire else { return None };
+    let [b'%', high, low, tail @ ..] = wire else { return None };
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    Some(((digit(high)? << 4 | digit(low)?) as u8, behind))
+    Some(((digit(high)? << 4 | digit(low)?) as u8, tail))
 }
 
 /// Whether the bytes are printable ASCII without `&` and `=`, as a plain form is.
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// How the released HTTP front encodes, and so how merchants sign.
+    /// Encodes as released HTTP API servers do, and therefore as merchants sign.
     fn released(text: &str) -> String {
         let form = |byte: u8| match byte {
             b'%' | b'&' | b'=' | ..0x20 | 0x7f.. => format!("%{byte:02X}"),
@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_text_comes_back_and_keeps_the_released_form_where_that_fits(
+        fn a_text_round_trips_and_keeps_the_released_form_where_that_fits(
             text in "(?s)(.|[%&=0-9A-F\n]){0,60}", max in 0..=TAG_VALUE_MAX,
         ) {
             let length = text.len() + 2 * text.matches(['%', '&', '=']).count();
@@ -131,10 +131,10 @@ mod tests {
 
         #[test]
         fn a_cut_text_ends_between_two_characters(text in "(?s).{0,60}", max in 0..=TAG_VALUE_MAX) {
-            let (plain, whole) = encode_plain(&text, max);
+            let (plain, complete) = encode_plain(&text, max);
             let read = decode(plain.as_bytes());
             prop_assert!(plain.len() <= max && text.starts_with(&*read));
-            prop_assert_eq!(whole, read == text);
+            prop_assert_eq!(complete, read == text);
         }
     }
 

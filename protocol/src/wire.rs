@@ -5,7 +5,7 @@ use crate::code::Code;
 use crate::id::{MchId, OutRefundNo, ShortText};
 use crate::money::{Amount, Currency};
 
-/// Why a body was refused.
+/// Why a body was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DecodeError {
     code: Code,
@@ -22,7 +22,7 @@ impl DecodeError {
         Self::new(Code::InvalidField, field)
     }
 
-    /// The code to answer with.
+    /// The code to respond with.
     pub fn code(&self) -> Code {
         self.code
     }
@@ -41,7 +41,7 @@ impl std::fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// Reads a body front to back.
+/// Reads a body's fields in order.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
 const TEXT_MAX: usize = u8::MAX as usize;
 
 /// Appends a field with a one-byte length. A longer text is cut to [`TEXT_MAX`]. That is still
-/// above the field's limit, so every reader refuses the field by name, and the following fields
+/// above the field's limit, so every reader rejects the field by name, and the following fields
 /// keep their positions.
 pub(crate) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     let (text, len) = match u8::try_from(text.len()) {
@@ -163,8 +163,8 @@ impl Fields<'_> {
     #[inline(always)]
     pub(crate) fn put<const M: usize>(self, field: [u8; M]) -> Self {
         match self.rest.split_first_chunk_mut::<M>() {
-            Some((place, rest)) => {
-                *place = field;
+            Some((slot, rest)) => {
+                *slot = field;
                 Self { rest }
             }
             None => unreachable!("the callers count their fields"),

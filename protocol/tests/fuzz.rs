@@ -1,7 +1,6 @@
-//! A seeded fuzz run over every decoder in the normal test run: frames of the
-//! golden vectors are cut, flipped, stretched and spliced; every decoder must
-//! answer with a message or a typed error, never with a panic, and what was
-//! decoded must survive being encoded and decoded again.
+//! A seeded fuzz run over every decoder in the normal test run: frames of the golden vectors are
+//! cut, flipped, stretched and spliced; every decoder must return a message or a typed error, never
+//! with a panic, and what was decoded must survive being encoded and decoded again.
 
 use protocol::channel::{ChannelReply, ChannelRequest};
 use protocol::frame::{BODY_MAX, HEADER_LEN, Header, Splitter};

@@ -6,7 +6,7 @@ use protocol::message::{OfferKind, kind, part};
 
 const WIRE: &str = include_str!("../../docs/reference/quic-protocol.md");
 
-/// First two columns of the table behind `<!-- name -->`, as number and name.
+/// First two columns of the table after `<!-- name -->`, as number and name.
 fn table(name: &str) -> Vec<(u64, String)> {
     let marker = format!("<!-- {name} -->\n");
     let (_, rest) = WIRE.split_once(&marker).unwrap_or_else(|| panic!("no table {name}"));
@@ -104,10 +104,10 @@ fn tables_list_exactly_what_the_code_has() {
     assert_eq!(table("part"), parts);
 }
 
-/// Columns `meaning` and `what the client does` of the code table against the code: a row
-/// speaks of money where the request may have moved some.
+/// The columns `meaning` and `what the client does` must match `Code`: a row mentions money if the
+/// request may have moved some.
 #[test]
-fn the_code_table_tells_money_and_retry_as_the_code_does() {
+fn the_code_table_matches_may_have_acted_and_retryable() {
     for code in Code::ALL {
         let start = format!("| {} | `{}` |", code.wire(), code.name());
         let row = WIRE.lines().find(|line| line.starts_with(&start)).unwrap();

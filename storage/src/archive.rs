@@ -1,9 +1,9 @@
-//! Compressed archives of deleted segments.
+//! Compressed archives of the log's deleted segment files. A *patch* replaces a lost archive with
+//! blocks from another site.
 //!
 //! `NNNN.wal.zst` holds the segment `NNNN.wal` byte for byte: `unzstd` restores it. The archive
 //! gets this name only when it is complete and durable, and the segment is deleted only after that,
-//! so a crash at any moment leaves at least one of them. Recovery never reads archives. Tested by
-//! `tests/archive.rs`.
+//! so a crash at any time leaves at least one of them. Recovery never reads archives.
 
 use std::io::{self, Write};
 
@@ -16,11 +16,11 @@ use crate::release::{Release, segment_name, segment_of};
 use crate::scan::Position;
 
 const SUFFIX: &str = ".zst";
-/// The file that names the first archive that must be kept.
+/// The marker file that names the first archive that backups still need.
 pub(crate) const KEPT_FROM: &str = "keep-archives-from";
-/// The same for a second reader, which runs beside the log.
+/// The marker file that names the first archive that the books still need.
 pub(crate) const HELD_FROM: &str = "hold-archives-from";
-/// The fastest level: nearly all of a segment is padding, and the rest hardly compresses.
+/// The fastest zstd level: nearly all of a segment is padding, and the rest hardly compresses.
 const LEVEL: i32 = 1;
 /// A record resembles those just before it. So a hash table of 1,024 entries finds as many matches
 /// as the level's default, fits in the L1 cache, and saves two fifths of the time.
@@ -36,15 +36,14 @@ pub(crate) fn archive_name(segment: u64) -> String {
 /// All archives, oldest first.
 pub(crate) fn archives<F: Files>(files: &mut F) -> Result<Vec<u64>, DiskError> {
     let names = files.list()?;
-    let number = |name: &String| segment_of(name.strip_suffix(SUFFIX)?);
-    let mut all: Vec<u64> = names.iter().filter_map(number).collect();
+    let id_of = |name: &String| segment_of(name.strip_suffix(SUFFIX)?);
+    let mut all: Vec<u64> = names.iter().filter_map(id_of).collect();
     all.sort_unstable();
     Ok(all)
 }
 
-/// Removes the oldest archives until `bytes` are freed or none is left. Returns their number and
-/// their bytes.
-pub(crate) fn make_room<F: Files>(files: &mut F, bytes: u64) -> Result<(u64, u64), DiskError> {
+/// Removes the oldest archives until `bytes` are freed. Returns their count and total size.
+pub(crate) fn evict<F: Files>(files: &mut F, bytes: u64) -> Result<(u64, u64), DiskError> {
     let (mut removed, mut freed, mut last) = (0, 0, 0);
     for segment in archives(files)? {
         if freed >= bytes {
@@ -61,26 +60,26 @@ pub(crate) fn make_room<F: Files>(files: &mut F, bytes: u64) -> Result<(u64, u64
     Ok((removed, freed))
 }
 
-/// The segment number in [`KEPT_FROM`] or [`HELD_FROM`].
-pub(crate) fn kept_from<F: Files>(files: &mut F, note: &str) -> Result<Option<u64>, DiskError> {
+/// Reads the segment ID from the marker file [`KEPT_FROM`] or [`HELD_FROM`].
+pub(crate) fn kept_from<F: Files>(files: &mut F, marker: &str) -> Result<Option<u64>, DiskError> {
     let mut text = [0; 32];
-    let length = files.read(note, 0, &mut text)?.unwrap_or(0);
+    let length = files.read(marker, 0, &mut text)?.unwrap_or(0);
     Ok(String::from_utf8_lossy(&text[..length]).trim().parse().ok())
 }
 
 /// The first archive that a history copy or the books need.
 fn first_needed<F: Files>(files: &mut F) -> u64 {
-    let mut noted = |note| match kept_from(files, note) {
+    let mut read = |marker| match kept_from(files, marker) {
         Ok(Some(kept)) => kept,
-        Ok(None) if files.size(note) == Ok(None) => u64::MAX,
-        // A note that cannot be read keeps all archives, and does not hold up the release.
+        Ok(None) if files.size(marker) == Ok(None) => u64::MAX,
+        // An unreadable marker keeps all archives, but does not block the deletion of segments.
         Ok(None) | Err(_) => 0,
     };
-    noted(KEPT_FROM).min(noted(HELD_FROM))
+    read(KEPT_FROM).min(read(HELD_FROM))
 }
 
 /// Removes the oldest archives and patches while their file `is_old`, except those that must be
-/// kept. Returns their number.
+/// kept. Returns their count.
 pub(crate) fn expire<F: Files>(
     files: &mut F,
     is_old: impl Fn(&str) -> bool,
@@ -105,25 +104,25 @@ pub(crate) fn expire<F: Files>(
 /// Removes the oldest archives until the rest fit in `max_bytes`, except those that must be kept.
 fn trim<F: Files>(files: &mut F, max_bytes: u64) -> Result<(), DiskError> {
     let kept = first_needed(files);
-    let (mut all, mut spare) = (0_u64, 0);
+    let (mut total, mut removable) = (0_u64, 0);
     for segment in archives(files)? {
-        all += files.size(&archive_name(segment))?.unwrap_or(0);
-        spare = if segment < kept { all } else { spare };
+        total += files.size(&archive_name(segment))?.unwrap_or(0);
+        removable = if segment < kept { total } else { removable };
     }
-    make_room(files, all.saturating_sub(max_bytes).min(spare)).map(drop)
+    evict(files, total.saturating_sub(max_bytes).min(removable)).map(drop)
 }
 
 impl<F: Files, P: Pages> Release<F, P> {
     /// Compresses the segments that [`Self::run`] is going to delete, then removes the oldest
-    /// archives beyond `max_bytes` (0: none). Returns the segments that cannot be read, which
-    /// go without an archive.
+    /// archives beyond `max_bytes` (0 for no limit). Returns the segments that cannot be read,
+    /// which are deleted without an archive.
     ///
     /// # Errors
-    /// [`DiskError`]: some segments have no archive. To be called again.
+    /// [`DiskError`] if some segments were not archived. The caller should retry.
     pub fn archive(&mut self, max_bytes: u64) -> Result<Vec<u64>, DiskError> {
         let names = self.files.list()?;
-        let numbers = names.iter().filter_map(|name| segment_of(name));
-        let mut segments: Vec<u64> = numbers.filter(|segment| *segment < self.first).collect();
+        let ids = names.iter().filter_map(|name| segment_of(name));
+        let mut segments: Vec<u64> = ids.filter(|segment| *segment < self.first).collect();
         segments.sort_unstable();
         let mut unreadable = Vec::new();
         for segment in segments {
@@ -192,7 +191,7 @@ fn write<F: Files, P: Pages>(
     Ok(true)
 }
 
-/// Adds to the file that was started last.
+/// A writer that appends to the most recently created file.
 struct Appending<'f, F>(&'f mut F);
 
 impl<F: Files> Write for Appending<'_, F> {

@@ -1,28 +1,28 @@
-//! The hash chain of each shard, as recovery verifies it.
+//! Verifies each shard's hash chain during recovery. A block's chain value hashes the previous
+//! value and its payload. An *anchor* is the index and value of the last released (deletable)
+//! block.
 //!
-//! Keeps a bounded history per shard, because consensus may replace an
-//! unconfirmed suffix: the chain then continues from the predecessor of the
-//! replaced index. Never sees a payload outside `check`.
+//! Keeps a bounded history per shard, because consensus may replace an unconfirmed suffix: the
+//! chain then continues from the predecessor of the replaced index.
 
 use std::collections::VecDeque;
 
 use crate::format::Anchor;
 use crate::frame::{CHAIN_START, Frame, FrameKind, chain_next};
 
-/// Blocks per shard by which an index may go back. Consensus bounds its
-/// unconfirmed suffix far below.
+/// How many of a shard's last blocks can be replaced. Consensus keeps far fewer unconfirmed.
 pub const CHAIN_HISTORY: u64 = 4096;
 
 /// Why a block does not continue its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChainFault {
     Gap,
-    Value,
+    Mismatch,
 }
 
 /// The chain value before a block, as far as it is known.
 #[derive(Debug, Clone, Copy)]
-enum Before {
+enum Previous {
     Known([u8; 32]),
     /// The value of the last released block. If the block here was replaced later, its real
     /// predecessor was another one, which is gone.
@@ -38,44 +38,44 @@ struct ShardChain {
     first: u64,
     values: VecDeque<[u8; 32]>,
     seen: bool,
-    /// `values[0]` is a placeholder for a value that is gone.
-    loose: bool,
+    /// Whether `values[0]` is a placeholder for a value that is gone.
+    first_unknown: bool,
     /// An index, and the chain value that the log must have there.
     anchor: Option<(u64, [u8; 32])>,
-    /// Without an anchor the chain may begin at any index, after unknown blocks.
+    /// Whether a chain without an anchor may begin at any index, after unknown blocks.
     detached: bool,
 }
 
 impl ShardChain {
-    /// The chain value before `index`; `None` when the block cannot stand here.
-    fn before(&self, index: u64) -> Option<Before> {
+    /// Returns the chain value before `index`, or `None` if no block may have that index.
+    fn before(&self, index: u64) -> Option<Previous> {
         let previous = index.checked_sub(1)?;
-        let begins = if self.seen { self.loose && previous <= self.first } else { true };
+        let begins = if self.seen { self.first_unknown && previous <= self.first } else { true };
         match self.anchor {
-            None if self.detached && begins => Some(Before::Gone),
-            None if !self.seen => Some(Before::Known(CHAIN_START)),
-            Some((at, chain)) if begins && previous == at => Some(Before::Anchored(chain)),
-            Some((at, _)) if begins => (previous < at).then_some(Before::Gone),
+            None if self.detached && begins => Some(Previous::Gone),
+            None if !self.seen => Some(Previous::Known(CHAIN_START)),
+            Some((at, chain)) if begins && previous == at => Some(Previous::Anchored(chain)),
+            Some((at, _)) if begins => (previous < at).then_some(Previous::Gone),
             _ => {
                 let at = usize::try_from(previous.checked_sub(self.first)?).ok()?;
-                self.values.get(at).copied().map(Before::Known)
+                self.values.get(at).copied().map(Previous::Known)
             }
         }
     }
 
-    /// Verifies and takes a block; `false` when its value is wrong, or when one
-    /// that can no longer be replaced is not the anchor's.
-    fn take(&mut self, frame: &Frame<'_>, before: Before) -> bool {
+    /// Verifies and appends a block. Returns `false` if its value is wrong, or if a value that can
+    /// no longer be replaced differs from the anchor.
+    fn append(&mut self, frame: &Frame<'_>, before: Previous) -> bool {
         let (index, follows) =
             (frame.index, |chain: &[u8; 32]| chain_next(chain, frame.payload) == frame.chain);
         match before {
-            Before::Known(chain) if !follows(&chain) => return false,
-            Before::Known(chain) if !self.seen => self.start(index - 1, chain),
-            Before::Known(_) => {}
-            Before::Anchored(chain) if follows(&chain) => self.start(index - 1, chain),
-            Before::Anchored(_) | Before::Gone => {
+            Previous::Known(chain) if !follows(&chain) => return false,
+            Previous::Known(chain) if !self.seen => self.start(index - 1, chain),
+            Previous::Known(_) => {}
+            Previous::Anchored(chain) if follows(&chain) => self.start(index - 1, chain),
+            Previous::Anchored(_) | Previous::Gone => {
                 self.start(index - 1, CHAIN_START);
-                self.loose = true;
+                self.first_unknown = true;
             }
         }
         self.values.truncate((index - self.first) as usize);
@@ -83,35 +83,35 @@ impl ShardChain {
         if self.values.len() as u64 <= CHAIN_HISTORY {
             return true;
         }
-        let sound = self.meets_anchor(self.first);
+        let sound = self.matches_anchor(self.first);
         self.values.pop_front();
         self.first += 1;
-        self.loose = false;
+        self.first_unknown = false;
         sound
     }
 
     /// Whether the anchor is at another index, or matches the value at `index`.
-    fn meets_anchor(&self, index: u64) -> bool {
+    fn matches_anchor(&self, index: u64) -> bool {
         let Some((at, chain)) = self.anchor else { return true };
         let value = index.checked_sub(self.first).and_then(|nth| self.values.get(nth as usize));
         at != index || value == Some(&chain)
     }
 
     /// The index of the anchor, if the log has a different value there.
-    fn misses_anchor(&self) -> Option<u64> {
+    fn anchor_mismatch(&self) -> Option<u64> {
         let (at, _) = self.anchor.filter(|(at, _)| self.seen && *at >= self.first)?;
-        (!self.meets_anchor(at)).then_some(at)
+        (!self.matches_anchor(at)).then_some(at)
     }
 
     fn start(&mut self, index: u64, value: [u8; 32]) {
         self.seen = true;
-        self.loose = false;
+        self.first_unknown = false;
         self.first = index;
         self.values.clear();
         self.values.push_back(value);
     }
 
-    /// Index and value of the last block, as far as the log tells.
+    /// Returns the index and chain value of the last block, or the anchor if there is none.
     fn end(&self) -> Option<(u64, [u8; 32])> {
         match self.values.back() {
             Some(value) => Some((self.first + self.values.len() as u64 - 1, *value)),
@@ -142,10 +142,10 @@ impl Chains {
         chains
     }
 
-    /// Shard and index of an anchor that the log does not meet.
-    pub(crate) fn misses_anchor(&self) -> Option<(u16, u64)> {
+    /// Returns the shard and index of an anchor that the log does not match.
+    pub(crate) fn anchor_mismatch(&self) -> Option<(u16, u64)> {
         let mut shards = self.shards.iter().enumerate();
-        shards.find_map(|(shard, chain)| Some((shard as u16, chain.misses_anchor()?)))
+        shards.find_map(|(shard, chain)| Some((shard as u16, chain.anchor_mismatch()?)))
     }
 
     /// Verifies that `frame` continues its shard, and remembers it.
@@ -163,9 +163,9 @@ impl Chains {
             FrameKind::Block => {
                 let shard = self.shard(frame.shard);
                 let before = shard.before(frame.index).ok_or(ChainFault::Gap)?;
-                match shard.take(frame, before) {
+                match shard.append(frame, before) {
                     true => Ok(()),
-                    false => Err(ChainFault::Value),
+                    false => Err(ChainFault::Mismatch),
                 }
             }
         }
@@ -188,7 +188,7 @@ impl Chains {
         })
     }
 
-    /// The index bounds that appending keeps to.
+    /// Returns the index bounds that appends must respect.
     pub(crate) fn spans(&self) -> Spans {
         let span = |chain: &ShardChain| {
             let (last, _) = chain.end()?;
@@ -204,16 +204,16 @@ struct Span {
     last: u64,
 }
 
-/// The same rule as [`Chains`] without the hashes. Appending refuses every frame whose index
-/// recovery would refuse.
+/// The same rule as [`Chains`] without the hashes. Appending rejects every frame whose index
+/// recovery would reject.
 #[derive(Debug)]
 pub(crate) struct Spans {
     shards: Vec<Option<Span>>,
 }
 
 impl Spans {
-    /// Blocks up to `index` are released: they are never replaced any more.
-    /// `false` when the log does not reach so far.
+    /// Marks the blocks up to `index` as released, so that they can never be replaced. Returns
+    /// `false` if the log ends before `index`.
     pub(crate) fn release(&mut self, shard: u16, index: u64) -> bool {
         match self.shards.get_mut(usize::from(shard)) {
             Some(Some(span)) if index <= span.last => {
@@ -224,7 +224,7 @@ impl Spans {
         }
     }
 
-    /// Whether recovery would accept this frame next, and remembers it.
+    /// Returns whether recovery would accept this frame next, and records it if so.
     pub(crate) fn admit(&mut self, frame: &Frame<'_>) -> bool {
         let at = usize::from(frame.shard);
         if at >= self.shards.len() {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_goes_back_continues_from_its_predecessor() {
+    fn a_replaced_index_continues_from_its_predecessor() {
         let mut chains = Chains::default();
         let one = block(1, &CHAIN_START, b"a");
         let two = block(2, &one.chain, b"b");
@@ -274,7 +274,7 @@ mod tests {
         }
         let again = block(2, &one.chain, b"other");
         assert_eq!(chains.check(&again), Ok(()));
-        assert_eq!(chains.check(&three), Err(ChainFault::Value), "follows the replaced block");
+        assert_eq!(chains.check(&three), Err(ChainFault::Mismatch), "follows the replaced block");
         assert_eq!(chains.check(&block(4, &three.chain, b"d")), Err(ChainFault::Gap));
         assert_eq!(chains.ends().collect::<Vec<_>>(), vec![(3, 2, again.chain)]);
     }
@@ -301,38 +301,38 @@ mod tests {
     /// Everything up to index 5 is released. The log may still begin with a stale suffix that was
     /// replaced later.
     #[test]
-    fn a_released_log_must_meet_its_anchor() {
+    fn a_released_log_must_match_its_anchor() {
         let five = block(5, &[1; 32], b"five");
         let six = block(6, &five.chain, b"six");
         let stale = block(6, &[2; 32], b"stale");
         let anchored = || Chains::anchored(&[Anchor { shard: 3, index: 5, chain: five.chain }]);
-        let judge = |frames: &[&Frame<'_>]| {
+        let verify = |frames: &[&Frame<'_>]| {
             let mut chains = anchored();
             for frame in frames {
                 chains.check(frame).ok()?;
             }
-            Some(chains.misses_anchor())
+            Some(chains.anchor_mismatch())
         };
-        assert_eq!(judge(&[]), Some(None));
-        assert_eq!(judge(&[&six]), Some(None));
-        assert_eq!(judge(&[&five, &six]), Some(None));
-        assert_eq!(judge(&[&stale, &five, &six]), Some(None), "replaced from 5 on");
-        assert_eq!(judge(&[&stale, &six]), Some(None), "replaced from 6 on");
-        assert_eq!(judge(&[&stale]), Some(Some((3, 5))), "the stale end stands");
-        assert_eq!(judge(&[&five, &stale]), None, "follows something else");
+        assert_eq!(verify(&[]), Some(None));
+        assert_eq!(verify(&[&six]), Some(None));
+        assert_eq!(verify(&[&five, &six]), Some(None));
+        assert_eq!(verify(&[&stale, &five, &six]), Some(None), "replaced from 5 on");
+        assert_eq!(verify(&[&stale, &six]), Some(None), "replaced from 6 on");
+        assert_eq!(verify(&[&stale]), Some(Some((3, 5))), "the stale end stands");
+        assert_eq!(verify(&[&five, &stale]), None, "follows something else");
         let other = block(5, &[1; 32], b"other");
-        assert_eq!(judge(&[&other]), Some(Some((3, 5))));
-        assert_eq!(judge(&[&block(7, &six.chain, b"gap")]), None);
+        assert_eq!(verify(&[&other]), Some(Some((3, 5))));
+        assert_eq!(verify(&[&block(7, &six.chain, b"gap")]), None);
         assert_eq!(anchored().ends().collect::<Vec<_>>(), vec![(3, 5, five.chain)]);
         let mut chains = anchored();
         chains.check(&other).unwrap();
         let mut last = other.chain;
-        let refused = (6..=CHAIN_HISTORY + 20).find(|index| {
+        let rejected = (6..=CHAIN_HISTORY + 20).find(|index| {
             let frame = block(*index, &last, b"p");
             last = frame.chain;
             chains.check(&frame).is_err()
         });
-        assert!(refused.is_some(), "noticed before the history forgets it");
+        assert!(rejected.is_some(), "noticed before the history forgets it");
     }
 
     #[test]
@@ -357,7 +357,7 @@ mod tests {
             for (index, base) in steps {
                 let before = match chains.shards.get(3).map(|shard| shard.before(index)) {
                     None => Some(CHAIN_START),
-                    Some(Some(Before::Known(chain))) => Some(chain),
+                    Some(Some(Previous::Known(chain))) => Some(chain),
                     Some(_) => None,
                 };
                 let mut frame = block(index, &before.unwrap_or([1; 32]), b"z");

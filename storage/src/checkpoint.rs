@@ -3,7 +3,7 @@
 //! A thread other than the worker writes a temporary file, syncs it, renames it and syncs the
 //! directory. The last two checkpoints of each shard are kept. A file with its final name is
 //! complete, so a failed check means damage, reported with file and offset. The format is described
-//! in `docs/internals/log.md`. Tested by `tests/wal/checkpoint.rs`.
+//! in `docs/internals/log.md`.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,14 +15,14 @@ use crate::format::{CheckpointHeader, HeaderFault, Identity, decode_footer, enco
 
 /// Largest chunk in bytes.
 pub const CHECKPOINT_CHUNK_MAX: usize = 1 << 20;
-/// Readable checkpoints kept of each shard.
+/// The number of readable checkpoints that are kept for each shard.
 const KEPT: usize = 2;
 /// Appended to the name of a checkpoint that is set aside.
 const DAMAGED: &str = ".damaged";
 /// Bytes of a [`CheckpointNote`].
 pub const CHECKPOINT_NOTE_BYTES: usize = 44;
 const HEADER_BYTES: usize = 128;
-/// Before each chunk: its length and checksum. A length of zero is the footer's.
+/// The size of a chunk's prefix: its length and checksum. A zero length marks the footer.
 const PREFIX_BYTES: usize = 8;
 
 /// The shard and log position that a checkpoint represents.
@@ -30,11 +30,11 @@ const PREFIX_BYTES: usize = 8;
 pub struct Checkpoint {
     /// Shard.
     pub shard: u16,
-    /// Last block that is in the state.
+    /// The index of the last block that the state includes.
     pub index: u64,
-    /// Its term.
+    /// That block's Raft term.
     pub term: u64,
-    /// Chain value after it.
+    /// The hash chain's value after that block.
     pub chain: [u8; 32],
 }
 
@@ -148,7 +148,7 @@ impl<F: Files> Checkpoints<F> {
         let names = self.files.list()?;
         let of_shard = names.iter().filter_map(|name| parse_name(name));
         let mut indexes: Vec<u64> =
-            of_shard.filter(|(of, _)| *of == shard).map(|(_, index)| index).collect();
+            of_shard.filter(|(owner, _)| *owner == shard).map(|(_, index)| index).collect();
         indexes.sort_unstable_by(|a, b| b.cmp(a));
         Ok(indexes)
     }
@@ -164,16 +164,20 @@ impl<F: Files> Checkpoints<F> {
         Ok(all)
     }
 
-    /// Starts a checkpoint. It exists once [`CheckpointWriter::commit`] says so.
+    /// Starts a checkpoint. It exists once [`CheckpointWriter::commit`] succeeds.
     ///
     /// # Errors
     /// [`CheckpointError::Disk`].
     pub fn create(
         &self,
-        of: Checkpoint,
+        checkpoint: Checkpoint,
         note: &CheckpointNote,
     ) -> Result<CheckpointWriter<F>, CheckpointError> {
-        self.create_as(of, note, format!("{:04x}-{:016x}.tmp", of.shard, of.index))
+        self.create_as(
+            checkpoint,
+            note,
+            format!("{:04x}-{:016x}.tmp", checkpoint.shard, checkpoint.index),
+        )
     }
 
     /// As [`Self::create`], for a second writer that may write the same checkpoint at the same
@@ -183,23 +187,28 @@ impl<F: Files> Checkpoints<F> {
     /// [`CheckpointError::Disk`].
     pub fn create_beside(
         &self,
-        of: Checkpoint,
+        checkpoint: Checkpoint,
         note: &CheckpointNote,
     ) -> Result<CheckpointWriter<F>, CheckpointError> {
-        self.create_as(of, note, format!("{:04x}-{:016x}.beside.tmp", of.shard, of.index))
+        self.create_as(
+            checkpoint,
+            note,
+            format!("{:04x}-{:016x}.beside.tmp", checkpoint.shard, checkpoint.index),
+        )
     }
 
     fn create_as(
         &self,
-        of: Checkpoint,
+        checkpoint: Checkpoint,
         note: &CheckpointNote,
         temporary: String,
     ) -> Result<CheckpointWriter<F>, CheckpointError> {
         let mut store = self.clone();
         store.files.create(&temporary)?;
-        let header = CheckpointHeader { identity: self.identity, of, note: Some(*note) };
-        let sum = Sha256::new();
-        let mut writer = CheckpointWriter { store, temporary, of, chunks: 0, bytes: 0, sum };
+        let header = CheckpointHeader { identity: self.identity, checkpoint, note: Some(*note) };
+        let hash = Sha256::new();
+        let mut writer =
+            CheckpointWriter { store, temporary, checkpoint, chunks: 0, bytes: 0, hash };
         let mut bytes = [0; HEADER_BYTES];
         header.encode(&mut bytes);
         match writer.put(&bytes) {
@@ -227,7 +236,7 @@ impl<F: Files> Checkpoints<F> {
         while reader.chunk(&mut chunk)? {
             each(&chunk);
         }
-        Ok((reader.of(), reader.note()))
+        Ok((reader.checkpoint(), reader.note()))
     }
 
     /// Opens a checkpoint to be read chunk by chunk. It stays readable when it is
@@ -240,8 +249,8 @@ impl<F: Files> Checkpoints<F> {
             files: self.files.clone(),
             name: file_name(shard, index),
             offset: 0,
-            sum: Sha256::new(),
-            of: Checkpoint { shard, index, term: 0, chain: [0; 32] },
+            hash: Sha256::new(),
+            checkpoint: Checkpoint { shard, index, term: 0, chain: [0; 32] },
             note: None,
             chunks: 0,
             ended: false,
@@ -251,12 +260,14 @@ impl<F: Files> Checkpoints<F> {
         if !reader.fill(&mut header)?.ok_or(missing)? {
             return Err(reader.bad(0, CheckpointFault::Damaged));
         }
-        let header = CheckpointHeader::decode(&header).map_err(|fault| reader.refused(0, fault))?;
-        if header.identity != self.identity || (header.of.shard, header.of.index) != (shard, index)
+        let header =
+            CheckpointHeader::decode(&header).map_err(|fault| reader.bad_header(0, fault))?;
+        if header.identity != self.identity
+            || (header.checkpoint.shard, header.checkpoint.index) != (shard, index)
         {
             return Err(reader.bad(0, CheckpointFault::Foreign));
         }
-        (reader.of, reader.note) = (header.of, header.note);
+        (reader.checkpoint, reader.note) = (header.checkpoint, header.note);
         Ok(reader)
     }
 
@@ -308,17 +319,17 @@ pub struct CheckpointWriter<F: Files = DirFiles> {
     store: Checkpoints<F>,
     /// The file's name until it is complete.
     temporary: String,
-    of: Checkpoint,
+    checkpoint: Checkpoint,
     chunks: u64,
     bytes: u64,
-    sum: Sha256,
+    hash: Sha256,
 }
 
 impl<F: Files> CheckpointWriter<F> {
     /// Adds a chunk.
     ///
     /// # Errors
-    /// [`CheckpointError`]; the checkpoint is to be dropped then.
+    /// [`CheckpointError`], after which the caller must discard the checkpoint.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), CheckpointError> {
         if chunk.is_empty() || chunk.len() > CHECKPOINT_CHUNK_MAX {
             return Err(CheckpointError::ChunkBytes(chunk.len()));
@@ -332,17 +343,17 @@ impl<F: Files> CheckpointWriter<F> {
         Ok(())
     }
 
-    /// Bytes so far.
+    /// Returns the bytes written so far.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Makes the checkpoint durable and removes those it replaces. Until this
-    /// returns `Ok` nothing may be released on its account.
+    /// Makes the checkpoint durable and removes those it replaces. Until this returns `Ok` the
+    /// blocks that it covers must not be released.
     ///
     /// # Errors
-    /// [`CheckpointError::Disk`]; the checkpoint may or may not exist then, and
-    /// nothing else is left of it.
+    /// [`CheckpointError::Disk`]; the checkpoint may or may not exist then, and its temporary file
+    /// is removed.
     pub fn commit(mut self) -> Result<Checkpoint, CheckpointError> {
         if let Err(error) = self.finish() {
             self.abandon();
@@ -350,20 +361,20 @@ impl<F: Files> CheckpointWriter<F> {
         }
         // The checkpoint is durable even if pruning fails. The next checkpoint removes any older
         // files that remain.
-        let _ = self.store.prune(self.of);
-        Ok(self.of)
+        let _ = self.store.prune(self.checkpoint);
+        Ok(self.checkpoint)
     }
 
-    /// Writes the end, and gives the file its name.
+    /// Writes the footer, syncs the file and gives it its final name.
     fn finish(&mut self) -> Result<(), DiskError> {
         self.put(&[0; PREFIX_BYTES])?;
         let mut footer = [0; HEADER_BYTES];
-        let sum = self.sum.finalize();
-        encode_footer(self.chunks, self.bytes, &sum, &mut footer);
+        let hash = self.hash.finalize();
+        encode_footer(self.chunks, self.bytes, &hash, &mut footer);
         let files = &mut self.store.files;
         files.append(&footer)?;
         files.sync()?;
-        files.rename(&self.temporary, &file_name(self.of.shard, self.of.index))?;
+        files.rename(&self.temporary, &file_name(self.checkpoint.shard, self.checkpoint.index))?;
         files.sync_dir()
     }
 
@@ -374,7 +385,7 @@ impl<F: Files> CheckpointWriter<F> {
     }
 
     fn put(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
-        self.sum.update(bytes);
+        self.hash.update(bytes);
         self.bytes += bytes.len() as u64;
         self.store.files.append(bytes)
     }
@@ -385,8 +396,8 @@ pub struct CheckpointReader<F: Files = DirFiles> {
     files: F,
     name: String,
     offset: u64,
-    sum: Sha256,
-    of: Checkpoint,
+    hash: Sha256,
+    checkpoint: Checkpoint,
     note: Option<CheckpointNote>,
     chunks: u64,
     ended: bool,
@@ -394,8 +405,8 @@ pub struct CheckpointReader<F: Files = DirFiles> {
 
 impl<F: Files> CheckpointReader<F> {
     /// The shard and log position of the checkpoint.
-    pub fn of(&self) -> Checkpoint {
-        self.of
+    pub fn checkpoint(&self) -> Checkpoint {
+        self.checkpoint
     }
 
     /// The writer's note; `None` in files of version 1.
@@ -421,12 +432,11 @@ impl<F: Files> CheckpointReader<F> {
         Ok(false)
     }
 
-    /// Fills `buffer`; `Some(false)` when the file ends before, `None` when
-    /// there is none.
+    /// Fills `buffer`. Returns `Some(false)` if the file is too short, and `None` if it is missing.
     fn fill(&mut self, buffer: &mut [u8]) -> Result<Option<bool>, DiskError> {
         let read = self.files.read(&self.name, self.offset, buffer)?;
         let Some(read) = read else { return Ok(None) };
-        self.sum.update(&buffer[..read]);
+        self.hash.update(&buffer[..read]);
         self.offset += read as u64;
         Ok(Some(read == buffer.len()))
     }
@@ -460,18 +470,18 @@ impl<F: Files> CheckpointReader<F> {
 
     fn footer(&mut self, chunks: u64) -> Result<(), CheckpointError> {
         let at = self.offset;
-        let sum: [u8; 32] = self.sum.finalize();
+        let hash: [u8; 32] = self.hash.finalize();
         let mut footer = [0; HEADER_BYTES];
         self.must_fill(&mut footer)?;
-        let read = decode_footer(&footer).map_err(|fault| self.refused(at, fault))?;
+        let read = decode_footer(&footer).map_err(|fault| self.bad_header(at, fault))?;
         let ends = self.fill(&mut [0])? == Some(false);
-        if read == (chunks, at, sum) && ends {
+        if read == (chunks, at, hash) && ends {
             return Ok(());
         }
         Err(self.bad(at, CheckpointFault::Damaged))
     }
 
-    fn refused(&self, offset: u64, fault: HeaderFault) -> CheckpointError {
+    fn bad_header(&self, offset: u64, fault: HeaderFault) -> CheckpointError {
         let fault = match fault {
             HeaderFault::Damaged => CheckpointFault::Damaged,
             HeaderFault::Version(version) => CheckpointFault::Version(version),

@@ -1,7 +1,6 @@
 //! The configuration of a log: its directory, its owner and its sizes.
 //!
-//! Never reads a file or an environment variable; a configuration is refused
-//! as a whole before anything is touched. Tested through `tests/wal/files.rs`.
+//! An invalid configuration is rejected before any file is touched.
 
 use std::path::PathBuf;
 
@@ -11,12 +10,12 @@ use crate::format::{BATCH_HEADER_BYTES, BLOCK_BYTES, FRAME_HEADER_BYTES};
 /// How batches reach the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Backend {
-    /// [`Backend::Blocking`], which has the better latency on busy cores; otherwise the ring, which
-    /// needs 8 % less of the switch's processor time. [`crate::Recovery`] and [`crate::LogStats`]
-    /// report the choice and its reason.
+    /// [`Backend::Blocking`], which has the better latency on busy cores; if its thread cannot
+    /// start, io_uring, which needs 8 % less of the switch's processor time. [`crate::Recovery`]
+    /// and [`crate::LogStats`] report the choice and its reason.
     #[default]
     Auto,
-    /// io_uring on the worker's own thread; refused when the kernel has none.
+    /// io_uring on the worker's own thread. Opening fails if the kernel lacks it.
     Uring,
     /// A writer thread with blocking direct writes.
     Blocking,
@@ -29,20 +28,21 @@ pub struct LogConfig {
     pub dir: PathBuf,
     /// How batches reach the disk.
     pub backend: Backend,
-    /// Cluster the log belongs to; another cluster's log is refused.
+    /// Cluster the log belongs to; another cluster's log is rejected.
     pub cluster: u64,
-    /// Worker the log belongs to; another worker's log is refused.
+    /// Worker the log belongs to; another worker's log is rejected.
     pub worker: u16,
     /// Size of a segment file in bytes, a multiple of 4096.
     pub segment_bytes: u64,
     /// Largest batch in bytes including its header, a multiple of 4096.
     pub batch_max_bytes: usize,
-    /// Bytes kept back on the file system for the time when it is full.
+    /// The bytes reserved on the file system for use when it is full.
     pub reserve_bytes: u64,
-    /// Quiet time in microseconds after which [`crate::Log::idle`] seals.
+    /// The idle microseconds after which [`crate::Log::idle`] writes a seal: an empty batch that
+    /// proves the previous one durable.
     pub idle_seal_us: u64,
-    /// Deletes the oldest archives when the file system would be too full for the log.
-    pub archives_make_room: bool,
+    /// Whether to delete the oldest archives when the file system would be too full for the log.
+    pub evict_archives: bool,
 }
 
 impl LogConfig {
@@ -58,7 +58,7 @@ impl LogConfig {
             batch_max_bytes: 1 << 20,
             reserve_bytes: 128 << 20,
             idle_seal_us: 2_000,
-            archives_make_room: true,
+            evict_archives: true,
         }
     }
 
@@ -85,7 +85,7 @@ pub struct Settings {
     pub segment_bytes: u64,
     /// Largest batch in bytes including its header.
     pub batch_max_bytes: usize,
-    /// Quiet time in microseconds before a seal.
+    /// Idle time in microseconds before a seal.
     pub idle_seal_us: u64,
 }
 

@@ -35,19 +35,19 @@ impl ReplayError {
     }
 }
 
-/// Why a log is refused.
+/// The kind of damage that prevents a log from being opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DamageCause {
-    /// A segment header that does not check out although later data exists.
+    /// A segment header is invalid although later data exists.
     #[error("segment header does not match its checksum")]
     SegmentHeader,
-    /// A batch header that does not check out although later data exists.
+    /// A batch header is invalid although later data exists.
     #[error("batch header does not match its checksum")]
     BatchHeader,
-    /// A batch body that does not check out although later data exists.
+    /// A batch body is invalid although later data exists.
     #[error("batch content does not match its checksum")]
     BatchBody,
-    /// The padding behind a batch holds something else than zeros.
+    /// The padding after a batch is not all zeros.
     #[error("padding is not zero")]
     Padding,
     /// A frame inside a valid batch that cannot be decoded.
@@ -69,7 +69,7 @@ pub enum DamageCause {
         /// Index of the block.
         index: u64,
     },
-    /// Valid data that belongs elsewhere or to another time.
+    /// A valid write is at the wrong offset or out of order.
     #[error("a valid write is at the wrong offset or out of order")]
     Misplaced,
     /// Data where nothing was ever written.
@@ -87,7 +87,7 @@ pub enum DamageCause {
     /// A segment file is missing.
     #[error("segment file is missing")]
     MissingSegment,
-    /// A segment file is shorter or longer than it says.
+    /// A segment file is shorter or longer than its header states.
     #[error("segment file has the wrong length")]
     SegmentLength,
     /// The identity file is missing although segments hold data.
@@ -99,9 +99,9 @@ pub enum DamageCause {
     /// Written by another cluster.
     #[error("belongs to cluster {found:016x}, but the configuration says {configured:016x}")]
     Cluster {
-        /// The log's.
+        /// The cluster ID in the log.
         found: u64,
-        /// The one that was expected.
+        /// The cluster ID in the configuration.
         configured: u64,
     },
     /// Written by another cluster, worker or log.
@@ -121,7 +121,7 @@ pub struct Damage {
     pub offset: u64,
     /// Sequence number of the batch expected there.
     pub batch: u64,
-    /// The record at fault, when it can be told.
+    /// The damaged record, if it can be identified.
     pub record: Option<Lsn>,
     /// The kind of damage.
     pub cause: DamageCause,
@@ -152,20 +152,20 @@ pub enum LogError {
     /// Another process has the log open.
     #[error("{} is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// The log is damaged or foreign: not opened, not changed.
+    /// The log is damaged or belongs to another cluster or worker. It is left unchanged.
     #[error("cannot open the log: {0}")]
     Damage(#[from] Box<Damage>),
-    /// The replay callback refused a frame.
+    /// The replay callback rejected a frame.
     #[error("record {lsn} cannot be replayed: {source}")]
     Replay {
-        /// Ordinal of the frame.
+        /// The frame's log sequence number.
         lsn: Lsn,
         /// The callback's error.
         source: ReplayError,
     },
-    /// The replay callback refused the log as a whole: not opened, not changed.
+    /// The replay callback rejected the log as a whole. The log is left unchanged.
     #[error("cannot open the log: {0}")]
-    Refused(ReplayError),
+    Rejected(ReplayError),
     /// The disk failed while opening or closing.
     #[error(transparent)]
     Disk(DiskError),
@@ -181,7 +181,7 @@ pub enum LogError {
         /// Largest payload in bytes.
         max: usize,
     },
-    /// A block that recovery would refuse; a fault of the caller.
+    /// The caller appended a block that recovery would reject.
     #[error("block {index} of shard {shard} has no predecessor in the log")]
     IndexGap {
         /// Shard of the block.

@@ -1,8 +1,7 @@
-//! The bytes on disk: identity, segment header, batch header, frame header.
+//! The on-disk format of the identity block and of the segment, batch and frame headers.
 //!
-//! Pure encoding and decoding of byte slices, little endian, every length
-//! checked. Knows no file and no order of things; `scan.rs` does. The tables
-//! are in `docs/internals/log.md`. Tested by round trips and by decoding noise.
+//! This module only encodes and decodes byte slices (little endian, every length checked).
+//! `scan.rs` reads the files and checks their order. The layouts are in `docs/internals/log.md`.
 
 use hashing::Sha256;
 
@@ -28,12 +27,12 @@ const CHECKPOINT_MAGIC: [u8; 4] = *b"PSWC";
 const FOOTER_MAGIC: [u8; 4] = *b"PSWF";
 const RELEASED_MAGIC: [u8; 4] = *b"PSWR";
 const ANCHOR_BYTES: usize = 48;
-/// Where magic, version and checksum stand in all three headers, in every
-/// format version, so that an old program can tell "newer" from "damaged".
+/// The offsets of the version and the checksum. They are the same in all headers and format
+/// versions, so that an old program can distinguish a newer header from a damaged one.
 const VERSION_AT: usize = 4;
 const CHECKSUM_AT: usize = 124;
 
-/// Flag of a batch without frames that only carries the watermark.
+/// Marks a *seal*: an empty batch whose watermark proves the previous batch durable.
 pub(crate) const FLAG_SEAL: u16 = 1;
 
 /// Why a header cannot be used.
@@ -41,7 +40,7 @@ pub(crate) const FLAG_SEAL: u16 = 1;
 pub(crate) enum HeaderFault {
     /// No header, or one that does not match its checksum.
     Damaged,
-    /// A sound header of a version that this program does not know.
+    /// A valid header of a version that this program does not know.
     Version(u16),
 }
 
@@ -83,7 +82,7 @@ pub(crate) struct BatchHeader {
     pub(crate) frames: u32,
     pub(crate) prev_hash: [u8; 16],
     pub(crate) body_crc: u32,
-    /// Largest write of this epoch: bounds how far a torn write can reach.
+    /// The maximum write size since the log was opened, which bounds the extent of a torn write.
     pub(crate) write_max: u32,
 }
 
@@ -99,8 +98,7 @@ impl BatchHeader {
     }
 }
 
-/// Hash of a batch: of its header, which holds the checksum of the body and the
-/// hash of the batch before.
+/// Hashes a batch's header, which holds the checksum of the body and the hash of the batch before.
 pub(crate) fn batch_hash(header: &[u8]) -> [u8; 32] {
     Sha256::digest(&header[..BATCH_HEADER_BYTES])
 }
@@ -149,12 +147,12 @@ fn begin(bytes: &mut [u8], magic: [u8; 4]) -> Writer<'_> {
     out
 }
 
-fn seal_checksum(bytes: &mut [u8]) {
+fn write_checksum(bytes: &mut [u8]) {
     let crc = crc32c::crc32c(&bytes[..CHECKSUM_AT]);
     bytes[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Checks magic, checksum and version; leaves the reader behind the version.
+/// Checks magic, checksum and version; leaves the reader after the version.
 fn open(bytes: &[u8], magic: [u8; 4]) -> Result<Reader<'_>, HeaderFault> {
     match open_any(bytes, magic)? {
         (FORMAT_VERSION, reader) => Ok(reader),
@@ -162,7 +160,7 @@ fn open(bytes: &[u8], magic: [u8; 4]) -> Result<Reader<'_>, HeaderFault> {
     }
 }
 
-/// As [`open`], for the caller to judge the version.
+/// Like [`open`], but leaves the version check to the caller.
 fn open_any(bytes: &[u8], magic: [u8; 4]) -> Result<(u16, Reader<'_>), HeaderFault> {
     let Some(bytes) = bytes.first_chunk::<128>() else { return Err(HeaderFault::Damaged) };
     if bytes[..4] != magic {
@@ -183,7 +181,7 @@ impl Identity {
         out.put(&self.worker.to_le_bytes());
         out.put(&self.log.to_le_bytes());
         out.put(&self.cluster.to_le_bytes());
-        seal_checksum(block);
+        write_checksum(block);
     }
 
     pub(crate) fn decode(block: &[u8]) -> Result<Identity, HeaderFault> {
@@ -193,14 +191,13 @@ impl Identity {
     }
 }
 
-/// The block that remembers how many segments were prepared: a directory that
-/// shows fewer has lost some.
+/// Encodes the number of prepared segments. A directory with fewer has lost some.
 pub(crate) fn encode_prepared(segments: u64, block: &mut [u8]) {
     block.fill(0);
     let mut out = begin(block, PREPARED_MAGIC);
     out.put(&[0, 0]);
     out.put(&segments.to_le_bytes());
-    seal_checksum(block);
+    write_checksum(block);
 }
 
 pub(crate) fn decode_prepared(block: &[u8]) -> Result<u64, HeaderFault> {
@@ -209,7 +206,7 @@ pub(crate) fn decode_prepared(block: &[u8]) -> Result<u64, HeaderFault> {
     Ok(from.u64())
 }
 
-/// The chain value of a shard at an index up to which its blocks are released.
+/// A shard's chain hash at the index up to which its blocks may be deleted (released).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Anchor {
     pub(crate) shard: u16,
@@ -217,11 +214,11 @@ pub(crate) struct Anchor {
     pub(crate) chain: [u8; 32],
 }
 
-/// Longest file that says where a log begins: with an anchor for every shard.
+/// The maximum size of an encoded [`Released`], with an anchor for every shard.
 pub(crate) const RELEASED_BYTES_MAX: usize = 128 + (u16::MAX as usize + 1) * ANCHOR_BYTES;
 
-/// Where a log begins whose oldest segments were released: the header of its
-/// first segment, and the shards' chains.
+/// The start of a log whose oldest segments were deleted: the header of its first remaining
+/// segment, and the shards' chain hashes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Released {
     pub(crate) header: SegmentHeader,
@@ -250,7 +247,7 @@ pub(crate) fn encode_released(released: &Released, bytes: &mut Vec<u8>) {
     out.put(&header.prev_hash);
     out.put(&(released.anchors.len() as u32).to_le_bytes());
     out.put(&crc32c::crc32c(&anchors).to_le_bytes());
-    seal_checksum(bytes);
+    write_checksum(bytes);
     bytes.extend_from_slice(&anchors);
 }
 
@@ -272,26 +269,26 @@ pub(crate) fn decode_released(bytes: &[u8]) -> Result<Released, HeaderFault> {
     if count.checked_mul(ANCHOR_BYTES) != Some(body.len()) || crc32c::crc32c(body) != crc {
         return Err(HeaderFault::Damaged);
     }
-    let word =
+    let u64_at =
         |anchor: &[u8], at: usize| u64::from_le_bytes(std::array::from_fn(|i| anchor[at + i]));
     let anchor = |anchor: &[u8]| {
-        let shard = u16::try_from(word(anchor, 0)).map_err(|_| HeaderFault::Damaged)?;
+        let shard = u16::try_from(u64_at(anchor, 0)).map_err(|_| HeaderFault::Damaged)?;
         let chain = std::array::from_fn(|i| anchor[16 + i]);
-        Ok(Anchor { shard, index: word(anchor, 8), chain })
+        Ok(Anchor { shard, index: u64_at(anchor, 8), chain })
     };
     let anchors = body.chunks_exact(ANCHOR_BYTES).map(anchor).collect::<Result<_, _>>()?;
     Ok(Released { header, anchors })
 }
 
-/// Version of checkpoint files that carry a note. Older ones have the log's.
+/// Version of checkpoint files that carry a note. Older ones have [`FORMAT_VERSION`].
 pub(crate) const CHECKPOINT_VERSION: u16 = 2;
 
 /// Header of a checkpoint file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CheckpointHeader {
     pub(crate) identity: Identity,
-    pub(crate) of: Checkpoint,
-    /// `None` in a file of version 1, which has no room for one.
+    pub(crate) checkpoint: Checkpoint,
+    /// `None` in a file of version 1, which has no such field.
     pub(crate) note: Option<CheckpointNote>,
 }
 
@@ -305,12 +302,12 @@ impl CheckpointHeader {
         out.put(&self.identity.worker.to_le_bytes());
         out.put(&self.identity.log.to_le_bytes());
         out.put(&self.identity.cluster.to_le_bytes());
-        out.put(&u64::from(self.of.shard).to_le_bytes());
-        out.put(&self.of.index.to_le_bytes());
-        out.put(&self.of.term.to_le_bytes());
-        out.put(&self.of.chain);
+        out.put(&u64::from(self.checkpoint.shard).to_le_bytes());
+        out.put(&self.checkpoint.index.to_le_bytes());
+        out.put(&self.checkpoint.term.to_le_bytes());
+        out.put(&self.checkpoint.chain);
         out.put(&self.note.unwrap_or([0; CHECKPOINT_NOTE_BYTES]));
-        seal_checksum(bytes);
+        write_checksum(bytes);
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<CheckpointHeader, HeaderFault> {
@@ -323,7 +320,11 @@ impl CheckpointHeader {
         let shard = u16::try_from(from.u64()).map_err(|_| HeaderFault::Damaged)?;
         let (index, term, chain) = (from.u64(), from.u64(), from.take());
         let note = (version >= CHECKPOINT_VERSION).then(|| from.take());
-        Ok(CheckpointHeader { identity, of: Checkpoint { shard, index, term, chain }, note })
+        Ok(CheckpointHeader {
+            identity,
+            checkpoint: Checkpoint { shard, index, term, chain },
+            note,
+        })
     }
 }
 
@@ -334,7 +335,7 @@ pub(crate) fn encode_footer(chunks: u64, size: u64, sum: &[u8; 32], bytes: &mut 
     out.put(&chunks.to_le_bytes());
     out.put(&size.to_le_bytes());
     out.put(sum);
-    seal_checksum(bytes);
+    write_checksum(bytes);
 }
 
 pub(crate) fn decode_footer(bytes: &[u8]) -> Result<(u64, u64, [u8; 32]), HeaderFault> {
@@ -356,7 +357,7 @@ impl SegmentHeader {
         out.put(&self.first_lsn.to_le_bytes());
         out.put(&self.prev_end.to_le_bytes());
         out.put(&self.prev_hash);
-        seal_checksum(block);
+        write_checksum(block);
     }
 
     pub(crate) fn decode(block: &[u8]) -> Result<SegmentHeader, HeaderFault> {
@@ -391,7 +392,7 @@ impl BatchHeader {
         out.put(&self.prev_hash);
         out.put(&self.body_crc.to_le_bytes());
         out.put(&self.write_max.to_le_bytes());
-        seal_checksum(bytes);
+        write_checksum(bytes);
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<BatchHeader, HeaderFault> {
@@ -437,37 +438,36 @@ pub(crate) fn encode_frame(frame: &Frame<'_>, out: &mut [u8]) -> usize {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameFault;
 
-/// The length of the payload behind a frame's header, unchecked.
+/// Returns the payload length from a frame's header, without validating it.
 pub(crate) fn payload_bytes(header: &[u8; FRAME_HEADER_BYTES]) -> usize {
     u32::from_le_bytes(std::array::from_fn(|i| header[4 + i])) as usize
 }
 
-/// Reads the frame at the start of `bytes`; returns it with the bytes used.
-/// The checksum is compared only when `check` is set: inside a batch whose body
-/// checksum holds it says nothing new.
+/// Reads the frame at the start of `bytes`; returns it with the bytes used. The checksum is
+/// compared only when `check` is set, because it is redundant inside a batch with a valid body
+/// checksum.
 pub(crate) fn decode_frame(bytes: &[u8], check: bool) -> Result<(Frame<'_>, usize), FrameFault> {
     let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>().ok_or(FrameFault)?;
-    let word = |at: usize| u64::from_le_bytes(std::array::from_fn(|i| header[at + i]));
-    let half = |at: usize| u32::from_le_bytes(std::array::from_fn(|i| header[at + i]));
+    let u64_at = |at: usize| u64::from_le_bytes(std::array::from_fn(|i| header[at + i]));
+    let u32_at = |at: usize| u32::from_le_bytes(std::array::from_fn(|i| header[at + i]));
     let payload = rest.get(..payload_bytes(header)).ok_or(FrameFault)?;
     let total = FRAME_HEADER_BYTES + payload.len();
-    if check && half(0) != crc32c::crc32c(&bytes[4..total]) {
+    if check && u32_at(0) != crc32c::crc32c(&bytes[4..total]) {
         return Err(FrameFault);
     }
-    let reserved_is_zero = header[9] == 0 && half(12) == 0;
+    let reserved_is_zero = header[9] == 0 && u32_at(12) == 0;
     let kind = FrameKind::from_number(header[8]).filter(|_| reserved_is_zero).ok_or(FrameFault)?;
     let frame = Frame {
         kind,
         shard: u16::from_le_bytes([header[10], header[11]]),
-        term: word(16),
-        index: word(24),
+        term: u64_at(16),
+        index: u64_at(24),
         chain: std::array::from_fn(|i| header[32 + i]),
         payload,
     };
     Ok((frame, total))
 }
 
-/// Whether all bytes are zero.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(64).all(|chunk| chunk.iter().fold(0, |all, byte| all | byte) == 0)
 }
@@ -515,43 +515,43 @@ mod tests {
         }
 
         #[test]
-        fn segment_header_round_trip(words in any::<[u64; 7]>(), worker: u16, prev_hash: [u8; 32]) {
-            let identity = Identity { log: words[0], cluster: words[1], worker };
+        fn segment_header_round_trip(values in any::<[u64; 7]>(), worker: u16, prev_hash: [u8; 32]) {
+            let identity = Identity { log: values[0], cluster: values[1], worker };
             let header = SegmentHeader {
-                identity, segment: words[2], segment_bytes: words[3], first_batch: words[4],
-                first_lsn: words[5], prev_end: words[6], prev_hash,
+                identity, segment: values[2], segment_bytes: values[3], first_batch: values[4],
+                first_lsn: values[5], prev_end: values[6], prev_hash,
             };
             let mut block = [0xaa; BLOCK_BYTES];
             header.encode(&mut block);
             prop_assert_eq!(SegmentHeader::decode(&block), Ok(header));
             identity.encode(&mut block);
             prop_assert_eq!(Identity::decode(&block), Ok(identity));
-            encode_prepared(words[0], &mut block);
-            prop_assert_eq!(decode_prepared(&block), Ok(words[0]));
+            encode_prepared(values[0], &mut block);
+            prop_assert_eq!(decode_prepared(&block), Ok(values[0]));
         }
 
         #[test]
         fn released_and_checkpoint_round_trip(
-            words in any::<[u64; 8]>(), worker: u16, hash: [u8; 32], shards in prop::collection::vec(any::<u16>(), 0..9),
+            values in any::<[u64; 8]>(), worker: u16, hash: [u8; 32], shards in prop::collection::vec(any::<u16>(), 0..9),
         ) {
-            let identity = Identity { log: words[0], cluster: words[1], worker };
+            let identity = Identity { log: values[0], cluster: values[1], worker };
             let header = SegmentHeader {
-                identity, segment: words[2], segment_bytes: words[3], first_batch: words[4],
-                first_lsn: words[5], prev_end: words[6], prev_hash: hash,
+                identity, segment: values[2], segment_bytes: values[3], first_batch: values[4],
+                first_lsn: values[5], prev_end: values[6], prev_hash: hash,
             };
-            let anchor = |shard: &u16| Anchor { shard: *shard, index: words[7], chain: hash };
+            let anchor = |shard: &u16| Anchor { shard: *shard, index: values[7], chain: hash };
             let released = Released { header, anchors: shards.iter().map(anchor).collect() };
             let mut bytes = Vec::new();
             encode_released(&released, &mut bytes);
             prop_assert_eq!(decode_released(&bytes), Ok(released));
-            let of = Checkpoint { shard: worker, index: words[2], term: words[3], chain: hash };
-            let note = (words[0] & 1 == 1).then(|| std::array::from_fn(|i| hash[i % 32]));
-            let header = CheckpointHeader { identity, of, note };
+            let checkpoint = Checkpoint { shard: worker, index: values[2], term: values[3], chain: hash };
+            let note = (values[0] & 1 == 1).then(|| std::array::from_fn(|i| hash[i % 32]));
+            let header = CheckpointHeader { identity, checkpoint, note };
             let mut bytes = [0xaa; 128];
             header.encode(&mut bytes);
             prop_assert_eq!(CheckpointHeader::decode(&bytes), Ok(header));
-            encode_footer(words[4], words[5], &hash, &mut bytes);
-            prop_assert_eq!(decode_footer(&bytes), Ok((words[4], words[5], hash)));
+            encode_footer(values[4], values[5], &hash, &mut bytes);
+            prop_assert_eq!(decode_footer(&bytes), Ok((values[4], values[5], hash)));
         }
 
         #[test]
@@ -580,16 +580,16 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_told_from_damage() {
+    fn a_newer_version_is_distinguished_from_damage() {
         let mut bytes = [0; 128];
         let identity = Identity { log: 1, cluster: 2, worker: 3 };
         identity.encode(&mut bytes);
         bytes[VERSION_AT] = 9;
-        seal_checksum(&mut bytes);
+        write_checksum(&mut bytes);
         assert_eq!(Identity::decode(&bytes), Err(HeaderFault::Version(9)));
     }
 
-    /// The layout is a promise: these bytes may only change with the version.
+    /// The layout may only change together with the format version.
     #[test]
     fn golden_batch_header() {
         let header = BatchHeader {
@@ -611,7 +611,7 @@ mod tests {
         header.encode(&mut bytes);
         let at = |from: usize| bytes[from];
         assert_eq!(&bytes[..8], b"PSWB\x01\x00\x01\x00");
-        let places = [8, 16, 24, 32, 40, 48, 56, 64, 68, 72, 88, 92];
-        assert_eq!(places.map(at), [2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+        let offsets = [8, 16, 24, 32, 40, 48, 56, 64, 68, 72, 88, 92];
+        assert_eq!(offsets.map(at), [2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
     }
 }

@@ -1,10 +1,10 @@
 //! The log's content: frames of opaque payload, and the per-shard hash chain.
 //!
-//! Never knows what a payload means. Tested here and through `format.rs`.
+//! The log never interprets a payload.
 
 use hashing::Sha256;
 
-/// Ordinal of a frame in the log, counted from 1; 0 stands before the first.
+/// A log sequence number: a frame's ordinal, counted from 1. 0 means before the first frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Lsn(pub u64);
 
@@ -20,8 +20,8 @@ impl std::fmt::Display for Lsn {
 #[non_exhaustive]
 #[repr(u8)]
 pub enum FrameKind {
-    /// A link of its shard's chain: `chain = chain_next(previous, payload)`,
-    /// indexes without a gap. An index that goes back replaces what stood there.
+    /// An entry in its shard's hash chain: `chain = chain_next(previous, payload)`. Indexes have no
+    /// gaps. A block with an earlier index replaces the blocks from that index on.
     Block = 1,
     /// Consensus state of a shard; outside the chain.
     HardState = 2,
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn kind_numbers_go_both_ways() {
+    fn frame_kinds_round_trip() {
         for number in 0..=u8::MAX {
             if let Some(kind) = FrameKind::from_number(number) {
                 assert_eq!(kind as u8, number);

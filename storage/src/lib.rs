@@ -1,4 +1,4 @@
-//! The payswitch log: bytes in, position out, durable or refused.
+//! The payswitch write-ahead log.
 //!
 //! One [`Log`] belongs to one worker thread. The worker copies frames into the
 //! open batch, submits it, sleeps on a [`Notify`], and learns with
@@ -6,15 +6,13 @@
 //! in flight; the next one fills meanwhile. Format, recovery and failure rules
 //! are written down in `docs/internals/log.md`.
 //!
-//! This crate never knows what a payload means: no payments, no consensus, no
-//! network. Unsafe code lives in `disk/sys.rs` (system calls without a safe
-//! wrapper) and `disk/uring.rs` (the ring) only.
-//!
-//! Tested by unit tests beside the code, by `tests/wal` on simulated and real disks, by
-//! `tests/archive.rs`, and by `tests/alloc.rs` (no allocation per append).
+//! This crate treats payloads as opaque, and knows nothing of payments, consensus or networks.
+//! Unsafe code lives in `disk/sys.rs` (system calls without a safe wrapper) and `disk/uring.rs`
+//! (the ring) only.
 #![deny(unsafe_code)]
 
 mod archive;
+mod block_index;
 mod chain;
 mod checkpoint;
 mod config;
@@ -26,13 +24,13 @@ mod log;
 mod notify;
 pub mod pace;
 mod patch;
-mod places;
 mod reader;
 mod release;
 mod scan;
 mod verify;
-mod whole;
+mod whole_log;
 
+pub use block_index::{NotInLog, ReadPlan};
 pub use chain::CHAIN_HISTORY;
 pub use checkpoint::{
     CHECKPOINT_CHUNK_MAX, CHECKPOINT_NOTE_BYTES, Checkpoint, CheckpointError, CheckpointFault,
@@ -40,17 +38,16 @@ pub use checkpoint::{
 };
 pub use config::{BATCH_BYTES_LIMIT, BATCH_BYTES_MIN, Backend, LogConfig, Settings};
 pub use disk::{
-    BackendKind, DiskError, DiskFacts, DiskOp, Fallback, FileDisk, Room, SimDisk, Space,
+    BackendKind, DiskError, DiskInfo, DiskOp, DiskUsage, Fallback, FileDisk, SimDisk, Space,
 };
 pub use error::{ConfigFault, Damage, DamageCause, LogError, ReplayError, VerifyError};
 pub use format::{BATCH_HEADER_BYTES, BLOCK_BYTES, FORMAT_VERSION, FRAME_HEADER_BYTES};
 pub use frame::{CHAIN_START, Frame, FrameKind, Lsn, chain_next};
-pub use log::{Closed, Log, LogRelease, LogStats, Recovery, Replay};
+pub use log::{LockedLog, Log, LogRelease, LogStats, Recovery, Replay};
 pub use notify::Notify;
 pub use patch::FillError;
-pub use places::{NotInLog, Route};
 pub use reader::{BlockReadError, BlockReader};
 pub use release::Release;
-pub use scan::{Bookmark, Cut, Position, ShardEnd};
+pub use scan::{Bookmark, Position, ShardEnd, TornTail};
 pub use verify::{FrameAt, VerifyReport, checkpoints, read, verify};
-pub use whole::{WholeLog, WholeReport};
+pub use whole_log::{WholeLog, WholeReport};

@@ -1,21 +1,21 @@
-//! The log itself: one open batch, one in flight, a durable mark.
+//! The log's writer, which fills one batch while the previous one is in flight to the disk.
 //!
-//! Generic over the disk, free of clocks and threads. Everything that is
-//! reported durable was confirmed by the disk; after the first failure nothing
-//! is. Tested by `tests/wal` and `tests/alloc.rs`.
+//! It has no clock or thread. Data is reported durable only after the disk has confirmed it, and
+//! never after a failure. A *seal* is an empty batch that proves the previous batch durable.
 
 mod history;
 mod open;
 
 pub use history::LogRelease;
 pub(crate) use open::load_released;
-pub use open::{Closed, Replay};
+pub use open::{LockedLog, Replay};
 use open::{identity_damage, open_error, shard_ends, start_writing};
 
+use crate::block_index::{BlockIndex, IndexBuilder};
 use crate::chain::Spans;
 use crate::config::{LogConfig, Settings};
 use crate::disk::{
-    Buffer, Disk, DiskError, DiskFacts, DiskOp, FileDisk, Room, SegmentFile, Space, Write,
+    Buffer, Disk, DiskError, DiskInfo, DiskOp, DiskUsage, FileDisk, SegmentFile, Space, Write,
 };
 use crate::error::{DamageCause, LogError, ReplayError};
 use crate::format::{
@@ -24,22 +24,23 @@ use crate::format::{
 };
 use crate::frame::{Frame, Lsn};
 use crate::notify::Notify;
-use crate::places::{Places, RecoveredPlaces};
-use crate::release::{Holdings, remove_before};
-use crate::scan::{Begin, Cut, Found, Position, ScanError, ShardEnd, Verified, scan};
+use crate::release::{SegmentContents, remove_before};
+use crate::scan::{
+    FrameLocation, Position, ScanError, ScanStart, ShardEnd, TornTail, Verified, scan,
+};
 
-/// Every buffer starts with room for a segment header, so that a batch which
-/// opens a segment is one write with it.
+/// Every buffer starts with space for a segment header, so that the header and a segment's first
+/// batch take a single write.
 const BATCH_START: usize = BLOCK_BYTES;
 const BODY_START: usize = BATCH_START + BATCH_HEADER_BYTES;
-/// Bound on waiting for the first segment and for the last writes.
+/// The maximum number of waits, of `WAIT_US` each, for a segment while opening or closing.
 const WAIT_ROUNDS: u32 = 1_000;
 const WAIT_US: u64 = 20_000;
 
 /// The result of opening a log.
 #[derive(Debug, Clone)]
 pub struct Recovery {
-    /// The log's number: random, made with it, and never another one's.
+    /// The log's unique ID, chosen at random when the log is created.
     pub log: u64,
     /// Frames replayed.
     pub frames: u64,
@@ -51,14 +52,14 @@ pub struct Recovery {
     pub last: Lsn,
     /// Where the log ended.
     pub end: Position,
-    /// Whether the last batch was a seal: an orderly or idle end.
+    /// Whether the last batch was a seal, as after a clean shutdown or an idle period.
     pub sealed: bool,
     /// The torn tail that was removed, if any.
-    pub cut: Option<Cut>,
+    pub torn_tail: Option<TornTail>,
     /// Last block of each shard.
     pub shards: Vec<ShardEnd>,
     /// The disk setup in use, and the reason for any fallback.
-    pub disk: DiskFacts,
+    pub disk: DiskInfo,
 }
 
 /// Counters since the log was opened, and its state.
@@ -76,28 +77,28 @@ pub struct LogStats {
     pub seals: u64,
     /// Times a batch had to wait for a prepared segment.
     pub segment_waits: u64,
-    /// Microseconds of the last write until durable.
+    /// The time until the last write was durable, in microseconds.
     pub flush_us_last: u64,
-    /// The longest of them.
+    /// The longest flush time, in microseconds.
     pub flush_us_max: u64,
-    /// The sum of them.
+    /// The sum of all flush times, in microseconds.
     pub flush_us_total: u64,
     /// The current segment; 0 before the first.
     pub segment: u64,
     /// The segment with which the log begins.
     pub first_segment: u64,
-    /// Everything up to here is durable.
+    /// The last durable frame.
     pub durable: Lsn,
-    /// Room on the file system.
+    /// Whether the file system has enough free space.
     pub space: Space,
     /// How full the file system is, as last seen; `None` when unknown.
-    pub room: Option<Room>,
+    pub usage: Option<DiskUsage>,
     /// The disk setup in use, and the reason for any fallback.
-    pub disk: DiskFacts,
+    pub disk: DiskInfo,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Flight {
+struct InFlight {
     last_lsn: u64,
     bytes: usize,
     seal: bool,
@@ -128,9 +129,9 @@ pub struct Log<D: Disk = FileDisk> {
     open: Buffer,
     open_end: usize,
     open_frames: u32,
-    /// The other buffer; away while a write is in flight.
-    resting: Option<Buffer>,
-    flight: Option<Flight>,
+    /// The second buffer, or `None` while a write in flight owns it.
+    idle_buffer: Option<Buffer>,
+    in_flight: Option<InFlight>,
     next_batch: u64,
     next_lsn: u64,
     durable: u64,
@@ -142,14 +143,14 @@ pub struct Log<D: Disk = FileDisk> {
     segment: SegmentFile,
     /// Where the next batch goes in the current segment.
     offset: u64,
-    /// Data was written since the last seal.
+    /// Whether data was written since the last seal.
     unsealed: bool,
     quiet_since_us: Option<u64>,
     waiting_for_segment: bool,
     spans: Spans,
-    places: Places,
-    holdings: Holdings,
-    /// Up to where each shard's blocks are released.
+    block_index: BlockIndex,
+    contents: SegmentContents,
+    /// For each shard, the index up to which its blocks may be deleted.
     anchors: Vec<Anchor>,
     poison: Option<DiskError>,
     counters: Counters,
@@ -159,14 +160,14 @@ impl Log<FileDisk> {
     /// Locks the directory, recovers, calls `replay` for each frame in order,
     /// and is then ready to append. `notify` is woken at every completion.
     ///
-    /// Refuses a damaged, foreign, newer or used log without changing it; a
-    /// torn tail is cut and told in [`Recovery`].
+    /// A log that is damaged, another owner's, of a newer format or in use is rejected unchanged. A
+    /// torn tail is truncated and reported in [`Recovery`].
     pub fn open(
         config: LogConfig,
         notify: Notify,
         replay: &mut dyn FnMut(Frame<'_>) -> Result<(), ReplayError>,
     ) -> Result<(Log<FileDisk>, Recovery), LogError> {
-        Closed::lock(&config, notify)?.open(replay)
+        LockedLog::lock(&config, notify)?.open(replay)
     }
 }
 
@@ -177,11 +178,14 @@ impl<D: Disk> Log<D> {
         settings: Settings,
         replay: &mut dyn FnMut(Frame<'_>) -> Result<(), ReplayError>,
     ) -> Result<(Log<D>, Recovery), LogError> {
-        Closed::with_disk(disk, settings)?.open(replay)
+        LockedLog::with_disk(disk, settings)?.open(replay)
     }
 
-    fn recover(closed: Closed<D>, replay: &mut dyn Replay) -> Result<(Log<D>, Recovery), LogError> {
-        let Closed { mut disk, settings, stored } = closed;
+    fn recover(
+        locked: LockedLog<D>,
+        replay: &mut dyn Replay,
+    ) -> Result<(Log<D>, Recovery), LogError> {
+        let LockedLog { mut disk, settings, stored } = locked;
         let identity = match stored {
             Some(identity) => identity,
             None => Identity {
@@ -191,33 +195,33 @@ impl<D: Disk> Log<D> {
             },
         };
         let released = load_released(&mut disk, &identity)?;
-        let mut recovered = RecoveredPlaces::default();
-        let mut visit = |found: Found, frame: Frame<'_>| {
-            recovered.note(found, &frame);
+        let mut recovered = IndexBuilder::default();
+        let mut visit = |found: FrameLocation, frame: Frame<'_>| {
+            recovered.record(found, &frame);
             replay.frame(frame)
         };
-        let begin = Begin::of(released.as_ref());
+        let begin = ScanStart::after(released.as_ref());
         let scanned = scan(&mut disk, identity, begin, false, &mut visit);
-        let (verified, cut) = match (stored, scanned) {
+        let (verified, torn_tail) = match (stored, scanned) {
             (Some(_), scanned) => scanned.map_err(open_error)?,
             (None, Ok((verified, None))) if verified.batches == 0 => (verified, None),
             (None, Err(ScanError::Disk(error))) => return Err(LogError::Disk(error)),
             (None, _) => return Err(identity_damage(&disk, DamageCause::MissingIdentity)),
         };
-        // The last check that can refuse the log. From here on the log is changed.
-        replay.end(&shard_ends(&verified)).map_err(LogError::Refused)?;
-        if let Some(cut) = &cut {
-            let to = cut.offset + cut.bytes;
-            disk.erase(cut.segment, cut.offset, to).map_err(LogError::Disk)?;
+        // The last check that can reject the log. From here on the log is changed.
+        replay.end(&shard_ends(&verified)).map_err(LogError::Rejected)?;
+        if let Some(torn_tail) = &torn_tail {
+            let to = torn_tail.offset + torn_tail.bytes;
+            disk.erase(torn_tail.segment, torn_tail.offset, to).map_err(LogError::Disk)?;
         }
         remove_before(&mut disk.files(), verified.first_segment).map_err(LogError::Disk)?;
         let current = start_writing(&mut disk, &verified)?;
         let mut log = Log::assemble(disk, settings, identity, &verified, current);
-        (log.places, log.holdings) = recovered.finish();
+        (log.block_index, log.contents) = recovered.finish();
         log.anchors = released.map_or(Vec::new(), |released| released.anchors);
-        log.first_segment()?;
+        log.wait_for_first_segment()?;
         if stored.is_none() {
-            // After the first segment exists: an identity promises segments.
+            // The identity is stored after the first segment, because it implies that one exists.
             log.store_identity()?;
         }
         log.seal_and_wait()?;
@@ -229,9 +233,9 @@ impl<D: Disk> Log<D> {
             last: Lsn(verified.next_lsn - 1),
             end: verified.end,
             sealed: verified.sealed,
-            cut,
+            torn_tail,
             shards: shard_ends(&verified),
-            disk: log.disk.facts(),
+            disk: log.disk.info(),
         };
         Ok((log, recovery))
     }
@@ -244,8 +248,8 @@ impl<D: Disk> Log<D> {
         current: Option<SegmentFile>,
     ) -> Log<D> {
         let bytes = BATCH_START + settings.batch_max_bytes;
-        let (open, resting) = (disk.buffer(bytes), disk.buffer(bytes));
-        disk.register([&open, &resting]);
+        let (open, idle_buffer) = (disk.buffer(bytes), disk.buffer(bytes));
+        disk.register([&open, &idle_buffer]);
         Log {
             disk,
             settings,
@@ -254,8 +258,8 @@ impl<D: Disk> Log<D> {
             open,
             open_end: BODY_START,
             open_frames: 0,
-            resting: Some(resting),
-            flight: None,
+            idle_buffer: Some(idle_buffer),
+            in_flight: None,
             next_batch: verified.next_batch,
             next_lsn: verified.next_lsn,
             durable: verified.next_lsn - 1,
@@ -268,18 +272,18 @@ impl<D: Disk> Log<D> {
             quiet_since_us: None,
             waiting_for_segment: false,
             spans: verified.chains.spans(),
-            places: Places::default(),
-            holdings: Holdings::default(),
+            block_index: BlockIndex::default(),
+            contents: SegmentContents::default(),
             anchors: Vec::new(),
             poison: None,
             counters: Counters::default(),
         }
     }
 
-    /// Copies a frame into the open batch and returns its ordinal. Not durable
-    /// before [`Log::poll`] says so.
+    /// Copies a frame into the open batch and returns its LSN. [`Log::poll`] reports when it is
+    /// durable.
     pub fn append(&mut self, frame: &Frame<'_>) -> Result<Lsn, LogError> {
-        self.sound()?;
+        self.check_poison()?;
         let bytes = FRAME_HEADER_BYTES + frame.payload.len();
         if bytes > self.open.len() - self.open_end {
             let max = self.payload_max();
@@ -291,8 +295,8 @@ impl<D: Disk> Log<D> {
         if !self.spans.admit(frame) {
             return Err(LogError::IndexGap { shard: frame.shard, index: frame.index });
         }
-        self.places.note(frame);
-        self.holdings.note(frame);
+        self.block_index.record(frame);
+        self.contents.record(frame);
         let lsn = Lsn(self.next_lsn);
         self.open_end += encode_frame(frame, &mut self.open[self.open_end..]);
         self.open_frames += 1;
@@ -304,7 +308,7 @@ impl<D: Disk> Log<D> {
 
     /// Bytes left in the open batch. A frame takes [`FRAME_HEADER_BYTES`] and
     /// its payload.
-    pub fn room(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.open.len() - self.open_end
     }
 
@@ -313,33 +317,32 @@ impl<D: Disk> Log<D> {
         self.settings.batch_max_bytes - BATCH_HEADER_BYTES - FRAME_HEADER_BYTES
     }
 
-    /// Starts writing the open batch, unless it is empty, a write is in flight,
-    /// or no segment is ready; says whether one was started.
+    /// Starts writing the open batch, unless it is empty, a write is in flight, or no segment is
+    /// ready. Returns whether a write was started.
     pub fn submit(&mut self) -> Result<bool, LogError> {
-        self.sound()?;
+        self.check_poison()?;
         if self.open_frames == 0 {
             return Ok(false);
         }
         self.start(false)
     }
 
-    /// The durable mark, when a write has completed since the last call.
-    /// Never blocks.
+    /// Returns the last durable LSN if a write has completed since the last call. Never blocks.
     pub fn poll(&mut self) -> Result<Option<Lsn>, LogError> {
-        self.sound()?;
-        if self.flight.is_none() {
+        self.check_poison()?;
+        if self.in_flight.is_none() {
             return Ok(None);
         }
         let Some(written) = self.disk.poll() else { return Ok(None) };
-        self.resting = Some(written.buffer);
-        let Some(flight) = self.flight.take() else { return Ok(None) };
+        self.idle_buffer = Some(written.buffer);
+        let Some(flight) = self.in_flight.take() else { return Ok(None) };
         if let Err(error) = written.result {
             return Err(self.stop(error));
         }
         self.count(flight, written.elapsed_us);
         debug_assert!(flight.last_lsn >= self.durable, "the durable mark never goes back");
         self.durable = flight.last_lsn;
-        self.holdings.landed();
+        self.contents.on_durable();
         // Nothing was started since: this is where the completed write ends.
         self.durable_end = Position { segment: self.segment.id, offset: self.offset };
         Ok(Some(Lsn(self.durable)))
@@ -347,7 +350,7 @@ impl<D: Disk> Log<D> {
 
     /// Whether a write is in flight.
     pub fn in_flight(&self) -> bool {
-        self.flight.is_some()
+        self.in_flight.is_some()
     }
 
     /// Whether the open batch holds frames that no write was started for: the
@@ -356,7 +359,7 @@ impl<D: Disk> Log<D> {
         self.open_frames > 0
     }
 
-    /// Everything up to here is durable.
+    /// Returns the last durable LSN.
     pub fn durable(&self) -> Lsn {
         Lsn(self.durable)
     }
@@ -366,12 +369,10 @@ impl<D: Disk> Log<D> {
         Lsn(self.next_lsn - 1)
     }
 
-    /// To be called now and then with the time in microseconds. After
-    /// `idle_seal_us` without traffic, writes an empty batch that proves the
-    /// last one durable.
+    /// Call this periodically. After `idle_seal_us` without traffic, it writes a seal.
     pub fn idle(&mut self, now_us: u64) -> Result<(), LogError> {
-        self.sound()?;
-        if self.flight.is_some() || self.open_frames > 0 {
+        self.check_poison()?;
+        if self.in_flight.is_some() || self.open_frames > 0 {
             self.quiet_since_us = None;
             return Ok(());
         }
@@ -385,12 +386,12 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Writes what is open, waits, seals, waits, and ends.
+    /// Flushes the open batch and a final seal, and waits until both are durable.
     pub fn close(mut self) -> Result<(), LogError> {
-        self.sound()?;
-        self.wait_flight()?;
+        self.check_poison()?;
+        self.wait_for_write()?;
         if self.open_frames > 0 {
-            self.start_waiting(false)?;
+            self.write_and_wait(false)?;
         }
         if self.unsealed {
             self.seal_and_wait()?;
@@ -398,7 +399,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Room on the file system.
+    /// Returns whether the file system has enough free space.
     pub fn space(&self) -> Space {
         self.disk.space()
     }
@@ -420,12 +421,12 @@ impl<D: Disk> Log<D> {
             first_segment: self.first_segment,
             durable: Lsn(self.durable),
             space: self.disk.space(),
-            room: self.disk.room(),
-            disk: self.disk.facts(),
+            usage: self.disk.usage(),
+            disk: self.disk.info(),
         }
     }
 
-    fn sound(&self) -> Result<(), LogError> {
+    fn check_poison(&self) -> Result<(), LogError> {
         self.poison.map_or(Ok(()), |error| Err(LogError::Poisoned(error)))
     }
 
@@ -434,7 +435,7 @@ impl<D: Disk> Log<D> {
         LogError::Poisoned(error)
     }
 
-    fn count(&mut self, flight: Flight, elapsed_us: u64) {
+    fn count(&mut self, flight: InFlight, elapsed_us: u64) {
         let counters = &mut self.counters;
         counters.batches += 1;
         counters.seals += u64::from(flight.seal);
@@ -446,22 +447,22 @@ impl<D: Disk> Log<D> {
 
     /// Starts the write of the open batch, empty for a seal.
     fn start(&mut self, seal: bool) -> Result<bool, LogError> {
-        let Some(resting) = self.resting.take() else { return Ok(false) };
+        let Some(idle_buffer) = self.idle_buffer.take() else { return Ok(false) };
         let bytes = (self.open_end - BATCH_START).next_multiple_of(BLOCK_BYTES);
         let opens_segment = self.offset + bytes as u64 > self.segment.bytes;
         let prev_end = self.offset;
         if opens_segment && !self.enter_next_segment(bytes as u64)? {
-            self.resting = Some(resting);
+            self.idle_buffer = Some(idle_buffer);
             return Ok(false);
         }
         if opens_segment {
             self.write_segment_header(prev_end);
         }
         let batch_offset = self.offset;
-        self.places.close_batch(Position { segment: self.segment.id, offset: batch_offset });
-        self.holdings.close_batch(self.segment.id);
+        self.block_index.close_batch(Position { segment: self.segment.id, offset: batch_offset });
+        self.contents.close_batch(self.segment.id);
         self.write_batch_header(seal, bytes);
-        let mut buffer = std::mem::replace(&mut self.open, resting);
+        let mut buffer = std::mem::replace(&mut self.open, idle_buffer);
         buffer[self.open_end..BATCH_START + bytes].fill(0);
         let header_bytes = if opens_segment { BLOCK_BYTES } else { 0 };
         let write = Write {
@@ -471,7 +472,7 @@ impl<D: Disk> Log<D> {
             offset: batch_offset - header_bytes as u64,
         };
         let bytes = write.bytes;
-        self.flight = Some(Flight { last_lsn: self.next_lsn - 1, bytes, seal });
+        self.in_flight = Some(InFlight { last_lsn: self.next_lsn - 1, bytes, seal });
         self.open_end = BODY_START;
         self.open_frames = 0;
         self.unsealed = !seal;
@@ -480,7 +481,7 @@ impl<D: Disk> Log<D> {
         Ok(true)
     }
 
-    /// Goes over to the next segment, which must hold a batch of `bytes`.
+    /// Switches to the next segment, which must hold a batch of `bytes`.
     fn enter_next_segment(&mut self, bytes: u64) -> Result<bool, LogError> {
         let Some(segment) = self.disk.next_segment().map_err(|error| self.stop(error))? else {
             self.counters.segment_waits += u64::from(!self.waiting_for_segment);
@@ -490,7 +491,7 @@ impl<D: Disk> Log<D> {
         self.waiting_for_segment = false;
         assert_eq!(segment.id, self.segment.id + 1, "segments are used in order");
         if BLOCK_BYTES as u64 + bytes > segment.bytes {
-            // A batch written past the segment's end would be refused at the next start.
+            // A batch written past the segment's end would be rejected at the next start.
             return Err(self.stop(DiskError::short(DiskOp::Prepare)));
         }
         self.segment = segment;
@@ -536,10 +537,10 @@ impl<D: Disk> Log<D> {
         self.offset += disk_bytes as u64;
     }
 
-    /// A new log needs its first segment before anything else.
-    fn first_segment(&mut self) -> Result<(), LogError> {
+    /// Waits until a new log has its first segment.
+    fn wait_for_first_segment(&mut self) -> Result<(), LogError> {
         for _ in 0..WAIT_ROUNDS {
-            if self.segment.id > 0 || self.disk.facts().spares > 0 {
+            if self.segment.id > 0 || self.disk.info().spares > 0 {
                 return Ok(());
             }
             if let Some(error) = self.disk.failure() {
@@ -557,23 +558,23 @@ impl<D: Disk> Log<D> {
     }
 
     fn seal_and_wait(&mut self) -> Result<(), LogError> {
-        self.start_waiting(true)
+        self.write_and_wait(true)
     }
 
     /// Starts a write, waiting for a segment when needed, and waits for it.
-    fn start_waiting(&mut self, seal: bool) -> Result<(), LogError> {
+    fn write_and_wait(&mut self, seal: bool) -> Result<(), LogError> {
         for _ in 0..WAIT_ROUNDS {
             if self.start(seal)? {
-                return self.wait_flight();
+                return self.wait_for_write();
             }
             self.disk.wait(WAIT_US);
         }
         Err(LogError::NoSegment)
     }
 
-    /// Waits as long as it takes: a write in flight always ends.
-    fn wait_flight(&mut self) -> Result<(), LogError> {
-        while self.flight.is_some() {
+    /// Waits without a timeout, because a write in flight always ends.
+    fn wait_for_write(&mut self) -> Result<(), LogError> {
+        while self.in_flight.is_some() {
             if self.poll()?.is_none() {
                 self.disk.wait(WAIT_US);
             }

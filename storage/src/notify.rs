@@ -12,8 +12,7 @@ use crate::disk::sys;
 #[derive(Debug)]
 struct Inner {
     event: OwnedFd,
-    /// Set from a wake until the sleeper has taken it: further wakes cost no
-    /// system call.
+    /// Whether a wake is waiting to be consumed. Further wakes then cost no system call.
     pending: AtomicBool,
 }
 
@@ -30,20 +29,20 @@ impl Notify {
         Ok(Notify { inner: Arc::new(inner) })
     }
 
-    /// Wakes the sleeper, now or when it next waits.
+    /// Wakes the worker, now or when it next waits.
     pub fn wake(&self) {
         if !self.inner.pending.swap(true, Ordering::AcqRel) {
             sys::eventfd_write(&self.inner.event);
         }
     }
 
-    /// Sleeps until woken or until `timeout_us` microseconds have passed; says
-    /// whether it was woken. For one sleeper at a time.
+    /// Sleeps until woken or until `timeout_us` microseconds have passed. Returns whether it was
+    /// woken. Only one thread may wait at a time.
     pub fn wait(&self, timeout_us: u64) -> bool {
         let woken = self.inner.pending.load(Ordering::Acquire)
             || sys::poll_readable(&self.inner.event, timeout_us);
-        // Drain before the flag falls: a wake in between finds the flag still
-        // set, and what it published is seen by the caller after the swap.
+        // Drain before clearing the flag: a wake in between finds the flag still set, and what it
+        // published is seen by the caller after the swap.
         let drained = sys::eventfd_drain(&self.inner.event);
         let flagged = self.inner.pending.swap(false, Ordering::AcqRel);
         woken || drained || flagged

@@ -1,4 +1,4 @@
-//! One budget for a site's background work.
+//! Throttles a site's background work with a shared CPU and disk budget.
 //!
 //! A low priority does not keep that work out of the payments' latency: the scheduler lets a running
 //! thread finish its time slice, and hosts throttle virtual cores that are never idle. So jobs run in
@@ -16,13 +16,13 @@ use crate::disk::cpu_time;
 use budget::{Budget, SLICE, Usage, must_yield};
 
 /// The time between two checks whether payments still queue.
-const YIELD: Duration = Duration::from_millis(3);
-/// A resting job notices within this time that it has become urgent.
+const YIELD_INTERVAL: Duration = Duration::from_millis(3);
+/// A sleeping job detects within this time that it has become urgent.
 const SLEEP_MAX: Duration = Duration::from_millis(10);
 /// A job that was idle for this long has worked off its backlog.
-const BREAK: Duration = Duration::from_millis(100);
+const IDLE_GAP: Duration = Duration::from_millis(100);
 
-/// Only jobs lock it. The worker uses the atomics below.
+/// Only jobs lock the budget. The worker thread uses the atomics below.
 static BUDGET: LazyLock<Mutex<Budget>> = LazyLock::new(|| Mutex::new(Budget::new(Instant::now())));
 static PRESSURE: AtomicU32 = AtomicU32::new(0);
 static URGENT: [AtomicU32; 4] = [const { AtomicU32::new(0) }; 4];
@@ -69,18 +69,18 @@ impl Job {
     }
 
     /// Exempts the job from the budget while something waits for it.
-    pub fn hurry(self) -> Hurry {
+    pub fn hurry(self) -> HurryGuard {
         URGENT[self as usize].fetch_add(1, Relaxed);
-        Hurry(self)
+        HurryGuard(self)
     }
 }
 
-/// The exemption ends when this is dropped.
+/// Exempts a job from the budget until it is dropped.
 #[derive(Debug)]
 #[must_use]
-pub struct Hurry(Job);
+pub struct HurryGuard(Job);
 
-impl Drop for Hurry {
+impl Drop for HurryGuard {
     fn drop(&mut self) {
         URGENT[self.0 as usize].fetch_sub(1, Relaxed);
     }
@@ -96,7 +96,7 @@ pub struct Backlog {
 impl Backlog {
     /// Notes that a task begins. One that directly follows another continues its backlog.
     pub fn begin(&mut self) {
-        if self.ended.take().is_some_and(|ended| ended.elapsed() >= BREAK) {
+        if self.ended.take().is_some_and(|ended| ended.elapsed() >= IDLE_GAP) {
             self.since = None;
         }
         self.since.get_or_insert_with(Instant::now);
@@ -107,8 +107,8 @@ impl Backlog {
         self.ended = Some(Instant::now());
     }
 
-    /// The backlog of a job that knows its size: `debt` is 1 at the limit.
-    pub fn of(job: Job, debt: f32) -> Self {
+    /// Creates a backlog from its size instead of its age. `debt` is 1 at the job's limit.
+    pub fn from_debt(job: Job, debt: f32) -> Self {
         let age = job.delay_max().mul_f32(debt.min(1.0));
         Self { since: Instant::now().checked_sub(age), ended: None }
     }
@@ -129,13 +129,13 @@ impl Slice {
         Self { job, backlog_since, start: Instant::now(), cpu_before, disk_bytes: 0 }
     }
 
-    /// From 0 to 1. `None`: the job must not wait.
+    /// Returns the backlog's age as a fraction of its limit, or `None` if the job must not wait.
     fn debt(&self) -> Option<f32> {
         let debt = self.backlog_since.elapsed().div_duration_f32(self.job.delay_max());
         (debt < 1.0 && URGENT[self.job as usize].load(Relaxed) == 0).then_some(debt)
     }
 
-    /// Returns when the next slice may begin.
+    /// Sleeps until the next slice may begin.
     fn wait(&self) -> Option<()> {
         let debt = self.debt()?;
         let cpu = cpu_time(libc::CLOCK_THREAD_CPUTIME_ID).saturating_sub(self.cpu_before);
@@ -143,7 +143,7 @@ impl Slice {
         let period = budget().charge(cpu, self.disk_bytes, debt);
         self.sleep_until(self.start + period)?;
         while must_yield(f32::from_bits(PRESSURE.load(Relaxed)), self.debt()?) {
-            std::thread::sleep(YIELD);
+            std::thread::sleep(YIELD_INTERVAL);
         }
         let turn = budget().reserve_turn(Instant::now(), debt);
         self.sleep_until(turn)
@@ -168,7 +168,7 @@ fn usage() -> Usage {
     let uptime = std::fs::read_to_string("/proc/uptime").unwrap_or_default();
     Usage {
         cores: *CORES as f64,
-        own_s: cpu_time(libc::CLOCK_PROCESS_CPUTIME_ID).as_secs_f64(),
+        process_s: cpu_time(libc::CLOCK_PROCESS_CPUTIME_ID).as_secs_f64(),
         idle_s: uptime
             .split_whitespace()
             .nth(1)
@@ -177,8 +177,8 @@ fn usage() -> Usage {
     }
 }
 
-/// Marks a place where a job may sleep. Whoever waits for a lock that the caller holds must
-/// [`Job::hurry`] it.
+/// Marks a point where a job may sleep. Whoever waits for a lock that the caller holds must call
+/// [`Job::hurry`].
 pub fn pause_point() {
     if let Some(slice) = CURRENT.get().filter(|slice| slice.start.elapsed() >= SLICE) {
         slice.wait();
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_job_yields_to_payments_until_its_limit_or_until_it_is_urgent() {
-        let slice = |job, debt| Slice::begin(job, Backlog::of(job, debt).since.unwrap());
+        let slice = |job, debt| Slice::begin(job, Backlog::from_debt(job, debt).since.unwrap());
         set_pressure(f32::MAX);
         let late = slice(Job::Books, 0.99);
         assert_eq!((late.wait(), late.debt()), (None, None));
@@ -232,12 +232,12 @@ mod tests {
 
     #[test]
     fn a_backlog_ends_only_with_a_break() {
-        let mut backlog = Backlog::of(Job::Books, 0.5);
+        let mut backlog = Backlog::from_debt(Job::Books, 0.5);
         let since = backlog.since;
         backlog.ended = Some(Instant::now() + Duration::from_secs(3600));
         backlog.begin();
         assert_eq!(backlog.since, since);
-        backlog.ended = Some(Instant::now() - BREAK);
+        backlog.ended = Some(Instant::now() - IDLE_GAP);
         backlog.begin();
         assert!(backlog.since > since);
     }

@@ -1,10 +1,9 @@
-//! Reading blocks back, for a follower that was away.
+//! Reads blocks back from the log, for a follower that needs to catch up.
 //!
-//! A reader works off the worker's thread, from the files, and only up to what
-//! was durable when the log gave it a [`Route`]. Every batch header, body, segment
-//! header and chain value on the way is verified. Tested by `tests/wal/reader.rs`
-//! against a model, on the simulated disk and on files while the log is written.
+//! A reader runs outside the worker's thread, and reads only what was durable when the log made its
+//! [`ReadPlan`]. It verifies every header, batch body and chain value that it passes.
 
+use crate::block_index::{NotInLog, ReadPlan};
 use crate::config::BATCH_BYTES_LIMIT;
 use crate::disk::{Buffer, DiskError, FilePages, PageFault, Pages, segment_path};
 use crate::error::{Damage, DamageCause};
@@ -13,17 +12,16 @@ use crate::format::{
     decode_frame, is_zero,
 };
 use crate::frame::{Frame, FrameKind, Lsn, chain_next};
-use crate::places::{NotInLog, Route};
 use crate::scan::Position;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Bytes asked from the disk at a time, unless a batch is larger.
+/// The size of one read from the disk, unless a batch is larger.
 const READ_BYTES: usize = 256 << 10;
 
 /// Why blocks cannot be read back.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockReadError {
-    /// Never there, replaced by a checkpoint, or released meanwhile.
+    /// The block never existed, was replaced by a checkpoint, or was deleted meanwhile.
     #[error(transparent)]
     Gone(#[from] NotInLog),
     /// Durable data fails verification.
@@ -40,7 +38,7 @@ pub struct BlockReader<P: Pages = FilePages> {
     pages: P,
     identity: Identity,
     window: Window,
-    /// Blocks of the batch at hand: index, chain value, place in the batch.
+    /// The current batch's blocks: index, chain value and offset in the batch.
     found: Vec<(u64, [u8; 32], usize)>,
 }
 
@@ -50,7 +48,7 @@ impl<P: Pages> Clone for BlockReader<P> {
     }
 }
 
-/// Bytes of one segment that were read and not used up.
+/// Buffered bytes of one segment.
 #[derive(Debug)]
 struct Window {
     buffer: Buffer,
@@ -58,25 +56,25 @@ struct Window {
     filled: usize,
 }
 
-/// How far a call has come.
-struct Walk<'r> {
-    route: &'r Route,
-    want: u64,
-    /// Chain value before `want`.
+/// The progress of one [`BlockReader::blocks`] call.
+struct Cursor<'r> {
+    plan: &'r ReadPlan,
+    next_index: u64,
+    /// The chain value before the block `next`.
     chain: Option<[u8; 32]>,
-    left: usize,
-    handed: bool,
+    bytes_left: usize,
+    delivered: bool,
 }
 
 /// The batch that was read last.
 #[derive(Clone, Copy)]
-struct Previous {
+struct PreviousBatch {
     batch: u64,
     hash: [u8; 32],
 }
 
 /// The content found at a position.
-enum Stands {
+enum Content {
     Batch(BatchHeader),
     SegmentEnd,
 }
@@ -87,50 +85,50 @@ impl<P: Pages> BlockReader<P> {
         BlockReader { pages, identity, window, found: Vec::new() }
     }
 
-    /// Hands the route's blocks to `each`, in order, until their headers and
-    /// payloads reach `max_bytes`; a single block may exceed it. Returns the
-    /// index to ask for next: less than [`Route::to`] when `max_bytes` or the
-    /// durable end came first.
+    /// Passes the plan's blocks to `each`, in order, until their headers and payloads reach
+    /// `max_bytes`; a single block may exceed it. Returns the index to read next: less than
+    /// [`ReadPlan::to`] when `max_bytes` or the durable end came first.
     ///
     /// # Errors
     /// [`BlockReadError`]; the blocks passed to `each` before the error are valid.
     pub fn blocks(
         &mut self,
-        route: &Route,
+        plan: &ReadPlan,
         max_bytes: usize,
         each: &mut dyn FnMut(Frame<'_>),
     ) -> Result<u64, BlockReadError> {
-        // An earlier route may have ended inside these bytes.
+        // An earlier read may have ended inside these bytes.
         self.window.filled = 0;
-        let (want, chain) = (route.from, route.before);
-        let mut walk = Walk { route, want, chain, left: max_bytes, handed: false };
-        for (nth, leg) in route.legs.iter().enumerate() {
-            let limit = route.legs.get(nth + 1).map_or(route.to, |next| next.index);
-            if !self.leg(&mut walk, leg.at, limit, each)? {
+        let (next_index, chain) = (plan.from, plan.prev_chain);
+        let mut cursor =
+            Cursor { plan, next_index, chain, bytes_left: max_bytes, delivered: false };
+        for (nth, run) in plan.runs.iter().enumerate() {
+            let limit = plan.runs.get(nth + 1).map_or(plan.to, |next| next.index);
+            if !self.read_run(&mut cursor, run.at, limit, each)? {
                 break;
             }
         }
-        Ok(walk.want)
+        Ok(cursor.next_index)
     }
 
-    /// Reads from `at` until `limit`; says whether it got there.
-    fn leg(
+    /// Reads from `at` up to the index `limit`. Returns whether it reached that index.
+    fn read_run(
         &mut self,
-        walk: &mut Walk<'_>,
+        cursor: &mut Cursor<'_>,
         mut at: Position,
         limit: u64,
         each: &mut dyn FnMut(Frame<'_>),
     ) -> Result<bool, BlockReadError> {
         let mut previous = None;
-        while walk.want < limit {
-            if at >= walk.route.end {
+        while cursor.next_index < limit {
+            if at >= cursor.plan.end {
                 return Ok(false);
             }
-            match self.look(walk, at, previous)? {
-                Stands::SegmentEnd => at = self.next_segment(walk, at, previous)?,
-                Stands::Batch(header) => {
-                    previous = Some(self.load_batch(walk, at, &header)?);
-                    if !self.hand_out(walk, at, &header, limit, each)? {
+            match self.read_header(cursor, at, previous)? {
+                Content::SegmentEnd => at = self.next_segment(cursor, at, previous)?,
+                Content::Batch(header) => {
+                    previous = Some(self.load_batch(cursor, at, &header)?);
+                    if !self.deliver(cursor, at, &header, limit, each)? {
                         return Ok(false);
                     }
                     at.offset += header.disk_bytes();
@@ -140,47 +138,47 @@ impl<P: Pages> BlockReader<P> {
         Ok(true)
     }
 
-    /// Judges the batch header at `at`.
-    fn look(
+    /// Reads and validates the batch header at `at`.
+    fn read_header(
         &mut self,
-        walk: &Walk<'_>,
+        cursor: &Cursor<'_>,
         at: Position,
-        previous: Option<Previous>,
-    ) -> Result<Stands, BlockReadError> {
-        let is_last = at.segment == walk.route.end.segment;
-        let block = match self.load(walk, at, BLOCK_BYTES)? {
+        previous: Option<PreviousBatch>,
+    ) -> Result<Content, BlockReadError> {
+        let is_last = at.segment == cursor.plan.end.segment;
+        let block = match self.load(cursor, at, BLOCK_BYTES)? {
             Some(bytes) => bytes,
             None if is_last => return Err(damage(&self.pages, at, 0, DamageCause::SegmentLength)),
-            None => return Ok(Stands::SegmentEnd),
+            None => return Ok(Content::SegmentEnd),
         };
         let header = match BatchHeader::decode(block) {
             Ok(header) => header,
             Err(HeaderFault::Damaged) if !is_last && is_zero(block) => {
-                return Ok(Stands::SegmentEnd);
+                return Ok(Content::SegmentEnd);
             }
             Err(fault) => return Err(self.bad_header(at, fault, DamageCause::BatchHeader)),
         };
         let in_order = previous.is_none_or(|before| {
             header.batch == before.batch + 1 && header.prev_hash == before.hash[..16]
         });
-        let at_home = header.log == self.identity.log
+        let belongs_here = header.log == self.identity.log
             && (header.segment, header.offset) == (at.segment, at.offset)
             && header.body_bytes as usize <= BATCH_BYTES_LIMIT;
-        if in_order && at_home {
-            return Ok(Stands::Batch(header));
+        if in_order && belongs_here {
+            return Ok(Content::Batch(header));
         }
         Err(damage(&self.pages, at, header.batch, DamageCause::Misplaced))
     }
 
-    /// The segment at `at` ends here, if the next one says so.
+    /// Moves to the next segment, whose header must confirm that this one ends at `at`.
     fn next_segment(
         &mut self,
-        walk: &Walk<'_>,
+        cursor: &Cursor<'_>,
         at: Position,
-        previous: Option<Previous>,
+        previous: Option<PreviousBatch>,
     ) -> Result<Position, BlockReadError> {
         let next = Position { segment: at.segment + 1, offset: 0 };
-        let Some(block) = self.load(walk, next, BLOCK_BYTES)? else {
+        let Some(block) = self.load(cursor, next, BLOCK_BYTES)? else {
             return Err(damage(&self.pages, next, 0, DamageCause::SegmentLength));
         };
         let header = match SegmentHeader::decode(block) {
@@ -197,19 +195,19 @@ impl<P: Pages> BlockReader<P> {
         if continues {
             return Ok(Position { offset: BLOCK, ..next });
         }
-        // The batch that the next segment names is not where we are.
+        // The next segment's header names a different last batch.
         Err(damage(&self.pages, at, header.first_batch - 1, DamageCause::BatchHeader))
     }
 
     /// Reads and verifies the whole batch at `at`, which stays in the window.
     fn load_batch(
         &mut self,
-        walk: &Walk<'_>,
+        cursor: &Cursor<'_>,
         at: Position,
         header: &BatchHeader,
-    ) -> Result<Previous, BlockReadError> {
+    ) -> Result<PreviousBatch, BlockReadError> {
         let bytes = header.disk_bytes() as usize;
-        let cause = match self.load(walk, at, bytes)? {
+        let cause = match self.load(cursor, at, bytes)? {
             None => DamageCause::SegmentLength,
             Some(batch) => {
                 let (body, padding) = body_of(batch, header);
@@ -218,7 +216,7 @@ impl<P: Pages> BlockReader<P> {
                 } else if !is_zero(padding) {
                     DamageCause::Padding
                 } else {
-                    return Ok(Previous { batch: header.batch, hash: batch_hash(batch) });
+                    return Ok(PreviousBatch { batch: header.batch, hash: batch_hash(batch) });
                 }
             }
         };
@@ -226,61 +224,61 @@ impl<P: Pages> BlockReader<P> {
     }
 
     /// Passes the wanted blocks of the buffered batch to `each`. Returns whether to continue.
-    fn hand_out(
+    fn deliver(
         &mut self,
-        walk: &mut Walk<'_>,
+        cursor: &mut Cursor<'_>,
         at: Position,
         header: &BatchHeader,
         limit: u64,
         each: &mut dyn FnMut(Frame<'_>),
     ) -> Result<bool, BlockReadError> {
-        let shard = walk.route.shard;
+        let shard = cursor.plan.shard;
         let (body, _) = body_of(self.window.bytes(at), header);
         if !collect(body, header.frames, shard, &mut self.found) {
             return Err(damage(&self.pages, at, header.batch, DamageCause::Record));
         }
-        for &(index, chain, place) in &self.found {
+        for &(index, chain, start) in &self.found {
             if index >= limit {
                 return Ok(true);
             }
             let bad = |cause| {
-                let offset = at.offset + (BATCH_HEADER_BYTES + place) as u64;
+                let offset = at.offset + (BATCH_HEADER_BYTES + start) as u64;
                 Err(damage(&self.pages, Position { offset, ..at }, header.batch, cause))
             };
-            if index > walk.want {
+            if index > cursor.next_index {
                 return bad(DamageCause::IndexGap { shard, index });
             }
-            if index < walk.want {
-                walk.chain = (index + 1 == walk.want).then_some(chain).or(walk.chain);
+            if index < cursor.next_index {
+                cursor.chain = (index + 1 == cursor.next_index).then_some(chain).or(cursor.chain);
                 continue;
             }
-            let Ok((frame, bytes)) = decode_frame(&body[place..], false) else {
+            let Ok((frame, bytes)) = decode_frame(&body[start..], false) else {
                 return bad(DamageCause::Record);
             };
-            if walk.chain.is_some_and(|before| chain_next(&before, frame.payload) != chain) {
+            if cursor.chain.is_some_and(|before| chain_next(&before, frame.payload) != chain) {
                 return bad(DamageCause::Chain { shard, index });
             }
-            if walk.handed && bytes > walk.left {
+            if cursor.delivered && bytes > cursor.bytes_left {
                 return Ok(false);
             }
             each(frame);
-            walk.handed = true;
-            walk.left = walk.left.saturating_sub(bytes);
-            (walk.want, walk.chain) = (index + 1, Some(chain));
+            cursor.delivered = true;
+            cursor.bytes_left = cursor.bytes_left.saturating_sub(bytes);
+            (cursor.next_index, cursor.chain) = (index + 1, Some(chain));
         }
         Ok(true)
     }
 
-    /// `bytes` bytes at `at`; `None` when the segment is shorter.
+    /// Returns `bytes` bytes at `at`, or `None` if the segment is shorter.
     fn load(
         &mut self,
-        walk: &Walk<'_>,
+        cursor: &Cursor<'_>,
         at: Position,
         bytes: usize,
     ) -> Result<Option<&[u8]>, BlockReadError> {
         let window = &mut self.window;
         if !window.holds(at, bytes) {
-            let end = walk.route.end;
+            let end = cursor.plan.end;
             let durable = if at.segment < end.segment { u64::MAX } else { end.offset };
             let wanted = (bytes.max(READ_BYTES) as u64).min(durable.saturating_sub(at.offset));
             let wanted = wanted as usize;
@@ -291,7 +289,7 @@ impl<P: Pages> BlockReader<P> {
             window.filled = match self.pages.read(at, &mut window.buffer[..wanted]) {
                 Ok(filled) => filled,
                 Err(PageFault::Gone) => {
-                    let (shard, index) = (walk.route.shard, walk.want);
+                    let (shard, index) = (cursor.plan.shard, cursor.next_index);
                     return Err(NotInLog { shard, index, first: None }.into());
                 }
                 Err(PageFault::Unreadable) => {
@@ -320,7 +318,7 @@ impl Window {
             && at.offset + bytes as u64 <= self.at.offset + self.filled as u64
     }
 
-    /// From `at`, which is held, to the end of what was read.
+    /// Returns the buffered bytes from `at` on, which must be within the window.
     fn bytes(&self, at: Position) -> &[u8] {
         &self.buffer[(at.offset - self.at.offset) as usize..self.filled]
     }
@@ -331,8 +329,8 @@ fn body_of<'a>(batch: &'a [u8], header: &BatchHeader) -> (&'a [u8], &'a [u8]) {
     batch.split_at(header.body_bytes as usize)
 }
 
-/// The shard's blocks that count after this batch, in order; `false` when a
-/// frame cannot be decoded.
+/// Collects the shard's blocks that are not replaced within this batch, in order. Returns `false`
+/// if a frame cannot be decoded.
 fn collect(body: &[u8], frames: u32, shard: u16, found: &mut Vec<(u64, [u8; 32], usize)>) -> bool {
     found.clear();
     let mut at = 0;

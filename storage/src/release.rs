@@ -1,11 +1,11 @@
-//! Log compaction: deletes the oldest segments.
+//! Log compaction: deletes (*releases*) the oldest segments.
 //!
 //! The log tracks each segment's contents. [`crate::Log::plan_release`] decides on the worker's
 //! thread, from memory, which segments are no longer needed. [`Release::run`] deletes them on any
 //! other thread: it first records the new beginning durably in the file `released`, then removes
 //! the segments, oldest first. A crash at any point leaves either the old beginning, or the new one
 //! with leftover segments that the next start ignores and removes. A segment that is missing after
-//! the recorded beginning is still damage. Tested by `tests/wal/release.rs`.
+//! the recorded beginning is still damage.
 
 use std::collections::VecDeque;
 
@@ -17,14 +17,14 @@ use crate::format::{
 use crate::frame::{Frame, FrameKind};
 use crate::scan::Position;
 
-/// The file that says where the log begins.
+/// The file that records where the log begins.
 pub(crate) const RELEASED_FILE: &str = "released";
 const RELEASED_TEMPORARY: &str = "released.tmp";
 
 /// A summary of one shard's frames in a batch or a segment.
 #[derive(Debug, Clone, Copy, Default)]
-struct RetainedSegments {
-    /// Highest index of a block or base; 0 for none.
+struct FrameSummary {
+    /// The highest index of a block or base frame, or 0 if there is none.
     highest: u64,
     hard_state: bool,
     note: bool,
@@ -37,7 +37,7 @@ struct RetainedSegment {
     highest: Vec<u64>,
 }
 
-/// The newest frames outside the chain, by the segment that holds them.
+/// The IDs of the segments with a shard's newest hard state and note, or 0 if there is none.
 #[derive(Debug, Clone, Copy, Default)]
 struct Newest {
     hard_state: u64,
@@ -46,32 +46,34 @@ struct Newest {
 
 /// Tracks the contents of each segment.
 #[derive(Debug, Default)]
-pub(crate) struct Holdings {
+pub(crate) struct SegmentContents {
     segments: VecDeque<RetainedSegment>,
-    /// Among the durable frames, by shard.
+    /// Where each shard's newest durable hard state and note are.
     newest: Vec<Newest>,
-    /// Of the batch in flight, likewise; 0 for none.
-    flying: Vec<Newest>,
-    flies: bool,
+    /// Like `newest`, for the batch in flight.
+    in_flight: Vec<Newest>,
+    has_in_flight: bool,
     /// The batch being filled, by shard.
-    open: Vec<RetainedSegments>,
+    open: Vec<FrameSummary>,
     touched: bool,
 }
 
-impl Holdings {
-    pub(crate) fn note(&mut self, frame: &Frame<'_>) {
+impl SegmentContents {
+    pub(crate) fn record(&mut self, frame: &Frame<'_>) {
         let at = usize::from(frame.shard);
         if at >= self.open.len() {
-            self.open.resize(at + 1, RetainedSegments::default());
+            self.open.resize(at + 1, FrameSummary::default());
             self.newest.resize(at + 1, Newest::default());
-            self.flying.resize(at + 1, Newest::default());
+            self.in_flight.resize(at + 1, Newest::default());
         }
         self.touched = true;
-        let held = &mut self.open[at];
+        let summary = &mut self.open[at];
         match frame.kind {
-            FrameKind::Block | FrameKind::Base => held.highest = held.highest.max(frame.index),
-            FrameKind::HardState => held.hard_state = true,
-            FrameKind::Note => held.note = true,
+            FrameKind::Block | FrameKind::Base => {
+                summary.highest = summary.highest.max(frame.index)
+            }
+            FrameKind::HardState => summary.hard_state = true,
+            FrameKind::Note => summary.note = true,
         }
     }
 
@@ -87,29 +89,29 @@ impl Holdings {
         }
         let Some(last) = self.segments.back_mut() else { return };
         last.highest.resize(self.open.len().max(last.highest.len()), 0);
-        let shards = self.open.iter_mut().zip(&mut last.highest).zip(&mut self.flying);
-        for ((open, highest), flying) in shards {
-            let held = std::mem::take(open);
-            *highest = (*highest).max(held.highest);
-            self.flies |= held.hard_state || held.note;
-            if held.hard_state {
-                flying.hard_state = segment;
+        let shards = self.open.iter_mut().zip(&mut last.highest).zip(&mut self.in_flight);
+        for ((open, highest), in_flight) in shards {
+            let summary = std::mem::take(open);
+            *highest = (*highest).max(summary.highest);
+            self.has_in_flight |= summary.hard_state || summary.note;
+            if summary.hard_state {
+                in_flight.hard_state = segment;
             }
-            if held.note {
-                flying.note = segment;
+            if summary.note {
+                in_flight.note = segment;
             }
         }
     }
 
-    /// The batch that was closed last is durable.
-    pub(crate) fn landed(&mut self) {
-        if !std::mem::take(&mut self.flies) {
+    /// Records that the last closed batch is durable.
+    pub(crate) fn on_durable(&mut self) {
+        if !std::mem::take(&mut self.has_in_flight) {
             return;
         }
-        for (newest, flying) in self.newest.iter_mut().zip(&mut self.flying) {
-            let flown = std::mem::take(flying);
-            newest.hard_state = newest.hard_state.max(flown.hard_state);
-            newest.note = newest.note.max(flown.note);
+        for (newest, in_flight) in self.newest.iter_mut().zip(&mut self.in_flight) {
+            let durable = std::mem::take(in_flight);
+            newest.hard_state = newest.hard_state.max(durable.hard_state);
+            newest.note = newest.note.max(durable.note);
         }
     }
 
@@ -136,8 +138,8 @@ impl Holdings {
     }
 }
 
-/// Anchors as they stand after `checkpoints`.
-pub(crate) fn merge(anchors: &mut Vec<Anchor>, checkpoints: &[Checkpoint]) {
+/// Advances the anchors to `checkpoints`.
+pub(crate) fn advance_anchors(anchors: &mut Vec<Anchor>, checkpoints: &[Checkpoint]) {
     for checkpoint in checkpoints {
         let Checkpoint { shard, index, chain, .. } = *checkpoint;
         match anchors.iter_mut().find(|anchor| anchor.shard == shard) {
@@ -169,9 +171,8 @@ impl<F: Files, P: Pages> Release<F, P> {
     /// Records the new beginning and deletes the segments before it.
     ///
     /// # Errors
-    /// [`DiskError`]: the old or the new beginning holds, and nothing that
-    /// is needed is gone. To be run again; the next release, or start, does the
-    /// rest too.
+    /// After an error, either the old or the new beginning applies, and no needed data is lost.
+    /// The call can be repeated. The next release or startup also finishes the work.
     pub fn run(&mut self) -> Result<(), DiskError> {
         let mut block = Buffer::new(BLOCK_BYTES);
         let at = Position { segment: self.first, offset: 0 };
@@ -197,7 +198,7 @@ impl<F: Files, P: Pages> Release<F, P> {
 }
 
 /// Makes the recorded beginning `first` durable and deletes the segments before it, oldest first.
-/// A start may find a record whose writer ended before it synced the directory.
+/// Startup may find a record whose writer crashed before it synced the directory.
 pub(crate) fn remove_before<F: Files>(files: &mut F, first: u64) -> Result<(), DiskError> {
     if first == 1 {
         return Ok(());
@@ -220,15 +221,15 @@ pub(crate) fn segment_name(segment: u64) -> String {
 
 /// The segment number of a file name.
 pub(crate) fn segment_of(name: &str) -> Option<u64> {
-    number_of(name.strip_suffix(".wal")?)
+    parse_file_id(name.strip_suffix(".wal")?)
 }
 
-/// The number in a file name, if it is written as the log writes it. Any other file is foreign.
-pub(crate) fn number_of(digits: &str) -> Option<u64> {
+/// Parses the hexadecimal ID in a file name. A file with any other format is not the log's.
+pub(crate) fn parse_file_id(digits: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok().filter(|number| format!("{number:016x}") == digits)
 }
 
-/// The recorded beginning of the log of `identity`, when there is one.
+/// Decodes the recorded beginning, and checks that it belongs to the log `identity`.
 pub(crate) fn decode(block: &[u8], identity: &Identity) -> Result<Released, HeaderFault> {
     let released = crate::format::decode_released(block)?;
     if released.header.identity != *identity || released.header.segment < 2 {

@@ -2,10 +2,10 @@
 //!
 //! The scanner sees every block of every segment once, in order. It delivers the frames of valid
 //! batches. From the first invalid block on, it searches every following block for proof that
-//! something later was durable. Proof means damage, and the log is refused. No proof means a torn
+//! something later was durable. Proof means damage, and the log is rejected. No proof means a torn
 //! tail, which was never acknowledged. An unreadable block is neither: a crash does not leave one,
-//! and its content is unknown, so after the first bad place it always refuses the log. Never
-//! changes a file. Tested by `tests/wal`.
+//! and its content is unknown, so after the first invalid block it always rejects the log. The scan
+//! changes no file.
 
 mod tail;
 
@@ -26,7 +26,7 @@ use self::tail::Tail;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// A place in the log.
+/// A position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position {
     /// Segment number, counted from 1; 0 before the first segment.
@@ -37,10 +37,10 @@ pub struct Position {
 
 /// A torn tail: written but never acknowledged, removed when the log is opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornTail {
     /// The file.
     pub file: PathBuf,
-    /// Where the log ends; everything from here was cut.
+    /// The offset at which the log ends and the torn data begins.
     pub offset: u64,
     /// Bytes from there to the last byte that was not zero.
     pub bytes: u64,
@@ -71,15 +71,15 @@ pub struct Bookmark {
 
 /// Where a frame was found.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Found {
+pub(crate) struct FrameLocation {
     pub(crate) lsn: Lsn,
     pub(crate) at: Position,
     pub(crate) bookmark: Bookmark,
 }
 
-impl Found {
-    pub(crate) fn with(self, frame: Frame<'_>) -> FrameAt<'_> {
-        let Found { lsn, at, bookmark } = self;
+impl FrameLocation {
+    pub(crate) fn with_frame(self, frame: Frame<'_>) -> FrameAt<'_> {
+        let FrameLocation { lsn, at, bookmark } = self;
         FrameAt { lsn, batch: bookmark.batch, at, bookmark: Some(bookmark), frame }
     }
 }
@@ -92,12 +92,12 @@ pub(crate) enum ScanError {
     Replay(Lsn, ReplayError),
 }
 
-type Visit<'v> = dyn FnMut(Found, Frame<'_>) -> Result<(), ReplayError> + 'v;
+type Visit<'v> = dyn FnMut(FrameLocation, Frame<'_>) -> Result<(), ReplayError> + 'v;
 
 /// The scan's verified state so far.
 #[derive(Debug)]
 pub(crate) struct Verified {
-    /// Behind the last good batch.
+    /// The end of the last valid batch.
     pub(crate) end: Position,
     pub(crate) next_batch: u64,
     pub(crate) next_lsn: u64,
@@ -107,7 +107,7 @@ pub(crate) struct Verified {
     pub(crate) batches: u64,
     pub(crate) segments: u64,
     pub(crate) chains: Chains,
-    /// How far the last epoch's writes can reach, in bytes.
+    /// The maximum write size of the process that wrote the last batch, in bytes.
     write_max: u64,
     /// The segment with which the log begins, and its first record.
     pub(crate) first_segment: u64,
@@ -118,8 +118,7 @@ pub(crate) struct Scanner<'a> {
     identity: Identity,
     path: &'a dyn Fn(u64) -> PathBuf,
     verified: Verified,
-    /// The scan starts at a recorded beginning, which is recorded only when its first batch is
-    /// durable.
+    /// Whether the scan starts at a recorded beginning, whose first batch is known to be durable.
     begins_durable: bool,
     tail: Option<Tail>,
     /// Unconsumed bytes of the segment being read, from `pos` on.
@@ -132,33 +131,33 @@ pub(crate) struct Scanner<'a> {
 
 /// Where a scan begins.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Begin<'a> {
-    /// With the log's first segment.
+pub(crate) enum ScanStart<'a> {
+    /// At the log's first segment.
     Log,
-    /// Behind released segments.
+    /// After the deleted segments.
     Released(&'a Released),
-    /// With this segment, without knowledge of earlier ones.
+    /// At this segment, without knowledge of earlier ones.
     Segment(&'a SegmentHeader),
-    /// With this batch, without knowledge of earlier ones.
+    /// At this batch, without knowledge of earlier ones.
     Batch(&'a Bookmark),
 }
 
-impl<'a> Begin<'a> {
+impl<'a> ScanStart<'a> {
     /// The beginning of a log, after any released segments.
-    pub(crate) fn of(released: Option<&'a Released>) -> Begin<'a> {
-        released.map_or(Begin::Log, Begin::Released)
+    pub(crate) fn after(released: Option<&'a Released>) -> ScanStart<'a> {
+        released.map_or(ScanStart::Log, ScanStart::Released)
     }
 }
 
-/// Scans the log of `identity`. With `live`, a verdict of damage is confirmed
-/// by reading again from the end: a running node may have written in between.
+/// Scans the log of `identity`. With `live`, damage is confirmed by reading again from the end: a
+/// running site may have written in between.
 pub(crate) fn scan<S: Source>(
     source: &mut S,
     identity: Identity,
-    begin: Begin<'_>,
+    begin: ScanStart<'_>,
     live: bool,
     visit: &mut Visit<'_>,
-) -> Result<(Verified, Option<Cut>), ScanError> {
+) -> Result<(Verified, Option<TornTail>), ScanError> {
     let dir = source.dir();
     let path = move |segment| crate::disk::segment_path(&dir, segment);
     let mut scanner = Scanner::new(identity, begin, &path);
@@ -170,7 +169,7 @@ pub(crate) fn scan<S: Source>(
             Err(ScanError::Damage(_)) if live && progress => {}
             Err(error) => return Err(error),
             Ok(cut) => {
-                if let Some((shard, index)) = scanner.verified.chains.misses_anchor() {
+                if let Some((shard, index)) = scanner.verified.chains.anchor_mismatch() {
                     let cause = DamageCause::Chain { shard, index };
                     return Err(scanner.damage(scanner.verified.end, cause, None));
                 }
@@ -183,12 +182,15 @@ pub(crate) fn scan<S: Source>(
 enum Step {
     /// Consumed this many bytes of the window.
     Used(usize),
-    /// The window is too short.
-    More,
+    NeedMore,
 }
 
 impl<'a> Scanner<'a> {
-    fn new(identity: Identity, begin: Begin<'_>, path: &'a dyn Fn(u64) -> PathBuf) -> Scanner<'a> {
+    fn new(
+        identity: Identity,
+        begin: ScanStart<'_>,
+        path: &'a dyn Fn(u64) -> PathBuf,
+    ) -> Scanner<'a> {
         let mut verified = Verified {
             end: Position::default(),
             next_batch: 1,
@@ -204,12 +206,12 @@ impl<'a> Scanner<'a> {
             first_lsn: 1,
         };
         let begins = match begin {
-            Begin::Log => None,
-            Begin::Released(Released { header, anchors }) => {
+            ScanStart::Log => None,
+            ScanStart::Released(Released { header, anchors }) => {
                 Some((header, Chains::anchored(anchors)))
             }
-            Begin::Segment(header) => Some((header, Chains::detached())),
-            Begin::Batch(bookmark) => {
+            ScanStart::Segment(header) => Some((header, Chains::detached())),
+            ScanStart::Batch(bookmark) => {
                 (verified.end, verified.first_segment) = (bookmark.at, bookmark.at.segment);
                 (verified.next_lsn, verified.first_lsn) = (bookmark.first_lsn, bookmark.first_lsn);
                 (verified.next_batch, verified.last_hash) = (bookmark.batch, bookmark.prev_hash);
@@ -218,7 +220,7 @@ impl<'a> Scanner<'a> {
             }
         };
         if let Some((header, chains)) = begins {
-            // The first segment must go on exactly where its record says.
+            // The first segment must continue exactly where its header states.
             verified.end = Position { segment: header.segment - 1, offset: header.prev_end };
             verified.next_batch = header.first_batch;
             verified.next_lsn = header.first_lsn;
@@ -231,7 +233,7 @@ impl<'a> Scanner<'a> {
             identity,
             path,
             verified,
-            begins_durable: matches!(begin, Begin::Released(_)),
+            begins_durable: matches!(begin, ScanStart::Released(_)),
             tail: None,
             window: Vec::new(),
             pos: Position::default(),
@@ -245,7 +247,7 @@ impl<'a> Scanner<'a> {
         &mut self,
         source: &mut S,
         visit: &mut Visit<'_>,
-    ) -> Result<Option<Cut>, ScanError> {
+    ) -> Result<Option<TornTail>, ScanError> {
         let prepared = source.load_prepared().map_err(ScanError::Disk)?;
         let mut segments = source.segments().map_err(ScanError::Disk)?;
         // Segments before the recorded beginning are about to be deleted.
@@ -263,11 +265,11 @@ impl<'a> Scanner<'a> {
             })
             .map_err(ScanError::Disk)?;
         result?;
-        self.judge()
+        self.classify_tail()
     }
 
-    /// Segments are numbered from the first one without a gap, as many as were prepared, and
-    /// none is cut short.
+    /// Checks that the segment IDs have no gap, that all prepared segments exist, and that none is
+    /// truncated.
     fn check_files(
         &self,
         segments: &[SegmentFile],
@@ -326,7 +328,7 @@ impl<'a> Scanner<'a> {
                     used += bytes;
                     self.pos.offset += bytes as u64;
                 }
-                Step::More => break,
+                Step::NeedMore => break,
             }
         }
         window.copy_within(used.., 0);
@@ -336,7 +338,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn step(&mut self, window: &[u8], visit: &mut Visit<'_>) -> Result<Step, ScanError> {
-        let Some(block) = window.get(..BLOCK_BYTES) else { return Ok(Step::More) };
+        let Some(block) = window.get(..BLOCK_BYTES) else { return Ok(Step::NeedMore) };
         if self.tail.is_some() {
             self.tail_block(block)?;
             return Ok(Step::Used(BLOCK_BYTES));
@@ -348,7 +350,7 @@ impl<'a> Scanner<'a> {
         self.batch(window, visit)
     }
 
-    /// First block of a segment while everything before it checked out.
+    /// Handles a segment's first block, when everything before it was valid.
     fn segment_header(&mut self, block: &[u8]) -> Result<(), ScanError> {
         match SegmentHeader::decode(block) {
             Ok(header) => self.enter_segment(&header, block),
@@ -362,7 +364,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// A sound segment header: does it continue the log?
+    /// Checks that a valid segment header continues the log.
     fn enter_segment(&mut self, header: &SegmentHeader, block: &[u8]) -> Result<(), ScanError> {
         if header.identity != self.identity {
             return Err(self.damage(self.pos, DamageCause::Foreign, None));
@@ -375,7 +377,7 @@ impl<'a> Scanner<'a> {
             return Err(self.damage(self.pos, DamageCause::Misplaced, None));
         }
         if header.first_batch > self.verified.next_batch {
-            return Err(self.proven(header.first_batch - 1));
+            return Err(self.proven_damage(header.first_batch - 1));
         }
         let continues = header.segment == self.verified.end.segment + 1
             && header.first_batch == self.verified.next_batch
@@ -404,7 +406,7 @@ impl<'a> Scanner<'a> {
         self.check_order(&header)?;
         let disk_bytes = header.disk_bytes();
         if window.len() < disk_bytes as usize {
-            return Ok(Step::More);
+            return Ok(Step::NeedMore);
         }
         let (batch, _) = window.split_at(disk_bytes as usize);
         let (body, padding) = batch[BATCH_HEADER_BYTES..].split_at(header.body_bytes as usize);
@@ -430,7 +432,7 @@ impl<'a> Scanner<'a> {
         }
         let verified = &self.verified;
         if header.watermark >= verified.next_batch {
-            return Err(self.proven(header.watermark));
+            return Err(self.proven_damage(header.watermark));
         }
         let fits = header.disk_bytes() <= self.segment_bytes - self.pos.offset;
         let seal_is_empty = !header.is_seal() || (header.frames == 0 && header.body_bytes == 0);
@@ -473,28 +475,28 @@ impl<'a> Scanner<'a> {
         let mut at = 0;
         for nth in 0..u64::from(header.frames) {
             let offset = self.pos.offset + (BATCH_HEADER_BYTES + at) as u64;
-            let place = Position { offset, ..self.pos };
+            let position = Position { offset, ..self.pos };
             let lsn = Lsn(header.first_lsn + nth);
             let Ok((frame, used)) = decode_frame(&body[at..], false) else {
-                return Err(self.damage(place, DamageCause::Record, Some(lsn)));
+                return Err(self.damage(position, DamageCause::Record, Some(lsn)));
             };
             if let Err(fault) = self.verified.chains.check(&frame) {
                 let (shard, index) = (frame.shard, frame.index);
                 let cause = match fault {
                     ChainFault::Gap => DamageCause::IndexGap { shard, index },
-                    ChainFault::Value => DamageCause::Chain { shard, index },
+                    ChainFault::Mismatch => DamageCause::Chain { shard, index },
                 };
-                return Err(self.damage(place, cause, Some(lsn)));
+                return Err(self.damage(position, cause, Some(lsn)));
             }
-            let found = Found { lsn, at: place, bookmark };
+            let found = FrameLocation { lsn, at: position, bookmark };
             visit(found, frame).map_err(|error| ScanError::Replay(lsn, error))?;
             at += used;
         }
         if at == body.len() {
             return Ok(());
         }
-        let place = Position { offset: self.pos.offset + at as u64, ..self.pos };
-        Err(self.damage(place, DamageCause::Record, None))
+        let position = Position { offset: self.pos.offset + at as u64, ..self.pos };
+        Err(self.damage(position, DamageCause::Record, None))
     }
 
     fn accept(&mut self, header: &BatchHeader, batch: &[u8]) {
@@ -511,8 +513,8 @@ impl<'a> Scanner<'a> {
         verified.write_max = u64::from(header.write_max);
     }
 
-    /// The first bad place is damage, because `batch` was durable.
-    fn proven(&self, batch: u64) -> ScanError {
+    /// Reports the first invalid block as damage, because `batch` is proven durable.
+    fn proven_damage(&self, batch: u64) -> ScanError {
         let (at, cause, record) = match &self.tail {
             Some(tail) => (tail.at, tail.cause, tail.record),
             None => (self.pos, DamageCause::Misplaced, None),

@@ -1,8 +1,7 @@
-//! Checking and reading a log offline: read-only, without the lock, also while
-//! its node runs.
+//! Verifies and reads a log without locking or changing it, even while its site runs.
 //!
-//! `payswitch log verify` uses these functions. If the node deletes its oldest segments meanwhile,
-//! the reader continues at the log's new beginning. Tested here and in `tests/wal/files.rs`.
+//! `payswitch log verify` uses these functions. If the site deletes its oldest segments meanwhile,
+//! the reader continues at the log's new beginning.
 
 use std::path::Path;
 
@@ -11,20 +10,20 @@ use crate::disk::{DirFiles, Directory, Source};
 use crate::error::{Damage, DamageCause, LogError, VerifyError};
 use crate::format::{HeaderFault, Identity, Released};
 use crate::frame::{Frame, Lsn};
-use crate::scan::{Begin, Bookmark, Cut, Position, ScanError, ShardEnd, scan};
+use crate::scan::{Bookmark, Position, ScanError, ScanStart, ShardEnd, TornTail, scan};
 
 /// A summary of an intact log.
 #[derive(Debug, Clone)]
 pub struct VerifyReport {
-    /// Cluster in the identity.
+    /// The cluster that owns the log.
     pub cluster: u64,
-    /// Worker in the identity.
+    /// The worker that owns the log.
     pub worker: u16,
     /// Segments that hold data.
     pub segments: u64,
     /// Batches, seals included.
     pub batches: u64,
-    /// Frames.
+    /// The number of frames.
     pub frames: u64,
     /// Blocks among the frames.
     pub blocks: u64,
@@ -36,21 +35,21 @@ pub struct VerifyReport {
     pub sealed: bool,
     /// A torn tail that the next start will cut; a batch being written looks
     /// the same.
-    pub torn: Option<Cut>,
+    pub torn: Option<TornTail>,
     /// Last block of each shard.
     pub shards: Vec<ShardEnd>,
 }
 
-/// A frame and where it stands.
+/// A frame and its position in the log.
 #[derive(Debug, Clone, Copy)]
 pub struct FrameAt<'a> {
-    /// Ordinal of the frame.
+    /// The frame's log sequence number.
     pub lsn: Lsn,
     /// Batch that holds it.
     pub batch: u64,
     /// Where its header starts.
     pub at: Position,
-    /// Its batch. `None` for a block that another site supplied.
+    /// The start of its batch, or `None` for a block that another site supplied.
     pub bookmark: Option<Bookmark>,
     /// The frame.
     pub frame: Frame<'a>,
@@ -88,19 +87,20 @@ fn read_from<S: Source>(
     let mut seen = None;
     let (verified, torn, blocks) = loop {
         let mut blocks = 0;
-        let mut visit = |found: crate::scan::Found, frame: Frame<'_>| {
+        let mut visit = |found: crate::scan::FrameLocation, frame: Frame<'_>| {
             blocks += u64::from(frame.kind == crate::frame::FrameKind::Block);
             let Lsn(lsn) = found.lsn;
             if seen.is_none_or(|seen| lsn > seen) {
                 seen = Some(lsn);
-                each(found.with(frame));
+                each(found.with_frame(frame));
             }
             Ok(())
         };
-        let error = match scan(source, identity, Begin::of(released.as_ref()), true, &mut visit) {
-            Ok((verified, torn)) => break (verified, torn, blocks),
-            Err(error) => error,
-        };
+        let error =
+            match scan(source, identity, ScanStart::after(released.as_ref()), true, &mut visit) {
+                Ok((verified, torn)) => break (verified, torn, blocks),
+                Err(error) => error,
+            };
         // The running node may have deleted its oldest segments meanwhile. Unread segments may be
         // gone, and the log then begins later.
         let now = beginning(source, &identity)?;
@@ -125,7 +125,7 @@ fn read_from<S: Source>(
     })
 }
 
-/// Where the log begins, when segments were released.
+/// Reads where the log begins, if old segments were deleted.
 pub(crate) fn beginning<S: Source>(
     source: &mut S,
     identity: &Identity,
@@ -177,7 +177,7 @@ mod tests {
     const SEGMENT: u64 = 32 << 10;
 
     /// A log of `blocks` blocks, each in a batch of its own, and their chain values.
-    fn written(blocks: u64) -> (SimDisk, Log<SimDisk>, Vec<[u8; 32]>) {
+    fn log_with_blocks(blocks: u64) -> (SimDisk, Log<SimDisk>, Vec<[u8; 32]>) {
         let disk = SimDisk::new(1, SEGMENT);
         let settings = Settings {
             cluster: 9,
@@ -209,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_no_orderly_end() {
-        let (mut disk, log, _) = written(40);
+    fn an_unreadable_block_is_not_a_clean_end() {
+        let (mut disk, log, _) = log_with_blocks(40);
         log.close().unwrap();
         let end = read_from(&mut disk, &mut |_| {}).unwrap().end;
         let block = BLOCK_BYTES as u64;
-        // The seal alone; the last batch and the seal; everything.
+        // Unreadable are: only the seal, then the last batch too, then everything.
         for back in [1, 2, u64::MAX] {
-            let (mut disk, log, _) = written(40);
+            let (mut disk, log, _) = log_with_blocks(40);
             log.close().unwrap();
             for segment in 1..=end.segment {
                 let last = if segment == end.segment { end.offset } else { SEGMENT };
@@ -227,21 +227,21 @@ mod tests {
                     disk.inject(Fault::Unreadable { at });
                 }
             }
-            let refused = read_from(&mut disk, &mut |_| {});
-            let Err(VerifyError::Damage(damage)) = refused else { panic!("{refused:?}") };
+            let rejected = read_from(&mut disk, &mut |_| {});
+            let Err(VerifyError::Damage(damage)) = rejected else { panic!("{rejected:?}") };
             assert_eq!(damage.cause, DamageCause::Unreadable);
         }
     }
 
     /// The log of a running node that deletes segments when a scan reaches the n-th piece, so that
     /// the next segment cannot be opened.
-    struct Running {
+    struct LiveLog {
         disk: SimDisk,
         pieces: usize,
         release: Option<LogRelease<SimDisk>>,
     }
 
-    impl Source for Running {
+    impl Source for LiveLog {
         fn dir(&self) -> PathBuf {
             Source::dir(&self.disk)
         }
@@ -285,12 +285,12 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_given_up_under_the_reader_is_read_from_where_it_begins_now() {
+    fn a_read_during_compaction_continues_at_the_new_beginning() {
         for pieces in 0..12 {
-            let (disk, mut log, chains) = written(40);
+            let (disk, mut log, chains) = log_with_blocks(40);
             let release = release(&mut log, &chains, 40);
             let first = log.first_index(0).unwrap();
-            let mut running = Running { disk, pieces, release: Some(release) };
+            let mut running = LiveLog { disk, pieces, release: Some(release) };
             let mut indexes = Vec::new();
             let report = read_from(&mut running, &mut |at| indexes.push(at.frame.index)).unwrap();
             assert_eq!((report.blocks, report.frames), (41 - first, 41 - first));
@@ -305,7 +305,7 @@ mod tests {
         use std::ops::ControlFlow;
 
         for archives in [true, false] {
-            let (mut disk, mut log, chains) = written(40);
+            let (mut disk, mut log, chains) = log_with_blocks(40);
             let mut bookmarks = Vec::new();
             read_from(&mut disk, &mut |at| bookmarks.push(at.bookmark.unwrap())).unwrap();
             let mut release = release(&mut log, &chains, 20);
@@ -313,7 +313,7 @@ mod tests {
                 release.archive(0).unwrap();
             }
             release.run().unwrap();
-            let mut whole = crate::WholeLog::over(disk.clone(), disk).unwrap();
+            let mut whole = crate::WholeLog::with_source(disk.clone(), disk).unwrap();
             for (first, bookmark) in (1..).zip(&bookmarks) {
                 let mut indexes = Vec::new();
                 let read = whole.resume(bookmark, &mut |at| {
@@ -328,16 +328,16 @@ mod tests {
 
     #[test]
     fn a_segment_that_is_gone_without_a_release_is_an_error() {
-        let (disk, mut log, chains) = written(40);
+        let (disk, mut log, chains) = log_with_blocks(40);
         let mut release = release(&mut log, &chains, 40);
         release.run().unwrap();
         drop(log);
         let first = release.first();
         let mut files = disk.clone();
         Files::remove(&mut files, &format!("{first:016x}.wal")).unwrap();
-        let mut running = Running { disk, pieces: 0, release: None };
-        let refused = read_from(&mut running, &mut |_| {});
-        let Err(VerifyError::Damage(damage)) = refused else { panic!("{refused:?}") };
+        let mut running = LiveLog { disk, pieces: 0, release: None };
+        let rejected = read_from(&mut running, &mut |_| {});
+        let Err(VerifyError::Damage(damage)) = rejected else { panic!("{rejected:?}") };
         assert_eq!(damage.cause, DamageCause::MissingSegment);
     }
 }

@@ -1,5 +1,5 @@
-//! Archives: a crash at every moment of compressing loses nothing, and a log reads as one with
-//! what was compressed. `RELEASE_TRIALS` sets the seeds (default 100).
+//! Archives: a crash at any step of compression loses nothing, and a log and its archives read as
+//! one. `RELEASE_TRIALS` sets the number of seeds (default 100).
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -46,14 +46,14 @@ impl Node {
         self.chains.len() as u64 - 1
     }
 
-    fn below(&self, bound: u64) -> u64 {
-        self.disk.toss() % bound
+    fn random_below(&self, bound: u64) -> u64 {
+        self.disk.random_bits() % bound
     }
 
-    /// Durable blocks, each in a batch of its own.
+    /// Writes durable blocks, one per batch.
     fn write(&mut self, log: &mut Log<SimDisk>, blocks: u64) {
         for _ in 0..blocks {
-            let payload = vec![self.below(250) as u8 + 1; self.below(4_000) as usize];
+            let payload = vec![self.random_below(250) as u8 + 1; self.random_below(4_000) as usize];
             let (index, chain) =
                 (self.last() + 1, chain_next(&self.chains[self.last() as usize], &payload));
             let (kind, shard, term) = (FrameKind::Block, 0, 1);
@@ -80,7 +80,7 @@ impl Node {
         segments: std::ops::RangeInclusive<u64>,
     ) -> (Result<WholeReport, VerifyError>, Vec<u64>) {
         let mut indexes = Vec::new();
-        let mut whole = WholeLog::over(self.disk.clone(), self.disk.clone()).unwrap();
+        let mut whole = WholeLog::with_source(self.disk.clone(), self.disk.clone()).unwrap();
         let report = whole.read(segments, &mut |at| {
             assert_eq!(at.frame.chain, self.chains[at.frame.index as usize]);
             indexes.push(at.frame.index);
@@ -89,7 +89,7 @@ impl Node {
         (report, indexes)
     }
 
-    /// Every block that was ever written is there, once.
+    /// Asserts that every block ever written is read exactly once.
     fn check(&self) {
         let (report, indexes) = self.read();
         assert_eq!(report.unwrap().gaps, []);
@@ -98,27 +98,27 @@ impl Node {
 }
 
 #[test]
-fn a_crash_at_every_moment_of_compressing_loses_nothing() {
+fn a_crash_at_any_step_of_compression_loses_nothing() {
     let trials = std::env::var("RELEASE_TRIALS").ok().and_then(|text| text.parse().ok());
     let (mut done, mut cut_short) = (0, 0);
     for seed in 0..trials.unwrap_or(100) {
         println!("seed {seed}");
         let (mut node, mut log) = Node::new(seed);
         for _ in 0..8 {
-            let blocks = 1 + node.below(30);
+            let blocks = 1 + node.random_below(30);
             node.write(&mut log, blocks);
-            let index = node.below(node.last() + 1);
+            let index = node.random_below(node.last() + 1);
             let Some(mut release) = node.release(&mut log, index) else { continue };
-            if node.below(3) > 0 {
-                node.disk.fail_files_after(node.below(24));
+            if node.random_below(3) > 0 {
+                node.disk.fail_files_after(node.random_below(24));
             }
             // As in the switch, a segment is deleted only after it is compressed.
             let is_done = release.archive(0).is_ok() && release.run().is_ok();
             (done, cut_short) = (done + u64::from(is_done), cut_short + u64::from(!is_done));
-            if node.below(2) == 0 || !is_done {
+            if node.random_below(2) == 0 || !is_done {
                 drop(log);
                 let tear = [Tear::Nothing, Tear::Sectors, Tear::Everything];
-                node.disk.crash(tear[node.below(3) as usize]);
+                node.disk.crash(tear[node.random_below(3) as usize]);
                 log = node.open();
             }
             node.check();
@@ -148,7 +148,7 @@ fn sizes(node: &Node) -> Vec<(String, u64)> {
 }
 
 #[test]
-fn archives_that_are_gone_are_named_and_the_rest_is_read() {
+fn missing_archives_are_reported_and_the_rest_is_read() {
     let node = archived(0);
     node.check();
     let mut files = node.disk.clone();
@@ -158,7 +158,7 @@ fn archives_that_are_gone_are_named_and_the_rest_is_read() {
     let missing = node.last() - indexes.len() as u64;
     assert!(missing > 0 && indexes.is_sorted() && indexes[0] == 1, "{indexes:?}");
 
-    // The oldest go first.
+    // The oldest archives are deleted first.
     let all = sizes(&archived(0));
     let bytes = |some: &[(String, u64)]| some.iter().map(|(_, bytes)| bytes).sum::<u64>();
     let node = archived(bytes(&all[2..]));
@@ -169,7 +169,7 @@ fn archives_that_are_gone_are_named_and_the_rest_is_read() {
 }
 
 #[test]
-fn the_first_segment_is_read_alone_although_an_anchor_lies_behind_it() {
+fn the_first_segment_can_be_read_alone_despite_a_later_anchor() {
     let (mut node, mut log) = Node::new(3);
     node.write(&mut log, 30);
     // A block of another shard keeps the log from here on.
@@ -182,7 +182,7 @@ fn the_first_segment_is_read_alone_although_an_anchor_lies_behind_it() {
     let first = release.first();
     release.run().unwrap();
 
-    let mut whole = WholeLog::over(node.disk.clone(), node.disk.clone()).unwrap();
+    let mut whole = WholeLog::with_source(node.disk.clone(), node.disk.clone()).unwrap();
     let report = whole.read(first..=first, &mut |_| ControlFlow::Continue(()));
     assert_eq!(report.unwrap().segments, 1);
 }
@@ -197,14 +197,14 @@ fn a_missing_segment_of_the_log_itself_is_no_gap() {
 }
 
 #[test]
-fn a_damaged_archive_is_named_or_says_the_same() {
+fn archive_damage_is_reported_unless_the_content_is_intact() {
     let node = archived(0);
     let (name, bytes) = sizes(&node)[1].clone();
     let mut damaged = 0;
     for at in 0..bytes as usize {
         node.disk.edit_file(&name, |bytes| bytes[at] ^= 1 << (at % 8));
         match node.read_some(2..=2).0 {
-            // Some bits say nothing about the content.
+            // Some bits do not affect the content.
             Ok(_) => node.check(),
             Err(VerifyError::Damage(damage)) => {
                 assert!(damage.file.ends_with(&name), "byte {at}: {damage}");
@@ -218,7 +218,7 @@ fn a_damaged_archive_is_named_or_says_the_same() {
 }
 
 #[test]
-fn a_segment_that_cannot_be_read_goes_without_an_archive() {
+fn an_unreadable_segment_is_deleted_without_an_archive() {
     let (mut node, mut log) = Node::new(3);
     node.write(&mut log, 120);
     let mut release = node.release(&mut log, 100).unwrap();
@@ -289,7 +289,7 @@ fn a_reader_follows_a_running_node_into_its_archives() {
     let unpacked = zstd::stream::decode_all(std::fs::File::open(&archives[0]).unwrap()).unwrap();
     assert!(unpacked == first, "byte for byte");
 
-    // Without archives what was not read yet is a gap, and reading goes on behind it.
+    // Without archives, the unread segments become a gap, and the read continues after it.
     let mut seen = Vec::new();
     let report = whole.read(ALL, &mut |at| {
         if seen.is_empty() {
@@ -302,13 +302,13 @@ fn a_reader_follows_a_running_node_into_its_archives() {
     assert_eq!(seen.last(), Some(&600));
 }
 
-/// A node with 60 blocks, most of them compressed, so many in a batch. Every `detour` blocks it
-/// first writes one that never counts.
-fn with_detours(salt: u8, per_batch: u64, detour: u64) -> (Node, Log<SimDisk>) {
-    let (mut node, mut log) = Node::new(detour);
+/// Builds a log of 60 blocks, most of them archived. Every `interval` blocks, it first writes a
+/// block that is then replaced.
+fn with_rewrites(salt: u8, per_batch: u64, interval: u64) -> (Node, Log<SimDisk>) {
+    let (mut node, mut log) = Node::new(interval);
     for index in 1..=60 {
         let (before, mut chain) = (node.chains[index as usize - 1], CHAIN_START);
-        for byte in [!salt, salt].into_iter().skip(usize::from(index % detour != 0)) {
+        for byte in [!salt, salt].into_iter().skip(usize::from(index % interval != 0)) {
             let (kind, payload) = (FrameKind::Block, &[byte; 900]);
             chain = chain_next(&before, payload);
             log.append(&Frame { kind, shard: 0, term: 1, index, chain, payload }).unwrap();
@@ -328,19 +328,19 @@ fn with_detours(salt: u8, per_batch: u64, detour: u64) -> (Node, Log<SimDisk>) {
 }
 
 fn whole(node: &Node) -> WholeLog<SimDisk, SimDisk> {
-    WholeLog::over(node.disk.clone(), node.disk.clone()).unwrap()
+    WholeLog::with_source(node.disk.clone(), node.disk.clone()).unwrap()
 }
 
 #[test]
 fn lost_archives_are_filled_from_a_site_with_the_same_blocks_only() {
-    let ((other, _), (foreign, _)) = (with_detours(1, 3, 4), with_detours(2, 3, 4));
+    let ((other, _), (foreign, _)) = (with_rewrites(1, 3, 4), with_rewrites(2, 3, 4));
     for gap in [1..=1, 2..=2, 3..=5] {
-        let (mut node, _log) = with_detours(1, 1, 100);
+        let (mut node, _log) = with_rewrites(1, 1, 100);
         gap.clone().for_each(|segment| {
             Files::remove(&mut node.disk, &format!("{segment:016x}.wal.zst")).unwrap()
         });
-        let refused = whole(&node).fill(gap.clone(), &mut whole(&foreign));
-        assert!(matches!(refused, Err(FillError::Lacks(0))), "{refused:?}");
+        let rejected = whole(&node).fill(gap.clone(), &mut whole(&foreign));
+        assert!(matches!(rejected, Err(FillError::MissingBlocks(0))), "{rejected:?}");
         let (report, left) = node.read();
         assert_eq!(report.unwrap().gaps, std::slice::from_ref(&gap));
         assert_eq!(whole(&node).fill(gap.clone(), &mut whole(&other)).unwrap(), 60 - left.len());
@@ -352,8 +352,8 @@ fn lost_archives_are_filled_from_a_site_with_the_same_blocks_only() {
 }
 
 #[test]
-fn archives_that_a_copy_needs_stay_beyond_their_bound() {
-    let (mut node, mut log) = with_detours(1, 1, 100);
+fn archives_that_a_backup_needs_outlast_the_size_limit() {
+    let (mut node, mut log) = with_rewrites(1, 1, 100);
     whole(&node).keep_archives_from(4).unwrap();
     node.write(&mut log, 30);
     let mut release = node.release(&mut log, 85).unwrap();
@@ -365,7 +365,7 @@ fn archives_that_a_copy_needs_stay_beyond_their_bound() {
 #[test]
 fn archives_stay_for_the_earlier_of_two_readers_until_its_hold_ends() {
     for (held, ends, gone) in [(3, false, 2), (5, false, 3), (3, true, 3)] {
-        let (mut node, mut log) = with_detours(1, 1, 100);
+        let (mut node, mut log) = with_rewrites(1, 1, 100);
         whole(&node).keep_archives_from(4).unwrap();
         whole(&node).hold_archives(Some(held)).unwrap();
         if ends {
@@ -384,7 +384,7 @@ fn old_archives_expire_from_the_beginning_unless_a_reader_needs_them() {
     // Segment 5 is the first young one, and the clock was wrong when 6 was written.
     let is_old = |name: &str| !name.starts_with(&format!("{:016x}", 5));
     for (kept, held, gone) in [(9, None, 4), (3, None, 2), (9, Some(2), 1)] {
-        let (node, _log) = with_detours(1, 1, 100);
+        let (node, _log) = with_rewrites(1, 1, 100);
         whole(&node).keep_archives_from(kept).unwrap();
         whole(&node).hold_archives(held).unwrap();
         assert_eq!(whole(&node).expire_archives(is_old).unwrap(), gone);
@@ -393,8 +393,8 @@ fn old_archives_expire_from_the_beginning_unless_a_reader_needs_them() {
 }
 
 #[test]
-fn a_damaged_note_of_what_a_copy_needs_keeps_all_archives() {
-    let (mut node, mut log) = with_detours(1, 1, 100);
+fn a_damaged_keep_marker_keeps_all_archives() {
+    let (mut node, mut log) = with_rewrites(1, 1, 100);
     whole(&node).keep_archives_from(4).unwrap();
     node.disk.edit_file("keep-archives-from", |bytes| bytes.fill(0));
     node.write(&mut log, 30);
@@ -441,9 +441,9 @@ fn a_segment_whose_header_is_lost_is_not_the_end_of_the_log() {
     assert_damaged(&node, segment..=u64::MAX, segment);
 }
 
-/// The header of the next segment says where a segment ends, also if that one is not asked for.
+/// The next segment's header states where a segment ends, even if it is not being read.
 #[test]
-fn a_lost_end_of_the_last_segment_that_is_asked_for_is_noticed() {
+fn a_lost_end_of_the_last_requested_segment_is_detected() {
     let lose_end = |bytes: &mut Vec<u8>| {
         let at = last_batch(bytes);
         bytes[at..].fill(0);
@@ -496,7 +496,7 @@ fn files_with_names_like_ours_are_neither_read_nor_deleted() {
 
 #[test]
 fn a_repair_that_fails_takes_no_space() {
-    let ((other, _), (mut node, _log)) = (with_detours(1, 3, 4), with_detours(1, 1, 100));
+    let ((other, _), (mut node, _log)) = (with_rewrites(1, 3, 4), with_rewrites(1, 1, 100));
     Files::remove(&mut node.disk, &format!("{:016x}.wal.zst", 2)).unwrap();
     let before = Files::list(&mut node.disk).unwrap();
     node.disk.fail_one_file_after(2);
@@ -505,10 +505,10 @@ fn a_repair_that_fails_takes_no_space() {
 }
 
 /// A leader's last blocks were never committed, and the gap ends in their middle. No other site has
-/// what the first block behind the gap follows.
+/// the predecessor of the first block after the gap.
 #[test]
 fn a_gap_that_ends_among_replaced_blocks_is_filled() {
-    let (other, _) = with_detours(1, 3, 4);
+    let (other, _) = with_rewrites(1, 3, 4);
     let (mut node, mut log) = Node::new(5);
     let mut write = |index: u64, before: &[u8; 32], byte: u8| {
         let (kind, payload) = (FrameKind::Block, &[byte; 900]);

@@ -123,9 +123,9 @@ impl Bench {
         self.block.clear();
     }
 
-    fn pay(&mut self, number: u64) {
+    fn pay(&mut self, index: u64) {
         let mut digits = *b"N000000000000";
-        let mut rest = number;
+        let mut rest = index;
         for digit in digits[1..].iter_mut().rev() {
             *digit = b'0' + (rest % 10) as u8;
             rest /= 10;
@@ -144,7 +144,7 @@ impl Bench {
             notify: b"",
             wait_ms: 0,
             tags: Tags::default(),
-            auth: Auth { key_id: 1, timestamp_ms: 1, nonce: number, signature: &[] },
+            auth: Auth { key_id: 1, timestamp_ms: 1, nonce: index, signature: &[] },
             second: Auth::NONE,
         };
         self.canonical.clear();
@@ -159,7 +159,7 @@ impl Bench {
         self.canonical.clear();
         pay.canonical(&mut self.canonical);
         assert!(self.key.verify(&self.canonical, pay.auth.signature));
-        let waiter = Waiter { kind: kind::PAY, correlation: number, ..Waiter::default() };
+        let waiter = Waiter { kind: kind::PAY, correlation: index, ..Waiter::default() };
         let input = PayInput {
             origin: Origin {
                 waiter,
@@ -192,14 +192,14 @@ impl Bench {
         self.engine.handle(Input::Pay(input), self.now, &mut self.out).expect("no block");
     }
 
-    /// A batch of payments from frame to answer.
+    /// Runs a batch of payments from request frame to response.
     fn batch(&mut self) {
         self.now.mono_us += 1_000;
         self.now.wall_us += 1_000;
         let first = self.next;
         self.next += BATCH;
-        for number in first..self.next {
-            self.pay(number);
+        for index in first..self.next {
+            self.pay(index);
         }
         self.commit();
         assert_eq!(self.out.sends.len() as u64, BATCH);

@@ -8,8 +8,8 @@ use switch::signals::Signals;
 use tests::caller::payment;
 use tests::{Deployment, wait_until};
 
-/// A lone payment needs 22, including its own QUIC packets. On a slow host, an acknowledgement may
-/// arrive separately.
+/// A lone payment needs 22 allocations, including its own QUIC packets. On a slow host, an
+/// acknowledgement may arrive separately.
 const ALLOCATIONS_MAX: u64 = 24;
 const PAYMENTS: usize = 200;
 
@@ -24,9 +24,9 @@ pub(super) fn check() {
 
     let mut stream = BufReader::new(TcpStream::connect(deployment.http_address()).unwrap());
     let token = deployment.read("http.token");
-    let counts = (0..PAYMENTS).map(|number| {
+    let counts = (0..PAYMENTS).map(|index| {
         let before = super::allocations();
-        pay(&mut stream, token.trim(), number);
+        pay(&mut stream, token.trim(), index);
         super::allocations() - before
     });
     // The thread's warm-up and its periodic work only add to a count.
@@ -39,11 +39,11 @@ pub(super) fn check() {
     assert!((1..=ALLOCATIONS_MAX).contains(&least));
 }
 
-fn pay(stream: &mut BufReader<TcpStream>, token: &str, number: usize) {
+fn pay(stream: &mut BufReader<TcpStream>, token: &str, index: usize) {
     let fields = json!({ "method": "WALLET", "scene": "APP", "payer_token": "tok_1" });
     let body = payment(fields).to_string();
     let request = format!(
-        "PUT /v1/payments/M000001/sale-{number} HTTP/1.1\r\nHost: site\r\n\
+        "PUT /v1/payments/M000001/sale-{index} HTTP/1.1\r\nHost: site\r\n\
          Authorization: Bearer {token}\r\nPrefer: wait=60\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );

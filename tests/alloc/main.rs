@@ -9,16 +9,16 @@ mod http;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 /// Whether only the allocations of the thread `http` count.
 static IS_HTTP_ONLY: AtomicBool = AtomicBool::new(false);
 
 // SAFETY: every call goes to the system allocator unchanged.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
         // SAFETY: the caller's contract is handed on.

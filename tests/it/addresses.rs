@@ -1,4 +1,4 @@
-//! A merchant's `addresses` and the callers of the HTTP front.
+//! A merchant's IP allowlist (`addresses`) applies to callers of the HTTP API server.
 
 use protocol::code::Code;
 use protocol::frame;
@@ -8,8 +8,8 @@ use tests::gateway::{merchant, pay, signed_pay};
 use tests::http::{Response, send};
 use tests::{Deployment, done};
 
-use crate::ask;
 use crate::http::{Caller, order};
+use crate::send_one;
 
 const SHOP: &str = "203.0.113.7";
 
@@ -18,34 +18,34 @@ fn allow_only(deployment: &Deployment, address: &str) {
     deployment.settings("merchants.toml").set("merchants[0].addresses", [address]);
 }
 
-/// Asks as a proxy on this machine does for `client`.
+/// Sends a request as a local proxy would for `client`.
 fn proxied(caller: &Caller, client: &str, method: &str, path: &str, body: &str) -> Response {
-    caller.ask_with(method, path, &[("X-Forwarded-For", client)], body)
+    caller.send_with(method, path, &[("X-Forwarded-For", client)], body)
 }
 
 #[track_caller]
-fn is_refused(response: &Response) {
+fn assert_rejected(response: &Response) {
     let code = &response.json()["code"];
     assert_eq!((response.status, code.as_str()), (403, Some("ADDRESS_NOT_ALLOWED")));
 }
 
 #[test]
-fn the_caller_behind_a_named_proxy_is_judged_also_where_requests_are_forwarded() {
+fn the_caller_behind_a_trusted_proxy_is_checked_even_when_forwarded() {
     let mut cluster = Cluster::init(3, 1);
     allow_only(&cluster.deployment, SHOP);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    // The front knows one site, which leads no shard.
+    // The HTTP API server knows one site, which leads no shard.
     cluster.admin(1, &["drain", "1"]);
     tests::wait_until("the others lead", || cluster.leads(1)[..2] == [0, 0]);
     let deployment = &cluster.deployment;
     let path = deployment.file("http.toml");
     let all = std::fs::read_to_string(&path).unwrap();
-    let mut front: toml::Table = all.replace("# proxies = ", "proxies = ").parse().unwrap();
-    let sites = front["sites"].clone();
-    front["sites"].as_array_mut().unwrap().truncate(1);
-    std::fs::write(&path, front.to_string()).unwrap();
-    let process = deployment.http_front();
+    let mut config: toml::Table = all.replace("# proxies = ", "proxies = ").parse().unwrap();
+    let sites = config["sites"].clone();
+    config["sites"].as_array_mut().unwrap().truncate(1);
+    std::fs::write(&path, config.to_string()).unwrap();
+    let process = deployment.api_server();
     let caller = Caller::new(deployment);
 
     let refund = r#"{"amount": 1, "currency": "CNY"}"#;
@@ -58,20 +58,20 @@ fn the_caller_behind_a_named_proxy_is_judged_also_where_requests_are_forwarded()
         ("POST", "o-3/reverse", ""),
     ];
     for (method, path, body) in requests {
-        let told = tests::wait_for("it is final", || {
+        let response = tests::wait_for("it is final", || {
             Some(proxied(&caller, SHOP, method, path, body)).filter(|it| it.status != 202)
         });
-        assert_eq!(told.status, 200, "{method} {path}: {told:?}");
+        assert_eq!(response.status, 200, "{method} {path}: {response:?}");
     }
     assert!(process.stop().success());
 
-    // Only the shard's leader refuses for good.
-    front["sites"] = sites;
-    std::fs::write(&path, front.to_string()).unwrap();
-    let _process = deployment.http_front();
+    // Only the shard's leader gives a final rejection.
+    config["sites"] = sites;
+    std::fs::write(&path, config.to_string()).unwrap();
+    let _process = deployment.api_server();
     for (method, path, body) in requests {
-        is_refused(&proxied(&caller, &format!("{SHOP}, 198.51.100.9"), method, path, body));
-        is_refused(&caller.ask(method, path, body));
+        assert_rejected(&proxied(&caller, &format!("{SHOP}, 198.51.100.9"), method, path, body));
+        assert_rejected(&caller.send(method, path, body));
     }
     let metrics = |headers| send(&caller.address, "GET", "/metrics", headers, "").unwrap().status;
     assert_eq!(metrics(&[]), 200);
@@ -80,7 +80,7 @@ fn the_caller_behind_a_named_proxy_is_judged_also_where_requests_are_forwarded()
 }
 
 #[test]
-fn without_the_key_a_gateway_is_judged_by_its_own_address_and_check_warns() {
+fn by_default_a_gateways_own_address_counts_and_check_warns() {
     let deployment = Deployment::init(1);
     allow_only(&deployment, SHOP);
     assert!(!done(&deployment.check(1)).contains("trust_caller_address"));
@@ -89,7 +89,7 @@ fn without_the_key_a_gateway_is_judged_by_its_own_address_and_check_warns() {
     assert!(checked.contains("the HTTP API server http, not to its clients"), "{checked}");
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
-    is_refused(&proxied(&Caller::new(&deployment), SHOP, "PUT", "o-1", &order(100)));
+    assert_rejected(&proxied(&Caller::new(&deployment), SHOP, "PUT", "o-1", &order(100)));
 
     let m = merchant(&deployment, 0);
     let (signed, mut named) = (signed_pay(&m, &pay(&m, "o-2", 100), 1), Vec::new());
@@ -97,11 +97,11 @@ fn without_the_key_a_gateway_is_judged_by_its_own_address_and_check_warns() {
     named.extend_from_slice(&signed[frame::HEADER_LEN..]);
     CallerPart(SHOP.parse().unwrap()).encode(&mut named);
     frame::end(&mut named, start);
-    assert_eq!(ask(&deployment, &named).code, Code::AddressNotAllowed);
+    assert_eq!(send_one(&deployment, &named).code, Code::AddressNotAllowed);
 }
 
 #[test]
-fn check_lists_the_checkout_and_warns_if_its_gateway_is_no_front() {
+fn check_lists_the_checkout_and_warns_if_its_gateway_is_no_api_server() {
     let deployment = Deployment::init(1);
     let checkout = "[checkout]\nlisten = '127.0.0.1:1'\nurl = 'http://127.0.0.1:1'";
     deployment.add(checkout).set("checkout.link_key", "kek.key");

@@ -1,4 +1,4 @@
-//! Payments at Alipay: the switch and the simulated service, which share no code.
+//! Payments at Alipay: the switch and the simulated provider, which share no code.
 
 mod namespace;
 mod shares;
@@ -14,10 +14,10 @@ use tests::{Caller, Deployment, Process, Provider, Wallet, done, text, wait_unti
 const MERCHANTS: [&str; 2] = ["M000001", "M000002"];
 const ALIPAY_CODE: &str = "287634438256643948";
 const WECHAT_CODE: &str = "134567890123456789";
-/// Payers do only what the test makes them do.
-const BY_HAND: &str = "--payers=1s\n--payers-never=100%\n";
+/// A simulator plan in which payers act only when the test makes them.
+const MANUAL_PAYERS: &str = "--payers=1s\n--payers-never=100%\n";
 
-/// A site with both wallets behind one route for tills, and Alipay behind the route for orders.
+/// A site that routes barcode payments to both wallets, and other payments to Alipay.
 struct World {
     alipay: Wallet,
     wechat: Wallet,
@@ -33,7 +33,7 @@ impl World {
         for (wallet, product) in [(&wechat, "code"), (&alipay, "code"), (&alipay, "order")] {
             let channel = deployment.connect(wallet, product);
             channel.set("first_query_after_ms", 300).set("query_plan_ms", [300]);
-            // No query asks about a waiting payer, so only a notice can report an order as paid.
+            // Waiting payments are never queried, so only a callback can report one as paid.
             channel.set("payer_plan_ms", [600_000]);
         }
         deployment.route(["MICROPAY"], [2, 3]);
@@ -42,21 +42,21 @@ impl World {
         Self { alipay, wechat, caller: Caller::new(&deployment), deployment }
     }
 
-    /// Gives a merchant the Alipay account at its place.
-    fn name_account(&self, at: usize) {
-        let account = self.alipay.account(at);
-        done(&self.deployment.admin(&["account", MERCHANTS[at], "alipay", &account]));
+    /// Assigns to a merchant the Alipay account with the same index.
+    fn assign_account(&self, index: usize) {
+        let account = self.alipay.account(index);
+        done(&self.deployment.admin(&["account", MERCHANTS[index], "alipay", &account]));
     }
 
-    fn payment<'a>(&'a self, merchant: &'a str, no: &'a str) -> Payment<'a> {
-        Payment { world: self, merchant, no, path: format!("{merchant}/{no}") }
+    fn payment<'a>(&'a self, merchant: &'a str, id: &'a str) -> Payment<'a> {
+        Payment { world: self, merchant, id, path: format!("{merchant}/{id}") }
     }
 }
 
 struct Payment<'a> {
     world: &'a World,
     merchant: &'a str,
-    no: &'a str,
+    id: &'a str,
     path: String,
 }
 
@@ -65,21 +65,21 @@ impl Payment<'_> {
         self.world.caller.impatient().post(&format!("{}/close", self.path));
     }
 
-    fn charge(&self, code: &str) -> Value {
-        self.world.caller.impatient().pay(&self.path, barcode(code))
+    fn charge(&self, payer_code: &str) -> Value {
+        self.world.caller.impatient().pay(&self.path, barcode(payer_code))
     }
 
     /// Makes an order, and returns the text of its offer.
     fn order(&self, method: &str, scene: &str, tags: Value) -> String {
         let caller = &self.world.caller;
-        let told =
+        let response =
             caller.pay(&self.path, json!({ "method": method, "scene": scene, "tags": tags }));
-        assert_eq!(told["state"], "WAIT_PAYER", "{told}");
-        told["offer"]["data"].as_str().unwrap().to_owned()
+        assert_eq!(response["state"], "WAIT_PAYER", "{response}");
+        response["offer"]["data"].as_str().unwrap().to_owned()
     }
 
     #[track_caller]
-    fn ends(&self, state: &str) -> Value {
+    fn wait_final(&self, state: &str) -> Value {
         self.world.caller.ends(&self.path, state)
     }
 
@@ -90,44 +90,44 @@ impl Payment<'_> {
         assert_eq!(caller.ends(&path, "SUCCESS")["refunded"], amount);
     }
 
-    /// The number by which Alipay knows it.
+    /// The charge ID that Alipay gets.
     fn charge_no(&self) -> String {
         let merchant = MchId::parse(self.merchant.as_bytes()).unwrap();
-        let no = OutTradeNo::parse(self.no.as_bytes()).unwrap();
-        charge_number(&order_digest(&merchant, &no), 1).to_string()
+        let id = OutTradeNo::parse(self.id.as_bytes()).unwrap();
+        charge_number(&order_digest(&merchant, &id), 1).to_string()
     }
 
     /// Lets its payer `scan` or `pay`.
-    fn payer(&self, act: &str) {
-        self.world.alipay.post(&format!("payer/{act}/{}", self.charge_no()));
+    fn payer(&self, action: &str) {
+        self.world.alipay.post(&format!("payer/{action}/{}", self.charge_no()));
     }
 
-    /// Its lines in a service's ledger.
+    /// The payment's lines in a provider's ledger.
     fn ledger(&self, wallet: &Wallet) -> String {
-        let (ledger, no) = (wallet.ledger(), self.charge_no());
-        ledger.lines().filter(|line| line.contains(&no)).collect()
+        let (ledger, id) = (wallet.ledger(), self.charge_no());
+        ledger.lines().filter(|line| line.contains(&id)).collect()
     }
 
-    fn is_booked(&self, words: &str) {
-        wait_until(&format!("the ledger says {words}"), || {
-            self.ledger(&self.world.alipay).contains(words)
+    fn wait_booked(&self, text: &str) {
+        wait_until(&format!("the ledger says {text}"), || {
+            self.ledger(&self.world.alipay).contains(text)
         });
     }
 }
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
-fn each_way_to_pay_works_in_both_key_modes() {
-    let world = World::new(BY_HAND);
+fn each_payment_method_works_in_both_key_modes() {
+    let world = World::new(MANUAL_PAYERS);
     done(&world.deployment.check(1));
     let switch = world.deployment.serve_providers();
     for (at, merchant) in MERCHANTS.into_iter().enumerate() {
-        world.name_account(at);
-        a_code_is_confirmed_or_cancelled(&world, merchant);
+        world.assign_account(at);
+        a_barcode_payment_is_confirmed_or_cancelled(&world, merchant);
         orders_are_paid_and_refunded(&world, merchant);
         an_order_is_closed_only_when_nobody_can_pay_it(&world, merchant);
     }
-    a_forged_notice_changes_nothing(&world, &switch);
+    a_forged_callback_changes_nothing(&world, &switch);
     no_secret_is_shown(&world, &switch);
 }
 
@@ -136,10 +136,10 @@ fn a_refund_outlasts_a_key_change_and_shows_an_inconclusive_code() {
     let world = World::new("");
     world.deployment.set("channels[2].refund_plan_ms", [300]);
     let _switch = world.deployment.serve_providers();
-    world.name_account(0);
+    world.assign_account(0);
     let payment = world.payment(MERCHANTS[0], "paid");
     payment.charge(ALIPAY_CODE);
-    payment.ends("PAID");
+    payment.wait_final("PAID");
     world.alipay.replan(&format!("--revoked={}\n", world.alipay.account(0)));
     let refund = world.caller.impatient().refund("paid/refunds/r-1", 100);
     assert_eq!(refund["state"], "PROCESSING", "{refund}");
@@ -149,17 +149,17 @@ fn a_refund_outlasts_a_key_change_and_shows_an_inconclusive_code() {
     world.caller.until("paid/refunds/r-1", |it| it["state"] == "SUCCESS");
 }
 
-fn a_code_is_confirmed_or_cancelled(world: &World, merchant: &str) {
+fn a_barcode_payment_is_confirmed_or_cancelled(world: &World, merchant: &str) {
     let confirmed = world.payment(merchant, "confirmed");
     assert_eq!(confirmed.charge(ALIPAY_CODE)["state"], "PROCESSING");
     confirmed.payer("pay");
-    assert_eq!(confirmed.ends("PAID")["channel_ref"].as_str().unwrap().len(), 28);
+    assert_eq!(confirmed.wait_final("PAID")["channel_ref"].as_str().unwrap().len(), 28);
     confirmed.refund(1_250, "");
 
     let cancelled = world.payment(merchant, "cancelled");
     assert_eq!(cancelled.charge(ALIPAY_CODE)["state"], "PROCESSING");
     cancelled.close();
-    assert_eq!(cancelled.ends("CLOSED")["reason"], "CANCELLED");
+    assert_eq!(cancelled.wait_final("CLOSED")["reason"], "CANCELLED");
 }
 
 fn orders_are_paid_and_refunded(world: &World, merchant: &str) {
@@ -172,7 +172,7 @@ fn orders_are_paid_and_refunded(world: &World, merchant: &str) {
     let order_string = ["--data-raw", offer["order_string"].as_str().unwrap()];
     world.alipay.visit(&format!("{}/payer/app", world.alipay.url), &order_string);
 
-    let [mobile, desktop] = ["mobile", "desktop"].map(|no| world.payment(merchant, no));
+    let [mobile, desktop] = ["mobile", "desktop"].map(|id| world.payment(merchant, id));
     for (page, tags, method) in [
         (&mobile, subject, "=alipay.trade.wap.pay&"),
         (&desktop, json!({ "page": "desktop" }), "=alipay.trade.page.pay&"),
@@ -184,7 +184,7 @@ fn orders_are_paid_and_refunded(world: &World, merchant: &str) {
 
     for order in [qr, app, mobile, desktop] {
         order.payer("pay");
-        assert_eq!(order.ends("PAID")["amount"], 1_250);
+        assert_eq!(order.wait_final("PAID")["amount"], 1_250);
         order.refund(250, "少了一杯茶，退还差价");
     }
 }
@@ -194,7 +194,7 @@ fn an_order_is_closed_only_when_nobody_can_pay_it(world: &World, merchant: &str)
     scanned.order("QR_CODE", "WEB", json!({}));
     scanned.payer("scan");
     scanned.close();
-    scanned.ends("CLOSED");
+    scanned.wait_final("CLOSED");
 
     let unscanned = world.payment(merchant, "unscanned");
     unscanned.order("QR_CODE", "WEB", json!({}));
@@ -203,17 +203,21 @@ fn an_order_is_closed_only_when_nobody_can_pay_it(world: &World, merchant: &str)
         let explained = world.deployment.admin(&["explain", merchant, "unscanned"]);
         text(&explained).contains("ACQ.TRADE_NOT_EXIST")
     });
-    let told = world.caller.get(&unscanned.path);
-    assert_eq!((&told["state"], &told["offer"]), (&json!("PROCESSING"), &Value::Null), "{told}");
+    let response = world.caller.get(&unscanned.path);
+    assert_eq!(
+        (&response["state"], &response["offer"]),
+        (&json!("PROCESSING"), &Value::Null),
+        "{response}"
+    );
     unscanned.payer("pay");
-    assert_eq!(unscanned.ends("CLOSED")["refunded"], 1_250);
-    unscanned.is_booked("\"did\":\"refund\"");
+    assert_eq!(unscanned.wait_final("CLOSED")["refunded"], 1_250);
+    unscanned.wait_booked("\"did\":\"refund\"");
 }
 
-fn a_forged_notice_changes_nothing(world: &World, switch: &Process) {
+fn a_forged_callback_changes_nothing(world: &World, switch: &Process) {
     let order = world.payment(MERCHANTS[0], "forged");
     let link = order.order("WALLET", "WEB", json!({}));
-    // The payer can read the address of its notices, and has a signature of the merchant's.
+    // The payer can read the callback URL, and has one of the merchant's signatures.
     let field = |name: &str| link.split('&').find_map(|field| field.strip_prefix(name)).unwrap();
     let url = field("notify_url=").replace("%3A", ":").replace("%2F", "/");
     let address = world.deployment.address("notices", "listen");
@@ -227,12 +231,12 @@ fn a_forged_notice_changes_nothing(world: &World, switch: &Process) {
         let reply = send(&address, "POST", path, &[], &body).unwrap();
         assert!(reply.status == 401 && reply.body.starts_with("fail"), "{reply:?}");
     }
-    switch.says("its signature is invalid");
+    switch.wait_log("its signature is invalid");
     assert_eq!(world.caller.get(&order.path)["state"], "WAIT_PAYER");
 }
 
 fn no_secret_is_shown(world: &World, switch: &Process) {
-    let story = |no| done(&world.deployment.admin(&["explain", MERCHANTS[0], no]));
+    let story = |id| done(&world.deployment.admin(&["explain", MERCHANTS[0], id]));
     let keys = [0, 1].map(|at| {
         let key = std::fs::read_to_string(world.alipay.account_file(at, "key")).unwrap();
         key.lines().collect::<String>()[400..420].to_owned()
@@ -245,64 +249,64 @@ fn no_secret_is_shown(world: &World, switch: &Process) {
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
-fn one_till_takes_the_codes_of_both_wallets() {
+fn one_till_accepts_the_barcodes_of_both_wallets() {
     let world = World::new("");
     let _switch = world.deployment.serve_providers();
-    world.name_account(0);
+    world.assign_account(0);
     world.deployment.assign(MERCHANTS[0], &world.wechat);
     let World { alipay, wechat, .. } = &world;
-    for (no, code, taken, other) in
+    for (id, code, taken, other) in
         [("a", ALIPAY_CODE, alipay, wechat), ("w", WECHAT_CODE, wechat, alipay)]
     {
-        let payment = world.payment(MERCHANTS[0], no);
+        let payment = world.payment(MERCHANTS[0], id);
         payment.charge(code);
-        payment.ends("PAID");
+        payment.wait_final("PAID");
         wait_until("its wallet has booked it", || payment.ledger(taken).contains("SUCCESS"));
         assert_eq!(payment.ledger(other), "");
     }
-    let told = world.payment(MERCHANTS[0], "u").charge("6212345678901234567");
-    assert_eq!(told["code"], "NO_ROUTE", "{told}");
+    let response = world.payment(MERCHANTS[0], "u").charge("6212345678901234567");
+    assert_eq!(response["code"], "NO_ROUTE", "{response}");
 }
 
 #[test]
 fn a_new_certificate_is_downloaded_and_a_mini_program_is_paid_by_a_callback_in_gbk() {
     let world = World::new("");
     let switch = world.deployment.serve_providers();
-    world.name_account(1);
+    world.assign_account(1);
     world.alipay.replan("--platform-certificate=2\n--older-forms=100%\n");
     let code = world.payment(MERCHANTS[1], "code");
     code.charge(ALIPAY_CODE);
-    code.ends("PAID");
+    code.wait_final("PAID");
 
     // A reload of changed files forgets the downloaded certificate.
     let key = world.alipay.account_file(1, "key");
     std::fs::write(&key, std::fs::read_to_string(&key).unwrap() + "\n").unwrap();
     switch.signal("HUP");
-    switch.says("channel alipay-order: now using the reloaded keys");
+    switch.wait_log("channel alipay-order: now using the reloaded keys");
     world.alipay.replan("--platform-certificate=2\n--older-forms=100%\n--payers=3s\n");
     let mini = world.payment(MERCHANTS[1], "mini");
     let tags = json!({ "page": "miniprogram", "subject": "茶" });
     let fields = json!({
         "method": "WALLET", "scene": "APP", "payer_token": "2088101117955611", "tags": tags,
     });
-    let told = world.caller.pay(&mini.path, fields);
-    let offer: Value = serde_json::from_str(told["offer"]["data"].as_str().unwrap()).unwrap();
-    assert_eq!(mini.ends("PAID")["channel_ref"], offer["tradeNO"]);
+    let response = world.caller.pay(&mini.path, fields);
+    let offer: Value = serde_json::from_str(response["offer"]["data"].as_str().unwrap()).unwrap();
+    assert_eq!(mini.wait_final("PAID")["channel_ref"], offer["tradeNO"]);
 }
 
 #[test]
 fn a_documented_code_declines_and_an_unknown_one_is_shown_and_counted() {
     let world = World::new("--decline=100%\n--decline-code=ACQ.MERCHANT_PERM_RECEIPT_DAY_LIMIT\n");
     let _switch = world.deployment.serve_providers();
-    world.name_account(0);
-    let [known, unknown] = ["known", "unknown"].map(|no| world.payment(MERCHANTS[0], no));
+    world.assign_account(0);
+    let [known, unknown] = ["known", "unknown"].map(|id| world.payment(MERCHANTS[0], id));
     known.charge(ALIPAY_CODE);
-    assert_eq!(known.ends("FAILED")["channel_ref"], "MERCHANT_PERM_RECEIPT_DAY_LIMIT");
+    assert_eq!(known.wait_final("FAILED")["channel_ref"], "MERCHANT_PERM_RECEIPT_DAY_LIMIT");
 
     world.alipay.replan("--decline=100%\n--decline-code=ACQ.NEW_RULE\n");
     unknown.charge(ALIPAY_CODE);
-    let told = world.caller.until("unknown", |told| told["channel_ref"] == "NEW_RULE");
-    assert_eq!(told["state"], "PROCESSING");
+    let response = world.caller.until("unknown", |response| response["channel_ref"] == "NEW_RULE");
+    assert_eq!(response["state"], "PROCESSING");
     let story = done(&world.deployment.admin(&["explain", MERCHANTS[0], "unknown"]));
     assert!(story.contains("ACQ.NEW_RULE") && story.contains("does not know this code"), "{story}");
     let metrics = world.deployment.metrics(1);
@@ -311,33 +315,33 @@ fn a_documented_code_declines_and_an_unknown_one_is_shown_and_counted() {
 }
 
 #[test]
-fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
+fn a_bad_file_disables_one_account_and_alipay_must_accept_reloaded_keys() {
     let world = World::new("");
     let deployment = &world.deployment;
     let file = |at, key| world.alipay.account_file(at, key);
-    let is_paid = |at: usize, no: &str| {
-        let payment = world.payment(MERCHANTS[at], no);
+    let is_paid = |at: usize, id: &str| {
+        let payment = world.payment(MERCHANTS[at], id);
         payment.charge(ALIPAY_CODE);
-        payment.ends("PAID");
+        payment.wait_final("PAID");
     };
     let certificate = std::fs::read(file(1, "certificate")).unwrap();
     std::fs::write(file(1, "certificate"), "lost").unwrap();
     let switch = world.deployment.serve_providers();
-    switch.says("contains no readable certificate");
-    world.name_account(0);
+    switch.wait_log("contains no readable certificate");
+    world.assign_account(0);
     is_paid(0, "beside-a-bad-file");
 
     std::fs::write(file(1, "certificate"), certificate).unwrap();
     switch.signal("HUP");
-    switch.says("channel alipay-code: now using the reloaded keys");
-    world.name_account(1);
+    switch.wait_log("channel alipay-code: now using the reloaded keys");
+    world.assign_account(1);
     is_paid(1, "mended");
 
     // A key that Alipay does not know for this application.
     std::fs::write(file(0, "key"), std::fs::read(file(1, "key")).unwrap()).unwrap();
     switch.signal("HUP");
-    switch.says("isv.invalid-signature");
-    switch.says("keeping the current keys");
+    switch.wait_log("isv.invalid-signature");
+    switch.wait_log("keeping the current keys");
     is_paid(0, "with-the-old-key");
     let note = format!("account {}: new keys are pending: Alipay", world.alipay.account(0));
     wait_until("the status shows it", || text(&deployment.admin(&["status"])).contains(&note));
@@ -352,7 +356,7 @@ fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
     wait_until("the rest is reloaded", || reloads() == 3);
     for (at, merchant) in MERCHANTS.into_iter().enumerate() {
         is_paid(at, "kept");
-        world.payment(merchant, "kept").is_booked("Reloaded kept");
+        world.payment(merchant, "kept").wait_booked("Reloaded kept");
     }
     deployment.set("tokens[0].sha256", "1".repeat(64));
     switch.signal("HUP");

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use tests::{Deployment, Provider, text};
 
-/// Lets a client work at a service with this plan: a program, and a script beside this file's folder
-/// that gets the test set's folder and the service's address.
-fn serve(plan: &str, program: &Path, script: &str) {
+/// Runs a client script under `tests/` against a simulator with this plan. The script gets the
+/// folder of the test keys and the simulator's address.
+fn run_client(plan: &str, program: &Path, script: &str) {
     let deployment = Deployment::init(1);
     let wallet = deployment.wallet(Provider::Alipay, &format!("--time-lapse=1000 {plan}"));
     let output = Command::new(program)
@@ -26,12 +26,12 @@ fn serve(plan: &str, program: &Path, script: &str) {
 #[ignore = "needs Python: .ci/run tests"]
 fn a_client_in_python_pays_queries_cancels_and_refunds() {
     let python = tests::python();
-    serve("--payers=1s --payers-never=100%", &python, "python/test_alipay.py");
+    run_client("--payers=1s --payers-never=100%", &python, "python/test_alipay.py");
 }
 
 #[test]
 #[ignore = "needs Node: .ci/run tests"]
 fn a_client_in_node_pays_queries_and_refunds() {
     let node = tests::node("alipay-sdk");
-    serve("", node, "node/alipay.js");
+    run_client("", node, "node/alipay.js");
 }

@@ -13,10 +13,10 @@ use protocol::code::{Code, OrderState};
 use protocol::id::TransactionId;
 use protocol::message::{OrderReply, kind};
 use tests::cluster::Cluster;
-use tests::gateway::{by_no, merchant, pay, signed_order, signed_pay};
+use tests::gateway::{by_id, merchant, pay, signed_order, signed_pay};
 use tests::{Deployment, Process, assert_fails, done, text, wait_for, wait_until};
 
-use crate::ask;
+use crate::send_one;
 
 const RESTORE: &str = "restore backups --like site-1.toml --dir new";
 const VERIFY: &str = "backup verify backups --scratch .";
@@ -26,7 +26,7 @@ fn start_restore(deployment: &Deployment, options: &str) -> std::process::Child 
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let (mut child, config) = (command.spawn().unwrap(), deployment.config());
     let cluster = config["cluster"].as_str().unwrap();
-    // It may end before it reads.
+    // The command may exit before it reads this.
     drop(writeln!(child.stdin.take().unwrap(), "lose acknowledged payments of {cluster}"));
     child
 }
@@ -43,24 +43,24 @@ fn serve(deployment: &Deployment, config: &str) -> Process {
 /// Repeats a request after a retryable error, as a gateway does, unless that error is `expected`.
 fn retry(deployment: &Deployment, request: &[u8], expected: Option<Code>) -> OrderReply {
     wait_for("the request needs no retry", || {
-        Some(ask(deployment, request))
+        Some(send_one(deployment, request))
             .filter(|it| !it.code.retryable() || Some(it.code) == expected)
     })
 }
 
-fn try_pay(deployment: &Deployment, number: &str) -> OrderReply {
+fn try_pay(deployment: &Deployment, order_id: &str) -> OrderReply {
     let m = merchant(deployment, 0);
-    retry(deployment, &signed_pay(&m, &pay(&m, number, 100), 1), Some(Code::ChannelUnavailable))
+    retry(deployment, &signed_pay(&m, &pay(&m, order_id, 100), 1), Some(Code::ChannelUnavailable))
 }
 
-fn paid(deployment: &Deployment, number: &str) -> Option<TransactionId> {
-    let reply = try_pay(deployment, number);
+fn paid(deployment: &Deployment, order_id: &str) -> Option<TransactionId> {
+    let reply = try_pay(deployment, order_id);
     assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
     reply.transaction_id
 }
 
-fn found(deployment: &Deployment, number: &str) -> Option<TransactionId> {
-    let query = signed_order(&merchant(deployment, 0), kind::QUERY, by_no(number), 1);
+fn found(deployment: &Deployment, order_id: &str) -> Option<TransactionId> {
+    let query = signed_order(&merchant(deployment, 0), kind::QUERY, by_id(order_id), 1);
     let reply = retry(deployment, &query, None);
     assert!(matches!(reply.code, Code::Ok | Code::OrderNotFound), "{reply:?}");
     reply.transaction_id
@@ -88,7 +88,7 @@ fn fill_history(deployment: &Deployment) {
     let (mut numbers, mut goal) = (1.., None);
     wait_until("a checkpoint is written", || {
         let request = |number: u64| signed_pay(&m, &pay(&m, &format!("f-{number}"), 10), number);
-        crate::ask_all(deployment, numbers.by_ref().take(100).map(request));
+        crate::send_all(deployment, numbers.by_ref().take(100).map(request));
         of_shard("checkpoint") > *goal.get_or_insert_with(|| of_shard("applied"))
     });
 }
@@ -128,7 +128,7 @@ fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
     let run = |line: &str| done(&deployment.run(&format!("{line} --config new/site.toml")));
     let _others = [2, 3].map(|site| {
         let process = serve(deployment, &format!("new/site-{site}.toml"));
-        process.says("serves gateways");
+        process.wait_log("serves gateways");
         run(&format!("admin member add {site}"));
         process
     });
@@ -157,8 +157,8 @@ fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
     deployment.unset("log.first_level");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
-    let [old, recent] = ["old", "recent"].map(|number| {
-        let id = paid(deployment, number);
+    let [old, recent] = ["old", "recent"].map(|order_id| {
+        let id = paid(deployment, order_id);
         done(&deployment.run("backup backups"));
         id
     });
@@ -240,7 +240,7 @@ fn every_site_watches_the_newest_backup_of_any_site() {
     deployment.wait_alarm("BackupOld", false);
 
     let follow = deployment.command("payswitch", "backup backups --follow --config site-2.toml");
-    Process::start("backup --follow", follow, &deployment.file("follow.out")).says("following");
+    Process::start("backup --follow", follow, &deployment.file("follow.out")).wait_log("following");
     backdate("data/site-2/last-tail");
     deployment.wait_alarm("BackupLagging", true);
     deployment.wait_alarm("BackupStalled", true);

@@ -1,4 +1,4 @@
-//! Strangers and broken clients get a clear code or a closed connection, and harm no other client.
+//! Unknown and broken clients get a clear code or a closed connection, and harm no other client.
 
 use protocol::code::{CloseCode, Code, OrderState};
 use protocol::message::{Auth, ErrorFrame, Pay, kind};
@@ -24,7 +24,7 @@ fn tampered(m: &Merchant, change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
 }
 
 #[test]
-fn bad_requests_get_their_code_and_the_connection_lives_on() {
+fn bad_requests_get_their_code_and_the_connection_stays_open() {
     let (deployment, _channel, _switch) = Deployment::serving(20);
     let (m, other) = (merchant(&deployment, 0), merchant(&deployment, 1));
     let stranger = Merchant { id: protocol::id::MchId::parse(b"nobody").unwrap(), ..m.clone() };
@@ -79,7 +79,7 @@ fn bad_requests_get_their_code_and_the_connection_lives_on() {
         assert_eq!(ErrorFrame::decode(&body).unwrap().code, Code::UnknownKind);
         let fine = gateway.order(&signed_pay(&m, &pay(&m, "good", 1), 8)).await;
         assert_eq!(fine.state, OrderState::Paid);
-        // A refusal left no order behind: the number is free.
+        // The rejections created no order, so the order ID is still free.
         let free = gateway.order(&signed_pay(&m, &pay(&m, "bad", 1), 9)).await;
         assert_eq!((free.state, free.replayed), (OrderState::Paid, false));
     });
@@ -150,13 +150,13 @@ fn ten_thousand_streams_do_not_hurt_anybody() {
 
 /// Connecting succeeds before the server has checked the certificate, so only a HELLO proves that
 /// it was accepted.
-async fn greeted(deployment: &Deployment, credentials: &Credentials<'_>) -> Result<(), String> {
+async fn await_hello(deployment: &Deployment, credentials: &Credentials<'_>) -> Result<(), String> {
     let quic = connect(deployment, credentials).await?;
     quic.accept_uni().await.map(drop).map_err(|error| error.to_string())
 }
 
 #[test]
-fn strangers_are_not_greeted() {
+fn untrusted_clients_get_no_hello() {
     let deployment = Deployment::init(20);
     let foreign = Deployment::init(1);
     let _switch = deployment.serve();
@@ -184,11 +184,11 @@ fn strangers_are_not_greeted() {
             ),
         ];
         for (name, credentials, text) in cases {
-            let refused = greeted(&deployment, &credentials).await;
-            let error = refused.expect_err(name);
+            let rejected = await_hello(&deployment, &credentials).await;
+            let error = rejected.expect_err(name);
             assert!(error.to_lowercase().contains(text), "{name}: {error}");
         }
         let fine = Credentials { alpn: b"payswitch/1", identity: Some((&cert, &key)) };
-        greeted(&deployment, &fine).await.expect("the gateway itself is served");
+        await_hello(&deployment, &fine).await.expect("the gateway itself is served");
     });
 }

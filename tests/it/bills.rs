@@ -1,12 +1,12 @@
-//! `payswitch reconcile` against the bills of the simulated services, which share no code with it.
+//! `payswitch reconcile` against the bills of the simulated providers, which share no code with it.
 //!
-//! A service hands a bill out only on the next day. So site, services and command run on one
-//! clock, which the test moves on.
+//! A provider publishes a bill only on the next day. So the site, the providers and the command
+//! share one clock, which the test advances.
 
 mod cards;
 mod external;
 mod finance;
-mod keeping;
+mod losses;
 mod namespace;
 mod platform;
 
@@ -23,14 +23,14 @@ const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const WECHAT: usize = 0;
 const ALIPAY: usize = 1;
-/// The services' clocks are three minutes ahead in their bills.
+/// Makes the times in the providers' bills three minutes later than ours.
 const SKEW: &str = "--bill-skew=180\n";
 
 struct World {
     site: Option<Process>,
-    /// At [`WECHAT`] and [`ALIPAY`].
+    /// The simulators, indexed by [`WECHAT`] and [`ALIPAY`].
     wallets: [Wallet; 2],
-    /// Their accounts that are charged.
+    /// The account that takes the payments at each provider.
     accounts: [String; 2],
     caller: Caller,
     deployment: Deployment,
@@ -71,11 +71,11 @@ impl World {
         world
     }
 
-    fn kind(&self, service: usize) -> &'static str {
-        self.wallets[service].provider.kind()
+    fn kind(&self, provider: usize) -> &'static str {
+        self.wallets[provider].provider.kind()
     }
 
-    /// Sets the clock to so long after the day's beginning. A running site would follow slowly.
+    /// Sets the clock to `since_ms` into the day. Stops the site first, as it would follow slowly.
     fn move_to(&mut self, since_ms: u64) {
         assert!(self.site.take().is_none_or(|site| site.stop().success()));
         let then_ms = self.day.local_start_ms(BEIJING_MIN) + since_ms;
@@ -84,22 +84,22 @@ impl World {
         self.deployment.wait_booked(1, then_ms);
     }
 
-    /// Makes payment `number` at a service, over 10 yuan and as many fen. Returns its path.
-    fn pay(&self, service: usize, number: u64) -> String {
-        let path = format!("M00000{}/{}-{number}", 1 + number % 2, self.kind(service));
+    /// Makes a payment of 10 yuan plus `index` fen at a provider. Returns its path.
+    fn pay(&self, provider: usize, index: u64) -> String {
+        let path = format!("M00000{}/{}-{index}", 1 + index % 2, self.kind(provider));
         let fields = json!({
-            "amount": 1_000 + number, "tags": { "subject": "茶, \"大\"杯" },
+            "amount": 1_000 + index, "tags": { "subject": "茶, \"大\"杯" },
             "time_expire": self.deployment.now_ms() + 10 * MINUTE_MS,
         });
         self.caller
-            .pay(&path, with(barcode(&self.wallets[service].provider.barcode(number)), fields));
+            .pay(&path, with(barcode(&self.wallets[provider].provider.barcode(index)), fields));
         self.caller.ends(&path, "PAID");
         path
     }
 
-    /// Twelve payments, two refunds and a reversal.
-    fn trade(&self, service: usize) {
-        let paths: Vec<_> = (0..12).map(|number| self.pay(service, number)).collect();
+    /// Makes twelve payments, two refunds and a reversal.
+    fn trade(&self, provider: usize) {
+        let paths: Vec<_> = (0..12).map(|index| self.pay(provider, index)).collect();
         for path in paths[..2].iter().map(|path| format!("{path}/refunds/r-1")) {
             self.caller
                 .put(&path, &json!({ "amount": 250, "currency": "CNY", "reason": "冷, 了" }));
@@ -113,15 +113,15 @@ impl World {
         self.deployment.configured(1, command, args)
     }
 
-    fn reconcile(&self, service: usize, day: Day, more: &[&str]) -> Output {
-        let (kind, account, day) = (self.kind(service), &self.accounts[service], day.to_string());
+    fn reconcile(&self, provider: usize, day: Day, more: &[&str]) -> Output {
+        let (kind, account, day) = (self.kind(provider), &self.accounts[provider], day.to_string());
         let named = ["--service", kind, "--account", account, "--day", &day];
         self.run("reconcile", &[&named, more].concat())
     }
 
     #[track_caller]
-    fn report(&self, service: usize, day: Day, code: i32) -> Value {
-        let output = self.reconcile(service, day, &["--json"]);
+    fn report(&self, provider: usize, day: Day, code: i32) -> Value {
+        let output = self.reconcile(provider, day, &["--json"]);
         assert_eq!(output.status.code(), Some(code), "{}", text(&output));
         serde_json::from_slice(&output.stdout).unwrap()
     }
@@ -135,45 +135,45 @@ impl World {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    fn plant(&self, service: usize, faults: &str) {
+    fn inject_faults(&self, provider: usize, faults: &str) {
         let option = if faults.is_empty() { "" } else { "--bill-fault=" };
-        self.replan(service, &format!("{option}{faults}"));
+        self.replan(provider, &format!("{option}{faults}"));
     }
 
-    fn replan(&self, service: usize, options: &str) {
-        self.wallets[service].replan(&format!("{SKEW}{options}\n"));
+    fn replan(&self, provider: usize, options: &str) {
+        self.wallets[provider].replan(&format!("{SKEW}{options}\n"));
     }
 }
 
 #[track_caller]
-fn fails(output: &Output, code: i32, words: &str) {
-    tests::assert_fails(output, code, words);
-    let said = text(output);
-    assert!(!said.contains("No differences"), "{said}");
+fn fails(output: &Output, code: i32, expected: &str) {
+    tests::assert_fails(output, code, expected);
+    let printed = text(output);
+    assert!(!printed.contains("No differences"), "{printed}");
 }
 
 #[test]
 fn bills_are_downloaded_and_every_planted_difference_is_found() {
     let mut world = World::new();
-    (0..2).for_each(|service| world.trade(service));
-    // These stand in the next day's bills.
+    (0..2).for_each(|provider| world.trade(provider));
+    // These payments appear in the next day's bills.
     world.move_to(24 * HOUR_MS - 3 * MINUTE_MS);
-    (0..2).for_each(|service| drop(world.pay(service, 12)));
-    (0..2).for_each(|service| fails(&world.reconcile(service, world.day, &[]), 3, "from 10:00"));
+    (0..2).for_each(|provider| drop(world.pay(provider, 12)));
+    (0..2).for_each(|provider| fails(&world.reconcile(provider, world.day, &[]), 3, "from 10:00"));
     world.move_to(59 * HOUR_MS);
-    for service in 0..2 {
-        clean_bills_have_no_difference(&world, service);
-        planted_differences_are_found_and_accepted(&world, service);
-        a_bad_bill_is_refused(&world, service);
+    for provider in 0..2 {
+        clean_bills_have_no_difference(&world, provider);
+        planted_differences_are_found_and_accepted(&world, provider);
+        a_bad_bill_is_rejected(&world, provider);
     }
     statements_add_up_to_the_bills(&world);
-    (0..2).for_each(|service| a_planted_fee_is_found(&world, service));
+    (0..2).for_each(|provider| a_planted_fee_is_found(&world, provider));
     bills_are_overdue_when_the_timer_stops(&mut world);
 }
 
 fn statements_add_up_to_the_bills(world: &World) {
     let bills = [(0, 0), (0, 1), (1, 0), (1, 1)]
-        .map(|(service, later)| world.report(service, world.day.plus(later), 0)["bill"].take());
+        .map(|(provider, later)| world.report(provider, world.day.plus(later), 0)["bill"].take());
     let totals = ["M000001", "M000002"].map(|it| world.statement(it, 2, 0)["total"].take());
     let sum =
         |all: &[Value], key: &str| all.iter().map(|it| it[key].as_i64().unwrap()).sum::<i64>();
@@ -190,30 +190,30 @@ fn statements_add_up_to_the_bills(world: &World) {
     assert_eq!([&gaps[0]["why"], &gaps[1]["why"]], ["missing"; 2]);
 }
 
-fn a_planted_fee_is_found(world: &World, service: usize) {
-    world.plant(service, "fee");
-    let report = world.report(service, world.day, 1);
+fn a_planted_fee_is_found(world: &World, provider: usize) {
+    world.inject_faults(provider, "fee");
+    let report = world.report(provider, world.day, 1);
     assert_eq!(report["counts"], json!({ "fee": 1 }), "{report}");
     let [billed, expected] = ["billed", "booked"].map(|it| report["findings"][0][it].as_i64());
     assert_eq!(billed.unwrap() - expected.unwrap(), 2, "{report}");
     assert_eq!(world.statement("M000001", 1, 1)["gaps"][0]["why"], "differs");
-    done(&world.reconcile(service, world.day, &["--accept", "--note", "credited"]));
+    done(&world.reconcile(provider, world.day, &["--accept", "--note", "credited"]));
     world.statement("M000001", 1, 0);
-    world.plant(service, "");
+    world.inject_faults(provider, "");
 }
 
-fn clean_bills_have_no_difference(world: &World, service: usize) {
-    let [first, second] = [0, 1].map(|later| world.report(service, world.day.plus(later), 0));
+fn clean_bills_have_no_difference(world: &World, provider: usize) {
+    let [first, second] = [0, 1].map(|later| world.report(provider, world.day.plus(later), 0));
     let sums =
         |of: &Value| ["payments", "paid", "refunds", "refunded"].map(|it| of[it].as_u64().unwrap());
     assert_eq!(sums(&first["bill"]), [12, 12_066, 3, 1_502], "{first}");
     assert_eq!(sums(&second["bill"]), [1, 1_012, 0, 0], "{second}");
     assert_eq!([&first["findings"], &second["findings"]], [&json!([]); 2]);
-    let again = world.reconcile(service, world.day, &["--bill", first["file"].as_str().unwrap()]);
+    let again = world.reconcile(provider, world.day, &["--bill", first["file"].as_str().unwrap()]);
     assert!(done(&again).ends_with("No differences.\n"));
 }
 
-fn planted_differences_are_found_and_accepted(world: &World, service: usize) {
+fn planted_differences_are_found_and_accepted(world: &World, provider: usize) {
     let faults = [
         ("missing", "only_here"),
         ("missing-refund", "only_here"),
@@ -225,13 +225,13 @@ fn planted_differences_are_found_and_accepted(world: &World, service: usize) {
         ("twice", "twice"),
         ("foreign", "foreign"),
     ];
-    world.plant(service, &faults.map(|(fault, _)| fault).join(","));
+    world.inject_faults(provider, &faults.map(|(fault, _)| fault).join(","));
     let (report, printed) =
-        (world.report(service, world.day, 1), world.wallets[service].process.printed());
+        (world.report(provider, world.day, 1), world.wallets[provider].process.printed());
     let mut planted = faults.map(|(fault, finding)| {
-        let begins = format!("planted {} {} {fault} ", world.accounts[service], world.day);
-        let number = printed.lines().find_map(|line| line.strip_prefix(&begins));
-        (finding, number.unwrap_or_else(|| panic!("{begins}is not in {printed}")))
+        let begins = format!("planted {} {} {fault} ", world.accounts[provider], world.day);
+        let id = printed.lines().find_map(|line| line.strip_prefix(&begins));
+        (finding, id.unwrap_or_else(|| panic!("{begins}is not in {printed}")))
     });
     let findings = report["findings"].as_array().unwrap().iter();
     let mut found: Vec<_> = findings
@@ -243,30 +243,30 @@ fn planted_differences_are_found_and_accepted(world: &World, service: usize) {
     world.deployment.wait_alarm("BillDiffers", true);
     let amount = report["findings"].as_array().unwrap().iter().find(|it| it["finding"] == "amount");
     let next: Vec<_> = amount.unwrap()["next"].as_str().unwrap().split(' ').collect();
-    assert!(done(&world.run(next[1], &next[2..])).contains(world.kind(service)));
+    assert!(done(&world.run(next[1], &next[2..])).contains(world.kind(provider)));
 
-    done(&world.reconcile(service, world.day, &["--accept", "--note", "工单 7"]));
+    done(&world.reconcile(provider, world.day, &["--accept", "--note", "工单 7"]));
     world.deployment.wait_alarm("BillDiffers", false);
-    assert_eq!(world.report(service, world.day, 0)["accepted"]["note"], "工单 7");
-    world.plant(service, "twice");
-    fails(&world.reconcile(service, world.day, &[]), 1, "1 difference.");
+    assert_eq!(world.report(provider, world.day, 0)["accepted"]["note"], "工单 7");
+    world.inject_faults(provider, "twice");
+    fails(&world.reconcile(provider, world.day, &[]), 1, "1 difference.");
     world.deployment.wait_alarm("BillDiffers", true);
-    world.plant(service, "");
-    world.report(service, world.day, 0);
+    world.inject_faults(provider, "");
+    world.report(provider, world.day, 0);
     world.deployment.wait_alarm("BillDiffers", false);
 }
 
-fn a_bad_bill_is_refused(world: &World, service: usize) {
+fn a_bad_bill_is_rejected(world: &World, provider: usize) {
     let faults = [("summary", "but the lines above add up to"), ("hash", "SHA-1")];
-    // Alipay names no hash.
-    for (fault, cause) in &faults[..2 - service] {
-        world.plant(service, fault);
-        fails(&world.reconcile(service, world.day, &[]), 2, cause);
+    // Alipay publishes no hash of its bills.
+    for (fault, cause) in &faults[..2 - provider] {
+        world.inject_faults(provider, fault);
+        fails(&world.reconcile(provider, world.day, &[]), 2, cause);
     }
-    world.plant(service, "");
-    let file = world.report(service, world.day, 0)["file"].as_str().unwrap().to_owned();
-    fails(&world.reconcile(service, world.day.plus(1), &["--bill", &file]), 2, "line ");
-    fails(&world.reconcile(1 - service, world.day, &["--bill", &file]), 2, "this is a bill of");
+    world.inject_faults(provider, "");
+    let file = world.report(provider, world.day, 0)["file"].as_str().unwrap().to_owned();
+    fails(&world.reconcile(provider, world.day.plus(1), &["--bill", &file]), 2, "line ");
+    fails(&world.reconcile(1 - provider, world.day, &["--bill", &file]), 2, "this is a bill of");
 }
 
 fn bills_are_overdue_when_the_timer_stops(world: &mut World) {

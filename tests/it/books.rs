@@ -2,5 +2,5 @@
 
 mod commands;
 mod complete;
-pub(crate) mod keeping;
+pub(crate) mod durability;
 mod merchants;

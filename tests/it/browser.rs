@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The longest wait for a page: the machine may be busy with other tests.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The topmost dialog if one is open, else the page.
-const IN_FRONT: &str = "([...document.querySelectorAll('dialog[open]')].at(-1) ?? document)";
+const TOPMOST: &str = "([...document.querySelectorAll('dialog[open]')].at(-1) ?? document)";
 /// Removes from served pages what Chrome 109 lacks and the linters may miss.
 const AS_CHROME_109: &str = "if (location.protocol != 'file:') {
     delete AbortSignal.any;
@@ -27,7 +27,7 @@ const AS_CHROME_109: &str = "if (location.protocol != 'file:') {
 #[derive(Clone)]
 pub(crate) struct Tab(String);
 
-/// A browser; ends when dropped. Its methods work on the tab in front.
+/// A browser, which exits when dropped. Its methods work on the active tab.
 pub(crate) struct Browser {
     process: Child,
     to: File,
@@ -48,7 +48,7 @@ impl Browser {
         command.args(["--headless", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run"]);
         command.args(["--disable-dev-shm-usage", "--disable-background-networking"]);
         command.args(["--disable-component-update", "--disable-sync", "--window-size=1280,900"]);
-        // Its own requests stay on this machine too.
+        // Chromium's own requests stay on this machine too.
         command.arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost");
         command.arg("--accept-lang=en-US");
         command.arg(format!("--user-data-dir={}", dir.join("profile").display()));
@@ -66,14 +66,14 @@ impl Browser {
         browser
     }
 
-    /// Opens a page in a new tab, which comes to the front.
+    /// Opens a page in a new tab, and activates it.
     pub(crate) fn open_tab(&mut self, url: &str) -> Tab {
         self.session = None;
         let target = self.call("Target.createTarget", json!({ "url": "about:blank" }));
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         let session = self.call("Target.attachToTarget", attach);
         let tab = Tab(session["sessionId"].as_str().unwrap().to_owned());
-        self.turn_to(&tab);
+        self.switch_to(&tab);
         for domain in ["Runtime.enable", "Log.enable", "Page.enable"] {
             self.call(domain, json!({}));
         }
@@ -82,8 +82,7 @@ impl Browser {
         tab
     }
 
-    /// Brings a tab to the front.
-    pub(crate) fn turn_to(&mut self, Tab(session): &Tab) {
+    pub(crate) fn switch_to(&mut self, Tab(session): &Tab) {
         self.session = Some(session.clone());
         self.call("Page.bringToFront", json!({}));
     }
@@ -113,7 +112,7 @@ impl Browser {
         }
     }
 
-    /// Waits until the first element that a selector finds shows a text. Any space is a space.
+    /// Waits until the first element that a selector finds shows a text. Whitespace is collapsed.
     #[track_caller]
     pub(crate) fn shows(&mut self, selector: &str, text: &str) {
         let shown = format!("document.querySelector({selector:?})?.innerText");
@@ -123,7 +122,7 @@ impl Browser {
     /// Clicks the first control with this name, as soon as there is one.
     #[track_caller]
     pub(crate) fn click(&mut self, name: &str) {
-        let all = format!("[...{IN_FRONT}.querySelectorAll('a, button, label')]");
+        let all = format!("[...{TOPMOST}.querySelectorAll('a, button, label')]");
         let named = format!(r"(it.ariaLabel ?? it.innerText).split('\n')[0].trim() == {name:?}");
         self.until(&format!("(it => (it?.click(), !!it))({all}.find(it => {named}))"));
     }
@@ -131,7 +130,7 @@ impl Browser {
     /// Types into the field with this `name`, in place of what it holds.
     #[track_caller]
     pub(crate) fn fill(&mut self, name: &str, text: &str) {
-        let field = format!("{IN_FRONT}.querySelector('[name={name:?}]')");
+        let field = format!("{TOPMOST}.querySelector('[name={name:?}]')");
         self.until(&format!("(it => (it?.focus(), it?.select(), !!it))({field})"));
         self.write(text);
     }
@@ -139,7 +138,7 @@ impl Browser {
     /// Selects an option of the list with this `name`.
     #[track_caller]
     pub(crate) fn choose(&mut self, name: &str, value: &str) {
-        let list = format!("{IN_FRONT}.querySelector('select[name={name:?}]')");
+        let list = format!("{TOPMOST}.querySelector('select[name={name:?}]')");
         let edit = "it.dispatchEvent(new Event('input', { bubbles: true }))";
         self.until(&format!("(it => (it.value = {value:?}, {edit}))({list})"));
     }
@@ -147,7 +146,7 @@ impl Browser {
     /// Chooses a file in the field with this `name`.
     #[track_caller]
     pub(crate) fn attach(&mut self, name: &str, file: &Path) {
-        let field = format!("{IN_FRONT}.querySelector('[type=file][name={name:?}]')");
+        let field = format!("{TOPMOST}.querySelector('[type=file][name={name:?}]')");
         self.until(&format!("!!{field}"));
         let found = self.call("Runtime.evaluate", json!({ "expression": field }));
         let files = json!({ "objectId": found["result"]["objectId"], "files": [file] });
@@ -224,24 +223,24 @@ impl Browser {
         }
         self.to.write_all(format!("{message}\0").as_bytes()).unwrap();
         loop {
-            let mut said = Vec::new();
-            self.from.read_until(0, &mut said).unwrap();
-            assert_eq!(said.pop(), Some(0), "the browser has ended");
-            let mut said: Value = serde_json::from_slice(&said).unwrap();
-            if said["id"] == self.calls {
+            let mut reply = Vec::new();
+            self.from.read_until(0, &mut reply).unwrap();
+            assert_eq!(reply.pop(), Some(0), "the browser has ended");
+            let mut reply: Value = serde_json::from_slice(&reply).unwrap();
+            if reply["id"] == self.calls {
                 // An expression has no value while one page replaces another.
-                let is_between = method == "Runtime.evaluate" && said["error"]["code"] == -32_000;
-                assert!(is_between || said["error"].is_null(), "{method}: {}", said["error"]);
-                return said["result"].take();
+                let is_between = method == "Runtime.evaluate" && reply["error"]["code"] == -32_000;
+                assert!(is_between || reply["error"].is_null(), "{method}: {}", reply["error"]);
+                return reply["result"].take();
             }
-            let is_error = match said["method"].as_str() {
+            let is_error = match reply["method"].as_str() {
                 Some("Runtime.exceptionThrown") => true,
-                Some("Runtime.consoleAPICalled") => said["params"]["type"] == "error",
-                Some("Log.entryAdded") => said["params"]["entry"]["level"] == "error",
+                Some("Runtime.consoleAPICalled") => reply["params"]["type"] == "error",
+                Some("Log.entryAdded") => reply["params"]["entry"]["level"] == "error",
                 _ => false,
             };
             if is_error {
-                self.errors.push(said["params"].to_string());
+                self.errors.push(reply["params"].to_string());
             }
         }
     }
@@ -277,7 +276,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The browser may have exited already.
         drop(self.process.kill());
         drop(self.process.wait());
     }

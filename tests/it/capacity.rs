@@ -9,7 +9,8 @@ use crate::code_payments::add_till;
 
 const BYSTANDER: &str = "M000002/bystander";
 
-/// A site whose pays return before the wallet responds. The bystander has its own account.
+/// A site whose payment requests return before the wallet responds. The bystander has its own
+/// account.
 fn shop(plan: &str, configure: impl FnOnce(&Settings)) -> (Deployment, Wallet, Process) {
     let deployment = Deployment::init(2);
     let (wallet, channel) = add_till(&deployment, plan);
@@ -21,26 +22,26 @@ fn shop(plan: &str, configure: impl FnOnce(&Settings)) -> (Deployment, Wallet, P
     (deployment, wallet, site)
 }
 
-fn code(number: u64) -> Value {
-    barcode(&format!("134567890{number:09}"))
+fn sale(index: u64) -> Value {
+    barcode(&format!("134567890{index:09}"))
 }
 
 /// Sells until the status shows the channel as full. Returns the accepted sales, and the rejected.
 fn flood(deployment: &Deployment, limit: &str) -> (Vec<u64>, Vec<u64>) {
     let (caller, mut accepted, mut rejected) = (Caller::new(deployment), Vec::new(), Vec::new());
     let mut is_named = false;
-    for number in 0..5_000 {
-        let response = caller.call("PUT", &format!("sale-{number}"), &payment(code(number)));
+    for index in 0..5_000 {
+        let response = caller.call("PUT", &format!("sale-{index}"), &payment(sale(index)));
         if response.status != 503 {
-            accepted.push(number);
+            accepted.push(index);
             continue;
         }
         assert!(response.body.contains("CHANNEL_UNAVAILABLE"), "{}", response.body);
-        rejected.push(number);
+        rejected.push(index);
         is_named |= response.json()["detail"].as_str().is_some_and(|it| it.contains(limit));
         if rejected.len().is_multiple_of(20) {
             // Only the first of these begins a payment.
-            assert_ne!(caller.call("PUT", BYSTANDER, &payment(code(9_999))).status, 503);
+            assert_ne!(caller.call("PUT", BYSTANDER, &payment(sale(9_999))).status, 503);
             let status = text(&deployment.admin(&["status"]));
             if status.contains(&format!("channel 2 is full, limited by {limit}")) {
                 assert!(status.contains("has more traffic than it can carry"), "{status}");
@@ -63,12 +64,12 @@ fn a_full_channel_rejects_the_busy_merchant_before_logging_and_serves_the_others
         let caller = Caller::new(&deployment);
         let (accepted, rejected) = flood(&deployment, limit);
         caller.ends(BYSTANDER, "PAID");
-        for number in accepted {
-            caller.ends(&format!("sale-{number}"), "PAID");
+        for index in accepted {
+            caller.ends(&format!("sale-{index}"), "PAID");
         }
         let id = format!("sale-{}", rejected[0]);
-        assert_eq!(caller.ask("GET", &id, "").status, 404);
-        wait_until("it is accepted", || caller.pay(&id, code(rejected[0]))["state"].is_string());
+        assert_eq!(caller.send("GET", &id, "").status, 404);
+        wait_until("it is accepted", || caller.pay(&id, sale(rejected[0]))["state"].is_string());
         caller.ends(&id, "PAID");
     }
 }
@@ -86,8 +87,8 @@ const QUEUES: &str = "--workers=2 --latency=500ms";
 fn overload(deployment: &Deployment, channel: u16, fields: impl Fn(u64) -> Value) {
     let (caller, mut numbers) = (Caller::new(deployment), 0..);
     let mut sell = || {
-        let number = numbers.next().unwrap();
-        caller.call("PUT", &format!("sale-{number}"), &payment(fields(number))).status
+        let index = numbers.next().unwrap();
+        caller.call("PUT", &format!("sale-{index}"), &payment(fields(index))).status
     };
     let line = format!("channel {channel} is full, limited by the provider, which completes");
     wait_until("the provider is the limit", || {
@@ -102,7 +103,7 @@ fn a_provider_that_queues_is_named_as_the_limit() {
     let (deployment, _wallet, _site) = shop(QUEUES, |it| {
         it.set("reply_timeout_ms", 5_000);
     });
-    overload(&deployment, 2, code);
+    overload(&deployment, 2, sale);
 }
 
 #[test]

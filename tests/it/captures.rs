@@ -42,7 +42,7 @@ impl World {
     }
 
     fn request(&self, method: &str, path: &str, body: &str) -> Value {
-        let response = Caller::new(&self.deployment).ask(method, path, body).json();
+        let response = Caller::new(&self.deployment).send(method, path, body).json();
         assert!(response["state"].is_string(), "{response}");
         response
     }
@@ -63,9 +63,9 @@ impl World {
         self.plan("");
     }
 
-    fn decide(&self, word: &str) {
+    fn decide(&self, verdict: &str) {
         for name in ["admin", "admin-2"] {
-            done(&self.deployment.admin_as(name, &format!("decide M000001 a {word} --note=t")));
+            done(&self.deployment.admin_as(name, &format!("decide M000001 a {verdict} --note=t")));
         }
     }
 }

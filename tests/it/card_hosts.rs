@@ -1,4 +1,4 @@
-//! Card channels against programs of others: the host iso8583sim and the decoder pyiso8583.
+//! Card channels against third-party programs: the host iso8583sim and the decoder pyiso8583.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ const PROFILES: [(&str, &str); 3] = [
     ("bcd", "--format bcd --tpdu 6000010002"),
     ("ebcdic", "--format ebcdic --header 4b"),
 ];
-/// The host never answers a purchase of 7 cents, and takes a second for one of 8.
+/// The host never responds to a purchase of 7 cents, and takes a second for one of 8.
 const RULES: &str = r#"{"rules": [
     {"match": {"mti": "0200", "amount_lt": 8}, "action": "drop"},
     {"match": {"mti": "0200", "amount_lt": 9}, "delay_ms": 1000}]}"#;
@@ -24,7 +24,7 @@ fn with_channels() -> (Deployment, u16) {
     with_profiles(PROFILES.map(|(name, _)| (name, name)), ["", ""])
 }
 
-/// The same for these profiles and terminals, with further keys of channel and vault.
+/// Like `with_channels`, for these profiles and terminals, with extra channel and vault settings.
 fn with_profiles(profiles: [(&str, &str); 3], [keys, vault]: [&str; 2]) -> (Deployment, u16) {
     let deployment = Deployment::init(3);
     let port = deployment.port_base() + 40;
@@ -71,8 +71,8 @@ fn card(amount: i64) -> Value {
 }
 
 fn pay(caller: &Caller, path: &str, amount: i64) {
-    let told = caller.pay(path, card(amount));
-    assert!(told["state"].is_string(), "{told}");
+    let response = caller.pay(path, card(amount));
+    assert!(response["state"].is_string(), "{response}");
 }
 
 /// Checks what pyiso8583 has read in one profile.
@@ -125,7 +125,7 @@ fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
         let (path, refund) = (format!("{mch_id}/paid"), format!("{mch_id}/paid/refunds/r"));
         pay(&caller, &path, 1_250);
         let paid = caller.ends(&path, "PAID");
-        caller.ask("PUT", &refund, r#"{"amount": 250, "currency": "EUR"}"#);
+        caller.send("PUT", &refund, r#"{"amount": 250, "currency": "EUR"}"#);
         caller.ends(&refund, "SUCCESS");
         let stories = ["lost", "paid"].map(|it| done(&deployment.admin(&["explain", mch_id, it])));
         check_messages(&relay, name, &paid, &stories.concat());
@@ -136,7 +136,7 @@ fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
 
     // A single site has nobody to hand over to, and still waits for the host.
     switch.signal("HUP");
-    switch.says("reload: new connections use");
+    switch.wait_log("reload: new connections use");
     pay(&caller, "M000001/slow", 8);
     assert!(switch.stop().success());
     let _switch = deployment.serve();
@@ -149,14 +149,14 @@ fn check_encodes_the_profile_and_warns_of_card_like_tokens() {
     let (file, warning) = (deployment.file("bcd.toml"), "card_like_tokens = false");
     let profile = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("\u{feff}{}", profile.replace('\n', "\r\n"))).unwrap();
-    let said = done(&deployment.check(1));
-    assert!(said.contains("as client of the vault") && !said.contains(warning), "{said}");
+    let output = done(&deployment.check(1));
+    assert!(output.contains("as client of the vault") && !output.contains(warning), "{output}");
     deployment.edit(warning, "");
     assert!(done(&deployment.check(1)).contains(warning));
     fs::write(&file, profile.replace("\"68\"", "\"068\"")).unwrap();
-    let refused = deployment.check(1);
-    assert!(!refused.status.success());
-    assert!(text(&refused).contains("bcd.toml: [reversal]: field 39"), "{}", text(&refused));
+    let rejected = deployment.check(1);
+    assert!(!rejected.status.success());
+    assert!(text(&rejected).contains("bcd.toml: [reversal]: field 39"), "{}", text(&rejected));
 }
 
 #[test]
@@ -166,17 +166,17 @@ fn check_names_overlapping_ranges_and_wrong_currencies() {
         [(1, [1, 10_000], 3), (2, [10_001, 20_000], 2), (3, [20_000, 990_000], 1)]
     {
         deployment.set(&format!("channels[{at}].trace_range"), range);
-        let said = done(&deployment.check(1));
-        assert_eq!(said.matches(" overlap. ").count(), overlaps, "{said}");
+        let output = done(&deployment.check(1));
+        assert_eq!(output.matches(" overlap. ").count(), overlaps, "{output}");
     }
     deployment.edit("EUR = 978", "RUB = 810");
     assert!(done(&deployment.check(1)).contains("ISO 4217 has 643"));
     deployment.edit("RUB = 810", "JPY = 978");
     deployment.edit("SHOP/bcd", "SHOP/TERMINAL9");
     let rejected = deployment.check(1);
-    let said = text(&rejected);
-    assert!(!rejected.status.success() && said.contains("would charge EUR"), "{said}");
-    assert!(said.contains("TERMINAL9 exceeds the 8 characters"), "{said}");
+    let output = text(&rejected);
+    assert!(!rejected.status.success() && output.contains("would charge EUR"), "{output}");
+    assert!(output.contains("TERMINAL9 exceeds the 8 characters"), "{output}");
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn each_dialect_pays_declines_reverses_and_refunds() {
         assert!(paid["channel_ref"].as_str().unwrap()[13..].starts_with('5'), "{paid}");
         for amount in [7, 250] {
             let refund = json!({"amount": amount, "currency": "EUR"}).to_string();
-            caller.ask("PUT", &format!("{mch_id}/paid/refunds/{amount}"), &refund);
+            caller.send("PUT", &format!("{mch_id}/paid/refunds/{amount}"), &refund);
         }
     }
     for (mch_id, name, _, [code, advice, unlisted]) in DIALECTS {
@@ -243,8 +243,8 @@ fn each_dialect_pays_declines_reverses_and_refunds() {
         wait_until("the duplicate refund is MANUAL", || {
             caller.get(&format!("{mch_id}/paid/refunds/7"))["state"] == "MANUAL"
         });
-        hosts.says(&format!("{name} acknowledged"));
-        switch.says(&format!("channel {name}: the acquirer sent a reversal"));
+        hosts.wait_log(&format!("{name} acknowledged"));
+        switch.wait_log(&format!("channel {name}: the acquirer sent a reversal"));
     }
     wait_until("the alarm is raised", || {
         deployment.status().unwrap_or_default()["alarms"].to_string().contains("Conflict")
@@ -258,8 +258,8 @@ fn rejects_card_numbers_in_texts(caller: &Caller) {
     let pay = payment(with(card(100), json!({"tags": {"note": note}})));
     let refund = json!({"amount": 1, "currency": "EUR", "reason": note});
     for (path, body, field) in [("tagged", pay, "tags"), ("paid/refunds/r", refund, "reason")] {
-        let told = caller.put(path, &body).to_string();
-        assert!(told.contains("INVALID_FIELD") && told.contains(field), "{told}");
-        assert!(!told.contains("4111"), "{told}");
+        let response = caller.put(path, &body).to_string();
+        assert!(response.contains("INVALID_FIELD") && response.contains(field), "{response}");
+        assert!(!response.contains("4111"), "{response}");
     }
 }

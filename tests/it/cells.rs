@@ -12,13 +12,13 @@ use crate::http::{Caller, order};
 use crate::shop::Shop;
 use crate::webhooks::signed;
 
-fn cell(number: u8) -> Deployment {
-    Deployment::of(Setup { founders: 1, merchants: 50, cell: Some(number), ..Setup::default() })
+fn cell(id: u8) -> Deployment {
+    Deployment::of(Setup { founders: 1, merchants: 50, cell: Some(id), ..Setup::default() })
 }
 
-/// Starts a cell whose front has a certificate of `authority`, and tells `shop` of outcomes.
-fn serve(cell: &Deployment, authority: &Deployment, shop: &Shop) -> (Process, Process) {
-    let own = authority.path("certs/site-1");
+/// Starts a cell whose HTTP API server has a certificate from `ca`, with a webhook to `shop`.
+fn serve(cell: &Deployment, ca: &Deployment, shop: &Shop) -> (Process, Process) {
+    let own = ca.path("certs/site-1");
     cell.set("http.cert", format!("{own}.pem")).set("http.key", format!("{own}.key"));
     cell.add(&signed(&shop.table("shop", "*")));
     (cell.channel(&[]), cell.serve())
@@ -51,8 +51,8 @@ fn proxy(cells: &[Deployment; 2], second: &str) -> (Process, String) {
     let mut command = Command::new(tests::nginx());
     command.args(["-e", "stderr", "-p", &file(""), "-c", "nginx.conf"]);
     let mut nginx = Process::start("nginx", command, &cells[0].file("nginx.out"));
-    wait_until("nginx", || get(&address, "/openapi.json").is_ok() || !nginx.runs());
-    assert!(nginx.runs(), "{}", nginx.printed());
+    wait_until("nginx", || get(&address, "/openapi.json").is_ok() || !nginx.is_running());
+    assert!(nginx.is_running(), "{}", nginx.printed());
     (nginx, address)
 }
 
@@ -71,8 +71,8 @@ fn totals(cells: &[Deployment]) -> String {
     text(&python.args(["-c", program, query]).current_dir(&dir).output().unwrap())
 }
 
-fn told(answer: &Response, field: &str) -> String {
-    answer.json()[field].as_str().unwrap_or_else(|| panic!("{answer:?}")).to_owned()
+fn field_of(response: &Response, field: &str) -> String {
+    response.json()[field].as_str().unwrap_or_else(|| panic!("{response:?}")).to_owned()
 }
 
 #[test]
@@ -85,34 +85,34 @@ fn two_cells_share_no_id_and_no_failure_and_their_books_add_up() {
     let other = (2..50).map(|n| format!("M{n:06}")).find(|id| shard(id) == shard("M000001"));
     let merchants = ["M000001", other.as_ref().unwrap(), "M000050"];
     let (_nginx, address) = proxy(&cells, merchants[1]);
-    let pay = |at: usize, number: &str, amount| {
+    let pay = |at: usize, order_id: &str, amount| {
         let token = Caller::new(&cells[at % 2]).authorization;
-        let path = format!("/v1/payments/{}/{number}", merchants[at]);
+        let path = format!("/v1/payments/{}/{order_id}", merchants[at]);
         let body = order(amount).replacen('{', "{\"notify\":true,", 1);
         send(&address, "PUT", &path, &[("Authorization", &token)], &body).unwrap()
     };
 
-    let ids = [pay(0, "a", 1), pay(1, "b", 20)].map(|paid| told(&paid, "transaction_id"));
+    let ids = [pay(0, "a", 1), pay(1, "b", 20)].map(|paid| field_of(&paid, "transaction_id"));
     assert_ne!(ids[0], ids[1]);
-    assert_ne!(shop.takes("a").id(), shop.takes("b").id());
+    assert_ne!(shop.receive("a").id(), shop.receive("b").id());
     let story = |cell: usize, id| text(&cells[cell].admin(&["explain", id]));
     wait_until("the acknowledgement", || story(1, &ids[1]).contains("was delivered"));
     assert!(!story(1, &ids[0]).contains("PAID") && !story(0, &ids[1]).contains("PAID"));
-    assert_eq!(told(&pay(2, "unlisted", 7), "code"), "UNKNOWN_MERCHANT");
+    assert_eq!(field_of(&pay(2, "unlisted", 7), "code"), "UNKNOWN_MERCHANT");
 
     second.1.kill();
-    assert_eq!(told(&pay(1, "c", 300), "code"), "OUTCOME_UNKNOWN");
-    assert_eq!(told(&pay(0, "d", 4_000), "state"), "PAID");
+    assert_eq!(field_of(&pay(1, "c", 300), "code"), "OUTCOME_UNKNOWN");
+    assert_eq!(field_of(&pay(0, "d", 4_000), "state"), "PAID");
     let back = cells[1].serve();
-    assert_eq!(told(&pay(1, "b", 20), "transaction_id"), ids[1]);
-    assert_eq!(told(&pay(1, "c", 300), "state"), "PAID");
+    assert_eq!(field_of(&pay(1, "b", 20), "transaction_id"), ids[1]);
+    assert_eq!(field_of(&pay(1, "c", 300), "state"), "PAID");
 
     assert!(first.1.stop().success() && back.stop().success());
     assert_eq!(totals(&cells), "[('CNY', 4, 4321)]\n");
 }
 
 #[test]
-fn a_cell_is_audited_by_its_number_and_keeps_it() {
+fn a_cell_is_audited_by_its_id_and_keeps_it() {
     let cell = cell(55);
     let (channel, site) = (cell.channel(&[]), cell.serve());
     let (config, acks) = (cell.path("gateway.toml"), cell.path("acks"));
@@ -126,6 +126,10 @@ fn a_cell_is_audited_by_its_number_and_keeps_it() {
     cell.set("cell", 54);
     assert!(text(&cell.check(1)).contains("cell: 54; this cluster is cell 55"));
     cell.edit("ce110037", "ce110036");
-    let refused = cell.configured(1, "serve", &[]);
-    assert!(!refused.status.success() && text(&refused).contains("ce110037"), "{}", text(&refused));
+    let rejected = cell.configured(1, "serve", &[]);
+    assert!(
+        !rejected.status.success() && text(&rejected).contains("ce110037"),
+        "{}",
+        text(&rejected)
+    );
 }

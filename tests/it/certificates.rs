@@ -1,4 +1,4 @@
-//! Certificates with a wrong validity period, usage or CA. A site refuses one while it has a good
+//! Certificates with a wrong validity period, usage or CA. A site rejects one while it has a good
 //! certificate, and reports one at a start without an alternative.
 
 use std::time::Duration;
@@ -13,27 +13,26 @@ use crate::run;
 
 const SITE: &str = "site-1.site.payswitch";
 const HOUR_S: i64 = 3_600;
-/// How a site and a front end the message of a refused reload.
-const STAYS: &str = " tokens and webhooks\n";
+/// The end of the message that a site or HTTP API server logs for a rejected reload.
+const REJECTED: &str = " tokens and webhooks\n";
 const DONE: &str = "reload: new connections use";
 
-/// The deployment's own authority.
-fn own(deployment: &Deployment) -> Ca {
+fn own_ca(deployment: &Deployment) -> Ca {
     Ca::load(&deployment.file("certs")).unwrap()
 }
 
 /// Replaces a certificate of the deployment and its key.
-fn issue(authority: &Ca, deployment: &Deployment, file: &str, wanted: &CertificateSpec<'_>) {
-    authority.issue(&deployment.file("certs"), file, wanted).unwrap();
+fn issue(ca: &Ca, deployment: &Deployment, file: &str, spec: &CertificateSpec<'_>) {
+    ca.issue(&deployment.file("certs"), file, spec).unwrap();
 }
 
-/// `payswitch check` of a site refuses, and says this.
-fn check_refuses(deployment: &Deployment, site: u8, says: &str) {
-    tests::assert_fails(&deployment.check(site), 2, says);
+/// Asserts that `payswitch check` fails at a site with this message.
+fn check_rejects(deployment: &Deployment, site: u8, message: &str) {
+    tests::assert_fails(&deployment.check(site), 2, message);
 }
 
 /// Certificates that no peer would accept, and why.
-fn unfit() -> [(CertificateSpec<'static>, &'static str); 3] {
+fn invalid() -> [(CertificateSpec<'static>, &'static str); 3] {
     let good = CertificateSpec::valid(SITE);
     [
         (CertificateSpec { validity: (-2 * HOUR_S, -HOUR_S), ..good.clone() }, "it expired on "),
@@ -48,45 +47,41 @@ fn unfit() -> [(CertificateSpec<'static>, &'static str); 3] {
     ]
 }
 
-/// Certificates of its own for gateways, operators, the channel and callers over HTTP.
-fn one_for_each(deployment: &Deployment) {
+/// Issues separate certificates for gateways, operators, the channel and HTTP callers.
+fn separate_certificates(deployment: &Deployment) {
     for (name, table) in [("front", "gateway"), ("desk", "admin"), ("bank", "channels[0]")] {
-        issue(&own(deployment), deployment, name, &CertificateSpec::valid(SITE));
+        issue(&own_ca(deployment), deployment, name, &CertificateSpec::valid(SITE));
         deployment.set(&format!("{table}.cert"), format!("certs/{name}.pem"));
         deployment.set(&format!("{table}.key"), format!("certs/{name}.key"));
     }
-    issue(&own(deployment), deployment, "public", &CertificateSpec::valid(SITE));
+    issue(&own_ca(deployment), deployment, "public", &CertificateSpec::valid(SITE));
     deployment.set("http.cert", "certs/public.pem").set("http.key", "certs/public.key");
     deployment.set("http.ca", "certs/ca.pem");
 }
 
 #[test]
-fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
+fn an_invalid_certificate_does_not_replace_a_valid_one() {
     let (deployment, _channel, switch) = Deployment::serving(20);
-    let authority = own(&deployment);
+    let ca = own_ca(&deployment);
     let old = certificate(&deployment.file("certs/site-1.pem"));
     let good = CertificateSpec::valid(SITE);
-    for (wanted, says) in unfit() {
-        issue(&authority, &deployment, "site-1", &wanted);
-        check_refuses(&deployment, 1, says);
-        let told = reload(&switch, STAYS);
-        assert!(told.contains(says) && told.contains("site-1.pem"), "{told}");
-        assert_eq!(served(&deployment), Ok(old.clone()), "{says}");
+    for (spec, message) in invalid() {
+        issue(&ca, &deployment, "site-1", &spec);
+        check_rejects(&deployment, 1, message);
+        let output = reload(&switch, REJECTED);
+        assert!(output.contains(message) && output.contains("site-1.pem"), "{output}");
+        assert_eq!(served(&deployment), Ok(old.clone()), "{message}");
     }
-    // It only has to be valid now. A stalled machine may outlast it, so retry.
+    // The certificate only has to be valid now. A stalled machine may outlast it, so retry.
     wait_until("one with two seconds left is taken", || {
-        issue(
-            &authority,
-            &deployment,
-            "site-1",
-            &CertificateSpec { validity: (-60, 2), ..good.clone() },
-        );
-        // A reload logs several lines, and the next one must not take this one's last for its own.
+        issue(&ca, &deployment, "site-1", &CertificateSpec { validity: (-60, 2), ..good.clone() });
+        // A reload logs several lines. The next reload must not mistake the last of them for its
+        // own.
         let before = switch.printed().len();
-        let has_said = |end: &str| switch.printed()[before..].contains(end);
+        let has_logged = |end: &str| switch.printed()[before..].contains(end);
         switch.signal("HUP");
-        wait_until("the reload has ended", || has_said(DONE) || has_said(STAYS));
-        has_said(DONE)
+        wait_until("the reload has ended", || has_logged(DONE) || has_logged(REJECTED));
+        has_logged(DONE)
     });
     // The site's `ca` verifies gateways. Which CA they trust for the site is up to them.
     let other = Ca::new().unwrap();
@@ -99,24 +94,24 @@ fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
-fn what_callers_over_http_see_is_judged_as_the_rest() {
+fn the_https_certificate_is_validated_like_the_others() {
     let deployment = Deployment::init(20);
-    one_for_each(&deployment);
+    separate_certificates(&deployment);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
-    let authority = own(&deployment);
-    for (wanted, says) in unfit() {
-        issue(&authority, &deployment, "public", &wanted);
-        let says = format!("public.pem cannot be shown to HTTP clients: {says}");
-        check_refuses(&deployment, 1, &says);
-        assert!(reload(&switch, STAYS).contains(&says));
+    let ca = own_ca(&deployment);
+    for (spec, message) in invalid() {
+        issue(&ca, &deployment, "public", &spec);
+        let message = format!("public.pem cannot be shown to HTTP clients: {message}");
+        check_rejects(&deployment, 1, &message);
+        assert!(reload(&switch, REJECTED).contains(&message));
     }
-    issue(&authority, &deployment, "public", &CertificateSpec::valid(SITE));
+    issue(&ca, &deployment, "public", &CertificateSpec::valid(SITE));
     for name in ["public", "http"] {
         let key = deployment.file(&format!("certs/{name}.key"));
         let good = std::fs::read(&key).unwrap();
         std::fs::copy(deployment.file("certs/gw-1.key"), &key).unwrap();
-        check_refuses(
+        check_rejects(
             &deployment,
             1,
             &format!(
@@ -124,68 +119,68 @@ fn what_callers_over_http_see_is_judged_as_the_rest() {
                 deployment.file(&format!("certs/{name}.pem")).display()
             ),
         );
-        reload(&switch, STAYS);
+        reload(&switch, REJECTED);
         std::fs::write(key, good).unwrap();
     }
     reload(&switch, DONE);
-    assert!(callers_are_answered(&deployment));
+    assert!(serves_https(&deployment));
 }
 
 #[test]
-fn a_front_of_its_own_judges_its_certificates_too() {
+fn a_standalone_api_server_validates_its_certificates_too() {
     let (cluster, _channel) = Cluster::serving(2, 20);
     let deployment = &cluster.deployment;
-    let ends = |name: &str| {
+    let expiry = |name: &str| {
         let metrics = http::get(&deployment.http_address(), "/metrics").unwrap().body;
         let line = format!("certificate_end_timestamp_seconds{{shown_to=\"{name}\"}} ");
         metrics.split(&line).nth(1).and_then(|rest| rest.lines().next()?.parse::<i64>().ok())
     };
     let name = "http.gateway.payswitch";
-    let wanted = |life| CertificateSpec {
+    let spec = |life| CertificateSpec {
         validity: life,
         usages: vec![Usage::ClientAuth],
         ..CertificateSpec::valid(name)
     };
-    let front = deployment.http_front();
-    let before = ends("the sites of the HTTP front").unwrap();
-    issue(&own(deployment), deployment, "http", &wanted((-2 * HOUR_S, -HOUR_S)));
-    assert!(reload(&front, STAYS).contains("http.pem cannot be shown to the sites"));
-    assert_eq!(ends("the sites of the HTTP front"), Some(before));
-    issue(&own(deployment), deployment, "http", &wanted((-HOUR_S, HOUR_S)));
-    reload(&front, DONE);
-    assert!(ends("the sites of the HTTP front").unwrap() < before);
+    let server = deployment.api_server();
+    let before = expiry("the sites of the HTTP front").unwrap();
+    issue(&own_ca(deployment), deployment, "http", &spec((-2 * HOUR_S, -HOUR_S)));
+    assert!(reload(&server, REJECTED).contains("http.pem cannot be shown to the sites"));
+    assert_eq!(expiry("the sites of the HTTP front"), Some(before));
+    issue(&own_ca(deployment), deployment, "http", &spec((-HOUR_S, HOUR_S)));
+    reload(&server, DONE);
+    assert!(expiry("the sites of the HTTP front").unwrap() < before);
 }
 
-/// Whether the HTTP front completes TLS with a client that skips verification.
-fn callers_are_answered(deployment: &Deployment) -> bool {
+/// Whether the HTTP API server completes TLS with a client that skips verification.
+fn serves_https(deployment: &Deployment) -> bool {
     let url = format!("https://{}/ready", deployment.http_address());
     std::process::Command::new("curl").args(["-sk", &url]).output().unwrap().status.success()
 }
 
 #[test]
-fn a_file_without_an_authority_keeps_nobody_out() {
+fn a_ca_file_without_a_ca_locks_nobody_out() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     let ca = deployment.file("certs/ca.pem");
     let good = std::fs::read(&ca).unwrap();
     std::fs::copy(deployment.file("certs/gw-1.pem"), &ca).unwrap();
-    check_refuses(&deployment, 1, "ca.pem contains no CA certificate");
-    reload(&switch, STAYS);
+    check_rejects(&deployment, 1, "ca.pem contains no CA certificate");
+    reload(&switch, REJECTED);
     std::fs::write(&ca, good).unwrap();
     paid(&deployment, "still");
 }
 
 #[test]
-fn sites_must_know_the_authority_of_each_other() {
+fn sites_must_trust_each_others_ca() {
     let (mut cluster, _channel) = Cluster::serving(2, 20);
     let name = "site-2.site.payswitch";
     issue(&Ca::new().unwrap(), &cluster.deployment, "site-2", &CertificateSpec::valid(name));
-    check_refuses(&cluster.deployment, 2, "site-2.pem cannot be shown to other sites: no CA");
-    reload(cluster.process(2), STAYS);
+    check_rejects(&cluster.deployment, 2, "site-2.pem cannot be shown to other sites: no CA");
+    reload(cluster.process(2), REJECTED);
     let only_server =
         CertificateSpec { usages: vec![Usage::ServerAuth], ..CertificateSpec::valid(name) };
-    issue(&own(&cluster.deployment), &cluster.deployment, "site-2", &only_server);
-    check_refuses(&cluster.deployment, 2, "other sites: it is not valid for clients");
-    reload(cluster.process(2), STAYS);
+    issue(&own_ca(&cluster.deployment), &cluster.deployment, "site-2", &only_server);
+    check_rejects(&cluster.deployment, 2, "other sites: it is not valid for clients");
+    reload(cluster.process(2), REJECTED);
     // A new connection is accepted.
     cluster.kill(1);
     cluster.bring_up(1);
@@ -207,16 +202,21 @@ fn readiness_at(deployment: &Deployment, path: &str) -> String {
 
 /// Starts a site with an expired certificate, which it must report. A reload with a good
 /// certificate then restores the site.
-fn with_ended(deployment: &Deployment, file: &str, audience: &str, look: impl Fn(&Process, &str)) {
-    let authority = own(deployment);
+fn with_expired(
+    deployment: &Deployment,
+    file: &str,
+    audience: &str,
+    check: impl Fn(&Process, &str),
+) {
+    let ca = own_ca(deployment);
     let good = CertificateSpec::valid(SITE);
-    let ended = CertificateSpec { validity: (-2 * HOUR_S, -HOUR_S), ..good.clone() };
-    issue(&authority, deployment, file, &ended);
+    let expired = CertificateSpec { validity: (-2 * HOUR_S, -HOUR_S), ..good.clone() };
+    issue(&ca, deployment, file, &expired);
     let switch = deployment.start_switch();
-    let says = format!("{file}.pem cannot be shown to {audience}: it expired on ");
-    switch.says(&says);
-    look(&switch, &says);
-    issue(&authority, deployment, file, &good);
+    let message = format!("{file}.pem cannot be shown to {audience}: it expired on ");
+    switch.wait_log(&message);
+    check(&switch, &message);
+    issue(&ca, deployment, file, &good);
     reload(&switch, DONE);
     wait_until("the site is ready", || readiness(deployment).starts_with("200 "));
     assert!(admin_works(deployment));
@@ -227,14 +227,14 @@ fn with_ended(deployment: &Deployment, file: &str, audience: &str, look: impl Fn
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
-fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
+fn an_invalid_certificate_at_startup_disables_only_its_own_port_or_link() {
     let deployment = Deployment::init(20);
-    one_for_each(&deployment);
+    separate_certificates(&deployment);
     let _channel = deployment.channel(&[]);
-    with_ended(&deployment, "front", "gateways", |_, says| {
+    with_expired(&deployment, "front", "gateways", |_, message| {
         wait_until("the site is not ready and says why", || {
             let readiness = readiness(&deployment);
-            readiness.starts_with("503 ") && readiness.contains(says)
+            readiness.starts_with("503 ") && readiness.contains(message)
         });
         assert!(admin_works(&deployment));
         wait_until("the channel is there", || deployment.channel_is_up());
@@ -246,14 +246,14 @@ fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
             assert!(!matches!(connected, Ok(Ok(_))), "gateways are let in");
         });
     });
-    with_ended(&deployment, "desk", "operators", |_, _| {
+    with_expired(&deployment, "desk", "operators", |_, _| {
         wait_until("the site is ready", || readiness(&deployment).starts_with("200 "));
         wait_until("the channel is there", || deployment.channel_is_up());
         assert!(!admin_works(&deployment));
         paid(&deployment, "without-desk");
     });
     issue(
-        &own(&deployment),
+        &own_ca(&deployment),
         &deployment,
         "admin",
         &CertificateSpec {
@@ -261,20 +261,20 @@ fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
             ..CertificateSpec::valid("admin.admin.payswitch")
         },
     );
-    let refused = text(&deployment.admin(&["status"]));
-    assert!(refused.contains("admin.pem cannot be shown to the admin server: it expired on "));
+    let rejected = text(&deployment.admin(&["status"]));
+    assert!(rejected.contains("admin.pem cannot be shown to the admin server: it expired on "));
     issue(
-        &own(&deployment),
+        &own_ca(&deployment),
         &deployment,
         "admin",
         &CertificateSpec::valid("admin.admin.payswitch"),
     );
-    with_ended(&deployment, "public", "HTTP clients", |_, _| {
+    with_expired(&deployment, "public", "HTTP clients", |_, _| {
         wait_until("the site is ready", || readiness(&deployment).starts_with("200 "));
-        assert!(!callers_are_answered(&deployment));
+        assert!(!serves_https(&deployment));
         paid(&deployment, "without-callers");
     });
-    with_ended(&deployment, "bank", "channel native-1", |switch, _| {
+    with_expired(&deployment, "bank", "channel native-1", |switch, _| {
         let for_queries = || readiness_at(&deployment, "/ready?for=queries");
         wait_until("the site answers queries", || for_queries().starts_with("200 "));
         assert!(admin_works(&deployment));
@@ -287,11 +287,11 @@ fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
 }
 
 #[test]
-fn operators_see_when_each_certificate_ends() {
+fn operators_see_when_each_certificate_expires() {
     let deployment = Deployment::init(20);
-    one_for_each(&deployment);
+    separate_certificates(&deployment);
     let _channel = deployment.channel(&[]);
-    let authority = own(&deployment);
+    let issuer = own_ca(&deployment);
     let days = [
         ("front", "gateways", 3),
         ("desk", "operators", 40),
@@ -301,7 +301,7 @@ fn operators_see_when_each_certificate_ends() {
     for (file, _, days) in days {
         let life = (-60, days * 24 * HOUR_S + 60);
         issue(
-            &authority,
+            &issuer,
             &deployment,
             file,
             &CertificateSpec { validity: life, ..CertificateSpec::valid(SITE) },
@@ -316,9 +316,9 @@ fn operators_see_when_each_certificate_ends() {
         assert_eq!((ends - now_s) / (24 * HOUR_S), days, "{shown_to}");
         let ca = deployment.labelled_metric("authority_end_timestamp_seconds", &label) as i64;
         assert!((ca - now_s) / (24 * HOUR_S) > 3_000, "{shown_to}");
-        let told = &deployment.status().unwrap()["certificates"][at];
-        assert_eq!(told["shown_to"], shown_to);
-        assert_eq!(told["ends_at_ms"], ends * 1_000);
+        let entry = &deployment.status().unwrap()["certificates"][at];
+        assert_eq!(entry["shown_to"], shown_to);
+        assert_eq!(entry["ends_at_ms"], ends * 1_000);
         let row = table.lines().find(|line| line.ends_with(&format!("{file}.pem")));
         let row = row.unwrap_or_else(|| panic!("{table}"));
         let name = if shown_to == "callers over HTTP" { "HTTP clients" } else { shown_to };
@@ -341,7 +341,7 @@ fn the_alarm_covers_operators_and_tools_until_they_are_renewed() {
     let renew = |file: &str, role: &str, days: i64| {
         let (name, life) = (format!("{file}.{role}.payswitch"), (-60, days * 24 * HOUR_S));
         issue(
-            &own(&deployment),
+            &own_ca(&deployment),
             &deployment,
             file,
             &CertificateSpec { validity: life, ..CertificateSpec::valid(&name) },
@@ -363,7 +363,7 @@ fn the_alarm_covers_operators_and_tools_until_they_are_renewed() {
     let _channel = deployment.channel(&[]);
     let site = deployment.serve();
     alarm_names("bills.pem");
-    // The command's warning is no failure of a run for the console.
+    // The command's warning must not make the console show the run as failed.
     let bill = "--service alipay --account 20880000000000010156 --day 2026-12-17";
     let sample =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../switch/channel/src/bill/samples/made-alipay.zip");

@@ -12,13 +12,13 @@ use tests::{Deployment, Process, text, wait_until};
 use crate::cluster::{connect, one_of_each_shard, paid, same_pay, wait_spread};
 use crate::run;
 
-/// A second service behind number 2, at every site.
+/// Adds a second provider as channel 2, at each of these sites.
 fn second_channel(deployment: &Deployment, sites: impl Iterator<Item = u8>) -> Process {
     let (first, second) = (deployment.port_base() + 90, deployment.port_base() + 91);
     for site in sites {
         let path = deployment.site_file(site);
         let text = std::fs::read_to_string(&path).unwrap();
-        // Payments in doubt stay so until the channel answers.
+        // Payments in doubt stay so until the channel responds.
         let text =
             text.replace("fence_on_cancel = true", "fence_on_cancel = true\nreverse_after_ms = 0");
         let text = text.replace("default_route = [1]", "default_route = [1, 2]");
@@ -40,7 +40,7 @@ fn second_channel(deployment: &Deployment, sites: impl Iterator<Item = u8>) -> P
     deployment.loadgen_ready("channel-2.out", &["channel", "--config", config])
 }
 
-/// Swaps the services configured as channels 1 and 2.
+/// Swaps the providers configured as channels 1 and 2.
 fn swap_channels(deployment: &Deployment, site: u8) {
     let base = deployment.port_base();
     let addresses = [90, 91].map(|port| format!("address = \"127.0.0.1:{}\"", base + port));
@@ -89,7 +89,7 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
     run(async {
         let client = connect(&cluster).await;
         for merchant in &merchants {
-            // Charged without an answer.
+            // The provider charges but does not respond.
             let order = Pay { wait_ms: 1, ..same_pay(merchant, "doubt") };
             let signer = merchant.signer();
             let reply = client.pay(&order, &signer, Duration::from_secs(120)).await.unwrap();
@@ -97,15 +97,16 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
         }
         cluster.stop(2);
         swap_channels(&cluster.deployment, 2);
-        let told = text(&cluster.deployment.check(2));
-        assert!(told.contains("warning      channel 1 is native-2 in this"), "{told}");
+        let offline = text(&cluster.deployment.check(2));
+        assert!(offline.contains("warning      channel 1 is native-2 in this"), "{offline}");
         cluster.bring_up(2);
         wait_until("site 2 says what is wrong", || {
             let misfit = cluster.status(2)["channels"][0]["misfit"].to_string();
             misfit.contains("native-1 in the log")
         });
-        // The running site is asked. It knows the staff list, and maybe more open payments.
-        let asked = text(&cluster.deployment.check(2));
+        // Now `check` queries the running site. It knows the staff list, and maybe more open
+        // payments.
+        let online = text(&cluster.deployment.check(2));
         let uncounted = |text: &str| -> Vec<String> {
             text.lines()
                 .filter(|line| !line.starts_with("staff "))
@@ -113,7 +114,7 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
                 .map(Into::into)
                 .collect()
         };
-        assert_eq!(uncounted(&asked), uncounted(&told));
+        assert_eq!(uncounted(&online), uncounted(&offline));
         wait_until("all are counted", || {
             text(&cluster.deployment.check(2)).contains("Open operations: 12")
         });

@@ -22,7 +22,7 @@ const SHOP: &str = "M000001";
 const OTHER: &str = "M000002";
 const WECHAT: &str = r#"{"wallet":"wechatpay"}"#;
 
-/// WeChat Pay is channel 2, and Alipay channel 3.
+/// A site with the checkout enabled. WeChat Pay is channel 2, and Alipay channel 3.
 struct World {
     site: Process,
     wallets: [Wallet; 2],
@@ -98,7 +98,7 @@ impl World {
         shown.contains("100.0") && !shown.contains("unhealthy")
     }
 
-    /// Returns the last line of the output.
+    /// Runs an admin command, and returns the last line of its output.
     fn admin(&self, line: &str) -> String {
         let printed = done(&self.deployment.admin_line(line));
         printed.lines().last().unwrap_or_default().to_owned()
@@ -127,8 +127,8 @@ impl World {
         self.api("POST", &format!("links/{SHOP}/{id}/close"), &Value::Null)
     }
 
-    fn payer(&self, number: u32) -> Payer<'_> {
-        let address = format!("2001:db8:{:x}::1", number % 65_536);
+    fn payer(&self, index: u32) -> Payer<'_> {
+        let address = format!("2001:db8:{:x}::1", index % 65_536);
         Payer { url: &self.url, origin: &self.url, address, agent: "", cookies: String::new() }
     }
 }
@@ -150,7 +150,7 @@ pub(crate) fn actions_path(page: &Response) -> Option<&str> {
     page.body.split_once(r#""path":""#)?.1.split('"').next()
 }
 
-/// A browser without the page, behind a proxy that reports `address`.
+/// A payer's browser that runs no scripts, behind a proxy that reports `address`.
 struct Payer<'a> {
     url: &'a str,
     origin: &'a str,
@@ -160,7 +160,7 @@ struct Payer<'a> {
 }
 
 impl Payer<'_> {
-    /// A POST if it has a body.
+    /// Sends a POST if there is a body, and otherwise a GET.
     fn send(&mut self, url: &str, body: &str) -> Response {
         let headers = [
             ("Origin", self.origin),
@@ -194,7 +194,7 @@ impl Payer<'_> {
 }
 
 #[test]
-fn strangers_and_bad_input_get_nowhere() {
+fn other_browsers_and_bad_input_are_rejected() {
     let world = World::with(|it| it.set("checkout.lookups_per_address_minute", 3));
     creating_needs_valid_terms_and_a_valid_token(&world);
     only_its_browser_gets_an_offer_and_a_closed_link_stays_closed(&world);
@@ -344,9 +344,9 @@ fn a_flood_of_one_code_leaves_the_api_links_and_other_codes_working() {
         let mut payer = Payer { url, origin: url, address, agent: "", cookies: String::new() };
         let scanned = payer.send(&flooded, "");
         let Some(link) = actions_path(&scanned) else { return assert_eq!(scanned.status, 429) };
-        let told = payer.pay(link, WECHAT);
-        if told["error"] != "busy" {
-            assert_eq!(told["state"], "waiting", "{told}");
+        let response = payer.pay(link, WECHAT);
+        if response["error"] != "busy" {
+            assert_eq!(response["state"], "waiting", "{response}");
             payer.send(&format!("{link}/abandon"), r#"{"try":1}"#);
             accepted.fetch_add(1, Relaxed);
         }
@@ -366,21 +366,21 @@ fn a_flood_of_one_code_leaves_the_api_links_and_other_codes_working() {
         });
         let path = format!("payments/{SHOP}/till-1");
         let order = terms(json!({ "method": "QR_CODE", "scene": "WEB", "subject": null }));
-        // A retry takes no rate.
+        // A retry does not count towards the rate limit.
         wait_until("the API payment", || {
-            let told = world.api("PUT", &path, &order);
-            assert!(told["transaction_id"].is_string(), "{told}");
-            told["state"] == "PAID"
+            let response = world.api("PUT", &path, &order);
+            assert!(response["transaction_id"].is_string(), "{response}");
+            response["state"] == "PAID"
         });
         let refund = json!({ "amount": 1, "currency": "CNY" });
         for (method, rest, body) in [("GET", "", Value::Null), ("PUT", "/refunds/r-1", refund)] {
-            let told = world.api(method, &format!("{path}{rest}"), &body);
-            assert!(told["state"].is_string(), "{told}");
+            let response = world.api(method, &format!("{path}{rest}"), &body);
+            assert!(response["state"].is_string(), "{response}");
         }
         let mut payer = world.payer(1);
         for link in [payer.scan(&other), world.link("a", Value::Null)] {
-            let told = payer.pay(&link, WECHAT);
-            assert_eq!(told["state"], "waiting", "{told}");
+            let response = payer.pay(&link, WECHAT);
+            assert_eq!(response["state"], "waiting", "{response}");
         }
     });
 }

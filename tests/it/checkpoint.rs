@@ -1,5 +1,4 @@
-//! Checkpoints of a real site: restarts from them, one that is damaged, and a log
-//! that no longer begins at the beginning.
+//! Checkpoints of a real site: restarts from them, a damaged one, and a compacted log.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,19 +7,19 @@ use protocol::code::OrderState;
 use protocol::id::TransactionId;
 use protocol::message::{OrderReply, kind};
 use tests::gateway::{
-    Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay, signed_refund,
+    Gateway, Merchant, by_id, merchant, pay, signed_order, signed_pay, signed_refund,
 };
 use tests::{Deployment, done, wait_until};
 
 use crate::run;
 
-/// Payments sent before their answers are read.
-const AT_ONCE: u64 = 50;
+/// The number of payments sent before their responses are read.
+const BATCH: u64 = 50;
 /// Time for checkpoints between two parts of a load.
 const CHECKPOINT_TIME: std::time::Duration = std::time::Duration::from_millis(5);
 
-/// Answers that a site must repeat after a restart: the transaction of each request.
-type Answers = BTreeMap<u64, (TransactionId, Vec<u8>)>;
+/// The transaction ID and frame of each request. A site must return the same ID after a restart.
+type Responses = BTreeMap<u64, (TransactionId, Vec<u8>)>;
 
 /// A deployment that checkpoints every few dozen payments, and then evicts them from memory.
 fn deployment() -> Deployment {
@@ -30,24 +29,24 @@ fn deployment() -> Deployment {
     deployment
 }
 
-fn no(number: u64) -> String {
-    format!("c-{number}")
+fn order_id(index: u64) -> String {
+    format!("c-{index}")
 }
 
-/// Pays `numbers`, some at once; every answer is final.
+/// Pays these orders in batches, and expects a final response for each.
 async fn pay_all(
     gateway: &mut Gateway,
     m: &Merchant,
-    numbers: std::ops::Range<u64>,
-    answers: &mut Answers,
+    indices: std::ops::Range<u64>,
+    responses: &mut Responses,
 ) {
-    let numbers: Vec<u64> = numbers.collect();
+    let indices: Vec<u64> = indices.collect();
     let mut requests = BTreeMap::new();
-    for some in numbers.chunks(AT_ONCE as usize) {
-        for number in some {
-            let request = signed_pay(m, &pay(m, &no(*number), 100), *number);
+    for some in indices.chunks(BATCH as usize) {
+        for index in some {
+            let request = signed_pay(m, &pay(m, &order_id(*index), 100), *index);
             gateway.write(&request).await;
-            requests.insert(*number, request);
+            requests.insert(*index, request);
         }
         for _ in some {
             let (header, body) = gateway.read().await.expect("an answer");
@@ -55,22 +54,22 @@ async fn pay_all(
             assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
             let id = reply.transaction_id.expect("a paid order has a number");
             let request = requests.remove(&header.correlation).expect("one answer each");
-            answers.insert(header.correlation, (id, request));
+            responses.insert(header.correlation, (id, request));
         }
     }
 }
 
-async fn check_all(gateway: &mut Gateway, m: &Merchant, answers: &Answers) {
-    for (number, (id, _)) in answers {
-        let reference = by_no(&no(*number));
-        let found = gateway.order(&signed_order(m, kind::QUERY, reference, *number)).await;
-        assert_eq!((found.transaction_id, found.state), (Some(*id), OrderState::Paid), "{number}");
+async fn check_all(gateway: &mut Gateway, m: &Merchant, responses: &Responses) {
+    for (index, (id, _)) in responses {
+        let reference = by_id(&order_id(*index));
+        let found = gateway.order(&signed_order(m, kind::QUERY, reference, *index)).await;
+        assert_eq!((found.transaction_id, found.state), (Some(*id), OrderState::Paid), "{index}");
     }
-    // And again as they were sent: known, not charged once more.
-    for (id, request) in answers.values().step_by(17) {
+    // Repeated requests are recognised, and not charged again.
+    for (id, request) in responses.values().step_by(17) {
         let again = gateway.order(request).await;
-        let said = (again.transaction_id, again.state, again.replayed);
-        assert_eq!(said, (Some(*id), OrderState::Paid, true));
+        let actual = (again.transaction_id, again.state, again.replayed);
+        assert_eq!(actual, (Some(*id), OrderState::Paid, true));
     }
 }
 
@@ -86,32 +85,32 @@ fn checkpoints(deployment: &Deployment) -> Vec<PathBuf> {
 }
 
 #[test]
-fn restarts_begin_from_checkpoints_and_answer_as_before() {
+fn restarts_begin_from_checkpoints_and_respond_as_before() {
     let deployment = deployment();
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
-    let mut answers = Answers::new();
+    let mut responses = Responses::new();
     for round in 0..4 {
         let switch = deployment.serve();
         if round > 0 {
-            switch.says("checkpoints: ");
+            switch.wait_log("checkpoints: ");
         }
         run(async {
             let mut gateway = Gateway::open(&deployment).await;
-            check_all(&mut gateway, &m, &answers).await;
+            check_all(&mut gateway, &m, &responses).await;
             let first = 100_000 * round;
             for part in 0.. {
                 let from = first + part * 200;
-                pay_all(&mut gateway, &m, from..from + 200, &mut answers).await;
+                pay_all(&mut gateway, &m, from..from + 200, &mut responses).await;
                 if deployment.metric("checkpoints_total") > 0 {
                     break;
                 }
                 assert!(part < 100, "no checkpoint");
             }
-            // Killed while the next one may be under way.
+            // The site is killed while it may be writing the next checkpoint.
             let from = first + 50_000;
-            pay_all(&mut gateway, &m, from..from + 100 + 37 * round, &mut answers).await;
-            let reference = by_no(&no(first));
+            pay_all(&mut gateway, &m, from..from + 100 + 37 * round, &mut responses).await;
+            let reference = by_id(&order_id(first));
             let refund = signed_refund(&m, reference, &format!("r-{round}"), 40, 1);
             assert_eq!(gateway.refund(&refund).await.refunded, 40);
         });
@@ -121,8 +120,8 @@ fn restarts_begin_from_checkpoints_and_answer_as_before() {
     let switch = deployment.serve();
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        check_all(&mut gateway, &m, &answers).await;
-        let reference = by_no(&no(0));
+        check_all(&mut gateway, &m, &responses).await;
+        let reference = by_id(&order_id(0));
         let found = gateway.order(&signed_order(&m, kind::QUERY, reference, 1)).await;
         assert_eq!(found.refunded, 40);
     });
@@ -138,17 +137,17 @@ fn restarts_begin_from_checkpoints_and_answer_as_before() {
 }
 
 #[test]
-fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
+fn a_damaged_checkpoint_is_reported_and_the_previous_one_is_used() {
     let deployment = deployment();
     deployment.set("shards", 1);
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
-    let mut answers = Answers::new();
+    let mut responses = Responses::new();
     let switch = deployment.serve();
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         for round in 0.. {
-            pay_all(&mut gateway, &m, round * 200..round * 200 + 200, &mut answers).await;
+            pay_all(&mut gateway, &m, round * 200..round * 200 + 200, &mut responses).await;
             if deployment.metric("checkpoints_total") >= 2 {
                 break;
             }
@@ -167,8 +166,8 @@ fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
         let switch = deployment.serve();
         wait_until("it says so", || {
             let printed = switch.printed();
-            let said = printed.rsplit_once("is NOT USED: ");
-            said.is_some_and(|(_, since)| since.contains(&*file.to_string_lossy()))
+            let warning = printed.rsplit_once("is NOT USED: ");
+            warning.is_some_and(|(_, since)| since.contains(&*file.to_string_lossy()))
         });
         let printed = switch.printed();
         let (_, since) = printed.rsplit_once("is NOT USED: ").expect("it says so");
@@ -186,23 +185,23 @@ fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
     deployment.wait_alarm("CheckpointDamaged", false);
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        check_all(&mut gateway, &m, &answers).await;
+        check_all(&mut gateway, &m, &responses).await;
     });
 }
 
-/// Pays until `is_so` returns true.
+/// Pays until `is_done` returns true.
 async fn pay_until(
     deployment: &Deployment,
     m: &Merchant,
-    answers: &mut Answers,
-    is_so: impl Fn() -> bool,
+    responses: &mut Responses,
+    is_done: impl Fn() -> bool,
 ) {
     let mut gateway = Gateway::open(deployment).await;
-    let first = answers.keys().last().map_or(0, |last| last + 1);
+    let first = responses.keys().last().map_or(0, |last| last + 1);
     for part in 0.. {
         let from = first + part * 200;
-        pay_all(&mut gateway, m, from..from + 200, answers).await;
-        if is_so() && part >= 3 {
+        pay_all(&mut gateway, m, from..from + 200, responses).await;
+        if is_done() && part >= 3 {
             break;
         }
         assert!(part < 400, "nothing is released");
@@ -211,18 +210,18 @@ async fn pay_until(
     }
 }
 
-fn explain(deployment: &Deployment, no: &str) -> String {
-    done(&deployment.admin(&["explain", "M000001", no]))
+fn explain(deployment: &Deployment, id: &str) -> String {
+    done(&deployment.admin(&["explain", "M000001", id]))
 }
 
-/// Killed while it compresses, too.
+/// The site is also killed while it compresses.
 #[test]
 fn a_compressed_log_is_read_like_any_other() {
     let deployment = deployment();
     deployment.set("log.keep_mib", 1);
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
-    let mut answers = Answers::new();
+    let mut responses = Responses::new();
     let log_dir = deployment.log_dir();
     let archives = || {
         let names = std::fs::read_dir(&log_dir).unwrap().map(|entry| entry.unwrap().file_name());
@@ -230,43 +229,43 @@ fn a_compressed_log_is_read_like_any_other() {
     };
     for round in 0..2 {
         let switch = deployment.serve();
-        run(pay_until(&deployment, &m, &mut answers, || archives() > 2 * round));
+        run(pay_until(&deployment, &m, &mut responses, || archives() > 2 * round));
         switch.kill();
     }
-    assert_eq!(deployment.dump().matches(r#""kind":"begin""#).count(), answers.len());
+    assert_eq!(deployment.dump().matches(r#""kind":"begin""#).count(), responses.len());
     let verified = done(&deployment.verify_log(1));
     assert!(verified.contains("archived segments ") && !verified.contains("gone"), "{verified}");
     let _switch = deployment.serve();
-    let first = explain(&deployment, &no(0));
+    let first = explain(&deployment, &order_id(0));
     assert!(first.contains("begin") && !first.contains("older records were deleted"), "{first}");
 }
 
 /// Pays until the log has grown enough.
 pub(crate) fn fill_until(deployment: &Deployment, is_enough: impl Fn() -> bool) {
-    run(pay_until(deployment, &merchant(deployment, 0), &mut Answers::new(), is_enough));
+    run(pay_until(deployment, &merchant(deployment, 0), &mut Responses::new(), is_enough));
 }
 
 #[test]
-fn a_released_log_restarts_and_says_that_its_beginning_is_gone() {
+fn a_compacted_log_restarts_and_reports_that_its_beginning_is_gone() {
     let deployment = deployment();
     deployment.set("log.keep_mib", 1);
     deployment.unset("log.archive_mib");
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
-    let mut answers = Answers::new();
+    let mut responses = Responses::new();
     let is_released = || !deployment.log_dir().join(format!("{:016x}.wal", 1)).exists();
     for _ in 0..3 {
         let switch = deployment.serve();
         run(async {
-            check_all(&mut Gateway::open(&deployment).await, &m, &answers).await;
-            pay_until(&deployment, &m, &mut answers, is_released).await;
+            check_all(&mut Gateway::open(&deployment).await, &m, &responses).await;
+            pay_until(&deployment, &m, &mut responses, is_released).await;
         });
         switch.kill();
         done(&deployment.verify_log(1));
     }
     let switch = deployment.serve();
-    let first = explain(&deployment, &no(0));
-    let last = explain(&deployment, &no(*answers.keys().last().unwrap()));
+    let first = explain(&deployment, &order_id(0));
+    let last = explain(&deployment, &order_id(*responses.keys().last().unwrap()));
     assert!(first.contains("SUCCESS") || first.contains("PAID"), "{first}");
     assert!(first.contains("older records were deleted"), "{first}");
     assert!(!last.contains("older records were deleted"), "{last}");

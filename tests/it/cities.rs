@@ -29,7 +29,9 @@ fn two_cities() -> (Cluster, [Process; 2]) {
 }
 
 fn set_links(cluster: &Cluster, setting: &str) {
-    BETWEEN_CITIES.iter().for_each(|way| control(cluster, &format!("set {way} {setting}")));
+    BETWEEN_CITIES
+        .iter()
+        .for_each(|direction| control(cluster, &format!("set {direction} {setting}")));
 }
 
 /// Pays once in every shard, all at the same time.
@@ -88,7 +90,7 @@ fn an_old_majority_stops_before_it_serves_and_keeps_its_log() {
         let gauge = format!("payswitch_peer_second_cluster{{site=\"{site}\",peer=\"{rival}\"}} 1");
         wait_until("both page", || cluster.deployment.metrics(site).contains(&gauge));
     }
-    assert!(cluster.process(1).runs() && cluster.process(3).runs());
+    assert!(cluster.process(1).is_running() && cluster.process(3).is_running());
 }
 
 #[test]
@@ -138,10 +140,10 @@ fn a_stopping_single_voter_awaits_its_provider_but_no_successor() {
     cluster.start();
     cluster.admin(3, &["switch", "to", "3", "--single-voter"]);
     cluster.deployment.settings("http.toml").set("http.deadline_ms", 2_000);
-    let (_server, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let (_server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     assert_eq!(caller.pay("open", barcode("134567890123456789"))["state"], "PROCESSING");
     cluster.process(3).signal("TERM");
-    cluster.process(3).says("stopping: ");
+    cluster.process(3).wait_log("stopping: ");
     let late = caller.pay("late", barcode("134567890123456780"));
     assert!(late["state"].is_null(), "{late}");
     cluster.process(3).exits(0);
@@ -189,12 +191,12 @@ fn a_cut_off_server_rejects_only_what_it_has_not_forwarded() {
     let _provider = cluster.deployment.channel(&["--latency", "5s"]);
     cluster.start();
     cluster.deployment.settings("http.toml").set("http.deadline_ms", 10_000);
-    let (_server, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let (_server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     std::thread::scope(|scope| {
         let forwarded = scope.spawn(|| caller.pay("forwarded", barcode("134567890123456789")));
         caller.until("forwarded", |it| it["state"].is_string());
         [2, 3].into_iter().for_each(|site| cluster.kill(site));
-        wait_until("it is cut off", || caller.ask("GET", "/ready", "").status == 503);
+        wait_until("it is cut off", || caller.send("GET", "/ready", "").status == 503);
         assert_eq!(caller.pay("new", barcode("134567890123456780"))["code"], "NO_SITE");
         let response = forwarded.join().unwrap();
         assert!(response["money"] == "possibly" || response["state"].is_string(), "{response}");

@@ -1,12 +1,11 @@
-//! The host's wall clock stepped by an hour, under a running switch and over
-//! its restart.
+//! The host's wall clock jumps by an hour, while the switch runs and across its restart.
 
 use std::time::Duration;
 
 use protocol::code::{Code, OrderState};
 use protocol::message::{OrderReply, Pay, kind};
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, Merchant, by_no, merchant, now_ms, pay, signed_order, signed_pay};
+use tests::gateway::{Gateway, Merchant, by_id, merchant, now_ms, pay, signed_order, signed_pay};
 use tests::{Deployment, Process, http, wait_until};
 
 use crate::run;
@@ -15,74 +14,74 @@ const HOUR_S: i64 = 3_600;
 /// A busy machine may blur a comparison of clocks this much.
 const SLACK_MS: u64 = 120_000;
 
-async fn query(gateway: &mut Gateway, m: &Merchant, no: &str) -> OrderReply {
-    let order = by_no(no);
+async fn query(gateway: &mut Gateway, m: &Merchant, order_id: &str) -> OrderReply {
+    let order = by_id(order_id);
     gateway.order(&signed_order(m, kind::QUERY, order, 1)).await
 }
 
-async fn settled(gateway: &mut Gateway, m: &Merchant, no: &str) -> OrderReply {
+async fn wait_final(gateway: &mut Gateway, m: &Merchant, order_id: &str) -> OrderReply {
     for _ in 0..1_200 {
-        let reply = query(gateway, m, no).await;
-        assert_eq!(reply.code, Code::Ok, "{no}");
+        let reply = query(gateway, m, order_id).await;
+        assert_eq!(reply.code, Code::Ok, "{order_id}");
         if reply.state.is_final() {
             return reply;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    panic!("{no} has no final state");
+    panic!("{order_id} has no final state");
 }
 
-/// A pay that is Paid at once.
-async fn paid(gateway: &mut Gateway, m: &Merchant, no: &str) -> OrderReply {
-    let reply = gateway.order(&signed_pay(m, &pay(m, no, 100), 1)).await;
-    assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{no}: {reply:?}");
+/// Makes a payment that succeeds at once.
+async fn paid(gateway: &mut Gateway, m: &Merchant, order_id: &str) -> OrderReply {
+    let reply = gateway.order(&signed_pay(m, &pay(m, order_id, 100), 1)).await;
+    assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{order_id}: {reply:?}");
     reply
 }
 
-/// A pay that stays in doubt and expires soon. Returns its number and expiry. On a busy machine it
-/// may expire before the switch receives it.
-async fn short_lived(deployment: &Deployment, m: &Merchant, no: &str) -> (String, u64) {
+/// Makes a payment that stays in doubt and expires soon. Returns its order ID and expiry. On a busy
+/// machine it may expire before the switch receives it.
+async fn short_lived(deployment: &Deployment, m: &Merchant, order_id: &str) -> (String, u64) {
     let mut gateway = Gateway::open(deployment).await;
     for at in 0..20 {
-        let no = format!("{no}-{at}");
+        let order_id = format!("{order_id}-{at}");
         let expires_ms = m.now_ms() + 3_000;
-        let order = Pay { wait_ms: 1, time_expire_ms: expires_ms, ..pay(m, &no, 100) };
+        let order = Pay { wait_ms: 1, time_expire_ms: expires_ms, ..pay(m, &order_id, 100) };
         let reply = gateway.order(&signed_pay(m, &order, 1)).await;
         if reply.code == Code::Ok {
-            return (no, expires_ms);
+            return (order_id, expires_ms);
         }
         assert_eq!(reply.code, Code::Expired);
     }
     panic!("nothing is heard within 3 s");
 }
 
-/// A pay of which the outcome stays unknown.
-async fn doubtful(gateway: &mut Gateway, m: &Merchant, no: &str) -> Pay<'static> {
-    let order = Pay { wait_ms: 1, ..pay(m, no, 100) };
+/// Makes a payment whose outcome stays unknown.
+async fn in_doubt(gateway: &mut Gateway, m: &Merchant, order_id: &str) -> Pay<'static> {
+    let order = Pay { wait_ms: 1, ..pay(m, order_id, 100) };
     let reply = gateway.order(&signed_pay(m, &order, 1)).await;
-    assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Processing), "{no}");
+    assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Processing), "{order_id}");
     order
 }
 
 /// The size of the channel's ledger, which outlives the channel's process.
-fn booked(deployment: &Deployment) -> u64 {
+fn ledger_size(deployment: &Deployment) -> u64 {
     let files = std::fs::read_dir(deployment.file("data/channel")).unwrap();
     files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
 }
 
 /// Replaces the channel by one that charges without replying, or by a working one.
-fn swap_channel(deployment: &Deployment, channel: Process, sound: bool) -> Process {
+fn swap_channel(deployment: &Deployment, channel: Process, works: bool) -> Process {
     channel.kill();
     wait_until("the link is down", || !deployment.channel_is_up());
-    let faults: &[&str] = if sound { &[] } else { &["--drop-reply", "100"] };
+    let faults: &[&str] = if works { &[] } else { &["--drop-reply", "100"] };
     let channel = deployment.channel(faults);
     wait_until("the link is up", || deployment.channel_is_up());
     channel
 }
 
-/// A pay with ten minutes by the true clock.
-fn timely(m: &Merchant, no: &str) -> Pay<'static> {
-    Pay { time_expire_ms: now_ms() + 600_000, ..pay(m, no, 100) }
+/// A payment request that expires in ten minutes by the true clock.
+fn timely(m: &Merchant, order_id: &str) -> Pay<'static> {
+    Pay { time_expire_ms: now_ms() + 600_000, ..pay(m, order_id, 100) }
 }
 
 fn ready(deployment: &Deployment) -> (u16, String) {
@@ -91,7 +90,7 @@ fn ready(deployment: &Deployment) -> (u16, String) {
 }
 
 #[test]
-fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
+fn requests_are_checked_by_the_stepped_clock_and_no_deadline_moves() {
     let deployment = Deployment::init(20);
     deployment.set("channels[0].reverse_after_ms", 0);
     let faults = deployment.with_faults();
@@ -104,14 +103,14 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
         channel = swap_channel(&deployment, channel, false);
         run(async {
             let mut gateway = Gateway::open(&deployment).await;
-            let before = doubtful(&mut gateway, &m, &name("before")).await;
+            let before = in_doubt(&mut gateway, &m, &name("before")).await;
             faults.step_clock(step).unwrap();
             wait_until("the step is shown", || {
                 deployment.metric("clock_offset_seconds").abs_diff(3_600) < 60
             });
-            // The merchants' clocks are right, so the site refuses them.
-            let refused = gateway.order(&signed_pay(&m, &timely(&m, &name("stale")), 1)).await;
-            assert_eq!(refused.code, Code::StaleTimestamp);
+            // The merchants' clocks are right, so the site rejects their requests.
+            let rejected = gateway.order(&signed_pay(&m, &timely(&m, &name("stale")), 1)).await;
+            assert_eq!(rejected.code, Code::StaleTimestamp);
             wait_until("it says why it is not ready", || {
                 let (status, reason) = ready(&deployment);
                 status == 503 && reason.contains("the host's clock is 3")
@@ -140,11 +139,11 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
         channel = swap_channel(&deployment, channel, true);
         run(async {
             let mut gateway = Gateway::open(&deployment).await;
-            for no in [name("before"), name("after")] {
-                let reply = settled(&mut gateway, &m, &no).await;
-                assert_eq!(reply.state, OrderState::Paid, "{no} expired by the step");
+            for order_id in [name("before"), name("after")] {
+                let reply = wait_final(&mut gateway, &m, &order_id).await;
+                assert_eq!(reply.state, OrderState::Paid, "{order_id} expired by the step");
             }
-            let reply = settled(&mut gateway, &m, &short).await;
+            let reply = wait_final(&mut gateway, &m, &short).await;
             assert_eq!(reply.state, OrderState::Paid, "{short} was charged in time");
             let late = Pay { time_expire_ms: expires_ms, ..pay(&m, &name("late"), 100) };
             let reply = gateway.order(&signed_pay(&m, &late, 1)).await;
@@ -152,15 +151,15 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
             paid(&mut gateway, &m, &name("normal")).await;
         });
     }
-    switch.says("s ahead of this site's time");
-    switch.says("s behind this site's");
+    switch.wait_log("s ahead of this site's time");
+    switch.wait_log("s behind this site's");
     assert!(switch.stop().success());
 }
 
-/// An hour ahead from its start on; then its host's clock is put right.
+/// The site starts an hour ahead, and then its host's clock is corrected.
 #[test]
 #[ignore = "slow: .ci/run tests"]
-fn a_site_whose_clock_is_not_the_others_says_so_and_does_not_lead() {
+fn a_site_with_a_skewed_clock_reports_it_and_does_not_lead() {
     let mut cluster = Cluster::init(3, 40).with_quick_returns();
     let _channel = cluster.deployment.channel(&[]);
     (2..=3).for_each(|site| cluster.start_site(site));
@@ -169,18 +168,19 @@ fn a_site_whose_clock_is_not_the_others_says_so_and_does_not_lead() {
     faults.step_clock(HOUR_S).unwrap();
     cluster.bring_up(1);
     wait_until("all say so", || {
-        let says = |site: u8| cluster.process(site).printed().contains("one of them is wrong");
-        (1..=3).all(says)
+        let has_logged =
+            |site: u8| cluster.process(site).printed().contains("one of them is wrong");
+        (1..=3).all(has_logged)
     });
-    cluster.process(1).says("this site does not lead");
+    cluster.process(1).wait_log("this site does not lead");
     let deployment = &cluster.deployment;
     let off = deployment.labelled_metric("peer_clock_offset_seconds", "peer=\"2\"");
     assert!(off.abs_diff(3_600) < 60, "{off}");
     let m = merchant(deployment, 0);
     run(async {
         let mut gateway = Gateway::open(deployment).await;
-        let refused = gateway.order(&signed_pay(&m, &pay(&m, "stale", 100), 1)).await;
-        assert_eq!(refused.code, Code::StaleTimestamp);
+        let rejected = gateway.order(&signed_pay(&m, &pay(&m, "stale", 100), 1)).await;
+        assert_eq!(rejected.code, Code::StaleTimestamp);
         wait_until("it names a site", || ready(deployment).1.contains("ahead of site"));
 
         faults.step_clock(0).unwrap();
@@ -197,7 +197,7 @@ fn a_site_whose_clock_is_not_the_others_says_so_and_does_not_lead() {
 }
 
 #[test]
-fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
+fn a_step_across_a_restart_charges_nothing_twice_and_locks_nobody_out() {
     let deployment = Deployment::init(20);
     let faults = deployment.with_faults();
     let channel = deployment.channel(&[]);
@@ -208,12 +208,12 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
         paid(&mut gateway, &m, "early").await
     });
     let channel = swap_channel(&deployment, channel, false);
-    let before = booked(&deployment);
+    let before = ledger_size(&deployment);
     let doubt = run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        doubtful(&mut gateway, &m, "doubt").await
+        in_doubt(&mut gateway, &m, "doubt").await
     });
-    wait_until("it is charged", || booked(&deployment) > before);
+    wait_until("it is charged", || ledger_size(&deployment) > before);
     switch.kill();
 
     faults.step_clock(HOUR_S).unwrap();
@@ -222,11 +222,11 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     m.ahead_ms = HOUR_S * 1_000;
-    let (late, told) = run(async {
+    let (late, reported) = run(async {
         let mut gateway = Gateway::open(&deployment).await;
         assert!(gateway.hello.time_ms.abs_diff(m.now_ms()) < SLACK_MS);
         // By the site's clock it has expired, but its charge was in time.
-        let doubt = settled(&mut gateway, &m, "doubt").await;
+        let doubt = wait_final(&mut gateway, &m, "doubt").await;
         assert_eq!(doubt.state, OrderState::Paid);
         let again = query(&mut gateway, &m, "early").await;
         assert_eq!((again.state, again.finished_at_ms), (OrderState::Paid, early.finished_at_ms));
@@ -238,8 +238,8 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         for _ in 0..120 {
-            let refused = gateway.order(&signed_pay(&m, &pay(&m, "too-early", 100), 1)).await;
-            assert_eq!(refused.code, Code::Expired);
+            let rejected = gateway.order(&signed_pay(&m, &pay(&m, "too-early", 100), 1)).await;
+            assert_eq!(rejected.code, Code::Expired);
             if ready(&deployment).1.contains("Restart the site") {
                 return;
             }
@@ -260,9 +260,9 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
         let outcome = |reply: &OrderReply| {
             (reply.state, reply.transaction_id, reply.finished_at_ms, reply.refunded)
         };
-        for (no, told) in [("early", &early), ("late", &late), ("doubt", &told)] {
-            let found = query(&mut gateway, &m, no).await;
-            assert_eq!(outcome(&found), outcome(told), "{no} changed");
+        for (order_id, reported) in [("early", &early), ("late", &late), ("doubt", &reported)] {
+            let found = query(&mut gateway, &m, order_id).await;
+            assert_eq!(outcome(&found), outcome(reported), "{order_id} changed");
         }
         // Its expiry is in the future again, and its outcome does not change.
         let replay = gateway.order(&signed_pay(&m, &doubt, 9)).await;

@@ -11,7 +11,7 @@ use protocol::client::{Client, ClientConfig, Site};
 use protocol::code::{Code, OrderState};
 use protocol::message::{Auth, OrderReply, OrderRequest, Pay};
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, Merchant, by_no, merchant, now_ms, pay, signed_pay};
+use tests::gateway::{Gateway, Merchant, by_id, merchant, now_ms, pay, signed_pay};
 use tests::{Process, wait_until};
 
 use crate::run;
@@ -40,21 +40,22 @@ pub(crate) async fn connect_to(cluster: &Cluster, is_wanted: impl Fn(u8) -> bool
     Client::connect(config).await.unwrap()
 }
 
-/// The same request whenever it is made for the same number.
-pub(crate) fn same_pay(merchant: &Merchant, no: &str) -> Pay<'static> {
+/// Returns a request that is identical on every call with the same order ID.
+pub(crate) fn same_pay(merchant: &Merchant, order_id: &str) -> Pay<'static> {
     static EXPIRES_MS: OnceLock<u64> = OnceLock::new();
     let time_expire_ms = *EXPIRES_MS.get_or_init(|| now_ms() + 3_600_000);
-    Pay { time_expire_ms, ..pay(merchant, no, 100) }
+    Pay { time_expire_ms, ..pay(merchant, order_id, 100) }
 }
 
-pub(crate) async fn paid(client: &Client, merchant: &Merchant, no: &str) -> OrderReply {
-    let reply = client.pay(&same_pay(merchant, no), &merchant.signer(), WITHIN).await.unwrap();
-    assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{no}");
+pub(crate) async fn paid(client: &Client, merchant: &Merchant, order_id: &str) -> OrderReply {
+    let reply =
+        client.pay(&same_pay(merchant, order_id), &merchant.signer(), WITHIN).await.unwrap();
+    assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{order_id}");
     reply
 }
 
-pub(crate) async fn queried(client: &Client, merchant: &Merchant, no: &str) -> OrderReply {
-    let order = by_no(no);
+pub(crate) async fn queried(client: &Client, merchant: &Merchant, order_id: &str) -> OrderReply {
+    let order = by_id(order_id);
     let request =
         OrderRequest { mch_id: merchant.id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
     client.query(&request, &merchant.signer(), WITHIN).await.unwrap()
@@ -76,7 +77,7 @@ pub(crate) fn three_sites() -> (Cluster, Process) {
     spread(Cluster::init(3, MERCHANTS))
 }
 
-/// The same, for tests in which shards leave a site and return.
+/// Like `three_sites`, for tests in which shards leave a site and return.
 fn three_quick_sites() -> (Cluster, Process) {
     spread(Cluster::init(3, MERCHANTS).with_quick_returns())
 }
@@ -87,13 +88,13 @@ fn spread(cluster: Cluster) -> (Cluster, Process) {
     (cluster, channel)
 }
 
-/// Waits until every site leads its share, as `asked` sees it.
-pub(crate) fn wait_spread(cluster: &Cluster, asked: u8) {
-    wait_until("every site leads its share", || cluster.leads(asked) == [0, 4, 4, 4]);
+/// Waits until every site leads its share, as the site `observer` sees it.
+pub(crate) fn wait_spread(cluster: &Cluster, observer: u8) {
+    wait_until("every site leads its share", || cluster.leads(observer) == [0, 4, 4, 4]);
 }
 
 #[test]
-fn a_site_dies_under_way_and_nothing_acknowledged_is_lost_or_paid_twice() {
+fn a_site_dies_under_load_and_nothing_acknowledged_is_lost_or_paid_twice() {
     let (mut cluster, _channel) = three_quick_sites();
     let merchants = one_of_each_shard(&cluster);
     run(async {
@@ -144,7 +145,7 @@ fn pay_while_a_worker_hangs(peer_thread: bool) {
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;
-        crate::front::until("all connect", || client.sites().iter().all(Result::is_ok)).await;
+        crate::gateways::until("all connect", || client.sites().iter().all(Result::is_ok)).await;
         faults.hold_worker(true).unwrap();
         for merchant in &merchants {
             paid(&client, merchant, "hung").await;
@@ -196,7 +197,7 @@ fn a_site_that_keeps_crashing_raises_an_alarm() {
 fn two_sites_and_a_witness_survive_either_of_the_two() {
     let setup = Setup { founders: 3, witness: true, merchants: MERCHANTS, ..Setup::default() };
     let (mut cluster, _channel) = Cluster::of(setup).with_quick_returns().serve();
-    let is_spread = |cluster: &Cluster, asked| cluster.leads(asked) == [0, 6, 6, 0];
+    let is_spread = |cluster: &Cluster, observer| cluster.leads(observer) == [0, 6, 6, 0];
     wait_until("both lead their share", || is_spread(&cluster, 3));
     let merchants = one_of_each_shard(&cluster);
     run(async {
@@ -218,19 +219,19 @@ fn two_sites_and_a_witness_survive_either_of_the_two() {
 }
 
 #[test]
-fn limits_hold_over_a_takeover() {
+fn limits_hold_across_a_failover() {
     let (mut cluster, _channel) = three_sites();
     let limited = one_of_each_shard(&cluster)
         .into_iter()
         .find(|merchant| cluster.leader(1, merchant.id.shard(SHARDS)) == 2)
         .expect("site 2 leads something");
     let id = limited.id.to_string();
-    // Asked at a site that does not lead the merchant: the command goes on to the one that does.
+    // This site does not lead the merchant's shard, so the command goes on to the leader.
     cluster.admin(1, &["limit", "set", &id, "--pay-per-minute", "1", "--burst", "3"]);
     run(async {
         let client = connect(&cluster).await;
-        for no in ["l-1", "l-2", "l-3"] {
-            paid(&client, &limited, no).await;
+        for order_id in ["l-1", "l-2", "l-3"] {
+            paid(&client, &limited, order_id).await;
         }
         // Through site 1, which forwards to the leader.
         let mut gateway = Gateway::open(&cluster.deployment).await;
@@ -238,19 +239,23 @@ fn limits_hold_over_a_takeover() {
         assert_eq!(gateway.order(&fourth).await.code, Code::RateLimited);
         cluster.kill(2);
         let fifth = signed_pay(&limited, &same_pay(&limited, "l-5"), 5);
-        let refused = loop {
+        let rejected = loop {
             let reply = gateway.order(&fifth).await;
             if !matches!(reply.code, Code::NoLeader | Code::NotLeader) {
                 break reply;
             }
         };
-        assert_eq!(refused.code, Code::RateLimited, "the new leader goes on where the old one was");
+        assert_eq!(
+            rejected.code,
+            Code::RateLimited,
+            "the new leader goes on where the old one was"
+        );
         assert!(paid(&client, &limited, "l-1").await.replayed);
     });
 }
 
 #[test]
-fn any_site_answers_through_the_leader_and_says_who_it_is() {
+fn any_site_responds_through_the_leader_and_names_it() {
     let (cluster, _channel) = three_sites();
     let merchants = one_of_each_shard(&cluster);
     // These connections are to site 1 only.
@@ -260,7 +265,7 @@ fn any_site_answers_through_the_leader_and_says_who_it_is() {
         let order = signed_pay(merchant, &pay(merchant, "f-1", 5), 7);
         // The leader may change between the two requests.
         wait_until("the response names the leader", || {
-            let reply = crate::ask(&cluster.deployment, &order);
+            let reply = crate::send_one(&cluster.deployment, &order);
             assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid));
             let leader = cluster.leader(1, merchant.id.shard(SHARDS));
             reply.leader_hint == if leader == 1 { 0 } else { leader }
@@ -272,7 +277,7 @@ fn any_site_answers_through_the_leader_and_says_who_it_is() {
 fn a_drained_site_leads_nothing_until_it_is_let_back() {
     let (mut cluster, _channel) = three_quick_sites();
     cluster.admin(2, &["drain", "3"]);
-    // Site 1 leads shard 0, so it has answered. The others hear of the last move a little later.
+    // Site 1 leads shard 0, so it has responded. The others learn of the last move a little later.
     assert_eq!(cluster.leads(1)[3], 0);
     // It stays drained over the restart of a whole site.
     cluster.stop(1);
@@ -319,7 +324,7 @@ mod long {
 
     #[test]
     #[ignore = "slow: .ci/run long"]
-    fn a_site_that_was_away_for_long_is_brought_level_from_the_log() {
+    fn a_site_that_was_down_for_long_catches_up_from_the_log() {
         let (mut cluster, _channel) = three_quick_sites();
         cluster.kill(3);
         // One merchant, so that its shard's log grows beyond what memory keeps.

@@ -1,4 +1,4 @@
-//! Code payments at WeChat Pay: the switch and the simulated service, which share no code.
+//! Barcode payments at WeChat Pay: the switch and the simulated provider, which share no code.
 
 mod accounts;
 mod outages;
@@ -13,20 +13,20 @@ use protocol::client::Signer;
 use protocol::code::{Code, Method, OrderState, RefundState, Scene};
 use protocol::message::Pay;
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, Merchant, by_no, merchant, pay, signed_pay, signed_refund};
+use tests::gateway::{Gateway, Merchant, by_id, merchant, pay, signed_pay, signed_refund};
 use tests::{Deployment, Process, Provider, Settings, Wallet, done, text, wait_until};
 
 use crate::cluster::{connect, wait_spread};
 use crate::run;
 
-/// A deployment whose second channel is the simulated service, and the service.
+/// A simulated provider, and a deployment that has it as its second channel.
 struct World {
     wallet: Wallet,
     deployment: Deployment,
 }
 
 impl World {
-    /// `plan` says how the service behaves.
+    /// `plan` holds the simulator's options.
     fn start(plan: &str) -> Self {
         Self::over(Deployment::init(2), plan)
     }
@@ -35,14 +35,14 @@ impl World {
         Self { wallet: add_till(&deployment, plan).0, deployment }
     }
 
-    /// Starts the switch, and waits until the service has confirmed the keys.
+    /// Starts the switch, and waits until the provider has confirmed the keys.
     fn serve(&self) -> Process {
         done(&self.deployment.check(1));
         self.deployment.serve_providers()
     }
 }
 
-/// Sends code payments to a simulated WeChat Pay. Returns it, and its channel.
+/// Routes barcode payments to a simulated WeChat Pay. Returns it, and its channel.
 pub fn add_till(deployment: &Deployment, plan: &str) -> (Wallet, Settings) {
     let wallet = deployment.wallet(Provider::WeChat, plan);
     let channel = deployment.connect(&wallet, "code");
@@ -51,7 +51,7 @@ pub fn add_till(deployment: &Deployment, plan: &str) -> (Wallet, Settings) {
     (wallet, channel)
 }
 
-/// Takes the first account out of a keys file, and returns its number.
+/// Takes the first account out of a keys file, and returns its ID.
 fn lose_account(path: &Path) -> String {
     let mut keys: toml::Table = std::fs::read_to_string(path).unwrap().parse().unwrap();
     let lost = keys["accounts"].as_array_mut().unwrap().remove(0);
@@ -59,19 +59,19 @@ fn lose_account(path: &Path) -> String {
     lost["mchid"].as_str().unwrap().to_owned()
 }
 
-fn code_pay(merchant: &Merchant, no: &str, code: &'static [u8]) -> Pay<'static> {
+fn barcode_pay(merchant: &Merchant, id: &str, code: &'static [u8]) -> Pay<'static> {
     let (method, scene) = (Method::Micropay, Scene::Pos);
-    Pay { method, scene, payer_token: code, device_id: b"POS-1", ..pay(merchant, no, 1_234) }
+    Pay { method, scene, payer_token: code, device_id: b"POS-1", ..pay(merchant, id, 1_234) }
 }
 
 #[test]
-fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() {
+fn an_account_without_keys_is_rejected_and_one_that_loses_them_raises_an_alarm() {
     let world = World::start("");
     let deployment = &world.deployment;
     let switch = world.serve();
-    let refused = deployment.admin(&["account", "*", "wechatpay", "1900000000"]);
-    let why = text(&refused);
-    assert!(!refused.status.success() && why.contains("wechat.toml has no account"), "{why}");
+    let rejected = deployment.admin(&["account", "*", "wechatpay", "1900000000"]);
+    let why = text(&rejected);
+    assert!(!rejected.status.success() && why.contains("wechat.toml has no account"), "{why}");
     let named = text(&deployment.admin(&["account", "*", "wechatpay", &world.wallet.account(0)]));
     assert_eq!(named.lines().count(), 1, "one line for all shards: {named}");
     assert!(switch.stop().success());
@@ -81,8 +81,8 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
     let m = merchant(deployment, 0);
     run(async {
         let mut gateway = Gateway::open(deployment).await;
-        for (no, at) in [("a", 1), ("b", 2)] {
-            let order = code_pay(&m, no, b"134567890123456789");
+        for (id, at) in [("a", 1), ("b", 2)] {
+            let order = barcode_pay(&m, id, b"134567890123456789");
             assert_eq!(
                 gateway.order(&signed_pay(&m, &order, at)).await.code,
                 Code::ChannelUnavailable
@@ -93,7 +93,7 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
     wait_until("the alarm is raised", || {
         text(&deployment.admin(&["status"])).contains("has no working keys for a provider account")
     });
-    switch.says(&line);
+    switch.wait_log(&line);
     assert_eq!(switch.printed().matches(&line).count(), 1, "{}", switch.printed());
 }
 
@@ -103,7 +103,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
     let _wallet = add_till(&cluster.deployment, "");
     let m = merchant(&cluster.deployment, 0);
     let shard = m.id.shard(12);
-    // The site that would lead the merchant's shard, and one beside it.
+    // The site that would lead the merchant's shard, and another site.
     let [home, other] = [shard, shard + 1].map(|turn| (turn % 3) as u8 + 1);
     let [new, older] = ["channels/wechat.toml", "channels/older.toml"];
     cluster.deployment.site(home).set("channels[1].keys", older);
@@ -116,7 +116,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
     let mchid = lose_account(&older);
     cluster.admin(other, &["account", m.id.as_str(), "wechatpay", &mchid]);
     cluster.process(home).signal("HUP");
-    cluster.process(home).says(&format!("older.toml has no account {mchid}"));
+    cluster.process(home).wait_log(&format!("older.toml has no account {mchid}"));
     wait_until("operators hear of it at any site", || {
         cluster.admin(other, &["status"]).contains(&format!("site {home} has no working keys"))
     });
@@ -129,7 +129,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
 }
 
 #[test]
-fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
+fn a_site_that_starts_leads_only_when_the_provider_has_confirmed_its_keys() {
     let mut cluster = Cluster::init(3, 1).with_quick_returns();
     let (wallet, _) = add_till(&cluster.deployment, "");
     cluster.start();
@@ -162,22 +162,22 @@ fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
 }
 
 #[test]
-fn a_code_is_charged_asked_about_and_given_back() {
+fn a_barcode_is_charged_queried_and_refunded() {
     let world = World::start("");
     let switch = world.serve();
     let m = merchant(&world.deployment, 0);
     run(async {
         let mut gateway = Gateway::open(&world.deployment).await;
-        let order = code_pay(&m, "till-1", b"134567890123456789");
-        let refused = gateway.order(&signed_pay(&m, &order, 1)).await;
-        assert_eq!(refused.code, Code::NoRoute, "nobody has said whose account it is");
+        let order = barcode_pay(&m, "till-1", b"134567890123456789");
+        let rejected = gateway.order(&signed_pay(&m, &order, 1)).await;
+        assert_eq!(rejected.code, Code::NoRoute, "nobody has said whose account it is");
 
         world.deployment.assign(m.id.as_str(), &world.wallet);
         let paid = gateway.order(&signed_pay(&m, &order, 2)).await;
         assert_eq!((paid.code, paid.state, paid.amount), (Code::Ok, OrderState::Paid, 1_234));
         assert!(!paid.channel_ref.is_empty(), "the service's own number");
 
-        let refunded = gateway.refund(&signed_refund(&m, by_no("till-1"), "r", 234, 4)).await;
+        let refunded = gateway.refund(&signed_refund(&m, by_id("till-1"), "r", 234, 4)).await;
         assert_eq!((refunded.state, refunded.refunded), (RefundState::Success, 234));
     });
 
@@ -190,16 +190,16 @@ fn a_code_is_charged_asked_about_and_given_back() {
     assert!(world.wallet.process.stop().success());
 }
 
-/// The state in which a code payment of the first merchant ends, or why it is refused.
-fn charge(deployment: &Deployment, no: &str, code: &'static [u8]) -> (Code, OrderState) {
+/// Makes a barcode payment for the first merchant, and returns its result code and state.
+fn charge(deployment: &Deployment, id: &str, code: &'static [u8]) -> (Code, OrderState) {
     let m = merchant(deployment, 0);
-    let order = code_pay(&m, no, code);
-    let told = crate::ask(deployment, &signed_pay(&m, &order, 1));
-    (told.code, told.state)
+    let order = barcode_pay(&m, id, code);
+    let reply = crate::send_one(deployment, &signed_pay(&m, &order, 1));
+    (reply.code, reply.state)
 }
 
 #[test]
-fn over_the_data_of_the_first_release_the_service_works_once_the_level_has_risen() {
+fn over_the_data_of_the_first_release_the_provider_works_once_the_level_has_risen() {
     let world = World::over(crate::released::released("level-1.tar.gz"), "");
     let (deployment, _switch) = (&world.deployment, world.serve());
     let name = || deployment.admin(&["account", "*", "wechatpay", &world.wallet.account(0)]);
@@ -211,25 +211,25 @@ fn over_the_data_of_the_first_release_the_service_works_once_the_level_has_risen
 }
 
 /// Waits until the load has brought more payments.
-fn load_goes_on(cluster: &Cluster) {
+fn wait_for_load(cluster: &Cluster) {
     let payments = || cluster.deployment.total(1, "orders");
     let before = payments();
     wait_until("payments come", || payments() > before + 50);
 }
 
-/// Runs `payswitch admin` until it succeeds: a leadership transfer may be in its way.
-pub(crate) fn insist(cluster: &Cluster, words: &[&str]) {
-    wait_until(&words.join(" "), || cluster.deployment.admin(words).status.success());
+/// Runs `payswitch admin` until it succeeds: a leadership transfer may make it fail.
+pub(crate) fn retry_admin(cluster: &Cluster, args: &[&str]) {
+    wait_until(&args.join(" "), || cluster.deployment.admin(args).status.success());
 }
 
 /// As [`charge`], at whichever site leads.
-fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
+fn charge_anywhere(cluster: &Cluster, id: &str) -> (Code, OrderState) {
     let m = merchant(&cluster.deployment, 0);
-    let order = code_pay(&m, no, b"134567890123456789");
+    let order = barcode_pay(&m, id, b"134567890123456789");
     run(async {
         let (client, signer) = (connect(cluster).await, m.signer());
-        let told = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
-        (told.code, told.state)
+        let reply = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
+        (reply.code, reply.state)
     })
 }
 
@@ -245,7 +245,7 @@ pub(crate) fn released_cluster() -> Cluster {
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
-fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_has_risen() {
+fn three_upgraded_sites_get_the_provider_under_load_and_it_works_once_the_level_has_risen() {
     let (mut cluster, _channel) = released_cluster().serve();
     let [dir, gateway, acks] =
         ["", "gateway.toml", "acks"].map(|name| cluster.deployment.path(name));
@@ -253,12 +253,12 @@ fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_h
     let mut load = cluster.deployment.start_loadgen("run.out", &load);
 
     for site in cluster.sites() {
-        load_goes_on(&cluster);
+        wait_for_load(&cluster);
         cluster.upgrade(site);
     }
     let (wallet, _) = add_till(&cluster.deployment, "");
     for site in cluster.sites() {
-        load_goes_on(&cluster);
+        wait_for_load(&cluster);
         cluster.stop(site);
         cluster.bring_up(site);
         wait_until("the service has confirmed the keys", || {
@@ -273,10 +273,10 @@ fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_h
     });
     assert_eq!(charge_anywhere(&cluster, "till-1").0, Code::NoRoute);
 
-    insist(&cluster, &["level", "raise"]);
-    insist(&cluster, &name);
+    retry_admin(&cluster, &["level", "raise"]);
+    retry_admin(&cluster, &name);
     assert_eq!(charge_anywhere(&cluster, "till-1"), (Code::Ok, OrderState::Paid));
-    load_goes_on(&cluster);
+    wait_for_load(&cluster);
     load.signal("INT");
     load.wait(Duration::from_secs(120));
     wait_until("every payment has ended", || {
@@ -286,7 +286,7 @@ fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_h
 }
 
 #[test]
-fn a_payment_whose_answer_has_a_new_key_of_the_service_is_paid() {
+fn a_payment_whose_response_has_a_new_provider_key_is_paid() {
     let world = World::start("");
     let deployment = &world.deployment;
     deployment.set("channels[1].reverse_after_ms", 120_000);
@@ -296,6 +296,6 @@ fn a_payment_whose_answer_has_a_new_key_of_the_service_is_paid() {
 
     world.wallet.replan("--platform-certificate=2");
     assert_eq!(charge(deployment, "new", b"134567890123456780"), (Code::Ok, OrderState::Paid));
-    switch.says("a response to ");
-    switch.says("failed verification");
+    switch.wait_log("a response to ");
+    switch.wait_log("failed verification");
 }

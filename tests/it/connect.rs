@@ -1,4 +1,4 @@
-//! Runs the steps of docs/providers/wechatpay.md as written, against the simulated service.
+//! Runs the steps of docs/providers/wechatpay.md as written, against the simulated provider.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +27,7 @@ fn the_steps_lead_to_a_payment_and_orders_follow() {
     let deployment = Deployment::init(1);
     let wallet = deployment.wallet(tests::Provider::WeChat, "");
 
-    // The page's keys with the service's values.
+    // The page's keys with the simulator's values.
     let path = deployment.file("channels/wechat.toml");
     let (mut keys, made): (toml::Table, toml::Table) =
         (keys.parse().unwrap(), std::fs::read_to_string(&path).unwrap().parse().unwrap());
@@ -42,8 +42,8 @@ fn the_steps_lead_to_a_payment_and_orders_follow() {
 
     let real = "access = [\"https://api.mch.weixin.qq.com\", \"https://api2.mch.weixin.qq.com\"]";
     let here = format!("access = [\"{}\"]\nca = \"channels/wechat-ca.pem\"", wallet.url);
-    let notices = deployment.local(40);
-    let entries = (code + &order).replace(real, &here).replace("127.0.0.1:7480", &notices);
+    let callbacks = deployment.local(40);
+    let entries = (code + &order).replace(real, &here).replace("127.0.0.1:7480", &callbacks);
     assert!(!entries.contains("weixin"), "nobody but the simulated service is asked");
     deployment.add(&entries);
     done(&deployment.check(1));
@@ -54,9 +54,9 @@ fn the_steps_lead_to_a_payment_and_orders_follow() {
         let command = command.replace("127.0.0.1:7406", &deployment.http_address());
         let mut shell = Command::new("bash");
         let output = shell.args(["-ec", &command]).current_dir(deployment.file("")).output();
-        let told = text(&output.unwrap());
-        assert_eq!(tests::openapi::demand_printed_fit(&told), 1, "{told}");
-        told
+        let printed = text(&output.unwrap());
+        assert_eq!(tests::openapi::validate_printed(&printed), 1, "{printed}");
+        printed
     };
     let paid = pay(curl);
     assert!(paid.contains("\"state\":\"PAID\""), "{paid}");

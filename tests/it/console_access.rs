@@ -117,5 +117,5 @@ fn an_office_shares_one_address_but_cannot_take_all_connections() {
     assert!((400..office.len()).contains(&served), "{served}");
     // Two addresses rarely share a counter.
     assert!((3..5).any(|other| is_served(&open([127, 0, 0, other], address))));
-    site.says(&format!("rejected a connection from 127.0.0.2 to {address}: this address"));
+    site.wait_log(&format!("rejected a connection from 127.0.0.2 to {address}: this address"));
 }

@@ -7,7 +7,7 @@ use protocol::code::OrderState;
 use tests::gateway::{merchant, pay, signed_pay};
 use tests::{Deployment, done};
 
-use crate::ask_all;
+use crate::send_all;
 
 const BLOCK: u64 = 4096;
 
@@ -16,8 +16,8 @@ fn with_payments(deployment: &Deployment, count: usize) -> u64 {
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(deployment, 0);
-    let one = |number| signed_pay(&m, &pay(&m, &format!("d-{number}"), 10), number as u64);
-    let replies = ask_all(deployment, (0..count).map(one));
+    let one = |index| signed_pay(&m, &pay(&m, &format!("d-{index}"), 10), index as u64);
+    let replies = send_all(deployment, (0..count).map(one));
     assert!(replies.iter().all(|reply| reply.state == OrderState::Paid));
     switch.kill();
     deployment.without_channel();
@@ -34,15 +34,15 @@ fn data_end(deployment: &Deployment) -> u64 {
     let file = segment(deployment);
     let mut block = [0; BLOCK as usize];
     let blocks = file.metadata().unwrap().len() / BLOCK;
-    let last = (0..blocks).rev().find(|number| {
-        file.read_exact_at(&mut block, number * BLOCK).unwrap();
+    let last = (0..blocks).rev().find(|index| {
+        file.read_exact_at(&mut block, index * BLOCK).unwrap();
         block.iter().any(|byte| *byte != 0)
     });
-    last.map_or(0, |number| (number + 1) * BLOCK)
+    last.map_or(0, |index| (index + 1) * BLOCK)
 }
 
 #[test]
-fn a_flipped_bit_in_the_middle_is_refused_with_its_place() {
+fn a_flipped_bit_in_the_middle_is_rejected_with_its_location() {
     let deployment = Deployment::init(20);
     let end = with_payments(&deployment, 10);
     let file = segment(&deployment);
@@ -60,14 +60,14 @@ fn a_flipped_bit_in_the_middle_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_said() {
+fn a_torn_tail_is_truncated_and_reported() {
     let deployment = Deployment::init(20);
     let end = with_payments(&deployment, 5);
     let file = segment(&deployment);
-    // The front of a batch whose rest never reached the disk.
+    // This is the start of a batch whose rest never reached the disk.
     file.write_all_at(b"PSBT half a header", end).unwrap();
     let switch = deployment.serve();
-    switch.says("a torn tail of ");
+    switch.wait_log("a torn tail of ");
     assert!(switch.stop().success());
     done(&deployment.verify_log(1));
 }

@@ -1,7 +1,8 @@
 //! Runs the commands of docs/operate/deploy.md against simulated wallets.
 //!
 //! A machine is a directory with its own loopback address, and absolute paths become relative to
-//! it. The public URL leads to machine 2. The test does what the guide leaves to an editor.
+//! it. The public URL leads to machine 2. The test makes the edits that the guide leaves to its
+//! reader.
 
 mod cities;
 mod restore;
@@ -20,7 +21,7 @@ use crate::documents::{blocks, page};
 const SITE: &str = "etc/payswitch/site.toml";
 const MACHINES: [u8; 3] = [1, 2, 3];
 const WALLETS: [(&str, &str); 2] = [("wechatpay", "wechat"), ("alipay", "alipay")];
-/// Stand-ins for the commands that need real machines or the service's user.
+/// Stand-ins for the commands that need real machines or the site's system user.
 const SHELL: &str = r#"set -euo pipefail
 ssh() { (cd "../${1#root@}"; shift; eval "$*"); }
 chown() { test -f "$2"; }
@@ -145,7 +146,7 @@ impl World {
         }
     }
 
-    /// Starts the sites that `systemctl` was just asked for, each on its machine's address.
+    /// Starts the sites that `systemctl` was just told to enable, each on its machine's address.
     fn start_enabled(&mut self) {
         for machine in MACHINES {
             if fs::remove_file(self.path(machine, "enabled")).is_err() {
@@ -166,7 +167,7 @@ impl World {
         let (address, path) =
             (self.address(machine, 7_406), format!("/v1/payments/tea-shop/{order}"));
         let (method, body) = body.map_or(("GET", String::new()), |body| ("PUT", body.to_string()));
-        Caller::at(&address, token).ask_with(method, &path, &[("Prefer", "wait=30")], &body).json()
+        Caller::at(&address, token).send_with(method, &path, &[("Prefer", "wait=30")], &body).json()
     }
 
     /// Waits for what the guide says that the status should show.

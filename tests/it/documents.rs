@@ -36,7 +36,7 @@ pub(crate) fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
         .replace("127.0.0.1:7406", &format!("127.0.0.1:{}", port_base + 6));
     let script = format!("set -e\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n{script}");
     let output = Command::new("bash").args(["-c", &script]).output().unwrap();
-    assert!(tests::openapi::demand_printed_fit(&text(&output)) >= 2, "{}", text(&output));
+    assert!(tests::openapi::validate_printed(&text(&output)) >= 2, "{}", text(&output));
     output
 }
 
@@ -48,16 +48,17 @@ fn the_start_page_leads_to_a_payment_and_a_refund() {
     let ports = Ports::reserve();
     let dir = tempfile::tempdir().unwrap();
     // `init` says how to pay, too.
-    let said = commands.replacen("init --dir /tmp/ps", "init --dir /tmp/ps | tee /tmp/ps/said", 1);
+    let script =
+        commands.replacen("init --dir /tmp/ps", "init --dir /tmp/ps | tee /tmp/ps/said", 1);
     let paid =
         "eval \"$(sed -n '/^then: /,$p' /tmp/ps/said | sed 's/^then: //; s/order-1/order-2/')\"";
-    let output = run(dir.path(), ports.base, &format!("{said}{paid}\n"));
-    let told = text(&output);
-    assert!(output.status.success(), "{told}");
-    assert!(told.contains("\"out_trade_no\":\"order-2\""), "{told}");
+    let output = run(dir.path(), ports.base, &format!("{script}{paid}\n"));
+    let printed = text(&output);
+    assert!(output.status.success(), "{printed}");
+    assert!(printed.contains("\"out_trade_no\":\"order-2\""), "{printed}");
     assert!(
-        told.contains("\"state\":\"PAID\"") && told.contains("\"state\":\"SUCCESS\""),
-        "{told}"
+        printed.contains("\"state\":\"PAID\"") && printed.contains("\"state\":\"SUCCESS\""),
+        "{printed}"
     );
 }
 

@@ -4,7 +4,7 @@ use tests::cluster::Cluster;
 use tests::wait_until;
 
 #[test]
-fn sites_notice_other_routes_tokens_and_passkey_origins() {
+fn sites_detect_differing_routes_tokens_and_passkey_origins() {
     let mut cluster = Cluster::init(3, 1);
     let token = |name: &str| {
         format!("[[tokens]]\nname = '{name}'\nsha256 = '{}'\nmerchants = ['*']\n", name.repeat(64))

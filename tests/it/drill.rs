@@ -1,4 +1,4 @@
-//! `loadgen drill` as people start it: the list, plans good and bad.
+//! `loadgen drill` from the command line: its list of drills, and valid and invalid plans.
 
 mod cards;
 mod live;
@@ -11,11 +11,11 @@ use tests::Ports;
 /// Leaves out the slow providers. After a kill, their payments can take two minutes to end.
 const NATIVE_ONLY: &str = "--mix=pay=80,query=15,refund=5";
 
-/// One drill's load fills a small machine.
-static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+/// Serialises the drills, because one drill's load fills a small machine.
+static DRILL_LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 fn drill(args: &[&str]) -> Output {
-    let _turn = TURN.lock();
+    let _guard = DRILL_LOCK.lock();
     without_load(args)
 }
 
@@ -28,8 +28,8 @@ fn without_load(args: &[&str]) -> Output {
     command.arg("--payswitch").arg(payswitch).output().unwrap()
 }
 
-/// Plays a drill with these arguments; its exit code, what it printed, and its JSON.
-fn told(args: &[&str]) -> (Option<i32>, String, Value) {
+/// Runs a drill, and returns its exit code, its output and its JSON.
+fn run_drill(args: &[&str]) -> (Option<i32>, String, Value) {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("drill.json");
     let mut all = args.to_vec();
@@ -39,13 +39,16 @@ fn told(args: &[&str]) -> (Option<i32>, String, Value) {
     (output.status.code(), tests::text(&output), result)
 }
 
-/// Runs a drill that must pass, and returns its output and JSON. Times are waived: a test's load
-/// can be too light to measure them, which would make the run invalid.
-fn played(args: &[&str]) -> (String, Value) {
-    clean(args, told(&[args, &["--waive-timing"]].concat()))
+/// Runs a drill that must pass, and returns its output and JSON. Timing targets are waived: a
+/// test's load can be too light to measure them, which would make the run invalid.
+fn run_passing(args: &[&str]) -> (String, Value) {
+    assert_clean(args, run_drill(&[args, &["--waive-timing"]].concat()))
 }
 
-fn clean(args: &[&str], (code, printed, result): (Option<i32>, String, Value)) -> (String, Value) {
+fn assert_clean(
+    args: &[&str],
+    (code, printed, result): (Option<i32>, String, Value),
+) -> (String, Value) {
     assert_eq!(code, Some(0), "{printed}");
     assert_eq!(result["drill"], args[0]);
     assert_eq!(result["audit"]["violation_count"], 0, "{printed}");
@@ -57,17 +60,17 @@ fn clean(args: &[&str], (code, printed, result): (Option<i32>, String, Value)) -
     (printed, result)
 }
 
-/// The targets whose text begins like this.
-fn targets<'a>(result: &'a Value, begins: &'a str) -> Vec<&'a Value> {
+/// Returns the targets whose text starts with `prefix`.
+fn targets<'a>(result: &'a Value, prefix: &'a str) -> Vec<&'a Value> {
     let targets = result["targets"].as_array().unwrap().iter();
-    targets.filter(|one| one["target"].as_str().unwrap().starts_with(begins)).collect()
+    targets.filter(|one| one["target"].as_str().unwrap().starts_with(prefix)).collect()
 }
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_load_too_thin_for_its_targets_proves_nothing() {
     let (code, printed, result) =
-        told(&["kill-site", "--rate", "100", NATIVE_ONLY, "--duration", "3"]);
+        run_drill(&["kill-site", "--rate", "100", NATIVE_ONLY, "--duration", "3"]);
     let [p50, ..] = &targets(&result, "unavailable")[..] else { panic!("{printed}") };
     let measured = p50["measured"].as_str().unwrap_or_default();
     assert!(measured.starts_with("no data: only one request every"), "{printed}");
@@ -90,7 +93,7 @@ fn a_broken_drill_fails_although_its_times_are_waived() {
         [[faults]]\nat = 2\nhold = 4\nwhat = 'channel'\nfaults = ['--decline=100%']\n\
         [goals]\ncannot_pay_ms = 1000\n";
     std::fs::write(&plan, text).unwrap();
-    let (code, printed, result) = told(&["--plan", plan.to_str().unwrap(), "--waive-timing"]);
+    let (code, printed, result) = run_drill(&["--plan", plan.to_str().unwrap(), "--waive-timing"]);
     assert_eq!(code, Some(1), "{printed}");
     let verdict = printed.rsplit_once("\naudit ").unwrap().1;
     for part in ["offered", "MISSED could not pay"] {
@@ -101,7 +104,7 @@ fn a_broken_drill_fails_although_its_times_are_waived() {
 }
 
 #[test]
-fn mistakes_are_told_before_anything_starts() {
+fn mistakes_are_reported_before_anything_starts() {
     let dir = tempfile::tempdir().unwrap();
     let plan = dir.path().join("bad.toml");
     std::fs::write(&plan, "rate = 1\ncolour = 2\n[[phases]]\nseconds = 3\n").unwrap();

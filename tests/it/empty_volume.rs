@@ -48,7 +48,7 @@ fn a_production_site_creates_its_log_only_at_the_first_start() {
     let (root, port) = (deployment.file(""), deployment.port_base());
     let command = |line: &str| {
         let mut command = Command::new(binaries().join("payswitch"));
-        command.args(line.split(' ').map(|word| word.replace('@', root.to_str().unwrap())));
+        command.args(line.split(' ').map(|arg| arg.replace('@', root.to_str().unwrap())));
         command
     };
     let first = format!(
@@ -66,7 +66,7 @@ fn a_production_site_creates_its_log_only_at_the_first_start() {
         };
         for start in 0..2 {
             let process = serve(start);
-            process.says("serves gateways");
+            process.wait_log("serves gateways");
             process.kill();
         }
         fs::remove_dir_all(root.join("volume")).unwrap();

@@ -9,7 +9,7 @@ use protocol::message::{Event, OrderReply, Pay, Subscribe, kind};
 use tests::gateway::{Gateway, merchant, pay, signed_pay};
 use tests::{Deployment, Process, done, wait_until};
 
-use crate::front::until;
+use crate::gateways::until;
 use crate::run;
 
 /// The output of `payswitch admin events`.
@@ -27,7 +27,7 @@ pub async fn subscribe(deployment: &Deployment) -> Gateway {
 }
 
 #[test]
-fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
+fn a_full_outbox_rejects_no_payment_and_operators_send_its_events_again() {
     let deployment = Deployment::init(20);
     deployment.set("engine.outbox_max_per_shard", 16);
     let _channel = deployment.channel(&[]);
@@ -39,8 +39,8 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         for number in 0..20 {
             // The site logs this once. Later it could count an event whose removal is uncommitted.
             if number == 16 {
-                switch.says("capacity limit reached limit=outbox_events");
-                switch.says(" used=16 max=16");
+                switch.wait_log("capacity limit reached limit=outbox_events");
+                switch.wait_log(" used=16 max=16");
             }
             let number = format!("away-{number}");
             let order = Pay { notify: b"shop", ..pay(&m, &number, 100) };
@@ -62,19 +62,19 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
 
         // The receiver is back and gets the waiting events, then those given up.
         let mut receiver = subscribe(&deployment).await;
-        let mut heard = std::collections::BTreeSet::new();
-        while heard.len() < 20 {
+        let mut received = std::collections::BTreeSet::new();
+        while received.len() < 20 {
             let (_, body) = receiver.read().await.unwrap();
             let event = Event::decode(&body).unwrap();
             // `resend` also retries events whose acknowledgement is still in transit.
-            let is_new = heard.insert(event.out_trade_no.to_string());
+            let is_new = received.insert(event.out_trade_no.to_string());
             let mut frame = Vec::new();
             protocol::message::Ack { event_id: event.event_id }.encode_frame(10, &mut frame);
             receiver.write(&frame).await;
-            if is_new && heard.len() == 16 {
-                assert!(!heard.contains("away-3"), "{heard:?}");
-                let said = events(&deployment, &["resend", "--all"]);
-                assert!(said.contains(": 4 resent"), "{said}");
+            if is_new && received.len() == 16 {
+                assert!(!received.contains("away-3"), "{received:?}");
+                let output = events(&deployment, &["resend", "--all"]);
+                assert!(output.contains(": 4 resent"), "{output}");
             }
         }
         until("all were taken over", || deployment.total(1, "events") == 0).await;
@@ -85,10 +85,10 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
     });
 }
 
-/// More than a stream's buffer takes of answers, and than a subscription remembers by id.
+/// More events than a stream's response buffer holds, or than a subscription tracks by ID.
 const BACKLOG: usize = 40_000;
 
-/// Makes the events of a day on which nobody listened. None is repeated within the test.
+/// Creates a backlog of events without a subscriber. None is redelivered during the test.
 fn with_backlog() -> (Deployment, Process) {
     let deployment = Deployment::init(20);
     deployment.set("engine.event_retry_ms", 3_600_000);
@@ -122,16 +122,16 @@ fn a_subscriber_gets_a_backlog_as_fast_as_it_reads() {
     run(async {
         let mut receiver = subscribe(&deployment).await;
         until("the site has more than fits", || deployment.metric("events_total") > 10_000).await;
-        let mut heard = HashSet::new();
-        while heard.len() < BACKLOG {
+        let mut received = HashSet::new();
+        while received.len() < BACKLOG {
             let (_, body) = receiver.read().await.unwrap();
-            assert!(heard.insert(Event::decode(&body).unwrap().event_id), "sent twice");
+            assert!(received.insert(Event::decode(&body).unwrap().event_id), "sent twice");
         }
     });
 }
 
-/// Answers each request of a connection with 204. A message's JSON ends with `}}`.
-fn take_all(mut connection: TcpStream) {
+/// Responds to each request of a connection with 204. A message's JSON ends with `}}`.
+fn acknowledge_all(mut connection: TcpStream) {
     let (mut request, mut piece) = (Vec::new(), [0; 2048]);
     while let Ok(length @ 1..) = connection.read(&mut piece) {
         request.extend_from_slice(&piece[..length]);
@@ -164,7 +164,7 @@ mod long {
             }
             let (mut receiver, mut handled) = (subscribe(&deployment).await, HashSet::new());
             let mut pace = tokio::time::interval(Duration::from_millis(40));
-            // Without any copy, 2,500 turns suffice.
+            // Without duplicates, 2,500 turns suffice.
             for turn in 0..3_000 {
                 pace.tick().await;
                 let event_id = Event::decode(&receiver.read().await.unwrap().1).unwrap().event_id;
@@ -196,7 +196,7 @@ mod long {
         deployment.add(&webhook);
         std::thread::spawn(move || {
             for connection in shop.incoming().flatten() {
-                std::thread::spawn(|| take_all(connection));
+                std::thread::spawn(|| acknowledge_all(connection));
             }
         });
         let _switch = deployment.serve();

@@ -1,4 +1,4 @@
-//! `loadgen examine` against the example service, and against variants that have one fault each.
+//! `loadgen examine` against the example provider, and against variants that have one fault each.
 
 use std::process::Command;
 
@@ -18,22 +18,22 @@ fn loadgen_examine(args: &[&str]) -> (i32, String) {
 
 fn examine(example: &Example, options: &[&str]) -> (i32, String) {
     let (url, token) = (example.url(), example.token_file());
-    let told = loadgen_examine(&[&[&url, "--token", token.to_str().unwrap()], options].concat());
-    assert!(!told.1.contains(TOKEN), "{}", told.1);
-    told
+    let output = loadgen_examine(&[&[&url, "--token", token.to_str().unwrap()], options].concat());
+    assert!(!output.1.contains(TOKEN), "{}", output.1);
+    output
 }
 
 /// The promises that have this verdict.
-fn promises<'a>(told: &'a str, verdict: &str) -> Vec<&'a str> {
-    let lines = told.lines().filter_map(|line| line.strip_prefix(verdict));
+fn promises<'a>(output: &'a str, verdict: &str) -> Vec<&'a str> {
+    let lines = output.lines().filter_map(|line| line.strip_prefix(verdict));
     lines.filter_map(|line| line.trim().split(':').next()).collect()
 }
 
-/// Demands that a variant of the example breaks exactly these promises. Returns the output.
+/// Asserts that a variant of the example breaks exactly these promises. Returns the output.
 fn breaks(change: (&str, &str), options: &[&str], broken: &[&str]) -> String {
-    let (code, told) = examine(&Example::start(&[change]), options);
-    assert_eq!((code, &*promises(&told, "BROKEN")), (1, broken), "{told}");
-    told
+    let (code, output) = examine(&Example::start(&[change]), options);
+    assert_eq!((code, &*promises(&output, "BROKEN")), (1, broken), "{output}");
+    output
 }
 
 #[test]
@@ -44,16 +44,16 @@ fn the_example_keeps_every_promise_that_can_be_seen() {
     for (options, kept) in
         [(&[][..], 11), (&ORDERS, 13), (&ORDERS[..2], 10), (&["--irreversible"], 9)]
     {
-        let (code, told) = examine(&example, options);
-        let counts = (promises(&told, "passed").len(), promises(&told, "untested").len());
-        assert_eq!((code, counts), (0, (kept, 18 - kept)), "{told}");
-        assert!(told.contains("test charges needs a refund"), "{told}");
+        let (code, output) = examine(&example, options);
+        let counts = (promises(&output, "passed").len(), promises(&output, "untested").len());
+        assert_eq!((code, counts), (0, (kept, 18 - kept)), "{output}");
+        assert!(output.contains("test charges needs a refund"), "{output}");
     }
 }
 
 #[test]
 #[ignore = "needs Python: .ci/run tests"]
-fn the_example_keeps_its_word_after_a_crash() {
+fn the_example_keeps_its_promises_after_a_crash() {
     let mut example = Example::start(&[]);
     let charge = json!({
         "product": "charge", "amount": 5, "currency": "CNY", "sent_at": now_ms(),
@@ -78,16 +78,16 @@ fn a_charge_after_its_reversal_is_named() {
         "entry = load(no) or {\"status\": \"REVERSED\"}",
         "if not (entry := load(no)): return {\"status\": \"REVERSED\"}",
     );
-    let told = breaks(forgets, &[], &["a reversed ID is never charged"]);
-    assert!(told.contains("charged after its reversal, is SUCCESS"), "{told}");
+    let output = breaks(forgets, &[], &["a reversed ID is never charged"]);
+    assert!(output.contains("charged after its reversal, is SUCCESS"), "{output}");
 }
 
 #[test]
 #[ignore = "needs Python: .ci/run tests"]
 fn a_stale_charge_that_is_accepted_is_named() {
     let promise = "no charge starts later than a minute after sent_at";
-    let told = breaks(("now > asked[\"sent_at\"] + 60_000 or ", ""), &[], &[promise]);
-    assert!(told.contains("with a sent_at of 75 s ago, is SUCCESS"), "{told}");
+    let output = breaks(("now > asked[\"sent_at\"] + 60_000 or ", ""), &[], &[promise]);
+    assert!(output.contains("with a sent_at of 75 s ago, is SUCCESS"), "{output}");
 }
 
 #[test]
@@ -97,8 +97,8 @@ fn a_repeat_with_another_reference_is_named() {
         "overtaken.\n        return known",
         "\n        return save(no, known | {\"channel_ref\": secrets.token_hex(8)})",
     );
-    let told = breaks(again, &[], &["a charge ID moves money once"]);
-    assert!(told.contains("have a different channel_ref"), "{told}");
+    let output = breaks(again, &[], &["a charge ID moves money once"]);
+    assert!(output.contains("have a different channel_ref"), "{output}");
 }
 
 #[test]
@@ -124,13 +124,13 @@ fn each_promise_about_captures_is_kept_and_can_be_found_broken() {
         for (change, broken) in variants {
             scope.spawn(move || breaks(change, &["--authorise", "--patience", "5"], broken));
         }
-        let (code, told) = examine(&Example::start(&[]), &["--authorise"]);
-        assert_eq!((code, promises(&told, "passed").len()), (0, 14), "{told}");
-        assert!(told.contains("test charges needs a refund"), "{told}");
+        let (code, output) = examine(&Example::start(&[]), &["--authorise"]);
+        assert_eq!((code, promises(&output, "passed").len()), (0, 14), "{output}");
+        assert!(output.contains("test charges needs a refund"), "{output}");
     });
 }
 
-/// No trial passes whatever the service does.
+/// Every check can fail: none passes regardless of what the provider does.
 #[test]
 #[ignore = "needs Python and curl: .ci/run tests"]
 fn each_other_promise_can_be_found_broken() {
@@ -170,8 +170,8 @@ fn each_other_promise_can_be_found_broken() {
     std::thread::scope(|scope| {
         for (change, options, promise) in variants {
             scope.spawn(move || {
-                let (code, told) = examine(&Example::start(&[change]), options);
-                assert!(code == 1 && promises(&told, "BROKEN").contains(&promise), "{told}");
+                let (code, output) = examine(&Example::start(&[change]), options);
+                assert!(code == 1 && promises(&output, "BROKEN").contains(&promise), "{output}");
             });
         }
     });
@@ -179,16 +179,16 @@ fn each_other_promise_can_be_found_broken() {
 
 #[test]
 #[ignore = "needs Python: .ci/run tests"]
-fn a_service_that_takes_no_charge_does_not_pass() {
+fn a_provider_that_takes_no_charge_does_not_pass() {
     let mut example = Example::start(&[]);
-    let (code, told) = examine(&example, &["--payer-token", "poor"]);
-    assert!(code == 5 && told.contains("is DECLINED; check --payer-token"), "{told}");
+    let (code, output) = examine(&example, &["--payer-token", "poor"]);
+    assert!(code == 5 && output.contains("is DECLINED; check --payer-token"), "{output}");
     std::fs::write(example.token_file(), "another").unwrap();
-    let (code, told) = examine(&example, &[]);
-    assert!(code == 2 && told.contains("the provider rejected the token"), "{told}");
+    let (code, output) = examine(&example, &[]);
+    assert!(code == 2 && output.contains("the provider rejected the token"), "{output}");
     example.kill();
-    let (code, told) = examine(&example, &[]);
-    assert!(code == 3 && told.contains("cannot examine 127.0.0.1"), "{told}");
+    let (code, output) = examine(&example, &[]);
+    assert!(code == 3 && output.contains("cannot examine 127.0.0.1"), "{output}");
 }
 
 /// The token's file is missing, so nothing can be sent, whatever the guard does.
@@ -196,20 +196,20 @@ fn a_service_that_takes_no_charge_does_not_pass() {
 fn another_machine_is_examined_only_with_consent() {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("missing");
-    let told = |url: &str, options: &[&str]| {
+    let run = |url: &str, options: &[&str]| {
         let args = [&[url, "--token", token.to_str().unwrap()], options].concat();
-        let (code, told) = loadgen_examine(&args);
-        assert_eq!(code, 2, "{told}");
-        told
+        let (code, run) = loadgen_examine(&args);
+        assert_eq!(code, 2, "{run}");
+        run
     };
-    assert!(told("https://pay.invalid", &[]).contains("allow that with --moves-money"));
-    assert!(told("https://pay.invalid", &["--moves-money"]).contains("cannot use the token"));
-    assert!(told("http://pay.invalid", &["--moves-money"]).contains("use https://"));
+    assert!(run("https://pay.invalid", &[]).contains("allow that with --moves-money"));
+    assert!(run("https://pay.invalid", &["--moves-money"]).contains("cannot use the token"));
+    assert!(run("http://pay.invalid", &["--moves-money"]).contains("use https://"));
 }
 
 #[test]
 #[ignore = "needs Python: .ci/run tests"]
-fn a_service_behind_tls_is_examined_if_its_authority_is_trusted() {
+fn a_provider_behind_tls_is_examined_if_its_ca_is_trusted() {
     let deployment = Deployment::init(1);
     let file = |name: &str| deployment.path(name);
     let (cert, key) = (file("certs/site-1.pem"), file("certs/site-1.key"));
@@ -221,8 +221,8 @@ fn a_service_behind_tls_is_examined_if_its_authority_is_trusted() {
     let example = Example::start(&[("server.serve_forever()", &secure)]);
     let (url, token) = (example.url().replace("http", "https"), example.token_file());
     let args = [&url, "--token", token.to_str().unwrap(), "--ca", &file("certs/ca.pem")];
-    let (code, told) = loadgen_examine(&args);
-    assert_eq!((code, promises(&told, "passed").len()), (0, 11), "{told}");
-    let (code, told) = loadgen_examine(&args[..3]);
-    assert!(code == 3 && told.contains("UnknownIssuer"), "{told}");
+    let (code, output) = loadgen_examine(&args);
+    assert_eq!((code, promises(&output, "passed").len()), (0, 11), "{output}");
+    let (code, output) = loadgen_examine(&args[..3]);
+    assert!(code == 3 && output.contains("UnknownIssuer"), "{output}");
 }

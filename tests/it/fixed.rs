@@ -1,4 +1,4 @@
-//! Changes, over a restart, settings that a site's data has fixed permanently. The site refuses to
+//! Changes, over a restart, settings that a site's data has fixed permanently. The site does not
 //! start and writes nothing, or is not ready. `payswitch check` reports the same.
 
 use std::collections::BTreeMap;
@@ -29,8 +29,8 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
     found
 }
 
-/// A start and `payswitch check` say why the site cannot go on like this, and change nothing.
-fn refused(deployment: &Deployment, site: u8, words: &[&str]) {
+/// Asserts that a start and `payswitch check` both fail with these messages, and change nothing.
+fn assert_rejected(deployment: &Deployment, site: u8, messages: &[&str]) {
     let data = deployment.file("data");
     let before = files(&data);
     let printed = deployment.start_site(site).exits(2);
@@ -38,32 +38,43 @@ fn refused(deployment: &Deployment, site: u8, words: &[&str]) {
     let check = deployment.check(site);
     let checked = text(&check);
     assert_eq!(check.status.code(), Some(2), "{checked}");
-    for word in words {
-        assert!(printed.contains(word) && checked.contains(word), "{word}: {printed}{checked}");
+    for message in messages {
+        assert!(
+            printed.contains(message) && checked.contains(message),
+            "{message}: {printed}{checked}"
+        );
     }
 }
 
-/// Sends a payment of the first merchant; whether it was known already.
+/// Sends a payment of the first merchant. Returns whether it was known already.
 fn is_known(deployment: &Deployment, order: &Pay<'_>) -> bool {
     let m = merchant(deployment, 0);
-    let reply = crate::ask(deployment, &signed_pay(&m, order, 1));
+    let reply = crate::send_one(deployment, &signed_pay(&m, order, 1));
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{reply:?}");
     reply.replayed
 }
 
 #[test]
-fn another_number_of_shards_is_refused_and_the_right_one_finds_the_payments() {
+fn another_number_of_shards_is_rejected_and_the_right_one_finds_the_payments() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     let order = pay(&merchant(&deployment, 0), "once", 100);
     assert!(!is_known(&deployment, &order));
     let check = || deployment.check(1);
-    // The running site is asked.
+    // `check` queries the running site.
     deployment.set("shards", 24);
     assert!(text(&check()).contains("created with shards = 12"), "{}", text(&check()));
     assert!(switch.stop().success());
-    refused(&deployment, 1, &["shards = 24 in this configuration", "created with shards = 12"]);
+    assert_rejected(
+        &deployment,
+        1,
+        &["shards = 24 in this configuration", "created with shards = 12"],
+    );
     deployment.set("shards", 5);
-    refused(&deployment, 1, &["shards = 5 in this configuration", "created with shards = 12"]);
+    assert_rejected(
+        &deployment,
+        1,
+        &["shards = 5 in this configuration", "created with shards = 12"],
+    );
     deployment.set("shards", 12);
     assert!(check().status.success(), "{}", text(&check()));
     let _switch = deployment.serve();
@@ -71,21 +82,21 @@ fn another_number_of_shards_is_refused_and_the_right_one_finds_the_payments() {
 }
 
 #[test]
-fn data_of_the_first_released_version_tell_their_number_of_shards() {
+fn data_of_the_first_release_records_its_number_of_shards() {
     let deployment = released("level-1.tar.gz");
     deployment.set("shards", 128);
-    refused(&deployment, 1, &["created with shards = 64"]);
+    assert_rejected(&deployment, 1, &["created with shards = 64"]);
     deployment.set("shards", 12);
-    refused(&deployment, 1, &["created with shards = 64"]);
+    assert_rejected(&deployment, 1, &["created with shards = 64"]);
 }
 
 #[test]
-fn another_clusters_log_is_refused_with_both_numbers() {
+fn another_clusters_log_is_rejected_with_both_ids() {
     let deployment = Deployment::init(1);
     assert!(deployment.serve().stop().success());
     let own = deployment.config()["cluster"].as_str().unwrap().to_owned();
     deployment.set("cluster", "c1c2c3c4");
-    refused(&deployment, 1, &[&own, "00000000c1c2c3c4"]);
+    assert_rejected(&deployment, 1, &[&own, "00000000c1c2c3c4"]);
 }
 
 #[test]
@@ -98,10 +109,10 @@ fn a_site_does_not_go_on_with_the_data_of_another_one_or_without_its_founders() 
     }
     let deployment = &cluster.deployment;
     deployment.site(2).set("data_dir", "data/site-1");
-    refused(deployment, 2, &["site = 2 in this configuration", "holds the data of site 1"]);
+    assert_rejected(deployment, 2, &["site = 2 in this configuration", "holds the data of site 1"]);
     // As if it had been alone from the beginning.
     deployment.site(1).set("sites[1].voter", false).set("sites[2].voter", false);
-    refused(deployment, 1, &["site 1 as the only initial voter", "voted for sites"]);
+    assert_rejected(deployment, 1, &["site 1 as the only initial voter", "voted for sites"]);
 }
 
 #[test]
@@ -112,9 +123,9 @@ fn a_site_that_was_alone_is_not_outvoted_by_new_ones() {
     cluster.bring_up(1);
     cluster.stop(1);
     let deployment = &cluster.deployment;
-    // Forgotten when the others were written down.
+    // The operator has forgotten `voter = false` for the new sites.
     deployment.site(1).unset("sites[1].voter").unset("sites[2].voter");
-    refused(
+    assert_rejected(
         deployment,
         1,
         &["sites 1, 2, 3 as initial voters", "site 1 created the cluster alone"],
@@ -124,7 +135,7 @@ fn a_site_that_was_alone_is_not_outvoted_by_new_ones() {
 }
 
 #[test]
-fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
+fn a_site_with_another_key_encryption_key_reports_that_it_is_not_ready() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     let order = pay(&merchant(&deployment, 0), "once", 100);
     assert!(!is_known(&deployment, &order));
@@ -143,7 +154,7 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
     let admin = deployment.address("admin", "listen");
     let ready = || http::get(&admin, "/ready").map(|reply| (reply.status, reply.body));
     wait_until("it says why it is not ready", || {
-        assert!(switch.runs(), "{}", switch.printed());
+        assert!(switch.is_running(), "{}", switch.printed());
         ready().is_ok_and(|(status, body)| status == 503 && body.contains("no key that"))
     });
     assert_eq!(deployment.metric("merchants_locked_out"), 20);
@@ -152,10 +163,10 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
     let check = text(&deployment.check(1));
     assert!(check.contains("differs from the running site's key"), "{check}");
     fs::write(&kek, "ab".repeat(32)).unwrap();
-    switch.says("others cannot be decrypted");
-    let told = switch.printed().matches("others cannot be decrypted").count();
-    assert!((1..20).contains(&told), "one message for many merchants: {told}");
-    // Where the key is lost for good, the merchants are put anew.
+    switch.wait_log("others cannot be decrypted");
+    let count = switch.printed().matches("others cannot be decrypted").count();
+    assert!((1..20).contains(&count), "one message for many merchants: {count}");
+    // If the key is lost for good, the merchants are stored again.
     let merchants = deployment.file("merchants.toml");
     done(&deployment.admin(&["merchant", "put", merchants.to_str().unwrap()]));
     wait_until("it is ready", || ready().is_ok_and(|(status, _)| status == 200));

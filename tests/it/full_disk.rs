@@ -1,4 +1,4 @@
-//! A disk that fills under a running switch. The switch refuses new payments, answers queries,
+//! A disk that fills under a running switch. The switch rejects new payments, serves queries,
 //! finishes open payments out of the reserve, and recovers by itself.
 
 use std::os::unix::fs::MetadataExt;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::{OrderReply, OrderRequest, Pay, kind};
 use tests::gateway::{
-    Gateway, Merchant, auth, by_no, merchant, pay, signed_order, signed_pay, signed_refund,
+    Gateway, Merchant, auth, by_id, merchant, pay, signed_order, signed_pay, signed_refund,
     signed_request,
 };
 use tests::{Deployment, done, wait_until};
 
-use crate::{ask, run};
+use crate::{run, send_one};
 
 /// Small segments and a small reserve. Only the test closes payments.
 fn configure(deployment: &Deployment, reserve_mib: u32) {
@@ -20,43 +20,43 @@ fn configure(deployment: &Deployment, reserve_mib: u32) {
     deployment.set("log.reserve_mib", reserve_mib);
 }
 
-/// Nothing durable for so long: the log has no segment. A frozen machine is not
-/// a full disk.
+/// After this long without a durable write, the log counts as out of segments. A shorter wait could
+/// mistake a frozen machine for a full disk.
 const STUCK: Duration = Duration::from_secs(10);
 
 /// Opens payments of which no outcome is known yet.
-async fn open(gateway: &mut Gateway, m: &Merchant, numbers: &[String]) {
-    for (at, no) in numbers.iter().enumerate() {
-        let order = Pay { wait_ms: 1, ..pay(m, no, 100) };
+async fn open(gateway: &mut Gateway, m: &Merchant, ids: &[String]) {
+    for (at, id) in ids.iter().enumerate() {
+        let order = Pay { wait_ms: 1, ..pay(m, id, 100) };
         gateway.write(&signed_pay(m, &order, at as u64)).await;
     }
-    for _ in numbers {
+    for _ in ids {
         let (_, body) = gateway.read().await.unwrap();
         let reply = OrderReply::decode(&body).unwrap();
         assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Processing));
     }
 }
 
-/// A close that is written down and does not wait for the channel.
-fn close(m: &Merchant, no: &str) -> Vec<u8> {
+/// A close that is logged and does not wait for the channel.
+fn close(m: &Merchant, id: &str) -> Vec<u8> {
     let request =
-        OrderRequest { mch_id: m.id, order: by_no(no), refresh: false, wait_ms: 1, auth: auth(m) };
+        OrderRequest { mch_id: m.id, order: by_id(id), refresh: false, wait_ms: 1, auth: auth(m) };
     signed_request(m, kind::CLOSE, request, 1)
 }
 
-async fn query(gateway: &mut Gateway, m: &Merchant, no: &str) -> OrderReply {
-    gateway.order(&signed_order(m, kind::QUERY, by_no(no), 2)).await
+async fn query(gateway: &mut Gateway, m: &Merchant, id: &str) -> OrderReply {
+    gateway.order(&signed_order(m, kind::QUERY, by_id(id), 2)).await
 }
 
-/// A site with a full disk refuses new pays and refunds, and answers queries.
-async fn refuses_only_what_is_new(gateway: &mut Gateway, m: &Merchant, early: &Pay<'_>) {
+/// A site with a full disk rejects new payments and refunds, and serves queries.
+async fn rejects_only_what_is_new(gateway: &mut Gateway, m: &Merchant, early: &Pay<'_>) {
     let again = gateway.order(&signed_pay(m, early, 3)).await;
     assert_eq!((again.code, again.state, again.replayed), (Code::Ok, OrderState::Paid, true));
     let paid = "early";
-    let refused = gateway.order(&signed_pay(m, &pay(m, "too-late", 100), 3)).await;
-    assert_eq!((refused.code, refused.state), (Code::StorageFull, OrderState::None));
-    assert!(refused.retry_after_ms > 0 && refused.transaction_id.is_none());
-    let refund = gateway.refund(&signed_refund(m, by_no(paid), "r-1", 1, 4)).await;
+    let rejected = gateway.order(&signed_pay(m, &pay(m, "too-late", 100), 3)).await;
+    assert_eq!((rejected.code, rejected.state), (Code::StorageFull, OrderState::None));
+    assert!(rejected.retry_after_ms > 0 && rejected.transaction_id.is_none());
+    let refund = gateway.refund(&signed_refund(m, by_id(paid), "r-1", 1, 4)).await;
     assert_eq!((refund.code, refund.state), (Code::StorageFull, RefundState::None));
     assert!(refund.retry_after_ms > 0);
     let known = query(gateway, m, paid).await;
@@ -85,7 +85,7 @@ pub fn is_full(deployment: &Deployment) -> bool {
 }
 
 #[test]
-fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
+fn a_full_disk_rejects_what_is_new_finishes_what_is_open_and_recovers() {
     let deployment = Deployment::init(20);
     // On a slow host, each payment's timeout, close and outcome take a page of their own.
     configure(&deployment, 12);
@@ -93,19 +93,19 @@ fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
     let channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
-    let numbers: Vec<_> = (0..1_000).map(|at| format!("open-{at}")).collect();
+    let ids: Vec<_> = (0..1_000).map(|at| format!("open-{at}")).collect();
     let early = pay(&m, "early", 100);
-    let paid = ask(&deployment, &signed_pay(&m, &early, 1));
+    let paid = send_one(&deployment, &signed_pay(&m, &early, 1));
     assert_eq!(paid.state, OrderState::Paid);
 
-    // From now on the channel charges and does not say so.
+    // From now on the channel charges but does not respond.
     channel.kill();
     wait_until("the link is down", || !deployment.channel_is_up());
     let channel = deployment.channel(&["--drop-reply", "100"]);
     wait_until("the link is up", || deployment.channel_is_up());
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        open(&mut gateway, &m, &numbers).await;
+        open(&mut gateway, &m, &ids).await;
 
         wait_until("two segments are ready", || segments(&deployment) >= 3);
         assert!(!is_full(&deployment));
@@ -115,18 +115,18 @@ fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
         faults.disk_capacity(Some(used_bytes(&deployment))).unwrap();
         wait_until("the full disk is noticed", || is_full(&deployment));
         wait_until("no space is shown", || deployment.metric("disk_free_bytes") == 0);
-        refuses_only_what_is_new(&mut gateway, &m, &early).await;
+        rejects_only_what_is_new(&mut gateway, &m, &early).await;
 
         // Each close is a separate record. Together they exceed the preallocated space.
-        for no in &numbers {
+        for id in &ids {
             let batches = deployment.metric("log_batches_total");
-            let closing = gateway.order(&close(&m, no)).await;
-            assert_eq!(closing.code, Code::Ok, "{no}: {closing:?}");
+            let closing = gateway.order(&close(&m, id)).await;
+            assert_eq!(closing.code, Code::Ok, "{id}: {closing:?}");
             wait_until("the close is durable", || deployment.metric("log_batches_total") > batches);
         }
         assert!(segments(&deployment) > prepared, "the reserve was not needed");
         assert!(reserve_bytes(&deployment) < reserve);
-        refuses_only_what_is_new(&mut gateway, &m, &early).await;
+        rejects_only_what_is_new(&mut gateway, &m, &early).await;
     });
 
     channel.kill();
@@ -134,23 +134,23 @@ fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
     let _channel = deployment.channel(&[]);
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        for no in &numbers {
-            let mut reply = query(&mut gateway, &m, no).await;
+        for id in &ids {
+            let mut reply = query(&mut gateway, &m, id).await;
             while !reply.state.is_final() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
-                reply = query(&mut gateway, &m, no).await;
+                reply = query(&mut gateway, &m, id).await;
                 assert_eq!(reply.code, Code::Ok);
             }
-            assert_eq!(reply.state, OrderState::Closed, "{no}");
+            assert_eq!(reply.state, OrderState::Closed, "{id}");
         }
         assert!(is_full(&deployment), "it was to be finished on a full disk");
-        refuses_only_what_is_new(&mut gateway, &m, &early).await;
+        rejects_only_what_is_new(&mut gateway, &m, &early).await;
 
         faults.disk_capacity(None).unwrap();
         wait_until("the space is noticed", || !is_full(&deployment));
         let paid = gateway.order(&signed_pay(&m, &pay(&m, "too-late", 100), 5)).await;
         assert_eq!((paid.code, paid.state, paid.replayed), (Code::Ok, OrderState::Paid, false));
-        let refund = gateway.refund(&signed_refund(&m, by_no("early"), "r-1", 1, 6)).await;
+        let refund = gateway.refund(&signed_refund(&m, by_id("early"), "r-1", 1, 6)).await;
         assert_eq!(refund.state, RefundState::Success);
         wait_until("the reserve is whole again", || reserve_bytes(&deployment) == 12 << 20);
     });
@@ -166,36 +166,36 @@ fn a_disk_full_to_the_last_block_only_waits() {
     let _channel = deployment.channel(&["--drop-reply", "100"]);
     let mut switch = deployment.serve();
     let m = merchant(&deployment, 0);
-    let numbers: Vec<_> = (0..2_000).map(|at| format!("open-{at}")).collect();
+    let ids: Vec<_> = (0..2_000).map(|at| format!("open-{at}")).collect();
     let stuck = run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        open(&mut gateway, &m, &numbers).await;
+        open(&mut gateway, &m, &ids).await;
         // Behind a stuck log, the records of their timeouts would fill the worker's open blocks.
         wait_until("all charges have timed out", || {
             let status = deployment.status().unwrap();
             let shards = status["shards"].as_array().unwrap().iter();
-            shards.filter_map(|it| it["in_doubt"].as_u64()).sum::<u64>() == numbers.len() as u64
+            shards.filter_map(|it| it["in_doubt"].as_u64()).sum::<u64>() == ids.len() as u64
         });
         wait_until("two segments are ready", || segments(&deployment) >= 3);
         faults.disk_capacity(Some(used_bytes(&deployment))).unwrap();
         wait_until("the full disk is noticed", || is_full(&deployment));
-        let mut closing = numbers.iter();
+        let mut closing = ids.iter();
         // Until nothing becomes durable any more.
         loop {
-            let no = closing.next().expect("the disk takes everything");
-            // The answer waits until the close is durable.
-            match tokio::time::timeout(STUCK, gateway.order(&close(&m, no))).await {
+            let id = closing.next().expect("the disk takes everything");
+            // The response waits until the close is durable.
+            match tokio::time::timeout(STUCK, gateway.order(&close(&m, id))).await {
                 Ok(reply) => assert_eq!(reply.code, Code::Ok),
-                Err(_) => return no,
+                Err(_) => return id,
             }
         }
     });
-    assert!(switch.runs(), "{}", switch.printed());
+    assert!(switch.is_running(), "{}", switch.printed());
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         assert_eq!(query(&mut gateway, &m, stuck).await.code, Code::Ok);
-        let refused = gateway.order(&signed_pay(&m, &pay(&m, "late", 1), 3)).await;
-        assert_eq!(refused.code, Code::StorageFull);
+        let rejected = gateway.order(&signed_pay(&m, &pay(&m, "late", 1), 3)).await;
+        assert_eq!(rejected.code, Code::StorageFull);
         let batches = deployment.metric("log_batches_total");
         faults.disk_capacity(None).unwrap();
         wait_until("the log goes on", || deployment.metric("log_batches_total") > batches);

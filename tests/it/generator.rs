@@ -1,5 +1,5 @@
-//! The generator under bad input and bad luck: told to stop in any phase, killed,
-//! on a full disk, against a server that stands still.
+//! The load generator under bad input and failures: stopped in any phase, killed, on a full disk,
+//! and against a stalled server.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -33,8 +33,8 @@ pub fn result(deployment: &Deployment) -> Value {
     serde_json::from_slice(&std::fs::read(deployment.file("run.json")).unwrap()).unwrap()
 }
 
-/// The lines in which it says why it ended; there must be one.
-fn told(process: &Process) -> String {
+/// Returns the one line in which the generator says why it ended.
+fn exit_reason(process: &Process) -> String {
     let printed = process.printed();
     let lines: Vec<&str> = printed.lines().filter(|line| line.starts_with("loadgen: ")).collect();
     assert_eq!(lines.len(), 1, "{printed}");
@@ -89,7 +89,7 @@ fn figures_of_a_development_build_come_with_a_warning() {
 }
 
 #[test]
-fn a_run_whose_reader_goes_away_ends_in_order() {
+fn a_run_whose_output_is_closed_ends_cleanly() {
     let deployment = Deployment::init(5);
     let _null = deployment.null(1_000);
     let mut run = Command::new("sh");
@@ -104,20 +104,20 @@ fn a_run_whose_reader_goes_away_ends_in_order() {
     wrote_everything(&deployment);
 }
 
-/// Under `nohup` a program would inherit that SIGHUP is ignored.
-fn hearing_hang_ups(program: &str) -> Command {
+/// Restores the default action for SIGHUP, which a program under `nohup` would inherit as ignored.
+fn with_default_sighup(program: &str) -> Command {
     let mut command = Command::new("env");
     command.args(["--default-signal=HUP", program]);
     command
 }
 
 #[test]
-fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
+fn a_run_whose_terminal_closes_ends_cleanly_unless_it_ignores_sighup() {
     let deployment = Deployment::init(5);
     let _null = deployment.null(1_000);
     let pid = deployment.file("pid");
     let run = format!("echo $$ >{}; {}", pid.display(), long_run(&deployment));
-    let mut terminal = hearing_hang_ups("script");
+    let mut terminal = with_default_sighup("script");
     terminal.args(["--quiet", "--return", "--command", &run, "/dev/null"]).env("TERM", "xterm");
     let mut terminal = terminal.stdout(Stdio::piped()).spawn().unwrap();
     read_until(terminal.stdout.as_mut().unwrap(), "of 600 s");
@@ -131,10 +131,10 @@ fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
     wrote_everything(&deployment);
 
     // Three hang-ups count as one.
-    let mut shell = hearing_hang_ups("sh");
+    let mut shell = with_default_sighup("sh");
     shell.args(["-c", &long_run(&deployment)]);
     let mut run = Process::start("loadgen", shell, &deployment.file("run.out"));
-    run.says("1 s  sent");
+    run.wait_log("1 s  sent");
     (0..3).for_each(|_| run.signal("HUP"));
     run.exits(INVALID);
     assert_eq!(result(&deployment)["interrupted"], true);
@@ -154,28 +154,28 @@ fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
 }
 
 #[test]
-fn a_run_that_is_stopped_tells_what_was_done_so_far() {
+fn a_stopped_run_reports_what_was_done_so_far() {
     let deployment = Deployment::init(5);
     let mut run = start_run(&deployment, &["--rate", "10"]);
-    run.says("requests/s");
-    // It listens to signals before it prints this line. No site answers.
+    run.wait_log("requests/s");
+    // The run handles signals before it prints this line. No site responds.
     run.signal("INT");
     assert_eq!(run.wait(WITHIN).code(), Some(INVALID));
-    assert!(told(&run).contains("stopped during start-up"), "{}", told(&run));
+    assert!(exit_reason(&run).contains("stopped during start-up"), "{}", exit_reason(&run));
 
     let _null = deployment.null(1_000);
     for (phase, warmup) in [("load", "0"), ("warm-up", "500")] {
         drop(std::fs::remove_file(deployment.file("run.out")));
         let args = ["--rate", "1000", "--duration", "600", "--warmup", warmup];
         let mut run = start_run(&deployment, &args);
-        run.says("1 s  sent");
+        run.wait_log("1 s  sent");
         run.signal("INT");
         assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{phase}");
-        assert!(told(&run).contains("stopped after"), "{phase}: {}", told(&run));
+        assert!(exit_reason(&run).contains("stopped after"), "{phase}: {}", exit_reason(&run));
         let result = result(&deployment);
         assert_eq!(result["interrupted"], true, "{phase}");
         if phase == "load" {
-            // Over the time that it ran, not the one that was planned.
+            // Rates are computed over the actual duration, not the planned one.
             let seconds = result["duration_s"].as_f64().unwrap();
             let sent = result["sent"].as_f64().unwrap();
             let offered = result["offered_rate"].as_f64().unwrap();
@@ -210,23 +210,23 @@ fn a_signal_before_the_first_connection_is_not_forgotten() {
     });
     file.unwrap().write_all(&text).unwrap();
     run.exits(INVALID);
-    assert!(told(&run).contains("stopped during start-up"), "{}", told(&run));
+    assert!(exit_reason(&run).contains("stopped during start-up"), "{}", exit_reason(&run));
 }
 
 #[test]
-fn a_second_signal_ends_the_wait_for_answers() {
+fn a_second_signal_ends_the_wait_for_responses() {
     let deployment = Deployment::init(5);
     let null = deployment.null(1_000);
     let args = ["--rate", "500", "--duration", "600", "--warmup", "0", "--deadline", "500"];
     let mut run = start_run(&deployment, &args);
-    run.says("1 s  sent");
+    run.wait_log("1 s  sent");
     null.signal("STOP");
     let before = run.printed().lines().count();
     wait_until("answers are missing", || run.printed().lines().count() > before + 1);
     run.signal("INT");
     let before = run.printed().lines().count();
     wait_until("it reports two more seconds", || {
-        assert!(run.runs(), "it does not wait for its answers:\n{}", run.printed());
+        assert!(run.is_running(), "it does not wait for its answers:\n{}", run.printed());
         run.printed().lines().count() > before + 1
     });
     run.signal("INT");
@@ -245,7 +245,7 @@ fn stalled(deployment: &Deployment, window: u32, args: &[&str]) -> (Process, i32
         drop(std::fs::remove_file(deployment.file("run.out")));
         let null = deployment.null(window);
         let mut run = start_run(deployment, args);
-        run.says("1 s  sent");
+        run.wait_log("1 s  sent");
         null.signal("STOP");
         std::thread::sleep(Duration::from_secs(1));
         null.signal("CONT");
@@ -281,41 +281,41 @@ fn one_second_of_stall_shows_in_planned_latency_and_hides_in_raw() {
 }
 
 #[test]
-fn requests_that_were_shed_are_no_goal_met() {
+fn shed_requests_do_not_meet_a_goal() {
     let deployment = Deployment::init(5);
-    // Requests that are not shed are answered at once. A second of stall sheds an eighth.
+    // Requests that are not shed get a response at once. A second of stall sheds an eighth.
     let load = ["--rate", "200", "--duration", "6", "--warmup", "0", "--in-flight", "40"];
     let goals = ["--goal", "p50=100s", "--goal", "p99=100s", "--deadline", "60"];
     let (run, code) = stalled(&deployment, 1_000, &[&load[..], &goals].concat());
     assert_eq!(code, 1, "{}", run.printed());
-    assert!(told(&run).contains("goals missed: p99=100s"), "{}", told(&run));
+    assert!(exit_reason(&run).contains("goals missed: p99=100s"), "{}", exit_reason(&run));
     let result = result(&deployment);
     let number = |name: &str| result[name].as_u64().unwrap();
     assert!(number("not_sent") > 60, "{result}");
     assert_eq!(number("sent") + number("not_sent"), 1_200);
     assert!(result["latency_us"]["p99"].is_null() && result["latency_us"]["p50"].is_u64());
     assert_eq!(result["latency_us"]["count"], 1_200);
-    // Every admitted request was answered.
+    // Every admitted request got a response.
     assert!(result["latency_admitted_us"]["max"].is_u64());
     assert_eq!(result["latency_admitted_us"]["count"].as_u64(), Some(number("sent")));
 }
 
 #[test]
-fn the_generator_says_that_it_was_the_bottleneck() {
+fn the_generator_reports_that_it_was_the_bottleneck() {
     let deployment = Deployment::init(5);
     let _null = deployment.null(60_000);
     let args = ["--rate", "500", "--duration", "4", "--warmup", "0"];
     let mut run = start_run(&deployment, &args);
-    run.says("1 s  sent");
-    // The generator itself stands still.
+    run.wait_log("1 s  sent");
+    // The generator itself stalls.
     run.signal("STOP");
     std::thread::sleep(Duration::from_secs(1));
     run.signal("CONT");
     run.exits(INVALID);
-    let told = told(&run);
-    assert!(told.contains("the generator was the bottleneck"), "{told}");
+    let reason = exit_reason(&run);
+    assert!(reason.contains("the generator was the bottleneck"), "{reason}");
     for evidence in ["late without backpressure", "own p99 is", "CPU seconds", "stalls"] {
-        assert!(told.contains(evidence), "{evidence}: {told}");
+        assert!(reason.contains(evidence), "{evidence}: {reason}");
     }
     let result = result(&deployment);
     assert_eq!(result["generator"]["valid"], false);
@@ -326,7 +326,7 @@ fn the_generator_says_that_it_was_the_bottleneck() {
 fn a_seed_gives_the_same_plan_for_any_number_of_workers() {
     let deployment = Deployment::init(20);
     let _null = deployment.null(60_000);
-    let told = [1, 3].map(|workers: u32| {
+    let results = [1, 3].map(|workers: u32| {
         drop(std::fs::remove_file(deployment.file("run.out")));
         let (workers, acks) = (workers.to_string(), deployment.file(&format!("acks-{workers}")));
         let args = ["--rate", "2000", "--duration", "2", "--warmup", "0", "--run-id", "77"];
@@ -340,7 +340,7 @@ fn a_seed_gives_the_same_plan_for_any_number_of_workers() {
         assert_eq!(logs, workers, "each worker has its own log");
         result(&deployment)
     });
-    let [one, three] = &told;
+    let [one, three] = &results;
     let pays = |result: &Value| result["operations"]["pay"]["sent"].as_u64().unwrap();
     assert_eq!(pays(one), pays(three));
     for result in [one, three] {
@@ -357,7 +357,7 @@ fn a_seed_gives_the_same_plan_for_any_number_of_workers() {
 fn start_soak(deployment: &Deployment, dir: &Path) -> Process {
     let args = ["soak", "--kills", "1000", "--rate", "300", "--dir", dir.to_str().unwrap()];
     let process = deployment.start_loadgen("soak.out", &args);
-    process.says("violations 0");
+    process.wait_log("violations 0");
     process
 }
 
@@ -368,17 +368,16 @@ fn children(parent: u32) -> Vec<u32> {
         let mut fields = stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned);
         Some((fields.next()?, fields.next()?))
     };
-    let numbers = std::fs::read_dir("/proc")
+    let pids = std::fs::read_dir("/proc")
         .unwrap()
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    numbers
-        .filter(|pid| {
-            fields(*pid).is_some_and(|(state, of)| state != "Z" && of == parent.to_string())
-        })
-        .collect()
+    pids.filter(|pid| {
+        fields(*pid).is_some_and(|(state, of)| state != "Z" && of == parent.to_string())
+    })
+    .collect()
 }
 
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, fields)| !fields.starts_with('Z'))
 }
@@ -397,10 +396,10 @@ fn no_child_outlives_the_generator() {
         });
         soak.signal(signal);
         let ended = soak.wait(WITHIN);
-        wait_until("the children end", || !born.iter().any(|pid| runs(*pid)));
+        wait_until("the children end", || !born.iter().any(|pid| is_running(*pid)));
         if signal == "INT" {
             assert_eq!(ended.code(), Some(INVALID), "{}", soak.printed());
-            assert!(told(&soak).contains("stopped"), "{}", told(&soak));
+            assert!(exit_reason(&soak).contains("stopped"), "{}", exit_reason(&soak));
         }
     }
 }
@@ -416,10 +415,10 @@ fn a_demo_that_is_stopped_under_load_is_audited_and_summed_up() {
         let args = ["demo", "--sites", sites, "--seconds", "30", "--rate", "500"];
         let files = ["--json", json.to_str().unwrap(), "--report", page.to_str().unwrap()];
         let mut demo = deployment.start_loadgen("run.out", &[&args[..], &files].concat());
-        demo.says("2 s  sent");
+        demo.wait_log("2 s  sent");
         demo.signal("INT");
         demo.exits(INVALID);
-        assert!(told(&demo).contains("stopped"), "{}", told(&demo));
+        assert!(exit_reason(&demo).contains("stopped"), "{}", exit_reason(&demo));
         let result = result(&deployment);
         assert_eq!(result["interrupted"], true, "{sites}");
         assert_eq!(result["audit"]["violation_count"], 0, "{sites}: {}", demo.printed());
@@ -440,7 +439,7 @@ fn a_soak_whose_switch_does_not_come_back_audits_what_was_done() {
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(&config, text + "\nno such line").unwrap();
     soak.exits(ENVIRONMENT);
-    assert!(told(&soak).contains("is not ready"), "{}", told(&soak));
+    assert!(exit_reason(&soak).contains("is not ready"), "{}", exit_reason(&soak));
     let printed = soak.printed();
     assert!(printed.contains("aborted: auditing the work done so far"), "{printed}");
     let audit = printed.lines().rfind(|line| line.starts_with("audit "));
@@ -448,7 +447,7 @@ fn a_soak_whose_switch_does_not_come_back_audits_what_was_done() {
 }
 
 #[test]
-fn a_story_that_no_disk_has_room_for_is_refused_in_a_line() {
+fn a_scenario_that_fits_no_disk_is_rejected_in_one_line() {
     let deployment = Deployment::init(5);
     let dir = deployment.file("story");
     for (story, more) in [
@@ -469,7 +468,7 @@ fn a_story_that_no_disk_has_room_for_is_refused_in_a_line() {
 }
 
 #[test]
-fn what_cannot_be_written_is_told_with_the_figures_of_the_run() {
+fn a_write_failure_is_reported_with_the_runs_results() {
     let deployment = Deployment::init(5);
     let _null = deployment.null(1_000);
     let (config, acks) = (gateway(&deployment), deployment.file("acks"));
@@ -516,7 +515,7 @@ fn what_cannot_be_written_is_told_with_the_figures_of_the_run() {
 }
 
 #[test]
-fn impossible_numbers_and_taken_ports_are_refused_in_one_line() {
+fn impossible_numbers_and_taken_ports_are_rejected_in_one_line() {
     let (deployment, foreign) = (Deployment::init(5), Deployment::init(5));
     let config = gateway(&deployment);
     for bad in [

@@ -10,13 +10,13 @@ use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::kind;
 use switch::config::Config;
 use tests::gateway::{
-    Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay, signed_refund,
+    Gateway, Merchant, by_id, merchant, pay, signed_order, signed_pay, signed_refund,
 };
 use tests::{Deployment, done, wait_until};
 
 use crate::full_disk::is_full;
 use crate::http::{Caller, order};
-use crate::{ask, ask_all, run};
+use crate::{run, send_all, send_one};
 
 /// The sum of a metric over all shards.
 fn sum(deployment: &Deployment, metric: &str) -> u64 {
@@ -24,7 +24,7 @@ fn sum(deployment: &Deployment, metric: &str) -> u64 {
     (0..12).map(of_shard).sum()
 }
 
-/// A site that served a payment `old`, which only its store has; and the request.
+/// Returns a site whose payment `old` is only in its history, and that payment's request.
 fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
     let deployment = Deployment::init(20);
     deployment.set("log.checkpoint_mib", 1);
@@ -33,8 +33,8 @@ fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
     let old = signed_pay(&m, &pay(&m, "old", 100), 1);
-    assert_eq!(ask(&deployment, &old).state, OrderState::Paid);
-    pay_until_forgotten(&deployment, &m, "h");
+    assert_eq!(send_one(&deployment, &old).state, OrderState::Paid);
+    pay_until_evicted(&deployment, &m, "h");
     wait_until("its key is in a run", || has_runs(&deployment.file("data/site-1/history")));
     assert!(switch.stop().success());
     deployment.without_channel();
@@ -48,11 +48,11 @@ pub fn has_runs(history: &Path) -> bool {
 }
 
 /// Pays until all earlier payments are in the history.
-pub fn pay_until_forgotten(deployment: &Deployment, m: &Merchant, prefix: &str) {
+pub fn pay_until_evicted(deployment: &Deployment, m: &Merchant, prefix: &str) {
     let before = deployment.metric("checkpoints_total");
     let one = |number| signed_pay(m, &pay(m, &format!("{prefix}-{number}"), 10), number);
     let pay_all = |numbers: std::ops::Range<u64>| {
-        let paid = ask_all(deployment, numbers.map(one));
+        let paid = send_all(deployment, numbers.map(one));
         assert!(paid.iter().all(|reply| reply.state == OrderState::Paid));
     };
     let mut next = 3_000;
@@ -67,17 +67,17 @@ pub fn pay_until_forgotten(deployment: &Deployment, m: &Merchant, prefix: &str) 
 fn refund(deployment: &Deployment, m: &Merchant) {
     run(async {
         let mut gateway = Gateway::open(deployment).await;
-        let reply = gateway.refund(&signed_refund(m, by_no("old"), "back", 40, 8)).await;
+        let reply = gateway.refund(&signed_refund(m, by_id("old"), "back", 40, 8)).await;
         assert_eq!((reply.state, reply.refunded), (RefundState::Success, 40));
     });
 }
 
 fn query(deployment: &Deployment, m: &Merchant) -> protocol::message::OrderReply {
-    ask(deployment, &signed_order(m, kind::QUERY, by_no("old"), 5))
+    send_one(deployment, &signed_order(m, kind::QUERY, by_id("old"), 5))
 }
 
 #[test]
-fn a_payment_of_long_ago_is_told_explained_and_given_back() {
+fn an_evicted_payment_is_queried_explained_and_refunded() {
     let (deployment, m, old) = with_old_payment();
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
@@ -85,12 +85,12 @@ fn a_payment_of_long_ago_is_told_explained_and_given_back() {
     assert_eq!(query(&deployment, &m).state, OrderState::Paid);
     let reads = deployment.metric("history_reads_total");
     assert!(reads > 0);
-    let conflict = Caller::new(&deployment).ask("PUT", "h-2", &order(11)).json();
+    let conflict = Caller::new(&deployment).send("PUT", "h-2", &order(11)).json();
     assert_eq!(conflict["existing"]["state"], "PAID", "{conflict}");
     wait_until("it came from the history", || deployment.metric("history_reads_total") > reads);
-    let again = ask(&deployment, &old);
+    let again = send_one(&deployment, &old);
     assert!(again.replayed && again.state == OrderState::Paid);
-    let other = ask(&deployment, &signed_pay(&m, &pay(&m, "old", 101), 7));
+    let other = send_one(&deployment, &signed_pay(&m, &pay(&m, "old", 101), 7));
     assert_eq!(other.code, Code::IdempotencyConflict);
     switch.kill();
 
@@ -119,7 +119,7 @@ fn age(deployment: &Deployment) {
     history.put(99, 1, &mut (1..420_000).map(row)).unwrap();
 }
 
-pub fn refused(deployment: &Deployment, why: &str) {
+pub fn assert_start_fails(deployment: &Deployment, why: &str) {
     let printed = deployment.start_switch().exits(2);
     assert!(printed.contains(why), "{printed}");
 }
@@ -133,11 +133,11 @@ pub fn tables(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_store_that_is_gone_or_damaged_is_told() {
+fn a_missing_or_damaged_history_is_reported() {
     let (deployment, ..) = with_old_payment();
     let (store, aside) = (deployment.file("data/site-1/history"), deployment.file("aside"));
     fs::rename(&store, &aside).unwrap();
-    refused(&deployment, "final payments");
+    assert_start_fails(&deployment, "final payments");
     let forced = tests::text(&deployment.configured(1, "recover", &["--force-quorum"]));
     assert!(forced.contains("its history lacks final payments"), "{forced}");
     let data = deployment.file("data/site-1");
@@ -152,7 +152,7 @@ fn a_store_that_is_gone_or_damaged_is_told() {
         bytes[from..].iter_mut().take(64).for_each(|byte| *byte ^= 0x55);
         fs::write(&table, bytes).unwrap();
     }
-    refused(&deployment, "the history is damaged");
+    assert_start_fails(&deployment, "the history is damaged");
 }
 
 /// Flips a bit in the first page of the largest tables, which a start does not read. One table is
@@ -167,7 +167,7 @@ pub fn damage_page(store: &Path) {
     }
 }
 
-/// Payments that the log has begun.
+/// Counts the payments in the log.
 fn begun(deployment: &Deployment) -> usize {
     deployment.dump().matches("\"kind\":\"begin\"").count()
 }
@@ -182,11 +182,11 @@ fn a_payment_on_a_damaged_page_is_neither_denied_nor_charged_again() {
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
 
-    // Some of each page.
-    let numbers: Vec<_> = (2..=payments).step_by(8).map(|number| format!("h-{number}")).collect();
-    let queries = numbers.iter().map(|no| signed_order(&m, kind::QUERY, by_no(no), 1));
+    // This samples a few payments from each page.
+    let ids: Vec<_> = (2..=payments).step_by(8).map(|number| format!("h-{number}")).collect();
+    let queries = ids.iter().map(|no| signed_order(&m, kind::QUERY, by_id(no), 1));
     let mut unreadable = Vec::new();
-    for (no, reply) in numbers.iter().zip(ask_all(&deployment, queries)) {
+    for (no, reply) in ids.iter().zip(send_all(&deployment, queries)) {
         match (reply.code, reply.state) {
             (Code::Ok, OrderState::Paid) => {}
             (Code::Internal, OrderState::None) => unreadable.push(no),
@@ -196,7 +196,7 @@ fn a_payment_on_a_damaged_page_is_neither_denied_nor_charged_again() {
     assert!(!unreadable.is_empty(), "no query met the damage");
     wait_until("the damage is told", || deployment.metric("history_damaged") == 1);
     let pays = unreadable.iter().map(|no| signed_pay(&m, &pay(&m, no, 10), 2));
-    let again = ask_all(&deployment, pays);
+    let again = send_all(&deployment, pays);
     assert!(again.iter().all(|reply| reply.code == Code::Internal), "{again:?}");
     assert!(switch.stop().success());
     assert_eq!(begun(&deployment), payments);
@@ -210,12 +210,12 @@ fn a_full_disk_still_knows_the_payments_that_have_left_memory() {
     // Less than is used, so that the disk stays full even if the site deletes files.
     faults.disk_capacity(Some(1)).unwrap();
     wait_until("the full disk is noticed", || is_full(&deployment));
-    let again = ask(&deployment, &old);
+    let again = send_one(&deployment, &old);
     assert_eq!((again.code, again.state, again.replayed), (Code::Ok, OrderState::Paid, true));
-    let other = ask(&deployment, &signed_order(&m, kind::QUERY, by_no("h-2"), 2));
+    let other = send_one(&deployment, &signed_order(&m, kind::QUERY, by_id("h-2"), 2));
     assert_eq!((other.code, other.state), (Code::Ok, OrderState::Paid));
     assert!(deployment.metric("history_reads_total") >= 2, "they were in memory");
-    let new = ask(&deployment, &signed_pay(&m, &pay(&m, "new", 100), 3));
+    let new = send_one(&deployment, &signed_pay(&m, &pay(&m, "new", 100), 3));
     assert_eq!(new.code, Code::StorageFull);
 }
 
@@ -225,7 +225,7 @@ fn copy_dir(from: &Path, to: &Path) {
 }
 
 #[test]
-fn the_load_generator_asks_about_the_payments_of_an_earlier_run() {
+fn the_load_generator_uses_the_payments_of_an_earlier_run() {
     let deployment = Deployment::init(20);
     let _running = (deployment.channel(&[]), deployment.serve());
     let run = |more: &str| {
@@ -235,8 +235,8 @@ fn the_load_generator_asks_about_the_payments_of_an_earlier_run() {
         tests::text(&deployment.command("loadgen", &load).output().unwrap())
     };
     run("");
-    let told = run("--known 200 --mix pay=1,refund=1");
-    assert!(told.contains("refund") && !told.contains("ORDER_NOT_FOUND"), "{told}");
+    let printed = run("--known 200 --mix pay=1,refund=1");
+    assert!(printed.contains("refund") && !printed.contains("ORDER_NOT_FOUND"), "{printed}");
     wait_until("its own payments are new ones", || sum(&deployment, "orders") > 250);
 }
 
@@ -259,19 +259,19 @@ mod long {
         };
         let _channel = deployment.channel(&[]);
         let switch = deployment.serve();
-        pay_until_forgotten(&deployment, &m, "later");
+        pay_until_evicted(&deployment, &m, "later");
         wait_until("a fold begins", || !parts().is_empty());
         switch.kill();
 
         let switch = deployment.serve();
         wait_until("the fold ends", || deployment.metric("history_cold_keys") > 400_000);
         assert!(check().contains("keys have no filter"));
-        assert!(ask(&deployment, &old).replayed);
+        assert!(send_one(&deployment, &old).replayed);
         let explained = done(&deployment.admin(&["explain", &m.id.to_string(), "h-2"]));
         assert!(explained.contains("PAID"), "{explained}");
         let pays = |prefix: &str| {
             let one = |number| signed_pay(&m, &pay(&m, &format!("{prefix}-{number}"), 11), number);
-            ask_all(&deployment, (2..500).map(one))
+            send_all(&deployment, (2..500).map(one))
         };
         pays("h").iter().for_each(|reply| assert_eq!(reply.code, Code::IdempotencyConflict));
         let reads = deployment.metric("history_reads_total");
@@ -281,9 +281,9 @@ mod long {
 
         let switch = deployment.serve();
         parts().iter().for_each(|part| fs::write(part, []).unwrap());
-        assert_eq!(ask(&deployment, &old).code, Code::Internal);
+        assert_eq!(send_one(&deployment, &old).code, Code::Internal);
         switch.kill();
-        refused(&deployment, "the history is damaged");
+        assert_start_fails(&deployment, "the history is damaged");
     }
 
     #[test]
@@ -310,7 +310,7 @@ mod long {
         make_copy();
         assert!(has_runs(&copy.join("history")));
         refund(&deployment, &m);
-        pay_until_forgotten(&deployment, &m, "later");
+        pay_until_evicted(&deployment, &m, "later");
         switch.kill();
 
         damage_page(&store);
@@ -319,11 +319,11 @@ mod long {
         switch.kill();
 
         copy_dir(&copy.join("history"), &store);
-        refused(&deployment, "is an older copy");
+        assert_start_fails(&deployment, "is an older copy");
         make_copy();
         copy_dir(&copy.join("history"), &store);
         let _switch = deployment.serve();
         assert_eq!(query(&deployment, &m).refunded, 40);
-        assert!(ask(&deployment, &old).replayed);
+        assert!(send_one(&deployment, &old).replayed);
     }
 }

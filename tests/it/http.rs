@@ -13,11 +13,11 @@ use protocol::money::{Amount, Currency};
 use serde_json::{Value, json};
 pub(crate) use tests::Caller;
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, Merchant, by_no, merchant, pay, signed_pay};
+use tests::gateway::{Gateway, Merchant, by_id, merchant, pay, signed_pay};
 use tests::http::{exchange, send};
 use tests::{Deployment, text, wait_until};
 
-/// A payment's content; the same for the same amount.
+/// Returns a payment's request body, which is identical for the same amount.
 pub(crate) fn order(amount: u64) -> String {
     // Rounded to whole days, so that repeated requests are identical.
     let day_ms = 86_400_000;
@@ -30,57 +30,60 @@ pub(crate) fn order(amount: u64) -> String {
 }
 
 #[test]
-fn payments_are_made_asked_for_refunded_and_undone() {
+fn payments_are_made_queried_refunded_and_reversed() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     let caller = Caller::new(&deployment);
-    let paid = caller.ask("PUT", "order|1", &order(1_250));
-    let told = paid.json();
-    assert_eq!((paid.status, &told["state"], &told["final"]), (200, &json!("PAID"), &json!(true)));
-    assert_eq!(told["transaction_id"].as_str().unwrap().len(), 18, "a text");
-    assert_eq!((&told["amount"], &told["replayed"]), (&json!(1_250), &json!(false)));
-    let again = caller.ask("PUT", "order|1/", &order(1_250)).json();
+    let paid = caller.send("PUT", "order|1", &order(1_250));
+    let payment = paid.json();
+    assert_eq!(
+        (paid.status, &payment["state"], &payment["final"]),
+        (200, &json!("PAID"), &json!(true))
+    );
+    assert_eq!(payment["transaction_id"].as_str().unwrap().len(), 18, "a text");
+    assert_eq!((&payment["amount"], &payment["replayed"]), (&json!(1_250), &json!(false)));
+    let again = caller.send("PUT", "order|1/", &order(1_250)).json();
     assert_eq!(
         (&again["transaction_id"], &again["replayed"]),
-        (&told["transaction_id"], &json!(true))
+        (&payment["transaction_id"], &json!(true))
     );
-    assert_eq!(caller.ask("GET", "order%7C1?refresh=true", "").json(), told);
+    assert_eq!(caller.send("GET", "order%7C1?refresh=true", "").json(), payment);
 
-    let other = caller.ask("PUT", "order|1", &order(1_251));
+    let other = caller.send("PUT", "order|1", &order(1_251));
     let problem = other.json();
     assert_eq!((other.status, &problem["code"]), (409, &json!("IDEMPOTENCY_CONFLICT")));
     assert_eq!((&problem["money"], &problem["again"]), (&json!("no"), &json!("never")));
-    assert_eq!((&problem["existing"], problem.get("payment")), (&told, None));
-    let closed = caller.ask("POST", "order|1/close", "");
+    assert_eq!((&problem["existing"], problem.get("payment")), (&payment, None));
+    let closed = caller.send("POST", "order|1/close", "");
     let problem = closed.json();
     assert_eq!((closed.status, &problem["code"]), (409, &json!("ORDER_PAID")));
     assert_eq!(problem["payment"]["state"], "PAID", "{problem}");
 
     let body = json!({ "amount": 250, "currency": "CNY", "reason": "太小 & zu klein" }).to_string();
-    let refund = caller.ask("PUT", "order|1/refunds/r-1", &body);
-    let told = refund.json();
-    assert_eq!((refund.status, &told["state"]), (200, &json!("SUCCESS")), "{told}");
-    assert_eq!((&told["amount"], &told["refunded"]), (&json!(250), &json!(250)));
-    assert_eq!(caller.ask("GET", "order|1/refunds/r-1", "").json(), told);
-    let unknown = caller.ask("GET", "order|1/refunds/r-2", "");
+    let refund = caller.send("PUT", "order|1/refunds/r-1", &body);
+    let payment = refund.json();
+    assert_eq!((refund.status, &payment["state"]), (200, &json!("SUCCESS")), "{payment}");
+    assert_eq!((&payment["amount"], &payment["refunded"]), (&json!(250), &json!(250)));
+    assert_eq!(caller.send("GET", "order|1/refunds/r-1", "").json(), payment);
+    let unknown = caller.send("GET", "order|1/refunds/r-2", "");
     assert_eq!((unknown.status, unknown.json()["code"].as_str()), (404, Some("REFUND_NOT_FOUND")));
-    assert_eq!(caller.ask("GET", "order-2", "").status, 404);
+    assert_eq!(caller.send("GET", "order-2", "").status, 404);
 
-    assert_eq!(caller.ask("PUT", "order-3", &order(99)).status, 200);
-    let reversed = caller.ask("POST", "order-3/reverse", "{}").json();
+    assert_eq!(caller.send("PUT", "order-3", &order(99)).status, 200);
+    let reversed = caller.send("POST", "order-3/reverse", "{}").json();
     assert_eq!((&reversed["state"], &reversed["refunded"]), (&json!("PAID"), &json!(99)));
-    let never = caller.ask("POST", "order-4/close", "").json();
+    let never = caller.send("POST", "order-4/close", "").json();
     assert_eq!((&never["state"], &never["transaction_id"]), (&json!("CLOSED"), &Value::Null));
     for (method, path, body) in [("PUT", "", &*order(7)), ("GET", "", ""), ("POST", "/reverse", "")]
     {
-        assert_eq!(caller.ask(method, &format!("order-4{path}"), body).json(), never, "{method}");
+        assert_eq!(caller.send(method, &format!("order-4{path}"), body).json(), never, "{method}");
     }
     for (method, body, code) in [("PUT", &*body, "NOT_PAID"), ("GET", "", "REFUND_NOT_FOUND")] {
-        assert_eq!(caller.ask(method, "order-4/refunds/r-1", body).json()["code"], code);
+        assert_eq!(caller.send(method, "order-4/refunds/r-1", body).json()["code"], code);
     }
 
     // Only the switch knows the bound of this field.
     let late = order(1).replace("\"time_expire\":1", "\"time_expire\":2");
-    let late = caller.ask("PUT", "late", &late);
+    let late = caller.send("PUT", "late", &late);
     let problem = late.json();
     assert_eq!((late.status, &problem["field"]), (400, &json!("time_expire")), "{problem}");
     assert!(problem["detail"].as_str().unwrap().contains("7 days"), "{problem}");
@@ -95,7 +98,7 @@ fn payments_are_made_asked_for_refunded_and_undone() {
 }
 
 #[test]
-fn clients_are_understood_as_they_come() {
+fn variations_in_http_requests_are_accepted() {
     let (deployment, _channel, _switch) = Deployment::serving(1);
     let Caller { address, authorization, .. } = Caller::new(&deployment);
     let body = order(5);
@@ -123,18 +126,14 @@ fn clients_are_understood_as_they_come() {
             body.clone(),
         ),
     ];
-    for (number, headers, body) in forms {
+    for (id, headers, body) in forms {
         let request = format!(
-            "PUT /v1/payments/M000001/{number} HTTP/1.1\r\nhOST: x\r\nconnection: close\r\n\
+            "PUT /v1/payments/M000001/{id} HTTP/1.1\r\nhOST: x\r\nconnection: close\r\n\
              AUTHORIZATION: bearer  {}\r\n{headers}\r\n{body}",
             &authorization["Bearer ".len()..]
         );
         let paid = exchange(&address, &request).unwrap();
-        assert_eq!(
-            (paid.status, &paid.json()["state"]),
-            (200, &json!("PAID")),
-            "{number}: {paid:?}"
-        );
+        assert_eq!((paid.status, &paid.json()["state"]), (200, &json!("PAID")), "{id}: {paid:?}");
     }
     let headers = [("authorization", &*authorization)];
     let head = send(&address, "HEAD", "/v1/payments/M000001/bom", &headers, "").unwrap();
@@ -160,26 +159,26 @@ fn what_real_libraries_send_is_understood() {
         ("false", "notify", json!(false), None),
         ("php", "tags", json!([]), None),
     ];
-    for (number, field, value, same) in pairs {
-        let paid = caller.ask("PUT", number, &with(field, Some(value)));
+    for (id, field, value, same) in pairs {
+        let paid = caller.send("PUT", id, &with(field, Some(value)));
         assert_eq!(paid.status, 200, "{paid:?}");
-        assert_eq!(caller.ask("PUT", number, &with(field, same)).json()["replayed"], true);
+        assert_eq!(caller.send("PUT", id, &with(field, same)).json()["replayed"], true);
     }
-    assert_eq!(caller.ask("POST", "php/reverse", "[]").json()["refunded"], 5);
+    assert_eq!(caller.send("POST", "php/reverse", "[]").json()["refunded"], 5);
 
     let (Caller { address, authorization, .. }, body) = (&caller, order(5));
     let path = "/v1/payments/M000001/raw";
     let headers = [("Authorization", &**authorization), ("Content-Encoding", "GZip")];
-    let refused = send(address, "PUT", path, &headers, &body).unwrap();
-    assert_eq!((refused.status, refused.header("accept-encoding")), (415, Some("identity")));
+    let rejected = send(address, "PUT", path, &headers, &body).unwrap();
+    assert_eq!((rejected.status, rejected.header("accept-encoding")), (415, Some("identity")));
 
-    let (mut tcp, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+    let (mut tcp, mut response) = (TcpStream::connect(address).unwrap(), String::new());
     let head = format!("Authorization: {authorization}\r\nContent-Length: {}", body.len());
     let request = format!("PUT {path} HTTP/1.1\r\nHost: x\r\n{head}\r\n\r\n{body}");
     tcp.write_all(request.as_bytes()).unwrap();
     tcp.shutdown(Shutdown::Write).unwrap();
-    tcp.read_to_string(&mut answer).unwrap();
-    assert!(answer.contains("\"state\":\"PAID\""), "a half-closed connection: {answer}");
+    tcp.read_to_string(&mut response).unwrap();
+    assert!(response.contains("\"state\":\"PAID\""), "a half-closed connection: {response}");
 }
 
 #[test]
@@ -189,9 +188,9 @@ fn merchants_sign_their_own_requests_and_no_secret_reaches_a_log() {
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let caller = Caller::new(&deployment);
-    let refused = caller.ask("PUT", "token", &order(7));
+    let rejected = caller.send("PUT", "token", &order(7));
     assert_eq!(
-        (refused.status, refused.json()["code"].as_str()),
+        (rejected.status, rejected.json()["code"].as_str()),
         (403, Some("GATEWAY_NOT_ALLOWED"))
     );
 
@@ -205,17 +204,17 @@ fn merchants_sign_their_own_requests_and_no_secret_reaches_a_log() {
             "scene": order.scene.name(), "payer_token": std::str::from_utf8(order.payer_token).unwrap(),
             "time_expire": order.time_expire_ms,
         });
-        let ask = |method, path: &str, body: &str, signature: &str| {
+        let call = |method, path: &str, body: &str, signature: &str| {
             let headers = [("Payswitch-Signature", signature)];
             send(&caller.address, method, path, &headers, body).unwrap()
         };
         let good = sign(&m, m.now_ms(), |auth, out| Pay { auth, ..order }.canonical(out));
-        let paid = ask("PUT", &path, &body.to_string(), &good);
+        let paid = call("PUT", &path, &body.to_string(), &good);
         assert_eq!((paid.status, &paid.json()["state"]), (200, &json!("PAID")), "{paid:?}");
-        let other = ask("PUT", &path, &body.to_string().replace("700", "701"), &good);
+        let other = call("PUT", &path, &body.to_string().replace("700", "701"), &good);
         assert_eq!((other.status, other.json()["code"].as_str()), (401, Some("BAD_SIGNATURE")));
         let old = sign(&m, m.now_ms() - 600_000, |auth, out| Pay { auth, ..order }.canonical(out));
-        let old = ask("PUT", &path, &body.to_string(), &old);
+        let old = call("PUT", &path, &body.to_string(), &old);
         let problem = old.json();
         assert_eq!((old.status, &problem["again"]), (401, &json!("signed anew")), "{problem}");
         assert!(
@@ -225,7 +224,7 @@ fn merchants_sign_their_own_requests_and_no_secret_reaches_a_log() {
 
         let refund = Refund {
             mch_id: m.id,
-            order: by_no("signed"),
+            order: by_id("signed"),
             out_refund_no: OutRefundNo::parse(b"r-1").unwrap(),
             amount: Amount::new(700).unwrap(),
             currency: Currency::new(*b"CNY").unwrap(),
@@ -235,7 +234,7 @@ fn merchants_sign_their_own_requests_and_no_secret_reaches_a_log() {
         };
         let signature = sign(&m, m.now_ms(), |auth, out| Refund { auth, ..refund }.canonical(out));
         let body = json!({ "amount": 700, "currency": "CNY" }).to_string();
-        let refund = ask("PUT", &format!("{path}/refunds/r-1"), &body, &signature);
+        let refund = call("PUT", &format!("{path}/refunds/r-1"), &body, &signature);
         assert_eq!(
             (refund.status, &refund.json()["state"]),
             (200, &json!("SUCCESS")),
@@ -259,7 +258,7 @@ fn a_signed_cancel_blocks_a_later_payment_only_on_request() {
         {
             let id = format!("{action}-{}", value.unwrap_or_default());
             let signature = sign(&m, m.now_ms() - 5_000, |auth, out| {
-                OrderRequest { mch_id: m.id, order: by_no(&id), refresh: false, wait_ms: 0, auth }
+                OrderRequest { mch_id: m.id, order: by_id(&id), refresh: false, wait_ms: 0, auth }
                     .canonical(kind, out);
             });
             let mut headers = vec![("Payswitch-Signature", signature.as_str())];
@@ -294,7 +293,7 @@ fn sign(
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
-fn callers_may_show_certificates() {
+fn callers_may_present_certificates() {
     let deployment = Deployment::init(1);
     deployment.set("http.cert", "certs/site-1.pem").set("http.key", "certs/site-1.key");
     deployment.set("http.ca", "certs/ca.pem").set("tokens[0].name", "gw-1");
@@ -302,7 +301,7 @@ fn callers_may_show_certificates() {
     let _switch = deployment.serve();
     let url = format!("https://{}/v1/payments/M000001/order-1", deployment.http_address());
     let certs = deployment.file("certs");
-    let ask = |certificate: Option<&str>| {
+    let call = |certificate: Option<&str>| {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "-X", "PUT", &url, "-d", &order(8), "-w", " %{http_code}", "--cacert"]);
         curl.arg(certs.join("ca.pem"));
@@ -310,76 +309,76 @@ fn callers_may_show_certificates() {
             curl.arg("--cert").arg(certs.join(format!("{name}.pem")));
             curl.arg("--key").arg(certs.join(format!("{name}.key")));
         }
-        let told = text(&curl.output().unwrap());
-        assert_eq!(tests::openapi::demand_printed_fit(&told), 1, "{told}");
-        told
+        let printed = text(&curl.output().unwrap());
+        assert_eq!(tests::openapi::validate_printed(&printed), 1, "{printed}");
+        printed
     };
-    let paid = ask(Some("gw-1"));
+    let paid = call(Some("gw-1"));
     assert!(paid.contains("\"state\":\"PAID\"") && paid.ends_with(" 200"), "{paid}");
-    for (name, says) in [
+    for (name, message) in [
         (None, "Bearer TOKEN is missing"),
         (Some("admin"), "does not belong to a configured client"),
     ] {
-        let refused = ask(name);
-        assert!(refused.contains(says) && refused.ends_with(" 401"), "{refused}");
+        let rejected = call(name);
+        assert!(rejected.contains(message) && rejected.ends_with(" 401"), "{rejected}");
     }
 }
 
 #[test]
-fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_nothing_that_was_told() {
-    const NUMBERS: usize = 8;
+fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_no_reported_result() {
+    const ORDERS: usize = 8;
     let mut cluster = Cluster::init(3, 20);
     let config = cluster.deployment.read("http.toml");
     let named = config.replace("address = \"127.0.0.1:", "address = \"localhost:");
     cluster.deployment.write("http.toml", &named);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    let front = cluster.deployment.http_front();
+    let server = cluster.deployment.api_server();
     let caller = Caller::new(&cluster.deployment);
     let killed = AtomicBool::new(false);
     let leader = (1..=3).max_by_key(|site| cluster.leads(1)[usize::from(*site)]).unwrap();
-    let told: Vec<Vec<Value>> = thread::scope(|scope| {
+    let results: Vec<Vec<Value>> = thread::scope(|scope| {
         let (killed, caller) = (&killed, &caller);
-        let asking: Vec<_> = (0..NUMBERS)
-            .map(|number| {
-                let ask = move |nth: usize| {
+        let threads: Vec<_> = (0..ORDERS)
+            .map(|index| {
+                let call = move |nth: usize| {
                     // Half of them wait until the site is killed.
-                    while nth % 2 == 1 && number > 0 && !killed.load(Ordering::Acquire) {
+                    while nth % 2 == 1 && index > 0 && !killed.load(Ordering::Acquire) {
                         thread::sleep(Duration::from_millis(1));
                     }
-                    let answer = caller.ask("PUT", &format!("at-once-{number}"), &order(100));
-                    (answer.status, answer.json())
+                    let response = caller.send("PUT", &format!("at-once-{index}"), &order(100));
+                    (response.status, response.json())
                 };
-                let count = if number == 0 { 100 } else { 12 };
-                (0..count).map(|nth| scope.spawn(move || ask(nth))).collect::<Vec<_>>()
+                let count = if index == 0 { 100 } else { 12 };
+                (0..count).map(|nth| scope.spawn(move || call(nth))).collect::<Vec<_>>()
             })
             .collect();
         cluster.kill(leader);
         killed.store(true, Ordering::Release);
-        let answers = |asked: Vec<thread::ScopedJoinHandle<'_, (u16, Value)>>| {
-            let answers = asked.into_iter().map(|asked| asked.join().unwrap());
-            answers.filter(|(status, _)| *status == 200).map(|(_, told)| told).collect()
+        let responses = |handle: Vec<thread::ScopedJoinHandle<'_, (u16, Value)>>| {
+            let responses = handle.into_iter().map(|handle| handle.join().unwrap());
+            responses.filter(|(status, _)| *status == 200).map(|(_, results)| results).collect()
         };
-        asking.into_iter().map(answers).collect()
+        threads.into_iter().map(responses).collect()
     });
-    for (number, told) in told.iter().enumerate() {
-        let number = format!("at-once-{number}");
+    for (index, results) in results.iter().enumerate() {
+        let index = format!("at-once-{index}");
         wait_until("the payment has its outcome", || {
             caller
-                .try_ask("PUT", &number, &[], &order(100))
-                .is_ok_and(|answer| answer.status == 200)
+                .try_send("PUT", &index, &[], &order(100))
+                .is_ok_and(|response| response.status == 200)
         });
-        let now = caller.ask("GET", &number, "").json();
+        let now = caller.send("GET", &index, "").json();
         assert_eq!(now["state"], "PAID", "{now}");
-        for told in told {
+        for results in results {
             let same = ["state", "transaction_id", "amount", "channel_ref", "finished_at"];
-            assert!(same.iter().all(|field| told[field] == now[field]), "{told}\n{now}");
+            assert!(same.iter().all(|field| results[field] == now[field]), "{results}\n{now}");
         }
-        let other = caller.ask("PUT", &number, &order(101));
+        let other = caller.send("PUT", &index, &order(101));
         assert_eq!((other.status, other.json()["money"].as_str()), (409, Some("no")));
     }
     let payments = || cluster.deployment.total(leader % 3 + 1, "orders");
-    wait_until("they are counted", || payments() >= NUMBERS as u64);
-    assert_eq!(payments(), NUMBERS as u64);
-    assert!(front.stop().success());
+    wait_until("they are counted", || payments() >= ORDERS as u64);
+    assert_eq!(payments(), ORDERS as u64);
+    assert!(server.stop().success());
 }

@@ -49,9 +49,9 @@ fn a_caller_can_wait_for_the_offer_beyond_the_sites_bound() {
     let _switch = world.serve();
     let (caller, prefer) = (&world.caller, [("Prefer", "wait-for-offer=30")]);
     let body = payment(json!({ "method": "QR_CODE", "scene": "WEB" })).to_string();
-    caller.ask("PUT", "GET", &body);
+    caller.send("PUT", "GET", &body);
     for (method, body) in [("GET", ""), ("PUT", &*body)] {
-        let shown = caller.ask_with(method, method, &prefer, body).json();
+        let shown = caller.send_with(method, method, &prefer, body).json();
         assert!(shown["offer"]["kind_name"] == "QR_CODE" && shown["replayed"] == false, "{shown}");
     }
 }

@@ -1,4 +1,4 @@
-//! The front's threads and limits, and the load that `loadgen` sends it.
+//! The HTTP API server's threads and limits, and the load that `loadgen` sends it.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -24,7 +24,7 @@ fn metric(caller: &Caller, name: &str) -> Option<u64> {
     page.body.lines().find_map(|line| line.strip_prefix(&name))?.parse().ok()
 }
 
-/// Sends a request that waits as long as it may, and leaves its answer unread.
+/// Sends a request that waits as long as it may, and leaves its response unread.
 pub(crate) fn begin(caller: &Caller, method: &str, path: &str, body: &str) -> TcpStream {
     let (mut tcp, length) = (TcpStream::connect(&caller.address).unwrap(), body.len());
     let request = format!(
@@ -36,16 +36,16 @@ pub(crate) fn begin(caller: &Caller, method: &str, path: &str, body: &str) -> Tc
     tcp
 }
 
-pub(crate) fn answer(mut tcp: TcpStream) -> String {
-    let mut answer = String::new();
+pub(crate) fn read_response(mut tcp: TcpStream) -> String {
+    let mut response = String::new();
     tcp.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
-    tcp.read_to_string(&mut answer).unwrap();
-    answer
+    tcp.read_to_string(&mut response).unwrap();
+    response
 }
 
-/// The clients of two threads do not hold them all, so a spare one is opened.
+/// Two threads' site clients cannot hold all these requests, so a spare client is opened.
 #[test]
-fn ten_thousand_callers_wait_with_a_payment_each_and_none_is_refused() {
+fn ten_thousand_callers_wait_with_a_payment_each_and_none_is_rejected() {
     const CALLERS: u64 = 10_000;
     let maximum = getrlimit(Resource::Nofile).maximum;
     assert!(maximum.is_none_or(|files| files >= 13_000), "`ulimit -Hn` is too low for this test");
@@ -61,7 +61,7 @@ fn ten_thousand_callers_wait_with_a_payment_each_and_none_is_refused() {
     let mut callers = Vec::new();
     for n in 1..=CALLERS {
         callers.push(begin(&caller, "PUT", &format!("M{:06}/{n}", n % 20 + 1), &body));
-        // In steps, which overflow no kernel's backlog.
+        // Connecting in steps keeps the kernel's listen backlog from overflowing.
         if n % 500 == 0 {
             wait_until(&format!("{n} wait at the site"), || deployment.metric("in_flight") == n);
         }
@@ -71,8 +71,8 @@ fn ten_thousand_callers_wait_with_a_payment_each_and_none_is_refused() {
 
     silent.stop();
     let _channel = deployment.channel(&[]);
-    for answer in callers.into_iter().map(answer) {
-        assert!(answer.contains("\"state\":\"PAID\""), "{answer}");
+    for response in callers.into_iter().map(read_response) {
+        assert!(response.contains("\"state\":\"PAID\""), "{response}");
     }
 }
 
@@ -83,45 +83,49 @@ fn a_connection_past_the_limit_is_closed_and_counted() {
     let (_switch, caller) = (deployment.serve(), Caller::new(&deployment));
     let connect = |_| TcpStream::connect(&caller.address).unwrap();
     let mut all: Vec<_> = (0..17).map(connect).collect();
-    assert_eq!(answer(all.pop().unwrap()), "");
+    assert_eq!(read_response(all.pop().unwrap()), "");
     for mut tcp in all {
         tcp.write_all(b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n").unwrap();
-        assert!(answer(tcp).contains("\npayswitch_http_connections_refused_total 1\n"));
+        assert!(read_response(tcp).contains("\npayswitch_http_connections_refused_total 1\n"));
     }
     wait_until("their room is free", || metric(&caller, "connections") == Some(1));
 }
 
 #[test]
-fn a_front_raises_its_limit_on_files_and_stays_below_it() {
+fn the_server_raises_its_file_limit_and_stays_below_it() {
     let deployment = tests::cluster::Cluster::init(3, 1).deployment;
     let mut command = Command::new("sh");
     command.args(["-c", r#"ulimit -Sn 256; ulimit -Hn 4000; exec "$0" http --config "$1""#]);
     command.arg(binaries().join("payswitch")).arg(deployment.file("http.toml"));
-    let front = Process::start("payswitch http", command, &deployment.file("http.out"));
-    front.says("lowers http.connections_max from 16384 to 1952");
+    let server = Process::start("payswitch http", command, &deployment.file("http.out"));
+    server.wait_log("lowers http.connections_max from 16384 to 1952");
     let caller = Caller::new(&deployment);
     wait_until("it shows the limit", || metric(&caller, "connections_max") == Some(1_952));
 }
 
 #[test]
-fn check_compares_the_front_s_needs_with_the_site_s_limits() {
+fn check_compares_the_servers_needs_with_the_sites_limits() {
     let deployment = with_threads(2);
     assert!(!done(&deployment.check(1)).contains("but the HTTP API server"));
     deployment.set("gateway.connections_per_identity_max", 2).set("gateway.in_flight_max", 9);
-    let said = done(&deployment.check(1));
+    let printed = done(&deployment.check(1));
     for part in
         ["identity_max is 2, but the HTTP API servers of all sites need 10", "in_flight_max is 9"]
     {
-        assert!(said.contains(part), "{said}");
+        assert!(printed.contains(part), "{printed}");
     }
-    for (key, value, refusal) in [
+    for (key, value, rejection) in [
         ("http.threads", 3, "3; allowed: at most gateway.connections_per_identity_max"),
         ("http.threads", 0, "http.threads: 0; allowed: 1 to 64"),
         ("http.connections_max", 65_537, "65537; allowed: 16 to 65536"),
     ] {
         deployment.set("http.threads", 1).set(key, value);
-        let said = deployment.check(1);
-        assert!(!said.status.success() && text(&said).contains(refusal), "{}", text(&said));
+        let printed = deployment.check(1);
+        assert!(
+            !printed.status.success() && text(&printed).contains(rejection),
+            "{}",
+            text(&printed)
+        );
     }
 }
 
@@ -154,8 +158,8 @@ fn a_held_get_ends_with_its_caller() {
     let deployment = with_threads(2);
     let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     let caller = Caller::new(&deployment);
-    assert!(caller.ask("PUT", "a", &order(5)).body.contains("WAIT_PAYER"));
-    // The first is the first whose time would end.
+    assert!(caller.send("PUT", "a", &order(5)).body.contains("WAIT_PAYER"));
+    // The caller that stays is the first whose wait would time out.
     let [stays, leaves, half_closes] = [1, 2, 3].map(|held| {
         let tcp = begin(&caller, "GET", "M000001/a", "");
         wait_until("it is held", || metric(&caller, "held") == Some(held));
@@ -163,10 +167,10 @@ fn a_held_get_ends_with_its_caller() {
     });
     drop(leaves);
     half_closes.shutdown(Shutdown::Write).unwrap();
-    assert!(answer(half_closes).starts_with("HTTP/1.1 202"));
+    assert!(read_response(half_closes).starts_with("HTTP/1.1 202"));
     wait_until("only the first is held", || metric(&caller, "held") == Some(1));
-    caller.ask("POST", "a/close", "");
-    assert!(answer(stays).contains("\"state\":\"CLOSED\""));
+    caller.send("POST", "a/close", "");
+    assert!(read_response(stays).contains("\"state\":\"CLOSED\""));
 }
 
 #[test]
@@ -174,7 +178,7 @@ fn a_held_get_ends_with_its_caller() {
 fn a_pay_is_retried_after_a_half_close_but_not_after_a_close() {
     let (mut cluster, _channel) = tests::cluster::Cluster::init(3, 1).serve();
     cluster.deployment.settings("http.toml").set("http.deadline_ms", 240_000);
-    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let (_api_server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     cluster.kill(2);
     cluster.kill(3);
     wait_until("nobody leads", || cluster.leads(1)[1..] == [0; 3]);
@@ -188,13 +192,13 @@ fn a_pay_is_retried_after_a_half_close_but_not_after_a_close() {
     drop(leaves);
     wait_until("one is given up", || in_flight() <= idle + 2);
     cluster.start_site(2);
-    for response in [stays, half_closes].map(answer) {
+    for response in [stays, half_closes].map(read_response) {
         assert!(
             response.starts_with("HTTP/1.1 20") && response.contains("\"state\":"),
             "{response}"
         );
     }
-    assert_eq!(caller.ask("GET", "b", "").status, 404);
+    assert_eq!(caller.send("GET", "b", "").status, 404);
 }
 
 #[test]
@@ -211,31 +215,31 @@ fn a_closed_loop_sends_every_operation_over_http() {
     let files = ["--config", gateway.to_str().unwrap(), "--json", json.to_str().unwrap()];
     let load: Vec<_> = load.split(' ').chain(files).collect();
     // A slow machine may need several runs to meet them all.
-    let mut met = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     wait_until("all eight operations have had their expected answer", || {
-        let said = done(&deployment.loadgen(&load));
+        let printed = done(&deployment.loadgen(&load));
         let report: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
-        assert!(said.contains("4 in flight for 2 s over 4 HTTP connections"), "{said}");
-        assert_eq!(report["unanswered"], 0, "{said}");
+        assert!(printed.contains("4 in flight for 2 s over 4 HTTP connections"), "{printed}");
+        assert_eq!(report["unanswered"], 0, "{printed}");
         let operations = report["operations"].as_object().unwrap();
-        assert_eq!(operations["pay"]["refused"], 0, "{said}");
-        met.extend(operations.iter().filter(|(_, of)| of["ok"] != 0).map(|(op, _)| op.clone()));
-        met.len() == 8
+        assert_eq!(operations["pay"]["refused"], 0, "{printed}");
+        seen.extend(operations.iter().filter(|(_, of)| of["ok"] != 0).map(|(op, _)| op.clone()));
+        seen.len() == 8
     });
 }
 
 #[test]
-fn a_reload_and_a_stop_answer_the_callers_of_every_thread() {
+fn a_reload_and_a_stop_respond_to_the_callers_of_every_thread() {
     let deployment = with_threads(3);
     let (_channel, switch) = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     let caller = Caller::new(&deployment);
-    assert_eq!(caller.ask("PUT", "a", &order(5)).status, 202);
+    assert_eq!(caller.send("PUT", "a", &order(5)).status, 202);
     let callers = [(); 3].map(|()| begin(&caller, "GET", "M000001/a", ""));
     wait_until("they are held", || metric(&caller, "held") == Some(3));
     switch.signal("HUP");
-    switch.says("reload: tokens and webhooks updated");
-    (0..3).for_each(|_| assert_eq!(caller.ask("GET", "a", "").status, 202));
+    switch.wait_log("reload: tokens and webhooks updated");
+    (0..3).for_each(|_| assert_eq!(caller.send("GET", "a", "").status, 202));
     wait_until("the old clients have closed", || deployment.metric("connections") == 3);
     assert!(switch.stop().success());
-    assert!(callers.map(answer).iter().all(|answer| answer.starts_with("HTTP/1.1 202")));
+    assert!(callers.map(read_response).iter().all(|response| response.starts_with("HTTP/1.1 202")));
 }

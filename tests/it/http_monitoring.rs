@@ -8,16 +8,16 @@ use tests::http::{get, send};
 use crate::http::{Caller, order};
 
 #[test]
-fn a_site_reports_its_server_s_requests_whichever_way_they_are_routed() {
+fn a_site_reports_its_servers_requests_however_they_are_routed() {
     let (deployment, _channel, _site) = Deployment::serving(1);
     let (caller, body) = (Caller::new(&deployment), order(5));
     let escaped = body.replace("amount", "\\u0061mount");
     for (path, body, is_replay) in
         [("a", &body, false), ("%61", &body, true), ("a/", &escaped, true)]
     {
-        assert_eq!(caller.ask("PUT", path, body).json()["replayed"], is_replay, "{path}");
+        assert_eq!(caller.send("PUT", path, body).json()["replayed"], is_replay, "{path}");
     }
-    caller.ask_with("GET", "a", &[("Prefer", "wait=1")], "");
+    caller.send_with("GET", "a", &[("Prefer", "wait=1")], "");
     for (class, count) in [("write", 3), ("read", 0), ("long_poll", 1)] {
         let labels = format!("class=\"{class}\",le=\"+Inf\"");
         assert_eq!(deployment.labelled_metric("http_latency_seconds_bucket", &labels), count);
@@ -45,7 +45,7 @@ fn errors_are_logged_with_their_ids_and_without_secrets() {
         assert_eq!(id_for(id), id);
     }
     assert!(get(&address, "/ready").unwrap().header("x-request-id").is_some());
-    site.says(&format!(
+    site.wait_log(&format!(
         r#"request_id="req-7" trace_id="{TRACE}" merchant="M000001" order="a|b" status=401 code="UNAUTHORISED""#
     ));
     let log = site.printed();

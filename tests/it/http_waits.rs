@@ -1,4 +1,4 @@
-//! GETs that the front holds until their payment or refund is final.
+//! Long polls: GETs that the HTTP API server holds until their payment or refund is final.
 
 use std::thread;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use protocol::message::{Auth, Existing, OrderRequest};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tests::cluster::Cluster;
-use tests::gateway::{by_no, merchant, pay};
+use tests::gateway::{by_id, merchant, pay};
 use tests::http::{Response, get};
 use tests::{Deployment, done, wait_for, wait_until};
 
 use crate::cluster::{connect, connect_to};
 use crate::http::{Caller, order};
-use crate::http_load::{answer, begin};
+use crate::http_load::{begin, read_response};
 use crate::run;
 
 fn wait(caller: &Caller, path: &str, seconds: u32) -> Response {
-    caller.ask_with("GET", path, &[("Prefer", &format!("wait={seconds}"))], "")
+    caller.send_with("GET", path, &[("Prefer", &format!("wait={seconds}"))], "")
 }
 
 fn wait_held(caller: &Caller, count: usize) {
@@ -35,32 +35,32 @@ fn queries(deployment: &Deployment, sites: impl IntoIterator<Item = u8>) -> u64 
 }
 
 fn open_order(caller: &Caller, id: &str) {
-    assert!(caller.ask("PUT", id, &order(5)).body.contains("WAIT_PAYER"));
+    assert!(caller.send("PUT", id, &order(5)).body.contains("WAIT_PAYER"));
 }
 
-fn told(answer: &Response) -> (u16, String) {
-    (answer.status, answer.json()["state"].as_str().unwrap_or(&answer.body).to_owned())
+fn outcome(response: &Response) -> (u16, String) {
+    (response.status, response.json()["state"].as_str().unwrap_or(&response.body).to_owned())
 }
 
 #[test]
-fn tills_are_told_the_end_without_polling_and_keep_their_rate() {
+fn tills_get_the_outcome_without_polling_and_keep_their_rate() {
     const TILLS: usize = 4;
     let mut cluster = Cluster::init(3, 1);
     let _channel = cluster.deployment.channel(&["--payers", "600s"]);
     cluster.start();
-    let front = cluster.deployment.http_front();
+    let server = cluster.deployment.api_server();
     let (caller, m) = (&Caller::new(&cluster.deployment), merchant(&cluster.deployment, 0));
-    for number in (0..=TILLS).map(|at| at.to_string()) {
-        assert_eq!(caller.ask("PUT", &number, &order(5)).status, 202);
+    for id in (0..=TILLS).map(|at| at.to_string()) {
+        assert_eq!(caller.send("PUT", &id, &order(5)).status, 202);
     }
-    assert_eq!(told(&wait(caller, "0", 1)), (202, "WAIT_PAYER".into()), "the time is over");
+    assert_eq!(outcome(&wait(caller, "0", 1)), (202, "WAIT_PAYER".into()), "the time is over");
     assert_eq!(wait(caller, "unknown", 30).status, 404);
 
-    // Room for one query of each till, and two more.
+    // The burst allows one query for each till, and two more.
     let burst = (TILLS + 2).to_string();
     let limit = ["limit", "set", "M000001", "--query-per-minute", "1", "--burst", &burst];
-    let said = done(&cluster.deployment.admin(&[&limit[..], &["--for", "2h"]].concat()));
-    assert!(said.contains(&format!("warning: burst is {burst}")), "{said}");
+    let output = done(&cluster.deployment.admin(&[&limit[..], &["--for", "2h"]].concat()));
+    assert!(output.contains(&format!("warning: burst is {burst}")), "{output}");
     let queries = || queries(&cluster.deployment, 1..=3);
     let before = queries();
     thread::scope(|scope| {
@@ -69,21 +69,25 @@ fn tills_are_told_the_end_without_polling_and_keep_their_rate() {
         wait_held(caller, TILLS);
         wait_until("more were asked than the rate has", || queries() >= before + 2 * TILLS as u64);
         run(async {
-            let (mch_id, order, auth) = (m.id, by_no("4"), Auth::NONE);
+            let (mch_id, order, auth) = (m.id, by_id("4"), Auth::NONE);
             let query = OrderRequest { mch_id, order, refresh: false, wait_ms: 30_000, auth };
             let (client, signer) = (connect(&cluster).await, m.signer());
-            let told = client.query(&query, &signer, Duration::from_secs(60)).await;
-            let told = told.unwrap();
-            assert_eq!((told.code, told.state), (Code::Ok, OrderState::WaitPayer));
+            let response = client.query(&query, &signer, Duration::from_secs(60)).await;
+            let response = response.unwrap();
+            assert_eq!((response.code, response.state), (Code::Ok, OrderState::WaitPayer));
         });
         let last = tills.pop().unwrap();
         for (at, till) in tills.into_iter().enumerate() {
-            caller.ask("POST", &format!("{at}/close"), "");
-            assert_eq!(told(&till.join().unwrap()), (200, "CLOSED".into()));
+            caller.send("POST", &format!("{at}/close"), "");
+            assert_eq!(outcome(&till.join().unwrap()), (200, "CLOSED".into()));
         }
         wait_held(caller, 1);
-        assert!(front.stop().success());
-        assert_eq!(told(&last.join().unwrap()), (202, "WAIT_PAYER".into()), "a front that stops");
+        assert!(server.stop().success());
+        assert_eq!(
+            outcome(&last.join().unwrap()),
+            (202, "WAIT_PAYER".into()),
+            "a front that stops"
+        );
     });
 }
 
@@ -93,11 +97,11 @@ fn a_refund_is_waited_for_too() {
     deployment.set("engine.sync_wait_ms", 500);
     let _running = (deployment.channel(&["--slow-refunds", "100:3s"]), deployment.serve());
     let caller = Caller::new(&deployment);
-    caller.ask("PUT", "a", &order(5));
-    assert_eq!(told(&wait(&caller, "a", 30)), (200, "PAID".into()));
+    caller.send("PUT", "a", &order(5));
+    assert_eq!(outcome(&wait(&caller, "a", 30)), (200, "PAID".into()));
     let refund = json!({ "amount": 5, "currency": "CNY" }).to_string();
-    assert_eq!(told(&caller.ask("PUT", "a/refunds/r", &refund)), (202, "PROCESSING".into()));
-    assert_eq!(told(&wait(&caller, "a/refunds/r", 30)), (200, "SUCCESS".into()));
+    assert_eq!(outcome(&caller.send("PUT", "a/refunds/r", &refund)), (202, "PROCESSING".into()));
+    assert_eq!(outcome(&wait(&caller, "a/refunds/r", 30)), (200, "SUCCESS".into()));
 }
 
 /// Fills the server with four long polls for each order, of two merchants.
@@ -110,31 +114,31 @@ fn half_of_the_connections_wait(connections: usize) {
     let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     let caller = &Caller::new(&deployment);
     let paths: Vec<_> = (0..connections / 8).map(|n| format!("M00000{}/{n}", 2 + n % 2)).collect();
-    let ask_all = |method: &str, suffix: &str, body: &str, state: &str| {
+    let call_all = |method: &str, suffix: &str, body: &str, state: &str| {
         for paths in paths.chunks(50) {
             wait_until(state, || {
                 let start = |path| begin(caller, method, &format!("{path}{suffix}"), body);
                 let started: Vec<_> = paths.iter().map(start).collect();
-                started.into_iter().all(|tcp| answer(tcp).contains(state))
+                started.into_iter().all(|tcp| read_response(tcp).contains(state))
             });
         }
     };
-    ask_all("PUT", "", &order(5), "WAIT_PAYER");
+    call_all("PUT", "", &order(5), "WAIT_PAYER");
     let mut polls = Vec::new();
     for paths in paths.chunks(50) {
         polls
             .extend(paths.iter().flat_map(|path| [(); 4].map(|()| begin(caller, "GET", path, ""))));
         wait_held(caller, polls.len());
     }
-    // Payments still have room, and one more poll has none.
+    // Payments are still accepted, but one more long poll is not held.
     open_order(caller, "extra");
     assert_eq!(wait(caller, "extra", 30).status, 202);
     let expected = 2 * polls.len() as u64 + 1;
     wait_until("every poll is held at the site", || queries(&deployment, [1]) >= expected);
     // By then the site would have ended a short poll twice.
     deployment.wait_booked(1, tests::gateway::now_ms() + 1_200);
-    ask_all("POST", "/close", "", "CLOSED");
-    assert!(polls.into_iter().all(|tcp| answer(tcp).contains("CLOSED")));
+    call_all("POST", "/close", "", "CLOSED");
+    assert!(polls.into_iter().all(|tcp| read_response(tcp).contains("CLOSED")));
     assert_eq!(queries(&deployment, [1]), expected);
 }
 
@@ -175,7 +179,7 @@ fn long_polls_follow_the_leader_and_conflicts_are_forwarded() {
     let mut cluster = Cluster::init(3, 1);
     let _channel = cluster.deployment.channel(&["--payers", "600s"]);
     cluster.start();
-    let _front = cluster.deployment.http_front();
+    let _api_server = cluster.deployment.api_server();
     let (caller, m) = (&Caller::new(&cluster.deployment), merchant(&cluster.deployment, 0));
     for (id, fail) in [("stop", Cluster::stop as fn(&mut Cluster, u8)), ("kill", Cluster::kill)] {
         open_order(caller, id);
@@ -185,8 +189,8 @@ fn long_polls_follow_the_leader_and_conflicts_are_forwarded() {
         let leader =
             wait_for("a leader", || Some(cluster.leader(1, m.id.shard(12))).filter(|it| *it != 0));
         fail(&mut cluster, leader);
-        wait_until("closed", || caller.ask("POST", &format!("{id}/close"), "").status == 200);
-        assert!(answer(poll).contains("CLOSED"), "{id}");
+        wait_until("closed", || caller.send("POST", &format!("{id}/close"), "").status == 200);
+        assert!(read_response(poll).contains("CLOSED"), "{id}");
         cluster.bring_up(leader);
     }
     let signer = m.signer();

@@ -32,7 +32,7 @@ mod long {
 
     #[test]
     #[ignore = "slow: .ci/run long"]
-    fn an_upgraded_cluster_enforces_its_list_as_the_manual_says() {
+    fn an_upgraded_cluster_enforces_its_list_as_documented() {
         let mut cluster = released_cluster();
         cluster.start();
         let until = |deployment: &Deployment, commands: &str, output: &str| {

@@ -64,7 +64,7 @@ fn the_ca_is_replaced_at_a_running_site() {
 }
 
 #[test]
-fn a_client_that_trusts_only_another_ca_is_told_so() {
+fn a_client_that_trusts_only_another_ca_gets_a_clear_error() {
     let deployment = Deployment::init(1);
     let _site = deployment.serve();
     let commands = "payswitch ca other; cp other/ca.pem certs; payswitch admin status";
@@ -127,7 +127,7 @@ fn the_key_encryption_key_is_rotated_under_payments_and_each_backup_restores() {
     each_backup_needs_its_keys(&cluster.deployment);
 }
 
-/// Also after a second rotation, and the restored site gets only the keys that it needs.
+/// This also holds after a second rotation. The restored site gets only the keys that it needs.
 fn the_saved_directory_restores_each_backup(deployment: &Deployment) {
     let id = deployment.config()["cluster"].as_str().unwrap().to_owned();
     let [add, _, activate, _, remove]: [String; 5] = steps(PAGE, "Rotate").try_into().unwrap();
@@ -174,7 +174,7 @@ fn a_reload_with_the_missing_key_ends_a_lockout() {
     assert!(site.stop().success());
     done(&shell(&deployment, "cp kek.key old.key; printf '%064d\\n' 1 > kek.key"));
     let site = deployment.start_switch();
-    site.says("others cannot be decrypted");
+    site.wait_log("others cannot be decrypted");
     wait_until("the site leads", || {
         deployment.status().is_ok_and(|status| status["shards"][0]["leader"] == 1)
     });

@@ -1,4 +1,4 @@
-//! Limits that refuse every new payment. The site warns once as it nears one, and raises one alarm
+//! Limits that reject every new payment. The site warns once as it nears one, and raises one alarm
 //! when it is reached.
 
 use std::time::Duration;
@@ -8,9 +8,9 @@ use protocol::message::{OrderReply, Pay};
 use tests::gateway::{Gateway, Merchant, merchant, pay, signed_pay};
 use tests::{Deployment, Process, wait_until};
 
-use crate::{ask, run};
+use crate::{run, send_one};
 
-/// Sends pays without waiting; the codes of their answers.
+/// Sends payments without waiting for their outcomes, and returns the responses' codes.
 async fn pays(gateway: &mut Gateway, m: &Merchant, name: &str, count: usize) -> Vec<Code> {
     for at in 0..count {
         let order = Pay { wait_ms: 1, ..pay(m, &format!("{name}-{at}"), 100) };
@@ -33,7 +33,7 @@ fn alarms(deployment: &Deployment) -> u64 {
 }
 
 #[test]
-fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
+fn a_filling_shard_warns_before_it_rejects_payments() {
     let deployment = Deployment::init(1);
     deployment.set("shards", 1);
     deployment.set("engine.orders_max_per_shard", 1_000);
@@ -54,28 +54,28 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         wait_until("it is said", || lines(&switch, near) == 1);
         assert_eq!(alarms(&deployment), 0);
         assert!(ok(pays(&mut gateway, &m, "last", 100).await));
-        let refused = pays(&mut gateway, &m, "beyond", 10).await;
-        assert_eq!(refused, [Code::CapacityReached; 10]);
+        let rejected = pays(&mut gateway, &m, "beyond", 10).await;
+        assert_eq!(rejected, [Code::CapacityReached; 10]);
         wait_until("there is an alarm", || alarms(&deployment) == 1);
         // The site checks its limits several times meanwhile.
         deployment.wait_booked(1, tests::gateway::now_ms() + 1_000);
         assert_eq!((alarms(&deployment), lines(&switch, "limit=orders")), (1, 2));
         assert_eq!(deployment.metric("limits_reached"), 1);
-        switch.says("alert=\"LimitReached");
+        switch.wait_log("alert=\"LimitReached");
         let status = tests::text(&deployment.admin(&["status"]));
         assert!(status.contains("site 1, engine.orders_max_per_shard, shard 0"), "{status}");
     });
     assert!(switch.stop().success());
     deployment.set("engine.orders_max_per_shard", 3_000);
     let _switch = deployment.serve();
-    let reply = ask(&deployment, &signed_pay(&m, &pay(&m, "beyond-0", 100), 1));
+    let reply = send_one(&deployment, &signed_pay(&m, &pay(&m, "beyond-0", 100), 1));
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid));
     assert_eq!(alarms(&deployment), 0);
 }
 
-/// Long before the log calls for a checkpoint, and although `history.recent_mib` has room.
+/// They are evicted long before a checkpoint is due, and although `history.recent_mib` has space.
 #[test]
-fn settled_payments_do_not_fill_a_shard() {
+fn final_payments_do_not_fill_a_shard() {
     let deployment = Deployment::init(1);
     deployment.set("shards", 1);
     deployment.set("engine.orders_max_per_shard", 1_000);
@@ -96,7 +96,7 @@ fn settled_payments_do_not_fill_a_shard() {
 }
 
 #[test]
-fn a_channel_that_answers_nothing_fills_up_and_empties_again() {
+fn an_unresponsive_channel_fills_up_and_empties_again() {
     let deployment = Deployment::init(1);
     deployment.set("channels[0].in_flight_max", 10);
     let channel = deployment.channel(&["--drop-reply", "100"]);
@@ -117,7 +117,7 @@ fn a_channel_that_answers_nothing_fills_up_and_empties_again() {
 }
 
 #[test]
-fn a_disk_that_fills_up_is_said_before_it_is_full() {
+fn a_filling_disk_warns_before_it_is_full() {
     let deployment = Deployment::init(1);
     deployment.set("log.reserve_mib", 8);
     let faults = deployment.with_faults();
@@ -166,7 +166,7 @@ fn a_merchants_limits_are_printed_and_every_site_names_one_that_keeps_hitting_th
     cluster.admin(1, &["limit", "set", "M000001", "--single-max", "1"]);
     let m = merchant(&cluster.deployment, 0);
     wait_until("every site names the merchant", || {
-        ask(&cluster.deployment, &signed_pay(&m, &pay(&m, "large", 2), 1));
+        send_one(&cluster.deployment, &signed_pay(&m, &pay(&m, "large", 2), 1));
         std::thread::sleep(Duration::from_millis(500));
         cluster.sites().all(|site| cluster.admin(site, &["status"]).contains("M000001: single_max"))
     });

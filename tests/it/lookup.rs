@@ -1,4 +1,4 @@
-//! One lookup by any number, a payment's story, and the list of merchants.
+//! Lookup by any ID, a payment's story, and the list of merchants.
 
 use std::fs;
 
@@ -8,29 +8,29 @@ use protocol::id::OutTradeNo;
 use protocol::message::{Ack, Event, Pay, Tags};
 use serde_json::{Value, json};
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, Merchant, by_no, merchant, now_ms, pay, signed_pay, signed_refund};
+use tests::gateway::{Gateway, Merchant, by_id, merchant, now_ms, pay, signed_pay, signed_refund};
 use tests::{Deployment, done, json_of, text, wait_for, wait_until};
 
-use crate::history::pay_until_forgotten;
-use crate::{ask, ask_all, run};
+use crate::history::pay_until_evicted;
+use crate::{run, send_all, send_one};
 
-/// `store=7`, as it travels.
+/// The tag `store=7` in its wire encoding.
 const TAGS: Tags<'static> = Tags { count: 1, encoded: b"\x05store\x017" };
 
-/// A payment's numbers, each with its kind. They come from the gateway's replies and the log.
-struct Numbers {
+/// A payment's IDs, each with its kind. They come from the gateway's replies and the log.
+struct PaymentIds {
     transaction_id: String,
     all: Vec<(&'static str, String)>,
 }
 
-/// Pays `order-1` over 12.50 CNY with a tag, and gives 2.50 CNY back as `back-1`.
-fn pay_and_refund(deployment: &Deployment, m: &Merchant, notify: &'static [u8]) -> Numbers {
+/// Pays 12.50 CNY as `order-1` with a tag, and refunds 2.50 CNY as `back-1`.
+fn pay_and_refund(deployment: &Deployment, m: &Merchant, notify: &'static [u8]) -> PaymentIds {
     let order = Pay { tags: TAGS, notify, ..pay(m, "order-1", 1250) };
-    let paid = ask(deployment, &signed_pay(m, &order, 1));
+    let paid = send_one(deployment, &signed_pay(m, &order, 1));
     assert_eq!(paid.state, OrderState::Paid);
     let refunded = run(async {
         let mut gateway = Gateway::open(deployment).await;
-        gateway.refund(&signed_refund(m, by_no("order-1"), "back-1", 250, 2)).await
+        gateway.refund(&signed_refund(m, by_id("order-1"), "back-1", 250, 2)).await
     });
     assert_eq!(refunded.state, RefundState::Success);
     let digest = order_digest(&m.id, &OutTradeNo::parse(b"order-1").unwrap());
@@ -43,7 +43,7 @@ fn pay_and_refund(deployment: &Deployment, m: &Merchant, notify: &'static [u8]) 
         ("channel_ref", paid.channel_ref.to_string()),
         ("channel_ref", refunded.channel_ref.to_string()),
     ];
-    Numbers { transaction_id, all }
+    PaymentIds { transaction_id, all }
 }
 
 fn logged_refund_no(deployment: &Deployment) -> String {
@@ -58,26 +58,26 @@ fn admin_json(deployment: &Deployment, site: u8, args: &[&str]) -> Value {
     json_of(&deployment.configured(site, "admin", &[&["--json"], args].concat()))
 }
 
-fn is_found_by_each(deployment: &Deployment, site: u8, numbers: &Numbers) {
-    for (kind, number) in &numbers.all {
-        let found = admin_json(deployment, site, &["explain", number]);
+fn is_found_by_each(deployment: &Deployment, site: u8, ids: &PaymentIds) {
+    for (kind, id) in &ids.all {
+        let found = admin_json(deployment, site, &["explain", id]);
         let hits = found["hits"].as_array().unwrap();
         assert_eq!((hits.len(), &hits[0]["by"]), (1, &json!(kind)), "site {site}: {found}");
         assert_eq!((&hits[0]["state"], &hits[0]["amount"]), (&json!("PAID"), &json!(1250)));
         let story = &found["story"];
-        assert_eq!(story["transaction_id"], *numbers.transaction_id, "{found}");
+        assert_eq!(story["transaction_id"], *ids.transaction_id, "{found}");
         assert_eq!(
             story["texts"],
             json!([{ "kind": "tag", "of": "store", "text": "7" }]),
             "{found}"
         );
-        assert_eq!(story["attempts"][0]["charge_no"], *numbers.all[2].1, "{found}");
-        assert_eq!(story["refunds"][0]["refund_no"], *numbers.all[3].1, "{found}");
+        assert_eq!(story["attempts"][0]["charge_no"], *ids.all[2].1, "{found}");
+        assert_eq!(story["refunds"][0]["refund_no"], *ids.all[3].1, "{found}");
         assert!(!found.to_string().contains("tok_test"), "the payer's token: {found}");
     }
 }
 
-/// What a command says that ends with 1.
+/// Returns the output of an admin command that must exit with 1.
 fn missed(deployment: &Deployment, site: u8, args: &[&str]) -> String {
     let output = deployment.configured(site, "admin", args);
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
@@ -91,19 +91,19 @@ fn without_books(deployment: &Deployment, site: u8) {
 }
 
 #[test]
-fn every_site_finds_a_payment_by_each_of_its_numbers() {
+fn every_site_finds_a_payment_by_each_of_its_ids() {
     let mut cluster = Cluster::init(3, 30);
     without_books(&cluster.deployment, 3);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let deployment = &cluster.deployment;
     let [m, other] = [0, 1].map(|at| merchant(deployment, at));
-    let numbers = pay_and_refund(deployment, &m, b"");
-    cluster.sites().for_each(|site| is_found_by_each(deployment, site, &numbers));
+    let ids = pay_and_refund(deployment, &m, b"");
+    cluster.sites().for_each(|site| is_found_by_each(deployment, site, &ids));
 
-    // Two merchants have used one order number.
+    // Two merchants have used the same order ID.
     assert_eq!(
-        ask(deployment, &signed_pay(&other, &pay(&other, "order-1", 7), 3)).state,
+        send_one(deployment, &signed_pay(&other, &pay(&other, "order-1", 7), 3)).state,
         OrderState::Paid
     );
     let both = cluster.admin(2, &["explain", "order-1"]);
@@ -116,9 +116,9 @@ fn every_site_finds_a_payment_by_each_of_its_numbers() {
     );
     assert!(cluster.admin(2, &["explain", "M000001", "back-1"]).contains("refund or share ID"));
     missed(deployment, 2, &["--json", "explain", "M000001", "back-1"]);
-    missed(deployment, 2, &["explain", "M000002", &numbers.transaction_id]);
+    missed(deployment, 2, &["explain", "M000002", &ids.transaction_id]);
 
-    let (id, charge_no) = (&numbers.transaction_id, &numbers.all[2].1);
+    let (id, charge_no) = (&ids.transaction_id, &ids.all[2].1);
     let wide: String = id.chars().filter_map(|it| char::from_u32(u32::from(it) + 0xfee0)).collect();
     let pasted: [&[&str]; 5] = [
         &[&format!("`{charge_no}\t")],
@@ -127,25 +127,26 @@ fn every_site_finds_a_payment_by_each_of_its_numbers() {
         &[&format!("单号：{wide}")],
         &["“M000001  order-1”"],
     ];
-    for words in pasted {
-        let told = cluster.admin(3, &[&["explain"], words].concat());
+    for args in pasted {
+        let shown = cluster.admin(3, &[&["explain"], args].concat());
         assert!(
-            told.contains(&format!("M000001, order order-1 (transaction {id}")),
-            "{words:?}: {told}"
+            shown.contains(&format!("M000001, order order-1 (transaction {id}")),
+            "{args:?}: {shown}"
         );
     }
     assert!(cluster.admin(3, &["explain", "M000007"]).starts_with("M000007 is a merchant ID."));
     assert!(missed(deployment, 3, &["explain", "4.2E+27"]).contains("spreadsheet"));
     deployment.wait_booked(1, now_ms());
     for site in [1, 3] {
-        // It is incomplete while the books lag by 10 s, or another site's need 2 s to respond.
-        let said = wait_for("a complete search", || {
-            let said = missed(deployment, site, &["explain", "4200001234"]);
-            (!said.contains("is incomplete")).then_some(said)
+        // A search is incomplete while the books lag by 10 s, or another site's need 2 s to
+        // respond.
+        let printed = wait_for("a complete search", || {
+            let printed = missed(deployment, site, &["explain", "4200001234"]);
+            (!printed.contains("is incomplete")).then_some(printed)
         });
         assert!(
-            said.contains("Found no payment or refund") && said.contains("the books from 20"),
-            "{said}"
+            printed.contains("Found no payment or refund") && printed.contains("the books from 20"),
+            "{printed}"
         );
     }
 
@@ -182,22 +183,22 @@ fn merchants_are_searched_and_paged(cluster: &Cluster) {
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
-fn a_payment_is_found_and_told_when_it_has_left_memory_and_the_log_is_gone() {
+fn an_evicted_payment_is_found_and_explained_without_its_log() {
     let deployment = Deployment::init(1);
     deployment.set("log.keep_mib", 1).set("log.checkpoint_mib", 1);
     deployment.set("history.recent_mib", 0);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
-    let mut numbers = pay_and_refund(&deployment, &m, b"");
-    numbers.all.push(("out_trade_no", "order-1".to_owned()));
-    pay_until_forgotten(&deployment, &m, "later");
+    let mut ids = pay_and_refund(&deployment, &m, b"");
+    ids.all.push(("out_trade_no", "order-1".to_owned()));
+    pay_until_evicted(&deployment, &m, "later");
     // A story brings its payment back into memory, where the newest 4,096 are searched too.
-    ask_all(&deployment, (0..1_000).map(|at| signed_pay(&m, &pay(&m, &format!("n-{at}"), 1), at)));
+    send_all(&deployment, (0..1_000).map(|at| signed_pay(&m, &pay(&m, &format!("n-{at}"), 1), at)));
     let first = deployment.log_dir().join(format!("{:016x}.wal", 1));
     wait_until("the first segment is archived", || !first.exists());
     deployment.wait_booked(1, now_ms());
-    is_found_by_each(&deployment, 1, &numbers);
+    is_found_by_each(&deployment, 1, &ids);
     assert!(switch.stop().success());
 
     for file in fs::read_dir(deployment.log_dir()).unwrap().map(|entry| entry.unwrap().path()) {
@@ -207,27 +208,30 @@ fn a_payment_is_found_and_told_when_it_has_left_memory_and_the_log_is_gone() {
     }
     let switch = deployment.serve();
     deployment.wait_booked(1, now_ms());
-    is_found_by_each(&deployment, 1, &numbers);
-    let told = done(&deployment.admin(&["explain", "back-1"]));
+    is_found_by_each(&deployment, 1, &ids);
+    let shown = done(&deployment.admin(&["explain", "back-1"]));
     for part in ["older records were deleted", "tag store: 7", "attempt 1: ", "refund back-1: "] {
-        assert!(told.contains(part), "{part}: {told}");
+        assert!(shown.contains(part), "{part}: {shown}");
     }
     assert!(switch.stop().success());
 
-    // Our own numbers need no books. About the others the site does not pretend.
+    // Our own IDs need no books. For other IDs, the site reports an incomplete search.
     without_books(&deployment, 1);
     let _switch = deployment.serve();
-    for (_, number) in &numbers.all[1..4] {
-        let told = done(&deployment.admin(&["explain", number]));
+    for (_, id) in &ids.all[1..4] {
+        let shown = done(&deployment.admin(&["explain", id]));
         assert!(
-            told.contains("The payer paid 12.50") && told.contains("tags are unknown"),
-            "{told}"
+            shown.contains("The payer paid 12.50") && shown.contains("tags are unknown"),
+            "{shown}"
         );
     }
-    let said = missed(&deployment, 1, &["explain", "back-1"]);
-    assert!(said.contains("incomplete") && said.contains("books were not searched"), "{said}");
-    let said = missed(&deployment, 1, &["explain", "M000001", "never"]);
-    assert!(said.contains("Merchant M000001 has no order never."), "{said}");
+    let printed = missed(&deployment, 1, &["explain", "back-1"]);
+    assert!(
+        printed.contains("incomplete") && printed.contains("books were not searched"),
+        "{printed}"
+    );
+    let printed = missed(&deployment, 1, &["explain", "M000001", "never"]);
+    assert!(printed.contains("Merchant M000001 has no order never."), "{printed}");
 }
 
 #[test]
@@ -235,7 +239,7 @@ fn the_id_of_a_link_finds_its_tries() {
     let (deployment, _channel, _switch) = Deployment::serving(1);
     let m = merchant(&deployment, 0);
     for (id, nonce) in [("link-7*1", 1), ("link-7*2", 2), ("link-70*1", 3)] {
-        ask(&deployment, &signed_pay(&m, &pay(&m, id, 1250), nonce));
+        send_one(&deployment, &signed_pay(&m, &pay(&m, id, 1250), nonce));
     }
     for command in [&["explain", "link-7"][..], &["explain", "M000001", "link-7"]] {
         let found = done(&deployment.admin(command));
@@ -245,7 +249,7 @@ fn the_id_of_a_link_finds_its_tries() {
 }
 
 #[test]
-fn a_story_tells_what_became_of_each_event() {
+fn a_story_shows_each_events_delivery() {
     let (deployment, _channel, _switch) = Deployment::serving(1);
     pay_and_refund(&deployment, &merchant(&deployment, 0), b"shop");
     let events =
@@ -263,15 +267,15 @@ fn a_story_tells_what_became_of_each_event() {
         assert_eq!(waiting[1]["event_id"], *of_refund.event_id.to_string());
         Ack { event_id: of_refund.event_id }.encode_frame(10, &mut frame);
         receiver.write(&frame).await;
-        crate::front::until("it is delivered", || events()[1]["delivery"] == "delivered").await;
+        crate::gateways::until("it is delivered", || events()[1]["delivery"] == "delivered").await;
     });
-    let told = done(&deployment.admin(&["explain", "order-1"]));
-    assert!(told.contains("The payment notification has not been delivered yet."), "{told}");
-    // Among the events, and in the time line.
+    let shown = done(&deployment.admin(&["explain", "order-1"]));
+    assert!(shown.contains("The payment notification has not been delivered yet."), "{shown}");
+    // The sentence appears among the events and in the timeline.
     assert_eq!(
-        told.matches("The notification of refund back-1 was delivered.").count(),
+        shown.matches("The notification of refund back-1 was delivered.").count(),
         2,
-        "{told}"
+        "{shown}"
     );
     let records = done(&deployment.admin(&["explain", "--records", "order-1"]));
     assert!(records.contains(r#""taken":true"#), "{records}");

@@ -10,6 +10,7 @@ mod bad_input;
 mod bills;
 mod books;
 mod browser;
+mod callbacks;
 mod capacity;
 mod captures;
 mod card_hosts;
@@ -35,15 +36,15 @@ mod empty_volume;
 mod events;
 mod examine;
 mod fixed;
-mod front;
 mod full_disk;
+mod gateways;
 mod generator;
 mod history;
 mod http;
 mod http_fields;
 mod http_load;
 mod http_monitoring;
-mod http_refusals;
+mod http_rejections;
 mod http_sites;
 mod http_waits;
 mod identity;
@@ -55,7 +56,6 @@ mod members;
 mod messages;
 mod names;
 mod namespace;
-mod notices;
 mod onboarding;
 mod operators;
 mod orders;
@@ -111,13 +111,13 @@ fn run<T>(test: impl Future<Output = T>) -> T {
         .block_on(test)
 }
 
-/// The answer to one request about an order, over a connection of its own.
-fn ask(deployment: &Deployment, bytes: &[u8]) -> OrderReply {
-    ask_all(deployment, [bytes.to_vec()]).remove(0)
+/// Sends one order request over a new connection, and returns its response.
+fn send_one(deployment: &Deployment, bytes: &[u8]) -> OrderReply {
+    send_all(deployment, [bytes.to_vec()]).remove(0)
 }
 
-/// The answers to requests that are sent one after the other.
-fn ask_all(deployment: &Deployment, all: impl IntoIterator<Item = Vec<u8>>) -> Vec<OrderReply> {
+/// Sends requests one after the other, and returns their responses.
+fn send_all(deployment: &Deployment, all: impl IntoIterator<Item = Vec<u8>>) -> Vec<OrderReply> {
     run(async {
         let mut gateway = Gateway::open(deployment).await;
         let mut replies = Vec::new();
@@ -134,6 +134,6 @@ fn requests_of_tests_do_not_use_up_a_gateways_connections() {
     let mut cluster = tests::cluster::Cluster::init(1, 1);
     cluster.start();
     for _ in 0..20 {
-        ask_all(&cluster.deployment, []);
+        send_all(&cluster.deployment, []);
     }
 }

@@ -6,10 +6,10 @@ use protocol::message::Pay;
 use tests::gateway::{Merchant, merchant, pay, signed_pay};
 use tests::{Deployment, done, text, wait_until};
 
-use crate::ask_all;
+use crate::send_all;
 
 /// Whether a site is ready and every shard has exactly these voters.
-fn settled(deployment: &Deployment, site: u8, voters: &[u8]) -> bool {
+fn has_voters(deployment: &Deployment, site: u8, voters: &[u8]) -> bool {
     deployment.site_status(site).is_ok_and(|status| {
         let shards = status["shards"].as_array().map(Vec::as_slice).unwrap_or_default();
         let same = |shard: &serde_json::Value| {
@@ -24,14 +24,14 @@ fn channel_is_up(deployment: &Deployment, site: u8) -> bool {
 }
 
 fn member(deployment: &Deployment, verb: &str, site: u8) {
-    let said = done(&deployment.admin(&["member", verb, &site.to_string()]));
-    assert!(said.contains("all 12 shards"), "{said}");
+    let output = done(&deployment.admin(&["member", verb, &site.to_string()]));
+    assert!(output.contains("all 12 shards"), "{output}");
 }
 
-/// Sends these through site 1; whether each was answered from its record.
+/// Sends these payments through site 1. Returns whether each response was a replay.
 fn paid(deployment: &Deployment, orders: &[(Merchant, Pay<'static>)]) -> Vec<bool> {
     let all = (1..).zip(orders).map(|(number, (m, order))| signed_pay(m, order, number));
-    let replies = ask_all(deployment, all);
+    let replies = send_all(deployment, all);
     assert!(replies.iter().all(|reply| reply.state == OrderState::Paid), "{replies:?}");
     replies.iter().map(|reply| reply.replayed).collect()
 }
@@ -45,7 +45,7 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
     let second = deployment.start_site(2);
     let third = deployment.start_site(3);
     for site in 1..=3 {
-        wait_until("the sites are ready", || settled(&deployment, site, &[1, 2, 3]));
+        wait_until("the sites are ready", || has_voters(&deployment, site, &[1, 2, 3]));
         wait_until("their channel is up", || channel_is_up(&deployment, site));
     }
     let orders: Vec<_> = (0..40)
@@ -65,7 +65,7 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
     member(&deployment, "remove", 3);
     member(&deployment, "remove", 3);
     for site in [1, 2, 4] {
-        wait_until("the members are known", || settled(&deployment, site, &[1, 2, 4]));
+        wait_until("the members are known", || has_voters(&deployment, site, &[1, 2, 4]));
         wait_until("their channel is up", || channel_is_up(&deployment, site));
     }
     wait_until("the removed site says so", || {
@@ -88,12 +88,12 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
     let running = deployment.payswitch_typed(&recover, "");
     assert_eq!(running.status.code(), Some(3), "the log is in use: {}", text(&running));
     first.kill();
-    let refused = deployment.payswitch_typed(&recover, "yes\n");
-    assert_eq!(refused.status.code(), Some(2), "{}", text(&refused));
+    let rejected = deployment.payswitch_typed(&recover, "yes\n");
+    assert_eq!(rejected.status.code(), Some(2), "{}", text(&rejected));
     done(&deployment.run_confirmed("recover --force-quorum"));
 
     let _first = deployment.start_site(1);
-    wait_until("the survivor leads alone", || settled(&deployment, 1, &[1]));
+    wait_until("the survivor leads alone", || has_voters(&deployment, 1, &[1]));
     wait_until("the channel is up", || deployment.channel_is_up());
     assert_eq!(paid(&deployment, old), [true; 20], "what this site held is answered");
     assert_eq!(paid(&deployment, new), [false; 20], "new payments work");
@@ -101,6 +101,6 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
     let _fifth = deployment.start_site(5);
     member(&deployment, "add", 5);
     for site in [1, 5] {
-        wait_until("a new site is there", || settled(&deployment, site, &[1, 5]));
+        wait_until("a new site is there", || has_voters(&deployment, site, &[1, 5]));
     }
 }

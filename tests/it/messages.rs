@@ -9,7 +9,7 @@ use protocol::message::Pay;
 use tests::gateway::{Merchant, merchant, pay, signed_pay};
 use tests::{Deployment, Process, Provider, binaries, http, text, wait_until};
 
-use crate::{ask, ask_all};
+use crate::{send_all, send_one};
 
 /// A full pipe: its read end and its write end.
 fn full_pipe() -> (PipeReader, Stdio) {
@@ -20,18 +20,18 @@ fn full_pipe() -> (PipeReader, Stdio) {
     (reader, writer.into())
 }
 
-/// Pays some; the channel says of about every other one that it took another amount.
+/// Makes 20 payments. The channel reports a wrong amount for about half of them.
 fn pay_some(deployment: &Deployment, merchant: &Merchant, round: &str) -> u64 {
     let requests = Vec::from_iter((0..20).map(|nth| {
         let order = Pay { wait_ms: 1000, ..pay(merchant, &format!("{round}-{nth}"), 500) };
         signed_pay(merchant, &order, nth + 1)
     }));
-    let mut replies = ask_all(deployment, requests.iter().cloned());
+    let mut replies = send_all(deployment, requests.iter().cloned());
     // A payment that is merely slow raises no alarm, so it must not count as unpaid.
     for (reply, request) in replies.iter_mut().zip(&requests) {
         wait_until("the channel has responded", || {
             if reply.state == OrderState::Processing {
-                *reply = ask(deployment, request);
+                *reply = send_one(deployment, request);
             }
             reply.state != OrderState::Processing
         });
@@ -41,7 +41,7 @@ fn pay_some(deployment: &Deployment, merchant: &Merchant, round: &str) -> u64 {
 }
 
 #[test]
-fn payments_go_on_when_nobody_reads_what_the_site_says() {
+fn payments_continue_when_nobody_reads_the_sites_output() {
     let deployment = Deployment::init(20);
     let _channel = deployment.channel(&["--wrong-amount=50%"]);
     let m = merchant(&deployment, 0);
@@ -83,7 +83,7 @@ fn payments_go_on_when_nobody_reads_what_the_site_says() {
 
 #[test]
 fn a_thread_that_panics_ends_the_process_with_one_line() {
-    // So large that the C library keeps no old stack, and that half of one suffices for all else.
+    // A stack size so large that libc caches no old stack, and half of it suffices for all else.
     const STACK: u64 = 512 << 20;
     let deployment = Deployment::init(20);
     let wallet = deployment.wallet(Provider::WeChat, "");
@@ -118,10 +118,10 @@ fn an_alarm_names_the_payment_its_amounts_and_the_command_that_follows() {
     let _channel = deployment.channel(&["--wrong-amount=100%"]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
-    // A number may look like an option and like a pipe.
-    let number = "-a|b*";
-    let order = Pay { wait_ms: 1, ..pay(&m, number, 500) };
-    ask(&deployment, &signed_pay(&m, &order, 1));
+    // An order ID may look like an option and like a pipe.
+    let order_id = "-a|b*";
+    let order = Pay { wait_ms: 1, ..pay(&m, order_id, 500) };
+    send_one(&deployment, &signed_pay(&m, &order, 1));
     let alarm = || {
         let printed = switch.printed();
         let mut lines = printed.lines().map(|line| serde_json::from_str(line).expect(line));
@@ -130,10 +130,10 @@ fn an_alarm_names_the_payment_its_amounts_and_the_command_that_follows() {
     wait_until("there is an alarm", || alarm().is_some());
     let alarm = alarm().unwrap();
     assert_eq!((&alarm["level"], &alarm["mch_id"]), (&"ERROR".into(), &"M000001".into()));
-    assert_eq!((&alarm["out_trade_no"], &alarm["amount"]), (&number.into(), &500.into()));
+    assert_eq!((&alarm["out_trade_no"], &alarm["amount"]), (&order_id.into(), &500.into()));
     assert_eq!(alarm["currency"], "CNY");
     let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
     let then = alarm["then"].as_str().unwrap();
     let output = Command::new("sh").args(["-c", then]).env("PATH", path).output().unwrap();
-    assert!(output.status.success() && text(&output).contains(number), "{}", text(&output));
+    assert!(output.status.success() && text(&output).contains(order_id), "{}", text(&output));
 }

@@ -1,4 +1,4 @@
-//! Names in place of addresses: sites and channels that move are found without a restart.
+//! Host names in place of addresses: sites and channels that move are found without a restart.
 
 mod wallet;
 
@@ -9,7 +9,7 @@ use tests::cluster::Cluster;
 use tests::gateway::{merchant, pay, signed_pay};
 use tests::{Deployment, wait_until};
 
-use crate::ask;
+use crate::send_one;
 
 #[test]
 fn a_channel_that_moves_is_found_by_its_name() {
@@ -17,7 +17,7 @@ fn a_channel_that_moves_is_found_by_its_name() {
     let _faults = deployment.with_faults();
     let port = deployment.port_base() + 90;
     deployment.set("channels[0].address", format!("bank.test:{port}"));
-    deployment.names(&[("bank.test", "127.0.0.1")]);
+    deployment.set_dns(&[("bank.test", "127.0.0.1")]);
     let channel = deployment.channel(&[]);
     let _switch = deployment.serve();
 
@@ -25,17 +25,17 @@ fn a_channel_that_moves_is_found_by_its_name() {
     wait_until("it is missed", || !deployment.channel_is_up());
     deployment.settings("channel.toml").set("listen", format!("127.0.0.2:{port}"));
     let channel = deployment.channel(&[]);
-    deployment.names(&[("bank.test", "127.0.0.2")]);
+    deployment.set_dns(&[("bank.test", "127.0.0.2")]);
     wait_until("it is found", || deployment.channel_is_up());
 
-    // Without a name server it is still where it was.
+    // While DNS fails, the channel's last address is used.
     channel.kill();
     wait_until("it is missed", || !deployment.channel_is_up());
-    deployment.names(&[]);
+    deployment.set_dns(&[]);
     let _channel = deployment.channel(&[]);
     wait_until("it is there again", || deployment.channel_is_up());
     let m = merchant(&deployment, 0);
-    let reply = ask(&deployment, &signed_pay(&m, &pay(&m, "moved", 100), 1));
+    let reply = send_one(&deployment, &signed_pay(&m, &pay(&m, "moved", 100), 1));
     assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
 }
 
@@ -46,10 +46,10 @@ fn a_site_that_moves_is_found_by_its_name() {
     let port = cluster.deployment.port_base() + 11;
     let name = format!("site-2.test:{port}");
     cluster.deployment.site(1).set("sites[1].peer", &*name);
-    // This listener never answers.
+    // This listener never responds.
     let elsewhere = ("127.0.0.9", port);
     let silent = (UdpSocket::bind(elsewhere).unwrap(), TcpListener::bind(elsewhere).unwrap());
-    cluster.deployment.names(&[("site-2.test", elsewhere.0)]);
+    cluster.deployment.set_dns(&[("site-2.test", elsewhere.0)]);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start_site(1);
     cluster.start_site(2);
@@ -58,7 +58,7 @@ fn a_site_that_moves_is_found_by_its_name() {
     });
     wait_until("it has stopped waiting for site 2", || !cluster.status(1).is_null());
     assert_eq!(cluster.status(1)["ready"], false);
-    cluster.deployment.names(&[("site-2.test", "127.0.0.1")]);
+    cluster.deployment.set_dns(&[("site-2.test", "127.0.0.1")]);
     cluster.wait_ready(1);
     cluster.wait_ready(2);
 
@@ -66,7 +66,7 @@ fn a_site_that_moves_is_found_by_its_name() {
     drop(silent);
     cluster.deployment.site(2).set("sites[1].peer", name);
     cluster.stop(2);
-    cluster.deployment.names(&[("site-2.test", "127.0.0.3")]);
+    cluster.deployment.set_dns(&[("site-2.test", "127.0.0.3")]);
     cluster.start_site(2);
     cluster.wait_ready(2);
     cluster.wait_ready(1);

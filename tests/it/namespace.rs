@@ -18,7 +18,7 @@ pub(crate) fn as_in_production(deployment: &Deployment, site: u8) {
 }
 
 #[test]
-fn all_shards_of_all_sites_take_the_namespace_that_one_site_has_drawn() {
+fn all_shards_of_all_sites_use_the_namespace_that_one_site_generated() {
     let mut cluster = Cluster::init(3, 12);
     cluster.sites().for_each(|site| as_in_production(&cluster.deployment, site));
     cluster.start();

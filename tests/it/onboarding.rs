@@ -12,7 +12,7 @@ use tests::cluster::Cluster;
 use tests::http::{Response, get};
 use tests::{Deployment, Process, binaries, json_of, text, wait_for, wait_until};
 
-use crate::code_payments::{add_till, insist, released_cluster};
+use crate::code_payments::{add_till, released_cluster, retry_admin};
 use crate::http::{Caller, order};
 use crate::shop::Shop;
 
@@ -32,7 +32,7 @@ fn request(server: &str, token: &str, path: &str, body: &str) -> Response {
     // Below level 8, a rejection during a handover has an unknown outcome, and callers retry.
     wait_for("a definite response", || {
         let response =
-            Caller::at(server, token).ask_with(method, &path, &[("Prefer", "wait=30")], body);
+            Caller::at(server, token).send_with(method, &path, &[("Prefer", "wait=30")], body);
         Some(response).filter(|it| !matches!(it.status, 429 | 503 | 504))
     })
 }
@@ -134,7 +134,7 @@ fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_toke
         let paid = request(server, token, &format!("payments/tea/o{at}"), &barcode.to_string());
         assert_eq!(paid.json()["state"], "PAID", "{paid:?}");
     }
-    assert!(["o0", "o1"].iter().all(|order| shop.takes(order).is_signed_with(secret)));
+    assert!(["o0", "o1"].iter().all(|order| shop.receive(order).is_signed_with(secret)));
     wait_until("the report lists the payment", || {
         request(&servers[0], token, "payments/tea", "").body.contains("\"o1\"")
     });
@@ -163,7 +163,7 @@ fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_toke
 fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
     let (mut cluster, _channel) = released_cluster().serve();
     // The new server passes tokens on to sites that do not know them yet.
-    let _server = cluster.deployment.http_front();
+    let _server = cluster.deployment.api_server();
     let Caller { address: server, authorization, .. } = Caller::new(&cluster.deployment);
     let (configured, unknown) = (&authorization["Bearer ".len()..], format!("psk_{:064}", 7));
     let check = || {
@@ -184,7 +184,7 @@ fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
     let create = || cluster.deployment.admin_line("merchant create tea");
     wait_until("the level is too low", || text(&create()).contains("needs format level 8"));
     check();
-    insist(&cluster, &["level", "raise"]);
+    retry_admin(&cluster, &["level", "raise"]);
     let token = wait_for("an earlier merchant gets a token", || {
         let output = text(&cluster.deployment.admin_line("merchant token create M000001"));
         output.lines().find(|line| line.starts_with("psk_")).map(str::to_owned)

@@ -12,10 +12,10 @@ use tests::cluster::Cluster;
 use tests::gateway::{Merchant, merchant, pay, signed_pay};
 use tests::{Deployment, binaries, done, text, wait_until};
 
-use crate::ask;
+use crate::send_one;
 
-/// The outcome of a command that is refused.
-fn refused(cluster: &Cluster, args: &[&str]) -> String {
+/// Returns the output of a command that must be rejected.
+fn rejected(cluster: &Cluster, args: &[&str]) -> String {
     let output = cluster.deployment.admin(args);
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
     text(&output)
@@ -33,15 +33,15 @@ fn entries(cluster: &Cluster, ids: impl Iterator<Item = String>, lines: &str) ->
 }
 
 fn pays(cluster: &Cluster, merchant: &Merchant, order: &Pay<'_>) -> (Code, OrderState) {
-    let reply = ask(&cluster.deployment, &signed_pay(merchant, order, 1));
+    let reply = send_one(&cluster.deployment, &signed_pay(merchant, order, 1));
     (reply.code, reply.state)
 }
 
 fn omitted_caps_are_kept(cluster: &Cluster) {
     let put = |lines: &str, options: &[&str]| {
         let file = entries(cluster, std::iter::once("capped".into()), lines);
-        let said = cluster.admin(1, &[&["merchant", "put", &file], options].concat());
-        said.trim().replace("merchant capped replaced", "")
+        let printed = cluster.admin(1, &[&["merchant", "put", &file], options].concat());
+        printed.trim().replace("merchant capped replaced", "")
     };
     let caps = "limits = { daily_cap = 900, single_max = 80, currency.JPY.daily_cap = 7 }";
     put(&format!("addresses = ['192.0.2.0/24']\n{caps}"), &[]);
@@ -63,8 +63,11 @@ fn omitted_caps_are_kept(cluster: &Cluster) {
     );
     assert_eq!(put("gateways = ['gw-1']\nlimits.burst = 20", &[]), "");
     let many = (0..21).map(|at| format!("plain-{at}")).chain(["capped".into()]);
-    let said = cluster.admin(1, &["merchant", "put", &entries(cluster, many, "")]);
-    assert!(said.contains("capped replaced; warning: removed the gateway allowlist"), "{said}");
+    let printed = cluster.admin(1, &["merchant", "put", &entries(cluster, many, "")]);
+    assert!(
+        printed.contains("capped replaced; warning: removed the gateway allowlist"),
+        "{printed}"
+    );
 }
 
 #[test]
@@ -93,15 +96,15 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
     let known = merchant(&cluster.deployment, 0);
     let id = || std::iter::once(known.id.to_string());
     let put = ["merchant", "put", &entries(&cluster, id(), "")];
-    assert!(refused(&cluster, &put).contains("lose its keys and limits"));
+    assert!(rejected(&cluster, &put).contains("lose its keys and limits"));
     let put = ["merchant", "put", &entries(&cluster, id(), "gateways = [\"gw-77\"]")];
-    assert!(refused(&cluster, &put).contains("no gateway gw-77"));
+    assert!(rejected(&cluster, &put).contains("no gateway gw-77"));
     let before = pay(&known, "before", 900);
     assert_eq!(pays(&cluster, &known, &before), (Code::Ok, OrderState::Paid));
 
     let mch = known.id.to_string();
-    let said = cluster.admin(1, &["merchant", "suspend", &mch, "--note", "OPS-7"]);
-    assert!(said.contains("new payments are rejected"), "{said}");
+    let printed = cluster.admin(1, &["merchant", "suspend", &mch, "--note", "OPS-7"]);
+    assert!(printed.contains("new payments are rejected"), "{printed}");
     assert_eq!(pays(&cluster, &known, &pay(&known, "suspended", 900)).0, Code::MerchantNotActive);
     assert_eq!(pays(&cluster, &known, &before), (Code::Ok, OrderState::Paid), "it is known");
     wait_until("site 2, which may only follow, has the suspension", || {
@@ -115,10 +118,10 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
 fn the_last_site_is_not_drained_and_status_begins_with_the_sites() {
     let (mut cluster, _channel) = Cluster::serving(3, 1);
     for site in ["2", "3"] {
-        let said = cluster.admin(1, &["drain", site]);
-        assert!(said.contains(&format!("site {site} is drained")), "{said}");
+        let printed = cluster.admin(1, &["drain", site]);
+        assert!(printed.contains(&format!("site {site} is drained")), "{printed}");
     }
-    assert!(refused(&cluster, &["drain", "1"]).contains("the last one that may lead"));
+    assert!(rejected(&cluster, &["drain", "1"]).contains("the last one that may lead"));
     cluster.kill(3);
     wait_until("site 1 misses site 3", || {
         let status = cluster.admin(1, &["status"]);
@@ -139,7 +142,7 @@ fn the_last_site_is_not_drained_and_status_begins_with_the_sites() {
 /// As in many containers, where root may read everything but cannot change its user.
 #[test]
 #[ignore = "needs root: .ci/run tests"]
-fn a_check_that_may_not_take_the_service_s_rights_says_what_it_did_not_judge_as_root() {
+fn a_check_that_cannot_switch_user_reports_what_it_skipped_as_root() {
     let deployment = Deployment::init(1);
     let data_dir = deployment.file("data/site-1");
     std::fs::create_dir_all(&data_dir).unwrap();
@@ -151,7 +154,7 @@ fn a_check_that_may_not_take_the_service_s_rights_says_what_it_did_not_judge_as_
         .arg(deployment.site_file(1))
         .output()
         .expect("setpriv runs");
-    let told = done(&checked);
-    assert!(told.contains("cannot switch to user 54321"), "{told}");
-    assert!(told.ends_with("valid\n"), "{told}");
+    let output = done(&checked);
+    assert!(output.contains("cannot switch to user 54321"), "{output}");
+    assert!(output.ends_with("valid\n"), "{output}");
 }

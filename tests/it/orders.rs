@@ -1,5 +1,5 @@
-//! Orders at WeChat Pay, whose payers act on what the switch shows them: the switch and the
-//! simulated service, which share no code.
+//! WeChat Pay orders, which payers pay through an offer: the switch and the simulated provider,
+//! which share no code.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tests::gateway::now_ms;
 use tests::{Caller, Deployment, Process, Provider, Wallet, done, wait_until};
 
-/// One site that sends its orders to the simulated service, and the service.
+/// A simulated provider, and one site that sends its orders there.
 pub struct World {
     pub wallet: Wallet,
     pub caller: Caller,
@@ -24,7 +24,7 @@ impl World {
     pub fn start(plan: &str) -> Self {
         let deployment = Deployment::init(1);
         let wallet = deployment.wallet(Provider::WeChat, plan);
-        // Payers who are quick are asked about soon.
+        // Waiting payments are queried soon, for the quick payers.
         deployment.connect(&wallet, "order").set("payer_plan_ms", [500]);
         deployment.route(["QR_CODE", "WALLET"], [2]);
         deployment.receive_callbacks();
@@ -39,14 +39,14 @@ impl World {
         site
     }
 
-    pub fn order(&self, no: &str, method: &str, life_ms: u64) -> Value {
+    pub fn order(&self, id: &str, method: &str, life_ms: u64) -> Value {
         self.caller
-            .pay(no, json!({ "method": method, "scene": "APP", "time_expire": now_ms() + life_ms }))
+            .pay(id, json!({ "method": method, "scene": "APP", "time_expire": now_ms() + life_ms }))
     }
 
     /// An order from a web page, with one more field about the payer.
-    fn web_order(&self, no: &str, (field, value): (&str, &str)) -> Value {
-        self.caller.pay(no, json!({ "method": "WALLET", "scene": "WEB", field: value }))
+    fn web_order(&self, id: &str, (field, value): (&str, &str)) -> Value {
+        self.caller.pay(id, json!({ "method": "WALLET", "scene": "WEB", field: value }))
     }
 }
 
@@ -88,7 +88,7 @@ fn a_refund_that_needs_a_person_is_shown_with_its_amount_and_what_to_do() {
     let mut switch = world.serve();
     world.order("paid", "QR_CODE", 600_000);
     world.caller.ends("paid", "PAID");
-    let admin = |words: &[&str]| done(&world.deployment.admin(words));
+    let admin = |args: &[&str]| done(&world.deployment.admin(args));
     let is_stuck = || admin(&["status"]).contains("refunds are blocked");
     assert!(!is_stuck());
 
@@ -109,9 +109,9 @@ fn a_refund_that_needs_a_person_is_shown_with_its_amount_and_what_to_do() {
     assert!(switch.stop().success());
 }
 
-/// Each request holds a connection until it is answered, and each connection is an open file.
+/// Each request holds a connection until its response, and each connection is an open file.
 #[test]
-fn a_slow_service_gets_all_orders_whatever_the_soft_limit_on_open_files() {
+fn a_slow_provider_gets_all_orders_whatever_the_soft_limit_on_open_files() {
     let world = World::start("--latency=2s\n--payer-after=1s\n--payer-never=100%\n");
     let (deployment, mut limited) = (&world.deployment, Command::new("sh"));
     let site = deployment.site_command(1);
@@ -121,15 +121,15 @@ fn a_slow_service_gets_all_orders_whatever_the_soft_limit_on_open_files() {
     deployment.wait_providers();
     deployment.assign("*", &world.wallet);
 
-    let numbers: Vec<String> = (0..100).map(|at| format!("slow-{at}")).collect();
+    let ids: Vec<String> = (0..100).map(|at| format!("slow-{at}")).collect();
     std::thread::scope(|scope| {
-        for no in &numbers {
-            scope.spawn(|| world.order(no, "QR_CODE", 600_000));
+        for id in &ids {
+            scope.spawn(|| world.order(id, "QR_CODE", 600_000));
         }
     });
-    for no in &numbers {
-        let told = world.caller.processed(no);
-        assert_eq!(told["state"], "WAIT_PAYER", "{told}");
+    for id in &ids {
+        let payment = world.caller.processed(id);
+        assert_eq!(payment["state"], "WAIT_PAYER", "{payment}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Far more than a deliberately small switch can take: untimed.
+//! Sends far more than a deliberately small switch can take. These tests do not measure time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,32 +19,32 @@ const OUTSTANDING_MAX: u64 = 100;
 const CONNECTION_MAX: u64 = 64;
 const INBOX_MAX: u64 = 16;
 
-fn number(connection: u64, at: u64) -> String {
+fn order_id(connection: u64, at: u64) -> String {
     format!("ov-{connection}-{at}")
 }
 
-/// Sends numbers all at once; the answer of each, which comes exactly once.
-async fn offer(
+/// Sends these orders all at once, and returns their responses. Each must come exactly once.
+async fn send_burst(
     gateway: &mut Gateway,
     m: &Merchant,
     connection: u64,
-    numbers: &BTreeSet<u64>,
+    indices: &BTreeSet<u64>,
 ) -> BTreeMap<u64, OrderReply> {
     let mut frames = Vec::new();
-    for at in numbers {
-        frames.extend(signed_pay(m, &pay(m, &number(connection, *at), 100), *at));
+    for at in indices {
+        frames.extend(signed_pay(m, &pay(m, &order_id(connection, *at), 100), *at));
     }
     gateway.write(&frames).await;
-    let mut answers = BTreeMap::new();
-    for _ in numbers {
+    let mut responses = BTreeMap::new();
+    for _ in indices {
         let (header, body) = gateway.read().await.unwrap();
         let reply = OrderReply::decode(&body).unwrap();
-        assert!(answers.insert(header.correlation, reply).is_none(), "answered twice");
+        assert!(responses.insert(header.correlation, reply).is_none(), "answered twice");
     }
-    answers
+    responses
 }
 
-/// Watches the gauges until told to stop; the highest seen of each.
+/// Watches the gauges until `stop` is set, and returns the peak of each.
 fn watch(deployment: &Deployment, stop: &AtomicBool) -> [u64; 2] {
     let mut highest = [0; 2];
     while !stop.load(Ordering::Relaxed) {
@@ -57,7 +57,7 @@ fn watch(deployment: &Deployment, stop: &AtomicBool) -> [u64; 2] {
 }
 
 #[test]
-fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
+fn excess_requests_are_rejected_with_a_code_and_nothing_admitted_is_lost() {
     let deployment = Deployment::init(20);
     // One of two gateways may have half of them.
     let all = 2 * OUTSTANDING_MAX;
@@ -69,10 +69,10 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
     let _channel = deployment.channel(&["--latency", "50ms"]);
     let switch = deployment.serve();
     let merchants: Vec<_> = (0..CONNECTIONS as usize).map(|at| merchant(&deployment, at)).collect();
-    let (stop, mut refusals) = (AtomicBool::new(false), BTreeMap::<Code, u64>::new());
+    let (stop, mut rejections) = (AtomicBool::new(false), BTreeMap::<Code, u64>::new());
     std::thread::scope(|scope| {
         let watching = scope.spawn(|| watch(&deployment, &stop));
-        let ends = SetAtEnd(&stop);
+        let ends = SetOnDrop(&stop);
         run(async {
             let mut left: Vec<BTreeSet<u64>> =
                 (0..CONNECTIONS).map(|_| (0..PAYS).collect()).collect();
@@ -84,18 +84,19 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
             for round in 0..1_000 {
                 let offered = gateways.iter_mut().zip(&merchants).zip(&left).enumerate();
                 let offered = offered.map(|(connection, ((gateway, m), left))| {
-                    offer(gateway, m, connection as u64, left)
+                    send_burst(gateway, m, connection as u64, left)
                 });
-                // First one alone: together they may reach the gateway's limit before their own.
-                let answers = join(offered.take(if round == 0 { 1 } else { usize::MAX })).await;
+                // One connection goes first, since together they may hit the gateway's limit before
+                // their own.
+                let responses = join(offered.take(if round == 0 { 1 } else { usize::MAX })).await;
                 let mut wait_ms = 0;
-                for (connection, answers) in answers.into_iter().enumerate() {
-                    for (at, reply) in answers {
+                for (connection, responses) in responses.into_iter().enumerate() {
+                    for (at, reply) in responses {
                         if reply.code == Code::Ok {
                             left[connection].remove(&at);
                             continue;
                         }
-                        *refusals.entry(reply.code).or_default() += 1;
+                        *rejections.entry(reply.code).or_default() += 1;
                         assert!(reply.retry_after_ms > 0, "{reply:?}");
                         assert_eq!((reply.state, reply.transaction_id), (OrderState::None, None));
                         wait_ms = wait_ms.max(reply.retry_after_ms);
@@ -113,11 +114,11 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
         assert!(in_flight <= OUTSTANDING_MAX && inbox <= INBOX_MAX, "{in_flight}, {inbox}");
     });
     let expected = [Code::Overloaded, Code::TooManyInFlight, Code::ChannelUnavailable];
-    assert!(refusals.keys().all(|code| expected.contains(code)), "{refusals:?}");
+    assert!(rejections.keys().all(|code| expected.contains(code)), "{rejections:?}");
     for code in [Code::TooManyInFlight, Code::ChannelUnavailable] {
-        assert!(refusals.contains_key(&code), "not overloaded: {refusals:?}");
+        assert!(rejections.contains_key(&code), "not overloaded: {rejections:?}");
     }
-    for (code, count) in &refusals {
+    for (code, count) in &rejections {
         let shown =
             deployment.labelled_metric("refusals_total", &format!("code=\"{}\"", code.name()));
         assert_eq!(shown, *count, "{code:?}");
@@ -132,7 +133,7 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
         for connection in 0..CONNECTIONS {
             let m = &merchants[connection as usize];
             for at in 0..PAYS {
-                let no = OutTradeNo::parse(number(connection, at).as_bytes()).unwrap();
+                let no = OutTradeNo::parse(order_id(connection, at).as_bytes()).unwrap();
                 let query = signed_order(m, kind::QUERY, OrderRef::OutTradeNo(no), 1);
                 let found = gateway.order(&query).await;
                 assert_eq!((found.code, found.state), (Code::Ok, OrderState::Paid), "{no:?}");
@@ -145,10 +146,11 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
     assert!(switch.stop().success());
 }
 
-/// The generator's two windows let the site refuse nothing: all else would wait in the generator.
+/// The generator's two windows are too small to cause rejections: any excess waits in the
+/// generator.
 #[test]
 #[ignore = "needs the CPU, because a starved site never throttles: .ci/run tests"]
-fn a_site_that_stays_behind_tells_gateways_to_send_less() {
+fn a_site_that_stays_behind_throttles_its_gateways() {
     let deployment = Deployment::init(20).with_production_log();
     deployment.set("worker.queue_delay_max_ms", 100);
     let _channel = deployment.channel(&[]);
@@ -173,7 +175,7 @@ fn a_site_that_stays_behind_tells_gateways_to_send_less() {
     assert!(switch.stop().success());
 }
 
-/// All of them at the same time, on this thread.
+/// Runs the futures concurrently on this thread.
 async fn join<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let mut waiting: Vec<_> = futures.map(Box::pin).collect();
     let mut done: Vec<Option<T>> = waiting.iter().map(|_| None).collect();
@@ -208,8 +210,8 @@ fn a_burst_larger_than_a_block_is_written_in_parts() {
     let m = merchant(&deployment, 0);
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        let answers = offer(&mut gateway, &m, 9, &(0..3_000).collect()).await;
-        for (at, reply) in answers {
+        let responses = send_burst(&mut gateway, &m, 9, &(0..3_000).collect()).await;
+        for (at, reply) in responses {
             assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{at}: {reply:?}");
         }
     });
@@ -218,9 +220,9 @@ fn a_burst_larger_than_a_block_is_written_in_parts() {
 }
 
 /// Ends a thread that its scope waits for, also after a panic.
-struct SetAtEnd<'a>(&'a AtomicBool);
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for SetAtEnd<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -11,7 +11,7 @@ use tests::gateway::now_ms;
 use tests::http::send;
 use tests::{Caller, Deployment, Process, Settings, done, text, wait_until};
 
-/// The example prints each call with its answer, and loses the answer if a field is "lost".
+/// A patch that makes the example print each call, and drop the response if a field is "lost".
 const WATCHED: (&str, &str) = (
     "        self.send_response(200)\n",
     "        call = [self.command, self.path, asked, json.loads(body)]\n\
@@ -55,11 +55,11 @@ impl World {
         Self::with(&[WATCHED])
     }
 
-    /// With these replacements in the example's code.
+    /// Starts with these replacements in the example's code.
     fn with(changes: &[(&str, &str)]) -> Self {
         let (example, deployment) = (Example::start(changes), with_keys());
         let add = |product, method| add_channel(&deployment, product, method, &example.url());
-        // Payers are not asked about for an hour: only a notice can tell that they have paid.
+        // Waiting payments are not queried for an hour, so only a callback can report them as paid.
         let hour = [3_600_000];
         add("charge", CHARGE).set("authorise_max_h", 1);
         add("order", ORDER).set("payer_plan_ms", hour);
@@ -74,64 +74,64 @@ impl World {
     }
 
     /// Sends a payment, with further or other fields.
-    fn pay(&self, no: &str, method: &str, fields: Value) -> Value {
+    fn pay(&self, id: &str, method: &str, fields: Value) -> Value {
         let own = json!({ "method": method, "scene": "POS", "payer_token": "payer-4711" });
-        self.caller.pay(no, with(own, fields))
+        self.caller.pay(id, with(own, fields))
     }
 
-    /// Method, path, request and answer of each call that the service has got.
+    /// Returns the method, path, request and response of each call that the provider received.
     fn calls(&self) -> Vec<Value> {
         let printed = self.example.printed();
         let lines = printed.lines().filter_map(|line| line.split_once("CALL "));
         lines.filter_map(|(_, call)| serde_json::from_str(call).ok()).collect()
     }
 
-    /// The only charge of a payment, as the service has got it.
-    fn charge(&self, no: &str) -> Value {
-        let of_payment = || self.calls().into_iter().filter(|call| call[2]["out_trade_no"] == no);
+    /// The only charge of a payment, as the provider received it.
+    fn charge(&self, id: &str) -> Value {
+        let of_payment = || self.calls().into_iter().filter(|call| call[2]["out_trade_no"] == id);
         wait_until("the service has the charge", || of_payment().count() > 0);
-        assert_eq!(of_payment().count(), 1, "{no} is charged once");
+        assert_eq!(of_payment().count(), 1, "{id} is charged once");
         of_payment().next().unwrap()
     }
 
-    /// The state of a payment's charge at the service.
-    fn at_service(&self, no: &str) -> Value {
-        self.example.call("GET", self.charge(no)[1].as_str().unwrap(), "")
+    /// The state of a payment's charge at the provider.
+    fn at_provider(&self, id: &str) -> Value {
+        self.example.call("GET", self.charge(id)[1].as_str().unwrap(), "")
     }
 
-    /// The answers to the calls with this method, below the path of a payment's charge.
-    fn answers(&self, no: &str, method: &str, below: &str) -> Vec<Value> {
-        let path = format!("{}/{below}", self.charge(no)[1].as_str().unwrap());
+    /// The responses to the calls with this method, below the path of a payment's charge.
+    fn responses(&self, id: &str, method: &str, below: &str) -> Vec<Value> {
+        let path = format!("{}/{below}", self.charge(id)[1].as_str().unwrap());
         let fits = |call: &Value| call[0] == method && call[1].as_str().unwrap().starts_with(&path);
         self.calls().into_iter().filter(fits).map(|mut call| call[3].take()).collect()
     }
 
-    /// Refunds a part. The answer is lost, so a query must find the refund.
-    fn refunds(&self, no: &str) {
-        let refund = format!("{no}/refunds/r-1");
-        self.caller.ask("PUT", &refund, r#"{"amount": 250, "currency": "CNY", "reason": "lost"}"#);
-        let told = self.caller.reaches(&refund, "SUCCESS");
-        let done = &self.answers(no, "PUT", "refunds")[0];
-        assert_eq!((&done["amount"], &done["channel_ref"]), (&json!(250), &told["channel_ref"]));
-        assert_eq!(self.caller.get(no)["refunded"], 250);
+    /// Refunds a part. The response is lost, so a query must find the refund.
+    fn refunds(&self, id: &str) {
+        let refund = format!("{id}/refunds/r-1");
+        self.caller.send("PUT", &refund, r#"{"amount": 250, "currency": "CNY", "reason": "lost"}"#);
+        let result = self.caller.reaches(&refund, "SUCCESS");
+        let done = &self.responses(id, "PUT", "refunds")[0];
+        assert_eq!((&done["amount"], &done["channel_ref"]), (&json!(250), &result["channel_ref"]));
+        assert_eq!(self.caller.get(id)["refunded"], 250);
     }
 
     /// Closes a payment, and lets its payer pay all the same.
-    fn is_paid_after_its_close(&self, no: &str) {
-        assert_ne!(self.caller.impatient().post(&format!("{no}/close"))["state"], "CLOSED");
-        assert_eq!(self.example.pay(&self.at_service(no)["offer"]), "SUCCESS");
-        self.caller.reaches(no, "CLOSED");
-        let back = self.answers(no, "PUT", "refunds");
+    fn is_paid_after_its_close(&self, id: &str) {
+        assert_ne!(self.caller.impatient().post(&format!("{id}/close"))["state"], "CLOSED");
+        assert_eq!(self.example.pay(&self.at_provider(id)["offer"]), "SUCCESS");
+        self.caller.reaches(id, "CLOSED");
+        let back = self.responses(id, "PUT", "refunds");
         assert_eq!((&back[0]["status"], &back[0]["amount"]), (&json!("SUCCESS"), &json!(1_250)));
-        assert_eq!(self.answers(no, "POST", "reverse"), [] as [Value; 0]);
+        assert_eq!(self.responses(id, "POST", "reverse"), [] as [Value; 0]);
     }
 
     fn charges(&self) {
         self.pay("paid", CHARGE, json!({"tags": {"subject": "茶 50%"}, "client_ip": "192.0.2.7"}));
-        let (told, charge) = (self.caller.reaches("paid", "PAID"), self.charge("paid"));
-        assert_eq!(told["channel_ref"], charge[3]["channel_ref"]);
-        let heard = ["payer_token", "client_ip", "tags"].map(|field| &charge[2][field]);
-        assert_eq!(json!(heard), json!(["payer-4711", "192.0.2.7", {"subject": "茶 50%"}]));
+        let (result, charge) = (self.caller.reaches("paid", "PAID"), self.charge("paid"));
+        assert_eq!(result["channel_ref"], charge[3]["channel_ref"]);
+        let received = ["payer_token", "client_ip", "tags"].map(|field| &charge[2][field]);
+        assert_eq!(json!(received), json!(["payer-4711", "192.0.2.7", {"subject": "茶 50%"}]));
         self.refunds("paid");
 
         self.pay("poor", CHARGE, json!({"payer_token": "poor"}));
@@ -139,29 +139,29 @@ impl World {
         self.pay("unanswered", CHARGE, json!({"device_id": "lost"}));
         assert_eq!(
             self.caller.reaches("unanswered", "PAID")["channel_ref"],
-            self.at_service("unanswered")["channel_ref"]
+            self.at_provider("unanswered")["channel_ref"]
         );
         self.pay("given-up", IMPATIENT_CHARGE, json!({"payer_token": "slow"}));
         self.caller.reaches("given-up", "FAILED");
-        assert_eq!(self.at_service("given-up")["status"], "REVERSED");
+        assert_eq!(self.at_provider("given-up")["status"], "REVERSED");
     }
 
     fn authorisations(&self) {
         let manual = || json!({"capture": "manual"});
-        let capture = |no: &str, amount: i64| {
+        let capture = |id: &str, amount: i64| {
             let body = json!({"amount": amount, "currency": "CNY"}).to_string();
-            self.caller.ask("POST", &format!("{no}/capture"), &body).json()
+            self.caller.send("POST", &format!("{id}/capture"), &body).json()
         };
         assert_eq!(self.pay("shipped", ORDER, manual())["code"], "NO_ROUTE");
         self.pay("shipped", CHARGE, json!({"capture": "manual", "device_id": "lost"}));
         self.caller.reaches("shipped", "AUTHORISED");
-        assert_eq!(self.at_service("shipped")["status"], "AUTHORISED");
+        assert_eq!(self.at_provider("shipped")["status"], "AUTHORISED");
         let explained = text(&self.deployment.admin(&["explain", "shipped"]));
         assert!(explained.contains("awaiting capture"), "{explained}");
         assert_eq!(capture("shipped", 1_251)["code"], "INVALID_AMOUNT");
         capture("shipped", 1_000);
         assert_eq!(self.caller.reaches("shipped", "PAID")["amount"], 1_000);
-        assert_eq!(self.at_service("shipped")["amount"], 1_000);
+        assert_eq!(self.at_provider("shipped")["amount"], 1_000);
         assert_eq!(capture("shipped", 1_000)["replayed"], true);
         self.refunds("shipped");
 
@@ -169,7 +169,7 @@ impl World {
         self.caller.reaches("voided", "AUTHORISED");
         self.caller.post("voided/close");
         self.caller.reaches("voided", "CLOSED");
-        assert_eq!(self.at_service("voided")["status"], "REVERSED");
+        assert_eq!(self.at_provider("voided")["status"], "REVERSED");
         assert_eq!(capture("voided", 1)["code"], "NOT_PAID");
     }
 
@@ -192,17 +192,17 @@ impl World {
 
         self.pay("closed", ORDER, Value::Null);
         let offer = &self.caller.reaches("closed", "WAIT_PAYER")["offer"];
-        // A notice counts only with the token.
+        // A callback counts only with the token.
         let charge = self.charge("closed");
-        let notice = charge[2]["notice"].as_str().unwrap().strip_prefix("http://").unwrap();
-        let (address, path) = notice.split_at(notice.find('/').unwrap());
+        let callback = charge[2]["notice"].as_str().unwrap().strip_prefix("http://").unwrap();
+        let (address, path) = callback.split_at(callback.find('/').unwrap());
         let mut paid = charge[3].clone();
         paid["status"] = "SUCCESS".into();
         let wrong = [("Authorization", &*format!("Bearer {TOKEN}0"))];
         assert_eq!(send(address, "POST", path, &wrong, &paid.to_string()).unwrap().status, 401);
         self.caller.post("closed/close");
         self.caller.reaches("closed", "CLOSED");
-        assert_eq!(self.answers("closed", "PUT", "refunds"), [] as [Value; 0]);
+        assert_eq!(self.responses("closed", "PUT", "refunds"), [] as [Value; 0]);
         assert_eq!(self.example.pay(offer), "DECLINED");
 
         self.pay("unseen", ORDER, json!({"device_id": "lost"}));
@@ -221,7 +221,7 @@ impl World {
         let slow = json!({"payer_token": "slow"});
         self.pay("confirmed", IRREVERSIBLE_CHARGE, slow.clone());
         assert_eq!(self.caller.reaches("confirmed", "WAIT_PAYER")["offer"], Value::Null);
-        self.example.pay(&self.at_service("confirmed")["offer"]);
+        self.example.pay(&self.at_provider("confirmed")["offer"]);
         self.caller.reaches("confirmed", "PAID");
 
         self.pay("too-late", IRREVERSIBLE_CHARGE, slow);
@@ -231,7 +231,7 @@ impl World {
         let brief = json!({"payer_token": "slow", "time_expire": now_ms() + 3_000});
         self.pay("expired", IRREVERSIBLE_CHARGE, brief);
         assert_eq!(self.caller.reaches("expired", "CLOSED")["reason"], "EXPIRED");
-        assert_eq!(self.answers("expired", "POST", "reverse"), [] as [Value; 0]);
+        assert_eq!(self.responses("expired", "POST", "reverse"), [] as [Value; 0]);
     }
 
     fn irreversible_orders(&self) {
@@ -241,10 +241,10 @@ impl World {
 
         self.pay("abandoned", IRREVERSIBLE_ORDER, json!({"time_expire": now_ms() + 3_000}));
         self.caller.reaches("abandoned", "CLOSED");
-        assert_eq!(self.at_service("abandoned")["status"], "REVERSED");
+        assert_eq!(self.at_provider("abandoned")["status"], "REVERSED");
     }
 
-    /// Lets a third-party tool hold each call against the OpenAPI file.
+    /// Lets a third-party tool validate each call against the OpenAPI file.
     fn calls_are_as_published(&self) {
         let python = tests::python();
         let calls = self.deployment.file("calls.json");
@@ -276,20 +276,24 @@ fn both_products_pay_query_refund_and_close_with_and_without_reversals() {
 fn the_token_crosses_no_network_in_the_clear() {
     let deployment = with_keys();
     let channel = add_channel(&deployment, "charge", CHARGE, "http://pay.invalid");
-    let refused = deployment.check(1);
-    assert!(!refused.status.success() && text(&refused).contains("access"), "{}", text(&refused));
+    let rejected = deployment.check(1);
+    assert!(
+        !rejected.status.success() && text(&rejected).contains("access"),
+        "{}",
+        text(&rejected)
+    );
     channel.set("access", ["https://pay.invalid"]);
     done(&deployment.check(1));
 }
 
 #[test]
-fn only_a_service_of_your_own_says_whether_it_reverses() {
+fn only_an_http_channel_can_set_reversible() {
     let deployment = with_keys();
     let channel = add_channel(&deployment, "charge", CHARGE, "https://pay.invalid");
     channel.set("reversible", false);
     done(&deployment.check(1));
     let valid = deployment.read("site-1.toml");
-    for (changes, refusal) in [
+    for (changes, rejection) in [
         (json!({ "reversible": "no" }), "boolean"),
         (json!({ "authorise_max_h": 1 }), "authorise_max_h"),
         (json!({ "fence_on_cancel": false }), "fence_on_cancel: not allowed for kind"),
@@ -298,8 +302,8 @@ fn only_a_service_of_your_own_says_whether_it_reverses() {
         for (key, value) in changes.as_object().unwrap() {
             channel.set(key, value.clone());
         }
-        let told = text(&deployment.check(1));
-        assert!(told.contains(refusal), "{told}");
+        let result = text(&deployment.check(1));
+        assert!(result.contains(rejection), "{result}");
         deployment.write("site-1.toml", &valid);
     }
 }
@@ -325,10 +329,11 @@ fn the_manuals_commands_pay_and_examine() {
         tests::binaries().display()
     );
     let mut bash = Command::new("timeout");
-    let told = done(&bash.args(["120", "bash", "-c", &script]).current_dir(root).output().unwrap());
-    assert!(told.contains(r#""state":"PAID""#), "{told}");
+    let result =
+        done(&bash.args(["120", "bash", "-c", &script]).current_dir(root).output().unwrap());
+    assert!(result.contains(r#""state":"PAID""#), "{result}");
     let (_, shown) = blocks().find(|(_, text)| text.starts_with("All IDs")).unwrap();
-    assert!(told.contains(shown.split_once('\n').unwrap().1), "{told}");
+    assert!(result.contains(shown.split_once('\n').unwrap().1), "{result}");
 }
 
 #[test]
@@ -345,14 +350,14 @@ fn a_long_id_finds_its_payment_and_a_bad_field_is_named() {
     let world = World::with(&[(WATCHED.0, &changed)]);
     world.pay("with-uuid", CHARGE, Value::Null);
     world.caller.reaches("with-uuid", "PAID");
-    let admin = |words: &[&str]| text(&world.deployment.admin(words));
+    let admin = |args: &[&str]| text(&world.deployment.admin(args));
     assert!(admin(&["explain", ID]).contains("with-uuid"));
-    let found = || world.caller.ask("GET", &format!("/v1/payments/M000001?ref={ID}"), "").body;
+    let found = || world.caller.send("GET", &format!("/v1/payments/M000001?ref={ID}"), "").body;
     wait_until("the books have it", || found().contains("with-uuid"));
 
     let longest = "7".repeat(32);
     world.pay(&longest, CHARGE, json!({ "amount": 7 }));
-    world.switch.says("the field `currency`");
+    world.switch.wait_log("the field `currency`");
     assert!(admin(&["explain", &longest]).contains("the field `currency`"));
     assert!(admin(&["explain", &format!("{longest}7")]).contains("not found"));
 }

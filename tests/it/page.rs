@@ -1,4 +1,4 @@
-//! The console in a real browser. This file has its first page while sites die.
+//! The console in a real browser. This file tests its overview while sites die.
 
 mod actions;
 mod back_office;

@@ -25,12 +25,12 @@ fn move_to(endpoint: &quinn::Endpoint, address: &str) {
     endpoint.rebind(UdpSocket::bind((address, 0)).unwrap()).unwrap();
 }
 
-fn front(deployment: &Deployment) -> SocketAddr {
+fn site_address(deployment: &Deployment) -> SocketAddr {
     deployment.address("gateway", "listen").parse().unwrap()
 }
 
 #[test]
-fn a_merchant_s_addresses_hold_for_connections_that_move() {
+fn a_merchants_allowlist_holds_for_migrating_connections() {
     let deployment = Deployment::init(20);
     deployment.settings("merchants.toml").set("merchants[0].addresses", ["127.0.0.1"]);
     let _channel = deployment.channel(&[]);
@@ -38,8 +38,8 @@ fn a_merchant_s_addresses_hold_for_connections_that_move() {
     let m = merchant(&deployment, 0);
     run(async {
         let endpoint = gateway_at(&deployment, "127.0.0.1");
-        let quic = endpoint.connect(front(&deployment), SITE).unwrap().await.unwrap();
-        let mut gateway = Gateway::greeted(quic).await;
+        let quic = endpoint.connect(site_address(&deployment), SITE).unwrap().await.unwrap();
+        let mut gateway = Gateway::from_connection(quic).await;
         let moves = [
             ("127.0.0.1", Code::Ok),
             // A NAT that forgot the port.
@@ -56,7 +56,7 @@ fn a_merchant_s_addresses_hold_for_connections_that_move() {
 
         // A connection that claims another address has to prove it anew.
         let endpoint = gateway_at(&deployment, "127.0.0.2");
-        let quic = endpoint.connect(front(&deployment), SITE).unwrap().await.unwrap();
+        let quic = endpoint.connect(site_address(&deployment), SITE).unwrap().await.unwrap();
         let mut control = quic.accept_uni().await.unwrap();
         assert_eq!(frame(&mut control).await.unwrap().0.kind, kind::HELLO);
         let (mut send, mut recv) = quic.open_bi().await.unwrap();
@@ -66,24 +66,24 @@ fn a_merchant_s_addresses_hold_for_connections_that_move() {
         let reply = protocol::message::OrderReply::decode(&body).unwrap();
         assert_eq!(reply.code, Code::Draining, "{reply:?}");
         while frame(&mut control).await.unwrap().0.kind != kind::GOAWAY {}
-        let quic = endpoint.connect(front(&deployment), SITE).unwrap().await.unwrap();
-        let mut gateway = Gateway::greeted(quic).await;
+        let quic = endpoint.connect(site_address(&deployment), SITE).unwrap().await.unwrap();
+        let mut gateway = Gateway::from_connection(quic).await;
         let reply = gateway.order(&signed_pay(&m, &pay(&m, "arrived", 100), 1)).await;
         assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
     });
 }
 
 /// Every path carries packets of this size.
-const CARRIES: usize = 1_200;
+const MIN_MTU: usize = 1_200;
 
-/// A tunnel to `to` that drops packets larger than [`CARRIES`], and the size of the first packet
+/// A tunnel to `to` that drops packets larger than [`MIN_MTU`], and the size of the first packet
 /// that came back.
 async fn tunnel(to: SocketAddr) -> (SocketAddr, Arc<OnceLock<usize>>) {
     let inside = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let outside = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     outside.connect(to).await.unwrap();
     let (address, first) = (inside.local_addr().unwrap(), Arc::new(OnceLock::new()));
-    let answered = Arc::clone(&first);
+    let first_size = Arc::clone(&first);
     tokio::spawn(async move {
         let (mut up, mut down) = ([0; 2_048], [0; 2_048]);
         let mut client = None;
@@ -91,13 +91,13 @@ async fn tunnel(to: SocketAddr) -> (SocketAddr, Arc<OnceLock<usize>>) {
             tokio::select! {
                 Ok((len, from)) = inside.recv_from(&mut up) => {
                     client = Some(from);
-                    if len <= CARRIES {
+                    if len <= MIN_MTU {
                         outside.send(&up[..len]).await.unwrap();
                     }
                 }
                 Ok(len) = outside.recv(&mut down) => {
-                    answered.get_or_init(|| len);
-                    if let Some(client) = client.filter(|_| len <= CARRIES) {
+                    first_size.get_or_init(|| len);
+                    if let Some(client) = client.filter(|_| len <= MIN_MTU) {
                         inside.send_to(&down[..len], client).await.unwrap();
                     }
                 }
@@ -112,18 +112,18 @@ fn a_gateway_behind_a_tunnel_is_served() {
     let (deployment, _channel, _switch) = Deployment::serving(20);
     let m = merchant(&deployment, 0);
     run(async {
-        let (relay, first) = tunnel(front(&deployment)).await;
+        let (relay, first) = tunnel(site_address(&deployment)).await;
         let endpoint = gateway_at(&deployment, "127.0.0.1");
         let quic = endpoint.connect(relay, SITE).unwrap().await.unwrap();
-        let mut gateway = Gateway::greeted(quic).await;
+        let mut gateway = Gateway::from_connection(quic).await;
         let reply = gateway.order(&signed_pay(&m, &pay(&m, "tunnel", 100), 1)).await;
         assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
-        assert!(first.get().is_some_and(|len| *len <= CARRIES), "{first:?}");
+        assert!(first.get().is_some_and(|len| *len <= MIN_MTU), "{first:?}");
     });
 }
 
 #[test]
-fn the_kernel_s_bound_on_buffers_is_told_as_it_is() {
+fn the_kernels_buffer_limit_is_reported_accurately() {
     let bound = std::fs::read_to_string("/proc/sys/net/core/rmem_max").unwrap();
     let bound_kib = bound.trim().parse::<u64>().unwrap() / 1_024;
     let deployment = Deployment::init(20);
@@ -131,11 +131,11 @@ fn the_kernel_s_bound_on_buffers_is_told_as_it_is() {
     deployment.set("gateway.udp_buffer_kib", more);
     let note = format!("{bound_kib} KiB of UDP receive buffer instead of {more};");
     let switch = deployment.serve();
-    switch.says(&note);
+    switch.wait_log(&note);
     switch.kill();
     deployment.set("gateway.udp_buffer_kib", bound_kib);
     let before = deployment.read("switch.out").len();
     let switch = deployment.serve();
-    let said = switch.printed()[before..].to_owned();
-    assert!(!said.contains("UDP receive buffer"), "{said}");
+    let logged = switch.printed()[before..].to_owned();
+    assert!(!logged.contains("UDP receive buffer"), "{logged}");
 }

@@ -2,7 +2,7 @@
 
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::{OrderRef, kind};
-use tests::gateway::{Gateway, by_no, merchant, pay, signed_order, signed_pay, signed_refund};
+use tests::gateway::{Gateway, by_id, merchant, pay, signed_order, signed_pay, signed_refund};
 use tests::{Deployment, done};
 
 use crate::run;
@@ -23,16 +23,16 @@ fn a_payment_is_paid_queried_refunded_and_explained() {
         let id = paid.transaction_id.unwrap();
         assert_eq!(id.to_string().len(), 18);
 
-        // The same request again: the stored outcome.
+        // A repeated request gets the stored outcome.
         let again = gateway.order(&signed_pay(&m, &order, 2)).await;
         assert_eq!((again.state, again.replayed), (OrderState::Paid, true));
         assert_eq!(again.transaction_id, Some(id));
-        // The same number with another amount: a conflict that reveals nothing of the payment.
+        // The same order ID with another amount is a conflict that reveals nothing of the payment.
         let other = pay(&m, "order-1", 1);
         let conflict = gateway.order(&signed_pay(&m, &other, 3)).await;
         assert_eq!((conflict.code, conflict.transaction_id), (Code::IdempotencyConflict, None));
 
-        for order in [by_no("order-1"), OrderRef::TransactionId(id)] {
+        for order in [by_id("order-1"), OrderRef::TransactionId(id)] {
             let found = gateway.order(&signed_order(&m, kind::QUERY, order, 4)).await;
             assert_eq!(
                 (found.code, found.state, found.amount),
@@ -41,7 +41,7 @@ fn a_payment_is_paid_queried_refunded_and_explained() {
             assert_eq!(found.out_trade_no.as_str(), "order-1");
         }
 
-        let refund = signed_refund(&m, by_no("order-1"), "r-1", 12_000, 5);
+        let refund = signed_refund(&m, by_id("order-1"), "r-1", 12_000, 5);
         let refunded = gateway.refund(&refund).await;
         assert_eq!((refunded.code, refunded.state), (Code::Ok, RefundState::Success));
         assert_eq!((refunded.refunded, refunded.refunding), (12_000, 0));
@@ -50,14 +50,14 @@ fn a_payment_is_paid_queried_refunded_and_explained() {
             (again.state, again.replayed, again.refunded),
             (RefundState::Success, true, 12_000)
         );
-        let too_much = signed_refund(&m, by_no("order-1"), "r-2", 346, 6);
+        let too_much = signed_refund(&m, by_id("order-1"), "r-2", 346, 6);
         assert_eq!(gateway.refund(&too_much).await.code, Code::RefundExceedsPaid);
         let rest = signed_refund(&m, OrderRef::TransactionId(id), "r-3", 345, 7);
         assert_eq!(gateway.refund(&rest).await.refunded, 12_345);
 
-        let close = gateway.order(&signed_order(&m, kind::CLOSE, by_no("order-1"), 8)).await;
+        let close = gateway.order(&signed_order(&m, kind::CLOSE, by_id("order-1"), 8)).await;
         assert_eq!(close.code, Code::OrderPaid);
-        let reverse = gateway.order(&signed_order(&m, kind::REVERSE, by_no("order-1"), 9)).await;
+        let reverse = gateway.order(&signed_order(&m, kind::REVERSE, by_id("order-1"), 9)).await;
         assert_eq!(reverse.code, Code::HasRefund);
     });
     let text = done(&deployment.admin(&["explain", "M000001", "order-1"]));
@@ -78,16 +78,16 @@ fn limits_hold_over_a_restart() {
             let reply = gateway.order(&signed_pay(&m, &pay(&m, no, 5), correlation as u64)).await;
             assert_eq!(reply.state, OrderState::Paid, "{no}: {reply:?}");
         }
-        let refused = gateway.order(&signed_pay(&m, &pay(&m, "l-4", 5), 4)).await;
-        assert_eq!((refused.code, refused.state), (Code::RateLimited, OrderState::None));
-        assert!((1..=60_001).contains(&refused.retry_after_ms), "{}", refused.retry_after_ms);
+        let rejected = gateway.order(&signed_pay(&m, &pay(&m, "l-4", 5), 4)).await;
+        assert_eq!((rejected.code, rejected.state), (Code::RateLimited, OrderState::None));
+        assert!((1..=60_001).contains(&rejected.retry_after_ms), "{}", rejected.retry_after_ms);
     });
     switch.kill();
     let _switch = deployment.serve();
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        let refused = gateway.order(&signed_pay(&m, &pay(&m, "l-5", 5), 5)).await;
-        assert_eq!(refused.code, Code::RateLimited, "the limit continues where it stopped");
+        let rejected = gateway.order(&signed_pay(&m, &pay(&m, "l-5", 5), 5)).await;
+        assert_eq!(rejected.code, Code::RateLimited, "the limit continues where it stopped");
         let known = gateway.order(&signed_pay(&m, &pay(&m, "l-9", 5), 6)).await;
         assert_eq!(known.code, Code::RateLimited);
     });
@@ -95,20 +95,20 @@ fn limits_hold_over_a_restart() {
 }
 
 #[test]
-fn a_number_that_was_cancelled_before_its_pay_came_is_explained() {
+fn an_order_cancelled_before_its_payment_arrived_is_explained() {
     let deployment = Deployment::init(20);
     let _switch = deployment.serve();
     let m = merchant(&deployment, 0);
     let closed = run(async {
-        let close = signed_order(&m, kind::CLOSE, by_no("early"), 1);
+        let close = signed_order(&m, kind::CLOSE, by_id("early"), 1);
         Gateway::open(&deployment).await.order(&close).await
     });
     assert_eq!((closed.state, closed.transaction_id), (OrderState::Closed, None));
     let explain = |no| deployment.admin(&["explain", m.id.as_str(), no]);
-    let told = done(&explain("early"));
+    let story = done(&explain("early"));
     assert!(
-        told.contains("cancelled before its payment request") && told.contains("shut"),
-        "{told}"
+        story.contains("cancelled before its payment request") && story.contains("shut"),
+        "{story}"
     );
     assert!(!explain("never").status.success());
 }
@@ -118,7 +118,7 @@ fn tests_get_the_outcome_from_a_slow_provider() {
     let deployment = Deployment::init(1);
     let _running = (deployment.channel(&["--latency=2300ms"]), deployment.serve());
     let m = merchant(&deployment, 0);
-    let reply = crate::ask(&deployment, &signed_pay(&m, &pay(&m, "slow", 100), 1));
+    let reply = crate::send_one(&deployment, &signed_pay(&m, &pay(&m, "slow", 100), 1));
     assert_eq!(reply.state, OrderState::Paid);
 }
 
@@ -127,7 +127,7 @@ fn tests_find_each_payment_in_the_next_status() {
     let (deployment, _channel, _site) = Deployment::serving(1);
     let m = merchant(&deployment, 0);
     for count in 1..=10 {
-        crate::ask(&deployment, &signed_pay(&m, &pay(&m, &format!("o-{count}"), 100), 1));
+        crate::send_one(&deployment, &signed_pay(&m, &pay(&m, &format!("o-{count}"), 100), 1));
         assert_eq!(deployment.total(1, "orders"), count);
     }
 }

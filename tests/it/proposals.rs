@@ -41,32 +41,32 @@ fn commands_and_proposals_state_their_effect() {
         done(&deployment.loadgen(&["channel", "--config", &config, "--init=iso8583", &listen]));
     deployment.add(&printed[printed.find("[[channels]]").unwrap()..]);
     let _switch = deployment.serve();
-    let says = |line: &str, expected: &str| {
+    let prints = |line: &str, expected: &str| {
         let output = done(&deployment.admin_line(line));
         assert!(output.contains(expected), "{line}: {output}");
     };
-    says("account M000001 iso8583 SHOP2/T2/5411", "of M000001 go to SHOP2/T2/5411\n");
-    says("merchant create M000002", "created");
-    says("account M000002 iso8583 SHOP2/T2/5812", "also receives the payments of M000001");
-    says("account M000002 iso8583 ", "No iso8583 account takes new payments of M000002");
-    says("account * iso8583 SHOP2/T2/5999", "also receives the payments of M000001");
-    says("merchant create tea --account iso8583=SHOP2/T2/5411", "is the default account");
-    says("merchant create inn --account iso8583:b=SHOP2/T2/5411", "No iso8583 account takes");
+    prints("account M000001 iso8583 SHOP2/T2/5411", "of M000001 go to SHOP2/T2/5411\n");
+    prints("merchant create M000002", "created");
+    prints("account M000002 iso8583 SHOP2/T2/5812", "also receives the payments of M000001");
+    prints("account M000002 iso8583 ", "No iso8583 account takes new payments of M000002");
+    prints("account * iso8583 SHOP2/T2/5999", "also receives the payments of M000001");
+    prints("merchant create tea --account iso8583=SHOP2/T2/5411", "is the default account");
+    prints("merchant create inn --account iso8583:b=SHOP2/T2/5411", "No iso8583 account takes");
 
     let fallback = "of M000001 go to SHOP2/T2/5999. Warning: SHOP2/T2/5999 is the default account";
-    says("account M000001 iso8583  --propose", fallback);
-    says("account M000001 iso8583  --propose", "Once approved: New iso8583 payments");
-    says("account-proposals", fallback);
-    says("account M000001 iso8583 ", fallback);
-    says("account M000001 iso8583 ", fallback);
+    prints("account M000001 iso8583  --propose", fallback);
+    prints("account M000001 iso8583  --propose", "Once approved: New iso8583 payments");
+    prints("account-proposals", fallback);
+    prints("account M000001 iso8583 ", fallback);
+    prints("account M000001 iso8583 ", fallback);
 
     for owner in ["M000001", "*"] {
         let removal = format!("account {owner} iso8583:secnod ");
         for line in [&removal, &format!("{removal} --propose")] {
             assert_fails(&deployment.admin_line(line), 1, "no channel uses the account set");
         }
-        says(&format!("{removal}SHOP2/T2/5411"), "Warning: no channel uses the account set");
-        says(&removal, "go to SHOP2/T2/5999");
+        prints(&format!("{removal}SHOP2/T2/5411"), "Warning: no channel uses the account set");
+        prints(&removal, "go to SHOP2/T2/5999");
     }
 }
 

@@ -67,12 +67,13 @@ fn a_shop_in_python_pays_over_http_and_gets_every_webhook() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{}{}", tests::text(&output), switch.printed());
-    // Delivery is at least once, and counted after the receiver has answered.
+    // Delivery is at least once, and counted after the receiver has responded.
     tests::wait_until("every event is counted", || {
         let metrics = tests::http::get(&deployment.http_address(), "/metrics").unwrap().body;
         let name = "payswitch_http_webhooks_total{webhook=\"shop\",result=\"taken\"} ";
-        let taken = metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
-        taken >= Some(21)
+        let delivered =
+            metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+        delivered >= Some(21)
     });
     let printed = switch.printed();
     assert!([SECRET, token.trim()].iter().all(|secret| !printed.contains(secret)));

@@ -64,7 +64,7 @@ fn a_witness_relays_between_two_sites_whose_link_is_cut() {
     for merchant in one_of_each_shard(&cluster) {
         let pay = signed_pay(&merchant, &same_pay(&merchant, "cut"), 1);
         wait_until("every merchant pays at site 1", || {
-            let reply = crate::ask(&cluster.deployment, &pay);
+            let reply = crate::send_one(&cluster.deployment, &pay);
             reply.state == OrderState::Paid
         });
     }

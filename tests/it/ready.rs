@@ -3,7 +3,7 @@
 use protocol::code::{Code, OrderState};
 use protocol::message::kind;
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay};
+use tests::gateway::{Gateway, Merchant, by_id, merchant, pay, signed_order, signed_pay};
 use tests::{Deployment, Process, done, http, text, wait_until};
 
 use crate::cluster::wait_spread;
@@ -26,14 +26,14 @@ fn wait_for(deployment: &Deployment, payments: &str, queries: &str) {
     });
 }
 
-/// Answers to a new payment and to a query of an early one.
-fn answers(deployment: &Deployment, m: &Merchant, no: &str) -> (Code, OrderState) {
+/// Returns the result code of a new payment, and the queried state of an earlier one.
+fn pay_and_query(deployment: &Deployment, m: &Merchant, order_id: &str) -> (Code, OrderState) {
     run(async {
         let mut gateway = Gateway::open(deployment).await;
-        let paid = gateway.order(&signed_pay(m, &pay(m, no, 100), 1)).await;
-        let early = by_no("early");
+        let paid = gateway.order(&signed_pay(m, &pay(m, order_id, 100), 1)).await;
+        let early = by_id("early");
         let found = gateway.order(&signed_order(m, kind::QUERY, early, 2)).await;
-        assert_eq!((found.code, found.state), (Code::Ok, OrderState::Paid), "{no}");
+        assert_eq!((found.code, found.state), (Code::Ok, OrderState::Paid), "{order_id}");
         (paid.code, paid.state)
     })
 }
@@ -47,7 +47,7 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
     let channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
-    assert_eq!(answers(&deployment, &m, "early"), PAID);
+    assert_eq!(pay_and_query(&deployment, &m, "early"), PAID);
     wait_for(&deployment, "", "");
 
     faults.hold_worker(true).unwrap();
@@ -59,26 +59,26 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
     faults.disk_capacity(Some(used_bytes(&deployment))).unwrap();
     wait_until("the full disk is noticed", || is_full(&deployment));
     wait_for(&deployment, "the disk is full", "");
-    assert_eq!(answers(&deployment, &m, "full").0, Code::StorageFull);
+    assert_eq!(pay_and_query(&deployment, &m, "full").0, Code::StorageFull);
     faults.disk_capacity(None).unwrap();
     wait_for(&deployment, "", "");
-    assert_eq!(answers(&deployment, &m, "full"), PAID);
+    assert_eq!(pay_and_query(&deployment, &m, "full"), PAID);
 
     channel.kill();
     wait_for(&deployment, "shard 0 has no reachable channel", "");
-    assert_eq!(answers(&deployment, &m, "away").0, Code::ChannelUnavailable);
+    assert_eq!(pay_and_query(&deployment, &m, "away").0, Code::ChannelUnavailable);
     let channel = deployment.channel(&[]);
     wait_for(&deployment, "", "");
-    assert_eq!(answers(&deployment, &m, "away"), PAID);
+    assert_eq!(pay_and_query(&deployment, &m, "away"), PAID);
 
     channel.kill();
     let switch = maintenance_keeps_the_site_ready_and_survives_a_crash(&deployment, switch);
     let channel = deployment.channel(&[]);
     wait_until("the channel is back", || deployment.channel_is_up());
-    assert_eq!(answers(&deployment, &m, "planned").0, Code::ChannelUnavailable);
+    assert_eq!(pay_and_query(&deployment, &m, "planned").0, Code::ChannelUnavailable);
     done(&deployment.admin_line("channel undrain 1 --window now"));
     wait_for(&deployment, "", "");
-    assert_eq!(answers(&deployment, &m, "planned"), PAID);
+    assert_eq!(pay_and_query(&deployment, &m, "planned"), PAID);
     // Tomorrow's window does not excuse today's outage.
     channel.kill();
     wait_for(&deployment, "shard 0 has no reachable channel", "");
@@ -127,7 +127,7 @@ fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     wait_until("site 1 leads nothing", || cluster.leads(1)[..2] == [0, 0]);
     wait_for(&cluster.deployment, "", "");
     let m = merchant(&cluster.deployment, 0);
-    assert_eq!(answers(&cluster.deployment, &m, "early"), (Code::Ok, OrderState::Paid));
+    assert_eq!(pay_and_query(&cluster.deployment, &m, "early"), (Code::Ok, OrderState::Paid));
     let drain = |site| cluster.deployment.configured(1, "admin", &["drain", site]);
     assert!(drain("2").status.success());
     let last = drain("3");
@@ -138,6 +138,6 @@ fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
         ["2", "3"].map(|site| scope.spawn(move || drain(site))).map(|it| text(&it.join().unwrap()))
     });
     assert_eq!(both.iter().filter(|it| it.contains("free disk")).count(), 1, "{both:?}");
-    assert_eq!(answers(&cluster.deployment, &m, "later"), (Code::Ok, OrderState::Paid));
+    assert_eq!(pay_and_query(&cluster.deployment, &m, "later"), (Code::Ok, OrderState::Paid));
     faults.disk_capacity(None).unwrap();
 }

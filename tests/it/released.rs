@@ -21,9 +21,9 @@ use switch::engine::Level;
 use tests::gateway::{Gateway, Merchant, merchant, pay, signed_order, signed_pay, signed_refund};
 use tests::{Deployment, done, text, wait_until};
 
-use crate::{ask, ask_all, run};
+use crate::{run, send_all, send_one};
 
-/// Of the released data directories up to level 7.
+/// The number of shards in the released data directories up to level 7.
 const SHARDS: u64 = 64;
 
 fn unpack(archive: &str, into: &Path) {
@@ -64,7 +64,7 @@ fn records(deployment: &Deployment, kind: &str) -> Vec<Value> {
     records.map(Result::unwrap).filter(|record| record["kind"] == kind).collect()
 }
 
-/// The merchant and the number of a `begin` record.
+/// The merchant and the order ID of a `begin` record.
 fn names(begin: &Value) -> (MchId, OutTradeNo) {
     let name = |key| begin[key].as_str().unwrap().as_bytes();
     (MchId::parse(name("mch_id")).unwrap(), OutTradeNo::parse(name("out_trade_no")).unwrap())
@@ -79,15 +79,15 @@ fn owner(deployment: &Deployment, mch: MchId) -> Merchant {
     (0..2).map(|at| merchant(deployment, at)).find(|merchant| merchant.id == mch).unwrap()
 }
 
-/// The state of each payment, and the amount given back.
-fn told(
+/// The state of each payment, and the amount refunded.
+fn query_all(
     deployment: &Deployment,
     payments: &[(MchId, OutTradeNo)],
 ) -> BTreeMap<String, (OrderState, i64)> {
     let query = |(number, (mch, no)): (u64, &(MchId, OutTradeNo))| {
         signed_order(&owner(deployment, *mch), kind::QUERY, OrderRef::OutTradeNo(*no), number)
     };
-    let replies = ask_all(deployment, (1..).zip(payments).map(query));
+    let replies = send_all(deployment, (1..).zip(payments).map(query));
     assert!(replies.iter().all(|reply| reply.code == Code::Ok), "{replies:?}");
     let names = payments.iter().map(|(mch, no)| format!("{mch} {no}"));
     names.zip(replies.iter().map(|reply| (reply.state, reply.refunded))).collect()
@@ -106,10 +106,10 @@ fn in_memory(deployment: &Deployment) -> u64 {
 
 /// Raises the format level to the newest.
 fn raise(deployment: &Deployment) {
-    let said = done(&deployment.admin(&["level", "raise"]));
+    let output = done(&deployment.admin(&["level", "raise"]));
     assert!(
-        said.contains(&format!("format level {} is in force", Level::NEWEST.number())),
-        "{said}"
+        output.contains(&format!("format level {} is in force", Level::NEWEST.number())),
+        "{output}"
     );
 }
 
@@ -138,25 +138,25 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
     assert!(sum(&deployment, "checkpoint") > 0, "it starts from checkpoints");
     assert_eq!(deployment.status().unwrap()["level"]["in_force"], 1);
     wait_until("what was open has ended", || sum(&deployment, "open") == 0);
-    let before = told(&deployment, &old);
+    let before = query_all(&deployment, &old);
     let count = |wanted| before.values().filter(|(state, _)| *state == wanted).count();
     assert!(count(OrderState::Paid) > 100 && count(OrderState::Failed) > 0, "{before:?}");
     assert!(before.values().any(|(_, refunded)| *refunded > 0));
 
     raise(&deployment);
-    // It may be said twice.
+    // The command is idempotent.
     raise(&deployment);
     wait_until("old payments leave memory", || in_memory(&deployment) < 50);
     let m = merchant(&deployment, 0);
     let new = pay(&m, "new-1", 900);
-    let paid = ask(&deployment, &signed_pay(&m, &new, 1));
+    let paid = send_one(&deployment, &signed_pay(&m, &new, 1));
     assert_eq!(paid.state, OrderState::Paid);
     assert!(switch.stop().success());
 
     let _switch = deployment.serve();
     assert_eq!(sum(&deployment, "orders"), 154);
     assert!(is_at_newest_level(&deployment));
-    assert_eq!(told(&deployment, &old), before, "nothing of before is told otherwise");
+    assert_eq!(query_all(&deployment, &old), before, "nothing of before is told otherwise");
 }
 
 /// The data of the release that brought history and archives.
@@ -168,7 +168,7 @@ fn with_history() -> Deployment {
     deployment
 }
 
-/// Refunds 1 of a payment, and returns all that it has given back.
+/// Refunds one minor unit of a payment, and returns its refunded total.
 fn refund(deployment: &Deployment, (mch, no): (MchId, OutTradeNo), refund_no: &str) -> i64 {
     let request = signed_refund(&owner(deployment, mch), OrderRef::OutTradeNo(no), refund_no, 1, 1);
     run(async {
@@ -195,17 +195,17 @@ fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
     let deployment = with_history();
     let (old, oldest) = (payments(&deployment), first_refunded(&deployment));
     let amount = |refund: &Value| refund["amount"].as_i64().unwrap();
-    let given_back: i64 = records(&deployment, "refund").iter().map(amount).sum();
+    let refund_total: i64 = records(&deployment, "refund").iter().map(amount).sum();
     let switch = deployment.serve();
     assert_eq!((old.len(), sum(&deployment, "orders"), sum(&deployment, "open")), (458, 458, 8));
     assert_eq!(deployment.status().unwrap()["level"]["in_force"], 4);
     assert!(in_memory(&deployment) < 200, "most are only in the history");
     let _channel = deployment.channel(&[]);
     wait_until("what was open has ended", || sum(&deployment, "open") == 0);
-    let mut before = told(&deployment, &old);
+    let mut before = query_all(&deployment, &old);
     let count = |wanted| before.values().filter(|(state, _)| *state == wanted).count();
     assert!(count(OrderState::Paid) >= 402 && count(OrderState::Failed) >= 48, "{before:?}");
-    assert_eq!(before.values().map(|(_, refunded)| refunded).sum::<i64>(), given_back);
+    assert_eq!(before.values().map(|(_, refunded)| refunded).sum::<i64>(), refund_total);
 
     raise(&deployment);
     wait_until("every shard has followed", || is_at_newest_level(&deployment));
@@ -219,7 +219,7 @@ fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
 
     let _switch = deployment.serve();
     assert!(is_at_newest_level(&deployment));
-    assert_eq!(told(&deployment, &old), before, "nothing else is told otherwise");
+    assert_eq!(query_all(&deployment, &old), before, "nothing else is told otherwise");
     wait_until("the scrub is through", || deployment.metric("history_scrubs_total") > 0);
     assert_eq!(deployment.metric("history_damaged"), 0);
     pay_more_and_audit(&deployment);
@@ -234,12 +234,12 @@ fn released_history_converts_while_it_serves_once_the_level_has_risen() {
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     wait_until("what was open has ended", || sum(&deployment, "open") == 0);
-    let before = told(&deployment, &old);
+    let before = query_all(&deployment, &old);
     assert!(!generations.exists(), "the release can be put back");
 
     raise(&deployment);
     wait_until("the history is converted", || {
-        assert_eq!(told(&deployment, &old), before);
+        assert_eq!(query_all(&deployment, &old), before);
         switch.printed().contains("history: converted to generations")
     });
     assert!(generations.join("keys-0-1").exists());
@@ -250,13 +250,13 @@ fn released_history_converts_while_it_serves_once_the_level_has_risen() {
         let m = owner(&deployment, *mch);
         signed_pay(&m, &pay(&m, no.as_str(), 1), 1)
     };
-    let replies = ask_all(&deployment, old.iter().map(again));
+    let replies = send_all(&deployment, old.iter().map(again));
     assert!(replies.iter().all(|reply| reply.code == Code::IdempotencyConflict), "{replies:?}");
     assert!(deployment.metric("history_reads_total") > 250, "they were in memory");
-    assert_eq!(told(&deployment, &old), before);
+    assert_eq!(query_all(&deployment, &old), before);
 }
 
-/// Adds payments and refunds, and audits the whole log against the service's whole ledger.
+/// Adds payments and refunds, and audits the whole log against the provider's whole ledger.
 fn pay_more_and_audit(deployment: &Deployment) {
     let [dir, gateway, acks] =
         ["", "gateway.toml", "acks"].map(|name| deployment.file(name).display().to_string());
@@ -284,7 +284,7 @@ fn released_archives_are_verified_explained_and_copied_from() {
     let first = records(&deployment, "refund").remove(0);
     assert!(explained.contains(first["out_refund_no"].as_str().unwrap()), "{explained}");
     wait_until("what was open has ended", || sum(&deployment, "open") == 0);
-    let before = told(&deployment, &old);
+    let before = query_all(&deployment, &old);
     assert!(switch.stop().success());
 
     // A copy is made of the log alone, so it has the oldest payments from the archives.
@@ -293,11 +293,11 @@ fn released_archives_are_verified_explained_and_copied_from() {
     fs::remove_dir_all(&history).unwrap();
     fs::rename(copy.join("history"), history).unwrap();
     let _switch = deployment.serve();
-    assert_eq!(told(&deployment, &old), before);
+    assert_eq!(query_all(&deployment, &old), before);
 }
 
 #[test]
-fn events_that_a_release_could_not_deliver_come_after_the_rise() {
+fn events_that_a_release_could_not_deliver_arrive_after_the_level_rises() {
     let deployment = with_history();
     let begun = records(&deployment, "begin");
     let wanted = begun.iter().filter(|begin| begin["notify"] == true);
@@ -318,6 +318,6 @@ fn events_that_a_release_could_not_deliver_come_after_the_rise() {
             Ack { event_id: event.event_id }.encode_frame(10, &mut frame);
             receiver.write(&frame).await;
         }
-        crate::front::until("all were taken", || sum(&deployment, "events") == 0).await;
+        crate::gateways::until("all were taken", || sum(&deployment, "events") == 0).await;
     });
 }

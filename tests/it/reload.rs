@@ -1,4 +1,4 @@
-//! Certificates, keys and authorities replaced under a running switch.
+//! Certificates, keys and CAs replaced under a running switch.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use rustls::pki_types::pem::PemObject;
 use tests::gateway::{Credentials, Gateway, connect, merchant, pay, signed_pay};
 use tests::{Deployment, Process, done, wait_until};
 
-use crate::{ask, run};
+use crate::{run, send_one};
 
 /// The certificates that a new CA has to reissue.
 const NAMES: [&str; 6] = ["site-1", "gw-1", "http", "admin", "admin-2", "native-1"];
@@ -31,12 +31,12 @@ pub(super) fn served(deployment: &Deployment) -> Result<CertificateDer<'static>,
     })
 }
 
-/// Sends SIGHUP and waits for its line.
-pub(super) fn reload(switch: &Process, says: &str) -> String {
+/// Sends SIGHUP, waits for `message`, and returns what was logged.
+pub(super) fn reload(switch: &Process, message: &str) -> String {
     let before = switch.printed().len();
     switch.signal("HUP");
     let printed = || switch.printed()[before..].to_owned();
-    wait_until("the reload is told", || printed().contains(says));
+    wait_until("the reload is told", || printed().contains(message));
     printed()
 }
 
@@ -44,16 +44,16 @@ pub(super) fn admin_works(deployment: &Deployment) -> bool {
     deployment.admin(&["in-doubt"]).status.success()
 }
 
-pub(super) fn paid(deployment: &Deployment, no: &str) {
+pub(super) fn paid(deployment: &Deployment, order_id: &str) {
     let m = merchant(deployment, 0);
-    let reply = ask(deployment, &signed_pay(&m, &pay(&m, no, 100), 1));
+    let reply = send_one(deployment, &signed_pay(&m, &pay(&m, order_id, 100), 1));
     assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
 }
 
 #[test]
-fn a_new_authority_is_taken_over_at_sighup_and_standing_connections_live_on() {
+fn a_new_ca_is_adopted_at_sighup_and_existing_connections_continue() {
     let deployment = Deployment::init(20);
-    // Another deployment lends its authority and everything that it signed.
+    // Another deployment lends its CA and everything that it signed.
     let other = Deployment::init(20);
     let channel = deployment.channel(&[]);
     let switch = deployment.serve();
@@ -84,7 +84,7 @@ fn a_new_authority_is_taken_over_at_sighup_and_standing_connections_live_on() {
     let reply = runtime.block_on(standing.order(&signed_pay(&m, &order, 1)));
     assert_eq!(reply.state, OrderState::Paid, "a standing connection ended with the reload");
 
-    // A channel that trusts only the new authority, and is signed by it.
+    // A channel that trusts only the new CA, and is signed by it.
     channel.kill();
     wait_until("the link is down", || !deployment.channel_is_up());
     let _channel = deployment.channel(&[]);
@@ -94,7 +94,7 @@ fn a_new_authority_is_taken_over_at_sighup_and_standing_connections_live_on() {
 }
 
 #[test]
-fn a_broken_certificate_is_refused_and_the_old_one_stays_in_use() {
+fn a_broken_certificate_is_rejected_and_the_old_one_stays_in_use() {
     let deployment = Deployment::init(20);
     let other = Deployment::init(20);
     let _channel = deployment.channel(&[]);
@@ -113,28 +113,28 @@ fn a_broken_certificate_is_refused_and_the_old_one_stays_in_use() {
     ];
     for (round, (what, bytes)) in broken.into_iter().enumerate() {
         std::fs::write(&cert, bytes).unwrap();
-        let said = reload(&switch, "current certificates, keys, routes, tokens and webhooks\n");
-        let lines: Vec<_> = said.lines().filter(|line| line.contains("reload")).collect();
-        assert_eq!(lines.len(), 1, "{what}: {said}");
+        let logged = reload(&switch, "current certificates, keys, routes, tokens and webhooks\n");
+        let lines: Vec<_> = logged.lines().filter(|line| line.contains("reload")).collect();
+        assert_eq!(lines.len(), 1, "{what}: {logged}");
         assert!(
             lines[0].contains(" ERROR reload failed: ") && lines[0].contains("site-1.pem"),
-            "{said}"
+            "{logged}"
         );
         assert_eq!(served(&deployment), Ok(old.clone()), "{what}");
         assert!(admin_works(&deployment), "{what}");
-        let refused = deployment.labelled_metric("tls_reloads_total", "result=\"refused\"");
-        assert_eq!(refused, round as u64 + 1);
+        let rejected = deployment.labelled_metric("tls_reloads_total", "result=\"refused\"");
+        assert_eq!(rejected, round as u64 + 1);
     }
-    // A key that others may read is refused as well.
+    // A key that others may read is rejected as well.
     std::fs::write(&cert, &good).unwrap();
     let mode = |mode| {
         let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
         std::fs::set_permissions(&key, mode).unwrap();
     };
     mode(0o644);
-    let said = reload(&switch, "current certificates, keys, routes, tokens and webhooks\n");
-    assert!(said.contains("readable by others"), "{said}");
-    // Of this process's own group, as Kubernetes mounts secrets.
+    let logged = reload(&switch, "current certificates, keys, routes, tokens and webhooks\n");
+    assert!(logged.contains("readable by others"), "{logged}");
+    // A key that this process's own group can read is accepted: Kubernetes mounts secrets so.
     mode(0o440);
     reload(&switch, "reload: new connections use");
     paid(&deployment, "after");

@@ -46,8 +46,8 @@ fn cluster() -> Cluster {
 }
 
 /// One request without retries, which must report the payment as paid.
-fn paid(caller: &Caller, method: &str, number: usize, body: &str) -> Value {
-    let path = format!("/v1/payments/M{:06}/order-{number}", number % MERCHANTS + 1);
+fn paid(caller: &Caller, method: &str, index: usize, body: &str) -> Value {
+    let path = format!("/v1/payments/M{:06}/order-{index}", index % MERCHANTS + 1);
     let headers = [("Authorization", &*caller.authorization), ("Prefer", "wait=25")];
     let response = send(&caller.address, method, &path, &headers, body).unwrap();
     assert_eq!(response.json()["state"], "PAID", "{path}: {response:?}");
@@ -55,7 +55,7 @@ fn paid(caller: &Caller, method: &str, number: usize, body: &str) -> Value {
 }
 
 /// Follows the manual. `files` are those of site 1, site 2 and the HTTP server, with the newcomer.
-fn replace(cluster: &mut Cluster, front: &Process, files: &[String; 3]) {
+fn replace(cluster: &mut Cluster, server: &Process, files: &[String; 3]) {
     cluster.kill(3);
     fs::remove_dir_all(cluster.deployment.file("data/site-3")).unwrap();
     cluster.admin(1, &["member", "remove", "3"]);
@@ -69,11 +69,11 @@ fn replace(cluster: &mut Cluster, front: &Process, files: &[String; 3]) {
     }
     fs::rename(aside, key).unwrap();
     fs::write(cluster.deployment.file("http.toml"), &files[2]).unwrap();
-    reload(front, "reload: new connections use");
+    reload(server, "reload: new connections use");
 
     cluster.start_site(4);
     wait_until("it awaits `member add` without an alarm", || {
-        // It has the ports of site 3.
+        // Site 4 has the ports of site 3.
         let status = get(&local(&cluster.deployment, 22), "/status").map(|it| it.json());
         status.is_ok_and(|it| it["shards"][0]["role"] == "none" && it["alarms"][0].is_null())
     });
@@ -103,14 +103,14 @@ fn a_wiped_site_is_replaced_under_load_without_a_restart_or_a_failed_request() {
     let _channel = cluster.deployment.channel(&[]);
     (1..=3).for_each(|site| cluster.start_site(site));
     (1..=3).for_each(|site| cluster.wait_ready(site));
-    let (front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let (server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
 
     let (next, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let load = || {
         let mut payments = Vec::new();
         while !is_over.load(Ordering::Relaxed) {
-            let number = next.fetch_add(1, Ordering::Relaxed);
-            payments.push((number, paid(&caller, "PUT", number, &order(5))));
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            payments.push((index, paid(&caller, "PUT", index, &order(5))));
             std::thread::sleep(Duration::from_millis(50));
         }
         payments
@@ -121,7 +121,7 @@ fn a_wiped_site_is_replaced_under_load_without_a_restart_or_a_failed_request() {
     };
     let story = || {
         every_merchant_pays();
-        replace(&mut cluster, &front, &files);
+        replace(&mut cluster, &server, &files);
         assert_newcomer_is_known(&cluster, &caller);
         // From now on every majority needs the newcomer.
         cluster.stop(1);
@@ -134,7 +134,7 @@ fn a_wiped_site_is_replaced_under_load_without_a_restart_or_a_failed_request() {
         outcome.unwrap();
         callers.map(|caller| caller.join().unwrap()).concat()
     });
-    for (number, transaction) in payments {
-        assert_eq!(paid(&caller, "GET", number, ""), transaction);
+    for (index, transaction) in payments {
+        assert_eq!(paid(&caller, "GET", index, ""), transaction);
     }
 }

@@ -1,5 +1,4 @@
-//! The page of a result in a real browser, and the view of a running load on a
-//! pseudo terminal.
+//! loadgen's HTML report in a real browser, and its live view on a pseudo terminal.
 
 use crate::browser::Browser;
 use serde_json::{Value, json};
@@ -8,7 +7,7 @@ use std::process::{Command, Output};
 use tests::caller::with;
 use tests::{Deployment, browser};
 
-/// Text that must stay text everywhere.
+/// Markup that must be shown as plain text everywhere.
 const HOSTILE: &str = "</title></svg><script>document.title='taken'</script><img src=x>";
 
 /// Loads a page. Returns its content without the scripts, and its console messages.
@@ -86,7 +85,7 @@ fn drill() -> Value {
 
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
-fn a_page_is_whole_in_a_browser_silent_and_asks_for_nothing() {
+fn a_page_renders_fully_without_errors_or_requests() {
     let browser = browser();
     let dir = tempfile::tempdir().unwrap();
     let (json, page) = (dir.path().join("drill.json"), dir.path().join("drill.html"));
@@ -105,18 +104,18 @@ fn a_page_is_whole_in_a_browser_silent_and_asks_for_nothing() {
     }
     assert!(!document.contains("<img"), "a text of the result became an element");
 
-    // The same page with a picture from elsewhere and a script of its own: the console tells.
-    let asking = dir.path().join("asking.html");
+    // As a control, an external image must show in the console, and an added script must not run.
+    let tampered = dir.path().join("asking.html");
     let more = "<img src=\"http://127.0.0.1:9/x.png\"><script>console.log('taken')</script></body>";
-    std::fs::write(&asking, html.replace("</body>", more)).unwrap();
-    let (_, console) = load(browser, dir.path(), &asking);
+    std::fs::write(&tampered, html.replace("</body>", more)).unwrap();
+    let (_, console) = load(browser, dir.path(), &tampered);
     assert!(console.iter().any(|line| line.contains("127.0.0.1:9")), "{console:?}");
     assert!(console.iter().all(|line| !line.contains("\"taken\"")), "{console:?}");
 }
 
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
-fn a_telephone_shows_every_table_whole() {
+fn a_phone_shows_every_table_in_full() {
     let dir = tempfile::tempdir().unwrap();
     let (json, page) = (dir.path().join("run.json"), dir.path().join("run.html"));
     std::fs::write(&json, run().to_string()).unwrap();
@@ -131,7 +130,7 @@ fn a_telephone_shows_every_table_whole() {
 
 /// The text of the page for each of these, with a `|` for tags. One browser shows them all, with
 /// a script of this test.
-fn pages(browser: &str, told: &[&Value]) -> Vec<String> {
+fn pages(browser: &str, results: &[&Value]) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let (json, page) = (dir.path().join("drill.json"), dir.path().join("pages.html"));
     std::fs::write(&json, drill().to_string()).unwrap();
@@ -141,7 +140,7 @@ fn pages(browser: &str, told: &[&Value]) -> Vec<String> {
         "<script>for (const told of {}) {{ show(told); const main = document.querySelector('main'); \
          const copy = document.createElement('article'); copy.append(...main.childNodes); \
          main.before(copy); }}</script></body>",
-        json!(told).to_string().replace('<', "\\u003c")
+        json!(results).to_string().replace('<', "\\u003c")
     );
     // The page's own policy lets no other script run.
     let html = std::fs::read_to_string(&page).unwrap().replace("http-equiv", "data-without");
@@ -174,10 +173,10 @@ fn run_behind() -> Value {
 }
 
 fn search(rate: Option<f64>, ended: &str) -> Value {
-    let step = |rate: f64, kept: bool, confirmation: bool, answered: f64| {
+    let step = |rate: f64, kept: bool, confirmation: bool, achieved: f64| {
         json!({
             "rate": rate, "kept": kept, "confirmation": confirmation, "reason": if kept { "" } else { "goal" },
-            "report": {"offered_rate": rate, "achieved_rate": answered,
+            "report": {"offered_rate": rate, "achieved_rate": achieved,
                        "latency_us": {"p50": 900, "p99": rate, "count": 10}},
         })
     };
@@ -193,7 +192,7 @@ fn search(rate: Option<f64>, ended: &str) -> Value {
 
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
-fn pages_tell_how_good_results_are() {
+fn pages_show_how_good_results_are() {
     let browser = browser();
     let one = |result: Value| json!({"results": [result]});
     let two = |a: Value, b: Value| json!({"results": [a, b], "files": ["a.json", HOSTILE]});
@@ -201,7 +200,7 @@ fn pages_tell_how_good_results_are() {
     let ended =
         json!({"passed": false, "ended": "site 2 has not caught up\nafter 60 s", "audited": 0});
     let (broken, other) = (with(drill(), ended), json!({"drill": "x", "unavailability": null}));
-    let refusing = json!({
+    let rejecting = json!({
         "ok": 500, "refused": 500, "latency_us": {"p50": 900, "count": 1_000},
         "latency_admitted_us": {"p50": 800, "p90": 900, "p99": 7_700, "count": 500},
     });
@@ -244,7 +243,7 @@ fn pages_tell_how_good_results_are() {
         (one(drill()), &["; 7 declined|", "|FAILED|7|"]),
         (one(json!({"offered_rate": 10.0})), &["|not audited|", "|none set|", "|no data|"]),
         (
-            one(with(run(), refusing.clone())),
+            one(with(run(), rejecting.clone())),
             &[
                 "|Latency p99|never|7.7 ms for admitted requests|",
                 "|all, admitted|",
@@ -261,7 +260,7 @@ fn pages_tell_how_good_results_are() {
         (one(search(None, "stopped")), &["|not known|the search was stopped; 4 runs, 5,000/s met"]),
         (one(search(None, "not_found")), &["|none found|"]),
         (
-            run_with(refusing),
+            run_with(rejecting),
             &[
                 "|failed share|0 %|50 %|✗| up from zero|",
                 "|latency from the planned time, p99|4 ms|never|✗| never|",
@@ -284,8 +283,8 @@ fn pages_tell_how_good_results_are() {
         (two(found(2e4), found(1e4)), &["throughput at the highest rate|18,000|9,000|✗| × 0.50|"]),
         (two(found(2e4), search(None, "stopped")), &["|B found no rate: the search was stopped|"]),
     ];
-    let told: Vec<&Value> = cases.iter().map(|(told, _)| told).collect();
-    let pages = pages(browser, &told);
+    let input: Vec<&Value> = cases.iter().map(|(input, _)| input).collect();
+    let pages = pages(browser, &input);
     assert_eq!(pages.len(), cases.len());
     for (number, page) in pages.iter().enumerate() {
         for part in cases[number].1 {
@@ -302,11 +301,11 @@ fn a_page_needs_results_that_it_can_read() {
     let dir = tempfile::tempdir().unwrap();
     let (json, out) = (dir.path().join("x.json"), dir.path().join("x.html"));
     let (json, out) = (json.to_str().unwrap(), out.to_str().unwrap());
-    for (text, told) in [("{", "cannot read"), ("{\"steps\": []}", "not the JSON result")] {
+    for (text, expected) in [("{", "cannot read"), ("{\"steps\": []}", "not the JSON result")] {
         std::fs::write(json, text).unwrap();
         let made = report(&[json, "--out", out]);
         assert_eq!(made.status.code(), Some(2), "{}", tests::text(&made));
-        assert!(tests::text(&made).contains(told), "{}", tests::text(&made));
+        assert!(tests::text(&made).contains(expected), "{}", tests::text(&made));
     }
     std::fs::write(json, drill().to_string()).unwrap();
     let made = report(&[json, "--out", &format!("{out}.png")]);
@@ -332,7 +331,7 @@ fn a_load_shows_itself_on_a_terminal_and_in_lines_elsewhere() {
             script.env("NO_COLOR", "1");
         }
         let output = script.output().unwrap();
-        // 5: the host was too busy for a measurement.
+        // Exit code 5 means that the host was too busy for a measurement.
         assert!(matches!(output.status.code(), Some(0 | 5)), "{}", tests::text(&output));
         String::from_utf8_lossy(&output.stdout).into_owned()
     };

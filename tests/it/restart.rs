@@ -6,7 +6,7 @@ use protocol::message::{OrderRef, kind};
 use tests::Deployment;
 use tests::gateway::{merchant, pay, signed_order, signed_pay};
 
-use crate::ask;
+use crate::send_one;
 
 #[test]
 fn a_new_site_is_ready_only_after_filling_its_spare_segments() {
@@ -20,22 +20,22 @@ fn a_new_site_is_ready_only_after_filling_its_spare_segments() {
 }
 
 #[test]
-fn answers_survive_kill_9_and_a_channel_outage_ends_in_an_answer() {
+fn responses_survive_kill_9_and_a_channel_outage_ends_in_a_response() {
     let deployment = Deployment::init(20).with_production_log();
     let (channel, switch) = (deployment.channel(&[]), deployment.serve());
     let m = merchant(&deployment, 0);
     let first = pay(&m, "k-1", 900);
-    let paid = ask(&deployment, &signed_pay(&m, &first, 1));
+    let paid = send_one(&deployment, &signed_pay(&m, &first, 1));
     assert_eq!(paid.state, OrderState::Paid);
     switch.kill();
     let switch = deployment.serve();
-    let again = ask(&deployment, &signed_pay(&m, &first, 1));
+    let again = send_one(&deployment, &signed_pay(&m, &first, 1));
     assert_eq!((again.state, again.replayed), (OrderState::Paid, true));
     channel.kill();
-    // Until the loss of the channel is noticed a pay may start and stay open;
-    // afterwards it is refused. Neither may hang.
+    // Until the channel's loss is detected, a payment may start and stay open. Afterwards it is
+    // rejected. Neither may hang.
     let second = protocol::message::Pay { wait_ms: 2_000, ..pay(&m, "k-2", 900) };
-    let reply = ask(&deployment, &signed_pay(&m, &second, 2));
+    let reply = send_one(&deployment, &signed_pay(&m, &second, 2));
     assert!(
         reply.code == Code::ChannelUnavailable || reply.state == OrderState::Processing,
         "{reply:?}"
@@ -51,19 +51,19 @@ fn a_pay_in_doubt_is_resolved_after_the_restart_of_everything() {
     let switch = deployment.serve();
     let m = merchant(&deployment, 4);
     let order = protocol::message::Pay { wait_ms: 200, ..pay(&m, "doubt-1", 41) };
-    let early = ask(&deployment, &signed_pay(&m, &order, 1));
+    let early = send_one(&deployment, &signed_pay(&m, &order, 1));
     assert_eq!((early.code, early.state), (Code::Ok, OrderState::Processing));
     switch.kill();
     channel.kill();
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
     let patient = protocol::message::Pay { wait_ms: 30_000, ..order };
-    let found = ask(&deployment, &signed_pay(&m, &patient, 2));
+    let found = send_one(&deployment, &signed_pay(&m, &patient, 2));
     assert_eq!(found.state, OrderState::Paid);
 }
 
 #[test]
-fn two_switches_on_one_log_and_a_taken_port_are_refused() {
+fn two_switches_on_one_log_and_a_taken_port_are_rejected() {
     let deployment = Deployment::init(20);
     let _switch = deployment.serve();
     let mut second = deployment.start_switch();
@@ -71,7 +71,7 @@ fn two_switches_on_one_log_and_a_taken_port_are_refused() {
 }
 
 #[test]
-fn a_disk_that_takes_no_file_is_no_fault_of_the_configuration() {
+fn an_unwritable_disk_is_not_a_configuration_error() {
     let deployment = Deployment::init(20);
     let data = deployment.file("data/site-1");
     std::fs::create_dir_all(&data).unwrap();
@@ -81,25 +81,25 @@ fn a_disk_that_takes_no_file_is_no_fault_of_the_configuration() {
     assert!(switch.printed().contains("endpoint.key"));
 }
 
-/// A till reverses while its pay is still in transit.
+/// A till reverses while its payment is still in transit.
 #[test]
-fn a_pay_behind_its_own_reverse_charges_nobody_also_after_kill_9() {
+fn a_payment_that_follows_its_own_reversal_charges_nobody_even_after_kill_9() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     let m = merchant(&deployment, 0);
     let late = signed_pay(&m, &pay(&m, "late-1", 900), 1);
     let order = |kind: u8| {
-        let number = OutTradeNo::parse(b"late-1").unwrap();
-        signed_order(&m, kind, OrderRef::OutTradeNo(number), 2)
+        let order_id = OutTradeNo::parse(b"late-1").unwrap();
+        signed_order(&m, kind, OrderRef::OutTradeNo(order_id), 2)
     };
-    let reversed = ask(&deployment, &order(kind::REVERSE));
+    let reversed = send_one(&deployment, &order(kind::REVERSE));
     assert_eq!((reversed.code, reversed.state), (Code::Ok, OrderState::Closed));
     switch.kill();
     let _switch = deployment.serve();
     for bytes in [late, order(kind::QUERY)] {
-        let told = ask(&deployment, &bytes);
-        assert_eq!((told.code, told.state), (Code::Ok, OrderState::Closed));
-        assert_eq!(told.transaction_id, None);
+        let response = send_one(&deployment, &bytes);
+        assert_eq!((response.code, response.state), (Code::Ok, OrderState::Closed));
+        assert_eq!(response.transaction_id, None);
     }
-    let new = ask(&deployment, &signed_pay(&m, &pay(&m, "late-1", 900), 3));
+    let new = send_one(&deployment, &signed_pay(&m, &pay(&m, "late-1", 900), 3));
     assert_eq!((new.code, new.state), (Code::Ok, OrderState::Paid));
 }

@@ -1,4 +1,4 @@
-//! A site alone is restored from a copy of its data, as docs/reference/older-recovery.md says.
+//! A single site is restored from a copy of its data, as docs/reference/older-recovery.md says.
 
 mod lost;
 
@@ -10,10 +10,10 @@ use std::process::Command;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::TransactionId;
 use protocol::message::{Event, OrderRef, Pay, RefundReply, kind};
-use tests::gateway::{Gateway, by_no, merchant, pay, signed_order, signed_pay, signed_refund};
+use tests::gateway::{Gateway, by_id, merchant, pay, signed_order, signed_pay, signed_refund};
 use tests::{Deployment, done, text};
 
-use crate::{ask, run};
+use crate::{run, send_one};
 
 pub(crate) fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
@@ -45,23 +45,23 @@ pub(crate) fn finish(deployment: &Deployment, channels: u16, admin: impl Fn(&str
     }
 }
 
-fn paid(deployment: &Deployment, number: &str) -> TransactionId {
+fn paid(deployment: &Deployment, order_id: &str) -> TransactionId {
     let m = merchant(deployment, 0);
-    let order = Pay { notify: b"shop", ..pay(&m, number, 1_000) };
-    let reply = ask(deployment, &signed_pay(&m, &order, 1));
+    let order = Pay { notify: b"shop", ..pay(&m, order_id, 1_000) };
+    let reply = send_one(deployment, &signed_pay(&m, &order, 1));
     assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
     reply.transaction_id.unwrap()
 }
 
 /// Refunds a part of the payment "old".
-fn refunded(deployment: &Deployment, number: &str, amount: i64) -> RefundReply {
-    let refund = signed_refund(&merchant(deployment, 0), by_no("old"), number, amount, 1);
+fn refunded(deployment: &Deployment, refund_id: &str, amount: i64) -> RefundReply {
+    let refund = signed_refund(&merchant(deployment, 0), by_id("old"), refund_id, amount, 1);
     let reply = run(async { Gateway::open(deployment).await.refund(&refund).await });
     assert_eq!(reply.state, RefundState::Success, "{reply:?}");
     reply
 }
 
-/// The ids of the events that wait, which are so many.
+/// Returns the IDs of the `count` events that are waiting.
 fn event_ids(deployment: &Deployment, count: usize) -> BTreeSet<u64> {
     run(async {
         let mut receiver = crate::events::subscribe(deployment).await;
@@ -75,11 +75,11 @@ fn event_ids(deployment: &Deployment, count: usize) -> BTreeSet<u64> {
 
 fn query(deployment: &Deployment, id: TransactionId) -> Code {
     let query = signed_order(&merchant(deployment, 0), kind::QUERY, OrderRef::TransactionId(id), 1);
-    ask(deployment, &query).code
+    send_one(deployment, &query).code
 }
 
 #[test]
-fn no_number_returns_with_another_meaning_when_one_backup_is_restored_twice() {
+fn no_id_is_reused_when_one_backup_is_restored_twice() {
     let (deployment, _channel, switch) = Deployment::serving(2);
     let old = paid(&deployment, "old");
     let mut events = event_ids(&deployment, 1);
@@ -100,8 +100,10 @@ fn no_number_returns_with_another_meaning_when_one_backup_is_restored_twice() {
         let again = refunded(&deployment, "r-0", 100).channel_ref;
         assert_eq!(again, refunds[0], "the service recognises a lost refund");
         switch.kill();
-        let told = restore(&deployment);
-        assert!(told.contains("the log ends at 20") && told.contains("staff who were disabled"));
+        let printed = restore(&deployment);
+        assert!(
+            printed.contains("the log ends at 20") && printed.contains("staff who were disabled")
+        );
     }
     assert_eq!(BTreeSet::from_iter(refunds).len(), 3, "the service took no refund for another");
 }

@@ -1,4 +1,4 @@
-//! `log.archive_days` at a real site. `bills/keeping.rs` covers the bills.
+//! `log.archive_days` at a real site. `bills/losses.rs` covers the bills.
 
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};

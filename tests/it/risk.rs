@@ -11,7 +11,7 @@ use tests::{Deployment, Process, browser, done, text, wait_until};
 
 use crate::browser::Browser;
 use crate::reload::reload;
-use crate::{ask, ask_all};
+use crate::{send_all, send_one};
 
 const RULES: &str = "[risk.addresses]\nnetworks = 3\nmode = \"observe\"";
 const FIGURES: &str = "payers from 3 networks in ten minutes";
@@ -28,14 +28,14 @@ fn start_freezing(deployment: &Deployment, switch: &Process) {
     reload(switch, "the risk rules are now");
 }
 
-/// Five payers from as many networks, so that a window's end leaves three on one side.
+/// Pays from five networks, so that three fall into one window even if a window ends meanwhile.
 fn plant(deployment: &Deployment, at: usize) {
     let shop = merchant(deployment, at);
     let payer = |network: u8| {
         let plain = pay(&shop, &format!("far-{network}"), 1_250);
         signed_pay(&shop, &Pay { scene: Scene::Pos, client_ip: [network; 16], ..plain }, 1)
     };
-    ask_all(deployment, (1..=5).map(payer));
+    send_all(deployment, (1..=5).map(payer));
 }
 
 fn report(deployment: &Deployment, mch: &str) -> Value {
@@ -51,9 +51,9 @@ fn wait_booked(deployment: &Deployment) {
     wait_until("all is counted", || report(deployment, "M000001")["as_of"].as_u64() > now);
 }
 
-fn pays(deployment: &Deployment, at: usize, number: &str) -> bool {
+fn pays(deployment: &Deployment, at: usize, order_id: &str) -> bool {
     let shop = merchant(deployment, at);
-    let reply = ask(deployment, &signed_pay(&shop, &pay(&shop, number, 100), 1));
+    let reply = send_one(deployment, &signed_pay(&shop, &pay(&shop, order_id, 100), 1));
     assert!(reply.state == OrderState::Paid || reply.code == Code::MerchantNotActive, "{reply:?}");
     reply.state == OrderState::Paid
 }
@@ -67,8 +67,8 @@ fn declined_cards_from_one_address_are_found() {
         let (method, plain) = (Method::Card, pay(&shop, &format!("card-{nth}"), 100));
         signed_pay(&shop, &Pay { method, scene: Scene::Web, client_ip: [9; 16], ..plain }, 1)
     };
-    // A window's end leaves 20 on one side.
-    ask_all(&deployment, (0..40).map(card));
+    // Even if a window ends meanwhile, 20 of these fall into one.
+    send_all(&deployment, (0..40).map(card));
     wait_for(&deployment, "M000001", "observed");
     assert_eq!(report(&deployment, "M000001")["findings"][0]["rule"], "cards");
     let client = Client::new(&Config::load(&deployment.site_file(1)).unwrap()).unwrap();
@@ -94,14 +94,14 @@ fn a_rule_observes_then_freezes_and_only_an_operator_releases() {
     plant(&deployment, 1);
     wait_for(&deployment, "M000002", "frozen");
     assert!(!pays(&deployment, 1, "frozen"));
-    switch.says(&format!("risk: rule addresses triggered for M000002, {FIGURES}"));
+    switch.wait_log(&format!("risk: rule addresses triggered for M000002, {FIGURES}"));
     let shown = status() + &done(&deployment.admin(&["risk", "M000002"]));
     assert!(shown.contains("are rejected: M000002, addresses 3 networks"), "{shown}");
     assert!(shown.contains(&format!("suspicious payments: M000002, {FIGURES}")), "{shown}");
     assert!(shown.contains(&format!("{FIGURES}  frozen")), "{shown}");
     assert!(text(&deployment.admin(&["risk", "nobody"])).contains("no merchant nobody"));
 
-    // The start after a crash must not judge the observed payments by the new rules.
+    // The start after a crash must not evaluate the observed payments by the new rules.
     let last_state = deployment.file("data/site-1/books/state/s011");
     wait_until("the books have saved their state", || last_state.exists());
     switch.kill();

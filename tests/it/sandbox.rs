@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 use tests::{Ports, Process, done, http, wait_until};
 
-/// The sandbox, and the file that stands for its keyboard. That input is at its end all the time.
+/// The sandbox, and the file that is its standard input. It reads EOF between commands.
 struct Sandbox {
     process: Process,
     keyboard: PathBuf,
@@ -46,7 +46,7 @@ fn labelled<'a>(printed: &'a str, label: &str) -> &'a str {
 struct Payer(Vec<String>);
 
 impl Payer {
-    /// A POST if it has a body.
+    /// Sends a POST if there is a body, and otherwise a GET.
     fn send(&mut self, url: &str, body: &str) -> http::Response {
         let rest = &url["http://".len()..];
         let (server, path) = rest.split_at(rest.find('/').unwrap());
@@ -132,7 +132,7 @@ fn a_killed_sandbox_resumes_and_refunds_its_earlier_payments() {
         let mut process = Process::start("sandbox", command, &file.with_extension("out"));
         // The sandbox limits each step of its start.
         while !file.exists() {
-            assert!(process.runs(), "{}", process.printed());
+            assert!(process.is_running(), "{}", process.printed());
             std::thread::sleep(Duration::from_millis(100));
         }
         let mut ready: Value = std::fs::read_to_string(file).unwrap().parse().unwrap();
@@ -194,7 +194,7 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let process = Process::start("sandbox", command, &dir.path().join("out"));
     let mut it = Sandbox { process, keyboard };
     for step in ["Creating sample sales", "quit"] {
-        wait_until(step, || it.process.printed().contains(step) || !it.process.runs());
+        wait_until(step, || it.process.printed().contains(step) || !it.process.is_running());
     }
     let greeting = it.process.printed();
     let links: Vec<&str> =
@@ -204,8 +204,8 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
         let (address, code) = link["http://".len()..].split_once("/#login=").unwrap();
         let (json, body) =
             ([("Content-Type", "application/json")], format!(r#"{{"code":"{code}"}}"#));
-        let answer = http::send(address, "POST", "/v1/session", &json, &body).unwrap();
-        answer.json()["session"]["name"].as_str().unwrap().to_owned()
+        let response = http::send(address, "POST", "/v1/session", &json, &body).unwrap();
+        response.json()["session"]["name"].as_str().unwrap().to_owned()
     };
     assert_eq!(links.iter().map(operator).collect::<Vec<_>>(), ["admin", "admin-2"]);
 
@@ -213,7 +213,7 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let [pay, wait] = &curls(&greeting)[..] else { panic!("{greeting}") };
     assert_eq!(shell(pay)["channel"], 2);
     wait_until("the payer", || shell(wait)["state"] == "PAID");
-    it.process.says("webhook: payment.paid M000001 order-1");
+    it.process.wait_log("webhook: payment.paid M000001 order-1");
     pay_in_wechat(&greeting, labelled(&greeting, "code"));
     pay_unionpays_code_on_the_desktop(&greeting, labelled(&greeting, "link"));
     wait_until("both tries' webhooks", || it.process.printed().matches("*1\n").count() >= 2);
@@ -226,9 +226,9 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     });
 
     let folder = std::fs::read_dir(&temporary).unwrap().next().unwrap().unwrap().path();
-    let payswitch = |words: &[&str]| {
+    let payswitch = |args: &[&str]| {
         let mut command = Command::new(tests::binaries().join("payswitch"));
-        command.args(words).arg("--config").arg(folder.join("site-1.toml"));
+        command.args(args).arg("--config").arg(folder.join("site-1.toml"));
         done(&command.output().unwrap())
     };
     let shop = payswitch(&["admin", "--json", "merchant", "show", "M000001"]);
@@ -237,8 +237,8 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let takings = || serde_json::from_str::<Value>(&payswitch(&totals)).unwrap();
     wait_until("yesterday's takings", || takings()["groups"][0]["paid"].as_i64() > Some(0));
     let bill = it.types("bill", "by either number");
-    let number = bill.split_whitespace().find(|word| word.starts_with("420000")).unwrap();
-    let found = || payswitch(&["books", "list", "--ref", number]).contains("PAID");
+    let reference = bill.split_whitespace().find(|token| token.starts_with("420000")).unwrap();
+    let found = || payswitch(&["books", "list", "--ref", reference]).contains("PAID");
     wait_until("the payment on the wallet's bill", found);
     assert!(bill.contains("UnionPay: paid "), "{bill}");
 

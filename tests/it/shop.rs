@@ -1,4 +1,4 @@
-//! A receiver of webhooks that answers as a test tells it to, and keeps what it gets.
+//! A webhook receiver that records its requests, and responds as the test configures.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -16,7 +16,7 @@ use tests::{Deployment, wait_until};
 use crate::http::{Caller, order};
 
 pub const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
-pub const TAKEN: &str = "204 No Content";
+pub const ACCEPTED: &str = "204 No Content";
 
 #[derive(Clone)]
 pub struct Shop {
@@ -26,17 +26,17 @@ pub struct Shop {
 }
 
 struct State {
-    /// Status line and headers of the next answers.
-    answer: &'static str,
+    /// Status line and headers of the next responses.
+    response: &'static str,
     messages: Vec<Message>,
 }
 
 #[derive(Clone)]
 pub struct Message {
-    pub number: String,
-    /// Before its answer was written.
+    pub order_id: String,
+    /// When the message arrived, before its response was written.
     pub at: Instant,
-    pub is_taken: bool,
+    pub is_accepted: bool,
     head: String,
     pub body: String,
 }
@@ -46,7 +46,7 @@ impl Shop {
         Self::listen(None)
     }
 
-    /// With a certificate of the deployment's authority, which the system does not know.
+    /// Listens with a certificate from the deployment's CA, which the system does not trust.
     pub fn with_tls(deployment: &Deployment) -> Self {
         let chain = CertificateDer::pem_file_iter(deployment.file("certs/site-1.pem")).unwrap();
         let key = PrivateKeyDer::from_pem_file(deployment.file("certs/site-1.key")).unwrap();
@@ -64,7 +64,7 @@ impl Shop {
         let shop = Self {
             port: listener.local_addr().unwrap().port(),
             scheme: if tls.is_some() { "https" } else { "http" },
-            state: Arc::new(Mutex::new(State { answer: TAKEN, messages: Vec::new() })),
+            state: Arc::new(Mutex::new(State { response: ACCEPTED, messages: Vec::new() })),
         };
         let served = shop.clone();
         std::thread::spawn(move || {
@@ -81,7 +81,7 @@ impl Shop {
         shop
     }
 
-    /// Ends with the connection.
+    /// Serves requests until the connection closes.
     fn serve(&self, stream: impl Read + Write) -> Option<()> {
         let mut stream = BufReader::new(stream);
         loop {
@@ -93,13 +93,19 @@ impl Shop {
             stream.read_exact(&mut body).ok()?;
             let body = String::from_utf8(body).unwrap();
             let json: Value = serde_json::from_str(&body).unwrap();
-            let number = json["data"]["out_trade_no"].as_str().unwrap().to_owned();
+            let order_id = json["data"]["out_trade_no"].as_str().unwrap().to_owned();
             let mut state = self.state.lock().unwrap();
-            let (answer, at) = (state.answer, Instant::now());
-            state.messages.push(Message { number, at, is_taken: answer == TAKEN, head, body });
+            let (response, at) = (state.response, Instant::now());
+            state.messages.push(Message {
+                order_id,
+                at,
+                is_accepted: response == ACCEPTED,
+                head,
+                body,
+            });
             drop(state);
-            let answer = format!("HTTP/1.1 {answer}\r\nContent-Length: 0\r\n\r\n");
-            stream.get_mut().write_all(answer.as_bytes()).ok()?;
+            let response = format!("HTTP/1.1 {response}\r\nContent-Length: 0\r\n\r\n");
+            stream.get_mut().write_all(response.as_bytes()).ok()?;
         }
     }
 
@@ -107,7 +113,7 @@ impl Shop {
         format!("{}://127.0.0.1:{}/in", self.scheme, self.port)
     }
 
-    /// Its table in a front's file, without a secret.
+    /// Returns its `[[webhooks]]` table for an HTTP API server's file, without a secret.
     pub fn table(&self, name: &str, merchant: &str) -> String {
         let (scheme, port) = (self.scheme, self.port);
         format!(
@@ -116,19 +122,20 @@ impl Shop {
         )
     }
 
-    pub fn answers(&self, answer: &'static str) {
-        self.state.lock().unwrap().answer = answer;
+    pub fn respond_with(&self, response: &'static str) {
+        self.state.lock().unwrap().response = response;
     }
 
     pub fn messages(&self) -> Vec<Message> {
         self.state.lock().unwrap().messages.clone()
     }
 
-    /// Waits until it has taken the message about a payment.
-    pub fn takes(&self, number: &str) -> Message {
-        let taken = || self.messages().into_iter().find(|it| it.is_taken && it.number == number);
-        wait_until(&format!("the shop takes {number}"), || taken().is_some());
-        taken().unwrap()
+    /// Waits until the shop has accepted the message about a payment.
+    pub fn receive(&self, order_id: &str) -> Message {
+        let find =
+            || self.messages().into_iter().find(|it| it.is_accepted && it.order_id == order_id);
+        wait_until(&format!("the shop takes {order_id}"), || find().is_some());
+        find().unwrap()
     }
 }
 
@@ -151,7 +158,7 @@ fn header<'h>(head: &'h str, name: &str) -> &'h str {
 }
 
 /// Makes a payment whose outcome is an event.
-pub fn pay(caller: &Caller, number: &str) {
-    let paid = caller.ask("PUT", number, &order(100).replacen('{', "{\"notify\":\"yes\",", 1));
+pub fn pay(caller: &Caller, order_id: &str) {
+    let paid = caller.send("PUT", order_id, &order(100).replacen('{', "{\"notify\":\"yes\",", 1));
     assert_eq!((paid.status, paid.json()["state"].as_str()), (200, Some("PAID")), "{paid:?}");
 }

@@ -11,7 +11,7 @@ use tests::{Deployment, Process, http, wait_until};
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// A FIFO in place of the configuration, on which a starting site blocks.
-fn awaited(deployment: &Deployment) -> PathBuf {
+fn config_fifo(deployment: &Deployment) -> PathBuf {
     let path = deployment.file("awaited.toml");
     if !path.exists() {
         assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
@@ -25,7 +25,7 @@ fn starting(deployment: &Deployment, command: Command) -> (Process, File) {
 }
 
 fn starting_as(what: &str, deployment: &Deployment, mut command: Command) -> (Process, File) {
-    let path = awaited(deployment);
+    let path = config_fifo(deployment);
     command.args([what, "--config"]).arg(&path);
     let output = File::create(deployment.file("switch.out")).unwrap();
     let errors = output.try_clone().unwrap();
@@ -39,7 +39,7 @@ fn payswitch() -> Command {
 }
 
 #[test]
-fn a_hangup_while_a_site_starts_is_answered_when_it_serves() {
+fn a_sighup_during_startup_is_handled_once_the_site_serves() {
     let deployment = Deployment::init(20);
     let _channel = deployment.channel(&[]);
     let (switch, mut config) = starting(&deployment, payswitch());
@@ -54,7 +54,7 @@ fn a_hangup_while_a_site_starts_is_answered_when_it_serves() {
 }
 
 #[test]
-fn a_site_or_a_front_that_starts_ends_when_told() {
+fn a_starting_site_or_api_server_stops_on_a_signal() {
     let deployment = Deployment::init(20);
     for (what, signal) in [("serve", "TERM"), ("serve", "INT"), ("http", "TERM")] {
         let (mut switch, _config) = starting_as(what, &deployment, payswitch());
@@ -67,7 +67,7 @@ fn a_site_or_a_front_that_starts_ends_when_told() {
 /// The kernel does not deliver a signal to a container's PID 1 unless it has a handler.
 #[test]
 #[ignore = "needs root: .ci/run tests"]
-fn a_site_that_starts_as_the_first_process_of_a_container_ends_when_told_as_root() {
+fn a_starting_site_that_is_pid_1_stops_on_a_signal_as_root() {
     let deployment = Deployment::init(20);
     let mut command = Command::new("unshare");
     command.args(["--user", "--map-root-user", "--pid", "--fork", "--kill-child"]);
@@ -82,7 +82,7 @@ fn a_site_that_starts_as_the_first_process_of_a_container_ends_when_told_as_root
 }
 
 #[test]
-fn a_site_whose_worker_hangs_ends_when_told() {
+fn a_site_whose_worker_hangs_stops_on_a_signal() {
     let deployment = Deployment::init(20);
     let faults = deployment.with_faults();
     let _channel = deployment.channel(&[]);

@@ -10,13 +10,13 @@ use crate::browser::Browser;
 use crate::cluster::{connect_to, paid};
 use crate::run;
 
-fn first_site(cluster: &Cluster, asked: u8) -> Value {
-    cluster.status(asked)["sites"][0].take()
+fn first_site(cluster: &Cluster, viewer: u8) -> Value {
+    cluster.status(viewer)["sites"][0].take()
 }
 
-fn says(cluster: &Cluster, site: u8, command: &[&str], parts: &[&str]) {
-    let said = cluster.admin(site, command);
-    parts.iter().for_each(|part| assert!(said.contains(part), "{part}:\n{said}"));
+fn assert_prints(cluster: &Cluster, site: u8, command: &[&str], parts: &[&str]) {
+    let output = cluster.admin(site, command);
+    parts.iter().for_each(|part| assert!(output.contains(part), "{part}:\n{output}"));
 }
 
 /// Pays until the condition holds.
@@ -46,7 +46,7 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
         faults.delay_writes(800).unwrap();
         pay_until(&cluster, &client, "slow", || deployment.alarm("DiskSlow").is_some()).await;
         let alarm = "[ticket] DiskSlow: the disk of site 1 is slow";
-        says(&cluster, 2, &["status"], &[alarm, "site-1/worker-0"]);
+        assert_prints(&cluster, 2, &["status"], &[alarm, "site-1/worker-0"]);
         assert_eq!(deployment.metric("disk_slow"), 1);
         assert_eq!(ready("queries"), "ready\n");
         wait_until("site 1 declines to lead", || cluster.leads(2)[..2] == [0, 0]);
@@ -59,12 +59,17 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
 
         faults.delay_writes(u32::MAX).unwrap();
         let is_known = |site: Value| site["disk_hung"] == true && site["lag_s"].as_u64() > Some(3);
-        let all_know = || cluster.sites().all(|asked| is_known(first_site(&cluster, asked)));
+        let all_know = || cluster.sites().all(|viewer| is_known(first_site(&cluster, viewer)));
         pay_until(&cluster, &client, "hung", all_know).await;
     });
     for site in cluster.sites() {
         let alarm = "[page] DiskHung: the disk of site 1 hangs";
-        says(&cluster, site, &["status"], &["site 1: disk hangs\n", alarm, "replication lag: "]);
+        assert_prints(
+            &cluster,
+            site,
+            &["status"],
+            &["site 1: disk hangs\n", alarm, "replication lag: "],
+        );
         let (metrics, labels) = (deployment.metrics(site), format!("site=\"{site}\",peer=\"1\""));
         assert!(metrics.contains(&format!("_disk_hung{{{labels}}} 1\n")), "{metrics}");
         assert!(metrics.contains(&format!("_replication_lag_seconds{{{labels}}} ")), "{metrics}");
@@ -73,8 +78,8 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
     assert_eq!(ready("liveness"), "ready\n", "a restart would not help");
     let warning =
         "warning: the other sites cannot commit without site 3, because the disk of site 1";
-    says(&cluster, 2, &["drain", "3", "--dry-run"], &[warning]);
-    says(&cluster, 2, &["drain", "3"], &["site 3 is drained", warning]);
+    assert_prints(&cluster, 2, &["drain", "3", "--dry-run"], &[warning]);
+    assert_prints(&cluster, 2, &["drain", "3"], &["site 3 is drained", warning]);
     let removal = deployment.configured(2, "admin", &["member", "remove", "3"]);
     assert_fails(&removal, 1, "with a working disk");
     cluster.admin(2, &["switch", "to", "2", "3"]);
@@ -93,8 +98,8 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
             && !cluster.admin(2, &["drain", "3", "--dry-run"]).contains("warning")
     });
     cluster.kill(1);
-    let said = text(&cluster.deployment.configured(1, "recover", &["--force-quorum"]));
-    assert!(said.contains("The log ends at 20"), "{said}");
+    let output = text(&cluster.deployment.configured(1, "recover", &["--force-quorum"]));
+    assert!(output.contains("The log ends at 20"), "{output}");
 }
 
 #[test]
@@ -102,7 +107,7 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
 fn a_site_without_a_vote_has_a_lag_too() {
     let (mut cluster, _channel) = Cluster::init(3, 1).with_quick_returns().serve();
     cluster.admin(3, &["switch", "to", "3", "--single-voter"]);
-    let lag_s = |cluster: &Cluster, asked| first_site(cluster, asked)["lag_s"].as_u64();
+    let lag_s = |cluster: &Cluster, viewer| first_site(cluster, viewer)["lag_s"].as_u64();
     let is_current = |cluster: &Cluster| cluster.sites().all(|it| lag_s(cluster, it) == Some(0));
     wait_until("site 1 is current", || is_current(&cluster));
     cluster.kill(1);
@@ -130,7 +135,7 @@ fn one_site_reaches_a_used_channel() -> (Cluster, Process) {
         let lacks = |at: usize| status["reach"][at]["unreachable_channels"][0].is_string();
         cluster.leads(2) == [0, 12, 0, 0] && [0, 1, 2].map(lacks) == [false, true, true]
     });
-    says(&cluster, 2, &["drain", "1", "--dry-run"], &["cannot reach channel"]);
+    assert_prints(&cluster, 2, &["drain", "1", "--dry-run"], &["cannot reach channel"]);
 
     cluster.wait_ready(1);
     run(async {
@@ -148,8 +153,8 @@ fn the_last_site_that_reaches_a_used_channel_is_drained_only_by_force_but_may_st
     let drain = cluster.deployment.configured(2, "admin", &["drain", "1"]);
     assert_fails(&drain, 1, "the last available one that reaches channel native-1");
     assert_eq!(cluster.status(1)["drained"], serde_json::json!([]));
-    says(&cluster, 2, &["drain", "1", "--force", "--dry-run"], &["will hand"]);
-    says(&cluster, 2, &["drain", "1", "--force"], &["site 1 handed"]);
+    assert_prints(&cluster, 2, &["drain", "1", "--force", "--dry-run"], &["will hand"]);
+    assert_prints(&cluster, 2, &["drain", "1", "--force"], &["site 1 handed"]);
 
     cluster.admin(2, &["undrain", "1"]);
     wait_until("site 1 leads again", || cluster.leads(2) == [0, 12, 0, 0]);

@@ -9,9 +9,9 @@ use tests::cluster::Cluster;
 use tests::gateway::Merchant;
 use tests::{Provider, done, text, wait_until};
 
-use crate::books::keeping::booked;
+use crate::books::durability::wait_booked;
 use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_spread};
-use crate::code_payments::stored_keys::Stored;
+use crate::code_payments::stored_keys::StoredAccount;
 use crate::history::{damage_page, tables};
 use crate::reload::reload;
 use crate::replacement::forget_newcomer;
@@ -20,8 +20,8 @@ use crate::run;
 const SHARDS: usize = 12;
 const MERCHANTS: u32 = 40;
 
-/// Sites that checkpoint often, keep short logs and evict settled payments from memory at once.
-/// Sites after the first `voters` are not members yet.
+/// Sites that checkpoint often, keep short logs and evict final payments from memory at once. Sites
+/// after the first `voters` are not members yet.
 fn sites(sites: u8, voters: u8) -> Cluster {
     let spares = sites - voters;
     let cluster =
@@ -37,7 +37,7 @@ fn first_segment_is_gone(cluster: &Cluster, site: u8) -> bool {
 }
 
 /// Drives load until these sites have compacted their logs.
-fn load_until_released(cluster: &Cluster, on: &[u8]) {
+fn load_until_compacted(cluster: &Cluster, on: &[u8]) {
     let load = "run --config gateway.toml --rate 1500 --duration 5 --acks acks";
     for _ in 0..20 {
         let ran = cluster.deployment.command("loadgen", load).output().unwrap();
@@ -53,8 +53,8 @@ fn load_until_released(cluster: &Cluster, on: &[u8]) {
 fn states(cluster: &Cluster, site: u8) -> Vec<(u64, u64)> {
     let status = cluster.status(site);
     let shards = status["shards"].as_array().cloned().unwrap_or_default();
-    let word = |value: &serde_json::Value| value.as_u64().unwrap_or(u64::MAX);
-    shards.iter().map(|shard| (word(&shard["applied"]), word(&shard["orders"]))).collect()
+    let number = |value: &serde_json::Value| value.as_u64().unwrap_or(u64::MAX);
+    shards.iter().map(|shard| (number(&shard["applied"]), number(&shard["orders"]))).collect()
 }
 
 fn wait_caught_up(cluster: &Cluster, one: u8, other: u8) {
@@ -64,7 +64,7 @@ fn wait_caught_up(cluster: &Cluster, one: u8, other: u8) {
     });
 }
 
-/// A payment per shard, and its transaction.
+/// Pays once in each shard, and returns the transaction IDs.
 async fn pay_each(client: &Client, merchants: &[Merchant], no: &str) -> Vec<TransactionId> {
     let mut ids = Vec::new();
     for merchant in merchants {
@@ -73,7 +73,7 @@ async fn pay_each(client: &Client, merchants: &[Merchant], no: &str) -> Vec<Tran
     ids
 }
 
-/// Every one is known as it was, and not charged again.
+/// Checks that each payment is unchanged, and is not charged again.
 async fn check_each(client: &Client, merchants: &[Merchant], no: &str, ids: &[TransactionId]) {
     for (merchant, id) in merchants.iter().zip(ids) {
         let found = queried(client, merchant, no).await;
@@ -85,7 +85,7 @@ async fn check_each(client: &Client, merchants: &[Merchant], no: &str, ids: &[Tr
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
-fn a_site_away_for_longer_than_the_logs_reach_back_is_brought_up_and_leads_again() {
+fn a_site_that_is_behind_the_compacted_logs_catches_up_and_leads_again() {
     let (mut cluster, _channel) = sites(3, 3).serve();
     wait_spread(&cluster, 1);
     let merchants = one_of_each_shard(&cluster);
@@ -93,23 +93,23 @@ fn a_site_away_for_longer_than_the_logs_reach_back_is_brought_up_and_leads_again
         let client = connect(&cluster).await;
         let before = pay_each(&client, &merchants, "before").await;
         cluster.kill(3);
-        load_until_released(&cluster, &[1, 2]);
-        let away = pay_each(&client, &merchants, "away").await;
+        load_until_compacted(&cluster, &[1, 2]);
+        let missed = pay_each(&client, &merchants, "away").await;
         cluster.bring_up(3);
         wait_caught_up(&cluster, 3, 1);
         let installed = cluster.deployment.site_metric(3, "snapshots_installed_total");
         assert!(installed > 0, "{}", cluster.process(3).printed());
         wait_spread(&cluster, 3);
-        // As the only leader, site 3 gives the same answers.
+        // As the only leader, site 3 gives the same responses.
         cluster.admin(3, &["drain", "1"]);
         cluster.admin(3, &["drain", "2"]);
         wait_until("site 3 leads all", || cluster.leads(3) == [0, 0, 0, SHARDS]);
         check_each(&client, &merchants, "before", &before).await;
-        check_each(&client, &merchants, "away", &away).await;
+        check_each(&client, &merchants, "away", &missed).await;
         let after = pay_each(&client, &merchants, "after").await;
         cluster.admin(3, &["undrain", "1"]);
         cluster.admin(3, &["undrain", "2"]);
-        // And from its own disk.
+        // The same holds after a restart from its own disk.
         cluster.kill(3);
         cluster.bring_up(3);
         wait_spread(&cluster, 3);
@@ -123,7 +123,7 @@ fn a_site_away_for_longer_than_the_logs_reach_back_is_brought_up_and_leads_again
 }
 
 #[test]
-fn a_site_killed_while_a_state_comes_begins_anew_or_goes_on() {
+fn a_site_killed_during_a_snapshot_transfer_restarts_or_resumes_it() {
     let (mut cluster, _channel) = sites(3, 3).serve();
     wait_spread(&cluster, 1);
     let merchants = one_of_each_shard(&cluster);
@@ -131,12 +131,12 @@ fn a_site_killed_while_a_state_comes_begins_anew_or_goes_on() {
         let client = connect(&cluster).await;
         let before = pay_each(&client, &merchants, "before").await;
         cluster.kill(3);
-        load_until_released(&cluster, &[1, 2]);
+        load_until_compacted(&cluster, &[1, 2]);
         for after_ms in [150, 300, 450, 600] {
             cluster.start_site(3);
             std::thread::sleep(std::time::Duration::from_millis(after_ms));
             let printed = cluster.process(3).printed();
-            assert!(cluster.process(3).runs(), "it refuses what it has:\n{printed}");
+            assert!(cluster.process(3).is_running(), "it refuses what it has:\n{printed}");
             cluster.kill(3);
         }
         cluster.bring_up(3);
@@ -152,7 +152,7 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
     let mut cluster = sites(4, 3);
     let wallet = cluster.deployment.wallet(Provider::WeChat, "");
     cluster.deployment.connect(&wallet, "code");
-    let keys = Stored::take_from(&cluster.deployment, &wallet);
+    let keys = StoredAccount::take_from(&cluster.deployment, &wallet);
     let files = [1, 2, 3].map(|site| forget_newcomer(&cluster.deployment.site_file(site)));
     let _channel = cluster.deployment.channel(&[]);
     for site in 1..=3 {
@@ -163,7 +163,7 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
     }
     wait_until("the first three lead", || cluster.leads(1) == [0, 4, 4, 4, 0]);
     keys.put(&cluster.deployment);
-    load_until_released(&cluster, &[1, 2, 3]);
+    load_until_compacted(&cluster, &[1, 2, 3]);
     for (site, text) in (1..).zip(files) {
         std::fs::write(cluster.deployment.site_file(site), text).expect("writable");
         reload(cluster.process(site), "4 [[sites]] are in use");
@@ -195,7 +195,7 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
     all_books_pass_the_audit(&mut cluster);
 }
 
-/// Site 4 has had to backfill its books, which recovers neither.
+/// Site 4 has had to backfill its books, which recovers neither tags nor the change history.
 fn wait_for_tags_and_trail(cluster: &Cluster) {
     let deployment = &cluster.deployment;
     wait_until("the new site can export by a tag", || {
@@ -214,17 +214,17 @@ fn wait_for_tags_and_trail(cluster: &Cluster) {
 
 fn all_books_pass_the_audit(cluster: &mut Cluster) {
     wait_until("nothing is open", || cluster.deployment.total(1, "open") == 0);
-    cluster.sites().for_each(|site| booked(&cluster.deployment, site));
+    cluster.sites().for_each(|site| wait_booked(&cluster.deployment, site));
     wait_for_tags_and_trail(cluster);
     cluster.sites().for_each(|site| cluster.stop(site));
     let [dir, json] = ["", "audit.json"].map(|name| cluster.deployment.file(name));
     let args = ["audit", dir.to_str().unwrap(), "--json", json.to_str().unwrap()];
-    let said = done(&cluster.deployment.loadgen(&args));
+    let printed = done(&cluster.deployment.loadgen(&args));
     let audit: serde_json::Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
     let due = audit["books"]["sums"]["CNY"]["lines"].as_u64().unwrap();
     let of_sites = |key: &str| [0, 1, 2, 3].map(|at| audit["books"]["sites"][at][key].as_u64());
-    assert_eq!(of_sites("lines"), [Some(due); 4], "{said}");
-    assert_eq!(of_sites("tags_unknown"), [Some(0); 4], "{said}");
+    assert_eq!(of_sites("lines"), [Some(due); 4], "{printed}");
+    assert_eq!(of_sites("tags_unknown"), [Some(0); 4], "{printed}");
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_other
     let (mut cluster, _channel) = sites(3, 3).serve();
     let merchants = one_of_each_shard(&cluster);
     let old = run(async { pay_each(&connect(&cluster).await, &merchants, "old").await });
-    load_until_released(&cluster, &[1, 2, 3]);
+    load_until_compacted(&cluster, &[1, 2, 3]);
     let store = cluster.deployment.file("data/site-3/history");
     let metric = |cluster: &Cluster, name| cluster.deployment.site_metric(3, name);
 
@@ -242,7 +242,7 @@ fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_other
     wait_until("the damage is found", || metric(&cluster, "history_damaged") == 1);
     wait_until("the others lead", || matches!(cluster.leads(3)[..], [0, _, _, 0]));
 
-    // Now it does not open at all. The copy is interrupted, and has one source left.
+    // Now the history does not open at all. The copy is interrupted, and has one source left.
     cluster.kill(3);
     tables(&store).iter().for_each(|table| std::fs::write(table, "no table").unwrap());
     cluster.start_site(3);
@@ -264,7 +264,7 @@ fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_other
 #[test]
 fn a_damaged_archive_is_named_and_repaired_from_another_site() {
     let (cluster, _channel) = sites(3, 3).serve();
-    load_until_released(&cluster, &[1, 2]);
+    load_until_compacted(&cluster, &[1, 2]);
     let deployment = &cluster.deployment;
     let [own, other] = [1, 2].map(|site| deployment.file(&format!("data/site-{site}")));
     let archive = own.join(format!("worker-0/{:016x}.wal.zst", 1));
@@ -306,7 +306,7 @@ mod long {
         cluster.start();
         wait_spread(&cluster, 1);
         cluster.kill(3);
-        (0..4).for_each(|_| load_until_released(&cluster, &[1, 2]));
+        (0..4).for_each(|_| load_until_compacted(&cluster, &[1, 2]));
         let payments: u64 = states(&cluster, 1).iter().map(|(_, orders)| orders).sum();
         control(&cluster, "set 3-* rate=5mbit");
         let merchants = one_of_each_shard(&cluster);

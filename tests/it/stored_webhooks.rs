@@ -5,12 +5,12 @@ use tests::http::get;
 use tests::{Deployment, Process, done, text, wait_until};
 
 use crate::http::{Caller, order};
-use crate::shop::{Shop, TAKEN, pay};
-use crate::webhooks::{Front, signed, sum};
+use crate::shop::{ACCEPTED, Shop, pay};
+use crate::webhooks::{Reloader, signed, sum};
 
 fn webhook(deployment: &Deployment, command: &str, more: &[&str]) -> Value {
-    let words = [&["--json", "merchant", "webhook", command, "M000001"], more].concat();
-    serde_json::from_str(&done(&deployment.admin(&words))).unwrap()
+    let args = [&["--json", "merchant", "webhook", command, "M000001"], more].concat();
+    serde_json::from_str(&done(&deployment.admin(&args))).unwrap()
 }
 
 fn last_attempt_is(deployment: &Deployment, result: &str) {
@@ -30,14 +30,14 @@ fn a_webhook_is_set_retried_rotated_moved_and_removed() {
 
     let url = shop.url() + "?key=hunter2";
     let first = secret(webhook(&deployment, "set", &[&url]));
-    shop.answers("500 Internal Server Error");
-    let paid = caller.ask("PUT", "without-notify", &order(100)).json();
+    shop.respond_with("500 Internal Server Error");
+    let paid = caller.send("PUT", "without-notify", &order(100)).json();
     last_attempt_is(&deployment, "REJECTED");
     let story = done(&deployment.admin(&["explain", "M000001", "without-notify"]));
     assert!(story.contains("REJECTED (500)") && story.contains("next retry"), "{story}");
-    shop.answers(TAKEN);
+    shop.respond_with(ACCEPTED);
     done(&deployment.admin(&["events", "resend", "--mch", "M000001"]));
-    let message = shop.takes("without-notify");
+    let message = shop.receive("without-notify");
     let event: Value = serde_json::from_str(&message.body).unwrap();
     assert!(message.is_signed_with(&first));
     assert_eq!(event["data"]["channel_ref"], paid["channel_ref"].as_str().unwrap());
@@ -49,13 +49,13 @@ fn a_webhook_is_set_retried_rotated_moved_and_removed() {
     pay(&caller, "moved");
     last_attempt_is(&deployment, "ADDRESS_BLOCKED");
     assert!(webhook(&deployment, "set", &[&url])["webhook_secret"].is_null());
-    let message = shop.takes("moved");
+    let message = shop.receive("moved");
     assert!(first != second && message.is_signed_with(&first) && message.is_signed_with(&second));
 
     assert!(of_file.messages().is_empty());
     webhook(&deployment, "remove", &[]);
     pay(&caller, "removed");
-    of_file.takes("removed");
+    of_file.receive("removed");
 
     let dump = deployment.dump();
     assert!(dump.contains("\"webhook\""), "{dump}");
@@ -72,21 +72,17 @@ fn a_delivered_event_is_resent_from_the_history_and_across_a_restart() {
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     webhook(&deployment, "set", &[&shop.url()]);
     pay(&Caller::new(&deployment), "old");
-    let first = shop.takes("old");
+    let first = shop.receive("old");
     let story = || done(&deployment.admin(&["explain", "M000001", "old"]));
     wait_until("the acknowledgement", || story().contains("was delivered"));
     webhook(&deployment, "remove", &[]);
-    crate::history::pay_until_forgotten(
-        &deployment,
-        &tests::gateway::merchant(&deployment, 0),
-        "h",
-    );
+    crate::history::pay_until_evicted(&deployment, &tests::gateway::merchant(&deployment, 0), "h");
 
     done(&deployment.admin(&["payment", "resend", "M000001", "old"]));
     assert!(switch.stop().success());
     let (_switch, shop) = (deployment.serve(), Shop::open());
     webhook(&deployment, "set", &[&shop.url()]);
-    let second = shop.takes("old");
+    let second = shop.receive("old");
     assert_eq!((second.id(), &second.body), (first.id(), &first.body));
 }
 
@@ -100,7 +96,7 @@ fn serve_with_system_store(deployment: &Deployment, pem: &[u8]) -> Process {
 }
 
 #[test]
-fn both_kinds_trust_the_system_s_cas_which_a_reload_reads_again() {
+fn both_kinds_of_webhook_trust_the_system_cas_which_a_reload_rereads() {
     let deployment = Deployment::init(1);
     let (shop, caller) = (Shop::with_tls(&deployment), Caller::new(&deployment));
     let (_channel, switch) = (deployment.channel(&[]), serve_with_system_store(&deployment, b""));
@@ -109,15 +105,15 @@ fn both_kinds_trust_the_system_s_cas_which_a_reload_reads_again() {
     last_attempt_is(&deployment, "TLS");
 
     std::fs::copy(deployment.file("certs/ca.pem"), deployment.file("system.pem")).unwrap();
-    Front::new(&switch, deployment.site_file(1)).takes(&signed(&shop.table("all", "*")));
-    shop.takes("stored");
+    Reloader::new(&switch, deployment.site_file(1)).apply(&signed(&shop.table("all", "*")));
+    shop.receive("stored");
     webhook(&deployment, "remove", &[]);
     pay(&caller, "file");
-    shop.takes("file");
+    shop.receive("file");
 }
 
 #[test]
-fn a_configured_ca_replaces_the_system_s_and_both_kinds_name_the_cause() {
+fn a_configured_ca_replaces_the_system_cas_and_both_kinds_name_the_cause() {
     const CAUSE: &str = "TLS (CERTIFICATE_UNTRUSTED)";
     let deployment = Deployment::init(1);
     let shop = Shop::with_tls(&deployment);
@@ -127,20 +123,20 @@ fn a_configured_ca_replaces_the_system_s_and_both_kinds_name_the_cause() {
     let pem = std::fs::read(deployment.file("certs/ca.pem")).unwrap();
     let (_channel, switch) = (deployment.channel(&[]), serve_with_system_store(&deployment, &pem));
     pay(&Caller::new(&deployment), "a");
-    switch.says("webhook all delivery failed");
+    switch.wait_log("webhook all delivery failed");
     webhook(&deployment, "set", &[&shop.url()]);
     last_attempt_is(&deployment, "TLS");
     let attempts = done(&deployment.admin(&["merchant", "webhook", "attempts", "M000001"]));
     assert!(attempts.contains(CAUSE), "{attempts}");
-    switch.says(CAUSE);
+    switch.wait_log(CAUSE);
 }
 
 #[test]
-fn a_gateway_that_is_no_front_gets_no_endpoint() {
+fn a_gateway_that_is_no_api_server_gets_no_endpoint() {
     let deployment = Deployment::init(1);
     deployment.unset("gateways[1].front");
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
-    switch.says("stored webhooks need front = true");
+    switch.wait_log("stored webhooks need front = true");
     webhook(&deployment, "set", &[&Shop::open().url()]);
     pay(&Caller::new(&deployment), "waits");
     wait_until("the alarm's gauge", || sum(&deployment, 1, &["_events_unsubscribed{"]) == 1);
@@ -153,7 +149,7 @@ fn the_failure_of_all_webhooks_is_reported_to_the_site() {
     let caller = Caller::new(&deployment);
     for merchant in ["M000001", "M000002"] {
         done(&deployment.admin(&["merchant", "webhook", "set", merchant, &shop.url()]));
-        caller.ask("PUT", &format!("{merchant}/o"), &order(100));
+        caller.send("PUT", &format!("{merchant}/o"), &order(100));
     }
     wait_until("the alarm's gauge", || sum(&deployment, 1, &["_webhook_stalled{", "_stored"]) == 1);
     assert!(shop.messages().is_empty());

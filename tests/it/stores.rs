@@ -31,8 +31,8 @@ fn avoid_midnight(deployment: &Deployment) {
 
 /// Returns the last line of the output.
 fn store_command(deployment: &Deployment, verb: &str, options: &[&str]) -> String {
-    let words = [&["merchant", "store", verb, SHOP, STORE][..], options].concat();
-    done(&deployment.admin(&words)).lines().last().unwrap().to_owned()
+    let args = [&["merchant", "store", verb, SHOP, STORE][..], options].concat();
+    done(&deployment.admin(&args)).lines().last().unwrap().to_owned()
 }
 
 fn poll(url: &str, query: &str) -> Response {
@@ -41,7 +41,7 @@ fn poll(url: &str, query: &str) -> Response {
 }
 
 fn put(caller: &Caller, path: &str, body: &Value) {
-    wait_until(path, || caller.ask("PUT", path, &body.to_string()).status == 200);
+    wait_until(path, || caller.send("PUT", path, &body.to_string()).status == 200);
 }
 
 /// The amount is also the order ID.
@@ -84,7 +84,7 @@ fn a_stores_total_equals_the_books_after_its_site_is_killed() {
     cluster.deployment.settings("merchants.toml").set("merchants[1].gateways", ["gw-1"]);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    let (server, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let (server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     avoid_midnight(&cluster.deployment);
     let elsewhere = cluster.admin(1, &["merchant", "store", "create", "M000002", STORE]);
     sell(&caller, STORE, 100);
@@ -124,7 +124,7 @@ fn a_stores_total_equals_the_books_after_its_site_is_killed() {
 
 fn damaged_books_give_another_sites_total_or_none(cluster: &Cluster) {
     let shard = MchId::parse(SHOP.as_bytes()).unwrap().shard(12);
-    let name = FileName { day: Day::of(now_ms()), shard, part: Part::Fill(9) };
+    let name = FileName { day: Day::of(now_ms()), shard, part: Part::Backfill(9) };
     for (site, store, state, net) in
         [(2, "other", "complete", Some("9.98")), (3, "third", "incomplete", None)]
     {

@@ -5,11 +5,11 @@ use protocol::id::OutRefundNo;
 use protocol::message::{FieldAtFault, OrderReply, Pay, Refund, Tags};
 use protocol::text::{self, REASON_MAX};
 use serde_json::{Value, json};
-use tests::gateway::{Gateway, by_no, merchant, now_ms, pay, signed_pay};
+use tests::gateway::{Gateway, by_id, merchant, now_ms, pay, signed_pay};
 use tests::{Deployment, done, wait_until};
 
 use crate::cluster::connect;
-use crate::code_payments::{insist, released_cluster};
+use crate::code_payments::{released_cluster, retry_admin};
 use crate::http::Caller;
 use crate::run;
 
@@ -25,26 +25,26 @@ fn order(tags: &Value, time_expire: u64) -> String {
     order.to_string()
 }
 
-/// The detail of a request's refusal for this field.
+/// Returns the detail of a request's rejection, which must name this field.
 #[track_caller]
-fn refused(caller: &Caller, path: &str, body: &str, field: &str) -> String {
-    let answer = caller.ask("PUT", path, body);
-    let told = answer.json();
-    assert_eq!((answer.status, told["field"].as_str()), (400, Some(field)), "{told}");
-    told["detail"].as_str().unwrap().to_owned()
+fn rejected(caller: &Caller, path: &str, body: &str, field: &str) -> String {
+    let response = caller.send("PUT", path, body);
+    let problem = response.json();
+    assert_eq!((response.status, problem["field"].as_str()), (400, Some(field)), "{problem}");
+    problem["detail"].as_str().unwrap().to_owned()
 }
 
 #[track_caller]
 fn becomes(caller: &Caller, path: &str, body: &str, state: &str) {
     wait_until(state, || {
-        let answer = caller.ask("PUT", path, body);
-        assert!(answer.status < 300 || answer.status == 503, "{answer:?}");
-        answer.json()["state"] == state
+        let response = caller.send("PUT", path, body);
+        assert!(response.status < 300 || response.status == 503, "{response:?}");
+        response.json()["state"] == state
     });
 }
 
 #[test]
-fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
+fn a_subject_a_note_and_a_reason_in_chinese_are_accepted_and_explained() {
     let deployment = Deployment::init(1);
     let _channel = deployment.channel(&["--wrong-amount", "100%"]);
     let _switch = deployment.serve();
@@ -53,7 +53,7 @@ fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
     let tags = json!({ "subject": SUBJECT, "longest": longest, "店": "A&B=1%\u{1b}[2J\u{9b}" });
     becomes(&caller, "x-1", &order(&tags, expire), "MANUAL");
     let longer = order(&json!({ "subject": longest.clone() + "c" }), expire);
-    assert!(refused(&caller, "x-2", &longer, "tags").contains("128 bytes of UTF-8"));
+    assert!(rejected(&caller, "x-2", &longer, "tags").contains("128 bytes of UTF-8"));
 
     let file = |name: &str| deployment.path(name);
     let [table, cert, key] = ["decisions.csv", "certs/admin-2.pem", "certs/admin-2.key"].map(file);
@@ -67,7 +67,7 @@ fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
     let dated = "退".repeat(18) + "2027-01-03 4111111111111111";
     becomes(&caller, "x-1/refunds/r-5", &refund(dated), "SUCCESS");
     assert!(
-        refused(&caller, "x-1/refunds/r-4", &refund("退".repeat(257)), "reason").contains("256")
+        rejected(&caller, "x-1/refunds/r-4", &refund("退".repeat(257)), "reason").contains("256")
     );
     let signature = format!("key_id=1, timestamp=1, nonce=1, signature={}", "07".repeat(32));
     let (path, headers) =
@@ -104,10 +104,10 @@ fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
 }
 
 #[test]
-fn long_texts_are_refused_by_name_during_an_upgrade_and_taken_after_it() {
+fn long_texts_are_rejected_by_name_during_an_upgrade_and_accepted_after_it() {
     let (mut cluster, _channel) = released_cluster().serve();
     cluster.upgrade(1);
-    insist(&cluster, &["drain", "1"]);
+    retry_admin(&cluster, &["drain", "1"]);
     wait_until("site 1 forwards everything", || cluster.leads(1)[..2] == [0, 0]);
     let (m, mut buffer) = (merchant(&cluster.deployment, 0), Vec::new());
     let tags = Tags::from_texts(&[("subject", SUBJECT)], &mut buffer).unwrap();
@@ -121,17 +121,17 @@ fn long_texts_are_refused_by_name_during_an_upgrade_and_taken_after_it() {
         assert_eq!(FieldAtFault::of(parts).unwrap().0.as_str(), "tags");
     });
 
-    let _front = cluster.deployment.http_front();
+    let _api_server = cluster.deployment.api_server();
     let (caller, expire) = (Caller::new(&cluster.deployment), now_ms() + 600_000);
     let short = order(&json!({ "subject": "咖啡" }), expire);
     becomes(&caller, "short", &short, "PAID");
     let longer = order(&json!({ "subject": SUBJECT }), expire);
-    assert!(refused(&caller, "long", &longer, "tags").contains("format level 6"));
-    assert!(refused(&caller, "short/refunds/r", REFUND, "reason").contains("format level 6"));
+    assert!(rejected(&caller, "long", &longer, "tags").contains("format level 6"));
+    assert!(rejected(&caller, "short/refunds/r", REFUND, "reason").contains("format level 6"));
 
     cluster.upgrade(2);
     cluster.upgrade(3);
-    insist(&cluster, &["level", "raise"]);
+    retry_admin(&cluster, &["level", "raise"]);
     wait_until("the level has risen", || {
         let status = cluster.status(1);
         status["shards"].as_array().unwrap().iter().all(|shard| shard["level"].as_u64() >= Some(6))
@@ -142,7 +142,7 @@ fn long_texts_are_refused_by_name_during_an_upgrade_and_taken_after_it() {
     let reason = text::encode(&"退".repeat(26), REASON_MAX).unwrap();
     let refund = Refund {
         mch_id: m.id,
-        order: by_no("quic"),
+        order: by_id("quic"),
         out_refund_no: OutRefundNo::parse(b"r").unwrap(),
         amount: long.amount,
         currency: long.currency,

@@ -198,7 +198,7 @@ fn a_wrong_appid_is_named() {
 
 #[test]
 #[ignore = "needs root: .ci/run tests"]
-fn a_key_that_the_service_cannot_read_is_named_as_root() {
+fn a_key_that_the_sites_user_cannot_read_is_named_as_root() {
     let (world, wallet) = World::with_wallet(Provider::WeChat, "");
     let chown = |user: &str, name: &str| {
         Command::new("chown").args(["-R", user]).arg(world.0.file(name)).output().unwrap()
@@ -261,10 +261,10 @@ fn a_payment_is_refunded_once_and_is_in_a_readable_bill() {
 
     let first =
         Process::start("try", world.try_command("order", &account, &PAY), &world.0.file("try.out"));
-    first.says("Pay this offer: https://qr.");
+    first.wait_log("Pay this offer: https://qr.");
     let printed = first.printed();
     first.kill();
-    let id = printed.split_whitespace().rfind(|word| word.starts_with("try-")).unwrap();
+    let id = printed.split_whitespace().rfind(|token| token.starts_with("try-")).unwrap();
     let resume = |id: &str| world.run("order", &account, &[&PAY[..], &["--number", id]].concat());
     for _ in 0..2 {
         resume(id).passes(&["payment", "refund", "account", "callback"]);
@@ -345,10 +345,10 @@ fn a_native_channel_is_queried() {
 fn a_provider_that_quotes_the_token_does_not_get_it_into_the_transcript() {
     let quote =
         "self.send_header('X-Request-Id', self.headers['Authorization']); self.end_headers()";
-    let (world, service) = (World::new(), Example::start(&[("self.end_headers()", quote)]));
+    let (world, provider) = (World::new(), Example::start(&[("self.end_headers()", quote)]));
     world.0.write("own.token", TOKEN);
     world.0.write("own.toml", "[[accounts]]\nid = 'shop'\ntoken = 'own.token'");
-    let url = service.url();
+    let url = provider.url();
     world.route(
         "QR_CODE",
         world.0.add_channel("order", "http", "order", &url).set("keys", "own.toml"),

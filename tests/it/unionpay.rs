@@ -1,6 +1,6 @@
-//! Payments at UnionPay: the switch and the simulated service, which share no code.
+//! Payments at UnionPay: the switch and the simulated provider, which share no code.
 //!
-//! Orders end and bills come only with time. So all programs run on one clock, which tests move on.
+//! Orders expire and bills appear only with time. So all programs share a clock that tests advance.
 
 use std::process::Output;
 
@@ -16,13 +16,13 @@ use tests::{Caller, Deployment, Process, Provider, Wallet, done, text, wait_unti
 use crate::restore::{back_up, put_back, restore};
 
 const MERCHANT: &str = "M000001";
-const PAYERS_CODE: &str = "6220001234567890123";
+const BARCODE: &str = "6220001234567890123";
 const BEIJING_MIN: i16 = 8 * 60;
 const HOUR_MS: u64 = 3_600_000;
-/// Payers do only what the test makes them do.
-const BY_HAND: &str = "--payers=1s\n--payers-never=100%\n";
+/// A simulator plan in which payers act only when the test makes them.
+const MANUAL_PAYERS: &str = "--payers=1s\n--payers-never=100%\n";
 
-/// A site with UnionPay's code payments as channel 2, and its orders as channel 3.
+/// A site with UnionPay's barcode payments as channel 2, and its orders as channel 3.
 struct World {
     site: Option<Process>,
     wallet: Wallet,
@@ -40,13 +40,13 @@ fn add_unionpay(deployment: &Deployment, plan: &str) -> Wallet {
     let add = |product: &str, methods: &[&str]| {
         let channel = deployment.connect(&wallet, product);
         channel.set("reply_timeout_ms", 30_000).set("query_plan_ms", [300]);
-        // No query asks about a waiting payer, so only a notice can report an order as paid.
+        // Waiting payments are never queried, so only a callback can report one as paid.
         channel.set("refund_plan_ms", [300]).set("payer_plan_ms", [600_000]);
         deployment.route(methods, [channel.get("number")]);
     };
     add("code", &["MICROPAY"]);
-    let refused = text(&deployment.check(1));
-    assert!(refused.contains("with product \"code\" needs it"), "{refused}");
+    let rejected = text(&deployment.check(1));
+    assert!(rejected.contains("with product \"code\" needs it"), "{rejected}");
     add("order", &["QR_CODE", "WALLET", "BANK"]);
     deployment.receive_callbacks();
     wallet
@@ -65,7 +65,7 @@ impl World {
         world
     }
 
-    /// Kills the site, and starts it so many hours after the day's beginning.
+    /// Kills the site, and starts it this many hours after the day's beginning.
     fn start_at(&mut self, hour: u64) {
         self.site = None;
         let then_ms = self.day.local_start_ms(BEIJING_MIN) + hour * HOUR_MS;
@@ -93,27 +93,27 @@ impl World {
         ["payments", "paid", "refunds", "refunded"].map(|it| report["bill"][it].as_u64().unwrap())
     }
 
-    /// Asks for 12.50 yuan, to be paid within ninety minutes.
-    fn put(&self, caller: &Caller, no: &str, mut body: Value) -> Value {
+    /// Requests 12.50 yuan, to be paid within ninety minutes.
+    fn put(&self, caller: &Caller, id: &str, mut body: Value) -> Value {
         body["time_expire"] = (self.deployment.now_ms() + HOUR_MS * 3 / 2).into();
-        caller.pay(no, body)
+        caller.pay(id, body)
     }
 
-    fn charge(&self, no: &str) -> Value {
-        self.put(&self.caller.impatient(), no, barcode(PAYERS_CODE))
+    fn charge(&self, id: &str) -> Value {
+        self.put(&self.caller.impatient(), id, barcode(BARCODE))
     }
 
     /// Makes an order, and returns the text of its offer.
-    fn order(&self, no: &str, method: &str, scene: &str) -> String {
+    fn order(&self, id: &str, method: &str, scene: &str) -> String {
         let tags = json!({ "subject": "茶 & [点心] 100%+" });
-        let told =
-            self.put(&self.caller, no, json!({ "method": method, "scene": scene, "tags": tags }));
+        let reply =
+            self.put(&self.caller, id, json!({ "method": method, "scene": scene, "tags": tags }));
         assert_eq!(
-            [&told["state"], &told["offer"]["wallet"]],
+            [&reply["state"], &reply["offer"]["wallet"]],
             ["WAIT_PAYER", "unionpay"],
-            "{told}"
+            "{reply}"
         );
-        told["offer"]["data"].as_str().unwrap().to_owned()
+        reply["offer"]["data"].as_str().unwrap().to_owned()
     }
 
     /// Posts the form of an offer as its payer, and returns the page.
@@ -128,34 +128,34 @@ impl World {
     }
 
     /// Lets a payment's payer `pay` or `fail`.
-    fn payer(&self, no: &str, act: &str) {
+    fn payer(&self, id: &str, act: &str) {
         let merchant = MchId::parse(MERCHANT.as_bytes()).unwrap();
-        let digest = order_digest(&merchant, &OutTradeNo::parse(no.as_bytes()).unwrap());
-        let number = charge_number(&digest, 1);
-        let is_known = || self.wallet.ledger().contains(number.as_str());
+        let digest = order_digest(&merchant, &OutTradeNo::parse(id.as_bytes()).unwrap());
+        let charge_id = charge_number(&digest, 1);
+        let is_known = || self.wallet.ledger().contains(charge_id.as_str());
         wait_until("UnionPay has the payment", is_known);
-        self.wallet.post(&format!("payer/{act}/{number}"));
+        self.wallet.post(&format!("payer/{act}/{charge_id}"));
     }
 }
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
-fn each_way_to_pay_works_and_the_bill_agrees() {
-    let mut world = World::new(BY_HAND);
-    an_accepted_code_is_not_paid_yet(&world);
+fn each_payment_method_works_and_the_bill_agrees() {
+    let mut world = World::new(MANUAL_PAYERS);
+    an_accepted_barcode_is_not_paid_yet(&world);
     orders_are_paid(&world);
     no_secret_is_shown(&world);
     an_order_stays_open_while_it_can_be_paid(&mut world);
     // Another process, an hour later.
-    for path in ["code", "qr", "app", "page"].map(|no| format!("{no}/refunds/r-1")) {
+    for path in ["code", "qr", "app", "page"].map(|id| format!("{id}/refunds/r-1")) {
         world.caller.refund(&path, 250);
         world.caller.ends(&path, "SUCCESS");
     }
     assert_eq!(world.reconcile().status.code(), Some(3), "the day is not over");
 
     world.start_at(35);
-    for no in ["abandoned", "unposted", "opened"] {
-        assert_eq!(world.caller.ends(no, "CLOSED")["reason"], "EXPIRED");
+    for id in ["abandoned", "unposted", "opened"] {
+        assert_eq!(world.caller.ends(id, "CLOSED")["reason"], "EXPIRED");
     }
     assert_eq!(world.bill_shows(&[]), [6, 7_500, 5, 2_250]);
     world.wallet.replan("--bill-fault=missing,missing-refund,extra,refund-amount");
@@ -164,10 +164,10 @@ fn each_way_to_pay_works_and_the_bill_agrees() {
     world.bill_shows(&["fee"]);
 }
 
-fn an_accepted_code_is_not_paid_yet(world: &World) {
-    for (no, act) in [("code", "pay"), ("empty", "fail")] {
-        assert_eq!(world.charge(no)["state"], "PROCESSING");
-        world.payer(no, act);
+fn an_accepted_barcode_is_not_paid_yet(world: &World) {
+    for (id, act) in [("code", "pay"), ("empty", "fail")] {
+        assert_eq!(world.charge(id)["state"], "PROCESSING");
+        world.payer(id, act);
     }
     assert_eq!(world.caller.ends("code", "PAID")["channel_ref"].as_str().unwrap().len(), 21);
     assert_eq!(world.caller.ends("empty", "FAILED")["reason"], "INSUFFICIENT_FUNDS");
@@ -178,39 +178,41 @@ fn orders_are_paid(world: &World) {
     assert!(world.order("app", "WALLET", "APP").starts_with(r#"{"tn":""#));
     let page = world.post(&world.order("page", "BANK", "WEB"));
     assert!(page.contains("Cashier"), "{page}");
-    for no in ["qr", "app", "page"] {
-        world.payer(no, "pay");
-        world.caller.ends(no, "PAID");
+    for id in ["qr", "app", "page"] {
+        world.payer(id, "pay");
+        world.caller.ends(id, "PAID");
     }
 }
 
 fn an_order_stays_open_while_it_can_be_paid(world: &mut World) {
     world.order("unposted", "WALLET", "WEB");
     world.post(&world.order("opened", "WALLET", "WEB"));
-    for no in ["retried", "closed", "abandoned"] {
-        world.order(no, "QR_CODE", "WEB");
-        world.payer(no, "fail");
+    for id in ["retried", "closed", "abandoned"] {
+        world.order(id, "QR_CODE", "WEB");
+        world.payer(id, "fail");
     }
     world.caller.impatient().post("closed/close");
-    world.caller.until("closed", |told| told["state"] == "PROCESSING" && told["offer"].is_null());
+    world
+        .caller
+        .until("closed", |reply| reply["state"] == "PROCESSING" && reply["offer"].is_null());
     // A new leader queries each of them, under the time at which it began.
     world.start_at(13);
-    for (no, state) in [("retried", "WAIT_PAYER"), ("closed", "PROCESSING")] {
-        let story = || text(&world.deployment.admin(&["explain", MERCHANT, no]));
+    for (id, state) in [("retried", "WAIT_PAYER"), ("closed", "PROCESSING")] {
+        let story = || text(&world.deployment.admin(&["explain", MERCHANT, id]));
         wait_until("a query has found the failure", || story().contains("query: HTTP 200, 64"));
-        assert_eq!(world.caller.get(no)["state"], state);
-        world.payer(no, "pay");
+        assert_eq!(world.caller.get(id)["state"], state);
+        world.payer(id, "pay");
     }
     world.caller.ends("retried", "PAID");
     assert_eq!(world.caller.ends("closed", "CLOSED")["refunded"], 1_250);
 }
 
 fn no_secret_is_shown(world: &World) {
-    let story = |no| done(&world.deployment.admin(&["explain", MERCHANT, no]));
+    let story = |id| done(&world.deployment.admin(&["explain", MERCHANT, id]));
     let shown = [story("empty"), story("page"), world.site.as_ref().unwrap().printed()];
     let key = std::fs::read_to_string(world.wallet.account_file(0, "key")).unwrap();
     // Every signed request and form has a `certId`.
-    world.deployment.assert_hides(&[PAYERS_CODE, key.lines().nth(8).unwrap(), "certId"], &shown);
+    world.deployment.assert_hides(&[BARCODE, key.lines().nth(8).unwrap(), "certId"], &shown);
 }
 
 #[test]
@@ -236,7 +238,7 @@ fn the_refund_of_a_charge_that_operators_confirmed_looks_up_its_query_id() {
         .set("channels[1].manual_after_ms", 5_000);
     world.start_at(13);
     world.charge("decided");
-    world.caller.until("decided", |told| told["state"] == "MANUAL");
+    world.caller.until("decided", |reply| reply["state"] == "MANUAL");
     for who in ["admin", "admin-2"] {
         done(&world.deployment.admin_as(who, "decide M000001 decided --moved --note billed"));
     }
@@ -268,8 +270,8 @@ fn the_survivor_of_three_sites_starts_with_held_channels() {
     wait_until("site 1 is ready", || deployment.status().is_ok_and(|it| it["ready"] == true));
     drop(sites);
     let _wallet = add_unionpay(&deployment, "");
-    let said = done(&deployment.run_confirmed("recover --force-quorum"));
-    assert!(said.contains("12 of 12 shards forced"), "{said}");
+    let output = done(&deployment.run_confirmed("recover --force-quorum"));
+    assert!(output.contains("12 of 12 shards forced"), "{output}");
 
     let _site = deployment.serve();
     let held = || {
@@ -279,12 +281,12 @@ fn the_survivor_of_three_sites_starts_with_held_channels() {
     wait_until("UnionPay's channels are held", || held() == [false, true, true]);
     done(&deployment.admin(&["channel", "undrain", "2"]));
     wait_until("one is released", || held() == [false, false, true]);
-    let asked = done(&deployment.run_on_terminal("admin channel release", "y\n"));
-    assert!(asked.contains("[y/N]"), "{asked}");
+    let prompt = done(&deployment.run_on_terminal("admin channel release", "y\n"));
+    assert!(prompt.contains("[y/N]"), "{prompt}");
     wait_until("all are released", || held() == [false; 3]);
 }
 
-/// `recover` goes back to the backup, and returns what its command prints.
+/// `recover` restores the backup, and returns what its command prints.
 fn channels_are_held_after(recover: fn(&Deployment) -> String) {
     let mut world = World::new("");
     world.charge("old");
@@ -300,14 +302,14 @@ fn channels_are_held_after(recover: fn(&Deployment) -> String) {
     world.caller.ends("old/refunds/lost", "SUCCESS");
 
     world.site = None;
-    let said = recover(&world.deployment);
+    let output = recover(&world.deployment);
     assert!(
-        said.contains("channel 2 (unionpay-code) is held") && !said.contains("channel 1"),
-        "{said}"
+        output.contains("channel 2 (unionpay-code) is held") && !output.contains("channel 1"),
+        "{output}"
     );
     world.start_at(35);
-    for told in [world.charge("lost"), world.caller.refund("old/refunds/lost", 250)] {
-        assert_eq!(told["code"], "CHANNEL_UNAVAILABLE", "{told}");
+    for reply in [world.charge("lost"), world.caller.refund("old/refunds/lost", 250)] {
+        assert_eq!(reply["code"], "CHANNEL_UNAVAILABLE", "{reply}");
     }
     assert_eq!(world.bill_shows(&["only_there"; 2]), [2, 2_500, 1, 250]);
 

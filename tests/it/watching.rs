@@ -10,7 +10,7 @@ use tests::{Deployment, Process, binaries, done, http, wait_until};
 
 #[test]
 fn rules_and_dashboard_name_metrics_of_a_site() {
-    // Links to other sites have metrics, too.
+    // Connections to other sites have metrics, too.
     let deployment = Deployment::of(Setup { founders: 2, merchants: 1, ..Setup::default() });
     let site = deployment.start_site(1);
     let (admin, mut page) = (deployment.address("admin", "listen"), String::new());
@@ -44,26 +44,26 @@ fn rules_and_dashboard_name_metrics_of_a_site() {
 }
 
 #[test]
-fn systemd_hears_that_a_site_serves_why_it_is_not_ready_and_that_it_lives() {
+fn systemd_is_notified_of_start_readiness_and_liveness() {
     let deployment = Deployment::init(1);
     let path = deployment.file("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let hear = |what: &str| {
-        let mut heard = [0; 4_096];
+    let expect = |what: &str| {
+        let mut buffer = [0; 4_096];
         wait_until(what, || {
-            let len = socket.recv(&mut heard).expect(what);
-            String::from_utf8_lossy(&heard[..len]).lines().any(|line| line.starts_with(what))
+            let len = socket.recv(&mut buffer).expect(what);
+            String::from_utf8_lossy(&buffer[..len]).lines().any(|line| line.starts_with(what))
         });
     };
     let mut command = deployment.site_command(1);
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "100000");
     let _site = Process::spawn_to("payswitch serve", command, Stdio::null(), Stdio::null());
-    hear("READY=1");
-    hear("WATCHDOG=1");
-    hear("STATUS=not ready: shard 0 has no reachable channel");
+    expect("READY=1");
+    expect("WATCHDOG=1");
+    expect("STATUS=not ready: shard 0 has no reachable channel");
     let _channel = deployment.channel(&[]);
-    hear("STATUS=ready");
+    expect("STATUS=ready");
 }
 
 #[test]
@@ -87,18 +87,19 @@ fn prometheus_reads_a_production_site_and_changes_nothing() {
     let mut command = Command::new(binaries().join("payswitch"));
     command.args(["serve", "--config", &path("site/site.toml")]);
     let _site = Process::spawn_to("payswitch serve", command, Stdio::null(), Stdio::null());
-    let ask = |asked: &str, more: &[&str]| {
+    let fetch = |target: &str, more: &[&str]| {
         let [ca, cert, key] =
             [format!("{certs}/ca.pem"), format!("{viewer}.pem"), format!("{viewer}.key")];
         let mut curl = Command::new("curl");
         curl.args(["-sw", "%{http_code}", "--cacert", &ca, "--cert", &cert, "--key", &key]);
-        let asked = curl.arg(format!("https://127.0.0.1:{}{asked}", base + 3)).args(more).output();
-        String::from_utf8(asked.unwrap().stdout).unwrap()
+        let target =
+            curl.arg(format!("https://127.0.0.1:{}{target}", base + 3)).args(more).output();
+        String::from_utf8(target.unwrap().stdout).unwrap()
     };
-    wait_until("the site tells its metrics", || ask("/metrics", &[]).ends_with("\n200"));
-    assert!(ask("/v1/in-doubt", &[]).ends_with("200"));
+    wait_until("the site tells its metrics", || fetch("/metrics", &[]).ends_with("\n200"));
+    assert!(fetch("/v1/in-doubt", &[]).ends_with("200"));
     let drain = r#"{"site":1,"drained":true}"#;
     assert!(
-        ask("/v1/drain", &["-H", "content-type: application/json", "-d", drain]).ends_with("403")
+        fetch("/v1/drain", &["-H", "content-type: application/json", "-d", drain]).ends_with("403")
     );
 }

@@ -17,15 +17,15 @@ fn stored_webhooks_leave_the_old_client_at_the_reload() {
     deployment.set("http.webhook_networks", ["127.0.0.1"]);
     let (_channel, switch) = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     done(&deployment.admin(&["merchant", "webhook", "set", "M000001", &shop.url()]));
-    shop.answers("500 Internal Server Error");
+    shop.respond_with("500 Internal Server Error");
     let caller = Caller::new(&deployment);
     for id in ["polled", "closed"] {
-        wait_until(id, || caller.ask("PUT", id, &order(5)).body.contains("WAIT_PAYER"));
+        wait_until(id, || caller.send("PUT", id, &order(5)).body.contains("WAIT_PAYER"));
     }
     let _poll = begin(&caller, "GET", "M000001/polled", "");
     let is_held = || get(&caller.address, "/metrics").unwrap().body.contains("_http_held 1\n");
     wait_until("the poll is held", is_held);
-    caller.ask("POST", "closed/close", "");
+    caller.send("POST", "closed/close", "");
     let attempts = || done(&deployment.admin(&["merchant", "webhook", "attempts", "M000001"]));
     wait_until("the first attempt", || attempts().contains("REJECTED"));
 

@@ -8,12 +8,12 @@ use std::process::Command;
 
 use tests::{Deployment, Provider, text};
 
-/// Payers need a second, and the service's own waiting times are compressed a hundredfold.
+/// Payers need a second, and the simulator's own waiting times are compressed a hundredfold.
 const PLAN: &str = "--payer-after=1s\n--time-lapse=100\n";
 
-/// Lets a client work at the service: a program, and a script beside this file's folder that gets
-/// the test set's folder, the service's address, its plan and its process.
-fn serve(program: &Path, script: &str) {
+/// Runs a client script under `tests/` against the simulator. The script gets the folder of the
+/// test keys, and the simulator's address, plan and process ID.
+fn run_client(program: &Path, script: &str) {
     let deployment = Deployment::init(1);
     let wallet = deployment.wallet(Provider::WeChat, PLAN);
     let output = Command::new(program)
@@ -31,20 +31,20 @@ fn serve(program: &Path, script: &str) {
 
 #[test]
 #[ignore = "needs Python: .ci/run tests"]
-fn a_client_in_python_pays_asks_undoes_and_refunds() {
+fn a_client_in_python_pays_queries_reverses_and_refunds() {
     let python = tests::python();
-    serve(&python, "python/test_wechatpay.py");
+    run_client(&python, "python/test_wechatpay.py");
 }
 
 #[test]
 #[ignore = "needs Node: .ci/run tests"]
-fn a_client_in_node_pays_asks_undoes_and_refunds() {
+fn a_client_in_node_pays_queries_reverses_and_refunds() {
     let node = tests::node("wechatpay-axios-plugin");
-    serve(node, "node/wechatpay.js");
+    run_client(node, "node/wechatpay.js");
 }
 
 #[test]
 #[ignore = "needs Node: .ci/run tests"]
 fn a_client_in_node_charges_queries_and_reverses_over_api_v2() {
-    serve(tests::node("wechatpay-axios-plugin"), "node/wechatpay_v2.js");
+    run_client(tests::node("wechatpay-axios-plugin"), "node/wechatpay_v2.js");
 }

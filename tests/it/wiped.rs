@@ -1,4 +1,4 @@
-//! A site that comes back with an empty disk under its old number, or with an old one.
+//! A site that returns under its old site ID with an empty disk, or with an outdated one.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use crate::restore::copy;
 use crate::run;
 
 #[test]
-fn a_wiped_site_is_refused_and_its_successor_takes_its_place() {
+fn a_wiped_site_is_rejected_and_its_successor_takes_its_place() {
     let setup = Setup { founders: 3, spares: 1, merchants: 40, ..Setup::default() };
     let mut cluster = Cluster::of(setup).with_quick_returns();
     let _channel = cluster.deployment.channel(&[]);
@@ -28,24 +28,24 @@ fn a_wiped_site_is_refused_and_its_successor_takes_its_place() {
     fs::remove_dir_all(cluster.deployment.file("data/site-3")).expect("its disk is gone");
     cluster.start_site(3);
     let printed = cluster.process(3).exits(2);
-    for word in ["has seen site 3 with a different log", "member remove 3", "member add"] {
-        assert!(printed.contains(word), "{word}: {printed}");
+    for part in ["has seen site 3 with a different log", "member remove 3", "member add"] {
+        assert!(printed.contains(part), "{part}: {printed}");
     }
-    // The others ignored the site and told their operators. It ends at the first of them that
-    // refuses it, and may meet the other at a later start.
-    let tells = |cluster: &mut Cluster, site: u8| {
+    // The others ignored the site and logged that. The site exits at the first rejection, so it may
+    // reach the other peer only at a later start.
+    let has_logged = |cluster: &mut Cluster, site: u8| {
         cluster.process(site).printed().contains("is not the one that site 3 had")
     };
     for start in 1.. {
-        if [1, 2].into_iter().all(|site| tells(&mut cluster, site)) {
+        if [1, 2].into_iter().all(|site| has_logged(&mut cluster, site)) {
             break;
         }
         assert!(start < 30, "one of the others is silent");
         cluster.start_site(3);
         cluster.process(3).exits(2);
     }
-    assert!([1, 2].into_iter().all(|site| cluster.process(site).runs()));
-    // As the message advises: remove the old number and add a new one.
+    assert!([1, 2].into_iter().all(|site| cluster.process(site).is_running()));
+    // As the message advises: remove the old site ID and add a new one.
     cluster.admin(1, &["member", "remove", "3"]);
     cluster.start_site(4);
     cluster.admin(1, &["member", "add", "4"]);
@@ -70,14 +70,14 @@ fn is_caught_up(cluster: &Cluster, site: u8, with: u8) -> bool {
 }
 
 #[test]
-fn a_site_whose_disk_went_back_ends_and_does_not_start_again() {
+fn a_site_whose_disk_was_rolled_back_exits_and_does_not_start_again() {
     let (mut cluster, _channel) = Cluster::serving(3, 40);
     let merchants = one_of_each_shard(&cluster);
-    let pay = |cluster: &Cluster, number| {
+    let pay = |cluster: &Cluster, order_id| {
         run(async {
             let client = connect(cluster).await;
             for merchant in &merchants {
-                paid(&client, merchant, number).await;
+                paid(&client, merchant, order_id).await;
             }
         });
     };
@@ -91,10 +91,10 @@ fn a_site_whose_disk_went_back_ends_and_does_not_start_again() {
     cluster.kill(3);
     fs::remove_dir_all(&data).expect("its disk is exchanged");
     fs::rename(&old, &data).expect("for what it was once");
-    for said in ["but this site had acknowledged", "this log has lost data"] {
+    for message in ["but this site had acknowledged", "this log has lost data"] {
         cluster.start_site(3);
         let printed = cluster.process(3).exits(2);
-        assert!(printed.contains(said) && printed.contains("member remove 3"), "{printed}");
+        assert!(printed.contains(message) && printed.contains("member remove 3"), "{printed}");
     }
-    assert!([1, 2].into_iter().all(|site| cluster.process(site).runs()));
+    assert!([1, 2].into_iter().all(|site| cluster.process(site).is_running()));
 }

@@ -1,5 +1,5 @@
-//! A write of the log that fails: the switch stops at once, says why, and has
-//! answered nothing that is not on the disk.
+//! A failed log write: the switch stops at once, logs why, and has acknowledged nothing that is not
+//! on disk.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use protocol::code::{Code, OrderState};
 use protocol::frame::Header;
 use protocol::message::{OrderReply, kind};
 use tests::Deployment;
-use tests::gateway::{Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay};
+use tests::gateway::{Gateway, Merchant, by_id, merchant, pay, signed_order, signed_pay};
 
 use crate::run;
 
-/// Payments under way at the same time.
+/// The number of payments in flight at once.
 const WINDOW: u64 = 64;
 
-fn number(round: usize, at: u64) -> String {
+fn order_id(round: usize, at: u64) -> String {
     format!("we-{round}-{at}")
 }
 
-/// Keeps a window of pays in flight and calls `strike` after `calm` answers. Returns the number
-/// sent and the final answers received before the connection ended.
+/// Keeps a window of payments in flight and calls `strike` after `calm` responses. Returns the
+/// number sent and the final responses received before the connection ended.
 async fn pay_until_the_end(
     deployment: &Deployment,
     m: &Merchant,
@@ -30,9 +30,9 @@ async fn pay_until_the_end(
     strike: impl Fn(),
 ) -> (u64, HashMap<u64, OrderReply>) {
     let mut gateway = Gateway::open(deployment).await;
-    let mut answers = HashMap::new();
+    let mut responses = HashMap::new();
     let mut sent = 0;
-    let order = |at| signed_pay(m, &pay(m, &number(round, at), 100), at);
+    let order = |at| signed_pay(m, &pay(m, &order_id(round, at), 100), at);
     while sent < WINDOW {
         gateway.write(&order(sent)).await;
         sent += 1;
@@ -41,9 +41,9 @@ async fn pay_until_the_end(
         let reply = OrderReply::decode(&body).unwrap();
         assert_eq!(reply.code, Code::Ok, "a failing log refuses nothing, it ends: {reply:?}");
         if reply.state.is_final() {
-            answers.insert(correlation, reply);
+            responses.insert(correlation, reply);
         }
-        if answers.len() == calm {
+        if responses.len() == calm {
             strike();
         }
         // A connection that ended shows at the next read.
@@ -51,26 +51,26 @@ async fn pay_until_the_end(
             sent += 1;
         }
     }
-    (sent, answers)
+    (sent, responses)
 }
 
-/// Asks for a payment until it is final; `None`: there is no such payment.
-async fn settled(gateway: &mut Gateway, m: &Merchant, no: &str) -> Option<OrderReply> {
-    let order = by_no(no);
+/// Queries a payment until it is final. Returns `None` if there is no such payment.
+async fn wait_final(gateway: &mut Gateway, m: &Merchant, id: &str) -> Option<OrderReply> {
+    let order = by_id(id);
     for _ in 0..1_200 {
         let reply = gateway.order(&signed_order(m, kind::QUERY, order, 1)).await;
         match reply.code {
             Code::OrderNotFound => return None,
             Code::Ok if reply.state.is_final() => return Some(reply),
             Code::Ok => tokio::time::sleep(Duration::from_millis(50)).await,
-            code => panic!("{no}: {code:?}"),
+            code => panic!("{id}: {code:?}"),
         }
     }
-    panic!("{no} has no final state");
+    panic!("{id} has no final state");
 }
 
 #[test]
-fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
+fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_acknowledged() {
     let deployment = Deployment::init(20);
     // A process that dies closes no connection: the gateway waits this long.
     deployment.set("gateway.idle_timeout_ms", 3_000);
@@ -85,17 +85,17 @@ fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
         (libc::EIO, WriteEffect::Unsynced, "Input/output error"),
         (libc::ENOSPC, WriteEffect::Nothing, "No space left on device"),
     ];
-    for (round, (errno, done, said)) in cases.into_iter().enumerate() {
+    for (round, (errno, done, cause)) in cases.into_iter().enumerate() {
         let mut switch = deployment.serve();
         let struck = faults.failed_calls().unwrap();
-        let (sent, answers) = run(pay_until_the_end(&deployment, &m, round, 150, || {
+        let (sent, responses) = run(pay_until_the_end(&deployment, &m, round, 150, || {
             faults.fail_writes(errno, done).unwrap();
         }));
-        assert!(faults.failed_calls().unwrap() > struck && answers.len() >= 150);
+        assert!(faults.failed_calls().unwrap() > struck && responses.len() >= 150);
 
         let printed = switch.exits(3);
-        let why: Vec<_> = printed.lines().filter(|line| line.contains(said)).collect();
-        assert_eq!(why.len(), round_lines(round, said), "one line per end:\n{printed}");
+        let why: Vec<_> = printed.lines().filter(|line| line.contains(cause)).collect();
+        assert_eq!(why.len(), round_lines(round, cause), "one line per end:\n{printed}");
         assert!(why.iter().all(|line| line.contains(" payswitch: stopped: the log failed: ")));
         faults.restore_writes().unwrap();
 
@@ -104,15 +104,15 @@ fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
             let mut gateway = Gateway::open(&deployment).await;
             let mut absent = 0;
             for at in 0..sent {
-                let found = settled(&mut gateway, &m, &number(round, at)).await;
-                match (answers.get(&at), found) {
-                    (Some(told), Some(found)) => assert_eq!(
+                let found = wait_final(&mut gateway, &m, &order_id(round, at)).await;
+                match (responses.get(&at), found) {
+                    (Some(acked), Some(found)) => assert_eq!(
                         (found.state, found.transaction_id, found.finished_at_ms),
-                        (told.state, told.transaction_id, told.finished_at_ms),
+                        (acked.state, acked.transaction_id, acked.finished_at_ms),
                         "an acknowledged outcome changed: {}",
-                        number(round, at)
+                        order_id(round, at)
                     ),
-                    (Some(told), None) => panic!("{} is lost: {told:?}", number(round, at)),
+                    (Some(acked), None) => panic!("{} is lost: {acked:?}", order_id(round, at)),
                     (None, Some(found)) => assert_eq!(found.state, OrderState::Paid),
                     (None, None) => absent += 1,
                 }
@@ -125,12 +125,12 @@ fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
 }
 
 /// How many lines name the error. The output file accumulates over the rounds.
-fn round_lines(round: usize, said: &str) -> usize {
-    if said.starts_with("Input") { round + 1 } else { 1 }
+fn round_lines(round: usize, cause: &str) -> usize {
+    if cause.starts_with("Input") { round + 1 } else { 1 }
 }
 
 #[test]
-fn a_disk_that_fails_at_the_start_is_said_and_nothing_is_served() {
+fn a_disk_that_fails_at_startup_is_reported_and_nothing_is_served() {
     let deployment = Deployment::init(20);
     let faults = deployment.with_faults();
     deployment.serve().kill();

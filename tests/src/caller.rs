@@ -6,8 +6,8 @@ use crate::gateway::now_ms;
 use crate::http::{Response, send};
 use crate::{Deployment, wait_for};
 
-/// A path is `/v1/...`, or a payment such as `M000002/order-1`, or one of M000001 such as
-/// `order-1/refunds/r-1`.
+/// Calls the HTTP API with a token. A path is `/v1/...`, or a payment such as `M000002/order-1`, or
+/// one of M000001 such as `order-1/refunds/r-1`.
 #[derive(Clone)]
 pub struct Caller {
     pub address: String,
@@ -16,7 +16,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// With the token that `init` wrote, which is for all merchants.
+    /// Uses the token that `init` wrote, which is for all merchants.
     pub fn new(deployment: &Deployment) -> Self {
         Self::at(&deployment.http_address(), &deployment.read("http.token"))
     }
@@ -26,26 +26,26 @@ impl Caller {
         Self { address: address.to_owned(), authorization, prefer: None }
     }
 
-    /// For requests that stay PROCESSING.
+    /// Returns a caller that waits only a second, for requests that stay PROCESSING.
     pub fn impatient(&self) -> Self {
         Self { prefer: Some("wait=1"), ..self.clone() }
     }
 
-    pub fn ask(&self, method: &str, path: &str, body: &str) -> Response {
-        self.ask_with(method, path, &[], body)
+    pub fn send(&self, method: &str, path: &str, body: &str) -> Response {
+        self.send_with(method, path, &[], body)
     }
 
-    pub fn ask_with(
+    pub fn send_with(
         &self,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
     ) -> Response {
-        self.try_ask(method, path, headers, body).unwrap()
+        self.try_send(method, path, headers, body).unwrap()
     }
 
-    pub fn try_ask(
+    pub fn try_send(
         &self,
         method: &str,
         path: &str,
@@ -62,18 +62,18 @@ impl Caller {
         send(&self.address, method, &path, &[&own, prefer.as_slice(), headers].concat(), body)
     }
 
-    /// Null is no body.
+    /// Sends a JSON body, or none if it is null.
     pub fn call(&self, method: &str, path: &str, body: &Value) -> Response {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        self.ask(method, path, &body)
+        self.send(method, path, &body)
     }
 
     pub fn get(&self, path: &str) -> Value {
-        self.ask("GET", path, "").json()
+        self.send("GET", path, "").json()
     }
 
     pub fn post(&self, path: &str) -> Value {
-        self.ask("POST", path, "").json()
+        self.send("POST", path, "").json()
     }
 
     pub fn put(&self, path: &str, body: &Value) -> Value {
@@ -96,7 +96,7 @@ impl Caller {
         wait_for(&format!("{path} gets there"), || Some(self.get(path)).filter(&is_wanted))
     }
 
-    /// The next state other than PROCESSING.
+    /// Waits for the next state other than PROCESSING.
     #[track_caller]
     pub fn processed(&self, path: &str) -> Value {
         self.until(path, |response| response["state"] != "PROCESSING")
@@ -129,7 +129,7 @@ pub fn barcode(code: &str) -> Value {
     json!({ "method": "MICROPAY", "scene": "POS", "payer_token": code })
 }
 
-/// An object with further or other fields. Null changes nothing.
+/// Merges `fields` into `object`. Null changes nothing.
 pub fn with(mut object: Value, fields: Value) -> Value {
     if let Value::Object(fields) = fields {
         object.as_object_mut().expect("an object").extend(fields);

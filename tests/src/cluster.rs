@@ -79,10 +79,10 @@ impl Cluster {
         assert!(status.success(), "{status}");
     }
 
-    /// Restarts a site with today's program.
+    /// Restarts a site with the current build.
     pub fn upgrade(&mut self, site: u8) {
         self.stop(site);
-        self.deployment.made.set_earlier(site, false);
+        self.deployment.inner.set_earlier(site, false);
         self.bring_up(site);
     }
 
@@ -90,9 +90,9 @@ impl Cluster {
         self.deployment.site_status(site).unwrap_or_default()
     }
 
-    /// The site that leads a shard, as `asked` sees it; 0: none.
-    pub fn leader(&self, asked: u8, shard: u16) -> u8 {
-        let status = self.status(asked);
+    /// Returns a shard's leader as the site `observer` sees it, or 0 if there is none.
+    pub fn leader(&self, observer: u8, shard: u16) -> u8 {
+        let status = self.status(observer);
         status["shards"][usize::from(shard)]["leader"].as_u64().unwrap_or(0) as u8
     }
 
@@ -104,11 +104,11 @@ impl Cluster {
         });
     }
 
-    /// How many shards each site leads, by number, as `asked` sees it; at place 0 those without
-    /// leader.
-    pub fn leads(&self, asked: u8) -> Vec<usize> {
+    /// Counts the shards that each site leads, as `observer` sees it. The index is the site ID, and
+    /// index 0 counts the shards without a leader.
+    pub fn leads(&self, observer: u8) -> Vec<usize> {
         let mut counts = vec![0; usize::from(self.deployment.sites) + 1];
-        let status = self.status(asked);
+        let status = self.status(observer);
         for shard in status["shards"].as_array().into_iter().flatten() {
             counts[shard["leader"].as_u64().unwrap_or(0) as usize] += 1;
         }

@@ -49,7 +49,7 @@ impl Deployment {
         command
     }
 
-    /// Runs such a line of `payswitch`.
+    /// Runs a `payswitch` command line, as [`Self::command`] builds it.
     pub fn run(&self, line: &str) -> Output {
         if line.starts_with("admin status") {
             drop(self.status());
@@ -57,13 +57,13 @@ impl Deployment {
         run(&mut self.command("payswitch", line), "")
     }
 
-    /// The same, and types the confirmation that payments may be lost.
+    /// Like [`Self::run`], and types the confirmation that payments may be lost.
     pub fn run_confirmed(&self, line: &str) -> Output {
         let phrase = format!("lose acknowledged payments of {}\n", self.site(1).text("cluster"));
         run(&mut self.command("payswitch", line), &phrase)
     }
 
-    /// Runs such a line on a terminal.
+    /// Runs a `payswitch` command line on a terminal.
     pub fn run_on_terminal(&self, line: &str, typed: &str) -> Output {
         let inner = self.command("payswitch", "");
         let line = format!("'{}' {line}", inner.get_program().display());
@@ -111,7 +111,7 @@ impl Deployment {
         self.configured(1, "admin", args)
     }
 
-    /// The same, with an argument after each space.
+    /// Like [`Self::admin`], with the arguments split at each space.
     pub fn admin_line(&self, line: &str) -> Output {
         self.admin(&Vec::from_iter(line.split(' ')))
     }
@@ -119,8 +119,8 @@ impl Deployment {
     /// Runs a line of `payswitch` at a site, with the certificate of this name.
     pub fn run_as(&self, site: u8, who: &str, line: &str) -> Output {
         let [cert, key] = ["pem", "key"].map(|it| self.path(&format!("certs/{who}.{it}")));
-        let words = Vec::from_iter(line.split(' ').chain(["--cert", &cert, "--key", &key]));
-        self.configured(site, words[0], &words[1..])
+        let args = Vec::from_iter(line.split(' ').chain(["--cert", &cert, "--key", &key]));
+        self.configured(site, args[0], &args[1..])
     }
 
     pub fn admin_as(&self, who: &str, line: &str) -> Output {
@@ -137,7 +137,7 @@ impl Deployment {
     }
 
     pub fn verify_log(&self, site: u8) -> Output {
-        run(self.program("payswitch").args(["log", "verify"]).arg(self.made.log_dir(site)), "")
+        run(self.program("payswitch").args(["log", "verify"]).arg(self.inner.log_dir(site)), "")
     }
 
     /// The records of site 1's log.
@@ -149,13 +149,13 @@ impl Deployment {
     /// Audits the logs against the providers' ledgers. No load generator has logged
     /// acknowledgements, so the exit code says "no data".
     #[track_caller]
-    pub fn assert_audit_says(&self, sums: &str) {
+    pub fn assert_audit(&self, sums: &str) {
         std::fs::create_dir(self.file("acks")).expect("a new directory");
         let audit = text(&self.loadgen(&["audit", &self.path("")]));
         assert!(audit.contains(": clean\n") && audit.contains(sums), "{audit}");
     }
 
-    /// Searches the log, the check, metrics, the status and `more` outputs.
+    /// Asserts that no secret is in the log, `check`, the metrics, the status or `more`.
     #[track_caller]
     pub fn assert_hides(&self, secrets: &[&str], more: &[String]) {
         let status = self.status().expect("a status").to_string();
@@ -177,7 +177,7 @@ pub fn json_of(output: &Output) -> Value {
 fn run(command: &mut Command, typed: &str) -> Output {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    // It may end before it has read anything.
+    // The command may exit before it has read anything.
     drop(child.stdin.take().expect("a pipe").write_all(typed.as_bytes()));
     child.wait_with_output().expect("it ends")
 }

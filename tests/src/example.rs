@@ -17,7 +17,7 @@ pub struct Example {
 }
 
 impl Example {
-    /// Starts it on a free port, with each text of `changes` replaced by the one beside it.
+    /// Starts the example on a free port, with each `(from, to)` replaced in its source.
     pub fn start(changes: &[(&str, &str)]) -> Self {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/own_service/service.py");
         let mut source = std::fs::read_to_string(source).unwrap();

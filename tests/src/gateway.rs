@@ -21,7 +21,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::Deployment;
 
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Credentials<'a> {
     pub alpn: &'a [u8],
@@ -90,7 +90,7 @@ impl Merchant {
     }
 }
 
-/// The merchant at a place of `gateway-merchants.toml`.
+/// Returns the merchant at this index in `gateway-merchants.toml`.
 pub fn merchant(deployment: &Deployment, at: usize) -> Merchant {
     let text =
         std::fs::read_to_string(deployment.file("gateway-merchants.toml")).expect("the file");
@@ -110,18 +110,18 @@ pub fn merchant(deployment: &Deployment, at: usize) -> Merchant {
     }
 }
 
-pub fn by_no(no: &str) -> OrderRef {
-    OrderRef::OutTradeNo(OutTradeNo::parse(no.as_bytes()).expect("a number"))
+pub fn by_id(id: &str) -> OrderRef {
+    OrderRef::OutTradeNo(OutTradeNo::parse(id.as_bytes()).expect("a number"))
 }
 
 pub fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-pub fn pay(merchant: &Merchant, no: &str, amount: i64) -> Pay<'static> {
+pub fn pay(merchant: &Merchant, id: &str, amount: i64) -> Pay<'static> {
     Pay {
         mch_id: merchant.id,
-        out_trade_no: OutTradeNo::parse(no.as_bytes()).expect("a number"),
+        out_trade_no: OutTradeNo::parse(id.as_bytes()).expect("a number"),
         amount: Amount::new(amount).expect("an amount"),
         currency: Currency::new(*b"CNY").expect("a currency"),
         method: Method::Wallet,
@@ -183,14 +183,14 @@ pub fn signed_request(
 pub fn signed_refund(
     merchant: &Merchant,
     order: OrderRef,
-    no: &str,
+    id: &str,
     amount: i64,
     correlation: u64,
 ) -> Vec<u8> {
     let mut refund = Refund {
         mch_id: merchant.id,
         order,
-        out_refund_no: OutRefundNo::parse(no.as_bytes()).expect("a number"),
+        out_refund_no: OutRefundNo::parse(id.as_bytes()).expect("a number"),
         amount: Amount::new(amount).expect("an amount"),
         currency: Currency::new(*b"CNY").expect("a currency"),
         reason: b"",
@@ -218,10 +218,10 @@ impl Gateway {
     pub async fn open(deployment: &Deployment) -> Self {
         let (cert, key) = (deployment.file("certs/gw-1.pem"), deployment.file("certs/gw-1.key"));
         let credentials = Credentials { alpn: b"payswitch/1", identity: Some((&cert, &key)) };
-        Self::greeted(connect(deployment, &credentials).await.expect("a connection")).await
+        Self::from_connection(connect(deployment, &credentials).await.expect("a connection")).await
     }
 
-    pub async fn greeted(quic: quinn::Connection) -> Self {
+    pub async fn from_connection(quic: quinn::Connection) -> Self {
         let mut control = quic.accept_uni().await.expect("the control stream");
         let (header, body) = frame(&mut control).await.expect("HELLO");
         assert_eq!(header.kind, kind::HELLO);
@@ -276,5 +276,7 @@ pub async fn frame(recv: &mut quinn::RecvStream) -> Result<(Header, Vec<u8>), St
         recv.read_exact(&mut body).await.map_err(|error| error.to_string())?;
         Ok((header, body))
     };
-    tokio::time::timeout(ANSWER_MAX, read).await.map_err(|_| "no answer in time".to_owned())?
+    tokio::time::timeout(RESPONSE_TIMEOUT, read)
+        .await
+        .map_err(|_| "no answer in time".to_owned())?
 }

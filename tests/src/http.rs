@@ -26,7 +26,7 @@ impl Response {
 }
 
 pub fn get(address: &str, path: &str) -> Result<Response> {
-    within(Duration::from_secs(5), address, &request(address, "GET", path, &[], ""))
+    exchange_within(Duration::from_secs(5), address, &request(address, "GET", path, &[], ""))
 }
 
 pub fn send(
@@ -59,12 +59,12 @@ fn request(
 
 /// Sends a raw request, which must ask the server to close the connection.
 pub fn exchange(address: &str, request: &str) -> Result<Response> {
-    within(Duration::from_secs(60), address, request)
+    exchange_within(Duration::from_secs(60), address, request)
 }
 
-fn within(silence_max: Duration, address: &str, request: &str) -> Result<Response> {
+fn exchange_within(read_timeout: Duration, address: &str, request: &str) -> Result<Response> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(silence_max))?;
+    stream.set_read_timeout(Some(read_timeout))?;
     stream.write_all(request.as_bytes())?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
@@ -73,6 +73,6 @@ fn within(silence_max: Duration, address: &str, request: &str) -> Result<Respons
     let (head, body) = text.split_once("\r\n\r\n").ok_or_else(malformed)?;
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(malformed)?;
     let response = Response { status, head: head.to_owned(), body: body.to_owned() };
-    crate::openapi::demand_fit(request, &response);
+    crate::openapi::validate(request, &response);
     Ok(response)
 }

@@ -68,10 +68,11 @@ pub fn cargo(args: &[&str]) -> Vec<serde_json::Value> {
     serde_json::Deserializer::from_slice(&built.stdout).into_iter().flatten().collect()
 }
 
-/// The port that `payswitch init` gives to the HTTP front.
+/// The port offset that `payswitch init` gives to the HTTP API server.
 const HTTP_PORT: u16 = 6;
 
-/// With production's sizes, a new site writes 192 MiB. Here 255 batches fill a segment.
+/// Small log sizes, with which 255 batches fill a segment. With production's, a site writes 192
+/// MiB.
 const SMALL_LOG: [(&str, u32); 4] = [
     ("log.segment_mib", 1),
     ("log.batch_max_kib", 64),
@@ -79,23 +80,23 @@ const SMALL_LOG: [(&str, u32); 4] = [
     ("worker.block_max_bytes", 32_768),
 ];
 
-/// A slow or stalled host is no overload, no dead gateway and no dead channel, and gets no
-/// PROCESSING. A test about that state sets its own wait, as [`Caller::impatient`] does.
-const PATIENT: [(&str, u32); 4] = [
+/// Long timeouts, so that a stalled host causes no overload, dead gateway, dead channel or
+/// PROCESSING response. A test of that state sets its own wait, as [`Caller::impatient`] does.
+const LONG_TIMEOUTS: [(&str, u32); 4] = [
     ("engine.sync_wait_ms", 25_000),
     ("worker.queue_delay_max_ms", 10_000),
     ("gateway.idle_timeout_ms", 60_000),
     ("channels[0].reply_timeout_ms", 3_000),
 ];
 
-/// Nor does it cause an election. The first election takes this long, but a killed site is noticed
-/// at once. See also [`cluster::Cluster::with_quick_returns`].
+/// Long enough that a stalled host causes no election. The first election takes this long, but a
+/// killed site is detected at once. See also [`cluster::Cluster::with_quick_returns`].
 const ELECTION_MS: u32 = 1_500;
 
 /// Sites with one simulated channel. Settings apply to all sites. Other methods that name no site
 /// are about the first.
 pub struct Deployment {
-    made: product::Deployment,
+    inner: product::Deployment,
     ports: Ports,
     sites: u8,
     has_channel: AtomicBool,
@@ -116,26 +117,27 @@ impl Deployment {
         (deployment, channel, switch)
     }
 
-    /// As `setup` says, except that it chooses the binaries and ports itself.
+    /// Creates a deployment from `setup`, but chooses the binaries and ports itself.
     pub fn of(setup: Setup) -> Self {
         let (ports, sites) = (Ports::reserve(), setup.founders + setup.spares);
         let (payswitch, port_base) = (binaries().join("payswitch"), Some(ports.base));
-        let made = product::Deployment::init(Setup { payswitch, port_base, ..setup }).unwrap();
+        let inner = product::Deployment::init(Setup { payswitch, port_base, ..setup }).unwrap();
         let (has_channel, clock, ahead_ms) = Default::default();
-        let deployment = Self { made, ports, sites, has_channel, clock, ahead_ms };
-        for (key, value) in SMALL_LOG.into_iter().chain(PATIENT) {
+        let deployment = Self { inner, ports, sites, has_channel, clock, ahead_ms };
+        for (key, value) in SMALL_LOG.into_iter().chain(LONG_TIMEOUTS) {
             deployment.set(key, value);
         }
         if sites > 1 {
             deployment.set("replication.election_ms", ELECTION_MS);
         } else if !deployment.site(1).get("http.threads").is_null() {
-            // Tests count the front's connections, which would follow the machine's cores.
+            // Tests count the HTTP API server's connections, which would follow the machine's
+            // cores.
             deployment.set("http.threads", 1);
         }
         deployment
     }
 
-    /// Goes back to the default sizes of segments, batches, blocks and the reserve.
+    /// Restores the default sizes of segments, batches, blocks and the reserve.
     pub fn with_production_log(self) -> Self {
         for (key, _) in SMALL_LOG {
             self.unset(key);
@@ -175,15 +177,15 @@ impl Deployment {
     }
 
     pub fn site_file(&self, site: u8) -> PathBuf {
-        self.made.site_file(site)
+        self.inner.site_file(site)
     }
 
     pub fn log_dir(&self) -> PathBuf {
-        self.made.log_dir(1)
+        self.inner.log_dir(1)
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
-        self.made.file(name)
+        self.inner.file(name)
     }
 
     /// As [`Self::file`], for a command line.
@@ -222,7 +224,7 @@ impl Deployment {
 
     pub fn edit_site(&self, site: u8, from: &str, to: &str) {
         let change = |text: &str| text.contains(from).then(|| text.replacen(from, to, 1));
-        self.made.rewrite(site, from, change).unwrap();
+        self.inner.rewrite(site, from, change).unwrap();
     }
 
     /// An address of the configuration, for example `("gateway", "listen")`.
@@ -247,13 +249,13 @@ impl Deployment {
         self.has_channel.store(false, Ordering::Relaxed);
     }
 
-    /// Switches that start from now on obey plans of faults. Returns site 1's.
+    /// Enables fault injection in sites that start from now on. Returns site 1's controls.
     pub fn with_faults(&self) -> SiteFaults {
-        self.made.install_shim().and_then(|()| self.made.fault_plan(1)).unwrap()
+        self.inner.install_shim().and_then(|()| self.inner.fault_plan(1)).unwrap()
     }
 
     /// Sets the only names that switches with the fault library can resolve, with their addresses.
-    pub fn names(&self, table: &[(&str, &str)]) {
+    pub fn set_dns(&self, table: &[(&str, &str)]) {
         let lines: String = table.iter().map(|(name, at)| format!("{name} {at}\n")).collect();
         let (path, fresh) = (self.file("names"), self.file("names.new"));
         std::fs::write(&fresh, lines).expect("writable");
@@ -304,7 +306,7 @@ impl Deployment {
     }
 
     pub fn site_command(&self, site: u8) -> Command {
-        let mut command = self.made.site_command(site).unwrap();
+        let mut command = self.inner.site_command(site).unwrap();
         command.env("PAYSWITCH_FAULT_NAMES", self.file("names"));
         command
     }
@@ -313,19 +315,19 @@ impl Deployment {
         self.site_status(1)
     }
 
-    /// It includes all that the site did before this call.
+    /// Returns a site's status, which reflects all that the site did before this call.
     pub fn site_status(&self, site: u8) -> std::io::Result<serde_json::Value> {
         wait::fresh_status(&self.admin_address(site))
     }
 
-    /// A number of each shard in a site's status; none while the site does not respond.
+    /// Returns a numeric status field of each shard, or nothing if the site does not respond.
     pub fn of_shards(&self, site: u8, key: &str) -> Vec<u64> {
         let status = self.site_status(site).unwrap_or_default();
         let shards = status["shards"].as_array().into_iter().flatten();
         shards.map(|shard| shard[key].as_u64().expect(key)).collect()
     }
 
-    /// The sum of these, at a site that must respond.
+    /// Sums a status field over all shards. The site must respond.
     #[track_caller]
     pub fn total(&self, site: u8, key: &str) -> u64 {
         self.of_shards(site, key).into_iter().reduce(|sum, it| sum + it).expect("a status")
@@ -342,12 +344,12 @@ impl Deployment {
     }
 
     pub fn site_metric(&self, site: u8, name: &str) -> u64 {
-        whole(&self.sample(site, name, &format!("site=\"{site}\"")))
+        parse_integer(&self.sample(site, name, &format!("site=\"{site}\"")))
     }
 
     /// As [`Self::metric`], with one more label, for example `op="pay"`.
     pub fn labelled_metric(&self, name: &str, label: &str) -> u64 {
-        whole(&self.sample(1, name, &format!("site=\"1\",{label}")))
+        parse_integer(&self.sample(1, name, &format!("site=\"1\",{label}")))
     }
 
     pub fn metrics(&self, site: u8) -> String {
@@ -382,8 +384,8 @@ impl Deployment {
         value.unwrap_or_else(|| panic!("no metric {name} in:\n{page}")).to_owned()
     }
 
-    /// Waits until a site has booked all that is final at a time. Since the site's own clock and log
-    /// must get there, this also gives it the chance to do what it should not.
+    /// Waits until a site has booked all that is final at a time. Since the site's own clock and
+    /// log must get there, tests also use this to give an unwanted action time to happen.
     pub fn wait_booked(&self, site: u8, time_ms: u64) {
         wait_until("the books are complete", || {
             self.site_status(site).is_ok_and(|it| it["books"]["as_of"].as_u64() > Some(time_ms))
@@ -413,8 +415,8 @@ impl Deployment {
         process
     }
 
-    /// Answers everything at once in the switch's place, with `window` requests in flight on each
-    /// connection.
+    /// Starts a stub in place of the switch, which responds to everything at once and allows
+    /// `window` requests in flight per connection.
     pub fn null(&self, window: u32) -> Process {
         let config = self.path("site-1.toml");
         let args = ["null", "--config", &config, "--window", &window.to_string()];
@@ -429,15 +431,15 @@ impl Deployment {
     }
 
     /// Starts `payswitch http` beside several sites.
-    pub fn start_http_front(&self) -> Process {
+    pub fn start_api_server(&self) -> Process {
         let mut command = self.program("payswitch");
         command.args(["http", "--config"]).arg(self.file("http.toml"));
         Process::start("payswitch http", command, &self.file("http.out"))
     }
 
-    /// The same, once it is ready.
-    pub fn http_front(&self) -> Process {
-        let mut process = self.start_http_front();
+    /// Starts `payswitch http`, and waits until it is ready.
+    pub fn api_server(&self) -> Process {
+        let mut process = self.start_api_server();
         let address = self.http_address();
         process
             .wait_ready(|_| http::get(&address, "/ready").is_ok_and(|reply| reply.status == 200));
@@ -449,7 +451,7 @@ impl Deployment {
     }
 }
 
-fn whole(value: &str) -> u64 {
+fn parse_integer(value: &str) -> u64 {
     value.parse().expect("a whole number")
 }
 
@@ -461,14 +463,14 @@ pub fn text(output: &Output) -> String {
     )
 }
 
-/// A process must have ended with this code, and said this.
+/// Asserts that a process exited with `code`, and that its output contains `part`.
 #[track_caller]
 pub fn assert_fails(output: &Output, code: i32, part: &str) {
-    let (status, said) = (output.status, text(output));
-    assert!(status.code() == Some(code) && said.contains(part), "{status}: {said}");
+    let (status, printed) = (output.status, text(output));
+    assert!(status.code() == Some(code) && printed.contains(part), "{status}: {printed}");
 }
 
-/// Both streams of a process, which must have succeeded.
+/// Asserts that a process succeeded, and returns its stdout and stderr.
 #[track_caller]
 pub fn done(output: &Output) -> String {
     assert!(output.status.success(), "{}", text(output));

@@ -1,4 +1,4 @@
-//! Validates every answer of the HTTP front against the OpenAPI document, with a third-party tool.
+//! Validates every response of the HTTP API against the OpenAPI document, with a third-party tool.
 //! This comes on top of what the tests assert, wherever Python is installed.
 
 use std::io::{BufRead, BufReader, Write};
@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 
 use crate::http::Response;
 
-/// How the paths of the front begin.
-const FRONT: [&str; 8] = [
+const API_PREFIXES: [&str; 8] = [
     "/v1/checkouts/",
     "/v1/payments/",
     "/v1/codes/",
@@ -33,42 +32,42 @@ static VALIDATOR: LazyLock<Option<Mutex<Pipes>>> = LazyLock::new(|| {
     Some(Mutex::new((child.stdin?, BufReader::new(child.stdout?))))
 });
 
-/// The answer's violations of the document; `None` without Python.
-fn misfit(answer: &Value) -> Option<String> {
+/// Returns the response's violations of the document; `None` without Python.
+fn violations(response: &Value) -> Option<String> {
     let (input, output) = &mut *VALIDATOR.as_ref()?.lock().unwrap();
-    writeln!(input, "{answer}").unwrap();
+    writeln!(input, "{response}").unwrap();
     let mut line = String::new();
     assert!(output.read_line(&mut line).unwrap() > 0, "the validator has ended");
     Some(line.trim().to_owned())
 }
 
-fn demand(answer: &Value) {
-    let misfit = misfit(answer).unwrap_or_default();
-    assert!(misfit.is_empty(), "not as docs/openapi.json says: {answer}: {misfit}");
+fn assert_valid(response: &Value) {
+    let errors = violations(response).unwrap_or_default();
+    assert!(errors.is_empty(), "not as docs/openapi.json says: {response}: {errors}");
 }
 
-/// Validates the response to a raw request, unless it is from another server than the front.
-pub(crate) fn demand_fit(request: &str, response: &Response) {
-    let mut words = request.split(' ');
-    let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+/// Validates the response to a raw request, unless it is from another server than the HTTP API.
+pub(crate) fn validate(request: &str, response: &Response) {
+    let mut parts = request.split(' ');
+    let (method, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let kind = response.header("content-type");
-    let is_front = FRONT.iter().any(|start| path.starts_with(start))
+    let is_api = API_PREFIXES.iter().any(|start| path.starts_with(start))
         || kind == Some("application/problem+json");
-    if is_front && method != "HEAD" {
-        demand(&json!([response.body, method, path, response.status, kind]));
+    if is_api && method != "HEAD" {
+        assert_valid(&json!([response.body, method, path, response.status, kind]));
     }
 }
 
-/// Validates the answers in the output of `curl`, and returns their number.
-pub fn demand_printed_fit(mut printed: &str) -> usize {
+/// Validates the responses in the output of `curl`, and returns their number.
+pub fn validate_printed(mut printed: &str) -> usize {
     let mut count = 0;
     while let Some(start) = printed.find("{\"") {
         let mut values = serde_json::Deserializer::from_str(&printed[start..]).into_iter::<Value>();
         let value = values.next().and_then(Result::ok);
         printed = &printed[start + values.byte_offset().max(1)..];
         // `init` prints a request, too.
-        if let Some(answer) = value.filter(|value| value.get("time_expire").is_none()) {
-            demand(&json!([answer.to_string()]));
+        if let Some(response) = value.filter(|value| value.get("time_expire").is_none()) {
+            assert_valid(&json!([response.to_string()]));
             count += 1;
         }
     }
@@ -87,8 +86,8 @@ mod tests {
             "money": "no", "again": "never",
         });
         let fits = |body: &Value, status: u16, kind: &str| {
-            let answer = json!([body.to_string(), "GET", "/v1/payments/M/1", status, kind]);
-            misfit(&answer).map(|misfit| misfit.is_empty())
+            let response = json!([body.to_string(), "GET", "/v1/payments/M/1", status, kind]);
+            violations(&response).map(|errors| errors.is_empty())
         };
         let kind = "application/problem+json";
         assert_eq!(fits(&problem, 404, kind), Some(true));

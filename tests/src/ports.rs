@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The blocks lie below those of the load generator's own deployments.
 const FIRST: u16 = 10_000;
 const BLOCKS: u32 = 100;
-/// Each block has one port from here on. Whoever listens on it owns the block.
+/// Each block has a lock port, counted from this one. Whoever listens on it owns the block.
 const FIRST_LOCK: u16 = 9_900;
 
 /// A block that no test of any process gets until this is dropped, even while its ports are unused.
@@ -22,7 +22,7 @@ impl Ports {
             let base = base.parse().expect("PAYSWITCH_TEST_PORTS is a port");
             return Self { base, _lock: None };
         }
-        // Taking turns leaves a released block alone while its processes end.
+        // Rotating through the blocks leaves a released one alone while its processes exit.
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let start =
             std::process::id().wrapping_mul(37).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));

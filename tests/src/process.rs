@@ -41,7 +41,7 @@ impl Process {
 
     /// Waits until the output contains `text`. A site writes messages late, from a separate thread.
     #[track_caller]
-    pub fn says(&self, text: &str) {
+    pub fn wait_log(&self, text: &str) {
         crate::wait_until(text, || self.printed().contains(text));
     }
 
@@ -70,7 +70,7 @@ impl Process {
         signal(self.id(), name);
     }
 
-    pub fn runs(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         self.0.status().is_none()
     }
 
@@ -97,7 +97,7 @@ impl Process {
     pub(crate) fn wait_ready(&mut self, is_ready: impl Fn(&Self) -> bool) {
         let started = Instant::now();
         while !is_ready(self) {
-            let waits = self.runs() && started.elapsed() < READY_MAX;
+            let waits = self.is_running() && started.elapsed() < READY_MAX;
             assert!(waits, "it is not ready:\n{}", self.printed());
             std::thread::sleep(Duration::from_millis(15));
         }

@@ -28,8 +28,8 @@ pub fn node(package: &str) -> &'static Path {
 /// The name under which Chromium is installed.
 pub fn browser() -> &'static str {
     let runs = |name: &&str| {
-        let told = Command::new(name).arg("--version").output();
-        told.is_ok_and(|told| told.status.success())
+        let output = Command::new(name).arg("--version").output();
+        output.is_ok_and(|output| output.status.success())
     };
     let found = ["chromium", "chromium-browser", "google-chrome"].into_iter().find(runs);
     found.unwrap_or_else(|| panic!("Chromium is missing: {INSTALL}"))
@@ -42,7 +42,8 @@ pub fn nginx() -> PathBuf {
     found.unwrap_or_else(|| panic!("nginx is missing: {INSTALL}"))
 }
 
-/// The last release's `payswitch`, which an upgrade test starts from. `None` means today's.
+/// The last release's `payswitch`, which an upgrade test starts from. `None` means the current
+/// build.
 pub fn last_release() -> Option<PathBuf> {
     let program = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(PathBuf::from);
     if program.is_none() {

@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use crate::http;
 
-/// A worker that takes no sample for so long is one that its test has stopped.
+/// A worker that takes no sample for this long is assumed to be stopped by its test.
 const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 thread_local! {
-    /// A poll needs only a sample from after its first try.
+    /// When the current wait began. Any status sample taken after that is fresh enough.
     static POLLING_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 

@@ -24,7 +24,7 @@ impl Provider {
         ["wechatpay", "alipay", "unionpay"][self as usize]
     }
 
-    /// How the names of its files in `channels/` begin.
+    /// The prefix of its files' names in `channels/`.
     pub fn files(self) -> &'static str {
         ["wechat", "alipay", "unionpay"][self as usize]
     }
@@ -109,7 +109,7 @@ impl Deployment {
         self.start_wallet(provider, plan)
     }
 
-    /// Only creates its files.
+    /// Creates a simulator's files without starting it.
     pub fn init_wallet(&self, provider: Provider) {
         let (kind, listen) = (provider.kind(), self.local(provider.port()));
         let config = self.path(&format!("{kind}.toml"));
@@ -126,7 +126,7 @@ impl Deployment {
         Wallet { process, provider, url, dir: self.file("") }
     }
 
-    /// Appends a channel with the next number, and returns it.
+    /// Appends a channel with the next ID, and returns it.
     pub fn add_channel(&self, name: &str, kind: &str, product: &str, url: &str) -> Settings {
         let channel = self.all_sites().push("channels");
         channel.set("number", self.all_sites().count("channels")).set("name", name);
@@ -134,7 +134,7 @@ impl Deployment {
         channel
     }
 
-    /// The same for a wallet's product, with a name such as `wechat-code`.
+    /// Appends a channel for a wallet's product, with a name such as `wechat-code`.
     pub fn connect(&self, wallet: &Wallet, product: &str) -> Settings {
         let (kind, files) = (wallet.provider.kind(), wallet.provider.files());
         let channel = self.add_channel(&format!("{files}-{product}"), kind, product, &wallet.url);

@@ -1,49 +1,49 @@
-//! Asks a Bloom filter by reading 32 bytes of it.
+//! Probes a Parquet Bloom filter by reading only 32 bytes of it.
 //!
-//! A text sets bits in one block of a filter, and which ones depends only on the filter's size.
-//! Parquet's library tells them in no other way than by setting them in an empty filter.
+//! A value sets bits in one block of a filter, and they are the same in all filters of one size.
+//! The `parquet` crate does not expose them, so we insert the value into an empty filter.
 
 use parquet::bloom_filter::Sbbf;
 use std::collections::HashMap;
 
-/// Bytes of a block. A filter is a header that is shorter than this, and a power of two of blocks.
+/// The bytes per block. A filter is a header of less than this size, followed by 2^n blocks.
 pub(super) const BLOCK: usize = 32;
 
 /// A text that is looked for in many filters.
 pub(crate) struct Needle {
     pub(crate) text: Box<[u8]>,
-    /// By the bytes of a filter's blocks.
-    marks: HashMap<usize, Mark>,
+    /// The text's bits for each filter size, in bytes without the header.
+    masks: HashMap<usize, Mask>,
 }
 
 /// The bits that a text sets.
-pub(super) struct Mark {
-    /// Where their block begins among the blocks.
+pub(super) struct Mask {
+    /// The byte offset of their block, counted from the first block.
     pub(super) offset: usize,
     bits: [u8; BLOCK],
 }
 
 impl Needle {
     pub(crate) fn new(text: &str) -> Self {
-        Self { text: text.as_bytes().into(), marks: HashMap::new() }
+        Self { text: text.as_bytes().into(), masks: HashMap::new() }
     }
 
-    /// `None`: no filter has this size.
-    pub(super) fn mark(&mut self, size: usize) -> Option<&Mark> {
-        if !self.marks.contains_key(&size) {
+    /// Returns the text's bits in a filter of `size` bytes, or `None` if that size is invalid.
+    pub(super) fn mask(&mut self, size: usize) -> Option<&Mask> {
+        if !self.masks.contains_key(&size) {
             let (mut filter, mut bytes) = (Sbbf::new_with_num_of_bytes(size), Vec::new());
             filter.insert(&self.text[..]);
             filter.write_bitset(&mut bytes).ok().filter(|()| bytes.len() == size)?;
             let (blocks, _) = bytes.as_chunks::<BLOCK>();
-            let place = blocks.iter().position(|block| *block != [0; BLOCK])?;
-            self.marks.insert(size, Mark { offset: place * BLOCK, bits: blocks[place] });
+            let index = blocks.iter().position(|block| *block != [0; BLOCK])?;
+            self.masks.insert(size, Mask { offset: index * BLOCK, bits: blocks[index] });
         }
-        self.marks.get(&size)
+        self.masks.get(&size)
     }
 }
 
-impl Mark {
+impl Mask {
     pub(super) fn is_in(&self, block: &[u8]) -> bool {
-        self.bits.iter().zip(block).all(|(bits, has)| bits & has == *bits)
+        self.bits.iter().zip(block).all(|(bits, stored)| bits & stored == *bits)
     }
 }

@@ -1,11 +1,11 @@
 //! Reads chosen rows and columns of a file.
 
 use super::bloom::{self, Needle};
-use super::sums::{Data, Sums};
+use super::checksums::{Checksums, FileData};
 use super::{NAME_KEY, SCHEMA};
 use crate::column::{Cell, Column, FIRST_COLUMNS};
-use crate::line::FromText;
-use crate::{Error, FileName, Line};
+use crate::record::FromText;
+use crate::{BookRecord, Error, FileName};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::column::reader::ColumnReaderImpl;
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
@@ -17,33 +17,33 @@ use protocol::id::{ShortText, TransactionId};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-/// What searches need of a footer. It is a tenth of the parsed footer, so thousands can be kept.
+/// The parts of a footer that searches need. At a tenth of its size, thousands can be cached.
 pub(crate) struct Index {
-    sums: Sums,
+    sums: Checksums,
     pub(crate) groups: Vec<RowGroupIndex>,
 }
 
-/// Where one row group lies, and what it can hold.
+/// The location of one row group, and the ranges of its values.
 pub(crate) struct RowGroupIndex {
     pub(crate) rows: usize,
     pub(crate) at: RangeInclusive<u64>,
     merchants: [ShortText; 2],
     pub(crate) transaction_ids: RangeInclusive<TransactionId>,
-    /// In the order of [`Column::ALL`].
-    chunks: Box<[Chunk]>,
+    /// The column chunks, in the order of [`Column::ALL`].
+    chunks: Box<[ColumnChunk]>,
 }
 
-struct Chunk {
-    /// Empty: every value is null.
+struct ColumnChunk {
+    /// The byte range of the pages, which is empty if every value is null.
     pages: Range<u32>,
-    /// Empty: there is none.
+    /// The byte range of the Bloom filter, which is empty if there is none.
     bloom_filter: Range<u32>,
 }
 
 impl Index {
-    /// Refuses a file that was written under another name: a copy would count twice.
-    pub(crate) fn read(data: &Data, name: FileName) -> Result<Self, Error> {
-        let (sums, footer) = Sums::read(data)?;
+    /// Reads the footer. Rejects a file written under another name, since a copy would count twice.
+    pub(crate) fn read(data: &FileData, name: FileName) -> Result<Self, Error> {
+        let (sums, footer) = Checksums::read(data)?;
         let footer =
             ParquetMetaDataReader::decode_metadata(&footer).map_err(|error| data.damaged(error))?;
         let file = footer.file_metadata();
@@ -66,11 +66,11 @@ impl Index {
     }
 
     /// Checks every byte of the file.
-    pub(crate) fn check(&self, data: &Data) -> Result<(), Error> {
+    pub(crate) fn check(&self, data: &FileData) -> Result<(), Error> {
         self.sums.check_all(data)
     }
 
-    pub(crate) fn group<'a>(&'a self, group: usize, data: &'a Data) -> RowGroup<'a> {
+    pub(crate) fn group<'a>(&'a self, group: usize, data: &'a FileData) -> RowGroup<'a> {
         RowGroup { index: &self.groups[group], sums: &self.sums, data }
     }
 }
@@ -79,8 +79,8 @@ impl RowGroupIndex {
     fn new(group: &RowGroupMetaData) -> Option<Self> {
         let statistics = |column: Column| group.column(column as usize).statistics();
         let texts = |column| {
-            let known = statistics(column)?;
-            Some([ShortText::new(known.min_bytes_opt()?)?, ShortText::new(known.max_bytes_opt()?)?])
+            let stats = statistics(column)?;
+            Some([ShortText::new(stats.min_bytes_opt()?)?, ShortText::new(stats.max_bytes_opt()?)?])
         };
         let Statistics::Int64(at) = statistics(Column::At)? else { return None };
         let [first_id, last_id] =
@@ -93,17 +93,19 @@ impl RowGroupIndex {
             transaction_ids: first_id?..=last_id?,
             chunks: chunks
                 .map(|chunk| {
-                    chunk.map_or(Some(Chunk::NULLS), |it| Chunk::new(it, group.num_rows()))
+                    chunk.map_or(Some(ColumnChunk::NULLS), |it| {
+                        ColumnChunk::new(it, group.num_rows())
+                    })
                 })
                 .collect::<Option<_>>()?,
         })
     }
 
-    /// `false`: the footer alone shows that no row has this text in the column.
-    pub(crate) fn admits(&self, column: Column, text: &[u8]) -> bool {
-        let [least, most] = &self.merchants;
+    /// Returns `false` if the footer alone shows that no row has this text in the column.
+    pub(crate) fn may_match(&self, column: Column, text: &[u8]) -> bool {
+        let [min, max] = &self.merchants;
         match column {
-            Column::MchId => (least.as_bytes()..=most.as_bytes()).contains(&text),
+            Column::MchId => (min.as_bytes()..=max.as_bytes()).contains(&text),
             Column::TransactionId => Cell::Text(text)
                 .value()
                 .is_some_and(|id: TransactionId| self.transaction_ids.contains(&id)),
@@ -112,7 +114,7 @@ impl RowGroupIndex {
     }
 }
 
-impl Chunk {
+impl ColumnChunk {
     const NULLS: Self = Self { pages: 0..0, bloom_filter: 0..0 };
 
     fn new(chunk: &ColumnChunkMetaData, rows: i64) -> Option<Self> {
@@ -132,44 +134,44 @@ impl Chunk {
     }
 }
 
-/// One row group of an open file. Rows are always asked for in rising order.
+/// One row group of an open file. Its methods take row indexes in ascending order.
 pub(crate) struct RowGroup<'a> {
     pub(crate) index: &'a RowGroupIndex,
-    sums: &'a Sums,
-    data: &'a Data,
+    sums: &'a Checksums,
+    data: &'a FileData,
 }
 
 impl RowGroup<'_> {
-    /// `false`: statistics or the Bloom filter show that no row has this text in the column.
-    pub(crate) fn may_hold(&self, column: Column, needle: &mut Needle) -> Result<bool, Error> {
+    /// Returns `false` if the statistics or the Bloom filter rule out this text in the column.
+    pub(crate) fn may_contain(&self, column: Column, needle: &mut Needle) -> Result<bool, Error> {
         let filter = &self.index.chunks[column as usize].bloom_filter;
-        let admitted = self.index.admits(column, &needle.text);
-        if !admitted || filter.is_empty() {
-            return Ok(admitted);
+        let possible = self.index.may_match(column, &needle.text);
+        if !possible || filter.is_empty() {
+            return Ok(possible);
         }
         let size = filter.len() / bloom::BLOCK * bloom::BLOCK;
-        let mark = needle
-            .mark(size)
+        let mask = needle
+            .mask(size)
             .ok_or_else(|| self.data.damaged("a Bloom filter has an invalid size"))?;
-        let start = filter.end as usize - size + mark.offset;
-        Ok(mark.is_in(&self.sums.checked(self.data, start..start + bloom::BLOCK)?))
+        let start = filter.end as usize - size + mask.offset;
+        Ok(mask.is_in(&self.sums.read_checked(self.data, start..start + bloom::BLOCK)?))
     }
 
-    /// The values in these rows of a column of words, which mostly repeat.
-    pub(crate) fn words<T: FromText + Copy>(
+    /// Reads these rows of an enum column. A run of equal values is parsed only once.
+    pub(crate) fn enums<T: FromText + Copy>(
         &self,
         column: Column,
         rows: &[usize],
     ) -> Result<Vec<T>, Error> {
         let cells = self.cells(column, rows)?;
-        let (mut before, mut word) = (Cell::Null, None);
-        let words = (0..rows.len()).map(|place| cells.get(place)).map(|cell| {
-            if cell != before {
-                (before, word) = (cell, cell.value());
+        let (mut previous, mut value) = (Cell::Null, None);
+        let values = (0..rows.len()).map(|index| cells.get(index)).map(|cell| {
+            if cell != previous {
+                (previous, value) = (cell, cell.value());
             }
-            word
+            value
         });
-        words.collect::<Option<_>>().ok_or_else(|| self.invalid())
+        values.collect::<Option<_>>().ok_or_else(|| self.invalid())
     }
 
     /// The column's values in these rows.
@@ -186,21 +188,20 @@ impl RowGroup<'_> {
         cells.map_err(|error| self.data.damaged(error))
     }
 
-    /// The lines in these rows.
-    pub(crate) fn lines(&self, rows: &[usize]) -> Result<Vec<Line>, Error> {
+    pub(crate) fn records(&self, rows: &[usize]) -> Result<Vec<BookRecord>, Error> {
         let columns = Column::ALL.iter().map(|column| self.cells(*column, rows));
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
-        let line = |place| Line::from_cells(|column| columns[column as usize].get(place));
-        (0..rows.len()).map(|place| line(place).ok_or_else(|| self.invalid())).collect()
+        let record = |index| BookRecord::from_cells(|column| columns[column as usize].get(index));
+        (0..rows.len()).map(|index| record(index).ok_or_else(|| self.invalid())).collect()
     }
 
-    /// For a value that its column cannot have.
+    /// Returns the error for a value that is invalid in its column.
     pub(crate) fn invalid(&self) -> Error {
         self.data.damaged("a record has an invalid value")
     }
 
     fn bytes(&self, range: &Range<u32>) -> Result<bytes::Bytes, Error> {
-        self.sums.checked(self.data, range.start as usize..range.end as usize)
+        self.sums.read_checked(self.data, range.start as usize..range.end as usize)
     }
 
     fn gather<T: DataType>(
@@ -219,7 +220,7 @@ impl RowGroup<'_> {
 
         let mut gathered = Vec::with_capacity(rows.len());
         let (mut levels, mut values, mut next) = (Vec::new(), Vec::new(), 0);
-        for run in rows.chunk_by(|row, later| later - row <= GAP_READ) {
+        for run in rows.chunk_by(|row, later| later - row <= READ_GAP_MAX) {
             let span = run[0]..run[run.len() - 1] + 1;
             levels.clear();
             let skipped = reader.skip_records(span.start - next)?;
@@ -234,9 +235,9 @@ impl RowGroup<'_> {
                 continue;
             }
             let (mut values, mut wanted) = (values.drain(..), run.iter().peekable());
-            for (place, row) in span.enumerate() {
+            for (index, row) in span.enumerate() {
                 // A column without nulls has no levels.
-                let value = if levels.get(place) == Some(&0) { None } else { values.next() };
+                let value = if levels.get(index) == Some(&0) { None } else { values.next() };
                 if wanted.next_if_eq(&&row).is_some() {
                     gathered.push(value);
                 }
@@ -254,18 +255,18 @@ pub(crate) enum Cells {
 }
 
 impl Cells {
-    /// The value at this place among the chosen rows.
+    /// Returns the value of the `index`th selected row.
     #[inline]
-    pub(crate) fn get(&self, place: usize) -> Cell<'_> {
+    pub(crate) fn get(&self, index: usize) -> Cell<'_> {
         match self {
             Self::Nulls => Cell::Null,
-            Self::Integers(values) => values[place].map_or(Cell::Null, Cell::Integer),
+            Self::Integers(values) => values[index].map_or(Cell::Null, Cell::Integer),
             Self::Texts(texts) => {
-                texts[place].as_ref().map_or(Cell::Null, |it| Cell::Text(it.data()))
+                texts[index].as_ref().map_or(Cell::Null, |it| Cell::Text(it.data()))
             }
         }
     }
 }
 
-/// Rows this close together are read in one go, with those between them.
-const GAP_READ: usize = 16;
+/// Rows at most this far apart are read in one call, together with the rows between them.
+const READ_GAP_MAX: usize = 16;

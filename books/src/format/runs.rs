@@ -3,7 +3,7 @@
 /// The most values that other writers put into one bit-packed run. Some readers rely on it.
 const PACKED_MAX: usize = 63 * 8;
 
-/// Small numbers, each with its count.
+/// A sequence of small integers, as pairs of a value and its repeat count.
 #[derive(Default)]
 pub(super) struct Runs(Vec<(u32, u32)>);
 
@@ -37,7 +37,7 @@ impl Runs {
     }
 }
 
-/// Takes a multiple of eight values, so that they end with a byte.
+/// Appends a bit-packed run. The count must be a multiple of eight, to end on a byte boundary.
 fn put_packed(values: &[u32], width: u32, out: &mut Vec<u8>) {
     put_varint((values.len() as u32 / 8) << 1 | 1, out);
     let (mut pending, mut bits) = (0_u64, 0);

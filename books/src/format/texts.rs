@@ -7,7 +7,7 @@
 use super::SCHEMA;
 use super::runs::Runs;
 use crate::chunk::Row;
-use crate::column::{Cell, Column, Holds};
+use crate::column::{Cell, Column, ColumnType};
 use bytes::Bytes;
 use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::bloom_filter::Sbbf;
@@ -22,11 +22,11 @@ use std::collections::HashMap;
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::CParameter;
 
-/// How often a Bloom filter admits a number that its row group lacks.
-const BLOOM_FALSE: f64 = 0.001;
+/// The target false-positive probability of the Bloom filters.
+const BLOOM_FPP: f64 = 0.001;
 /// Up to this size, scanning a dictionary is faster than hashing.
-const SCANNED_WORDS: usize = 8;
-/// A value resembles those just before it. A larger table mostly adds distant, costly matches.
+const LINEAR_SCAN_MAX: usize = 8;
+/// Log2 of zstd's hash table size. Similar values are adjacent; distant matches mostly add cost.
 const HASH_LOG: u32 = 8;
 
 /// The buffers that all columns share.
@@ -54,7 +54,7 @@ impl Workspace {
         })
     }
 
-    /// Takes the levels and values as one page. Returns it compressed, and its size before.
+    /// Drains the levels and values into a page. Returns it compressed, with its uncompressed size.
     fn take_page(&mut self, has_levels: bool) -> Result<(Bytes, usize), ParquetError> {
         self.page.clear();
         if has_levels {
@@ -73,23 +73,23 @@ impl Workspace {
 }
 
 /// One text column of one row group.
-pub(super) struct Texts<'a> {
+pub(super) struct TextColumn<'a> {
     column: Column,
-    /// `None`: the values are written plainly.
+    /// The dictionary, or `None` if the column uses plain encoding.
     dictionary: Option<Dictionary<'a>>,
     bloom_filter: Option<Sbbf>,
-    /// The least and the greatest value.
+    /// The minimum and the maximum value.
     bounds: Option<[&'a [u8]; 2]>,
     rows: u64,
     nulls: u64,
     pages: Vec<CompressedPage>,
 }
 
-impl<'a> Texts<'a> {
+impl<'a> TextColumn<'a> {
     /// `bloom_rows`: the capacity of an ID column's Bloom filter, if it gets one.
     pub(super) fn new(column: Column, bloom_rows: Option<usize>) -> Result<Self, ParquetError> {
-        let is_id = column.holds() == Holds::Number;
-        let filter = |rows| Sbbf::new_with_ndv_fpp(rows as u64, BLOOM_FALSE);
+        let is_id = column.holds() == ColumnType::Id;
+        let filter = |rows| Sbbf::new_with_ndv_fpp(rows as u64, BLOOM_FPP);
         Ok(Self {
             column,
             dictionary: (!is_id && column != Column::Tags).then(Dictionary::default),
@@ -101,7 +101,7 @@ impl<'a> Texts<'a> {
         })
     }
 
-    /// Adds a page that has each of the rows so many times.
+    /// Adds a page in which each row is repeated `times` times.
     pub(super) fn add_page(
         &mut self,
         rows: &[Row<'a>],
@@ -126,7 +126,7 @@ impl<'a> Texts<'a> {
             self.add_run(run[0], (run.len() * times) as u32, space);
         }
         if let Some(dictionary) = &self.dictionary {
-            let width = (dictionary.words.len().max(2) - 1).ilog2() + 1;
+            let width = (dictionary.values.len().max(2) - 1).ilog2() + 1;
             space.values.push(width as u8);
             space.indexes.encode(width, &mut space.values);
             space.indexes.clear();
@@ -161,16 +161,16 @@ impl<'a> Texts<'a> {
         }
         // The bounds of JSON texts help no query, and may be long.
         if self.column != Column::Tags {
-            let [least, most] = self.bounds.get_or_insert([text; 2]);
-            if is_less(most, text) {
-                *most = text;
-            } else if is_less(text, least) {
-                *least = text;
+            let [min, max] = self.bounds.get_or_insert([text; 2]);
+            if is_less(max, text) {
+                *max = text;
+            } else if is_less(text, min) {
+                *min = text;
             }
         }
     }
 
-    /// The column chunk, as a row group writer appends it.
+    /// Returns the column chunk in the form that a row group writer appends.
     pub(super) fn finish(
         mut self,
         space: &mut Workspace,
@@ -186,7 +186,7 @@ impl<'a> Texts<'a> {
             uncompressed += writer.write_page(page)?.uncompressed_size;
         }
         let bytes = Bytes::from(sink.into_inner()?);
-        let [least, most] = [0, 1].map(|at| self.bounds.map(|it| ByteArray::from(it[at].to_vec())));
+        let [min, max] = [0, 1].map(|at| self.bounds.map(|it| ByteArray::from(it[at].to_vec())));
         let metadata = ColumnChunkMetaData::builder(SCHEMA.column(self.column as usize))
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
             .set_encodings(vec![Encoding::PLAIN, Encoding::RLE, self.encoding()])
@@ -195,10 +195,10 @@ impl<'a> Texts<'a> {
             .set_total_uncompressed_size(uncompressed as i64)
             .set_dictionary_page_offset(self.dictionary.is_some().then_some(0))
             .set_data_page_offset(data_offset as i64)
-            .set_statistics(Statistics::byte_array(least, most, None, Some(self.nulls), false))
+            .set_statistics(Statistics::byte_array(min, max, None, Some(self.nulls), false))
             .build()?;
         if let Some(filter) = &mut self.bloom_filter {
-            filter.fold_to_target_fpp(BLOOM_FALSE);
+            filter.fold_to_target_fpp(BLOOM_FPP);
         }
         let closed = ColumnCloseResult {
             bytes_written: bytes.len() as u64,
@@ -216,7 +216,7 @@ impl<'a> Texts<'a> {
     }
 }
 
-/// Equal words mostly have the same address, and different IDs a different last byte.
+/// A fast `==`: equal enum names mostly share an address, and different IDs differ at the end.
 #[inline(always)]
 fn is_same(one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
     match (one, other) {
@@ -242,26 +242,26 @@ fn put_plain(values: &mut Vec<u8>, text: &[u8]) {
 
 #[derive(Default)]
 struct Dictionary<'a> {
-    words: Vec<&'a [u8]>,
+    values: Vec<&'a [u8]>,
     indexes: HashMap<&'a [u8], u32>,
 }
 
 impl<'a> Dictionary<'a> {
     fn index(&mut self, text: &'a [u8]) -> u32 {
-        if self.words.len() <= SCANNED_WORDS
-            && let Some(index) = self.words.iter().position(|word| *word == text)
+        if self.values.len() <= LINEAR_SCAN_MAX
+            && let Some(index) = self.values.iter().position(|value| *value == text)
         {
             return index as u32;
         }
         *self.indexes.entry(text).or_insert_with(|| {
-            self.words.push(text);
-            self.words.len() as u32 - 1
+            self.values.push(text);
+            self.values.len() as u32 - 1
         })
     }
 
     fn page(&self, space: &mut Workspace) -> Result<CompressedPage, ParquetError> {
-        self.words.iter().for_each(|word| put_plain(&mut space.values, word));
-        let ((buf, size), num_values) = (space.take_page(false)?, self.words.len() as u32);
+        self.values.iter().for_each(|value| put_plain(&mut space.values, value));
+        let ((buf, size), num_values) = (space.take_page(false)?, self.values.len() as u32);
         let page =
             Page::DictionaryPage { buf, num_values, encoding: Encoding::PLAIN, is_sorted: false };
         Ok(CompressedPage::new(page, size))

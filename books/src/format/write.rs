@@ -1,10 +1,10 @@
-//! Writes lines as Parquet: a file of the books, or the stream of an export.
+//! Writes records as Parquet: a file of the books, or the stream of an export.
 
-use super::sums::Sums;
-use super::texts::{Texts, Workspace};
-use super::{GROUP_LINES, NAME_KEY, SCHEMA};
+use super::checksums::Checksums;
+use super::texts::{TextColumn, Workspace};
+use super::{GROUP_RECORDS, NAME_KEY, SCHEMA};
 use crate::chunk::{self, Chunk, Row};
-use crate::column::{Cell, Column, Holds};
+use crate::column::{Cell, Column, ColumnType};
 use crate::{FileName, Position};
 use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::data_type::Int64Type;
@@ -17,40 +17,40 @@ use std::iter::repeat_n;
 use std::sync::Arc;
 use storage::pace::pause_point;
 
-/// A whole file. Equal lines give equal bytes, in whatever order they come.
+/// Encodes a whole file. The bytes do not depend on the order of the records.
 pub(crate) fn encode(name: FileName, chunks: &[Arc<Chunk>]) -> Vec<u8> {
-    encode_in_groups(name, chunks, GROUP_LINES)
+    encode_in_groups(name, chunks, GROUP_RECORDS)
 }
 
 pub(crate) fn encode_in_groups(
     name: FileName,
     chunks: &[Arc<Chunk>],
-    group_lines: usize,
+    group_records: usize,
 ) -> Vec<u8> {
     let rows = sorted(chunks);
     let properties = properties()
         .set_key_value_metadata(Some(vec![KeyValue::new(NAME_KEY.into(), name.to_string())]))
-        // A search that wants a few lines unpacks only their pages.
-        .set_data_page_row_count_limit(PAGE_LINES)
-        .set_write_batch_size(PAGE_LINES);
+        // Small pages let a search for a few records decompress little else.
+        .set_data_page_row_count_limit(PAGE_RECORDS)
+        .set_write_batch_size(PAGE_RECORDS);
     let write = || {
-        let bytes = Vec::with_capacity(rows.len() * LINE_BYTES);
+        let bytes = Vec::with_capacity(rows.len() * RECORD_BYTES);
         let mut stream = Stream::with(properties, bytes)?;
-        for group in rows.chunks(group_lines) {
-            stream.write_group(group, PAGE_LINES, Some(group.len()))?;
+        for group in rows.chunks(group_records) {
+            stream.write_group(group, PAGE_RECORDS, Some(group.len()))?;
         }
         stream.finish()
     };
     let mut bytes = write().expect("lines fit the schema, and memory takes every write");
-    Sums::insert(&mut bytes);
+    Checksums::insert(&mut bytes);
     bytes
 }
 
-/// By merchant, then by position. Lines arrive almost in order of time, so little is compared.
+/// Sorts by merchant, then by position. This is cheap, as records arrive almost in time order.
 fn sorted(chunks: &[Arc<Chunk>]) -> Vec<Row<'_>> {
     let mut merchants: HashMap<&[u8], Vec<(Position, Row<'_>)>> = HashMap::new();
     for (at, row) in chunk::rows(chunks).enumerate() {
-        if at % PAGE_LINES == 0 {
+        if at % PAGE_RECORDS == 0 {
             pause_point();
         }
         merchants.entry(row.mch_id()).or_default().push((row.position(), row));
@@ -69,7 +69,7 @@ fn sorted(chunks: &[Arc<Chunk>]) -> Vec<Row<'_>> {
     all
 }
 
-/// A Parquet file whose first bytes can leave before its last lines are known.
+/// A Parquet file whose first bytes can be sent before its last records are known.
 pub(crate) struct Stream(SerializedFileWriter<Vec<u8>>);
 
 impl Stream {
@@ -84,24 +84,24 @@ impl Stream {
 
     /// Adds one row group.
     pub(crate) fn write(&mut self, rows: &[Row<'_>]) -> Result<(), ParquetError> {
-        self.write_group(rows, GROUP_LINES, None)
+        self.write_group(rows, GROUP_RECORDS, None)
     }
 
     fn write_group(
         &mut self,
         rows: &[Row<'_>],
-        page_lines: usize,
+        page_records: usize,
         bloom_rows: Option<usize>,
     ) -> Result<(), ParquetError> {
         let mut space = Workspace::new()?;
-        // The buffers borrow from them.
-        let mut copies = vec![None; rows.len().div_ceil(page_lines)];
+        // The copies are declared first, because the buffers borrow from them.
+        let mut copies = vec![None; rows.len().div_ceil(page_records)];
         let buffers = Column::ALL.iter().map(|&column| match column.holds().is_integer() {
             true => Ok(Buffer::Integers(Integers::new(column, rows.len()))),
-            false => Texts::new(column, bloom_rows).map(Buffer::Texts),
+            false => TextColumn::new(column, bloom_rows).map(Buffer::Texts),
         });
         let mut buffers = buffers.collect::<Result<Vec<_>, _>>()?;
-        for (page, copy) in rows.chunks(page_lines).zip(&mut copies) {
+        for (page, copy) in rows.chunks(page_records).zip(&mut copies) {
             let copy = &*copy.insert(Chunk::gather(page));
             let page = &Vec::from_iter((0..copy.len()).map(|row| copy.row(row)))[..];
             let varying = chunk::varying_columns(page);
@@ -113,7 +113,7 @@ impl Stream {
                     Buffer::Texts(texts) => texts.add_page(rows, times, &mut space)?,
                 }
             }
-            // Not between columns: the page's rows would leave the cache.
+            // Pausing between columns instead would evict the page's rows from the CPU cache.
             pause_point();
         }
         let mut group = self.0.next_row_group()?;
@@ -132,13 +132,13 @@ impl Stream {
         group.close().map(drop)
     }
 
-    /// The bytes since the last call.
+    /// Returns the bytes written since the last call.
     pub(crate) fn take(&mut self) -> Result<Vec<u8>, ParquetError> {
         self.0.flush()?;
         Ok(std::mem::take(self.0.inner_mut()))
     }
 
-    /// The remaining bytes.
+    /// Writes the footer and returns the remaining bytes.
     pub(crate) fn finish(self) -> Result<Vec<u8>, ParquetError> {
         self.0.into_inner()
     }
@@ -147,7 +147,7 @@ impl Stream {
 /// The values of one column of one row group.
 enum Buffer<'a> {
     Integers(Integers),
-    Texts(Texts<'a>),
+    Texts(TextColumn<'a>),
 }
 
 struct Integers {
@@ -162,7 +162,7 @@ impl Integers {
         Self { column, levels: Vec::with_capacity(rows), values: Vec::with_capacity(rows) }
     }
 
-    /// Adds the rows, or a single one so many times.
+    /// Adds the rows, or a single row repeated `times` times.
     fn add(&mut self, rows: &[Row<'_>], times: usize) {
         let (start, before) = (self.levels.len(), self.values.len());
         self.levels.resize(start + rows.len(), 1);
@@ -198,7 +198,7 @@ fn properties() -> WriterPropertiesBuilder {
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_offset_index_disabled(true);
     for &column in Column::ALL {
-        if column.holds() == Holds::Time
+        if column.holds() == ColumnType::Time
             || matches!(column, Column::Amount | Column::Moved | Column::Net | Column::Block)
         {
             properties = properties
@@ -209,6 +209,6 @@ fn properties() -> WriterPropertiesBuilder {
     properties
 }
 
-const PAGE_LINES: usize = 1_024;
-/// A little more than a typical line takes in a file.
-const LINE_BYTES: usize = 64;
+const PAGE_RECORDS: usize = 1_024;
+/// A slight overestimate of a typical record's size in a file.
+const RECORD_BYTES: usize = 64;

@@ -1,4 +1,4 @@
-//! Packed lines and text pages, against the lines themselves and Parquet's own reader.
+//! Checks packed records and text pages against the original records and Parquet's own reader.
 
 use super::*;
 use crate::column::{Cell, Column, Scratch};
@@ -6,12 +6,12 @@ use bytes::Bytes;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 
-/// A line whose values change every `run` lines. Each nullable column has its own pattern.
-fn varied(n: u64, run: u64) -> Line {
+/// A record whose values change every `run` records. Each nullable column has its own pattern.
+fn varied(n: u64, run: u64) -> BookRecord {
     let step = (n / run) as usize;
     let has = |bit: u32| step >> bit & 1 == 1;
     let id = |letter: &str| format!("{step}{}", letter.repeat(32))[..1 + step % 32].to_owned();
-    Line {
+    BookRecord {
         kind: Kind::ALL[step % Kind::ALL.len()],
         ordinal: step as u8,
         state: State::ALL[step % 4],
@@ -52,22 +52,22 @@ fn cell(field: &Field) -> Cell<'_> {
 #[test]
 fn every_value_and_statistic_survives_packing_and_encoding() {
     for (count, run) in [(1, 1), (9, 1), (2_500, 1), (1_025, 7), (2_048, 40), (2_100, 1_024)] {
-        let lines: Vec<_> = (0..count).map(|n| varied(n, run)).collect();
-        let mut growing = file(1, &lines[..1]);
-        lines[1..].chunks(700).for_each(|lines| growing.extend(lines));
-        assert_eq!(Vec::from_iter(growing.lines()), lines);
+        let records: Vec<_> = (0..count).map(|n| varied(n, run)).collect();
+        let mut growing = file(1, &records[..1]);
+        records[1..].chunks(700).for_each(|records| growing.extend(records));
+        assert_eq!(Vec::from_iter(growing.records()), records);
         let bytes = Bytes::from(growing.encode());
-        let decoded = Growing::decode(growing.name(), bytes.clone()).unwrap();
-        assert_eq!(Vec::from_iter(decoded.lines()), lines);
+        let decoded = GrowingFile::decode(growing.name(), bytes.clone()).unwrap();
+        assert_eq!(Vec::from_iter(decoded.records()), records);
 
         let reader = SerializedFileReader::new(bytes).unwrap();
         let rows = reader.get_row_iter(None).unwrap().map(|row| row.unwrap().into_columns());
         let rows: Vec<_> = rows.collect();
-        assert_eq!(rows.len(), lines.len());
+        assert_eq!(rows.len(), records.len());
         for &column in Column::ALL {
             let cells: Vec<_> = rows.iter().map(|row| cell(&row[column as usize].1)).collect();
-            for (cell, line) in cells.iter().zip(&lines) {
-                assert_eq!(*cell, line.cell(column, &mut Scratch::default()), "{column:?}");
+            for (cell, record) in cells.iter().zip(&records) {
+                assert_eq!(*cell, record.cell(column, &mut Scratch::default()), "{column:?}");
             }
             let known = reader.metadata().row_group(0).column(column as usize);
             let known = known.statistics().unwrap();
@@ -83,19 +83,19 @@ fn every_value_and_statistic_survives_packing_and_encoding() {
 }
 
 #[test]
-fn lines_of_one_millisecond_give_equal_bytes_in_any_order() {
-    let mut lines: Vec<_> = (0..50).map(|n| payment("M1", n, MIDNIGHT + n % 3)).collect();
-    lines.extend([2, 1].map(|ordinal| refund(&lines[0], ordinal, MIDNIGHT)));
-    let bytes = file(1, &lines).encode();
-    lines.reverse();
-    assert_eq!(file(1, &lines).encode(), bytes);
+fn records_of_one_millisecond_give_equal_bytes_in_any_order() {
+    let mut records: Vec<_> = (0..50).map(|n| payment("M1", n, MIDNIGHT + n % 3)).collect();
+    records.extend([2, 1].map(|ordinal| refund(&records[0], ordinal, MIDNIGHT)));
+    let bytes = file(1, &records).encode();
+    records.reverse();
+    assert_eq!(file(1, &records).encode(), bytes);
 }
 
 #[test]
 fn a_tagged_payment_takes_under_200_bytes_of_memory() {
-    let lines: Vec<_> = (0..2_048).map(|n| payment("M1", n, MIDNIGHT)).collect();
-    let bytes: usize = file(1, &lines).chunks.iter().map(|chunk| chunk.allocated()).sum();
-    assert!(bytes < 200 * lines.len(), "{bytes}");
+    let records: Vec<_> = (0..2_048).map(|n| payment("M1", n, MIDNIGHT)).collect();
+    let bytes: usize = file(1, &records).chunks.iter().map(|chunk| chunk.allocated()).sum();
+    assert!(bytes < 200 * records.len(), "{bytes}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What leaves as CSV, JSON and Parquet.
+//! Tests exports as CSV, JSON and Parquet.
 
 use super::*;
 use parquet::file::reader::{FileReader, SerializedFileReader};
@@ -11,9 +11,9 @@ fn csv_has_a_header_and_every_value_as_it_is() {
                   reason,method,scene,currency,amount,moved,net,channel,account,charge_no,refund_no,\
                   channel_ref,refund_reason,tags,block,receiver,capture_ref,origin\r\n";
     assert_eq!(site.export(Format::Csv).unwrap(), header.as_bytes());
-    let line = refund(&payment("M1", 3, MIDNIGHT), 1, MIDNIGHT + 16 * HOUR + 5);
-    let id = line.transaction_id;
-    site.seal(1, &[Line { refund_reason: Some("=太小, \"sorry\"\n".into()), ..line }]);
+    let record = refund(&payment("M1", 3, MIDNIGHT), 1, MIDNIGHT + 16 * HOUR + 5);
+    let id = record.transaction_id;
+    site.seal(1, &[BookRecord { refund_reason: Some("=太小, \"sorry\"\n".into()), ..record }]);
     let expected = format!(
         "{header}refund,2026-12-18T00:00:00.005+08:00,2026-12-17T23:59:59.965+08:00,{id},1,M1,\
          order-3,r-1,SUCCESS,NONE,WALLET,APP,CNY,250,250,-250,1,1900000109,C3P01,C3R1,R3-1,\
@@ -30,18 +30,18 @@ fn for_spreadsheets_text_stays_text_and_amounts_stay_numbers() {
     ];
     let plain = ["too small", "太小 =1", "a=1", "order-1", "E5", "2 cups"];
     let site = Site::new();
-    let line = |(n, reason): (u64, &&str)| Line {
+    let record = |(n, reason): (u64, &&str)| BookRecord {
         refund_reason: Some((*reason).into()),
         ..refund(&payment("M1", n, MIDNIGHT), 1, MIDNIGHT)
     };
-    let lines: Vec<_> = (0..).zip(marked.iter().chain(&plain)).map(line).collect();
-    site.seal(1, &lines);
+    let records: Vec<_> = (0..).zip(marked.iter().chain(&plain)).map(record).collect();
+    site.seal(1, &records);
     let bytes = site.export(Format::Excel).unwrap();
     let mut reader = csv::Reader::from_reader(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap());
     let rows: Vec<_> = reader.records().map(Result::unwrap).collect();
     let expected = marked.iter().map(|text| format!("'{text}")).chain(plain.map(String::from));
     assert_eq!(Vec::from_iter(rows.iter().map(|row| &row[21])), Vec::from_iter(expected));
-    let id = format!("'{}", lines[0].transaction_id);
+    let id = format!("'{}", records[0].transaction_id);
     assert_eq!([&rows[0][3], &rows[0][15], &rows[0][17]], [&id, "-250", "'1900000109"]);
     assert_eq!(
         Vec::from_iter(reader.headers().unwrap())[23..],
@@ -51,7 +51,7 @@ fn for_spreadsheets_text_stays_text_and_amounts_stay_numbers() {
 }
 
 #[test]
-fn parquet_and_json_leave_in_pieces_and_hold_every_line() {
+fn parquet_and_json_are_streamed_and_hold_every_record() {
     let mut site = Site::new();
     let rows = |bytes: Vec<u8>| {
         let reader = SerializedFileReader::new(bytes::Bytes::from(bytes)).unwrap();
@@ -60,28 +60,33 @@ fn parquet_and_json_leave_in_pieces_and_hold_every_line() {
     };
     assert!(rows(site.export(Format::Parquet).unwrap()).is_empty());
 
-    let lines: Vec<_> = (0..34_000).map(|n| payment("M1", n, MIDNIGHT + n)).collect();
-    site.seal(1, &lines[..100]);
-    site.live.growing.push(file(100, &lines[100..]));
+    let records: Vec<_> = (0..34_000).map(|n| payment("M1", n, MIDNIGHT + n)).collect();
+    site.seal(1, &records[..100]);
+    site.live.growing.push(file(100, &records[100..]));
     let query =
         ExportQuery { filter: Filter::default(), zone: Zone::Fixed(0), format: Format::Parquet };
     let mut pieces: Vec<_> = site.view().export(&query).map(Result::unwrap).collect();
     pieces.retain(|piece| !piece.is_empty());
     assert_eq!(pieces.len(), 2);
-    assert!(rows(pieces.concat()).iter().eq(lines.iter().map(|line| line.out_trade_no.as_str())));
+    assert!(
+        rows(pieces.concat()).iter().eq(records.iter().map(|record| record.out_trade_no.as_str()))
+    );
 
     site.live.growing.clear();
     let json = String::from_utf8(site.export(Format::Jsonl).unwrap()).unwrap();
-    let read = json.lines().map(|line| serde_json::from_str::<Line>(line).unwrap());
-    assert_eq!(Vec::from_iter(read), lines[..100]);
+    let read = json.lines().map(|record| serde_json::from_str::<BookRecord>(record).unwrap());
+    assert_eq!(Vec::from_iter(read), records[..100]);
 }
 
 #[test]
 fn a_spreadsheet_that_splits_at_semicolons_or_tabs_finds_no_formula() {
     let site = Site::new();
     let (refund_reason, tags) = ("a;=1+1;b; c\t@d\n -e;\"+f", Tags::new([("store", "g;=2+2;")]));
-    let line = refund(&payment("M1", 1, MIDNIGHT), 1, MIDNIGHT);
-    site.seal(1, &[Line { refund_reason: Some(refund_reason.into()), tags: Some(tags), ..line }]);
+    let record = refund(&payment("M1", 1, MIDNIGHT), 1, MIDNIGHT);
+    site.seal(
+        1,
+        &[BookRecord { refund_reason: Some(refund_reason.into()), tags: Some(tags), ..record }],
+    );
     let file = String::from_utf8(site.export(Format::Excel).unwrap()).unwrap();
     assert!(file.contains("a;'=1+1;b; c\t'@d\n' -e;'\"\"+f"), "{file}");
     assert!(file.contains("g;'=2+2;"), "{file}");

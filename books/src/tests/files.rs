@@ -1,11 +1,11 @@
-//! Files on disk: their form, their seals, damage, and how they go.
+//! Tests the files on disk: their format, seals (signatures), corruption and deletion.
 
 use super::*;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use std::fs;
 
-fn some(numbers: std::ops::Range<u64>) -> Vec<Line> {
-    numbers.map(|n| payment("M1", n, MIDNIGHT + n)).collect()
+fn payments(sequences: std::ops::Range<u64>) -> Vec<BookRecord> {
+    sequences.map(|n| payment("M1", n, MIDNIGHT + n)).collect()
 }
 
 #[test]
@@ -14,30 +14,33 @@ fn a_file_is_plain_parquet_with_sorted_row_groups_and_bloom_filters() {
     let shard = mch("M1").shard(SHARDS);
     let merchants: Vec<_> =
         (0..40).map(|n| format!("M{n}")).filter(|id| mch(id).shard(SHARDS) == shard).collect();
-    let line = |n: u64| match payment(&merchants[n as usize % merchants.len()], n, MIDNIGHT + n) {
-        paid if n.is_multiple_of(3) => Line { tags: None, ..refund(&paid, 1, paid.at) },
+    let record = |n: u64| match payment(&merchants[n as usize % merchants.len()], n, MIDNIGHT + n) {
+        paid if n.is_multiple_of(3) => BookRecord { tags: None, ..refund(&paid, 1, paid.at) },
         paid => paid,
     };
-    let lines: Vec<_> = (0..9_000).map(line).collect();
-    let name = site.seal(77, &lines);
+    let records: Vec<_> = (0..9_000).map(record).collect();
+    let name = site.seal(77, &records);
     assert_eq!(name.to_string(), format!("day=2026-12-17/s00{shard}-000000000077.parquet"));
-    assert_eq!(site.lines().unwrap(), lines);
-    assert!(site.books.read(name).unwrap().lines().eq(lines.clone()));
-    // Rows far apart, in several pages of each column.
-    let few =
-        Filter { out_refund_no: lines[0].out_refund_no, mch: Some(mch("M1")), ..Filter::default() };
-    let few_lines = lines.iter().filter(|line| few.matches(line));
-    assert!(site.view().all(&few).unwrap().iter().eq(few_lines));
-    for line in lines.iter().step_by(499) {
-        let filter = Filter { reference: line.channel_ref, ..Filter::default() };
-        assert_eq!(site.view().all(&filter).unwrap(), std::slice::from_ref(line));
+    assert_eq!(site.records().unwrap(), records);
+    assert!(site.books.read(name).unwrap().records().eq(records.clone()));
+    // These rows are far apart, so they span several pages of each column.
+    let few = Filter {
+        out_refund_no: records[0].out_refund_no,
+        mch: Some(mch("M1")),
+        ..Filter::default()
+    };
+    let few_records = records.iter().filter(|record| few.matches(record));
+    assert!(site.view().all(&few).unwrap().iter().eq(few_records));
+    for record in records.iter().step_by(499) {
+        let filter = Filter { reference: record.channel_ref, ..Filter::default() };
+        assert_eq!(site.view().all(&filter).unwrap(), std::slice::from_ref(record));
     }
 
-    // The filters rule out nearly every row group that lacks a number.
-    let (stored, data) = site.books.opened(name).unwrap();
+    // The Bloom filters rule out nearly every row group that lacks an ID.
+    let (stored, data) = site.books.open_file(name).unwrap();
     let admitted = (0..2_000).filter(|n| {
         let needle = &mut format::Needle::new(&format!("other-{n}"));
-        stored.index.group(0, &data).may_hold(column::Column::ChannelRef, needle).unwrap()
+        stored.index.group(0, &data).may_contain(column::Column::ChannelRef, needle).unwrap()
     });
     assert!(admitted.count() < 10);
 
@@ -59,64 +62,64 @@ fn a_file_is_plain_parquet_with_sorted_row_groups_and_bloom_filters() {
 
 #[test]
 fn a_card_payment_is_found_by_either_part_of_its_reference() {
-    let (site, mut lines) = (Site::new(), some(0..3));
-    for line in &mut lines[1..] {
-        line.channel_ref = Some(short("A1B2C3/636112000001"));
-        line.capture_ref = Some(short("A1B2C3/636113000002"));
+    let (site, mut records) = (Site::new(), payments(0..3));
+    for record in &mut records[1..] {
+        record.channel_ref = Some(short("A1B2C3/636112000001"));
+        record.capture_ref = Some(short("A1B2C3/636113000002"));
     }
-    lines[1].method = Method::Card;
-    site.seal(1, &lines);
-    let view = site.books.view(Live::default());
+    records[1].method = Method::Card;
+    site.seal(1, &records);
+    let view = site.books.view(LiveState::default());
     for (part, count) in [("A1B2C3", 1), ("636112000001", 1), ("636113000002", 1), ("636112", 0)] {
         let filter = Filter { card_ref: Some(short(part)), ..Filter::default() };
-        assert_eq!(view.all(&filter).unwrap(), lines[1..1 + count], "{part}");
-        assert_eq!(lines.iter().filter(|line| filter.matches(line)).count(), count, "{part}");
+        assert_eq!(view.all(&filter).unwrap(), records[1..1 + count], "{part}");
+        assert_eq!(records.iter().filter(|record| filter.matches(record)).count(), count, "{part}");
     }
 }
 
 #[test]
 fn a_payment_is_found_by_the_end_of_either_id() {
-    let (site, mut lines) = (Site::new(), some(0..3));
-    lines[1].channel_ref = Some(short("420077779876"));
-    site.seal(1, &lines);
-    let (view, id) = (site.books.view(Live::default()), lines[1].transaction_id.to_string());
+    let (site, mut records) = (Site::new(), payments(0..3));
+    records[1].channel_ref = Some(short("420077779876"));
+    site.seal(1, &records);
+    let (view, id) = (site.books.view(LiveState::default()), records[1].transaction_id.to_string());
     for (end, count) in [("9876", 1), (&id[14..], 1), ("7777", 0)] {
         let filter = Filter { id_suffix: Some(short(end)), ..Filter::default() };
-        assert_eq!(view.all(&filter).unwrap(), lines[1..1 + count], "{end}");
-        assert_eq!(lines.iter().filter(|line| filter.matches(line)).count(), count, "{end}");
+        assert_eq!(view.all(&filter).unwrap(), records[1..1 + count], "{end}");
+        assert_eq!(records.iter().filter(|record| filter.matches(record)).count(), count, "{end}");
     }
 }
 
 #[test]
-fn equal_lines_give_equal_bytes_and_a_snapshot_stays_as_it_was() {
-    let mut lines = some(0..700);
-    let mut growing = file(1, &lines[..600]);
+fn equal_records_give_equal_bytes_and_a_snapshot_stays_as_it_was() {
+    let mut records = payments(0..700);
+    let mut growing = file(1, &records[..600]);
     let snapshot = growing.clone();
-    lines[600..].iter().for_each(|line| growing.push(line.clone()));
-    assert_eq!((snapshot.len(), snapshot.lines().count(), growing.len()), (600, 600, 700));
+    records[600..].iter().for_each(|record| growing.push(record.clone()));
+    assert_eq!((snapshot.len(), snapshot.records().count(), growing.len()), (600, 600, 700));
 
-    let restored = Growing::decode(growing.name(), growing.encode().into()).unwrap();
-    assert!(restored.lines().eq(lines.clone()));
-    lines.reverse();
-    assert_eq!(file(1, &lines).encode(), growing.encode());
+    let restored = GrowingFile::decode(growing.name(), growing.encode().into()).unwrap();
+    assert!(restored.records().eq(records.clone()));
+    records.reverse();
+    assert_eq!(file(1, &records).encode(), growing.encode());
 }
 
 #[test]
-fn no_flipped_bit_and_no_cut_changes_an_answer_unnoticed() {
+fn no_bit_flip_or_truncation_silently_changes_a_result() {
     let site = Site::new();
-    let lines = some(0..400);
-    let name = site.seal(1, &lines);
+    let records = payments(0..400);
+    let name = site.seal(1, &records);
     let path = site.books.path(name);
     let good = fs::read(&path).unwrap();
-    let lookup = Filter { number: lines[7].channel_ref, ..Filter::default() };
+    let lookup = Filter { any_id: records[7].channel_ref, ..Filter::default() };
     let totals = site.totals().unwrap();
     let named = |error: Error| {
         assert!(matches!(&error, Error::Damaged { file, .. } if *file == path), "{error}");
     };
     // The footer and the checksums are the last kilobytes.
-    let places =
+    let offsets =
         (0..good.len()).filter(|at| at % 97 == 0 || good.len() - at < 3_000 && at % 5 == 0);
-    let flipped = places.chain(good.len() - 8..good.len()).map(|at| {
+    let flipped = offsets.chain(good.len() - 8..good.len()).map(|at| {
         let mut bytes = good.clone();
         bytes[at] ^= 1 << (at % 8);
         bytes
@@ -124,21 +127,21 @@ fn no_flipped_bit_and_no_cut_changes_an_answer_unnoticed() {
     let cut = [0, 3, 8, 20, good.len() / 2, good.len() - 1].map(|length| good[..length].to_vec());
     for bytes in flipped.chain(cut) {
         fs::write(&path, bytes).unwrap();
-        let view = Books::open(site.books.dir()).unwrap().view(Live::default());
+        let view = Books::open(site.books.dir()).unwrap().view(LiveState::default());
         let query = TotalsQuery { filter: Filter::default(), zone: Zone::Fixed(0), by: None };
-        view.totals(&query).finish().map_or_else(named, |answer| assert_eq!(answer, totals));
-        view.all(&lookup).map_or_else(named, |found| assert_eq!(found, lines[7..8]));
+        view.totals(&query).finish().map_or_else(named, |result| assert_eq!(result, totals));
+        view.all(&lookup).map_or_else(named, |found| assert_eq!(found, records[7..8]));
         named(site.books.read(name).unwrap_err());
     }
     assert!(site.problems()[0].ends_with("is damaged: its SHA-256 does not match its seal"));
 }
 
 #[test]
-fn a_seal_without_its_file_fails_every_answer_that_needs_the_file() {
+fn a_seal_without_its_file_fails_every_query_that_needs_it() {
     let site = Site::new();
-    site.seal(1, &some(0..3));
-    let path = site.books.path(site.seal(4, &some(3..6)));
-    assert_eq!(site.lines().unwrap().len(), 6);
+    site.seal(1, &payments(0..3));
+    let path = site.books.path(site.seal(4, &payments(3..6)));
+    assert_eq!(site.records().unwrap().len(), 6);
     fs::remove_file(&path).unwrap();
     let missing = format!("{} is missing: only its seal (signature file) exists", path.display());
     let page = site.view().page(&ListQuery::of(Filter::default()), None);
@@ -153,10 +156,10 @@ fn a_seal_without_its_file_fails_every_answer_that_needs_the_file() {
 #[test]
 fn a_copy_under_another_name_never_counts() {
     let site = Site::new();
-    let name = site.seal(1, &some(0..3));
+    let name = site.seal(1, &payments(0..3));
     let path = site.books.path(name);
     fs::copy(&path, path.with_file_name("copy.parquet")).unwrap();
-    assert_eq!(site.lines().unwrap().len(), 3);
+    assert_eq!(site.records().unwrap().len(), 3);
     assert!(
         site.problems()[0]
             .contains("copy.parquet is damaged: payswitch did not write this file name")
@@ -171,19 +174,19 @@ fn a_copy_under_another_name_never_counts() {
 }
 
 #[test]
-fn a_scan_keeps_the_growing_file_that_it_began_with_and_notices_a_deleted_day() {
+fn a_scan_keeps_its_version_of_a_growing_file_and_detects_a_deleted_day() {
     let site = Site::new();
-    site.books.write(&file(1, &some(0..3))).unwrap();
+    site.books.write(&file(1, &payments(0..3))).unwrap();
     site.seal(9, &[payment("M1", 9, MIDNIGHT + 24 * HOUR)]);
     let mut scan = site.view().scan(&Filter::default());
-    assert_eq!(scan.by_ref().take(2).map(|lines| lines.unwrap().len()).sum::<usize>(), 0);
-    site.books.write(&file(1, &some(0..5))).unwrap();
-    assert_eq!(scan.next().unwrap().unwrap(), some(0..3));
-    assert_eq!(site.lines().unwrap().len(), 6);
+    assert_eq!(scan.by_ref().take(2).map(|records| records.unwrap().len()).sum::<usize>(), 0);
+    site.books.write(&file(1, &payments(0..5))).unwrap();
+    assert_eq!(scan.next().unwrap().unwrap(), payments(0..3));
+    assert_eq!(site.records().unwrap().len(), 6);
 
     let day = Day::of(MIDNIGHT);
     assert_eq!(site.books.delete_before(day.plus(1)).unwrap(), [day]);
-    assert_eq!(site.lines().unwrap().len(), 1);
+    assert_eq!(site.records().unwrap().len(), 1);
     site.books.delete_before(day.plus(2)).unwrap();
     assert!(matches!(scan.next(), Some(Err(Error::Changed { .. }))));
     assert!(scan.next().is_none());
@@ -191,71 +194,72 @@ fn a_scan_keeps_the_growing_file_that_it_began_with_and_notices_a_deleted_day() 
 }
 
 #[test]
-fn verify_tells_growing_files_from_those_whose_seal_is_gone_or_false() {
+fn verify_distinguishes_growing_files_from_missing_or_invalid_seals() {
     let site = Site::new();
-    let (first, second) = (site.seal(1, &some(0..3)), site.seal(4, &some(3..6)));
-    let growing = file(7, &some(6..9));
+    let (first, second) = (site.seal(1, &payments(0..3)), site.seal(4, &payments(3..6)));
+    let growing = file(7, &payments(6..9));
     site.books.write(&growing).unwrap();
     let verified = site.books.verify(&site.books.keys().unwrap()).unwrap();
-    assert_eq!((verified.sealed, verified.lines, verified.problems.len()), (2, 6, 0));
+    assert_eq!((verified.sealed, verified.records, verified.problems.len()), (2, 6, 0));
     assert_eq!(verified.growing, [growing.name()]);
 
     let seal = site.books.seal_path(first);
     assert!(seal.ends_with(format!("_{}.jws", first.file())));
     fs::copy(site.books.seal_path(second), &seal).unwrap();
     assert!(site.problems()[0].ends_with(&format!("its seal belongs to another file, {second}")));
-    site.books.seal(&file(1, &some(0..2)), CHAIN, &ReceiptKey::from_seed([2; 32])).unwrap();
+    site.books.seal(&file(1, &payments(0..2)), CHAIN, &ReceiptKey::from_seed([2; 32])).unwrap();
     assert!(site.problems()[0].ends_with("is not in the key set"));
-    site.books.write(&file(1, &some(0..2))).unwrap();
+    site.books.write(&file(1, &payments(0..2))).unwrap();
     assert!(site.problems()[0].contains("has no seal"));
 }
 
 #[test]
-fn a_start_clears_away_what_a_crash_left() {
+fn startup_removes_the_leftovers_of_a_crash() {
     let site = Site::new();
-    let name = site.seal(1, &some(0..3));
-    let left = [
+    let name = site.seal(1, &payments(0..3));
+    let leftovers = [
         site.books.path(name).with_file_name(format!(".{}.tmp", name.file())),
         site.books.dir().join("lines/.day=2026-12-01.tmp/s000-fill-1.parquet"),
     ];
-    for path in &left {
+    for path in &leftovers {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "half").unwrap();
     }
-    assert_eq!((site.lines().unwrap().len(), site.problems().len()), (3, 0));
+    assert_eq!((site.records().unwrap().len(), site.problems().len()), (3, 0));
     Books::create(site.books.dir()).unwrap();
-    assert!(!left.iter().any(|path| path.exists()));
-    assert_eq!(site.books.files(name.day).unwrap(), [Listed { name, sealed: true }]);
+    assert!(!leftovers.iter().any(|path| path.exists()));
+    assert_eq!(site.books.files(name.day).unwrap(), [ListedFile { name, sealed: true }]);
 
-    let fill = site.books.next_fill(name.day, name.shard).unwrap();
-    site.books.seal(&Growing::new(fill), CHAIN, &key()).unwrap();
-    assert_eq!(site.books.next_fill(name.day, name.shard).unwrap().part, Part::Fill(2));
-    assert_eq!(site.lines().unwrap().len(), 3);
+    let fill = site.books.next_backfill(name.day, name.shard).unwrap();
+    site.books.seal(&GrowingFile::new(fill), CHAIN, &key()).unwrap();
+    assert_eq!(site.books.next_backfill(name.day, name.shard).unwrap().part, Part::Backfill(2));
+    assert_eq!(site.records().unwrap().len(), 3);
 }
 
 #[test]
-fn lost_lines_leave_the_books_and_are_kept_even_if_it_is_repeated() {
+fn moving_lost_records_keeps_them_and_is_idempotent() {
     let site = Site::new();
-    let name = site.seal(0, &some(0..3));
-    site.seal(3, &some(3..6));
-    site.books.write(&file(6, &some(6..9))).unwrap();
-    let losing = Losing { shard: name.shard, since: name.day, label: "restore", chain: CHAIN };
-    let lose = |after| site.books.lose(&losing, |line| line.block > Some(after), &key()).unwrap();
+    let name = site.seal(0, &payments(0..3));
+    site.seal(3, &payments(3..6));
+    site.books.write(&file(6, &payments(6..9))).unwrap();
+    let scope = LossScope { shard: name.shard, since: name.day, label: "restore", chain: CHAIN };
+    let lose =
+        |after| site.books.move_lost(&scope, |record| record.block > Some(after), &key()).unwrap();
     assert_eq!([lose(4), lose(4), lose(3)], [4, 0, 1]);
-    assert_eq!((site.lines().unwrap(), site.problems()), (some(0..4), vec![]));
+    assert_eq!((site.records().unwrap(), site.problems()), (payments(0..4), vec![]));
 
     let lost = |block| {
         let name = FileName { part: Part::Block(block), ..name };
         let bytes = fs::read(site.books.dir().join(format!("lost/restore/{name}"))).unwrap();
-        Vec::from_iter(Growing::decode(name, bytes.into()).unwrap().lines())
+        Vec::from_iter(GrowingFile::decode(name, bytes.into()).unwrap().records())
     };
-    assert_eq!([lost(3), lost(6)].concat(), some(4..9));
+    assert_eq!([lost(3), lost(6)].concat(), payments(4..9));
 }
 
 #[test]
 fn no_total_or_export_reaches_into_deleted_days() {
     let (site, day) = (Site::new(), Day::of(MIDNIGHT));
-    // Both are of 18 December in Beijing.
+    // Both payments fall on 18 December in Beijing.
     let [early, late] = [20, 30].map(|hour| [payment("M1", hour, MIDNIGHT + hour * HOUR)]);
     site.seal(1, &early);
     site.seal(2, &late);
@@ -273,24 +277,24 @@ fn no_total_or_export_reaches_into_deleted_days() {
     site.books.delete_before(day).unwrap();
     assert_eq!(net_from(16), Ok(2_500));
     site.books.delete_before(day.plus(1)).unwrap();
-    let refusal = net_from(16).unwrap_err();
-    assert!(refusal.contains("before 2026-12-18T00:00:00Z"), "{refusal}");
+    let error = net_from(16).unwrap_err();
+    assert!(error.contains("before 2026-12-18T00:00:00Z"), "{error}");
     assert_eq!(net_from(24), Ok(1_250));
     site.seal(1, &early);
     assert_eq!(net_from(16), Ok(2_500), "the day was copied back");
 }
 
 #[test]
-fn a_day_that_is_copied_back_does_not_vouch_for_the_deleted_days_behind_it() {
+fn a_restored_day_does_not_hide_later_deleted_days() {
     let (site, day) = (Site::new(), Day::of(MIDNIGHT));
     let days = [1, 25, 49].map(|hour| [payment("M1", hour, MIDNIGHT + hour * HOUR)]);
-    for (block, lines) in (1..).zip(&days) {
-        site.seal(block, lines);
+    for (block, records) in (1..).zip(&days) {
+        site.seal(block, records);
     }
     site.books.delete_before(day.plus(2)).unwrap();
     let count_until = |hour: u64| {
         let (from, to) = (Some(MIDNIGHT), Some(MIDNIGHT + hour * HOUR));
-        site.view().all(&Filter { from, to, ..Filter::default() }).ok().map(|lines| lines.len())
+        site.view().all(&Filter { from, to, ..Filter::default() }).ok().map(|records| records.len())
     };
     site.seal(1, &days[0]);
     assert_eq!([24, 29, 72].map(count_until), [Some(1), None, None]);

@@ -1,4 +1,4 @@
-//! Pages, scans and totals of random books, compared with what a loop over all lines gives.
+//! Pages, scans and totals of random books, compared with what a loop over all records gives.
 
 use super::*;
 use proptest::option::weighted;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// Their lengths differ, so that an order by length would show.
+/// Merchant IDs of different lengths, so that sorting by length would be detected.
 const MERCHANTS: &[&str] = &["M1", "M10", "M2", "Z", "a-shop"];
 const STORES: &[&str] = &["12", "", "南京\"东\\路", "store"];
 const ACCOUNTS: &[&str] = &["190", "190/7", "1901"];
@@ -19,7 +19,7 @@ fn time() -> impl Strategy<Value = u64> {
         .prop_map(|(day, border, near)| MIDNIGHT + day * 24 * HOUR + border + near - 2)
 }
 
-fn lines() -> impl Strategy<Value = Vec<Line>> {
+fn records() -> impl Strategy<Value = Vec<BookRecord>> {
     let tags = weighted(0.85, weighted(0.8, select(STORES)));
     let how = (
         0..9_u8,
@@ -28,15 +28,15 @@ fn lines() -> impl Strategy<Value = Vec<Line>> {
         select(ACCOUNTS),
         any::<bool>(),
     );
-    let line = (select(MERCHANTS), 0..40_u64, time(), how, tags).prop_map(
+    let record = (select(MERCHANTS), 0..40_u64, time(), how, tags).prop_map(
         |(merchant, n, at, (kind, amount, channel, account, euro), tags)| {
             let paid = payment(merchant, n, at);
-            let back = |kind, ordinal| Line { kind, ..refund(&paid, ordinal, at) };
-            let (line, moved, net) = match kind {
-                0 => (Line { state: State::Failed, channel_ref: None, ..paid }, 0, 0),
-                1 => (Line { state: State::Closed, method: Method::Card, ..paid }, amount, 0),
+            let back = |kind, ordinal| BookRecord { kind, ..refund(&paid, ordinal, at) };
+            let (record, moved, net) = match kind {
+                0 => (BookRecord { state: State::Failed, channel_ref: None, ..paid }, 0, 0),
+                1 => (BookRecord { state: State::Closed, method: Method::Card, ..paid }, amount, 0),
                 2 => (back(Kind::Refund, 1), amount, -amount),
-                3 => (Line { state: State::Failed, ..back(Kind::Refund, 2) }, 0, 0),
+                3 => (BookRecord { state: State::Failed, ..back(Kind::Refund, 2) }, 0, 0),
                 4 => (back(Kind::Reversal, 100), amount, -amount * i64::from(euro)),
                 5 => (back(Kind::Orphan, 111), amount, 0),
                 _ => (paid, amount, amount),
@@ -46,13 +46,13 @@ fn lines() -> impl Strategy<Value = Vec<Line>> {
             });
             let currency = Currency::new(if euro { *b"EUR" } else { *b"CNY" }).unwrap();
             let account = channel.map(|_| account.into());
-            Line { amount, moved, net, channel, account, currency, tags, ..line }
+            BookRecord { amount, moved, net, channel, account, currency, tags, ..record }
         },
     );
-    prop::collection::vec(line, 0..150).prop_map(|mut lines| {
+    prop::collection::vec(record, 0..150).prop_map(|mut records| {
         let mut keys = std::collections::HashSet::new();
-        lines.retain(|line| keys.insert(line.key()));
-        lines
+        records.retain(|record| keys.insert(record.key()));
+        records
     })
 }
 
@@ -62,7 +62,7 @@ fn parameters() -> impl Strategy<Value = Vec<(String, String)>> {
         select(values).prop_map(move |value| (name.to_owned(), value.to_owned())).boxed()
     };
     let at = |name: &'static str| time().prop_map(move |at| (name.into(), at.to_string())).boxed();
-    let numbers = &["order-3", "C4P01", "C5R1", "R6-1", "r-2", "101000000000000007", "none"];
+    let ids = &["order-3", "C4P01", "C5R1", "R6-1", "r-2", "101000000000000007", "none"];
     let parameter = prop_oneof![
         4 => one_of("mch", MERCHANTS),
         2 => at("from"),
@@ -78,8 +78,8 @@ fn parameters() -> impl Strategy<Value = Vec<(String, String)>> {
         1 => one_of("out_trade_no", &["order-3", "order-30"]),
         1 => one_of("out_refund_no", &["r-1"]),
         1 => one_of("transaction_id", &["100000000000000003", "101000000000000003"]),
-        1 => one_of("ref", numbers),
-        2 => one_of("number", numbers),
+        1 => one_of("ref", ids),
+        2 => one_of("number", ids),
         2 => one_of("tag.store", STORES),
     ];
     prop::collection::vec(parameter, 0..3)
@@ -89,52 +89,64 @@ fn parameters() -> impl Strategy<Value = Vec<(String, String)>> {
 
 const TODAY: Defaults = Defaults { now_ms: MIDNIGHT + 72 * HOUR, utc_offset_min: 0 };
 
-/// The manual's rules, applied to the line's JSON.
-fn passes(line: &Line, parameters: &[(String, String)]) -> bool {
-    let line = json!(line);
-    let any = |members: &[&str], value: &str| members.iter().any(|member| line[member] == value);
+/// The manual's rules, applied to the record's JSON.
+fn model_matches(record: &BookRecord, parameters: &[(String, String)]) -> bool {
+    let record = json!(record);
+    let any = |members: &[&str], value: &str| members.iter().any(|member| record[member] == value);
     parameters.iter().all(|(name, value)| {
-        let compare = |member: &str| line[member].as_u64().cmp(&value.parse().ok());
-        let at_service = any(&["channel_ref", "charge_no", "refund_no"], value);
+        let compare = |member: &str| record[member].as_u64().cmp(&value.parse().ok());
+        let at_provider = any(&["channel_ref", "charge_no", "refund_no"], value);
         match name.as_str() {
-            "mch" => line["mch_id"] == *value,
+            "mch" => record["mch_id"] == *value,
             "from" => compare("at").is_ge(),
             "to" => compare("at").is_lt(),
             "amount_min" => compare("amount").is_ge(),
             "amount_max" => compare("amount").is_le(),
             "channel" => compare("channel").is_eq(),
             "account" => any(&["account"], value) || any(&["account"], &format!("{value}/7")),
-            "ref" => at_service,
+            "ref" => at_provider,
             "number" => {
-                at_service || any(&["out_trade_no", "out_refund_no", "transaction_id"], value)
+                at_provider || any(&["out_trade_no", "out_refund_no", "transaction_id"], value)
             }
-            "tag.store" => line["tags"]["store"] == *value,
-            member => line[member] == *value,
+            "tag.store" => record["tags"]["store"] == *value,
+            member => record[member] == *value,
         }
     })
 }
 
-/// How a site has cut its lines: lines of a file, lines of a row group, and which files grow.
-fn cuts() -> impl Strategy<Value = (usize, usize, u64)> {
+/// Generates a site's layout: records per file, records per row group, and which files are growing.
+fn layouts() -> impl Strategy<Value = (usize, usize, u64)> {
     (1..30_usize, 1..9_usize, any::<u64>())
 }
 
-fn site(lines: &[Line], (file_lines, group_lines, mut growing): (usize, usize, u64)) -> Site {
+fn site(
+    records: &[BookRecord],
+    (file_records, group_records, mut growing): (usize, usize, u64),
+) -> Site {
     let mut site = Site::new();
-    let mut by_place: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for line in lines {
-        by_place.entry((line.day(), line.transaction_id.shard())).or_default().push(line.clone());
+    let mut by_day_and_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for record in records {
+        by_day_and_shard
+            .entry((record.day(), record.transaction_id.shard()))
+            .or_default()
+            .push(record.clone());
     }
-    for (block, lines) in (1..).zip(by_place.values().flat_map(|lines| lines.chunks(file_lines))) {
-        let file = file(block, lines);
+    for (block, records) in
+        (1..).zip(by_day_and_shard.values().flat_map(|records| records.chunks(file_records)))
+    {
+        let file = file(block, records);
         growing = growing.rotate_left(2);
         // A growing file's copy on disk is behind, or not there at all.
-        let on_disk = [0, lines.len().div_ceil(2), lines.len(), lines.len()][growing as usize % 4];
+        let on_disk =
+            [0, records.len().div_ceil(2), records.len(), records.len()][growing as usize % 4];
         if on_disk > 0 {
             let path = site.books.path(file.name());
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            let bytes =
-                format::encode_in_groups(file.name(), &chunk::pack(&lines[..on_disk]), group_lines);
+            let bytes = format::encode_in_groups(
+                file.name(),
+                &chunk::pack(&records[..on_disk]),
+                group_records,
+            );
             std::fs::write(path, bytes).unwrap();
         }
         match growing % 4 {
@@ -142,39 +154,40 @@ fn site(lines: &[Line], (file_lines, group_lines, mut growing): (usize, usize, u
             _ => std::fs::write(site.books.seal_path(file.name()), "").unwrap(),
         }
     }
-    site.live.shards = (file_lines % 2 == 0).then_some(SHARDS);
+    site.live.shards = (file_records % 2 == 0).then_some(SHARDS);
     site
 }
 
-fn naive_totals(lines: &[&Line], offset_min: i64, by: &str) -> Vec<Value> {
+fn naive_totals(records: &[&BookRecord], offset_min: i64, by: &str) -> Vec<Value> {
     let mut groups: BTreeMap<String, (Value, [i64; 8])> = BTreeMap::new();
-    for line in lines {
+    for record in records {
         let day =
-            17 + (line.at as i64 - MIDNIGHT as i64 + offset_min * 60_000).div_euclid(86_400_000);
-        let mut head = json!({"day": format!("2026-12-{day}"), "currency": line.currency.as_str()});
+            17 + (record.at as i64 - MIDNIGHT as i64 + offset_min * 60_000).div_euclid(86_400_000);
+        let mut head =
+            json!({"day": format!("2026-12-{day}"), "currency": record.currency.as_str()});
         let group = match by {
-            "mch" => json!(line.mch_id.as_str()),
-            "channel" => json!(line.channel.map(|number| number.to_string())),
-            "method" => json!(line.method.name()),
-            "tag.store" => json!(line)["tags"]["store"].clone(),
+            "mch" => json!(record.mch_id.as_str()),
+            "channel" => json!(record.channel.map(|id| id.to_string())),
+            "method" => json!(record.method.name()),
+            "tag.store" => json!(record)["tags"]["store"].clone(),
             _ => Value::Null,
         };
         if !group.is_null() {
             head["group"] = group;
-        } else if by == "tag.store" && line.tags.is_none() {
+        } else if by == "tag.store" && record.tags.is_none() {
             head["tags_unknown"] = json!(true);
         }
-        let is = |state| i64::from(line.kind == Kind::Payment && line.state == state);
-        let returned = matches!(line.kind, Kind::Orphan | Kind::Reversal) && line.net == 0;
+        let is = |state| i64::from(record.kind == Kind::Payment && record.state == state);
+        let returned = matches!(record.kind, Kind::Orphan | Kind::Reversal) && record.net == 0;
         let adds = [
             is(State::Paid),
             is(State::Failed),
             is(State::Closed),
-            (line.net < 0).into(),
-            line.net.max(0),
-            (-line.net).max(0),
-            line.net,
-            if returned { line.moved } else { 0 },
+            (record.net < 0).into(),
+            record.net.max(0),
+            (-record.net).max(0),
+            record.net,
+            if returned { record.moved } else { 0 },
         ];
         let (_, sums) = groups.entry(head.to_string()).or_insert((head, [0; 8]));
         sums.iter_mut().zip(adds).for_each(|(sum, add)| *sum += add);
@@ -190,29 +203,29 @@ fn naive_totals(lines: &[&Line], offset_min: i64, by: &str) -> Vec<Value> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Each page comes from the other site, and every other pair of them is out of time at once.
+    /// Pages alternate between two sites, and every other pair has an expired deadline.
     #[test]
-    fn pages_never_skip_or_double_a_line_even_across_sites(
-        lines in lines(), cuts in [cuts(), cuts()], limit in 1..12_usize,
-        questions in prop::collection::vec((parameters(), any::<u64>()), 6),
+    fn pages_never_skip_or_repeat_a_record_even_across_sites(
+        records in records(), layout in [layouts(), layouts()], limit in 1..12_usize,
+        queries in prop::collection::vec((parameters(), any::<u64>()), 6),
     ) {
-        let sites = cuts.map(|cuts| site(&lines, cuts));
-        for (parameters, hurry) in questions {
+        let sites = layout.map(|layout| site(&records, layout));
+        for (parameters, hurry) in queries {
             let mut query = ListQuery { limit, ..ListQuery::parse(parameters.clone(), TODAY).unwrap() };
             let mut listed = Vec::new();
             for turn in 0.. {
                 let deadline = (hurry.rotate_left(turn) % 2 == 0).then(Instant::now);
                 let page = sites[turn as usize % 2].view().page(&query, deadline).unwrap();
                 let page: Page = serde_json::from_str(&json!(page).to_string()).unwrap();
-                prop_assert!(page.lines.len() <= limit);
-                prop_assert!(deadline.is_some() || page.next.is_none() || page.lines.len() == limit);
-                listed.extend(page.lines);
+                prop_assert!(page.records.len() <= limit);
+                prop_assert!(deadline.is_some() || page.next.is_none() || page.records.len() == limit);
+                listed.extend(page.records);
                 let Some(next) = page.next else { break };
                 prop_assert!(query.after.is_none_or(|after| next < after), "no progress");
                 query.after = Some(next);
             }
-            let mut expected: Vec<_> = lines.iter().filter(|it| passes(it, &parameters)).cloned().collect();
-            expected.sort_by_key(|line| (line.at, line.transaction_id, line.ordinal));
+            let mut expected: Vec<_> = records.iter().filter(|it| model_matches(it, &parameters)).cloned().collect();
+            expected.sort_by_key(|record| (record.at, record.transaction_id, record.ordinal));
             prop_assert_eq!(&sites[0].view().all(&query.filter).unwrap(), &expected);
             expected.reverse();
             prop_assert_eq!(listed, expected, "{:?}", parameters);
@@ -220,21 +233,21 @@ proptest! {
     }
 
     #[test]
-    fn totals_are_the_sums_of_the_lines_by_local_day(
-        lines in lines(), cuts in cuts(),
-        questions in prop::collection::vec((
+    fn totals_are_the_sums_of_the_records_by_local_day(
+        records in records(), layout in layouts(),
+        queries in prop::collection::vec((
             parameters(),
             select(&[("+00:00", 0), ("+08:00", 480), ("-03:30", -210)][..]),
             select(&["", "mch", "channel", "method", "tag.store"][..]),
         ), 6),
     ) {
-        let site = site(&lines, cuts);
-        for (parameters, (offset, offset_min), by) in questions {
+        let site = site(&records, layout);
+        for (parameters, (offset, offset_min), by) in queries {
             let more = [("utc_offset", offset), ("by", by)].into_iter().filter(|(_, it)| !it.is_empty());
             let pairs = parameters.iter().map(|(name, value)| (&**name, &**value)).chain(more);
             let totals = site.view().totals(&TotalsQuery::parse(pairs, TODAY).unwrap()).finish().unwrap();
 
-            let passed: Vec<_> = lines.iter().filter(|line| passes(line, &parameters)).collect();
+            let passed: Vec<_> = records.iter().filter(|record| model_matches(record, &parameters)).collect();
             let mut expected = naive_totals(&passed, offset_min, by);
             let mut groups: Vec<_> = totals.groups.iter().map(|group| json!(group)).collect();
             expected.sort_by_key(Value::to_string);
@@ -242,33 +255,33 @@ proptest! {
             prop_assert_eq!(groups, expected);
 
             let (on_tags, others): (Vec<_>, Vec<_>) = parameters.into_iter().partition(|it| it.0 == "tag.store");
-            let unknown = lines.iter().any(|line| line.tags.is_none() && passes(line, &others));
+            let unknown = records.iter().any(|record| record.tags.is_none() && model_matches(record, &others));
             prop_assert_eq!(totals.tags_missing, unknown && (by == "tag.store" || !on_tags.is_empty()));
         }
     }
 
     #[test]
-    fn the_writer_finds_tags_and_the_lines_that_it_lacks(lines in lines(), cuts in cuts()) {
-        let (booked, others) = lines.split_at(lines.len() / 2);
-        let site = site(booked, cuts);
+    fn the_writer_finds_tags_and_the_records_that_it_lacks(records in records(), layout in layouts()) {
+        let (booked, others) = records.split_at(records.len() / 2);
+        let site = site(booked, layout);
         let view = site.view();
-        // Twice: first the directory is listed, then the files are known.
-        for line in lines.iter().chain(&lines).filter(|line| line.kind == Kind::Payment) {
-            let expected = line.tags.clone().filter(|_| booked.contains(line));
-            prop_assert_eq!(view.tags(line.mch_id, line.transaction_id, line.at).unwrap(), expected);
+        // The first pass lists the directory, and the second uses the cached footers.
+        for record in records.iter().chain(&records).filter(|record| record.kind == Kind::Payment) {
+            let expected = record.tags.clone().filter(|_| booked.contains(record));
+            prop_assert_eq!(view.tags(record.mch_id, record.transaction_id, record.at).unwrap(), expected);
         }
         for (day, shard) in (-1..3).flat_map(|day| (0..SHARDS).map(move |shard| (day, shard))) {
             let day = Day::of(MIDNIGHT).plus(day);
-            let there = |lines: &[Line]| {
-                let there = |line: &&Line| (line.day(), line.transaction_id.shard()) == (day, shard);
-                Vec::from_iter(lines.iter().filter(there).cloned())
+            let there = |records: &[BookRecord]| {
+                let there = |record: &&BookRecord| (record.day(), record.transaction_id.shard()) == (day, shard);
+                Vec::from_iter(records.iter().filter(there).cloned())
             };
-            prop_assert_eq!(view.lacking(day, shard, there(&lines)).unwrap(), there(others));
+            prop_assert_eq!(view.missing(day, shard, there(&records)).unwrap(), there(others));
         }
     }
 
     #[test]
-    fn tags_in_any_script_come_back(pairs in prop::collection::btree_map("(?s).{0,4}", r#"(?s)(.|["\\:,{}]){0,6}"#, 0..4)) {
+    fn tags_in_any_script_round_trip(pairs in prop::collection::btree_map("(?s).{0,4}", r#"(?s)(.|["\\:,{}]){0,6}"#, 0..4)) {
         let tags = Tags::new(&pairs);
         prop_assert_eq!(tags.as_json(), json!(pairs).to_string());
         prop_assert_eq!(json!(tags), json!(pairs));
@@ -281,54 +294,55 @@ proptest! {
 }
 
 #[test]
-fn a_page_that_is_out_of_time_says_how_far_it_came() {
+fn a_page_past_its_deadline_reports_its_progress() {
     let site = Site::new();
     for day in 0..3 {
         site.seal(day + 1, &[payment("M1", day, MIDNIGHT + day * 24 * HOUR + 5)]);
     }
-    let query = ListQuery::of(Filter { number: Some(short("C0P01")), ..Filter::default() });
+    let query = ListQuery::of(Filter { any_id: Some(short("C0P01")), ..Filter::default() });
     let days = |first: &str, last: &str| Days {
         first: first.parse().unwrap(),
         last: last.parse().unwrap(),
     };
     let page = site.view().page(&query, Some(Instant::now())).unwrap();
-    assert_eq!((page.lines, page.searched_back_to), (vec![], Some(MIDNIGHT + 48 * HOUR)));
+    assert_eq!((page.records, page.searched_back_to), (vec![], Some(MIDNIGHT + 48 * HOUR)));
     assert_eq!(page.days, Some(days("2026-12-19", "2026-12-19")));
 
     let page = site.view().page(&ListQuery { after: page.next, ..query }, None).unwrap();
-    assert_eq!((page.lines.len(), page.next), (1, None));
+    assert_eq!((page.records.len(), page.next), (1, None));
     assert_eq!(page.days, Some(days("2026-12-17", "2026-12-18")));
 }
 
 #[test]
-fn open_lines_are_listed_only_when_asked_for_and_at_any_age() {
+fn open_records_are_listed_only_on_request_and_at_any_age() {
     let mut site = Site::new();
-    let open = |n, at, state| Line { state, created_at: at, block: None, ..payment("M1", n, at) };
+    let open =
+        |n, at, state| BookRecord { state, created_at: at, block: None, ..payment("M1", n, at) };
     let old = open(2, MIDNIGHT - 900 * HOUR, State::Manual);
     let new = open(3, MIDNIGHT, State::WaitPayer);
     site.seal(1, &[payment("M1", 1, MIDNIGHT)]);
     site.live.open = [old.clone(), new.clone()].into();
     let list = |state| {
         let query = ListQuery::parse([("state", state)], TODAY).unwrap();
-        site.view().page(&query, None).unwrap().lines
+        site.view().page(&query, None).unwrap().records
     };
     assert_eq!(list("open"), [new.clone(), old.clone()]);
     assert_eq!(list("manual"), [old]);
-    assert_eq!(site.lines().unwrap().len(), 1);
+    assert_eq!(site.records().unwrap().len(), 1);
     assert_eq!(json!(new).get("at"), None);
-    assert_eq!(serde_json::from_value::<Line>(json!(new)).unwrap(), new);
+    assert_eq!(serde_json::from_value::<BookRecord>(json!(new)).unwrap(), new);
 }
 
 #[test]
 fn sums_do_not_overflow_and_groups_have_a_limit() {
     let mut site = Site::new();
     let most = protocol::money::Amount::MAX;
-    let line = |n: u64| Line {
+    let record = |n: u64| BookRecord {
         net: most,
         tags: Some(Tags::new([("n", n.to_string())])),
         ..payment("M1", n, MIDNIGHT)
     };
-    site.live.growing.push(file(1, &Vec::from_iter((0..GROUPS_MAX as u64).map(line))));
+    site.live.growing.push(file(1, &Vec::from_iter((0..GROUPS_MAX as u64).map(record))));
     let totals = site.totals().unwrap();
     assert_eq!(totals.groups[0].paid, i128::from(most) * GROUPS_MAX as i128);
     assert_eq!(
@@ -338,6 +352,6 @@ fn sums_do_not_overflow_and_groups_have_a_limit() {
 
     let query = TotalsQuery::parse([("by", "tag.n")], TODAY).unwrap();
     assert_eq!(site.view().totals(&query).finish().unwrap().groups.len(), GROUPS_MAX);
-    site.live.growing[0].push(line(GROUPS_MAX as u64));
+    site.live.growing[0].push(record(GROUPS_MAX as u64));
     assert!(matches!(site.view().totals(&query).finish(), Err(Error::TooManyGroups)));
 }

@@ -1,4 +1,4 @@
-//! Parameters as people write them.
+//! Tests the parsing of query parameters as people write them.
 
 use super::*;
 
@@ -44,7 +44,7 @@ fn days_and_times_are_read_in_the_local_zone() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_with_parameter_and_cause() {
+fn an_invalid_parameter_is_rejected_with_its_name_and_the_cause() {
     for (query, message) in [
         ("from=03/04/2026", "from: \"03/04/2026\": write the year first"),
         ("to=2026-02-30", "to: \"2026-02-30\": the calendar has no such date"),
@@ -95,7 +95,7 @@ proptest::proptest! {
         let query = ListQuery::parse([("after", format!("{at}-1-1"))], BEIJING).unwrap();
         let mut site = Site::new();
         site.live.growing.push(file(1, &[payment("M1", 1, MIDNIGHT)]));
-        proptest::prop_assert_eq!(site.view().page(&query, None).unwrap().lines.len(), usize::from(at > 1));
+        proptest::prop_assert_eq!(site.view().page(&query, None).unwrap().records.len(), usize::from(at > 1));
     }
 }
 
@@ -130,13 +130,13 @@ fn a_named_zone_follows_daylight_saving_time() {
 }
 
 #[test]
-fn shares_have_their_own_total_and_are_no_refunds() {
+fn shares_have_their_own_total_and_are_not_refunds() {
     let (site, paid) = (Site::new(), payment("M1", 1, MIDNIGHT));
     let receiver = Some("MERCHANT_ID:9".into());
-    let share = Line { kind: Kind::Share, net: 0, receiver, ..refund(&paid, 1, MIDNIGHT) };
-    let finish = Line { kind: Kind::Finish, net: 0, ..refund(&paid, 2, MIDNIGHT) };
+    let share = BookRecord { kind: Kind::Share, net: 0, receiver, ..refund(&paid, 1, MIDNIGHT) };
+    let finish = BookRecord { kind: Kind::Finish, net: 0, ..refund(&paid, 2, MIDNIGHT) };
     site.seal(1, &[paid.clone(), share.clone(), finish]);
-    assert!(site.lines().unwrap().contains(&share));
+    assert!(site.records().unwrap().contains(&share));
     let sums = site.totals().unwrap().groups.remove(0);
     assert_eq!((sums.shared, sums.net), (250, i128::from(paid.net)));
     assert_eq!((sums.refund_count, sums.refunded, sums.returned), (0, 0, 0));

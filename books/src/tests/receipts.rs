@@ -4,10 +4,10 @@ use super::*;
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 
-fn receipt(site: &Site, line: &Line, key: &ReceiptKey) -> Result<Option<String>, Error> {
-    let Line { mch_id, out_trade_no, out_refund_no, .. } = *line;
-    let wanted = Wanted { mch_id, out_trade_no, out_refund_no, at: None };
-    site.view().receipt(&wanted, "00c0ffee", key, &site.books.keep_key(key).unwrap())
+fn receipt(site: &Site, record: &BookRecord, key: &ReceiptKey) -> Result<Option<String>, Error> {
+    let BookRecord { mch_id, out_trade_no, out_refund_no, .. } = *record;
+    let wanted = ReceiptQuery { mch_id, out_trade_no, out_refund_no, at: None };
+    site.view().receipt(&wanted, "00c0ffee", key, &site.books.register_key(key).unwrap())
 }
 
 #[test]
@@ -36,29 +36,29 @@ fn keys_have_the_form_of_the_standards() {
 }
 
 #[test]
-fn a_receipt_states_its_line_and_outlives_its_key() {
+fn a_receipt_states_its_record_and_outlives_its_key() {
     let mut site = Site::new();
     let paid = payment("M1", 1, MIDNIGHT);
-    let back = refund(&paid, 1, MIDNIGHT + 24 * HOUR);
+    let refund_record = refund(&paid, 1, MIDNIGHT + 24 * HOUR);
     site.seal(1, std::slice::from_ref(&paid));
-    site.live.growing.push(file(2, std::slice::from_ref(&back)));
-    let old = receipt(&site, &back, &key()).unwrap().unwrap();
+    site.live.growing.push(file(2, std::slice::from_ref(&refund_record)));
+    let old = receipt(&site, &refund_record, &key()).unwrap().unwrap();
     let new = receipt(&site, &paid, &ReceiptKey::from_seed([2; 32])).unwrap().unwrap();
     let keys = site.books.keys().unwrap();
-    let refunded_at = Some(back.at);
-    for (jws, line, refunded, as_of) in
-        [(old, back, None, None), (new, paid, Some(250), refunded_at)]
+    let refunded_at = Some(refund_record.at);
+    for (jws, record, refunded, as_of) in
+        [(old, refund_record, None, None), (new, paid, Some(250), refunded_at)]
     {
         assert_eq!(
             keys.verify_receipt(&jws),
-            Ok(Receipt { cluster: "00c0ffee".into(), line, refunded, as_of })
+            Ok(Receipt { cluster: "00c0ffee".into(), record, refunded, as_of })
         );
     }
     assert_eq!(receipt(&site, &payment("M2", 1, MIDNIGHT), &key()).unwrap(), None);
 }
 
 #[test]
-fn a_changed_receipt_and_a_seal_are_no_receipts() {
+fn a_modified_receipt_or_a_seal_fails_receipt_verification() {
     let site = Site::new();
     let paid = payment("M1", 1, MIDNIGHT);
     let name = site.seal(1, std::slice::from_ref(&paid));
@@ -81,11 +81,11 @@ fn a_changed_receipt_and_a_seal_are_no_receipts() {
 }
 
 #[test]
-fn nothing_is_signed_from_a_file_that_its_seal_does_not_vouch_for() {
+fn no_receipt_is_issued_from_a_file_without_a_valid_seal() {
     let site = Site::new();
     let paid = payment("M1", 1, MIDNIGHT);
     let name = site.seal(1, std::slice::from_ref(&paid));
-    let forged = file(1, &[Line { amount: 99_999, ..paid.clone() }]);
+    let forged = file(1, &[BookRecord { amount: 99_999, ..paid.clone() }]);
     std::fs::write(site.books.path(name), forged.encode()).unwrap();
     assert!(matches!(receipt(&site, &paid, &key()), Err(Error::Damaged { .. })));
     std::fs::remove_file(site.books.seal_path(name)).unwrap();
@@ -100,13 +100,13 @@ fn a_receipt_states_all_refunds_or_no_sum() {
     let stated = || {
         let jws = receipt(&site, &paid, &key()).unwrap().unwrap();
         let receipt = site.books.keys().unwrap().verify_receipt(&jws).unwrap();
-        assert_eq!(receipt.line, paid);
+        assert_eq!(receipt.record, paid);
         receipt.refunded.zip(receipt.as_of)
     };
     site.seal(1, std::slice::from_ref(&paid));
     assert_eq!(stated(), Some((0, now)));
     let later = MIDNIGHT + 30 * HOUR;
-    let failed = Line { state: State::Failed, moved: 0, net: 0, ..refund(&paid, 3, later) };
+    let failed = BookRecord { state: State::Failed, moved: 0, net: 0, ..refund(&paid, 3, later) };
     let other = refund(&payment("M1", 2, MIDNIGHT), 1, later);
     site.seal(2, &[refund(&paid, 1, later), refund(&paid, 2, later), failed, other]);
     site.seal(3, &[refund(&paid, 4, MIDNIGHT - 1)]);

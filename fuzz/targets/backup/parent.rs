@@ -1,4 +1,4 @@
-//! What the included files import from their parent module, which would need the whole worker.
+//! Stubs for the included files' parent module, since the real one needs the whole worker.
 
 use std::fmt::Display;
 use std::fs::{self, File};

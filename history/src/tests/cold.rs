@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use super::conversion::{POINTS_LEFT, content, payment};
 use super::damage::{copy, files};
 use super::generations::reads;
-use super::scrub::{flip, names};
+use super::scrub::{blames, flip};
 use super::{CLUSTER, SMALL, digest, dir, fold_all, merge_all, open};
 use crate::cold::PARTS;
 use crate::manifest::{Kind, Part};
@@ -21,7 +21,7 @@ use crate::{DiskHistory, History, HistoryError, Row};
 
 const DIR: &str = "HISTORY_TEST_FOLDS";
 const POINT: &str = "HISTORY_TEST_CRASH_POINT";
-/// New payments of a round.
+/// The number of new payments per round.
 const ROUND: u64 = 150;
 
 /// A round adds payments to one of two shards, and changes those of that shard's previous round.
@@ -61,7 +61,7 @@ pub(super) fn grow(dir: &Path, rounds: Range<u8>) -> DiskHistory {
 }
 
 /// The files whose path contains a text.
-pub(super) fn named(dir: &Path, text: &str) -> Vec<PathBuf> {
+pub(super) fn files_matching(dir: &Path, text: &str) -> Vec<PathBuf> {
     files(dir).into_iter().filter(|file| file.to_string_lossy().contains(text)).collect()
 }
 
@@ -70,7 +70,7 @@ fn look_up(history: &DiskHistory, rounds: u8) -> Result<(), HistoryError> {
     let mut result = Ok(());
     for ((shard, sequence), state) in expected(rounds) {
         let digest = digest(shard, sequence);
-        assert!(history.perhaps(&digest));
+        assert!(history.may_contain(&digest));
         let key = history.find(&digest).map(|found| assert_eq!(found, Some((shard, sequence))));
         let row = history.state(shard, sequence).map(|found| assert_eq!(found, Some(state)));
         result = result.and(key).and(row);
@@ -78,30 +78,30 @@ fn look_up(history: &DiskHistory, rounds: u8) -> Result<(), HistoryError> {
     result
 }
 
-/// Gives a file each kind of damage, before a start and under a running store.
+/// Applies each kind of damage to a file, both before startup and while the store is open.
 pub(super) fn damage(dir: &Path, rounds: u8, file: &Path, others: &[Vec<u8>]) {
-    let sound = fs::read(file).unwrap();
-    let flipped = [0, sound.len() / 2, sound.len() - 1].map(|at| {
-        let mut bytes = sound.clone();
+    let intact = fs::read(file).unwrap();
+    let flipped = [0, intact.len() / 2, intact.len() - 1].map(|at| {
+        let mut bytes = intact.clone();
         bytes[at] ^= 1;
         bytes
     });
-    let cut = [0, sound.len() - 1].map(|length| sound[..length].to_vec());
+    let cut = [0, intact.len() - 1].map(|length| intact[..length].to_vec());
     let restart = || look_up(&DiskHistory::open_with(dir, CLUSTER, SMALL)?, rounds);
-    for bytes in flipped.iter().chain(&cut).chain(others).chain([&vec![0; sound.len()]]) {
+    for bytes in flipped.iter().chain(&cut).chain(others).chain([&vec![0; intact.len()]]) {
         let history = open(dir);
         fs::write(file, bytes).unwrap();
         assert_eq!(look_up(&history, rounds).is_err(), history.is_damaged());
         drop(history);
         let found = restart();
         // No lookup reads rows that have been replaced.
-        assert!(names(&found, file) || found.is_ok() && bytes.len() == sound.len(), "{found:?}");
-        assert!(names(&DiskHistory::verify(dir, CLUSTER), file));
-        fs::write(file, &sound).unwrap();
+        assert!(blames(&found, file) || found.is_ok() && bytes.len() == intact.len(), "{found:?}");
+        assert!(blames(&DiskHistory::verify(dir, CLUSTER), file));
+        fs::write(file, &intact).unwrap();
     }
     fs::remove_file(file).unwrap();
-    assert!(names(&DiskHistory::open_with(dir, CLUSTER, SMALL), file));
-    fs::write(file, sound).unwrap();
+    assert!(blames(&DiskHistory::open_with(dir, CLUSTER, SMALL), file));
+    fs::write(file, intact).unwrap();
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn filters_stay_within_the_limit_at_any_age() {
     let history = open(dir.path());
     assert!(content(&history) == expected(40));
     assert!((5_000..=6_000).contains(&history.status().unwrap().cold_keys));
-    assert_eq!(named(dir.path(), "/cold-").len(), 2 * PARTS);
+    assert_eq!(files_matching(dir.path(), "/cold-").len(), 2 * PARTS);
     (0..1_000).for_each(|n| assert_eq!(history.find(&digest(9, n)).unwrap(), None));
 }
 
@@ -130,11 +130,14 @@ fn nothing_is_folded_or_packed_before_it_is_allowed() {
     assert!(history.status().unwrap().unsealed_epochs > 8);
     merge_all(&history);
     drop(history);
-    // A store whose end rows have the new form would allow itself to fold.
+    // A store whose end rows had the new format would enable folding by itself.
     let history = open(dir.path());
     merge_all(&history);
-    assert!(!history.perhaps(&digest(9, 1)));
-    assert!(named(dir.path(), "/cold-").is_empty() && named(dir.path(), "/volumes-").is_empty());
+    assert!(!history.may_contain(&digest(9, 1)));
+    assert!(
+        files_matching(dir.path(), "/cold-").is_empty()
+            && files_matching(dir.path(), "/volumes-").is_empty()
+    );
     assert_eq!(history.status().unwrap().backlog_keys, 0);
     history.allow_folding();
     assert!(history.status().unwrap().backlog_keys > 1_000);
@@ -172,7 +175,7 @@ fn kill_at_every_point(rounds: Range<u8>) {
         put(&history, end);
         fold_all(&history);
         assert!(content(&history) == expected(end + 1), "resumed after the kill at {point}");
-        assert_eq!(named(dir.path(), "/cold-keys").len(), PARTS);
+        assert_eq!(files_matching(dir.path(), "/cold-keys").len(), PARTS);
         DiskHistory::verify(dir.path(), CLUSTER).unwrap();
         ended.status.success()
     };
@@ -197,10 +200,10 @@ fn a_later_fold_survives_a_kill_at_every_step() {
 fn a_damaged_truncated_swapped_or_missing_part_hides_no_payment() {
     let dir = dir();
     drop(grow(dir.path(), 0..6));
-    let older = fs::read(&named(dir.path(), "/cold-keys")[0]).unwrap();
+    let older = fs::read(&files_matching(dir.path(), "/cold-keys")[0]).unwrap();
     drop(grow(dir.path(), 6..10));
     for kind in ["/cold-keys", "/cold-late"] {
-        let parts = named(dir.path(), kind);
+        let parts = files_matching(dir.path(), kind);
         let [own, neighbor] = [0, 1].map(|at| fs::read(&parts[at]).unwrap());
         let with_block = |of: &[u8]| [&of[..4096], &own[4096..]].concat();
         let others = [with_block(&older), with_block(&neighbor), older.clone(), neighbor];
@@ -212,17 +215,17 @@ fn a_damaged_truncated_swapped_or_missing_part_hides_no_payment() {
 fn a_fold_stops_at_damage_and_at_a_failed_commit_and_then_resumes() {
     let dir = dir();
     let history = grow(dir.path(), 0..6);
-    let part = named(dir.path(), "/cold-keys").remove(2);
+    let part = files_matching(dir.path(), "/cold-keys").remove(2);
     flip(&part, 100);
     (6..10).for_each(|round| put(&history, round));
     while history.merge_step().unwrap_or(false) {}
-    assert!(names(&history.merge_step(), &part));
+    assert!(blames(&history.merge_step(), &part));
     flip(&part, 100);
-    let in_the_way = dir.path().join("store/generations/manifest.new");
-    fs::create_dir(&in_the_way).unwrap();
+    let obstacle = dir.path().join("store/generations/manifest.new");
+    fs::create_dir(&obstacle).unwrap();
     history.merge_step().unwrap_err();
     look_up(&history, 10).unwrap();
-    fs::remove_dir(in_the_way).unwrap();
+    fs::remove_dir(obstacle).unwrap();
     fold_all(&history);
     assert!(!part.exists() && content(&history) == expected(10));
 }
@@ -248,7 +251,7 @@ fn puts_and_lookups_go_on_while_the_store_folds_and_packs() {
         while !folds.is_finished() {
             let all = expected(stored.load(SeqCst));
             for (&(shard, n), state) in all.iter().step_by(7) {
-                assert!(history.perhaps(&digest(shard, n)));
+                assert!(history.may_contain(&digest(shard, n)));
                 assert_eq!(history.find(&digest(shard, n)).unwrap(), Some((shard, n)));
                 assert!(history.state(shard, n).unwrap().unwrap()[0] >= state[0]);
             }
@@ -263,17 +266,17 @@ fn puts_and_lookups_go_on_while_the_store_folds_and_packs() {
 
 /// Checks the lookups in a part with these digests, and returns their average number of reads.
 fn reads_per_lookup(keys: &BTreeSet<u128>, stride: u64) -> f64 {
-    let (dir, part) = (dir(), Part { number: 0, seed: 1, stride });
+    let (dir, part) = (dir(), Part { index: 0, seed: 1, stride });
     let mut writer = RunWriter::cold(dir.path(), keys.len() as u64, part).unwrap();
     keys.iter().for_each(|key| writer.push(&entry(&key.to_be_bytes(), 1, *key as u64)).unwrap());
-    let run = Run::open(dir.path(), &writer.finish(Kind::Keys, 0..1).unwrap().listed).unwrap();
+    let run = Run::open(dir.path(), &writer.finish(Kind::Keys, 0..1).unwrap().meta).unwrap();
     let some = keys.iter().step_by(53).flat_map(|key| [key - 1, *key, key + 1]);
-    let (asked, before) = (Vec::from_iter(some.chain([0, u128::MAX])), reads());
-    for key in &asked {
+    let (lookups, before) = (Vec::from_iter(some.chain([0, u128::MAX])), reads());
+    for key in &lookups {
         let stored = keys.contains(key).then_some((1, *key as u64));
         assert_eq!(run.find(&key.to_be_bytes()).unwrap(), stored);
     }
-    (reads() - before) / asked.len() as f64
+    (reads() - before) / lookups.len() as f64
 }
 
 #[test]

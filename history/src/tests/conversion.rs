@@ -1,4 +1,4 @@
-//! A legacy store converts while it serves, and a process may be killed at every step of that.
+//! A legacy store stays usable while it converts to generations, and survives a kill at any step.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
 
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::damage::{ask, copy, files, store};
+use super::damage::{copy, create_store, files, look_up_all};
 use super::scrub::scrubbed;
 use super::{SMALL, digest, dir, merge_all, open, row};
 use crate::{DiskHistory, History, Row};
 
 const DIR: &str = "HISTORY_TEST_CONVERTS";
 const POINT: &str = "HISTORY_TEST_CRASH_POINT";
-/// The shard of the payments that come during a conversion. The released store has those before it.
-const NEW: u16 = 64;
+/// The shard for payments added during a conversion. The released store uses the lower shards.
+const NEW_SHARD: u16 = 64;
 const PUT_ROWS: u64 = 20;
 
 /// Crash points until this process is killed. Only the child sets it.
@@ -34,7 +34,7 @@ fn open_any(dir: &Path) -> DiskHistory {
     DiskHistory::open_with(dir, u64::from_le_bytes(*covered.first_chunk().unwrap()), SMALL).unwrap()
 }
 
-/// Like the switch's rows, these have their digest behind two bytes.
+/// Returns a row whose state has its digest at offset 2, like the switch's rows.
 pub(super) fn payment(shard: u16, sequence: u64, version: u8) -> Row {
     let digest = digest(shard, sequence);
     Row { sequence, digest, state: [&[version, 0][..], &digest].concat() }
@@ -43,27 +43,29 @@ pub(super) fn payment(shard: u16, sequence: u64, version: u8) -> Row {
 /// All rows. Each must also be found by its digest and by its sequence.
 pub(super) fn content(history: &DiskHistory) -> BTreeMap<(u16, u64), Vec<u8>> {
     let mut all = BTreeMap::new();
-    for shard in 0..=NEW {
+    for shard in 0..=NEW_SHARD {
         let mut take =
             |sequence, state: &[u8]| all.insert((shard, sequence), state.to_vec()).is_none();
         history.rows(shard, 0, 0, &mut take).unwrap();
     }
     for (&(shard, sequence), state) in &all {
         let digest = state[2..].first_chunk().unwrap();
-        assert!(history.perhaps(digest));
+        assert!(history.may_contain(digest));
         assert_eq!(history.find(digest).unwrap(), Some((shard, sequence)));
         assert_eq!(history.state(shard, sequence).unwrap().as_ref(), Some(state));
     }
     assert_eq!(
-        (0..=NEW).map(|shard| history.extent(shard).payments).sum::<u64>(),
+        (0..=NEW_SHARD).map(|shard| history.extent(shard).payments).sum::<u64>(),
         all.len() as u64
     );
     all
 }
 
 fn put_new(history: &DiskHistory) {
-    let next = history.extent(NEW).payments;
-    history.put(NEW, 1, &mut (next..next + PUT_ROWS).map(|n| payment(NEW, n, 0))).unwrap();
+    let next = history.extent(NEW_SHARD).payments;
+    history
+        .put(NEW_SHARD, 1, &mut (next..next + PUT_ROWS).map(|n| payment(NEW_SHARD, n, 0)))
+        .unwrap();
 }
 
 /// Converts, with a put after each step, until it is killed.
@@ -91,7 +93,8 @@ fn kill_at_every_point(legacy: &Path) -> u64 {
         assert!(ended.status.success() || ended.status.signal() == Some(9), "{ended:?}");
         let puts = String::from_utf8_lossy(&ended.stdout).matches("durable").count() as u64 + 1;
         let mut expected = before.clone();
-        expected.extend((0..puts * PUT_ROWS).map(|n| ((NEW, n), payment(NEW, n, 0).state)));
+        expected
+            .extend((0..puts * PUT_ROWS).map(|n| ((NEW_SHARD, n), payment(NEW_SHARD, n, 0).state)));
 
         let history = open_any(dir.path());
         put_new(&history);
@@ -138,7 +141,7 @@ fn a_store_with_a_saved_filter_survives_a_kill_at_every_step() {
 #[test]
 fn nothing_is_converted_before_it_is_allowed() {
     let dir = dir();
-    store(dir.path());
+    create_store(dir.path());
     assert!(!open(dir.path()).merge_step().unwrap());
     assert!(!dir.path().join("store/generations").exists());
 }
@@ -146,12 +149,14 @@ fn nothing_is_converted_before_it_is_allowed() {
 #[test]
 fn puts_and_lookups_go_on_during_a_conversion() {
     let dir = dir();
-    store(dir.path());
+    create_store(dir.path());
     let (history, stored) = (open(dir.path()), AtomicU64::new(0));
     std::thread::scope(|scope| {
         let puts = scope.spawn(|| {
             for first in (0..3_000).step_by(50) {
-                history.put(NEW, 1, &mut (first..first + 50).map(|n| row(NEW, n, 0))).unwrap();
+                history
+                    .put(NEW_SHARD, 1, &mut (first..first + 50).map(|n| row(NEW_SHARD, n, 0)))
+                    .unwrap();
                 stored.store(first + 50, SeqCst);
             }
         });
@@ -164,9 +169,9 @@ fn puts_and_lookups_go_on_during_a_conversion() {
             merge_all(history);
         });
         while !merges.is_finished() {
-            let new = (0..stored.load(SeqCst)).map(|sequence| (NEW, sequence));
+            let new = (0..stored.load(SeqCst)).map(|sequence| (NEW_SHARD, sequence));
             for (shard, n) in (0..1_500).map(|sequence| (3, sequence)).chain(new).step_by(17) {
-                assert!(history.perhaps(&digest(shard, n)));
+                assert!(history.may_contain(&digest(shard, n)));
                 assert_eq!(history.find(&digest(shard, n)).unwrap(), Some((shard, n)));
             }
         }
@@ -176,5 +181,5 @@ fn puts_and_lookups_go_on_during_a_conversion() {
     let bytes: u64 = saved.iter().flat_map(fs::metadata).map(|file| file.len()).sum();
     assert!(bytes < 1 << 20, "the saved filter keeps {bytes} bytes");
     drop(history);
-    ask(dir.path()).unwrap();
+    look_up_all(dir.path()).unwrap();
 }

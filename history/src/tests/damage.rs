@@ -1,4 +1,4 @@
-//! Damaged and missing files: an error or the right answer, and never another one.
+//! With damaged or missing files, a lookup returns the right result or an error.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use crate::{Damage, DiskHistory, History, HistoryError, Scrub};
 
 const PAYMENTS: u64 = 1500;
 
-/// A store with tables of all kinds, closed.
-pub(super) fn store(dir: &Path) {
+/// Creates and closes a store that has tables of every kind.
+pub(super) fn create_store(dir: &Path) {
     let history = DiskHistory::open_with(dir, CLUSTER, SMALL).unwrap();
     for first in (0..PAYMENTS).step_by(100) {
         let late = (first.saturating_sub(150)..first).step_by(7);
@@ -27,13 +27,13 @@ fn newest(sequence: u64) -> u64 {
     puts.filter(changed).last().unwrap_or(sequence / 100 * 100)
 }
 
-/// Asks for everything. Errors are fine, wrong answers are not.
-pub(super) fn ask(dir: &Path) -> Result<(), HistoryError> {
+/// Looks up every payment. Errors are acceptable, but wrong results are not.
+pub(super) fn look_up_all(dir: &Path) -> Result<(), HistoryError> {
     let history = DiskHistory::open_with(dir, CLUSTER, SMALL)?;
     let mut result = Ok(());
     for sequence in 0..PAYMENTS {
         let digest = digest(3, sequence);
-        assert!(history.perhaps(&digest), "{sequence} was never stored");
+        assert!(history.may_contain(&digest), "{sequence} was never stored");
         match history.find(&digest) {
             Ok(found) => assert_eq!(found, Some((3, sequence))),
             Err(error) => result = Err(error),
@@ -72,7 +72,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
         fs::create_dir_all(to.parent().unwrap()).unwrap();
         fs::copy(file, to).unwrap();
     }
-    // Empty, and 64 MiB long.
+    // The journal is 64 MiB long but has no content, so an empty file replaces it.
     fs::write(to.join("store/0.jnl"), []).unwrap();
     for keyspace in 0..5 {
         fs::create_dir_all(to.join(format!("store/keyspaces/{keyspace}/tables"))).unwrap();
@@ -82,8 +82,8 @@ pub(super) fn copy(from: &Path, to: &Path) {
 /// Runs `damage` on a copy of each file.
 fn each_file(rounds: u64, damage: impl Fn(&Path, u64) -> bool) -> (u64, u64) {
     let (whole, damaged) = (dir(), dir());
-    store(whole.path());
-    ask(whole.path()).unwrap();
+    create_store(whole.path());
+    look_up_all(whole.path()).unwrap();
     let (mut harmless, mut found) = (0, 0);
     for file in files(whole.path()) {
         for round in 0..rounds {
@@ -91,7 +91,7 @@ fn each_file(rounds: u64, damage: impl Fn(&Path, u64) -> bool) -> (u64, u64) {
             copy(whole.path(), &dir);
             let file = dir.join(file.strip_prefix(whole.path()).unwrap());
             if damage(&file, round) {
-                match ask(&dir) {
+                match look_up_all(&dir) {
                     Ok(()) => harmless += 1,
                     Err(HistoryError::Damaged(_)) => found += 1,
                     Err(error) => panic!("{}: {error}", file.display()),
@@ -139,7 +139,7 @@ fn short_files_are_found() {
 }
 
 #[test]
-fn a_scrub_finds_what_nobody_asks_for() {
+fn a_scrub_finds_damage_that_no_lookup_reads() {
     let dir = dir();
     let history = DiskHistory::open(dir.path(), CLUSTER).unwrap();
     history.put(0, 1, &mut (0..50_000).map(|sequence| row(0, sequence, 0))).unwrap();
@@ -164,23 +164,25 @@ fn a_scrub_finds_what_nobody_asks_for() {
 #[test]
 fn a_missing_list_is_named() {
     let dir = dir();
-    store(dir.path());
+    create_store(dir.path());
     let list = dir.path().join("store/keyspaces/1/current");
     fs::remove_file(&list).unwrap();
-    let Err(HistoryError::Damaged(Damage::Missing(file))) = ask(dir.path()) else { panic!() };
+    let Err(HistoryError::Damaged(Damage::Missing(file))) = look_up_all(dir.path()) else {
+        panic!()
+    };
     assert_eq!(file, list);
 }
 
 #[test]
-fn two_cannot_be_open() {
+fn a_store_cannot_be_opened_twice() {
     let dir = dir();
     let _one = DiskHistory::open(dir.path(), CLUSTER).unwrap();
     assert!(matches!(DiskHistory::open(dir.path(), CLUSTER), Err(HistoryError::Locked)));
 }
 
 #[test]
-fn that_of_another_cluster_is_refused() {
+fn another_clusters_store_is_rejected() {
     let dir = dir();
-    store(dir.path());
-    assert!(matches!(DiskHistory::open(dir.path(), 8), Err(HistoryError::Foreign(CLUSTER))));
+    create_store(dir.path());
+    assert!(matches!(DiskHistory::open(dir.path(), 8), Err(HistoryError::OtherCluster(CLUSTER))));
 }

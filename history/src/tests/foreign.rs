@@ -1,14 +1,14 @@
-//! Files that other programs leave in a store are no damage.
+//! Files that other programs leave in a store do not count as damage.
 
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
-use super::damage::{ask, copy, files, store};
+use super::damage::{copy, create_store, files, look_up_all};
 use super::{CLUSTER, dir};
-use crate::{DiskHistory, HistoryError, Notice};
+use crate::{DiskHistory, HistoryError, HistoryWarning};
 
-const PLACES: [&str; 6] = [
+const SUBDIRS: [&str; 6] = [
     "",
     "store",
     "store/keyspaces",
@@ -21,27 +21,30 @@ const FILES: [&[u8]; 8] =
 
 #[test]
 fn foreign_files_are_neither_damage_nor_deleted() {
-    let (whole, mut refused) = (dir(), Vec::new());
-    store(whole.path());
-    for (place, as_directory) in PLACES.iter().flat_map(|place| [(place, false), (place, true)]) {
+    let (whole, mut rejected) = (dir(), Vec::new());
+    create_store(whole.path());
+    for (subdir, as_directory) in
+        SUBDIRS.iter().flat_map(|subdir| [(subdir, false), (subdir, true)])
+    {
         let dir = dir();
         copy(whole.path(), dir.path());
         for name in FILES.iter().chain([&&b"lost+found"[..]]) {
-            let mut path = dir.path().join(place).join(OsStr::from_bytes(name));
+            let mut path = dir.path().join(subdir).join(OsStr::from_bytes(name));
             if as_directory {
                 fs::create_dir(&path).unwrap();
                 path.push("file");
             }
             fs::write(path, "foreign").unwrap();
         }
-        let asked = ask(dir.path()).and_then(|()| DiskHistory::verify(dir.path(), CLUSTER));
+        let result =
+            look_up_all(dir.path()).and_then(|()| DiskHistory::verify(dir.path(), CLUSTER));
         let is_foreign = |file: &_| fs::read(file).unwrap() == b"foreign";
         let kept = files(dir.path()).into_iter().filter(is_foreign).count();
-        if asked.is_err() || kept != FILES.len() + 1 {
-            refused.push(format!("{place}, directories {as_directory}: {asked:?}, {kept} kept"));
+        if result.is_err() || kept != FILES.len() + 1 {
+            rejected.push(format!("{subdir}, directories {as_directory}: {result:?}, {kept} kept"));
         }
     }
-    assert!(refused.is_empty(), "{refused:#?}");
+    assert!(rejected.is_empty(), "{rejected:#?}");
 }
 
 #[test]
@@ -52,12 +55,15 @@ fn a_foreign_file_is_named_when_it_is_moved_and_when_it_cannot_be() {
         (dir.path().join("store/keyspaces/1/tables/.nfs0001"), dir.path().join("foreign"));
     fs::write(&from, "").unwrap();
     fs::write(&aside, "no directory").unwrap();
-    let refused = DiskHistory::open(dir.path(), CLUSTER).err().unwrap();
-    assert!(matches!(&refused, HistoryError::InTheWay(file, _) if *file == from), "{refused}");
-    assert!(!refused.is_damage());
+    let error = DiskHistory::open(dir.path(), CLUSTER).err().unwrap();
+    assert!(matches!(&error, HistoryError::ForeignFile(file, _) if *file == from), "{error}");
+    assert!(!error.is_damage());
 
     fs::remove_file(&aside).unwrap();
     let history = DiskHistory::open(dir.path(), CLUSTER).unwrap();
-    assert_eq!(history.take_notices(), [Notice::Moved { from, to: aside.join("1/.nfs0001") }]);
-    assert_eq!(history.take_notices(), []);
+    assert_eq!(
+        history.take_warnings(),
+        [HistoryWarning::Moved { from, to: aside.join("1/.nfs0001") }]
+    );
+    assert_eq!(history.take_warnings(), []);
 }

@@ -10,8 +10,8 @@ use crate::{DiskHistory, History, HistoryError};
 
 const ROWS: u64 = 10_000;
 
-fn put(history: &DiskHistory, number: u64) -> Result<(), HistoryError> {
-    let rows = number * ROWS..(number + 1) * ROWS;
+fn put(history: &DiskHistory, index: u64) -> Result<(), HistoryError> {
+    let rows = index * ROWS..(index + 1) * ROWS;
     history.put(0, 1, &mut rows.map(|sequence| row(0, sequence, 0)))
 }
 
@@ -28,9 +28,9 @@ fn on_small_disk() {
     let script = r#"mount -t tmpfs -o size=240m none "$HISTORY_TEST_SMALL_DISK" && exec "$@""#;
     command.args(["--map-root-user", "--mount", "sh", "-c", script, "sh"]);
     command.env("HISTORY_TEST_SMALL_DISK", dir.path()).arg(std::env::current_exe().unwrap());
-    let told = command.args(["--ignored", "a_full_disk_heals_as_root"]).output().unwrap();
-    let printed = String::from_utf8_lossy(&told.stdout);
-    assert!(printed.contains("ok. 1 passed"), "{told:?}");
+    let output = command.args(["--ignored", "a_full_disk_heals_as_root"]).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("ok. 1 passed"), "{output:?}");
 }
 
 #[test]
@@ -40,14 +40,14 @@ fn a_full_disk_heals_as_root() {
     let (dir, other) = (Path::new(&dir).join("history"), Path::new(&dir).join("other"));
     fs::write(&other, vec![0; 200 << 20]).unwrap();
     let history = DiskHistory::open(&dir, CLUSTER).unwrap();
-    let full = (0..).find(|number| put(&history, *number).is_err()).unwrap();
+    let full = (0..).find(|index| put(&history, *index).is_err()).unwrap();
     for _ in 0..3 {
-        let refused = put(&history, full);
-        assert!(matches!(refused, Err(HistoryError::Full)), "{refused:?}");
+        let result = put(&history, full);
+        assert!(matches!(result, Err(HistoryError::Full)), "{result:?}");
         check(&history, full);
     }
     fs::remove_file(other).unwrap();
-    (full..full + 5).for_each(|number| put(&history, number).unwrap());
+    (full..full + 5).for_each(|index| put(&history, index).unwrap());
     check(&history, full + 5);
     assert_eq!(history.extent(0).payments, (full + 5) * ROWS);
     drop(history);

@@ -1,15 +1,17 @@
-//! What a lookup costs in a store with generations, and what must never hide a payment there.
+//! Tests the cost of lookups in a store with generations, and that merging never hides a payment.
 
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::damage::{ask, copy, files, store};
-use super::scrub::{flip, names, scrubbed, tables};
+use super::damage::{copy, create_store, files, look_up_all};
+use super::scrub::{blames, flip, scrubbed, tables};
 use super::{CLUSTER, SMALL, digest, dir, merge_all, mix, open, row, state};
 use crate::manifest::{Kind, Manifest};
 use crate::sizes::Sizes;
-use crate::{Damage, DiskHistory, GENERATION_KEYS, History, HistoryError, Opening, Row, Scrub};
+use crate::{
+    Damage, DiskHistory, GENERATION_KEYS, History, HistoryError, HistoryLoader, Row, Scrub,
+};
 
 fn put(history: &DiskHistory, sequences: Range<u64>) {
     history.put(0, 1, &mut sequences.map(|sequence| row(0, sequence, 0))).unwrap();
@@ -40,13 +42,13 @@ fn reads_per_lookup(epochs: u64, in_generations: bool) -> f64 {
             merge_all(&history);
         }
     }
-    let asked: Vec<_> = (0..epochs * ROWS).step_by(13).collect();
+    let lookups: Vec<_> = (0..epochs * ROWS).step_by(13).collect();
     let before = reads();
-    for &sequence in &asked {
+    for &sequence in &lookups {
         assert_eq!(history.find(&digest(0, sequence)).unwrap(), Some((0, sequence)));
         assert_eq!(history.state(0, sequence).unwrap(), Some(state(0, sequence, 0)));
     }
-    (reads() - before) / asked.len() as f64
+    (reads() - before) / lookups.len() as f64
 }
 
 #[test]
@@ -71,7 +73,7 @@ fn a_false_positive_of_an_older_filter_hides_no_payment() {
         // No filter looks at this bit.
         let mut twin = digest(0, 7);
         twin[15] ^= 0x80;
-        assert!(history.perhaps(&twin) && history.find(&twin).unwrap().is_none());
+        assert!(history.may_contain(&twin) && history.find(&twin).unwrap().is_none());
         history.put(1, 1, &mut [Row { digest: twin, ..row(1, 1, 0) }].into_iter()).unwrap();
         put(&history, 600..1200);
         let check = |history: &DiskHistory| {
@@ -134,7 +136,7 @@ fn no_table_is_deleted_under_a_slow_lookup() {
         while history.keys_index().view().sealed() == slow.sealed() {
             std::thread::yield_now();
         }
-        // Time for a step that wrongly goes on.
+        // Give a step that wrongly continues time to finish.
         std::thread::sleep(std::time::Duration::from_millis(100));
         assert!(!sealing.is_finished());
     });
@@ -148,10 +150,10 @@ fn a_step_that_fails_is_repeated_and_a_failed_put_enters_no_sealed_epoch() {
     history.allow_generations();
     history.merge_step().unwrap();
     for name in ["run.new", "manifest.new"] {
-        let in_the_way = dir.path().join("store/generations").join(name);
-        fs::create_dir(&in_the_way).unwrap();
+        let obstacle = dir.path().join("store/generations").join(name);
+        fs::create_dir(&obstacle).unwrap();
         assert!((0..3).any(|_| history.merge_step().is_err()) && !history.is_damaged());
-        fs::remove_dir(in_the_way).unwrap();
+        fs::remove_dir(obstacle).unwrap();
     }
     merge_all(&history);
     // The next put reopens the tables, which have no key by now.
@@ -175,8 +177,8 @@ fn a_scrub_names_a_damaged_run_and_passes_a_merged_one() {
     for file in files(&dir.path().join("store/generations")) {
         for at in [5, fs::metadata(&file).unwrap().len() - 1] {
             flip(&file, at);
-            assert!(names(&scrubbed(&history), &file));
-            assert!(names(&DiskHistory::verify(dir.path(), CLUSTER), &file));
+            assert!(blames(&scrubbed(&history), &file));
+            assert!(blames(&DiskHistory::verify(dir.path(), CLUSTER), &file));
             flip(&file, at);
         }
     }
@@ -185,26 +187,26 @@ fn a_scrub_names_a_damaged_run_and_passes_a_merged_one() {
 #[test]
 fn damage_in_a_run_is_never_a_missing_payment() {
     let dir = dir();
-    store(dir.path());
+    create_store(dir.path());
     merge_all(&open(dir.path()));
-    ask(dir.path()).unwrap();
+    look_up_all(dir.path()).unwrap();
     for file in files(&dir.path().join("store/generations")) {
         let bytes = fs::read(&file).unwrap();
         for at in [0, 5, bytes.len() as u64 - 1] {
             flip(&file, at);
-            assert!(names(&ask(dir.path()), &file), "{} at {at}", file.display());
+            assert!(blames(&look_up_all(dir.path()), &file), "{} at {at}", file.display());
             flip(&file, at);
         }
         fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
-        assert!(names(&ask(dir.path()), &file));
+        assert!(blames(&look_up_all(dir.path()), &file));
         fs::remove_file(&file).unwrap();
-        assert!(names(&ask(dir.path()), &file));
+        assert!(blames(&look_up_all(dir.path()), &file));
         fs::write(&file, bytes).unwrap();
     }
 }
 
 #[test]
-fn lost_or_older_generations_are_refused() {
+fn lost_or_older_generations_are_rejected() {
     let (dir, older) = (dir(), dir());
     let grow = |sequences| {
         let history = open(dir.path());
@@ -214,77 +216,77 @@ fn lost_or_older_generations_are_refused() {
     grow(0..300);
     copy(dir.path(), older.path());
     grow(300..900);
-    let is_refused = || {
+    let is_rejected = || {
         let opened = DiskHistory::open(dir.path(), CLUSTER);
         matches!(opened, Err(HistoryError::Damaged(Damage::Outdated(_))))
     };
     let generations = dir.path().join("store/generations");
     fs::remove_dir_all(&generations).unwrap();
-    assert!(is_refused());
+    assert!(is_rejected());
     fs::rename(older.path().join("store/generations"), generations).unwrap();
-    assert!(is_refused());
+    assert!(is_rejected());
 }
 
 #[test]
 fn an_early_load_writes_nothing_and_is_repeated_if_the_store_has_changed() {
     let dir = dir();
-    let before_creation = Opening::start(dir.path());
+    let before_creation = HistoryLoader::start(dir.path());
     assert!(files(dir.path()).is_empty());
     let history = open(dir.path());
     put(&history, 0..300);
     merge_all(&history);
-    let before_merge = Opening::start(dir.path());
+    let before_merge = HistoryLoader::start(dir.path());
     put(&history, 300..900);
     merge_all(&history);
     drop(history);
-    for opening in [before_creation, before_merge, Opening::start(dir.path())] {
+    for opening in [before_creation, before_merge, HistoryLoader::start(dir.path())] {
         let history = opening.finish(CLUSTER, GENERATION_KEYS).unwrap();
         (0..900).for_each(|n| assert_eq!(history.find(&digest(0, n)).unwrap(), Some((0, n))));
     }
 }
 
 #[test]
-fn a_new_table_with_the_number_of_a_deleted_one_is_no_damage() {
+fn reusing_a_deleted_tables_id_is_not_damage() {
     let dir = dir();
     let history = open(dir.path());
     (0..4).for_each(|n| put(&history, n..n + 1));
     let mut slow = Scrub::default();
     history.scrub(&mut slow).unwrap();
     merge_all(&history);
-    // The next put reopens the tables of keys. None is left, so their numbers begin anew.
+    // The next put reopens the tables of keys. None is left, so their IDs start again.
     history.put(0, 1, &mut [5, 4].map(|sequence| row(0, sequence, 0)).into_iter()).unwrap_err();
     (4..8).for_each(|n| put(&history, n..n + 1));
     while history.scrub(&mut slow).unwrap().is_some() {}
     assert!(!history.is_damaged());
 }
 
-/// Sealing deletes the tables, so a key that it skipped would pass for one that was never stored.
+/// Sealing deletes the tables, so a key that it skipped would appear never to have been stored.
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn sealing_turns_no_damage_into_a_missing_payment() {
     let whole = dir();
-    store(whole.path());
-    let (uncached, mut refused) = (Sizes { cache_bytes: 0, ..SMALL }, 0);
-    // Those of `late` and of `keys`.
+    create_store(whole.path());
+    let (uncached, mut rejected) = (Sizes { cache_bytes: 0, ..SMALL }, 0);
+    // Damage the tables of `late` and `keys`.
     for table in [2, 3].into_iter().flat_map(|keyspace| tables(whole.path(), keyspace)).step_by(8) {
         for at in (0..fs::metadata(&table).unwrap().len()).step_by(401) {
             let dir = dir();
             copy(whole.path(), dir.path());
             let table = dir.path().join(table.strip_prefix(whole.path()).unwrap());
-            // A start would find most of the damage in such small tables.
+            // Startup would find most of the damage in such small tables.
             let history = DiskHistory::open_with(dir.path(), CLUSTER, uncached).unwrap();
             flip(&table, at);
             history.allow_generations();
             while history.merge_step().unwrap_or(false) {}
-            refused += u32::from(history.is_damaged());
+            rejected += u32::from(history.is_damaged());
             drop(history);
             if table.exists() {
                 flip(&table, at);
             }
-            ask(dir.path()).unwrap();
+            look_up_all(dir.path()).unwrap();
         }
     }
-    assert!(refused > 0);
+    assert!(rejected > 0);
 }
 
 /// Large tables have an index of several blocks, and most epochs end within a put.
@@ -293,7 +295,7 @@ fn sealing_turns_no_damage_into_a_missing_payment() {
 fn large_tables_are_sealed_whole_while_the_sizes_change() {
     let (dir, mut next) = (dir(), 0);
     for (round, keys) in [GENERATION_KEYS, 500_000, 16_000, 1_000_000].into_iter().enumerate() {
-        let history = Opening::start(dir.path()).finish(CLUSTER, keys).unwrap();
+        let history = HistoryLoader::start(dir.path()).finish(CLUSTER, keys).unwrap();
         for rows in [40_000, 1, 7_000] {
             let changed = (0..next).step_by(50).chain(next..next + rows);
             history.put(0, 1, &mut changed.map(|sequence| row(0, sequence, next))).unwrap();
@@ -304,7 +306,7 @@ fn large_tables_are_sealed_whole_while_the_sizes_change() {
             }
         }
     }
-    let history = Opening::start(dir.path()).finish(CLUSTER, 16_000).unwrap();
+    let history = HistoryLoader::start(dir.path()).finish(CLUSTER, 16_000).unwrap();
     merge_all(&history);
     assert_eq!(history.extent(0).payments, next);
     (0..next).for_each(|n| assert_eq!(history.find(&digest(0, n)).unwrap(), Some((0, n))));
@@ -313,7 +315,7 @@ fn large_tables_are_sealed_whole_while_the_sizes_change() {
     }
 }
 
-/// A put that fails has told the filters of its rows, and the next one reopens the tables.
+/// A failed put has already added its rows to the filters. The next put reopens the tables.
 #[test]
 fn failed_puts_beside_a_merging_thread_hide_no_payment() {
     let dir = dir();

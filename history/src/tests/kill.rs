@@ -20,7 +20,7 @@ fn rows(put: u64) -> std::ops::Range<u64> {
     first(put).saturating_sub(20)..first(put + 1)
 }
 
-/// The child: puts until it is killed, and says after each that it is durable.
+/// The child process. It writes until it is killed, and prints a line after each durable put.
 #[test]
 fn child() {
     let Some(dir) = std::env::var_os(DIR) else { return };
@@ -38,7 +38,7 @@ fn child() {
         });
     }
     let done = (0..).find(|put| history.state(0, rows(*put).end - 1).unwrap().is_none()).unwrap();
-    // The last put may be there in part only. It is put again, as the interface asks for.
+    // The last put may be incomplete, so it is repeated, as the interface requires.
     for put in done.saturating_sub(1).. {
         history.put(0, 1, &mut rows(put).map(|sequence| row(0, sequence, put))).unwrap();
         println!("durable {put}");
@@ -60,7 +60,7 @@ fn killed_in_the_middle_of_puts() {
         let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
         let mut puts = lines.filter_map(|line| line.rsplit_once("durable ")?.1.parse::<u64>().ok());
         let some = puts.by_ref().nth(3 + kill as usize).unwrap();
-        // Somewhere in the next put.
+        // Kill the child at some point during the next put.
         std::thread::sleep(std::time::Duration::from_millis(kill * 3));
         child.kill().unwrap();
         let last = puts.last().unwrap_or(some);
@@ -77,18 +77,18 @@ fn check(history: &DiskHistory, last: u64) {
             let version = u64::from_be_bytes(found[16..24].try_into().unwrap());
             assert_eq!(found, state(0, sequence, version));
             assert!(version >= put, "{sequence} is older than {put}");
-            assert!(history.perhaps(&digest(0, sequence)));
+            assert!(history.may_contain(&digest(0, sequence)));
             assert_eq!(history.find(&digest(0, sequence)).unwrap(), Some((0, sequence)));
         }
     }
     // Each payment counts once, however often it was put.
-    let mut there = 0;
+    let mut count = 0;
     history
         .rows(0, 0, 0, &mut |_, _| {
-            there += 1;
+            count += 1;
             true
         })
         .unwrap();
-    assert_eq!(history.extent(0).payments, there);
-    assert!(there >= end);
+    assert_eq!(history.extent(0).payments, count);
+    assert!(count >= end);
 }

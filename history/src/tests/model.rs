@@ -15,9 +15,9 @@ enum Step {
         bytes: usize,
     },
     Open,
-    /// So many steps of merging.
+    /// Runs this many merge steps.
     Merge(u8),
-    /// Likewise, with folding and packing from now on.
+    /// Enables folding and packing, and runs this many merge steps.
     Fold(u8),
 }
 
@@ -49,7 +49,7 @@ fn rows(step: u64, shard: u16, sequences: &BTreeSet<u64>, bytes: usize) -> Vec<R
 fn check(history: &dyn History, model: &Model) {
     for (&(shard, sequence), state) in model {
         let digest = digest(shard, sequence);
-        assert!(history.perhaps(&digest));
+        assert!(history.may_contain(&digest));
         assert_eq!(history.find(&digest).unwrap(), Some((shard, sequence)));
         assert_eq!(history.state(shard, sequence).unwrap().as_ref(), Some(state));
     }
@@ -126,7 +126,7 @@ fn changed(history: &dyn History, shard: u16, since: u64) -> BTreeMap<u64, Vec<u
     found
 }
 
-/// A site that was away for a moment is not sent years of payments.
+/// A site that was briefly unreachable is not sent years of payments.
 #[test]
 fn old_epochs_are_left_out() {
     let dir = dir();
@@ -202,9 +202,9 @@ fn small_puts_are_merged() {
         let folders = keyspaces.map(|keyspace| keyspace.unwrap().path().join("tables"));
         folders.map(|folder| std::fs::read_dir(folder).unwrap().count()).sum()
     };
-    // Two keyspaces got 2,000 tables each, and each holds up puts at 160.
+    // Two keyspaces got 2,000 tables each, and each blocks puts at 160 tables.
     let in_use = 350;
-    // The library deletes merged tables at the end of the next merge, or of the one after it.
+    // fjall deletes merged tables at the end of the next merge, or of the one after it.
     let files = tables();
     assert!(files < 3 * in_use, "{files} tables, merged ones included");
     drop(history);

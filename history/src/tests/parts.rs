@@ -1,4 +1,4 @@
-//! Pages, runs and the filter, each by itself.
+//! Unit tests of pages, runs and the Bloom filter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,11 +28,11 @@ fn pages_keep_states_of_any_length() {
     assert!(page::state(&bytes, 191).is_err());
 }
 
-/// A small site pays 5 MB, and a filter that has grown still knows nearly all new digests, also
-/// when they came sorted, as they do at a start.
+/// A small site needs 5 MB. A grown filter still rejects nearly all new digests, even if its own
+/// were inserted in sorted order, as they are at startup.
 #[test]
 #[ignore = "slow: .ci/run tests"]
-fn filter_grows_and_stays_sharp() {
+fn a_growing_filter_keeps_few_false_positives() {
     let filter = Filter::new();
     filter.reserve(1);
     filter.insert(&digest(0, 0));
@@ -54,7 +54,7 @@ fn a_run_that_would_fill_the_disk_is_not_begun() {
     assert!(matches!(RunWriter::new(dir().path(), 1 << 50), Err(crate::HistoryError::Full)));
 }
 
-/// Their digests collide in a filter, so that lookups of absent ones reach the blocks.
+/// Generates epochs whose digests collide in a filter, so lookups of absent ones read blocks.
 fn epochs() -> impl Strategy<Value = Vec<BTreeMap<u128, (u16, u64)>>> {
     let size = prop_oneof![0..3_usize, 156..159_usize, 313..316_usize, 0..700_usize];
     let epoch =
@@ -79,7 +79,7 @@ proptest! {
             runs.push(Arc::new(writer.finish(Kind::Keys, epoch..epoch + 1).unwrap()));
             model.extend(keys);
         }
-        let run = Run::open(dir.path(), &Run::merge(dir.path(), &runs).unwrap().listed).unwrap();
+        let run = Run::open(dir.path(), &Run::merge(dir.path(), &runs).unwrap().meta).unwrap();
         for key in 0..2_200_u128 {
             prop_assert_eq!(run.find(&key.to_be_bytes()).unwrap(), model.get(&key).copied());
         }

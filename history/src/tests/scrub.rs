@@ -1,4 +1,4 @@
-//! A scrub finds damage in every byte that a lookup or a start reads, and names the file.
+//! A scrub finds damage in every byte that a lookup or startup reads, and names the file.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use super::damage::files;
 use super::{CLUSTER, dir, row};
 use crate::{DiskHistory, History, HistoryError, Scrub, sections};
 
-/// Has pages, late rows and keys, and nothing to merge.
+/// Returns a store with pages, late rows and keys, and nothing to merge.
 fn filled(dir: &Path) -> DiskHistory {
     let history = DiskHistory::open(dir, CLUSTER).unwrap();
     for version in 0..2 {
@@ -23,7 +23,7 @@ pub(super) fn scrubbed(history: &DiskHistory) -> Result<usize, HistoryError> {
     std::iter::from_fn(|| history.scrub(&mut scrub).transpose()).sum()
 }
 
-/// Flips the highest bit of a byte. A second call mends it.
+/// Flips the highest bit of a byte. A second call restores it.
 pub(super) fn flip(file: &Path, at: u64) {
     let file = fs::File::options().read(true).write(true).open(file).unwrap();
     let mut byte = [0];
@@ -35,7 +35,7 @@ pub(super) fn tables(dir: &Path, keyspace: u32) -> Vec<PathBuf> {
     files(&dir.join(format!("store/keyspaces/{keyspace}/tables")))
 }
 
-pub(super) fn names<T>(result: &Result<T, HistoryError>, file: &Path) -> bool {
+pub(super) fn blames<T>(result: &Result<T, HistoryError>, file: &Path) -> bool {
     let named = format!("{} ", file.display());
     result.as_ref().is_err_and(|error| error.is_damage() && error.to_string().contains(&named))
 }
@@ -53,7 +53,7 @@ fn a_flipped_bit_is_found_in_every_region_of_a_table() {
             let name = String::from_utf8(name).unwrap();
             for at in [bytes.start, bytes.start.midpoint(bytes.end), bytes.end - 1] {
                 flip(&table, at);
-                if !names(&scrubbed(&history), &table) {
+                if !blames(&scrubbed(&history), &table) {
                     missed.insert((name.clone(), scrubbed(&history).is_err()));
                 }
                 flip(&table, at);
@@ -77,14 +77,14 @@ fn damage_is_found_in_what_only_the_next_start_reads() {
     let list = format!("keyspaces/1/v{}", u64::from_le_bytes(*current.first_chunk().unwrap()));
     for file in ["covered", "version", &list].map(|name| store.join(name)) {
         flip(&file, 2);
-        assert!(names(&scrubbed(&history), &file), "{}", file.display());
+        assert!(blames(&scrubbed(&history), &file), "{}", file.display());
         flip(&file, 2);
     }
-    // The library's list of keyspaces.
+    // Keyspace 0 is fjall's own list of keyspaces.
     let options = tables(dir.path(), 0);
     options.iter().for_each(|table| flip(table, 50));
     let found = scrubbed(&history);
-    assert!(options.iter().any(|table| names(&found, table)), "{found:?}");
+    assert!(options.iter().any(|table| blames(&found, table)), "{found:?}");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_damaged_count_of_sections_is_named_at_the_start() {
     let table = tables(dir.path(), 1).remove(0);
     // The highest byte of the count, which follows the directory's magic.
     flip(&table, sections::read(&table).unwrap().last().unwrap().1.end + 7);
-    assert!(names(&DiskHistory::open(dir.path(), CLUSTER), &table));
+    assert!(blames(&DiskHistory::open(dir.path(), CLUSTER), &table));
 }
 
 #[test]
@@ -103,13 +103,13 @@ fn a_missing_table_is_named() {
     let history = filled(dir.path());
     let table = tables(dir.path(), 2).remove(0);
     fs::remove_file(&table).unwrap();
-    assert!(names(&scrubbed(&history), &table));
+    assert!(blames(&scrubbed(&history), &table));
     drop(history);
-    assert!(names(&DiskHistory::open(dir.path(), CLUSTER), &table));
+    assert!(blames(&DiskHistory::open(dir.path(), CLUSTER), &table));
 }
 
 #[test]
-fn tables_that_are_merged_meanwhile_are_no_damage() {
+fn tables_merged_during_a_scrub_are_not_damage() {
     let dir = dir();
     let history = DiskHistory::open(dir.path(), CLUSTER).unwrap();
     let put = |sequence| history.put(0, 1, &mut [row(0, sequence, 0)].into_iter()).unwrap();

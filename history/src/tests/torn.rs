@@ -1,4 +1,4 @@
-//! Copies whose parts are of different ages, although every file is intact.
+//! Tests torn copies of a store: every file is intact, but the files are of different ages.
 
 use std::fs;
 use std::ops::Range;

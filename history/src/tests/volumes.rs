@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::cold::{damage, expected, grow, named, put};
+use super::cold::{damage, expected, files_matching, grow, put};
 use super::conversion::content;
 use super::scrub::{flip, tables};
 use super::{CLUSTER, SMALL, dir, fold_all, merge_all, row};
@@ -34,7 +34,8 @@ fn large_puts_leave_few_tables_and_a_short_outage_needs_few_rows() {
 fn a_damaged_truncated_swapped_or_missing_volume_hides_no_payment() {
     let dir = dir();
     drop(grow(dir.path(), 0..8));
-    let [pages, late] = ["/volumes-pages/", "/volumes-late/"].map(|text| named(dir.path(), text));
+    let [pages, late] =
+        ["/volumes-pages/", "/volumes-late/"].map(|text| files_matching(dir.path(), text));
     let lists = (pages.last().unwrap(), late.last().unwrap());
     for (file, other) in [(&pages[0], &pages[1]), (&late[0], &late[1]), lists] {
         damage(dir.path(), 8, file, &[fs::read(other).unwrap()]);

@@ -1,5 +1,5 @@
-//! Manual pages and shell completions, made from a command line. Both programs write their own,
-//! so that a package needs nothing but them.
+//! Generates manual pages and shell completions from a clap command. Both programs write their own,
+//! so that packaging needs only the binaries.
 
 use clap::Command;
 use clap_complete::Shell;
@@ -7,10 +7,10 @@ use std::fs::create_dir_all;
 use std::io;
 use std::path::Path;
 
-/// Writes them where Debian looks for them, below `dir/usr/share`.
+/// Writes the pages and completions to Debian's paths below `dir/usr/share`.
 ///
 /// # Errors
-/// As the file system says.
+/// Fails if a file or directory cannot be written.
 pub fn write(command: Command, dir: &Path) -> io::Result<()> {
     let mut command = command.disable_help_subcommand(true);
     let (name, share) = (command.get_name().to_owned(), dir.join("usr/share"));
@@ -19,10 +19,10 @@ pub fn write(command: Command, dir: &Path) -> io::Result<()> {
         (Shell::Fish, "fish/vendor_completions.d"),
         (Shell::Zsh, "zsh/vendor-completions"),
     ];
-    for (shell, place) in completions {
-        let place = share.join(place);
-        create_dir_all(&place)?;
-        clap_complete::generate_to(shell, &mut command, &name, place)?;
+    for (shell, folder) in completions {
+        let folder = share.join(folder);
+        create_dir_all(&folder)?;
+        clap_complete::generate_to(shell, &mut command, &name, folder)?;
     }
     let manual = share.join("man/man1");
     create_dir_all(&manual)?;
@@ -44,12 +44,12 @@ mod tests {
         assert!(read("man/man1/shop.1").contains("shop\\-pay(1)"));
         assert!(read("man/man1/shop-pay.1").contains("Pay at once"));
         assert!(!dir.path().join("usr/share/man/man1/shop-help.1").exists());
-        for place in [
+        for file in [
             "bash-completion/completions/shop.bash",
             "fish/vendor_completions.d/shop.fish",
             "zsh/vendor-completions/_shop",
         ] {
-            assert!(read(place).contains("pay"));
+            assert!(read(file).contains("pay"));
         }
     }
 }

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use sha2::{Digest, Sha256};
 use std::collections::HashSet;
 
-fn decode_number(text: &[u8]) -> Option<(u128, u8, u8)> {
+fn decode_id(text: &[u8]) -> Option<(u128, u8, u8)> {
     let value = |c: u8| CROCKFORD.iter().position(|&b| b == c).map(|v| v as u128);
     let mut digest = 0_u128;
     for &c in text.get(..26)? {
@@ -14,7 +14,7 @@ fn decode_number(text: &[u8]) -> Option<(u128, u8, u8)> {
 }
 
 #[test]
-fn numbers_have_the_specified_text() {
+fn ids_have_the_specified_text() {
     let zero = charge_number(&[0; 16], 1);
     assert_eq!(zero.as_str(), "00000000000000000000000000P01");
     let full = refund_number(&[0xff; 16], NumberKind::Orphan, 255);
@@ -28,7 +28,7 @@ fn order_digest_has_the_specified_input() {
 }
 
 #[test]
-fn kinds_and_ordinals_never_meet() {
+fn kinds_and_ordinals_never_collide() {
     let kinds = [NumberKind::Charge, NumberKind::Refund, NumberKind::Reversal, NumberKind::Orphan];
     let mut seen = HashSet::new();
     for kind in kinds {
@@ -40,14 +40,14 @@ fn kinds_and_ordinals_never_meet() {
 
 proptest! {
     #[test]
-    fn numbers_read_back(digest: [u8; 16], ordinal: u8) {
-        let number = charge_number(&digest, ordinal);
+    fn ids_round_trip(digest: [u8; 16], ordinal: u8) {
+        let id = charge_number(&digest, ordinal);
         let expected = (u128::from_be_bytes(digest), b'P', ordinal);
-        prop_assert_eq!(decode_number(number.as_bytes()), Some(expected));
+        prop_assert_eq!(decode_id(id.as_bytes()), Some(expected));
     }
 
     #[test]
-    fn requests_read_back(
+    fn requests_round_trip(
         digest: [u8; 16], amount in 1..=Amount::MAX, expire: u64, kind in 0x40..=0x44_u8,
     ) {
         let refund = matches!(kind, kind::REFUND | kind::QUERY_REFUND);
@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn replies_read_back(
+    fn replies_round_trip(
         digest: [u8; 16], amount: i64, detail: u16, kind in 0xc0..=0xc7_u8, status in 1..=6_u8,
         channel_ref in "[ -~]{0,32}",
     ) {
@@ -101,7 +101,7 @@ proptest! {
 }
 
 #[test]
-fn refund_numbers_are_demanded_exactly_for_refunds() {
+fn a_refund_id_is_required_exactly_for_refunds() {
     let mut body = Vec::new();
     let request = ChannelRequest {
         kind: kind::CHARGE,
@@ -112,11 +112,11 @@ fn refund_numbers_are_demanded_exactly_for_refunds() {
         time_expire_ms: 9,
     };
     request.encode(&mut body);
-    let refused = Err(DecodeError::invalid("refund_no"));
-    assert_eq!(ChannelRequest::decode(kind::REFUND, &body), refused);
+    let rejected = Err(DecodeError::invalid("refund_no"));
+    assert_eq!(ChannelRequest::decode(kind::REFUND, &body), rejected);
     body.clear();
     ChannelRequest { refund_no: Some(request.charge_no), ..request }.encode(&mut body);
-    assert_eq!(ChannelRequest::decode(kind::QUERY, &body), refused);
+    assert_eq!(ChannelRequest::decode(kind::QUERY, &body), rejected);
     assert_eq!(
         ChannelRequest::decode(0x48, &body),
         Err(DecodeError::new(Code::UnknownKind, "kind"))
@@ -124,7 +124,7 @@ fn refund_numbers_are_demanded_exactly_for_refunds() {
 }
 
 #[test]
-fn statuses_read_back_and_nothing_else_reads() {
+fn only_known_statuses_decode() {
     for raw in 0..=255_u8 {
         let expected = (1..=6).contains(&raw).then_some(raw);
         assert_eq!(ChannelStatus::from_wire(raw).map(ChannelStatus::wire), expected);
@@ -132,15 +132,15 @@ fn statuses_read_back_and_nothing_else_reads() {
 }
 
 #[test]
-fn a_hashed_refund_number_is_as_the_protocol_says() {
+fn a_hashed_refund_id_matches_the_specification() {
     let out_refund_no = crate::id::OutRefundNo::parse(b"r-1").unwrap();
-    let number = hashed_refund_number(&[0; 16], &out_refund_no);
-    assert_eq!(number.as_str(), "00000000000000000000000000RYSM1H");
+    let id = hashed_refund_number(&[0; 16], &out_refund_no);
+    assert_eq!(id.as_str(), "00000000000000000000000000RYSM1H");
 }
 
-/// Released services refuse the whole details, payer and all, for one byte that is not plain.
+/// Providers on older releases reject all details, even the payer, for one byte that is not plain.
 #[test]
-fn long_tags_reach_a_service_whole_and_a_released_one_cut() {
+fn long_tags_reach_new_providers_whole_and_old_ones_truncated() {
     let subject = "星巴克中杯拿铁咖啡两杯加蛋糕一份";
     let (mut buffer, mut body) = (Vec::new(), Vec::new());
     let written = [("store", "7"), ("subject", subject), ("收银台编号", "3")];

@@ -1,7 +1,7 @@
 //! Authorisations and their captures.
 
-use super::ask::ask;
-use super::{Client, ClientError, Signer, WithParts, order_key, order_reply, question};
+use super::call::call;
+use super::{Client, ClientError, Signer, WithParts, options, order_key, order_reply};
 use crate::message::{Capture, OrderReply, OrderRequest, Pay, kind};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ impl Client {
         signer: &Signer,
         within: Duration,
     ) -> Result<WithParts<OrderReply>, ClientError> {
-        self.begin(kind::AUTHORISE, pay, signer, within).await
+        self.send_pay(kind::AUTHORISE, pay, signer, within).await
     }
 
     /// Takes all or part of an authorised amount, once. On success the payment is `PAID`.
@@ -33,11 +33,11 @@ impl Client {
         let signed = signer.sign(|auth, out| Capture { auth, ..*capture }.canonical(out));
         let capture = Capture { auth: signed.auth(), ..*capture };
         let key = order_key(&capture.mch_id, &capture.order);
-        let question = question(kind::CAPTURE, Some(&capture.mch_id), key, within)?;
-        let asked = ask(self, question.waiting(capture.wait_ms), |id, out| {
+        let options = options(kind::CAPTURE, Some(&capture.mch_id), key, within)?;
+        let sent = call(self, options.waiting(capture.wait_ms), |id, out| {
             signer.frame((kind::CAPTURE, id), out, |out| capture.encode(out));
         });
-        order_reply(asked.await?)
+        order_reply(sent.await?)
     }
 
     /// As [`close`](Self::close), with the parts. After a rejection they show an authorisation.

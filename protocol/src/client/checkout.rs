@@ -1,7 +1,7 @@
 //! Requests that only the hosted checkout sends.
 
-use super::ask::ask;
-use super::{Client, ClientError, Signer, WithParts, order_reply, question, stream_key};
+use super::call::call;
+use super::{Client, ClientError, Signer, WithParts, options, order_reply, stream_key};
 use crate::frame;
 use crate::id::MchId;
 use crate::message::{DomainToken, OAuthCode, OrderReply, Pay, kind};
@@ -19,7 +19,7 @@ impl Client {
         signer: &Signer,
         within: Duration,
     ) -> Result<WithParts<OrderReply>, ClientError> {
-        self.begin(kind::LINK, terms, signer, within).await
+        self.send_pay(kind::LINK, terms, signer, within).await
     }
 
     /// Has a site exchange an OAuth code, if possible the site that leads this merchant. The reply
@@ -36,13 +36,13 @@ impl Client {
     ) -> Result<WithParts<OrderReply>, ClientError> {
         let key = stream_key(mch_id, code.code.as_bytes());
         // A code works once, so a copy for another site must wait as long as it can.
-        let question = question(kind::OAUTH, Some(mch_id), key, within)?.waiting(u32::MAX);
-        let asked = ask(self, question, |id, out| {
+        let options = options(kind::OAUTH, Some(mch_id), key, within)?.waiting(u32::MAX);
+        let sent = call(self, options, |id, out| {
             let start = frame::begin(out, kind::OAUTH, id);
             code.encode(out);
             frame::end(out, start);
         });
-        order_reply(asked.await?)
+        order_reply(sent.await?)
     }
 
     /// Asks whether an account has this domain verification file. If so, the reply's code is `OK`.
@@ -54,11 +54,11 @@ impl Client {
         token: &DomainToken,
         within: Duration,
     ) -> Result<OrderReply, ClientError> {
-        let asked = ask(self, question(kind::DOMAIN_TOKEN, None, 0, within)?, |id, out| {
+        let sent = call(self, options(kind::DOMAIN_TOKEN, None, 0, within)?, |id, out| {
             let start = frame::begin(out, kind::DOMAIN_TOKEN, id);
             token.encode(out);
             frame::end(out, start);
         });
-        order_reply(asked.await?).map(|response| response.reply)
+        order_reply(sent.await?).map(|response| response.reply)
     }
 }

@@ -1,11 +1,11 @@
-//! Settings of a client, refused as a whole when one cannot be used.
+//! The client's settings and their validation.
 
 use super::error::ConnectError;
 use super::tls::Transport;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Where a site is reached.
+/// A site's address and TLS name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Site {
     /// Its gateway address.
@@ -19,7 +19,7 @@ pub struct Site {
 pub struct ClientConfig {
     /// The sites; one or more.
     pub sites: Vec<Site>,
-    /// Certificate authorities of the sites, PEM.
+    /// The CA certificates of the sites, in PEM.
     pub ca_pem: Vec<u8>,
     /// This gateway's certificate chain, PEM.
     pub cert_pem: Vec<u8>,
@@ -27,22 +27,22 @@ pub struct ClientConfig {
     pub key_pem: Vec<u8>,
     /// Long-lived streams per connection; fewer when the site allows fewer.
     pub streams: u32,
-    /// Most unanswered requests, in total and per site. A site's own limit applies to that site if
-    /// it is lower.
+    /// The maximum number of outstanding requests, in total and per site. A site's own limit
+    /// applies to that site if it is lower.
     pub in_flight_max: u32,
-    /// If a site does not answer a request within this time, the client also sends the same bytes
-    /// to another site. While the connection is healthy and the leader unchanged, the request's
-    /// `wait_ms` (2 s if that is 0) is added, up to half of the time until its deadline.
+    /// If a site does not respond to a request within this time, the client also sends the same
+    /// bytes to another site. While the connection is healthy and the leader unchanged, the
+    /// request's `wait_ms` (2 s if that is 0) is added, up to half of the time until its deadline.
     pub resend_after: Duration,
-    /// Longest time for a handshake and HELLO.
+    /// The time limit for the handshake and HELLO.
     pub connect_timeout: Duration,
     /// Transport limits.
     pub transport: Transport,
 }
 
 impl ClientConfig {
-    /// Settings with the usual bounds: 16 streams, 4,096 requests in flight,
-    /// half a second of silence, two seconds to connect.
+    /// Creates settings with the defaults: 16 streams, 4,096 requests in flight, a resend after
+    /// half a second, and two seconds to connect.
     pub fn new(sites: Vec<Site>, ca_pem: Vec<u8>, cert_pem: Vec<u8>, key_pem: Vec<u8>) -> Self {
         Self {
             sites,

@@ -9,16 +9,16 @@ use crate::message::DecodeError;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkError {
-    /// The site has not answered yet, or has stopped answering.
+    /// The site has not responded yet, or has stopped responding.
     #[error("the site does not respond")]
     Silent,
     /// The address or server name cannot be used.
     #[error("the address or server name is invalid")]
     Address,
-    /// TLS failed: authority, certificate, name or protocol.
+    /// TLS failed: CA, certificate, name or protocol.
     #[error("the TLS handshake failed")]
     Handshake,
-    /// The site takes no connection at present.
+    /// The site is not accepting connections.
     #[error("the site is not accepting connections")]
     Refused,
     /// The site closed the connection, or asked us to leave, with this code.
@@ -27,7 +27,7 @@ pub enum LinkError {
     /// The peer does not speak this protocol.
     #[error("the peer does not speak this protocol")]
     Protocol,
-    /// The site belongs to another cluster than the first one that greeted us, or a forced quorum
+    /// The site belongs to another cluster than the first one that sent HELLO, or a forced quorum
     /// has removed it.
     #[error("the site belongs to another cluster")]
     OtherCluster,
@@ -58,7 +58,7 @@ impl LinkError {
     }
 
     /// Whether waiting a little may help.
-    pub(super) fn is_passing(self) -> bool {
+    pub(super) fn is_transient(self) -> bool {
         match self {
             Self::Silent | Self::Refused => true,
             Self::Closed(code) => {
@@ -69,15 +69,15 @@ impl LinkError {
     }
 }
 
-/// A [`LinkError`] with its details.
+/// A connection error with its details.
 #[derive(Clone)]
-pub(super) struct LinkFailure {
+pub(super) struct ConnFailure {
     pub(super) error: LinkError,
-    /// `None`: the first attempt has not ended.
+    /// The description for logs, or `None` until the first attempt ends.
     pub(super) text: Option<String>,
 }
 
-impl LinkFailure {
+impl ConnFailure {
     pub(super) fn new(error: LinkError, cause: impl std::fmt::Display) -> Self {
         // A peer chooses its reason for closing, even before it is authenticated.
         let cause: String =
@@ -86,13 +86,13 @@ impl LinkFailure {
     }
 }
 
-impl From<LinkError> for LinkFailure {
+impl From<LinkError> for ConnFailure {
     fn from(error: LinkError) -> Self {
         Self { error, text: Some(error.to_string()) }
     }
 }
 
-impl From<quinn::ConnectionError> for LinkFailure {
+impl From<quinn::ConnectionError> for ConnFailure {
     fn from(error: quinn::ConnectionError) -> Self {
         Self::new(LinkError::of(&error), error)
     }
@@ -105,7 +105,7 @@ pub enum ConnectError {
     /// No site is configured.
     #[error("no site is configured")]
     NoSite,
-    /// A setting that must not be zero is.
+    /// The named setting must not be zero.
     #[error("the setting {0} must not be zero")]
     Zero(&'static str),
     /// Certificates or key cannot be used.
@@ -119,8 +119,8 @@ pub enum ConnectError {
     Unreachable(#[source] LinkError),
 }
 
-/// Why a request has no answer. Refusals by the switch are answers (their
-/// `code` says why), not errors.
+/// Why a request has no response. A rejection by the switch is a response with a `code`, not an
+/// error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
@@ -130,29 +130,28 @@ pub enum ClientError {
     /// The deadline is above [`DEADLINE_MAX`](super::DEADLINE_MAX); nothing was sent.
     #[error("the deadline exceeds 240 s")]
     DeadlineTooLong,
-    /// The client or every connected site is at its limit of unanswered requests, or an overloaded
-    /// site throttles the client. Nothing was sent. Try again after answers arrive.
+    /// The client or every connected site is at its limit of outstanding requests, or an overloaded
+    /// site throttles the client. Nothing was sent. Try again after responses arrive.
     #[error("too many requests are in flight; nothing was sent")]
     Full,
     /// No site was connected before the deadline: nothing was sent.
     #[error("nothing was sent before the deadline")]
     NotSent,
-    /// The deadline passed, and the request may have been carried out: ask by
-    /// query, or send the same content again. Never use a new number.
+    /// The deadline passed, and the request may have been executed. Query it, or send the same
+    /// content again. Never use a new order or refund ID.
     #[error("the outcome is unknown: query it, or retry with the same ID")]
     OutcomeUnknown {
-        /// Last refusal of a copy of the request, when there was one. It does
-        /// not speak for the other copies.
+        /// The last rejection of a copy of the request, if any. Other copies may have succeeded.
         last: Option<Code>,
     },
-    /// The deadline passed without an answer to a request that changes nothing.
+    /// The deadline passed without a response to a request that changes nothing.
     #[error("no response before the deadline")]
     NoAnswer,
-    /// The client cannot decode the answer, perhaps because the switch is newer. The request may
-    /// have been carried out.
+    /// The client cannot decode the response, perhaps because the switch is newer. The request may
+    /// have been executed.
     #[error("the response cannot be decoded: the outcome is unknown")]
     Unreadable,
-    /// The switch answered with an error frame: it did not take the request.
+    /// The switch responded with an error frame, and did not accept the request.
     #[error("the switch rejected the request: {}", .0.name())]
     Refused(Code),
     /// The subscription's connection is gone; the event will come again.

@@ -12,17 +12,17 @@ use tokio::sync::watch;
 #[derive(Clone, Default)]
 pub struct ForcedOut(Arc<watch::Sender<Clusters>>);
 
-/// A restored cluster has the same site IDs under another cluster ID.
+/// The removals by cluster ID, because a restored cluster reuses the site IDs under a new one.
 #[derive(Default)]
 struct Clusters {
-    known: BTreeMap<u64, Known>,
+    known: BTreeMap<u64, Removals>,
     /// The cluster of the last report.
     current: u64,
 }
 
 /// Masks with bit `id - 1` for each site.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-struct Known {
+struct Removals {
     removed: u32,
     /// Sites whose report contradicts `removed`.
     disputing: u32,
@@ -40,12 +40,12 @@ impl ForcedOut {
         self.current().disputing & bit(site) != 0
     }
 
-    fn current(&self) -> Known {
+    fn current(&self) -> Removals {
         let clusters = self.0.borrow();
         clusters.of(clusters.current)
     }
 
-    /// Takes a site's report, and returns whether that site may be used.
+    /// Records a site's report, and returns whether that site may be used.
     pub(super) fn learn(&self, cluster: u64, site: u8, removed: u32) -> bool {
         let mut is_usable = false;
         self.0.send_if_modified(|clusters| {
@@ -66,12 +66,12 @@ impl ForcedOut {
 }
 
 impl Clusters {
-    fn of(&self, cluster: u64) -> Known {
+    fn of(&self, cluster: u64) -> Removals {
         self.known.get(&cluster).copied().unwrap_or_default()
     }
 }
 
-impl Known {
+impl Removals {
     fn avoids(self, site: u8) -> bool {
         (self.removed | self.disputing) & bit(site) != 0
     }

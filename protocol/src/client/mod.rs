@@ -1,6 +1,5 @@
-//! The gateway client: connects to all sites, keeps every request until it is
-//! answered or its deadline passes, and says plainly when the outcome is
-//! unknown.
+//! The gateway client: connects to all sites, retries every request until it has a response or its
+//! deadline passes, and reports when the outcome is unknown.
 //!
 //! ```no_run
 //! # use protocol::client::{Client, ClientConfig, ClientError, Signer, Site};
@@ -30,31 +29,27 @@
 //!
 //! Guarantees:
 //!
-//! - The bytes of a request never change: copies of it, sent when a connection
-//!   is lost, a site is silent or another site leads, are one request to the
-//!   switch.
-//! - A refusal is handed on only when no copy can have been carried out; else
-//!   it is [`ClientError::OutcomeUnknown`].
-//! - A lost connection is opened again, with growing pauses of at most a
-//!   second, for as long as the client lives. A site that says GOAWAY gets
-//!   nothing new; its answers are still taken.
+//! - The bytes of a request never change. The switch treats its copies, which are sent when a
+//!   connection is lost, a site is silent or another site leads, as one request.
+//! - A rejection is returned only if no copy can have been executed. Otherwise the result is
+//!   [`ClientError::OutcomeUnknown`].
+//! - A lost connection is opened again, with growing pauses of at most a second, for as long as the
+//!   client lives. A site that sends GOAWAY gets no new requests, but may still respond.
 //! - Each connection has a new source port, so no dead entry in a NAT or balancer outlasts it.
 //! - Sites that a forced quorum removed get no request once a survivor has reported that.
-//! - Everything is bounded: requests without answer ([`ClientError::Full`]
-//!   when there are too many), copies, connections, frames.
+//! - Everything is bounded: outstanding requests ([`ClientError::Full`] when there are too many),
+//!   copies, connections, frames.
 //! - No input from a peer makes the client panic: it closes the connection or keeps waiting.
 //!
-//! Needs a tokio runtime with time and I/O, and spawns its tasks on it. Knows nothing of payments
-//! beyond the codes. Tested against a mock server that drops, delays, refuses and drains
-//! (`tests/client/`), and against the real switch by the system tests.
+//! The client needs a tokio runtime with time and I/O, and spawns its tasks on it.
 
-mod ask;
+mod call;
 mod capture;
 mod checkout;
 mod config;
+mod connection;
 mod error;
 mod forced_out;
-mod link;
 mod pending;
 mod reply;
 mod share;
@@ -79,7 +74,7 @@ use crate::message::{
     DecodeError, OrderRef, OrderReply, OrderRequest, Pay, Ping, Pong, QueryRefund, Refund,
     RefundReply, Stalled, kind,
 };
-use ask::{Question, ask};
+use call::{CallOptions, call};
 use reply::Reply;
 use sites::{Shared, Slot, keep_connected};
 use std::net::{Ipv4Addr, UdpSocket};
@@ -87,12 +82,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Longest deadline of a request: the same bytes are sent again until then, and
-/// after the switch's timestamp window (5 minutes) a copy would be refused.
+/// The longest deadline of a request. The same bytes are resent until then, and the switch would
+/// reject a copy outside its timestamp window of 5 minutes.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(240);
 
-/// A client. Clones share connections and bounds; the last one dropped closes
-/// them. Use [`shutdown`](Self::shutdown) to let answers in flight arrive.
+/// A client. Clones share connections and limits; the last one dropped closes them. Use
+/// [`shutdown`](Self::shutdown) to let responses in flight arrive.
 #[derive(Clone)]
 pub struct Client(Arc<Handle>, Option<Arc<MayRetry>>);
 
@@ -110,8 +105,8 @@ impl Drop for Handle {
 }
 
 impl Client {
-    /// Opens the client and waits until one site has greeted it; the others
-    /// are connected in the background, and all are kept connected.
+    /// Opens the client and waits until one site has sent HELLO; the others are connected in the
+    /// background, and all are kept connected.
     ///
     /// # Errors
     /// [`ConnectError`]: invalid settings, no site within the connect time-out, or a permanent
@@ -127,7 +122,7 @@ impl Client {
     /// sites do. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// [`ConnectError`]: settings, or no socket.
+    /// [`ConnectError`] if the settings are invalid or no socket can be opened.
     pub fn open(config: ClientConfig) -> Result<Self, ConnectError> {
         Self::open_sharing(config, ForcedOut::default())
     }
@@ -157,8 +152,7 @@ impl Client {
         Self(Arc::clone(&self.0), Some(Arc::new(wanted)))
     }
 
-    /// Waits until a site that takes requests has greeted the client. Returns at once when
-    /// one has.
+    /// Waits until a site that accepts requests has sent HELLO, unless one already has.
     ///
     /// # Errors
     /// [`ConnectError::Unreachable`]: no site did so in time, or every site failed permanently.
@@ -166,8 +160,8 @@ impl Client {
         let shared = &self.0.shared;
         let mut changes = shared.changes.subscribe();
         let greeted = async {
-            while shared.usable_links().is_empty() {
-                if self.sites().iter().all(|site| site.is_err_and(|error| !error.is_passing())) {
+            while shared.usable_conns().is_empty() {
+                if self.sites().iter().all(|site| site.is_err_and(|error| !error.is_transient())) {
                     return false;
                 }
                 // The sender lives as long as `shared`.
@@ -181,64 +175,62 @@ impl Client {
         }
     }
 
-    /// State of every site's connection, in the order of the settings: the
-    /// greeting site's number, or why there is none.
+    /// Returns for each configured site, in order, its site ID or why it is not connected.
     pub fn sites(&self) -> Vec<Result<u8, LinkError>> {
-        let links = self.0.shared.lock_links();
-        let state = |link: &Slot| link.as_ref().map(|link| link.hello.site).map_err(|it| it.error);
-        links.iter().map(state).collect()
+        let conns = self.0.shared.lock_conns();
+        let state = |conn: &Slot| conn.as_ref().map(|conn| conn.hello.site).map_err(|it| it.error);
+        conns.iter().map(state).collect()
     }
 
     /// Whether a site is connected that has not reported being cut off from all leaders.
     pub fn reaches_leader(&self) -> bool {
-        let links = self.0.shared.lock_links();
-        links.iter().flatten().any(|link| !link.cut_off.load(std::sync::atomic::Ordering::Relaxed))
+        let conns = self.0.shared.lock_conns();
+        conns.iter().flatten().any(|conn| !conn.cut_off.load(std::sync::atomic::Ordering::Relaxed))
     }
 
     /// For logs: why each site has no connection, in more detail than [`Self::sites`]. `None` while
     /// it is connected, and during the first attempt.
     pub fn failures(&self) -> Vec<Option<String>> {
-        let links = self.0.shared.lock_links();
-        links.iter().map(|link| link.as_ref().err()?.text.clone()).collect()
+        let conns = self.0.shared.lock_conns();
+        conns.iter().map(|conn| conn.as_ref().err()?.text.clone()).collect()
     }
 
-    /// The most informative link error: any other error is preferred to silence.
+    /// The most informative connection error: any other error is preferred to silence.
     fn last_error(&self) -> LinkError {
         let mut errors = self.sites().into_iter().filter_map(Result::err);
         errors.find(|error| *error != LinkError::Silent).unwrap_or(LinkError::Silent)
     }
 
-    /// Charges a payer. The signer fills `pay.auth`, and `pay.second` when it
-    /// holds a second key. A `wait_ms` some way below `within` brings an early
-    /// `PROCESSING` instead of an unknown outcome.
+    /// Charges a payer. The signer fills `pay.auth`, and `pay.second` when it holds a second key. A
+    /// `wait_ms` well below `within` yields an early `PROCESSING` instead of an unknown outcome.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn pay(
         &self,
         pay: &Pay<'_>,
         signer: &Signer,
         within: Duration,
     ) -> Result<OrderReply, ClientError> {
-        self.pay_with_parts(pay, signer, within).await.map(|told| told.reply)
+        self.pay_with_parts(pay, signer, within).await.map(|it| it.reply)
     }
 
     /// As [`pay`](Self::pay), but also returns the parts after the reply's fields: the
-    /// [`Offer`](crate::message::Offer) for the payer, or the field for which the switch refused
+    /// [`Offer`](crate::message::Offer) for the payer, or the field for which the switch rejected
     /// the request.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn pay_with_parts(
         &self,
         pay: &Pay<'_>,
         signer: &Signer,
         within: Duration,
     ) -> Result<WithParts<OrderReply>, ClientError> {
-        self.begin(kind::PAY, pay, signer, within).await
+        self.send_pay(kind::PAY, pay, signer, within).await
     }
 
-    async fn begin(
+    async fn send_pay(
         &self,
         kind: u8,
         pay: &Pay<'_>,
@@ -249,30 +241,30 @@ impl Client {
         let pay = Pay { auth: signed.auth(), second: signed.second(), ..*pay };
         check_pay(&pay)?;
         let key = stream_key(&pay.mch_id, pay.out_trade_no.as_bytes());
-        let question = question(kind, Some(&pay.mch_id), key, within)?.waiting(pay.wait_ms);
-        let asked = ask(self, question, |id, out| {
+        let options = options(kind, Some(&pay.mch_id), key, within)?.waiting(pay.wait_ms);
+        let sent = call(self, options, |id, out| {
             signer.frame((kind, id), out, |out| pay.encode(out));
         });
-        order_reply(asked.await?)
+        order_reply(sent.await?)
     }
 
-    /// State of a payment.
+    /// Queries the state of a payment.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn query(
         &self,
         request: &OrderRequest<'_>,
         signer: &Signer,
         within: Duration,
     ) -> Result<OrderReply, ClientError> {
-        self.query_with_parts(request, signer, within).await.map(|told| told.reply)
+        self.query_with_parts(request, signer, within).await.map(|it| it.reply)
     }
 
     /// As [`query`](Self::query), but also returns the parts after the reply's fields.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn query_with_parts(
         &self,
         request: &OrderRequest<'_>,
@@ -285,27 +277,27 @@ impl Client {
     /// Cancels a payment that is not paid.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn close(
         &self,
         request: &OrderRequest<'_>,
         signer: &Signer,
         within: Duration,
     ) -> Result<OrderReply, ClientError> {
-        self.order(kind::CLOSE, request, signer, within).await.map(|told| told.reply)
+        self.order(kind::CLOSE, request, signer, within).await.map(|it| it.reply)
     }
 
     /// Cancels a payment, or undoes it when it was just paid.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn reverse(
         &self,
         request: &OrderRequest<'_>,
         signer: &Signer,
         within: Duration,
     ) -> Result<OrderReply, ClientError> {
-        self.order(kind::REVERSE, request, signer, within).await.map(|told| told.reply)
+        self.order(kind::REVERSE, request, signer, within).await.map(|it| it.reply)
     }
 
     async fn order(
@@ -319,19 +311,19 @@ impl Client {
             signer.sign(|auth, out| OrderRequest { auth, ..*request }.canonical(kind, out));
         let request = OrderRequest { auth: signed.auth(), ..*request };
         let key = order_key(&request.mch_id, &request.order);
-        let question = question(kind, Some(&request.mch_id), key, within)?;
+        let options = options(kind, Some(&request.mch_id), key, within)?;
         let needs_provider = kind != kind::QUERY;
-        let question = if needs_provider { question.waiting(request.wait_ms) } else { question };
-        let asked = ask(self, question, |id, out| {
+        let options = if needs_provider { options.waiting(request.wait_ms) } else { options };
+        let sent = call(self, options, |id, out| {
             signer.frame((kind, id), out, |out| request.encode(out));
         });
-        order_reply(asked.await?)
+        order_reply(sent.await?)
     }
 
-    /// Gives money back. [`text::encode`](crate::text::encode) makes the reason from any text.
+    /// Refunds a payment. [`text::encode`](crate::text::encode) makes the reason from any text.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn refund(
         &self,
         refund: &Refund<'_>,
@@ -344,17 +336,17 @@ impl Client {
         refund.encode(&mut body);
         Refund::decode(&body).map_err(ClientError::Invalid)?;
         let key = order_key(&refund.mch_id, &refund.order);
-        let question = question(kind::REFUND, Some(&refund.mch_id), key, within)?;
-        let asked = ask(self, question.waiting(refund.wait_ms), |id, out| {
+        let options = options(kind::REFUND, Some(&refund.mch_id), key, within)?;
+        let sent = call(self, options.waiting(refund.wait_ms), |id, out| {
             signer.frame((kind::REFUND, id), out, |out| refund.encode(out));
         });
-        refund_reply(asked.await?)
+        refund_reply(sent.await?)
     }
 
-    /// State of a refund.
+    /// Queries the state of a refund.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn query_refund(
         &self,
         query: &QueryRefund<'_>,
@@ -364,49 +356,49 @@ impl Client {
         let signed = signer.sign(|auth, out| QueryRefund { auth, ..*query }.canonical(out));
         let query = QueryRefund { auth: signed.auth(), ..*query };
         let key = order_key(&query.mch_id, &query.order);
-        let question = question(kind::QUERY_REFUND, Some(&query.mch_id), key, within)?;
-        let asked = ask(self, question, |id, out| {
+        let options = options(kind::QUERY_REFUND, Some(&query.mch_id), key, within)?;
+        let sent = call(self, options, |id, out| {
             signer.frame((kind::QUERY_REFUND, id), out, |out| query.encode(out));
         });
-        refund_reply(asked.await?)
+        refund_reply(sent.await?)
     }
 
-    /// Round trip to a site, any that is connected.
+    /// Pings any connected site.
     ///
     /// # Errors
-    /// [`ClientError`] when none answers in time.
+    /// [`ClientError`] if no site responds in time.
     pub async fn ping(&self, token: u64, within: Duration) -> Result<Pong, ClientError> {
-        let question = question(kind::PING, None, token, within)?;
-        let asked = ask(self, question, |id, out| {
+        let options = options(kind::PING, None, token, within)?;
+        let sent = call(self, options, |id, out| {
             Ping { token }.encode_frame(id, out);
         });
-        match asked.await? {
+        match sent.await? {
             Reply::Pong(pong) => Ok(pong),
-            other => Err(refused(other.code())),
+            other => Err(rejected(other.code())),
         }
     }
 
-    /// Tells one site which webhooks take no events. It is the same site while the connections last.
+    /// Reports stalled webhooks to one site, which stays the same while the connections last.
     ///
     /// # Errors
-    /// [`ClientError`] when none answers in time.
+    /// [`ClientError`] if no site responds in time.
     pub async fn report(&self, stalled: &Stalled, within: Duration) -> Result<(), ClientError> {
-        let asked = ask(self, question(kind::PING, None, 0, within)?, |id, out| {
+        let sent = call(self, options(kind::PING, None, 0, within)?, |id, out| {
             let start = frame::begin(out, kind::PING, id);
             stalled.encode_ping(Ping { token: 0 }, out);
             frame::end(out, start);
         });
-        match asked.await? {
+        match sent.await? {
             Reply::Pong(_) => Ok(()),
-            other => Err(refused(other.code())),
+            other => Err(rejected(other.code())),
         }
     }
 
-    /// Subscribes to the outcome events of every merchant that this gateway may
-    /// speak for, at every site. Returns when one has taken it; the others follow.
+    /// Subscribes to the outcome events of every merchant that this gateway may act for, at every
+    /// site. Returns when one site has accepted; the others follow.
     ///
     /// # Errors
-    /// [`ClientError::NoAnswer`]: no site took it in time. Else as
+    /// [`ClientError::NoAnswer`]: no site accepted in time. Otherwise as
     /// [`Subscription::next`].
     pub async fn subscribe(&self, within: Duration) -> Result<Subscription, ClientError> {
         let opening = Subscription::open(&self.0.shared);
@@ -419,31 +411,31 @@ impl Client {
         Subscription::start(&self.0.shared, kind::SUBSCRIBE_WEBHOOKS)
     }
 
-    /// Takes nothing new, waits at most `within` for the answers in flight,
-    /// then closes every connection. Tells whether all were answered.
+    /// Stops accepting requests, waits at most `within` for outstanding responses, then closes
+    /// every connection. Returns whether all responses arrived.
     pub async fn shutdown(self, within: Duration) -> bool {
         let shared = &self.0.shared;
-        let answered = shared.settle(within).await;
+        let drained = shared.drain(within).await;
         shared.stop();
-        // The close packet itself; a peer that is gone must not hold us up.
+        // Wait only briefly for the close packets, so that a dead peer cannot delay the shutdown.
         drop(timeout(Duration::from_millis(500), shared.wait_idle()).await);
-        answered
+        drained
     }
 }
 
-fn question(
+fn options(
     kind: u8,
     mch_id: Option<&MchId>,
     key: u64,
     within: Duration,
-) -> Result<Question<'_>, ClientError> {
+) -> Result<CallOptions<'_>, ClientError> {
     if within > DEADLINE_MAX {
         return Err(ClientError::DeadlineTooLong);
     }
-    Ok(Question { kind, mch_id, key, deadline: Instant::now() + within, kept: Duration::ZERO })
+    Ok(CallOptions { kind, mch_id, key, deadline: Instant::now() + within, hold: Duration::ZERO })
 }
 
-/// Rejects a pay locally if the switch would refuse it or decode it differently.
+/// Fails a payment locally if the switch would reject it or decode it differently.
 fn check_pay(pay: &Pay<'_>) -> Result<(), ClientError> {
     let mut body = Vec::with_capacity(512);
     pay.encode(&mut body);
@@ -457,32 +449,32 @@ fn check_pay(pay: &Pay<'_>) -> Result<(), ClientError> {
 
 fn order_reply(reply: Reply) -> Result<WithParts<OrderReply>, ClientError> {
     match reply {
-        Reply::Order(told) => Ok(told),
-        other => Err(refused(other.code())),
+        Reply::Order(it) => Ok(it),
+        other => Err(rejected(other.code())),
     }
 }
 
 fn refund_reply(reply: Reply) -> Result<RefundReply, ClientError> {
-    refund_with_parts(reply).map(|told| told.reply)
+    refund_with_parts(reply).map(|it| it.reply)
 }
 
 fn refund_with_parts(reply: Reply) -> Result<WithParts<RefundReply>, ClientError> {
     match reply {
         Reply::Refund(reply) => Ok(reply),
-        other => Err(refused(other.code())),
+        other => Err(rejected(other.code())),
     }
 }
 
 /// Converts the code of a reply whose kind differs from the request's. Such a reply is an error
 /// frame, which never reports that something was done.
-fn refused(code: Code) -> ClientError {
+fn rejected(code: Code) -> ClientError {
     if code.may_have_acted() { ClientError::Unreadable } else { ClientError::Refused(code) }
 }
 
 /// Requests of one payment share a stream, so that they stay in order.
-fn stream_key(mch_id: &MchId, number: &[u8]) -> u64 {
+fn stream_key(mch_id: &MchId, order_id: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in mch_id.as_bytes().iter().chain(number) {
+    for byte in mch_id.as_bytes().iter().chain(order_id) {
         hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     }
     hash
@@ -490,7 +482,7 @@ fn stream_key(mch_id: &MchId, number: &[u8]) -> u64 {
 
 fn order_key(mch_id: &MchId, order: &OrderRef) -> u64 {
     match order {
-        OrderRef::OutTradeNo(number) => stream_key(mch_id, number.as_bytes()),
+        OrderRef::OutTradeNo(order_id) => stream_key(mch_id, order_id.as_bytes()),
         OrderRef::TransactionId(id) => stream_key(mch_id, &id.as_u64().to_le_bytes()),
     }
 }

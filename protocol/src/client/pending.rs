@@ -1,7 +1,7 @@
-//! Requests that wait for an answer, by correlation id.
+//! The table of requests that wait for a response, by correlation ID.
 //!
-//! A request keeps its id for life. Its copies on several connections carry the same bytes, so the
-//! answer to any copy reaches the caller.
+//! A request keeps its ID across retries. Its copies on several connections carry the same bytes,
+//! so the response to any copy reaches the caller.
 
 use super::reply::Reply;
 use std::collections::{HashMap, VecDeque};
@@ -10,17 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// Most copies of one request that wait for an answer at a time.
+/// The maximum number of outstanding copies of one request.
 pub(super) const COPIES_MAX: usize = 8;
 
-/// An answer and the connection it came on.
-pub(super) struct Answer {
-    pub(super) link: u64,
-    /// `None`: an answer came but could not be decoded.
+/// A response and the ID of the connection that it came on.
+pub(super) struct Response {
+    pub(super) conn: u64,
+    /// The reply, or `None` if it could not be decoded.
     pub(super) reply: Option<Reply>,
 }
 
-/// For correlation IDs. The client chooses them, so no peer can cause collisions.
+/// A cheap hasher for correlation IDs. The client chooses them, so no peer can cause collisions.
 pub(super) type ById = BuildHasherDefault<IdHasher>;
 
 #[derive(Default)]
@@ -49,11 +49,10 @@ pub(super) struct Pending {
 
 #[derive(Default)]
 struct Waiting {
-    /// Kind of the request.
-    asked: u8,
-    /// At most one for each copy.
-    answers: VecDeque<Answer>,
-    /// The connections or leaders have changed since the caller last looked.
+    request_kind: u8,
+    /// The undelivered responses, at most one for each copy.
+    responses: VecDeque<Response>,
+    /// Whether the connections or leaders have changed since the caller last polled.
     has_changed: bool,
     waker: Option<Waker>,
 }
@@ -65,18 +64,18 @@ impl Pending {
     }
 
     /// Adds a request under a new correlation id.
-    pub(super) fn register(&self, asked: u8) -> Registered<'_> {
+    pub(super) fn register(&self, request_kind: u8) -> Registered<'_> {
         let correlation = self.correlation();
-        self.lock().insert(correlation, Waiting { asked, ..Waiting::default() });
+        self.lock().insert(correlation, Waiting { request_kind, ..Waiting::default() });
         Registered { pending: self, correlation }
     }
 
-    /// Delivers an answer to its caller, or drops it if no caller waits.
-    pub(super) fn deliver(&self, correlation: u64, link: u64, kind: u8, body: &[u8]) {
+    /// Delivers a response to its caller, or drops it if no caller waits.
+    pub(super) fn deliver(&self, correlation: u64, conn: u64, kind: u8, body: &[u8]) {
         let waker = self.lock().get_mut(&correlation).and_then(|waiting| {
-            let reply = Reply::decode(waiting.asked, kind, body);
-            waiting.answers.reserve_exact(1);
-            waiting.answers.push_back(Answer { link, reply });
+            let reply = Reply::decode(waiting.request_kind, kind, body);
+            waiting.responses.reserve_exact(1);
+            waiting.responses.push_back(Response { conn, reply });
             waiting.waker.take()
         });
         if let Some(waker) = waker {
@@ -84,7 +83,7 @@ impl Pending {
         }
     }
 
-    /// Makes every caller look at the connections and leaders again.
+    /// Wakes every caller to check the connections and leaders again.
     pub(super) fn changed(&self) {
         let mut wakers = Vec::new();
         for waiting in self.lock().values_mut() {
@@ -99,19 +98,19 @@ impl Pending {
     }
 }
 
-/// A waiting request; forgotten when dropped, also when the asker is cancelled.
+/// A guard that removes its request from the table when dropped, including on cancellation.
 pub(super) struct Registered<'a> {
     pending: &'a Pending,
     pub(super) correlation: u64,
 }
 
 impl Registered<'_> {
-    /// The next answer, or else `None` after [`Pending::changed`].
-    pub(super) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Answer>> {
+    /// Returns the next response, or `None` after [`Pending::changed`].
+    pub(super) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Response>> {
         let mut table = self.pending.lock();
         let Some(waiting) = table.get_mut(&self.correlation) else { return Poll::Pending };
-        if std::mem::take(&mut waiting.has_changed) || !waiting.answers.is_empty() {
-            return Poll::Ready(waiting.answers.pop_front());
+        if std::mem::take(&mut waiting.has_changed) || !waiting.responses.is_empty() {
+            return Poll::Ready(waiting.responses.pop_front());
         }
         waiting.waker = Some(context.waker().clone());
         Poll::Pending

@@ -52,18 +52,17 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    /// Reads the answer to a request of kind `asked`; `None` when it is none
-    /// that we understand.
-    pub(super) fn decode(asked: u8, kind: u8, body: &[u8]) -> Option<Self> {
+    /// Decodes the response to a request of kind `request`. Returns `None` if it is invalid.
+    pub(super) fn decode(request: u8, kind: u8, body: &[u8]) -> Option<Self> {
         if kind == kind::ERROR {
             let ErrorFrame { code, retry_after_ms, .. } = ErrorFrame::decode(body).ok()?;
-            // An error that claims success is no answer.
+            // An error frame whose code says that the request may have been executed is invalid.
             return (!code.may_have_acted()).then_some(Self::Error { code, retry_after_ms });
         }
-        if kind != asked | kind::REPLY {
+        if kind != request | kind::REPLY {
             return None;
         }
-        match asked {
+        match request {
             kind::AUTHORISE
             | kind::CAPTURE
             | kind::LINK
@@ -73,7 +72,7 @@ impl Reply {
             | kind::QUERY
             | kind::CLOSE
             | kind::REVERSE => WithParts::decode(body).ok().map(Self::Order),
-            asked if kind::has_refund_reply(asked) => RefundReply::decode_with_parts(body)
+            request if kind::has_refund_reply(request) => RefundReply::decode_with_parts(body)
                 .ok()
                 .map(WithParts::from_decoded)
                 .map(Self::Refund),
@@ -84,8 +83,8 @@ impl Reply {
 
     pub(super) fn code(&self) -> Code {
         match self {
-            Self::Order(told) => told.reply.code,
-            Self::Refund(told) => told.reply.code,
+            Self::Order(it) => it.reply.code,
+            Self::Refund(it) => it.reply.code,
             Self::Pong(_) => Code::Ok,
             Self::Error { code, .. } => *code,
         }
@@ -93,18 +92,18 @@ impl Reply {
 
     pub(super) fn retry_after_ms(&self) -> u32 {
         match self {
-            Self::Order(told) => told.reply.retry_after_ms,
-            Self::Refund(told) => told.reply.retry_after_ms,
+            Self::Order(it) => it.reply.retry_after_ms,
+            Self::Refund(it) => it.reply.retry_after_ms,
             Self::Pong(_) => 0,
             Self::Error { retry_after_ms, .. } => *retry_after_ms,
         }
     }
 
-    /// The site that leads; 0: the answering one, or unknown.
+    /// Returns the leader's site ID, or 0 if it is the responding site or unknown.
     pub(super) fn leader_hint(&self) -> u8 {
         match self {
-            Self::Order(told) => told.reply.leader_hint,
-            Self::Refund(told) => told.reply.leader_hint,
+            Self::Order(it) => it.reply.leader_hint,
+            Self::Refund(it) => it.reply.leader_hint,
             Self::Pong(_) | Self::Error { .. } => 0,
         }
     }

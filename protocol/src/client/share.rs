@@ -1,8 +1,8 @@
 //! Profit sharing.
 
-use super::ask::ask;
+use super::call::call;
 use super::{
-    Client, ClientError, Signer, WithParts, order_key, question, refund_reply, refund_with_parts,
+    Client, ClientError, Signer, WithParts, options, order_key, refund_reply, refund_with_parts,
 };
 use crate::message::{QueryRefund, RefundReply, Share, Watch, kind};
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl Client {
         signer: &Signer,
         within: Duration,
     ) -> Result<RefundReply, ClientError> {
-        self.share_with_parts(share, signer, within).await.map(|told| told.reply)
+        self.share_with_parts(share, signer, within).await.map(|it| it.reply)
     }
 
     /// As [`share`](Self::share), with the response's parts, which name the field at fault.
@@ -37,14 +37,14 @@ impl Client {
         share.encode(&mut body);
         Share::decode_with_parts(&body).map_err(ClientError::Invalid)?;
         let key = order_key(&share.mch_id, &share.order);
-        let question = question(kind::SHARE, Some(&share.mch_id), key, within)?;
-        let asked = ask(self, question.waiting(share.wait_ms), |id, out| {
+        let options = options(kind::SHARE, Some(&share.mch_id), key, within)?;
+        let sent = call(self, options.waiting(share.wait_ms), |id, out| {
             signer.frame((kind::SHARE, id), out, |out| share.encode(out));
         });
-        refund_with_parts(asked.await?)
+        refund_with_parts(sent.await?)
     }
 
-    /// State of the share or finish that `out_refund_no` names. With `watch`, the site keeps the
+    /// Queries the share or finish that `out_refund_no` names. With `watch`, the site holds the
     /// query as in [`watch_refund`](Self::watch_refund).
     ///
     /// # Errors
@@ -60,9 +60,9 @@ impl Client {
             signer.sign(|auth, out| QueryRefund { auth, ..*query }.canonical_for_share(out));
         let query = QueryRefund { auth: signed.auth(), ..*query };
         let key = order_key(&query.mch_id, &query.order);
-        let question = question(kind::QUERY_SHARE, Some(&query.mch_id), key, within)?;
-        let question = if watch.is_some() { question.waiting(0) } else { question };
-        let asked = ask(self, question, |id, out| {
+        let options = options(kind::QUERY_SHARE, Some(&query.mch_id), key, within)?;
+        let options = if watch.is_some() { options.waiting(0) } else { options };
+        let sent = call(self, options, |id, out| {
             signer.frame((kind::QUERY_SHARE, id), out, |out| {
                 query.encode(out);
                 if watch.is_some() {
@@ -70,6 +70,6 @@ impl Client {
                 }
             });
         });
-        refund_reply(asked.await?)
+        refund_reply(sent.await?)
     }
 }

@@ -49,16 +49,16 @@ impl Signer {
         Some(Self { signed, ..Self::certificate() })
     }
 
-    /// Signs pays with a second key too, as large amounts demand. Other
-    /// requests carry one signature.
+    /// Also signs payments with a second key, as large amounts require. Other requests carry one
+    /// signature.
     #[must_use]
     pub fn with_second(mut self, key_id: u32, key: SigningKey) -> Self {
         self.second = Some(Box::new((key_id, key)));
         self
     }
 
-    /// Says from which address this gateway got the requests. A site holds the merchant's
-    /// `addresses` against it, if the gateway's entry has `trust_caller_address`.
+    /// Sets the address from which this gateway got the requests. A site checks it against the
+    /// merchant's `addresses`, if the gateway's entry has `trust_caller_address`.
     #[must_use]
     pub fn for_caller(mut self, address: IpAddr) -> Self {
         self.caller = Some(Caller(address));

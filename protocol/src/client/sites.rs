@@ -1,9 +1,9 @@
 //! The state that the client's tasks share, and the task per site that keeps it connected.
 
 use super::config::{ClientConfig, Site};
-use super::error::{ClientError, LinkError, LinkFailure};
+use super::connection::Connection;
+use super::error::{ClientError, ConnFailure, LinkError};
 use super::forced_out::ForcedOut;
-use super::link::Link;
 use super::pending::Pending;
 use super::signer::random;
 use crate::code::CloseCode;
@@ -19,12 +19,11 @@ use tokio::time::{Instant, sleep, timeout};
 /// Shortest and longest pause before a site is connected to again.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// A connection that lived this long resets the back-off.
-const GOOD_AFTER: Duration = Duration::from_secs(5);
+const STABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A site's connection, or why it has none.
-pub(super) type Slot = Result<Arc<Link>, LinkFailure>;
+pub(super) type Slot = Result<Arc<Connection>, ConnFailure>;
 
-/// The state that the client's tasks share.
 pub(super) struct Shared {
     pub(super) config: ClientConfig,
     /// One for each connection, including those that are still opening or closing.
@@ -37,11 +36,11 @@ pub(super) struct Shared {
     /// announced, and at shutdown.
     pub(super) changes: watch::Sender<u64>,
     /// The current connection of each site, in the order of the settings.
-    links: Mutex<Vec<Slot>>,
-    next_link: AtomicU64,
+    conns: Mutex<Vec<Slot>>,
+    next_conn_id: AtomicU64,
     /// The cluster id from the first HELLO. All other sites must report the same.
     cluster: OnceLock<u64>,
-    /// One per request that may be without answer.
+    /// One permit for each request that may be outstanding.
     permits: Semaphore,
     closing: AtomicBool,
     stop: watch::Sender<bool>,
@@ -53,7 +52,7 @@ impl Shared {
         quic: quinn::ClientConfig,
         forced_out: ForcedOut,
     ) -> Self {
-        let untried = LinkFailure { error: LinkError::Silent, text: None };
+        let untried = ConnFailure { error: LinkError::Silent, text: None };
         Self {
             endpoints: Mutex::default(),
             quic,
@@ -61,8 +60,8 @@ impl Shared {
             pending: Pending::default(),
             leaders: Leaders::default(),
             changes: watch::Sender::new(0),
-            links: Mutex::new(vec![Err(untried); config.sites.len()]),
-            next_link: AtomicU64::new(0),
+            conns: Mutex::new(vec![Err(untried); config.sites.len()]),
+            next_conn_id: AtomicU64::new(0),
             cluster: OnceLock::new(),
             permits: Semaphore::new(config.in_flight_max as usize),
             closing: AtomicBool::new(false),
@@ -71,7 +70,7 @@ impl Shared {
         }
     }
 
-    /// Acquires a permit for one unanswered request.
+    /// Acquires a permit for one outstanding request.
     pub(super) fn permit(&self) -> Result<SemaphorePermit<'_>, ClientError> {
         if self.closing.load(Ordering::Acquire) {
             return Err(ClientError::ShutDown);
@@ -91,8 +90,8 @@ impl Shared {
         *self.stop.borrow()
     }
 
-    /// Stops taking requests, and returns whether all pending ones were answered in time.
-    pub(super) async fn settle(&self, within: Duration) -> bool {
+    /// Stops accepting requests, and returns whether all outstanding ones finished in time.
+    pub(super) async fn drain(&self, within: Duration) -> bool {
         self.closing.store(true, Ordering::Release);
         timeout(within, self.permits.acquire_many(self.config.in_flight_max)).await.is_ok()
     }
@@ -115,13 +114,13 @@ impl Shared {
 
     /// Connects from a new socket. A NAT or balancer keeps a flow for as long as it carries
     /// packets, so retries from the same port would never leave a dead path.
-    pub(super) fn dial(&self, site: &Site) -> Result<quinn::Connecting, LinkFailure> {
+    pub(super) fn dial(&self, site: &Site) -> Result<quinn::Connecting, ConnFailure> {
         let any: IpAddr = match site.address.is_ipv4() {
             true => Ipv4Addr::UNSPECIFIED.into(),
             false => Ipv6Addr::UNSPECIFIED.into(),
         };
         let endpoint = quinn::Endpoint::client((any, 0).into()).map_err(|error| {
-            LinkFailure::new(LinkError::Silent, format_args!("cannot open a socket: {error}"))
+            ConnFailure::new(LinkError::Silent, format_args!("cannot open a socket: {error}"))
         })?;
         // Under the lock, so that `stop` misses no connection.
         let mut endpoints = self.endpoints();
@@ -131,34 +130,34 @@ impl Shared {
         let connecting = endpoint.connect_with(self.quic.clone(), site.address, &site.server_name);
         endpoints.push(endpoint);
         endpoints.retain(|endpoint| endpoint.open_connections() > 0);
-        connecting.map_err(|error| LinkFailure::new(LinkError::Address, error))
+        connecting.map_err(|error| ConnFailure::new(LinkError::Address, error))
     }
 
     fn endpoints(&self) -> MutexGuard<'_, Vec<quinn::Endpoint>> {
         self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a site's report of forced quorums, and returns whether that site may be used.
+    /// Records a site's report of forced quorums, and returns whether that site may be used.
     pub(super) fn learn(&self, from: &Hello, ForcedQuorum(removed): ForcedQuorum) -> bool {
         let is_usable = self.forced_out.learn(from.cluster, from.site, removed);
         self.leaders.forget(|site| self.forced_out.avoids(site));
         is_usable
     }
 
-    pub(super) fn lock_links(&self) -> MutexGuard<'_, Vec<Slot>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn lock_conns(&self) -> MutexGuard<'_, Vec<Slot>> {
+        self.conns.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Connections that take new requests.
-    pub(super) fn usable_links(&self) -> Vec<Arc<Link>> {
-        self.lock_links().iter().flatten().filter(|link| link.usable()).cloned().collect()
+    pub(super) fn usable_conns(&self) -> Vec<Arc<Connection>> {
+        self.lock_conns().iter().flatten().filter(|conn| conn.usable()).cloned().collect()
     }
 
-    /// As [`Self::usable_links`], of the site at this place in the settings.
-    pub(super) fn usable_link(&self, site: usize) -> Option<Arc<Link>> {
-        let links = self.lock_links();
-        let link = links.get(site)?.as_ref().ok()?;
-        link.usable().then(|| Arc::clone(link))
+    /// As [`Self::usable_conns`], for the site at this index in the settings.
+    pub(super) fn usable_conn(&self, site: usize) -> Option<Arc<Connection>> {
+        let conns = self.lock_conns();
+        let conn = conns.get(site)?.as_ref().ok()?;
+        conn.usable().then(|| Arc::clone(conn))
     }
 
     /// Whether this cluster id matches the first one seen.
@@ -166,9 +165,9 @@ impl Shared {
         *self.cluster.get_or_init(|| cluster) == cluster
     }
 
-    fn set_link(&self, site: usize, link: Slot) {
-        if let Some(slot) = self.lock_links().get_mut(site) {
-            *slot = link;
+    fn set_conn(&self, site: usize, conn: Slot) {
+        if let Some(slot) = self.lock_conns().get_mut(site) {
+            *slot = conn;
         }
         self.changed();
     }
@@ -179,50 +178,49 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, site: usize) {
     let mut stop = shared.stop.subscribe();
     let mut back_off = BACK_OFF.0;
     while !shared.stopped() {
-        let id = shared.next_link.fetch_add(1, Ordering::Relaxed);
-        let opening = timeout(shared.config.connect_timeout, Link::open(&shared, site, id));
-        let timed_out = |_| Err(LinkFailure::new(LinkError::Silent, "timed out"));
+        let id = shared.next_conn_id.fetch_add(1, Ordering::Relaxed);
+        let opening = timeout(shared.config.connect_timeout, Connection::open(&shared, site, id));
+        let timed_out = |_| Err(ConnFailure::new(LinkError::Silent, "timed out"));
         match opening.await.unwrap_or_else(timed_out) {
-            Ok(link) => {
+            Ok(conn) => {
                 let since = Instant::now();
-                shared.set_link(site, Ok(Arc::clone(&link)));
-                until_unusable(&shared, &link).await;
-                let reason = match link.quic.close_reason() {
-                    _ if shared.forced_out.avoids(link.hello.site) => {
+                shared.set_conn(site, Ok(Arc::clone(&conn)));
+                until_unusable(&shared, &conn).await;
+                let reason = match conn.quic.close_reason() {
+                    _ if shared.forced_out.avoids(conn.hello.site) => {
                         LinkError::OtherCluster.into()
                     }
                     Some(error) => error.into(),
                     None => LinkError::Closed(CloseCode::Draining).into(),
                 };
-                shared.set_link(site, Err(reason));
-                if since.elapsed() >= GOOD_AFTER {
+                shared.set_conn(site, Err(reason));
+                if since.elapsed() >= STABLE_AFTER {
                     back_off = BACK_OFF.0;
                 }
             }
-            Err(error) => shared.set_link(site, Err(error)),
+            Err(error) => shared.set_conn(site, Err(error)),
         }
         tokio::select! {
-            () = sleep(spread(back_off)) => {}
+            () = sleep(jitter(back_off)) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
         back_off = (back_off * 2).min(BACK_OFF.1);
     }
 }
 
-/// Half to all of a pause at random: gateways that lost the same site must not
-/// come back all at once.
-pub(super) fn spread(pause: Duration) -> Duration {
+/// Returns 50 to 100 % of a pause at random, so that gateways do not all reconnect at once.
+pub(super) fn jitter(pause: Duration) -> Duration {
     let half = pause / 2;
     let span = u64::try_from(half.as_micros()).unwrap_or(u64::MAX).max(1);
     half + Duration::from_micros(random() % span)
 }
 
-/// Returns when the connection is closed or takes nothing new.
-async fn until_unusable(shared: &Shared, link: &Link) {
+/// Waits until the connection is closed or draining.
+async fn until_unusable(shared: &Shared, conn: &Connection) {
     let mut changes = shared.changes.subscribe();
-    while link.usable() {
+    while conn.usable() {
         tokio::select! {
-            _ = link.quic.closed() => return,
+            _ = conn.quic.closed() => return,
             _ = changes.changed() => {}
         }
     }
@@ -230,69 +228,72 @@ async fn until_unusable(shared: &Shared, link: &Link) {
 
 /// The last known leader of a shard.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Led {
-    /// 0: unknown.
+pub(super) struct KnownLeader {
+    /// The leader's site ID, or 0 if it is unknown.
     pub(super) site: u8,
-    /// The term of the last notice; 0 if there was none.
+    /// The term in the last LEADER frame, or 0 if there was none.
     pub(super) term: u64,
-    /// When that notice came. Answers to requests sent before then cannot override it.
-    told: Option<Instant>,
+    /// When that frame arrived. Responses to requests sent before then cannot override it.
+    announced: Option<Instant>,
 }
 
-/// The leader of each shard, learnt from answers and notices. Only a routing hint.
+/// The leader of each shard, learnt from responses and LEADER frames. Only a routing hint.
 #[derive(Default)]
 pub(super) struct Leaders {
     /// By shard.
-    shards: Mutex<Vec<Led>>,
+    shards: Mutex<Vec<KnownLeader>>,
 }
 
 impl Leaders {
     /// The last known leader of a merchant's shard.
-    pub(super) fn of(&self, mch_id: &MchId) -> Led {
+    pub(super) fn of(&self, mch_id: &MchId) -> KnownLeader {
         let shards = self.lock();
         let known = shard(mch_id, shards.len()).and_then(|shard| shards.get(shard));
         known.copied().unwrap_or_default()
     }
 
-    /// Records the leader (0: unknown) named by the answer to a request sent at `asked`.
-    pub(super) fn learn(&self, mch_id: &MchId, site: u8, asked: Instant) {
+    /// Records the leader (0 if unknown) named by the response to a request sent at `sent_at`.
+    pub(super) fn learn(&self, mch_id: &MchId, site: u8, sent_at: Instant) {
         let mut shards = self.lock();
         let shard = shard(mch_id, shards.len());
-        let Some(led) = shard.and_then(|shard| shards.get_mut(shard)) else { return };
-        if led.told.is_none_or(|told| told < asked) {
-            led.site = site;
+        let Some(known) = shard.and_then(|shard| shards.get_mut(shard)) else { return };
+        if known.announced.is_none_or(|announced| announced < sent_at) {
+            known.site = site;
         }
     }
 
-    /// Records a notice, and returns whether it had a newer term for any shard.
-    pub(super) fn told(&self, notice: &message::Leaders<'_>) -> bool {
-        let (mut shards, mut news) = (self.lock(), false);
-        for leader in notice.iter() {
-            let Some(led) = shards.get_mut(usize::from(leader.shard)) else { continue };
+    /// Records a LEADER frame, and returns whether it had a newer term for any shard.
+    pub(super) fn announce(&self, leaders: &message::Leaders<'_>) -> bool {
+        let (mut shards, mut changed) = (self.lock(), false);
+        for leader in leaders.iter() {
+            let Some(known) = shards.get_mut(usize::from(leader.shard)) else { continue };
             // An older term comes from a lagging site and is ignored.
-            if leader.term > led.term {
-                let told = Some(Instant::now());
-                *led = Led { site: leader.site, term: leader.term, told };
-                news = true;
+            if leader.term > known.term {
+                let announced = Some(Instant::now());
+                *known = KnownLeader { site: leader.site, term: leader.term, announced };
+                changed = true;
             }
         }
-        news
+        changed
     }
 
     /// Forgets these leaders with their terms, which mean nothing in the surviving cluster.
     fn forget(&self, is_removed: impl Fn(u8) -> bool) {
         let mut shards = self.lock();
-        shards.iter_mut().filter(|led| is_removed(led.site)).for_each(|led| *led = Led::default());
+        shards
+            .iter_mut()
+            .filter(|known| is_removed(known.site))
+            .for_each(|known| *known = KnownLeader::default());
     }
 
     pub(super) fn set_shards(&self, count: u16) {
         let mut shards = self.lock();
         if shards.len() != usize::from(count) {
-            *shards = vec![Led::default(); usize::from(count)];
+            *shards = vec![KnownLeader::default(); usize::from(count)];
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Led>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<KnownLeader>> {
         self.shards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -308,26 +309,26 @@ mod tests {
     use crate::frame::HEADER_LEN;
     use crate::message::Leader;
 
-    fn told(leaders: &Leaders, entries: &[Leader]) -> bool {
+    fn announce(leaders: &Leaders, entries: &[Leader]) -> bool {
         let mut frame = Vec::new();
         message::Leaders::encode_frame(entries, 0, &mut frame);
-        leaders.told(&message::Leaders::decode(&frame[HEADER_LEN..]).unwrap())
+        leaders.announce(&message::Leaders::decode(&frame[HEADER_LEN..]).unwrap())
     }
 
     #[test]
-    fn newer_notices_count_and_older_ones_do_not() {
+    fn only_announcements_with_newer_terms_count() {
         let mch_id = MchId::parse(b"m-1").unwrap();
         let leaders = Leaders::default();
         let shard = mch_id.shard(12);
         let leader = |site, term| Leader { shard, site, term };
-        assert!(!told(&leaders, &[leader(1, 4)]), "the number of shards is not known yet");
+        assert!(!announce(&leaders, &[leader(1, 4)]), "the number of shards is not known yet");
         leaders.set_shards(12);
         let before = Instant::now();
-        assert!(told(&leaders, &[leader(1, 4), Leader { shard: 12, site: 9, term: 9 }]));
-        assert!(told(&leaders, &[leader(2, 5)]));
-        assert!(!told(&leaders, &[leader(1, 4), leader(3, 5)]), "old, and no news");
+        assert!(announce(&leaders, &[leader(1, 4), Leader { shard: 12, site: 9, term: 9 }]));
+        assert!(announce(&leaders, &[leader(2, 5)]));
+        assert!(!announce(&leaders, &[leader(1, 4), leader(3, 5)]), "old, and no news");
         assert_eq!((leaders.of(&mch_id).site, leaders.of(&mch_id).term), (2, 5));
-        // The answer to a request sent before the notice does not override it.
+        // The response to a request sent before the announcement does not override it.
         leaders.learn(&mch_id, 1, before);
         assert_eq!(leaders.of(&mch_id).site, 2);
         leaders.learn(&mch_id, 3, Instant::now() + Duration::from_secs(1));

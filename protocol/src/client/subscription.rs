@@ -1,9 +1,9 @@
-//! Outcome events: a stream at every site, each with a task that reads it and opens
-//! it again when it is lost, merged into one subscription.
+//! Subscriptions to outcome events. One task per site reads that site's event stream and reopens it
+//! when it is lost. A [`Subscription`] merges the streams.
 
 use super::error::ClientError;
 use super::reply::WithParts;
-use super::sites::{Shared, spread};
+use super::sites::{Shared, jitter};
 use crate::code::Code;
 use crate::frame::{self, BODY_MAX, HEADER_LEN, Header};
 use crate::message::{Ack, DeliveryAttempt, DeliveryCause, ErrorFrame, Event, kind};
@@ -17,8 +17,8 @@ use tokio::time::{sleep, timeout};
 
 /// Shortest and longest pause between attempts to subscribe again.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// Events that may be without acknowledgement before the oldest can no longer be
-/// acknowledged (it comes again).
+/// The maximum number of unacknowledged events. Beyond it, the oldest can no longer be
+/// acknowledged, and is redelivered.
 const UNACKNOWLEDGED_MAX: usize = 1 << 15;
 /// Events read ahead for each site, so that a burst costs one task switch. The rest wait in their
 /// streams.
@@ -29,13 +29,13 @@ const BUFFERED: usize = 256;
 /// connection the client subscribes again. The subscription ends with the client.
 pub struct Subscription {
     shared: Arc<Shared>,
-    told: mpsc::Receiver<SiteMessage>,
+    messages: mpsc::Receiver<SiteMessage>,
     /// Messages received while waiting for the first site; later calls handle them.
     early: VecDeque<SiteMessage>,
     /// Where acknowledgements go, by site in the order of the settings.
-    answers: Vec<Option<Answers>>,
-    came: Unacknowledged,
-    /// Ends with the subscription.
+    acks: Vec<Option<AckSender>>,
+    unacked: Unacknowledged,
+    /// The sites' tasks, which are aborted when the subscription is dropped.
     _readers: JoinSet<()>,
 }
 
@@ -48,38 +48,38 @@ pub struct Receipt {
 
 /// A message from a site's task.
 enum SiteMessage {
-    Opened(usize, Answers),
+    Opened(usize, AckSender),
     Event(usize, WithParts<Event>),
     Lost(usize),
-    Refused(Code),
+    Rejected(Code),
 }
 
 impl Subscription {
     /// Starts to open a stream at every site, with a request of this kind.
     pub(super) fn start(shared: &Arc<Shared>, request: u8) -> Self {
         let sites = shared.config.sites.len();
-        let (tell, told) = mpsc::channel(sites * BUFFERED);
+        let (sender, messages) = mpsc::channel(sites * BUFFERED);
         let mut readers = JoinSet::new();
         for site in 0..sites {
-            readers.spawn(follow(Arc::clone(shared), site, request, tell.clone()));
+            readers.spawn(follow(Arc::clone(shared), site, request, sender.clone()));
         }
         Self {
             shared: Arc::clone(shared),
-            told,
+            messages,
             early: VecDeque::new(),
-            answers: (0..sites).map(|_| None).collect(),
-            came: Unacknowledged::default(),
+            acks: (0..sites).map(|_| None).collect(),
+            unacked: Unacknowledged::default(),
             _readers: readers,
         }
     }
 
-    /// Opens a stream at every site; returns when the first one has taken it.
+    /// Opens a stream at every site, and returns when the first site has accepted it.
     pub(super) async fn open(shared: &Arc<Shared>) -> Result<Self, ClientError> {
         let mut subscription = Self::start(shared, kind::SUBSCRIBE);
-        let first = subscription.hear().await?;
+        let first = subscription.receive().await?;
         subscription.early.push_back(first);
         match subscription.early.front() {
-            Some(SiteMessage::Refused(code)) => Err(ClientError::Refused(*code)),
+            Some(SiteMessage::Rejected(code)) => Err(ClientError::Refused(*code)),
             _ => Ok(subscription),
         }
     }
@@ -93,7 +93,7 @@ impl Subscription {
     /// gone.
     pub async fn next(&mut self) -> Result<Event, ClientError> {
         let (event, receipt) = self.next_with_receipt().await?;
-        self.came.from(event.event_id, receipt.site);
+        self.unacked.insert(event.event_id, receipt.site);
         Ok(event)
     }
 
@@ -112,14 +112,14 @@ impl Subscription {
     /// As [`Self::next`].
     pub async fn next_with_parts(&mut self) -> Result<(WithParts<Event>, Receipt), ClientError> {
         loop {
-            let told = match self.early.pop_front() {
-                Some(told) => told,
-                None => self.hear().await?,
+            let message = match self.early.pop_front() {
+                Some(message) => message,
+                None => self.receive().await?,
             };
-            match told {
-                SiteMessage::Opened(site, answers) => self.opened(site, Some(answers)),
-                SiteMessage::Lost(site) => self.opened(site, None),
-                SiteMessage::Refused(code) => return Err(ClientError::Refused(code)),
+            match message {
+                SiteMessage::Opened(site, acks) => self.set_stream(site, Some(acks)),
+                SiteMessage::Lost(site) => self.set_stream(site, None),
+                SiteMessage::Rejected(code) => return Err(ClientError::Refused(code)),
                 SiteMessage::Event(site, event) => {
                     let receipt = Receipt { event_id: event.reply.event_id, site };
                     return Ok((event, receipt));
@@ -133,9 +133,9 @@ impl Subscription {
     /// # Errors
     /// [`ClientError::ConnectionLost`]: the event will come again.
     pub async fn acknowledge(&mut self, event_id: u64) -> Result<(), ClientError> {
-        let site = self.came.site_of(event_id).ok_or(ClientError::ConnectionLost)?;
+        let site = self.unacked.site_of(event_id).ok_or(ClientError::ConnectionLost)?;
         self.acknowledge_receipt(Receipt { event_id, site }).await?;
-        self.came.done(event_id);
+        self.unacked.remove(event_id);
         Ok(())
     }
 
@@ -144,8 +144,8 @@ impl Subscription {
     /// # Errors
     /// [`ClientError::ConnectionLost`]: the event will come again.
     pub async fn acknowledge_receipt(&mut self, receipt: Receipt) -> Result<(), ClientError> {
-        let answers = self.stream(receipt).ok_or(ClientError::ConnectionLost)?;
-        answers.acknowledge(receipt.event_id).await.ok_or(ClientError::ConnectionLost)
+        let acks = self.stream(receipt).ok_or(ClientError::ConnectionLost)?;
+        acks.acknowledge(receipt.event_id).await.ok_or(ClientError::ConnectionLost)
     }
 
     /// Reports a request to a stored webhook. Call it before the acknowledgement. Cancel-safe.
@@ -181,18 +181,18 @@ impl Subscription {
         attempt: &DeliveryAttempt,
         cause: Option<DeliveryCause>,
     ) {
-        if let Some(answers) = self.stream(receipt) {
-            let start = frame::begin(&mut answers.unsent, kind::PING, answers.correlation);
-            attempt.encode_ping_with_cause(cause, &mut answers.unsent);
-            frame::end(&mut answers.unsent, start);
+        if let Some(acks) = self.stream(receipt) {
+            let start = frame::begin(&mut acks.unsent, kind::PING, acks.correlation);
+            attempt.encode_ping_with_cause(cause, &mut acks.unsent);
+            frame::end(&mut acks.unsent, start);
         }
     }
 
     /// Adds an acknowledgement to the next [`Self::flush`].
     pub fn buffer_acknowledgement(&mut self, receipt: Receipt) {
-        if let Some(answers) = self.stream(receipt) {
+        if let Some(acks) = self.stream(receipt) {
             let ack = Ack { event_id: receipt.event_id };
-            ack.encode_frame(answers.correlation, &mut answers.unsent);
+            ack.encode_frame(acks.correlation, &mut acks.unsent);
         }
     }
 
@@ -202,27 +202,27 @@ impl Subscription {
     /// # Errors
     /// [`ClientError::ConnectionLost`]: the event may come again.
     pub async fn flush(&mut self, receipt: Receipt) -> Result<(), ClientError> {
-        let answers = self.stream(receipt).ok_or(ClientError::ConnectionLost)?;
-        answers.flush().await.ok_or(ClientError::ConnectionLost)
+        let acks = self.stream(receipt).ok_or(ClientError::ConnectionLost)?;
+        acks.flush().await.ok_or(ClientError::ConnectionLost)
     }
 
-    fn stream(&mut self, receipt: Receipt) -> Option<&mut Answers> {
-        self.answers.get_mut(receipt.site)?.as_mut()
+    fn stream(&mut self, receipt: Receipt) -> Option<&mut AckSender> {
+        self.acks.get_mut(receipt.site)?.as_mut()
     }
 
-    async fn hear(&mut self) -> Result<SiteMessage, ClientError> {
+    async fn receive(&mut self) -> Result<SiteMessage, ClientError> {
         if self.shared.stopped() {
             // Messages that were already read can still be delivered.
-            return self.told.try_recv().map_err(|_| ClientError::ShutDown);
+            return self.messages.try_recv().map_err(|_| ClientError::ShutDown);
         }
-        self.told.recv().await.ok_or(ClientError::ShutDown)
+        self.messages.recv().await.ok_or(ClientError::ShutDown)
     }
 
     /// Replaces a site's stream. Events from the old one cannot be acknowledged on the new one.
-    fn opened(&mut self, site: usize, answers: Option<Answers>) {
-        self.came.forget(site);
-        if let Some(slot) = self.answers.get_mut(site) {
-            *slot = answers;
+    fn set_stream(&mut self, site: usize, acks: Option<AckSender>) {
+        self.unacked.forget_site(site);
+        if let Some(slot) = self.acks.get_mut(site) {
+            *slot = acks;
         }
     }
 }
@@ -230,15 +230,15 @@ impl Subscription {
 /// The source site of each unacknowledged event.
 #[derive(Default)]
 struct Unacknowledged {
-    /// By event: site, and number of its arrival.
+    /// The site and the arrival sequence number, by event ID.
     sites: HashMap<u64, (usize, u64)>,
-    /// Events by arrival, with those that were acknowledged since.
+    /// Event IDs in order of arrival, including some that have been acknowledged since.
     order: VecDeque<(u64, u64)>,
     arrivals: u64,
 }
 
 impl Unacknowledged {
-    fn from(&mut self, event_id: u64, site: usize) {
+    fn insert(&mut self, event_id: u64, site: usize) {
         self.arrivals += 1;
         self.sites.insert(event_id, (site, self.arrivals));
         self.order.push_back((event_id, self.arrivals));
@@ -262,37 +262,37 @@ impl Unacknowledged {
         self.sites.get(&event_id).map(|(site, _)| *site)
     }
 
-    fn done(&mut self, event_id: u64) {
+    fn remove(&mut self, event_id: u64) {
         self.sites.remove(&event_id);
     }
 
-    fn forget(&mut self, site: usize) {
+    fn forget_site(&mut self, site: usize) {
         self.sites.retain(|_, (from, _)| *from != site);
     }
 }
 
 /// Keeps an event stream open at one site and forwards its events, until the subscription or the
 /// client ends.
-async fn follow(shared: Arc<Shared>, site: usize, request: u8, tell: mpsc::Sender<SiteMessage>) {
+async fn follow(shared: Arc<Shared>, site: usize, request: u8, sender: mpsc::Sender<SiteMessage>) {
     let mut changes = shared.changes.subscribe();
     let mut back_off = BACK_OFF.0;
     let mut rejected_on = Weak::new();
     while !shared.stopped() {
         changes.borrow_and_update();
-        let link = shared.usable_link(site);
-        let Some(link) = link.filter(|link| !Arc::downgrade(link).ptr_eq(&rejected_on)) else {
+        let conn = shared.usable_conn(site);
+        let Some(conn) = conn.filter(|conn| !Arc::downgrade(conn).ptr_eq(&rejected_on)) else {
             // The sender lives as long as `shared`.
             drop(changes.changed().await);
             continue;
         };
         let correlation = shared.pending.correlation();
-        let opening = open(&link.quic, request, correlation);
-        let told = match timeout(shared.config.connect_timeout, opening).await {
-            Ok(Ok((answers, events))) => {
-                if tell.send(SiteMessage::Opened(site, answers)).await.is_err() {
+        let opening = open(&conn.quic, request, correlation);
+        let message = match timeout(shared.config.connect_timeout, opening).await {
+            Ok(Ok((acks, events))) => {
+                if sender.send(SiteMessage::Opened(site, acks)).await.is_err() {
                     return;
                 }
-                if pass_on(site, events, &tell).await {
+                if forward(site, events, &sender).await {
                     back_off = BACK_OFF.0;
                 }
                 Some(SiteMessage::Lost(site))
@@ -301,28 +301,28 @@ async fn follow(shared: Arc<Shared>, site: usize, request: u8, tell: mpsc::Sende
                 back_off = BACK_OFF.1;
                 // Only a restart changes a site's version or its gateways.
                 if request == kind::SUBSCRIBE_WEBHOOKS {
-                    rejected_on = Arc::downgrade(&link);
+                    rejected_on = Arc::downgrade(&conn);
                 }
-                Some(SiteMessage::Refused(code))
+                Some(SiteMessage::Rejected(code))
             }
             Ok(Err(_)) | Err(_) => None,
         };
-        if let Some(told) = told
-            && tell.send(told).await.is_err()
+        if let Some(message) = message
+            && sender.send(message).await.is_err()
         {
             return;
         }
-        sleep(spread(back_off)).await;
+        sleep(jitter(back_off)).await;
         back_off = (back_off * 2).min(BACK_OFF.1);
     }
 }
 
 /// Forwards events until the stream or the subscription ends. Returns whether any came.
-async fn pass_on(site: usize, mut events: Events, tell: &mpsc::Sender<SiteMessage>) -> bool {
+async fn forward(site: usize, mut events: Events, sender: &mpsc::Sender<SiteMessage>) -> bool {
     let mut any = false;
     while let Some(event) = events.next().await {
         any = true;
-        if tell.send(SiteMessage::Event(site, event)).await.is_err() {
+        if sender.send(SiteMessage::Event(site, event)).await.is_err() {
             break;
         }
     }
@@ -335,13 +335,13 @@ async fn open(
     quic: &quinn::Connection,
     request: u8,
     correlation: u64,
-) -> Result<(Answers, Events), Option<Code>> {
+) -> Result<(AckSender, Events), Option<Code>> {
     let (send, recv) = quic.open_bi().await.map_err(|_| None)?;
-    let mut answers = Answers { send, correlation, unsent: Vec::new() };
+    let mut acks = AckSender { send, correlation, unsent: Vec::new() };
     let mut events = Events { recv, partial: BytesMut::new() };
-    let start = frame::begin(&mut answers.unsent, request, correlation);
-    frame::end(&mut answers.unsent, start);
-    answers.flush().await.ok_or(None)?;
+    let start = frame::begin(&mut acks.unsent, request, correlation);
+    frame::end(&mut acks.unsent, start);
+    acks.flush().await.ok_or(None)?;
     let (header, body) = events.frame().await.ok_or(None)?;
     let code = match header.kind {
         kind::ERROR => ErrorFrame::decode(&body).ok().map(|error| error.code),
@@ -351,20 +351,20 @@ async fn open(
         _ => None,
     };
     match code {
-        Some(Code::Ok) => Ok((answers, events)),
+        Some(Code::Ok) => Ok((acks, events)),
         other => Err(other),
     }
 }
 
-/// Our side of the stream that carries a site's events.
-struct Answers {
+/// The sending half of a site's event stream, which carries acknowledgements and reports.
+struct AckSender {
     send: quinn::SendStream,
     correlation: u64,
     /// Acknowledgements not written yet, so that writing may be cancelled at any point.
     unsent: Vec<u8>,
 }
 
-impl Answers {
+impl AckSender {
     /// Writes an acknowledgement, after any that a cancelled call left unsent.
     async fn acknowledge(&mut self, event_id: u64) -> Option<()> {
         self.flush().await?;
@@ -381,7 +381,7 @@ impl Answers {
     }
 }
 
-/// The site's side.
+/// The receiving half of a site's event stream.
 struct Events {
     recv: quinn::RecvStream,
     /// Buffered bytes: at most one frame and one chunk.
@@ -424,34 +424,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_events_came_from_is_remembered_within_bounds() {
-        let mut came = Unacknowledged::default();
-        came.from(7, 0);
-        came.from(8, 1);
-        came.from(7, 1);
-        assert_eq!((came.site_of(7), came.site_of(8), came.site_of(9)), (Some(1), Some(1), None));
-        came.from(9, 2);
-        came.forget(1);
-        assert_eq!((came.site_of(7), came.site_of(9)), (None, Some(2)));
-        // Those that are acknowledged leave nothing behind.
+    fn event_sources_are_remembered_within_bounds() {
+        let mut unacked = Unacknowledged::default();
+        unacked.insert(7, 0);
+        unacked.insert(8, 1);
+        unacked.insert(7, 1);
+        assert_eq!(
+            (unacked.site_of(7), unacked.site_of(8), unacked.site_of(9)),
+            (Some(1), Some(1), None)
+        );
+        unacked.insert(9, 2);
+        unacked.forget_site(1);
+        assert_eq!((unacked.site_of(7), unacked.site_of(9)), (None, Some(2)));
+        // Acknowledged events leave nothing behind.
         for event_id in 100..100 + 4 * UNACKNOWLEDGED_MAX as u64 {
-            came.from(event_id, 0);
-            came.done(event_id);
+            unacked.insert(event_id, 0);
+            unacked.remove(event_id);
         }
-        assert_eq!((came.sites.len(), came.site_of(9)), (1, Some(2)));
-        assert!(came.order.len() <= 2 * UNACKNOWLEDGED_MAX);
-        // Nor do those that come again and again.
+        assert_eq!((unacked.sites.len(), unacked.site_of(9)), (1, Some(2)));
+        assert!(unacked.order.len() <= 2 * UNACKNOWLEDGED_MAX);
+        // Redelivered events do not grow the queue either.
         for _ in 0..4 * UNACKNOWLEDGED_MAX {
-            came.from(9, 2);
+            unacked.insert(9, 2);
         }
-        assert!(came.order.len() <= 2 * UNACKNOWLEDGED_MAX);
+        assert!(unacked.order.len() <= 2 * UNACKNOWLEDGED_MAX);
         // Beyond the limit, the oldest unacknowledged events are forgotten.
         let last = 1 << 40;
         for event_id in last - 4 * UNACKNOWLEDGED_MAX as u64..=last {
-            came.from(event_id, 0);
+            unacked.insert(event_id, 0);
         }
-        assert_eq!((came.site_of(9), came.site_of(last)), (None, Some(0)));
-        assert_eq!(came.sites.len(), UNACKNOWLEDGED_MAX);
-        assert!(came.order.len() <= 2 * UNACKNOWLEDGED_MAX);
+        assert_eq!((unacked.site_of(9), unacked.site_of(last)), (None, Some(0)));
+        assert_eq!(unacked.sites.len(), UNACKNOWLEDGED_MAX);
+        assert!(unacked.order.len() <= 2 * UNACKNOWLEDGED_MAX);
     }
 }

@@ -1,7 +1,7 @@
-//! TLS and transport settings of a client: TLS 1.3 only, aws-lc-rs, no early
-//! data, no resumption, and the transport limits that a gateway link needs.
+//! TLS and transport settings of a client: TLS 1.3 only, aws-lc-rs, no early data, no resumption,
+//! and the transport limits that a gateway's connection needs.
 //!
-//! Certificates come as PEM bytes: reading files is the caller's business.
+//! Certificates are passed as PEM bytes, so the caller reads any files.
 
 use super::config::ClientConfig;
 use quinn::congestion::CubicConfig;
@@ -24,7 +24,7 @@ const CONTROL_STREAMS: u32 = 1;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// The PEM text of the authorities holds no usable certificate.
+    /// The PEM text of the CAs holds no usable certificate.
     #[error("no usable certificate authority in the PEM text")]
     Authority,
     /// The PEM text of the chain holds no certificate.
@@ -36,38 +36,38 @@ pub enum TlsError {
     /// Certificate and key do not go together, or their algorithm is unknown.
     #[error("the private key does not match the certificate, or its algorithm is unsupported")]
     Mismatch,
-    /// The provider lacks TLS 1.3 or QUIC's initial cipher suite.
+    /// The crypto provider lacks TLS 1.3 or QUIC's initial cipher suite.
     #[error("the crypto provider lacks TLS 1.3 for QUIC")]
     Provider,
 }
 
-/// Transport limits of a connection. The defaults suit a link within a site or
-/// a region; windows bound the memory that a peer can make us hold.
+/// Transport limits of a connection. The defaults suit a network within a site or a region; windows
+/// bound the memory that a peer can make us hold.
 #[derive(Clone, Debug)]
 pub struct Transport {
-    /// UDP payload tried from the first packet on, bytes.
+    /// The initial UDP payload size, in bytes.
     pub initial_mtu: u16,
-    /// Largest UDP payload that path discovery tries, bytes.
+    /// The largest UDP payload that path MTU discovery tries, in bytes.
     pub mtu_max: u16,
-    /// Packets per acknowledgement; 0 leaves the standard's every second. High
-    /// values hurt on lossy paths.
+    /// Packets per acknowledgement, or 0 for QUIC's default of two. High values hurt on lossy
+    /// paths.
     pub ack_threshold: u32,
     /// Longest delay of an acknowledgement.
     pub ack_delay_max: Duration,
-    /// A silent connection is kept alive by a packet after this.
+    /// The idle time after which a keep-alive packet is sent.
     pub keep_alive: Duration,
-    /// A connection is given up after this silence.
+    /// The idle time after which the connection is closed.
     pub idle_max: Duration,
-    /// Unread bytes of one stream.
+    /// The maximum unread bytes of one stream.
     pub stream_window: u32,
-    /// Unread bytes of one connection.
+    /// The maximum unread bytes of one connection.
     pub receive_window: u32,
-    /// Unacknowledged bytes of one connection.
+    /// The maximum unacknowledged bytes of one connection.
     pub send_window: u64,
-    /// Congestion window before the first acknowledgement, bytes: our traffic is
-    /// bursts with pauses, in which a small window does not grow.
+    /// The initial congestion window, in bytes. Traffic comes in bursts with pauses, so a small
+    /// window would not grow.
     pub initial_window: u64,
-    /// First guess of the round trip: makes one lost first packet cheap.
+    /// The initial estimate of the round-trip time. A low one resends a lost first packet soon.
     pub initial_rtt: Duration,
 }
 
@@ -125,16 +125,15 @@ impl Transport {
     }
 }
 
-/// The QUIC settings of a client: TLS 1.3 with a client certificate, early data
-/// off, nothing resumed (a resumed session would outlive a withdrawn
-/// certificate, a replayed early request would be a second pay).
+/// Builds the QUIC settings: TLS 1.3 with a client certificate, and no resumption or early data. A
+/// resumed session would outlive a revoked certificate, and early data can be replayed.
 ///
 /// # Errors
 /// [`TlsError`] naming what is wrong with the PEM texts.
 pub(super) fn client_config(config: &ClientConfig) -> Result<quinn::ClientConfig, TlsError> {
     let mut roots = RootCertStore::empty();
-    for authority in certificates(&config.ca_pem, TlsError::Authority)? {
-        roots.add(authority).map_err(|_| TlsError::Authority)?;
+    for ca in certificates(&config.ca_pem, TlsError::Authority)? {
+        roots.add(ca).map_err(|_| TlsError::Authority)?;
     }
     let chain = certificates(&config.cert_pem, TlsError::Certificate)?;
     let key = PrivateKeyDer::from_pem_slice(&config.key_pem).map_err(|_| TlsError::Key)?;

@@ -1,19 +1,19 @@
-//! Queries that a site keeps until the state changes.
+//! Long polling: queries that a site holds until the state changes.
 
-use super::ask::ask;
+use super::call::call;
 use super::{
-    Client, ClientError, Signer, WithParts, order_key, order_reply, question, refund_reply,
+    Client, ClientError, Signer, WithParts, options, order_key, order_reply, refund_reply,
 };
 use crate::message::{LongPoll, OrderReply, OrderRequest, QueryRefund, RefundReply, Watch, kind};
 use std::time::Duration;
 
 impl Client {
-    /// As [`query_with_parts`](Self::query_with_parts), but the site keeps the query of an open
-    /// payment until its state changes, for `wait_ms` at most. A query that is kept is not taken
-    /// from the merchant's rate. Any may be answered at once, so pause before the next.
+    /// As [`query_with_parts`](Self::query_with_parts), but the site holds the query of an open
+    /// payment until its state changes, for `wait_ms` at most. A held query does not count towards
+    /// the merchant's rate limit. The site may also respond at once, so pause before the next.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn watch(
         &self,
         request: &OrderRequest<'_>,
@@ -48,21 +48,21 @@ impl Client {
             signer.sign(|auth, out| OrderRequest { auth, ..*request }.canonical(kind::QUERY, out));
         let request = OrderRequest { auth: signed.auth(), ..*request };
         let key = order_key(&request.mch_id, &request.order);
-        let question = question(kind::QUERY, Some(&request.mch_id), key, within)?;
+        let options = options(kind::QUERY, Some(&request.mch_id), key, within)?;
         let wait_ms = poll.map_or(request.wait_ms, |poll| poll.hold_ms);
-        let asked = ask(self, question.waiting(wait_ms), |id, out| {
+        let sent = call(self, options.waiting(wait_ms), |id, out| {
             signer.frame((kind::QUERY, id), out, |out| {
                 request.encode(out);
                 encode(poll, out);
             });
         });
-        order_reply(asked.await?)
+        order_reply(sent.await?)
     }
 
-    /// As [`watch`](Self::watch), for a refund. The site chooses how long it keeps the query.
+    /// As [`watch`](Self::watch), for a refund. The site chooses how long it holds the query.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn watch_refund(
         &self,
         query: &QueryRefund<'_>,
@@ -111,18 +111,18 @@ impl Client {
         });
         let query = QueryRefund { auth: signed.auth(), ..*query };
         let key = order_key(&query.mch_id, &query.order);
-        let question = question(kind, Some(&query.mch_id), key, within)?;
-        let asked = ask(self, question.waiting(poll.map_or(0, |poll| poll.hold_ms)), |id, out| {
+        let options = options(kind, Some(&query.mch_id), key, within)?;
+        let sent = call(self, options.waiting(poll.map_or(0, |poll| poll.hold_ms)), |id, out| {
             signer.frame((kind, id), out, |out| {
                 query.encode(out);
                 encode(poll, out);
             });
         });
-        refund_reply(asked.await?)
+        refund_reply(sent.await?)
     }
 }
 
-/// Over twice the hold, because a request is also sent to a second site after half of its time.
+/// Returns over twice the hold time, because a request is resent after half of its deadline.
 fn deadline(poll: LongPoll) -> Duration {
     let hold = Duration::from_millis(poll.hold_ms.min(LongPoll::HOLD_MAX_MS).into());
     hold * 2 + Duration::from_secs(5)

@@ -2,9 +2,9 @@ use super::*;
 use proptest::prelude::*;
 
 /// Frames, error and pending bytes.
-type Cut = (Vec<(Header, Vec<u8>)>, Option<FrameError>, usize);
+type Split = (Vec<(Header, Vec<u8>)>, Option<FrameError>, usize);
 
-fn cut(chunks: &[&[u8]]) -> Cut {
+fn split(chunks: &[&[u8]]) -> Split {
     let mut splitter = Splitter::new();
     let mut frames = Vec::new();
     for chunk in chunks {
@@ -27,19 +27,19 @@ fn header_has_the_specified_bytes() {
 }
 
 #[test]
-fn oversize_is_refused_as_soon_as_the_header_is_there() {
+fn oversize_is_rejected_as_soon_as_the_header_is_there() {
     let length = BODY_MAX as u32 + 1;
     let header = Header { length, kind: 1, flags: 0, correlation: 9 };
-    let (frames, error, _) = cut(&[&header.encode()]);
+    let (frames, error, _) = split(&[&header.encode()]);
     assert_eq!((frames.len(), error), (0, Some(FrameError::TooLarge(length))));
     let (first, rest) = (&header.encode()[..5], &header.encode()[5..]);
-    assert_eq!(cut(&[first, rest]).1, Some(FrameError::TooLarge(length)));
+    assert_eq!(split(&[first, rest]).1, Some(FrameError::TooLarge(length)));
     let full = Header { length: length - 1, ..header };
-    assert_eq!(cut(&[&full.encode()]), (vec![], None, HEADER_LEN));
+    assert_eq!(split(&[&full.encode()]), (vec![], None, HEADER_LEN));
 }
 
 #[test]
-fn frames_before_a_broken_header_are_still_taken() {
+fn frames_before_a_broken_header_are_still_delivered() {
     let mut bytes = Vec::new();
     let start = begin(&mut bytes, 3, 1);
     bytes.push(42);
@@ -47,7 +47,7 @@ fn frames_before_a_broken_header_are_still_taken() {
     let mut bad = Header { length: 0, kind: 3, flags: 0, correlation: 2 }.encode();
     bad[6] = 1;
     bytes.extend_from_slice(&bad);
-    let (frames, error, _) = cut(&[&bytes]);
+    let (frames, error, _) = split(&[&bytes]);
     assert_eq!((frames.len(), error), (1, Some(FrameError::Reserved)));
     assert_eq!(frames[0].1, [42]);
 }
@@ -80,7 +80,7 @@ proptest! {
             rest = after;
         }
         chunks.push(rest);
-        prop_assert_eq!(cut(&chunks), (frames, None, 0));
+        prop_assert_eq!(split(&chunks), (frames, None, 0));
     }
 
     #[test]
@@ -88,9 +88,9 @@ proptest! {
         bytes in proptest::collection::vec(prop_oneof![3 => Just(0_u8), 1 => any::<u8>()], 0..400),
         piece in 1_usize..40,
     ) {
-        let at_once = cut(&[&bytes]);
+        let at_once = split(&[&bytes]);
         let pieces: Vec<_> = bytes.chunks(piece).collect();
-        let in_pieces = cut(&pieces);
+        let in_pieces = split(&pieces);
         prop_assert_eq!(&at_once.0, &in_pieces.0);
         prop_assert_eq!(at_once.1, in_pieces.1);
         if at_once.1.is_none() {

@@ -12,13 +12,13 @@ use crate::wire::{Reader, amount, currency, fields, mch_id, put_short};
 pub struct Capture<'a> {
     /// The merchant.
     pub mch_id: MchId,
-    /// Which payment.
+    /// The payment.
     pub order: OrderRef,
     /// Amount to take.
     pub amount: Amount,
-    /// Must be the payment's.
+    /// The currency, which must be the payment's.
     pub currency: Currency,
-    /// How long the caller waits, milliseconds; 0: the server's bound.
+    /// How long the caller waits in milliseconds, or 0 for the server's limit.
     pub wait_ms: u32,
     /// Signature data.
     pub auth: Auth<'a>,
@@ -78,11 +78,11 @@ impl<'a> Capture<'a> {
     pub fn canonical(&self, out: &mut Vec<u8>) {
         let mut form = Form::new(out);
         form.number(b"amount=", self.amount.minor().unsigned_abs());
-        form.word(b"&currency=", self.currency.bytes());
+        form.fixed(b"&currency=", self.currency.bytes());
         form.number(b"&key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
         form.number(b"&nonce=", self.auth.nonce);
-        form.word(b"&op=", *b"capture");
+        form.fixed(b"&op=", *b"capture");
         form.order(&self.order);
         form.number(b"&timestamp=", self.auth.timestamp_ms);
         form.transaction(&self.order);
@@ -90,7 +90,7 @@ impl<'a> Capture<'a> {
 }
 
 impl Authorised {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         Reader::new(parts.find(part::AUTHORISED)?).i64("authorised").ok().map(Self)
     }

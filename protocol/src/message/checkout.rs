@@ -23,11 +23,11 @@ wire_enum! {
 
 /// Marks a pay, query or close as part of the hosted checkout ([`part::CHECKOUT`]).
 ///
-/// Earlier versions skip it. Send a payer's request only after receiving a [`Profile`], which
-/// proves that the cluster has no such site.
+/// Sites of earlier versions ignore this part. Send a payer's request only after receiving a
+/// [`Profile`], which proves that the cluster has no such site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkout {
-    /// On whose behalf.
+    /// On whose behalf the request is sent.
     pub role: CheckoutRole,
     /// Unix milliseconds. In a pay, when the link was issued. In a merchant's close, its expiry.
     pub time_ms: u64,
@@ -46,7 +46,7 @@ pub struct Profile {
     pub is_active: bool,
     /// Links that were issued before this time are void, Unix milliseconds.
     pub restored_ms: u64,
-    /// The ways in which it can be paid, in the order of its routes.
+    /// The wallets and methods with which it can be paid, in the order of its routes.
     pub wallets: Vec<WalletRoute>,
     /// The requested collection code, if it is valid.
     pub code: Option<CodeTerms>,
@@ -74,7 +74,7 @@ pub struct CodeTerms {
     pub max: i64,
     /// Unix milliseconds.
     pub created_ms: u64,
-    /// When it stops working; 0: never.
+    /// When the code expires in Unix milliseconds, or 0 if it never does.
     pub ends_ms: u64,
     /// The store's label; may be empty.
     pub store: String,
@@ -89,7 +89,7 @@ impl Checkout {
         self.role != CheckoutRole::Merchant
     }
 
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let reader = &mut Reader::new(parts.find(part::CHECKOUT)?);
         Some(Self {
@@ -115,7 +115,7 @@ impl Profile {
     /// Further wallets are not sent.
     const WALLETS_MAX: usize = 32;
 
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let reader = &mut Reader::new(parts.find(part::PROFILE)?);
         Some(Self {
@@ -162,13 +162,13 @@ impl WithoutH5 {
         Self(Self::WALLETS.iter().rev().fold(0, |bits, it| (bits << 1) | u8::from(is_off(it))))
     }
 
-    /// Their names.
+    /// Returns the wallets' names.
     pub fn wallets(self) -> impl Iterator<Item = &'static str> {
         let all = Self::WALLETS.iter().enumerate();
         all.filter(move |(bit, _)| (self.0 >> bit) & 1 == 1).map(|(_, wallet)| *wallet)
     }
 
-    /// Reads it off a body's parts. Without the part, it is empty.
+    /// Finds and decodes this part. Without the part, it is empty.
     pub fn of(parts: Parts<'_>) -> Self {
         Self(parts.find(part::WITHOUT_H5).and_then(<[u8]>::first).copied().unwrap_or(0))
     }
@@ -207,7 +207,7 @@ impl CodeTerms {
         (self.min == self.max).then_some(self.max)
     }
 
-    /// Whether its end has come.
+    /// Whether the code has expired.
     pub fn has_ended(&self, now_ms: u64) -> bool {
         (1..=now_ms).contains(&self.ends_ms)
     }
@@ -232,7 +232,7 @@ impl CodeTerms {
 pub struct CodeTags(pub BTreeMap<String, String>);
 
 impl CodeTags {
-    /// Reads them off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let tags = Tags::decode(&mut Reader::new(parts.find(part::TAGS)?)).ok()?;
         Some(Self(tags.texts().map(|(name, value)| (name.into(), value.into())).collect()))

@@ -27,12 +27,12 @@ pub struct EventContext<'a> {
     pub code_id: Option<ShortText>,
     /// The sum of successful refunds up to and including this event ([`part::REFUNDED`]).
     pub refunded: Option<i64>,
-    /// That of the payment, also in a refund's event.
+    /// What the payer paid for the payment, even in a refund's event.
     pub payer_amount: Option<PayerAmount>,
 }
 
 impl PayerAmount {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         Reader::new(parts.find(part::PAYER_AMOUNT)?).i64("payer_amount").ok().map(Self)
     }
@@ -44,7 +44,7 @@ impl PayerAmount {
 }
 
 impl PayerWallet {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         short_text(&mut Reader::new(parts.find(part::PAYER_WALLET)?), "wallet").ok().map(Self)
     }
@@ -56,7 +56,7 @@ impl PayerWallet {
 }
 
 impl<'a> EventContext<'a> {
-    /// Reads it off an event's parts.
+    /// Reads it from an event's parts.
     pub fn of(parts: Parts<'a>) -> Self {
         let reader = |kind| parts.find(kind).map(Reader::new);
         let id = |kind| short_text(&mut reader(kind)?, "id").ok();

@@ -1,4 +1,4 @@
-//! A site's report that it can serve no request, after a LEADER.
+//! A part of a LEADER frame, in which a site reports that it cannot serve requests.
 
 use super::{Leaders, Parts, kind, part, put_part};
 use crate::frame;
@@ -8,7 +8,7 @@ use crate::frame;
 pub struct CutOff(pub bool);
 
 impl CutOff {
-    /// Reads it from the body of a LEADER. `None`: the last report still holds.
+    /// Reads the report from a LEADER's body. `None` means that the previous report still applies.
     pub fn of_leaders(body: &[u8]) -> Option<Self> {
         let parts = body.get(2 + Leaders::decode(body).ok()?.encoded.len()..)?;
         Some(Self(*Parts::new(parts).find(part::CUT_OFF)?.first()? != 0))
@@ -31,9 +31,9 @@ mod tests {
     #[test]
     fn only_a_whole_part_is_a_report() {
         for report in [CutOff(true), CutOff(false)] {
-            let mut notice = Vec::new();
-            report.encode_leaders(&mut notice);
-            let body = &notice[HEADER_LEN..];
+            let mut frame = Vec::new();
+            report.encode_leaders(&mut frame);
+            let body = &frame[HEADER_LEN..];
             assert_eq!(Leaders::decode(body).unwrap().iter().count(), 0);
             assert_eq!(CutOff::of_leaders(body), Some(report));
             assert!((0..body.len()).all(|length| CutOff::of_leaders(&body[..length]).is_none()));

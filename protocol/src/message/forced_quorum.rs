@@ -1,4 +1,4 @@
-//! What a site reports about forced quorums, after a HELLO or LEADER.
+//! A part of a HELLO or LEADER frame, which lists the sites removed by forced quorums.
 
 use super::{Hello, Leaders, Parts, kind, part, put_part};
 use crate::frame;
@@ -55,7 +55,7 @@ mod tests {
     fn the_part_follows_unchanged_fields() {
         let hello =
             Hello { in_flight_max: 9, shards: 1, site: 3, sites: 3, time_ms: 1, cluster: 2 };
-        let [mut plain, mut empty, mut greeting, mut notice] = [const { Vec::new() }; 4];
+        let [mut plain, mut empty, mut greeting, mut leader] = [const { Vec::new() }; 4];
         hello.encode_frame(0, &mut plain);
         ForcedQuorum(0).encode_hello(&hello, &mut empty);
         assert_eq!(plain, empty);
@@ -66,8 +66,8 @@ mod tests {
         assert_eq!((Hello::decode(body), ForcedQuorum::of_hello(body).0), (Ok(hello), 3));
         assert!((0..body.len()).all(|length| ForcedQuorum::of_hello(&body[..length]).0 == 0));
 
-        ForcedQuorum(3).encode_leaders(&mut notice);
-        let body = &notice[HEADER_LEN..];
+        ForcedQuorum(3).encode_leaders(&mut leader);
+        let body = &leader[HEADER_LEN..];
         assert_eq!(Leaders::decode(body).unwrap().iter().count(), 0);
         assert_eq!(ForcedQuorum::of_leaders(body).0, 3);
     }

@@ -1,11 +1,10 @@
-//! The notice of shard leaders: a counted list of fixed-size entries.
+//! The LEADER frame, which announces shard leaders: a counted list of fixed-size entries.
 
 use super::{DecodeError, Leader, Leaders, kind};
 use crate::frame;
 use crate::wire::Reader;
 
-/// Most entries of one notice: more than a cluster has shards, and well below a
-/// frame's body.
+/// The maximum entries per frame: more than a cluster has shards, and well within a body.
 pub const LEADERS_MAX: usize = 1_024;
 const ENTRY_LEN: usize = 11;
 
@@ -59,8 +58,7 @@ impl<'a> Leaders<'a> {
         out.extend_from_slice(self.encoded);
     }
 
-    /// Appends the whole frame of a notice with these entries: the first
-    /// [`LEADERS_MAX`] of them.
+    /// Appends a LEADER frame with the first [`LEADERS_MAX`] of these entries.
     pub fn encode_frame(entries: &[Leader], correlation: u64, out: &mut Vec<u8>) {
         let entries = &entries[..entries.len().min(LEADERS_MAX)];
         let start = frame::begin(out, kind::LEADER, correlation);

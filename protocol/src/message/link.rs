@@ -1,4 +1,4 @@
-//! What a site reports about a recorded payment link.
+//! What a site reports about a recorded payment link. A *try* is one of the payments behind a link.
 
 use super::{Parts, Tags, part, put_part};
 use crate::code::wire_enum;
@@ -12,7 +12,7 @@ use crate::wire::{Reader, put_short, short_text};
 pub enum Marker {
     /// A payment link has this ID.
     Link(LinkTerms),
-    /// It is the first unused try of a link that is closed for good.
+    /// The ID belongs to the first unused try of a permanently closed link.
     Closed,
 }
 
@@ -20,7 +20,7 @@ wire_enum! {
     /// Whether a link can still get a new try, by the leader's clock.
     #[non_exhaustive]
     LinkValidity: u8 {
-        /// It may.
+        /// The link can get a new try.
         Valid = 1,
         /// Its expiry has passed.
         Expired = 2,
@@ -32,24 +32,24 @@ wire_enum! {
 /// A recorded link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkTerms {
-    /// Whether it has ended by itself. Only its tries tell whether it is paid or closed.
+    /// Whether the link is still valid. Only its tries show whether it is paid or closed.
     pub validity: LinkValidity,
-    /// Minor units.
+    /// The amount, in minor units.
     pub amount: i64,
     /// Currency.
     pub currency: Currency,
-    /// Unix milliseconds.
+    /// When the link was created, in Unix milliseconds.
     pub created_ms: u64,
-    /// Unix milliseconds.
+    /// When the link expires, in Unix milliseconds.
     pub expire_ms: u64,
-    /// The count and the pairs, as in a request.
+    /// The tags' count and pairs, encoded as in a request.
     pub encoded_tags: Vec<u8>,
     /// In the response to a LINK: the merchant's wallets that cannot take these terms.
     pub unfit_wallets: Vec<ShortText>,
 }
 
 impl Marker {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let reader = &mut Reader::new(parts.find(part::LINK)?);
         match reader.u8("validity").ok()? {
@@ -68,7 +68,7 @@ impl Marker {
 }
 
 impl LinkTerms {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         match Marker::of(parts)? {
             Marker::Link(terms) => Some(terms),

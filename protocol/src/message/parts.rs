@@ -21,19 +21,19 @@ pub struct Parts<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moved(pub i64);
 
-/// The name of the field for which a request was refused ([`part::FIELD_AT_FAULT`]),
-/// as `docs/reference/quic-protocol.md` writes it. Never its content.
+/// The name of the field for which a request was rejected ([`part::FIELD_AT_FAULT`]), as
+/// `docs/reference/quic-protocol.md` writes it. Never its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldAtFault(pub ShortText);
 
-/// The address from which a gateway got the request that it passes on ([`part::CALLER`]). It follows
-/// the request's last field, and the merchant does not sign it. An unspecified address says that the
-/// gateway cannot tell.
+/// The address from which a gateway got the request that it passes on ([`part::CALLER`]). It
+/// follows the request's last field, and the merchant does not sign it. An unspecified address says
+/// that the gateway does not know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller(pub IpAddr);
 
-/// Lets a site keep a query of an open payment or refund until its state changes ([`part::WATCH`]).
-/// A query without it is answered at once.
+/// Lets a site hold a query of an open payment or refund until its state changes ([`part::WATCH`]).
+/// A query without it gets its response at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watch;
 
@@ -42,8 +42,8 @@ pub struct Watch;
 pub struct LongPoll {
     /// How long the site may hold the query, milliseconds. It replaces the query's own wait.
     pub hold_ms: u32,
-    /// The wire number of the state that the client last saw. Any other is reported at once, so
-    /// that no change between two queries is missed.
+    /// The wire value of the state that the client last saw. Any other is reported at once, so that
+    /// no change between two queries is missed.
     pub known_state: u8,
 }
 
@@ -108,7 +108,7 @@ impl<'a> Parts<'a> {
         Self { encoded }
     }
 
-    /// The parts as they stand behind the body.
+    /// Returns the encoded parts, as they follow the body.
     pub fn encoded(self) -> &'a [u8] {
         self.encoded
     }
@@ -129,7 +129,7 @@ impl<'a> Parts<'a> {
 }
 
 impl Moved {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         Reader::new(parts.find(part::MOVED)?).i64("moved").ok().map(Self)
     }
@@ -141,7 +141,7 @@ impl Moved {
 }
 
 impl FieldAtFault {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let content = parts.find(part::FIELD_AT_FAULT)?;
         short_text(&mut Reader::new(content), "field_at_fault").ok().map(Self)
@@ -154,7 +154,7 @@ impl FieldAtFault {
 }
 
 impl Caller {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let octets: [u8; 16] = *parts.find(part::CALLER)?.first_chunk()?;
         Some(Self(Ipv6Addr::from(octets).to_canonical()))
@@ -171,7 +171,7 @@ impl Caller {
 }
 
 impl Watch {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         parts.find(part::WATCH).map(|_| Self)
     }
@@ -205,7 +205,7 @@ impl Offer {
     /// Longest text in bytes.
     pub const TEXT_MAX: usize = 8_192;
 
-    /// Reads it off a body's parts. `None` also for a kind that this version does not know.
+    /// Finds and decodes this part. `None` also for a kind that this version does not know.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let reader = &mut Reader::new(parts.find(part::OFFER)?);
         let kind = OfferKind::from_wire(reader.u8("kind").ok()?)?;
@@ -226,7 +226,7 @@ impl Offer {
 }
 
 impl OfferWallet {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         short_text(&mut Reader::new(parts.find(part::OFFER_WALLET)?), "wallet").ok().map(Self)
     }
@@ -238,7 +238,7 @@ impl OfferWallet {
 }
 
 impl RetryAdvice {
-    /// Reads it off a body's parts. `None` also for advice that this version does not know.
+    /// Finds and decodes this part. `None` also for advice that this version does not know.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         Self::from_wire(*parts.find(part::RETRY_ADVICE)?.first()?)
     }
@@ -250,7 +250,7 @@ impl RetryAdvice {
 }
 
 impl RefundOrigin {
-    /// Reads it off a body's parts. `None` also for an origin that this version does not know.
+    /// Finds and decodes this part. `None` also for an origin that this version does not know.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         Self::from_wire(*parts.find(part::REFUND_ORIGIN)?.first()?)
     }
@@ -265,7 +265,7 @@ impl RefundOrigin {
 const _: () = assert!(Offer::TEXT_MAX + 1_024 <= BODY_MAX);
 
 impl std::fmt::Debug for Offer {
-    /// Without the text.
+    /// Omits the text, which must never be logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Offer({} until {})", self.kind.name(), self.until_ms)
     }
@@ -290,15 +290,15 @@ mod tests {
         put_part(out, *kind, |out| out.extend_from_slice(content));
     }
 
-    fn strangers() -> impl Strategy<Value = Vec<(u8, Vec<u8>)>> {
+    fn other_parts() -> impl Strategy<Value = Vec<(u8, Vec<u8>)>> {
         let kind = prop_oneof![Just(part::OFFER), 4..=u8::MAX];
         vec((kind, vec(any::<u8>(), 0..60)), 0..5)
     }
 
     proptest! {
         #[test]
-        fn each_kind_is_found_in_any_order_among_strangers(
-            (before, between, behind) in (strangers(), strangers(), strangers()),
+        fn each_kind_is_found_in_any_order_among_other_parts(
+            (before, between, behind) in (other_parts(), other_parts(), other_parts()),
             moved: i64, field in "[a-z_.]{0,32}", moved_first: bool,
         ) {
             let moved = Moved(moved);
@@ -316,7 +316,7 @@ mod tests {
         }
 
         #[test]
-        fn what_came_whole_before_the_list_breaks_off_counts(
+        fn complete_parts_before_a_truncation_are_read(
             sent in vec((any::<u8>(), vec(any::<u8>(), 0..60)), 1..6), cut in 1..40_usize,
         ) {
             let mut out = Vec::new();
@@ -332,7 +332,7 @@ mod tests {
         }
 
         #[test]
-        fn noise_is_read_to_an_end(noise in vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_never_panic(noise in vec(any::<u8>(), 0..300)) {
             let parts = Parts::new(&noise);
             let read: usize = parts.iter().map(|(_, content)| content.len() + 3).sum();
             prop_assert!(read <= noise.len());
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_content_may_grow_and_one_that_is_too_short_is_none() {
+    fn extra_content_is_ignored_and_short_content_is_none() {
         let mut out = Vec::new();
         put(&mut out, &(part::MOVED, vec![5, 0, 0, 0, 0, 0, 0, 0, 99]));
         put(&mut out, &(part::FIELD_AT_FAULT, b"\x06amount and more".to_vec()));

@@ -11,9 +11,9 @@ wire_enum! {
     Unavailable: u8 {
         /// The channel is down.
         Down = 1,
-        /// It is drained, held or under maintenance.
+        /// The channel is drained, held or under maintenance.
         Drained = 2,
-        /// Its connections are busy.
+        /// The channel's connections are busy.
         Connections = 3,
         /// The site cannot sign more requests.
         Signing = 4,
@@ -31,7 +31,7 @@ wire_enum! {
 }
 
 impl Unavailable {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         Self::from_wire(*parts.find(part::UNAVAILABLE)?.first()?)
     }
@@ -47,7 +47,7 @@ impl Unavailable {
 pub struct Detail(pub String);
 
 impl Detail {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         Some(Self(str::from_utf8(parts.find(part::DETAIL)?).ok()?.to_owned()))
     }
@@ -63,7 +63,7 @@ impl Detail {
 pub struct RouteWallets(pub Vec<ShortText>);
 
 impl RouteWallets {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let mut reader = Reader::new(parts.find(part::ROUTE_WALLETS)?);
         Some(Self(std::iter::from_fn(|| short_text(&mut reader, "wallet").ok()).collect()))

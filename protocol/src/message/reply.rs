@@ -40,7 +40,7 @@ macro_rules! with_parts {
                 Self::read(&mut Reader::new(body))
             }
 
-            /// Reads a body and the parts behind it.
+            /// Reads a body and the parts after it.
             ///
             /// # Errors
             /// [`DecodeError`] naming the field at fault.
@@ -244,7 +244,7 @@ impl Ping {
         out.extend_from_slice(&self.token.to_le_bytes());
     }
 
-    /// The answer.
+    /// Builds the response to this ping.
     pub fn pong(&self, time_ms: u64) -> Pong {
         Pong { token: self.token, time_ms }
     }

@@ -1,4 +1,4 @@
-//! Bodies and canonical forms of the gateway's requests.
+//! Encodes and decodes the gateway's requests, and builds their canonical forms: the signed text.
 //!
 //! Decoding borrows from the frame and allocates nothing; encoding appends to
 //! the caller's buffer.
@@ -17,7 +17,7 @@ use crate::wire::{
 };
 
 impl<'a> Auth<'a> {
-    /// The unsigned request.
+    /// The authentication fields of an unsigned request.
     pub const NONE: Auth<'static> = Auth { key_id: 0, timestamp_ms: 0, nonce: 0, signature: &[] };
 
     pub(super) fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
@@ -74,7 +74,7 @@ impl OrderRef {
 #[derive(Clone, Copy, Default)]
 pub struct TimeDigits(());
 
-/// Reads a text that stands in a canonical form as it is.
+/// Reads a text that appears unescaped in the canonical form.
 fn signable_text<'a>(
     reader: &mut Reader<'a>,
     max: usize,
@@ -93,15 +93,15 @@ impl<'a> Pay<'a> {
     /// Reads a body.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     pub fn decode(body: &'a [u8]) -> Result<Self, DecodeError> {
         Self::decode_with_parts(body).map(|(request, _)| request)
     }
 
-    /// As [`Self::decode`], but also returns the parts after the last field. Nobody signs those.
+    /// As [`Self::decode`], but also returns the unsigned parts after the last field.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     #[inline]
     pub fn decode_with_parts(body: &'a [u8]) -> Result<(Self, Parts<'a>), DecodeError> {
         let reader = &mut Reader::new(body);
@@ -171,7 +171,7 @@ impl<'a> Pay<'a> {
         if self.client_ip != [0; 16] {
             form.hex(b"&client_ip=", &self.client_ip);
         }
-        form.word(b"&currency=", self.currency.bytes());
+        form.fixed(b"&currency=", self.currency.bytes());
         form.text(b"&device_id=", self.device_id);
         form.number(b"&key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
@@ -179,9 +179,9 @@ impl<'a> Pay<'a> {
         form.number(b"&nonce=", self.auth.nonce);
         form.text(b"&notify=", self.notify);
         match kind {
-            kind::AUTHORISE => form.word(b"&op=", *b"authorise"),
-            kind::LINK => form.word(b"&op=", *b"link"),
-            _ => form.word(b"&op=", *b"pay"),
+            kind::AUTHORISE => form.fixed(b"&op=", *b"authorise"),
+            kind::LINK => form.fixed(b"&op=", *b"link"),
+            _ => form.fixed(b"&op=", *b"pay"),
         }
         form.short(b"&out_trade_no=", self.out_trade_no.short());
         form.text(b"&payer_token=", self.payer_token);
@@ -202,7 +202,7 @@ impl<'a> Pay<'a> {
         crate::channel::first_half(&hash)
     }
 
-    /// For the switch's batches. Not part of the stable interface.
+    /// Writes the fingerprint's input, for batch hashing. Not part of the stable interface.
     #[doc(hidden)]
     #[inline]
     pub fn fingerprint_input(&self, mut write: impl FnMut(&[u8])) {
@@ -224,9 +224,9 @@ impl<'a> Pay<'a> {
     }
 }
 
-/// Writes `name=value` pairs joined by `&`; empty values are left out. Callers
-/// name the fields in dictionary order, each with its separators: the names are
-/// of constant size then, and no form begins with a field that may be left out.
+/// Writes a canonical form: `name=value` pairs joined by `&`, without empty values. Callers pass
+/// the fields in dictionary order, with the separators in the names, which therefore have a
+/// constant size. No form begins with an optional field.
 pub(super) struct Form<'a> {
     out: &'a mut Vec<u8>,
 }
@@ -239,7 +239,7 @@ impl<'a> Form<'a> {
 
     /// A value of constant size.
     #[inline]
-    pub(super) fn word<const N: usize, const M: usize>(&mut self, name: &[u8; N], value: [u8; M]) {
+    pub(super) fn fixed<const N: usize, const M: usize>(&mut self, name: &[u8; N], value: [u8; M]) {
         self.out.extend_from_slice(name);
         self.out.extend_from_slice(&value);
     }
@@ -299,15 +299,15 @@ impl<'a> OrderRequest<'a> {
     /// Reads a body.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     pub fn decode(body: &'a [u8]) -> Result<Self, DecodeError> {
         Self::decode_with_parts(body).map(|(request, _)| request)
     }
 
-    /// As [`Self::decode`], but also returns the parts after the last field. Nobody signs those.
+    /// As [`Self::decode`], but also returns the unsigned parts after the last field.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     #[inline]
     pub fn decode_with_parts(body: &'a [u8]) -> Result<(Self, Parts<'a>), DecodeError> {
         let reader = &mut Reader::new(body);
@@ -351,7 +351,7 @@ impl<'a> OrderRequest<'a> {
         form.text(b"&op=", op);
         form.order(&self.order);
         if self.refresh {
-            form.word(b"&refresh=", *b"1");
+            form.fixed(b"&refresh=", *b"1");
         }
         form.number(b"&timestamp=", self.auth.timestamp_ms);
         form.transaction(&self.order);
@@ -362,15 +362,15 @@ impl<'a> Refund<'a> {
     /// Reads a body.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     pub fn decode(body: &'a [u8]) -> Result<Self, DecodeError> {
         Self::decode_with_parts(body).map(|(request, _)| request)
     }
 
-    /// As [`Self::decode`], but also returns the parts after the last field. Nobody signs those.
+    /// As [`Self::decode`], but also returns the unsigned parts after the last field.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     #[inline]
     pub fn decode_with_parts(body: &'a [u8]) -> Result<(Self, Parts<'a>), DecodeError> {
         let reader = &mut Reader::new(body);
@@ -412,11 +412,11 @@ impl<'a> Refund<'a> {
     pub fn canonical(&self, out: &mut Vec<u8>) {
         let mut form = Form::new(out);
         form.number(b"amount=", self.amount.minor().unsigned_abs());
-        form.word(b"&currency=", self.currency.bytes());
+        form.fixed(b"&currency=", self.currency.bytes());
         form.number(b"&key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
         form.number(b"&nonce=", self.auth.nonce);
-        form.word(b"&op=", *b"refund");
+        form.fixed(b"&op=", *b"refund");
         form.short(b"&out_refund_no=", self.out_refund_no.short());
         form.order(&self.order);
         form.text(b"&reason=", self.reason);
@@ -429,15 +429,15 @@ impl<'a> QueryRefund<'a> {
     /// Reads a body.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     pub fn decode(body: &'a [u8]) -> Result<Self, DecodeError> {
         Self::decode_with_parts(body).map(|(request, _)| request)
     }
 
-    /// As [`Self::decode`], but also returns the parts after the last field. Nobody signs those.
+    /// As [`Self::decode`], but also returns the unsigned parts after the last field.
     ///
     /// # Errors
-    /// [`DecodeError`] with the code to answer and the field at fault.
+    /// [`DecodeError`] with the code to respond with and the field at fault.
     #[inline]
     pub fn decode_with_parts(body: &'a [u8]) -> Result<(Self, Parts<'a>), DecodeError> {
         let reader = &mut Reader::new(body);
@@ -471,7 +471,7 @@ impl<'a> QueryRefund<'a> {
         form.number(b"key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
         form.number(b"&nonce=", self.auth.nonce);
-        form.word(b"&op=", *b"query_refund");
+        form.fixed(b"&op=", *b"query_refund");
         form.short(b"&out_refund_no=", self.out_refund_no.short());
         form.order(&self.order);
         form.number(b"&timestamp=", self.auth.timestamp_ms);

@@ -6,14 +6,14 @@ use crate::id::ShortText;
 use crate::wire::{Reader, put_short, put_text, short_text};
 
 /// The longest OAuth code or openid.
-const WORD_MAX: usize = 128;
+const TOKEN_MAX: usize = 128;
 
 /// An application in which a merchant's account accepts openids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageApp {
     /// Its appid.
     pub appid: ShortText,
-    /// The `mchid` whose keys include its AppSecret; empty: the sites have none.
+    /// The `mchid` whose keys include its AppSecret, or empty if the sites have none.
     pub account: ShortText,
     /// Whether the account's channel is healthy.
     pub is_up: bool,
@@ -25,10 +25,10 @@ pub struct PageApp {
 pub struct PageApps(pub Vec<PageApp>);
 
 impl PageApps {
-    /// Further ones are not sent, so that the response fits a frame.
+    /// Further applications are not sent, so that the response fits a frame.
     const MAX: usize = 128;
 
-    /// Reads them off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
         let reader = &mut Reader::new(parts.find(part::PAGE_APPS)?);
         let apps = (0..reader.u8("apps").ok()?).map(|_| {
@@ -69,7 +69,7 @@ pub struct OAuthCode<'a> {
 impl<'a> OAuthCode<'a> {
     /// Whether a text can be a code or an openid. Such a text needs no escaping in a URL.
     pub fn is_word(text: &str) -> bool {
-        (1..=WORD_MAX).contains(&text.len())
+        (1..=TOKEN_MAX).contains(&text.len())
             && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     }
 
@@ -80,7 +80,7 @@ impl<'a> OAuthCode<'a> {
     pub fn decode(body: &'a [u8]) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body);
         let (account, appid) = (short_text(reader, "account")?, short_text(reader, "appid")?);
-        let code = word(reader.text(WORD_MAX, "code")?).ok_or(DecodeError::invalid("code"))?;
+        let code = url_safe(reader.text(TOKEN_MAX, "code")?).ok_or(DecodeError::invalid("code"))?;
         Ok(Self { account, appid, code })
     }
 
@@ -97,9 +97,9 @@ impl<'a> OAuthCode<'a> {
 pub struct Openid(pub String);
 
 impl Openid {
-    /// Reads it off a body's parts.
+    /// Finds and decodes this part.
     pub fn of(parts: Parts<'_>) -> Option<Self> {
-        Some(Self(word(parts.find(part::OPENID)?)?.to_owned()))
+        Some(Self(url_safe(parts.find(part::OPENID)?)?.to_owned()))
     }
 
     /// Appends the part to a body.
@@ -133,7 +133,7 @@ impl DomainToken {
     }
 }
 
-fn word(bytes: &[u8]) -> Option<&str> {
+fn url_safe(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|it| OAuthCode::is_word(it))
 }
 

@@ -12,15 +12,15 @@ use crate::wire::{Reader, amount, currency, mch_id, put_short, put_text, wire_bo
 pub struct Share<'a> {
     /// The merchant.
     pub mch_id: MchId,
-    /// Which payment.
+    /// The payment.
     pub order: OrderRef,
-    /// The merchant's ID for it. No refund of the payment may have the same.
+    /// The merchant's ID of the share. It must differ from the payment's refund IDs.
     pub out_share_no: OutRefundNo,
     /// `None` finishes sharing, which unfreezes the rest.
     pub payout: Option<Payout<'a>>,
     /// Free text, at most 80 bytes.
     pub description: &'a [u8],
-    /// How long the caller waits, milliseconds; 0: the server's bound.
+    /// How long the caller waits in milliseconds, or 0 for the server's limit.
     pub wait_ms: u32,
     /// Signature data.
     pub auth: Auth<'a>,
@@ -31,7 +31,7 @@ pub struct Share<'a> {
 pub struct Payout<'a> {
     /// Amount to pay.
     pub amount: Amount,
-    /// Must be the payment's.
+    /// The currency, which must be the payment's.
     pub currency: Currency,
     /// Who gets it.
     pub receiver: Receiver<'a>,
@@ -42,7 +42,7 @@ pub struct Payout<'a> {
 pub struct Receiver<'a>(&'a str);
 
 impl<'a> Receiver<'a> {
-    /// The length of the longest one, in bytes.
+    /// The maximum length, in bytes.
     pub const MAX: usize = 84;
 
     /// At WeChat Pay, `TYPE` is `MERCHANT_ID`, `PERSONAL_OPENID` or `PERSONAL_SUB_OPENID`, and
@@ -130,19 +130,19 @@ impl<'a> Share<'a> {
         match &self.payout {
             Some(payout) => {
                 form.number(b"amount=", payout.amount.minor().unsigned_abs());
-                form.word(b"&currency=", payout.currency.bytes());
+                form.fixed(b"&currency=", payout.currency.bytes());
                 form.text(b"&description=", self.description);
             }
-            None if self.description.is_empty() => form.word(b"finish=", *b"1"),
+            None if self.description.is_empty() => form.fixed(b"finish=", *b"1"),
             None => {
                 form.text(b"description=", self.description);
-                form.word(b"&finish=", *b"1");
+                form.fixed(b"&finish=", *b"1");
             }
         }
         form.number(b"&key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
         form.number(b"&nonce=", self.auth.nonce);
-        form.word(b"&op=", *b"share");
+        form.fixed(b"&op=", *b"share");
         form.short(b"&out_share_no=", self.out_share_no.short());
         form.order(&self.order);
         form.text(b"&receiver=", self.payout.map_or("", |payout| payout.receiver.0).as_bytes());
@@ -159,7 +159,7 @@ impl QueryRefund<'_> {
         form.number(b"key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
         form.number(b"&nonce=", self.auth.nonce);
-        form.word(b"&op=", *b"query_share");
+        form.fixed(b"&op=", *b"query_share");
         form.short(b"&out_share_no=", self.out_refund_no.short());
         form.order(&self.order);
         form.number(b"&timestamp=", self.auth.timestamp_ms);

@@ -1,4 +1,4 @@
-//! What a gateway reports about the events that it cannot pass on.
+//! A gateway's report of the events that it cannot deliver to webhooks.
 
 use super::{Parts, Ping, part, put_part};
 use crate::frame::BODY_MAX;
@@ -6,8 +6,8 @@ use crate::id::ShortText;
 use crate::wire::{Reader, put_short, short_text};
 use std::time::Duration;
 
-/// The webhooks that take nothing while events wait for them ([`part::STALLED`], after a ping's
-/// token). The site raises an alarm when a report lasts.
+/// The webhooks that accept nothing while events wait for them ([`part::STALLED`], after a ping's
+/// token). The site raises an alarm when a report persists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stalled {
     webhooks: Vec<ShortText>,
@@ -15,11 +15,11 @@ pub struct Stalled {
 }
 
 impl Stalled {
-    /// Most webhooks of a report.
+    /// The maximum number of webhooks in a report.
     pub const WEBHOOKS_MAX: usize = 255;
     /// How often a gateway repeats its report.
     pub const REPEAT: Duration = Duration::from_secs(1);
-    /// How long a site believes a report.
+    /// How long a report stays valid at a site.
     pub const LIFE: Duration = Duration::from_secs(5);
 
     /// A report of the first [`Self::WEBHOOKS_MAX`] names.
@@ -37,7 +37,7 @@ impl Stalled {
         self.uncovered
     }
 
-    /// Reads it off a ping's body.
+    /// Reads it from a ping's body.
     pub fn of_ping(body: &[u8]) -> Option<Self> {
         let ping = &mut Reader::new(body);
         ping.u64("token").ok()?;

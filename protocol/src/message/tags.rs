@@ -1,16 +1,16 @@
-//! The tags of a payment: pairs of [free texts](crate::text), in rising order of name.
+//! The tags of a payment: pairs of [free texts](crate::text), in ascending order of name.
 
 use super::{DecodeError, Tags};
 use crate::text::{self, TAG_NAME_MAX, TAG_VALUE_MAX, is_free, is_plain};
 use crate::wire::{Reader, put_text};
 use std::borrow::Cow;
 
-/// Most tags of a payment.
+/// The maximum number of tags of a payment.
 pub const TAGS_MAX: u8 = 12;
 
 impl<'a> Tags<'a> {
-    /// Reads and checks `count` pairs of free texts: names of 1-32 bytes in strictly rising order,
-    /// values of at most 128.
+    /// Reads and checks `count` pairs of free texts: names of 1-32 bytes in strictly ascending
+    /// order, values of at most 128.
     pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let count = reader.u8("tags")?;
         if count > TAGS_MAX {
@@ -31,8 +31,8 @@ impl<'a> Tags<'a> {
     }
 
     /// Encodes pairs for [`Pay::tags`](super::Pay::tags) from texts as people write them, in any
-    /// script and order. `None`: there are too many, a name is empty or repeated, or a text is
-    /// [too long](text::encode).
+    /// script and order. Returns `None` if there are too many, a name is empty or repeated, or a
+    /// text is [too long](text::encode).
     pub fn from_texts(pairs: &[(&str, &str)], buffer: &'a mut Vec<u8>) -> Option<Self> {
         let encode = |(name, value): &(&str, &str)| {
             Some((text::encode(name, TAG_NAME_MAX)?, text::encode(value, TAG_VALUE_MAX)?))
@@ -42,8 +42,8 @@ impl<'a> Tags<'a> {
         Self::write(&pairs, buffer)
     }
 
-    /// As [`Self::from_texts`], from pairs that are in the plain form already. `None` also when they
-    /// are not in rising order of name, or a text is not [plain](is_plain).
+    /// As [`Self::from_texts`], from pairs that are in the plain form already. `None` also when
+    /// they are not in ascending order of name, or a text is not [plain](is_plain).
     pub fn build(pairs: &[(&str, &str)], buffer: &'a mut Vec<u8>) -> Option<Self> {
         Self::write(pairs, buffer).filter(Self::is_plain)
     }
@@ -64,8 +64,8 @@ impl<'a> Tags<'a> {
         out.extend_from_slice(self.encoded);
     }
 
-    /// Appends them for a reader that takes only plain forms. A value is cut to what fits, and a
-    /// tag whose name does not fit is left out.
+    /// Appends the tags for a reader that accepts only plain forms. A value is cut to what fits,
+    /// and a tag whose name does not fit is left out.
     pub(crate) fn encode_plain(&self, out: &mut Vec<u8>) {
         let plain = |wire: &[u8], max| match is_plain(wire) {
             true => (wire.to_vec(), true),
@@ -86,7 +86,7 @@ impl<'a> Tags<'a> {
         }
     }
 
-    /// The pairs in their wire form, in rising order of name.
+    /// The pairs in their wire form, in ascending order of name.
     pub fn pairs(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let mut reader = Reader::new(self.encoded);
         std::iter::from_fn(move || {
@@ -97,7 +97,7 @@ impl<'a> Tags<'a> {
         })
     }
 
-    /// The pairs as they were written.
+    /// The decoded pairs, as the merchant wrote them.
     pub fn texts(&self) -> impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)> + use<'a> {
         self.pairs().map(|(name, value)| (text::decode(name), text::decode(value)))
     }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_any_script_come_back_as_they_were_written() {
+    fn texts_of_any_script_round_trip() {
         let subject = "星".repeat(42) + "ab";
         let written = [("店", "A&B=1%"), ("subject", subject.as_str()), ("收银台编号", "a\r\nb")];
         let mut buffer = Vec::new();

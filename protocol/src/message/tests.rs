@@ -27,8 +27,8 @@ fn order_strategy() -> impl Strategy<Value = OrderRef> {
     ]
 }
 
-/// Every prefix is truncated or refused, never a panic, and never the message;
-/// a longer body is the same message.
+/// Checks that no prefix of a body panics or decodes as the message, and that trailing bytes are
+/// ignored.
 fn prefixes_and_extensions(
     body: &[u8],
     mut decode: impl FnMut(&[u8]) -> Result<String, DecodeError>,
@@ -44,7 +44,7 @@ fn prefixes_and_extensions(
 
 proptest! {
     #[test]
-    fn pay_reads_back(
+    fn pay_round_trips(
         (mch, no, expire, amount) in (
             "[0-9A-Za-z_-]{1,32}", "[0-9A-Za-z_|*-]{1,32}", any::<u64>(), 1..=Amount::MAX),
         (payer, device, notify) in ("[ -%'-<>-~]{0,128}", "[ -%'-<>-~]{0,64}", "[ -%'-<>-~]{0,64}"),
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn order_requests_read_back(
+    fn order_requests_round_trip(
         mch in "[0-9A-Za-z_-]{1,32}", order in order_strategy(), refresh: bool, wait_ms: u32,
         who in auth_strategy(),
     ) {
@@ -99,7 +99,7 @@ proptest! {
     }
 
     #[test]
-    fn refunds_read_back(
+    fn refunds_round_trip(
         mch in "[0-9A-Za-z_-]{1,32}", order in order_strategy(), no in "[0-9A-Za-z_|*-]{1,32}",
         amount in 1..=Amount::MAX, reason in "[ -%'-<>-~]{0,80}", wait_ms: u32, who in auth_strategy(),
     ) {
@@ -126,7 +126,7 @@ proptest! {
     }
 
     #[test]
-    fn replies_read_back(
+    fn replies_round_trip(
         (code, reason, state, refund_state) in (
             0..Code::ALL.len(), 0..Reason::ALL.len(), 0..OrderState::ALL.len(),
             0..RefundState::ALL.len()),
@@ -160,7 +160,7 @@ proptest! {
     }
 
     #[test]
-    fn events_read_back(
+    fn events_round_trip(
         numbers in any::<(u64, u32, i64, u64)>(), state in 0..OrderState::ALL.len(),
         refund_state in 0..RefundState::ALL.len(), refund_no in "[0-9A-Za-z_|*-]{0,32}",
     ) {
@@ -200,7 +200,7 @@ proptest! {
     }
 
     #[test]
-    fn leaders_read_back(
+    fn leaders_round_trip(
         entries in proptest::collection::vec((any::<u16>(), 1..=u8::MAX, 1..=u64::MAX), 0..40),
     ) {
         let leader = |&(shard, site, term): &(u16, u8, u64)| Leader { shard, site, term };
@@ -216,7 +216,7 @@ proptest! {
     }
 
     #[test]
-    fn control_messages_read_back(a: u64, b: u64, c: u32, d in 1..u16::MAX, e: u8, f: u8) {
+    fn control_messages_round_trip(a: u64, b: u64, c: u32, d in 1..u16::MAX, e: u8, f: u8) {
         let mut body = Vec::new();
         let hello = Hello { in_flight_max: c, shards: d, site: e, sites: f, time_ms: a, cluster: b };
         hello.encode(&mut body);
@@ -265,7 +265,7 @@ fn pay_body() -> Vec<u8> {
 }
 
 #[test]
-fn refused_pays_name_code_and_field() {
+fn rejected_pays_name_code_and_field() {
     let with = |at: usize, value: u8| {
         let mut body = pay_body();
         body[at] = value;
@@ -289,7 +289,7 @@ fn refused_pays_name_code_and_field() {
 }
 
 #[test]
-fn tags_out_of_order_or_twice_are_refused() {
+fn tags_out_of_order_or_twice_are_rejected() {
     let mut buffer = Vec::new();
     for pairs in [
         &[("b", "1"), ("a", "2")][..],
@@ -411,7 +411,7 @@ fn fingerprint_covers_the_content_and_only_it() {
 /// A text of 256 bytes or more must neither panic nor wrap its length modulo 256, which would shift
 /// all following fields.
 #[test]
-fn a_field_beyond_its_limit_is_refused_by_every_reader() {
+fn a_field_beyond_its_limit_is_rejected_by_every_reader() {
     let plain = Pay {
         mch_id: MchId::parse(b"m-1").unwrap(),
         out_trade_no: OutTradeNo::parse(b"no-1").unwrap(),
@@ -466,9 +466,9 @@ fn a_field_beyond_its_limit_is_refused_by_every_reader() {
         let long = String::from_utf8(text.clone()).unwrap();
         assert!(Tags::build(&[("name", &long)], &mut Vec::new()).is_none());
         assert!(Tags::build(&[(&long, "")], &mut Vec::new()).is_none());
-        let told = ErrorFrame { code: Code::UnknownKind, retry_after_ms: 0, detail: &text };
+        let reply = ErrorFrame { code: Code::UnknownKind, retry_after_ms: 0, detail: &text };
         let mut frame = Vec::new();
-        told.encode_frame(1, &mut frame);
+        reply.encode_frame(1, &mut frame);
         assert_eq!(ErrorFrame::decode(&frame[16..]).unwrap().detail.len(), 128);
     }
 }
@@ -495,7 +495,7 @@ fn numbers_of_every_length_are_written_in_decimal() {
 }
 
 #[test]
-fn leaders_are_refused_as_a_whole() {
+fn leaders_are_rejected_as_a_whole() {
     let entry = Leader { shard: 3, site: 1, term: 1 };
     let mut frame = Vec::new();
     Leaders::encode_frame(&vec![entry; LEADERS_MAX + 1], 0, &mut frame);

@@ -31,7 +31,7 @@ pub struct DeliveryAttempt {
     pub at_ms: u64,
     /// How long it took.
     pub duration_ms: u32,
-    /// The HTTP status; 0: there was no response.
+    /// The HTTP status, or 0 if there was no response.
     pub status: u16,
     /// How it ended.
     pub result: DeliveryResult,

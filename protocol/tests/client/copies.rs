@@ -21,7 +21,7 @@ fn ignoring_the_first_request() -> Cluster {
     Cluster::start(vec![Box::new(script.clone()), Box::new(script)])
 }
 
-/// Pays, applies `fault` to the index of the site that keeps the request, and expects the other
+/// Pays, applies `fault` to the index of the site that holds the request, and expects the other
 /// site's response before the request's wait ends.
 async fn fails_over(cluster: &Cluster, client: &Client, fault: impl FnOnce(usize)) {
     let (pay, signer) = (Pay { wait_ms: WAIT_MS, ..pay() }, signer());
@@ -31,7 +31,7 @@ async fn fails_over(cluster: &Cluster, client: &Client, fault: impl FnOnce(usize
         fault(first);
         [2, 1][first]
     };
-    let paying = timeout(WITHIN / 4, client.pay(&pay, &signer, WITHIN));
+    let paying = timeout(TIMEOUT / 4, client.pay(&pay, &signer, TIMEOUT));
     let (reply, other) = tokio::join!(paying, fault);
     assert_eq!(reply, Ok(Ok(paid(other))));
 }
@@ -49,10 +49,10 @@ async fn a_slow_provider_causes_no_copies() {
         cluster.sites.iter().for_each(|site| site.release.notify_waiters());
     };
     let (paid, refunded, closed, queried, ()) = tokio::join!(
-        client.pay(&pay, &signer, WITHIN),
-        client.refund(&refund, &signer, WITHIN),
-        client.close(&order, &signer, WITHIN),
-        client.watch(&order, &signer, WITHIN),
+        client.pay(&pay, &signer, TIMEOUT),
+        client.refund(&refund, &signer, TIMEOUT),
+        client.close(&order, &signer, TIMEOUT),
+        client.watch(&order, &signer, TIMEOUT),
         provider,
     );
     assert!(paid.is_ok() && refunded.is_ok() && closed.is_ok() && queried.is_ok());
@@ -72,7 +72,7 @@ async fn a_silent_connection_ends_the_wait() {
 async fn a_new_leader_ends_the_wait_at_a_forwarding_site() {
     let cluster = ignoring_the_first_request();
     let client = eager_client(&cluster, cluster.config()).await;
-    let elect_other = |first: usize| cluster.sites[1 - first].tell_leader([2, 1][first], 5);
+    let elect_other = |first: usize| cluster.sites[1 - first].announce_leader([2, 1][first], 5);
     fails_over(&cluster, &client, elect_other).await;
 }
 

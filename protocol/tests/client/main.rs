@@ -1,5 +1,5 @@
 //! Tests the gateway client against scripted sites. They do what the real server never does on
-//! purpose: stay silent, drop connections, refuse at one site only, and send invalid frames. Built
+//! purpose: stay silent, drop connections, reject at one site only, and send invalid frames. Built
 //! with the feature `client`, as in `cargo test --workspace`.
 
 mod copies;
@@ -15,13 +15,13 @@ use protocol::message::{
 };
 use protocol::money::{Amount, Currency};
 use protocol::sign::{MerchantKey, SigningKey};
-use site::{Act, Authority, Cluster, Script, always, event, paid, refunded, until};
+use site::{Act, Ca, Cluster, Script, always, event, paid, refunded, until};
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// A deadline or a silence that a test waits for.
 const SHORT: Duration = Duration::from_millis(200);
 
@@ -74,7 +74,7 @@ fn signer() -> Signer {
 async fn pay_at(script: Script) -> (Result<protocol::message::OrderReply, ClientError>, Cluster) {
     let cluster = Cluster::start(vec![script]);
     let client = cluster.client().await;
-    (client.pay(&pay(), &signer(), WITHIN).await, cluster)
+    (client.pay(&pay(), &signer(), TIMEOUT).await, cluster)
 }
 
 fn assert_same_bytes(bodies: &[Vec<u8>]) {
@@ -82,39 +82,39 @@ fn assert_same_bytes(bodies: &[Vec<u8>]) {
 }
 
 #[tokio::test]
-async fn every_request_is_answered() {
+async fn every_request_gets_a_response() {
     let cluster = Cluster::start(vec![always(Act::Done)]);
     let client = cluster.client().await;
     assert_eq!(client.sites(), [Ok(1)]);
     let signer = signer();
-    assert_eq!(client.pay(&pay(), &signer, WITHIN).await, Ok(paid(1)));
+    assert_eq!(client.pay(&pay(), &signer, TIMEOUT).await, Ok(paid(1)));
     for reference in [by_no(), OrderRef::TransactionId(TransactionId::new(1, 2))] {
-        assert_eq!(client.query(&order(reference), &signer, WITHIN).await, Ok(paid(1)));
+        assert_eq!(client.query(&order(reference), &signer, TIMEOUT).await, Ok(paid(1)));
     }
-    assert_eq!(client.close(&order(by_no()), &signer, WITHIN).await, Ok(paid(1)));
-    assert_eq!(client.reverse(&order(by_no()), &signer, WITHIN).await, Ok(paid(1)));
-    assert_eq!(client.refund(&refund(), &signer, WITHIN).await, Ok(refunded()));
+    assert_eq!(client.close(&order(by_no()), &signer, TIMEOUT).await, Ok(paid(1)));
+    assert_eq!(client.reverse(&order(by_no()), &signer, TIMEOUT).await, Ok(paid(1)));
+    assert_eq!(client.refund(&refund(), &signer, TIMEOUT).await, Ok(refunded()));
     let Refund { mch_id, order, out_refund_no, auth, .. } = refund();
     let query = QueryRefund { mch_id, order, out_refund_no, auth };
-    assert_eq!(client.query_refund(&query, &signer, WITHIN).await, Ok(refunded()));
-    assert_eq!(client.ping(42, WITHIN).await.unwrap().token, 42);
+    assert_eq!(client.query_refund(&query, &signer, TIMEOUT).await, Ok(refunded()));
+    assert_eq!(client.ping(42, TIMEOUT).await.unwrap().token, 42);
     assert_eq!(cluster.sites[0].requests().len(), 7);
 
     let clone = client.clone();
-    assert!(client.shutdown(WITHIN).await);
-    assert_eq!(clone.ping(43, WITHIN).await, Err(ClientError::ShutDown));
+    assert!(client.shutdown(TIMEOUT).await);
+    assert_eq!(clone.ping(43, TIMEOUT).await, Err(ClientError::ShutDown));
     until(|| cluster.sites[0].was_closed_with(CloseCode::Normal)).await;
 }
 
 #[tokio::test]
 async fn a_field_at_fault_is_shown() {
-    let cluster = Cluster::start(vec![always(Act::Refuse(Code::InvalidField, 0))]);
+    let cluster = Cluster::start(vec![always(Act::Reject(Code::InvalidField, 0))]);
     let client = cluster.client().await;
-    let told = client.pay_with_parts(&pay(), &signer(), WITHIN).await.unwrap();
-    assert_eq!(told.reply.code, Code::InvalidField);
-    let field = FieldAtFault::of(told.parts()).map(|field| field.0.to_string());
+    let response = client.pay_with_parts(&pay(), &signer(), TIMEOUT).await.unwrap();
+    assert_eq!(response.reply.code, Code::InvalidField);
+    let field = FieldAtFault::of(response.parts()).map(|field| field.0.to_string());
     assert_eq!(field.as_deref(), Some("payer_token"));
-    assert_eq!(client.pay(&pay(), &signer(), WITHIN).await, Ok(told.reply));
+    assert_eq!(client.pay(&pay(), &signer(), TIMEOUT).await, Ok(response.reply));
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn both_algorithms_and_second_signatures_verify() {
         Signer::certificate(),
     ];
     for signer in &signers {
-        client.pay(&pay(), signer, WITHIN).await.unwrap();
+        client.pay(&pay(), signer, TIMEOUT).await.unwrap();
     }
     let bodies = cluster.sites[0].requests();
     let mut seen = Vec::new();
@@ -155,20 +155,20 @@ async fn many_requests_share_the_streams() {
     let config = ClientConfig { in_flight_max: 50, ..cluster.config() };
     let client = cluster.client_with(config).await;
     let mut tasks = tokio::task::JoinSet::new();
-    for number in 0..50 {
+    for n in 0..50 {
         let client = client.clone();
         tasks.spawn(async move {
-            let out_trade_no = OutTradeNo::parse(format!("no-{number}").as_bytes()).unwrap();
-            client.pay(&Pay { out_trade_no, ..pay() }, &signer(), WITHIN).await
+            let out_trade_no = OutTradeNo::parse(format!("no-{n}").as_bytes()).unwrap();
+            client.pay(&Pay { out_trade_no, ..pay() }, &signer(), TIMEOUT).await
         });
     }
     let replies = tasks.join_all().await;
     assert!(replies.iter().all(|reply| *reply == Ok(paid(1))));
 }
 
-/// Only the leader notice can cause the resend: the silence timeout is far longer.
+/// Only the LEADER frame can cause the resend: the silence timeout is far longer.
 #[tokio::test]
-async fn what_is_open_at_an_old_leader_goes_to_the_one_that_is_told() {
+async fn requests_pending_at_an_old_leader_go_to_the_announced_one() {
     let dead = Arc::new(AtomicBool::new(false));
     let dies = Arc::clone(&dead);
     let script = move |_| if dies.load(Ordering::Acquire) { Act::Silent } else { Act::Done };
@@ -176,46 +176,46 @@ async fn what_is_open_at_an_old_leader_goes_to_the_one_that_is_told() {
     let client = cluster.client().await;
     let [first, second] = &cluster.sites[..] else { panic!() };
     let signer = signer();
-    let pay = |number: u32| {
-        let number = format!("no-{number}");
-        let pay = Pay { out_trade_no: OutTradeNo::parse(number.as_bytes()).unwrap(), ..pay() };
+    let pay = |n: u32| {
+        let n = format!("no-{n}");
+        let pay = Pay { out_trade_no: OutTradeNo::parse(n.as_bytes()).unwrap(), ..pay() };
         let (client, signer) = (&client, &signer);
-        async move { client.pay(&pay, signer, WITHIN).await.unwrap() }
+        async move { client.pay(&pay, signer, TIMEOUT).await.unwrap() }
     };
-    // Find a number that goes to site 2 while no leader is known.
-    let mut number = 0;
-    while pay(number).await != paid(2) {
-        number += 1;
+    // Find an order ID that goes to site 2 while no leader is known.
+    let mut n = 0;
+    while pay(n).await != paid(2) {
+        n += 1;
     }
-    first.tell_leader(1, 4);
-    while pay(number).await != paid(1) {}
+    first.announce_leader(1, 4);
+    while pay(n).await != paid(1) {}
     dead.store(true, Ordering::Release);
     let before = first.requests().len();
-    let takeover = async {
+    let failover = async {
         until(|| first.requests().len() > before).await;
-        second.tell_leader(2, 5);
+        second.announce_leader(2, 5);
     };
-    let (reply, ()) = tokio::join!(pay(number), takeover);
+    let (reply, ()) = tokio::join!(pay(n), failover);
     assert_eq!(reply, paid(2));
     let copies = [first.requests().pop().unwrap(), second.requests().pop().unwrap()];
     assert_same_bytes(&copies);
     // Site 1 lags and still announces itself as the leader.
-    first.tell_leader(1, 4);
+    first.announce_leader(1, 4);
     for _ in 0..8 {
-        assert_eq!(pay(number).await, paid(2));
+        assert_eq!(pay(n).await, paid(2));
     }
 }
 
 #[tokio::test]
-async fn a_silent_site_is_passed_over_with_the_same_bytes() {
+async fn a_silent_site_is_bypassed_with_the_same_bytes() {
     let cluster = Cluster::start(vec![always(Act::Silent), always(Act::Done)]);
     let config = ClientConfig { resend_after: SHORT, ..cluster.config() };
     let client = cluster.client_with(config).await;
-    for number in ["no-1", "no-2", "no-3", "no-4"] {
-        let out_trade_no = OutTradeNo::parse(number.as_bytes()).unwrap();
-        // Whichever site is asked first, the answer can only come from the second.
+    for order_id in ["no-1", "no-2", "no-3", "no-4"] {
+        let out_trade_no = OutTradeNo::parse(order_id.as_bytes()).unwrap();
+        // Whichever site gets the request first, only the second can respond.
         let pay = Pay { out_trade_no, ..pay() };
-        assert_eq!(client.pay(&pay, &signer(), WITHIN).await, Ok(paid(2)));
+        assert_eq!(client.pay(&pay, &signer(), TIMEOUT).await, Ok(paid(2)));
         let all: Vec<_> = cluster.sites.iter().flat_map(|site| site.requests()).collect();
         let copies = |body: &&Vec<u8>| Pay::decode(body).unwrap().out_trade_no == out_trade_no;
         assert_same_bytes(&all.iter().filter(copies).cloned().collect::<Vec<_>>());
@@ -248,12 +248,12 @@ async fn a_silent_connection_ranks_last_until_it_recovers() {
     let mut config = cluster.config();
     let cut = relay(&mut config.sites[0]).await;
     let client = cluster.client_with(config).await;
-    cluster.sites[1].tell_leader(1, 4);
+    cluster.sites[1].announce_leader(1, 4);
     for (is_cut, site) in [(false, 1), (true, 2), (false, 1)] {
         cut.store(is_cut, Ordering::Release);
         let served =
             async { while client.pay(&pay(), &signer(), SHORT).await != Ok(paid(site)) {} };
-        tokio::time::timeout(WITHIN, served).await.unwrap();
+        tokio::time::timeout(TIMEOUT, served).await.unwrap();
         assert_eq!(client.sites(), [Ok(1), Ok(2)]);
     }
 }
@@ -264,12 +264,12 @@ async fn an_unwanted_request_is_sent_once() {
     for (first, outcome) in [
         (Act::Done, Ok(paid(1))),
         (Act::Drop, unknown(None)),
-        (Act::Refuse(Code::NoLeader, 0), unknown(Some(Code::NoLeader))),
+        (Act::Reject(Code::NoLeader, 0), unknown(Some(Code::NoLeader))),
     ] {
         let script = move |count| if count == 1 { first } else { Act::Done };
         let cluster = Cluster::start(vec![Box::new(script)]);
         let client = cluster.client().await.retrying_while(|| false);
-        assert_eq!(client.pay(&pay(), &signer(), WITHIN).await, outcome);
+        assert_eq!(client.pay(&pay(), &signer(), TIMEOUT).await, outcome);
         assert_eq!(cluster.sites[0].requests().len(), 1);
     }
 }
@@ -277,8 +277,8 @@ async fn an_unwanted_request_is_sent_once() {
 #[tokio::test]
 async fn a_lost_connection_is_replaced_and_the_same_bytes_sent_again() {
     let script = |count| if count < 3 { Act::Drop } else { Act::Done };
-    let (asked, cluster) = pay_at(Box::new(script)).await;
-    assert_eq!(asked, Ok(paid(1)));
+    let (result, cluster) = pay_at(Box::new(script)).await;
+    assert_eq!(result, Ok(paid(1)));
     let bodies = cluster.sites[0].requests();
     assert_eq!(bodies.len(), 3);
     assert_same_bytes(&bodies);
@@ -288,37 +288,37 @@ async fn a_lost_connection_is_replaced_and_the_same_bytes_sent_again() {
 async fn a_restarted_site_is_found_again() {
     let mut cluster = Cluster::start(vec![always(Act::Done)]);
     let client = cluster.client().await;
-    assert_eq!(client.pay(&pay(), &signer(), WITHIN).await, Ok(paid(1)));
+    assert_eq!(client.pay(&pay(), &signer(), TIMEOUT).await, Ok(paid(1)));
     cluster.restart(0).await;
-    assert_eq!(client.pay(&pay(), &signer(), WITHIN).await, Ok(paid(1)));
+    assert_eq!(client.pay(&pay(), &signer(), TIMEOUT).await, Ok(paid(1)));
 }
 
 #[tokio::test]
-async fn no_answer_by_the_deadline_is_an_unknown_outcome() {
+async fn no_response_by_the_deadline_is_an_unknown_outcome() {
     let cluster = Cluster::start(vec![always(Act::Silent)]);
     let config = ClientConfig { resend_after: SHORT / 10, ..cluster.config() };
     let client = cluster.client_with(config).await;
-    let asked = client.pay(&pay(), &signer(), SHORT).await;
-    assert_eq!(asked, Err(ClientError::OutcomeUnknown { last: None }));
-    assert!(asked.unwrap_err().may_have_acted());
+    let result = client.pay(&pay(), &signer(), SHORT).await;
+    assert_eq!(result, Err(ClientError::OutcomeUnknown { last: None }));
+    assert!(result.unwrap_err().may_have_acted());
     // One connection, one copy: streams do not lose frames.
     until(|| !cluster.sites[0].requests().is_empty()).await;
     assert_eq!(cluster.sites[0].requests().len(), 1);
     // A query changes nothing.
-    let asked = client.query(&order(by_no()), &signer(), SHORT).await;
-    assert_eq!(asked, Err(ClientError::NoAnswer));
-    assert!(!asked.unwrap_err().may_have_acted());
+    let result = client.query(&order(by_no()), &signer(), SHORT).await;
+    assert_eq!(result, Err(ClientError::NoAnswer));
+    assert!(!result.unwrap_err().may_have_acted());
 }
 
 #[tokio::test]
 async fn a_leader_hint_is_followed_and_remembered() {
-    let refuse = Act::Refuse(Code::NotLeader, 2);
-    let cluster = Cluster::start(vec![always(refuse), always(Act::Done)]);
+    let reject = Act::Reject(Code::NotLeader, 2);
+    let cluster = Cluster::start(vec![always(reject), always(Act::Done)]);
     let client = cluster.client().await;
-    for number in 0..8 {
-        let out_trade_no = OutTradeNo::parse(format!("no-{number}").as_bytes()).unwrap();
+    for n in 0..8 {
+        let out_trade_no = OutTradeNo::parse(format!("no-{n}").as_bytes()).unwrap();
         let pay = Pay { out_trade_no, ..pay() };
-        assert_eq!(client.pay(&pay, &signer(), WITHIN).await, Ok(paid(2)));
+        assert_eq!(client.pay(&pay, &signer(), TIMEOUT).await, Ok(paid(2)));
     }
     // Only the first request went to the follower. Its copy at the leader is identical.
     let passed_on = cluster.sites[0].requests();
@@ -327,77 +327,77 @@ async fn a_leader_hint_is_followed_and_remembered() {
 }
 
 #[tokio::test]
-async fn without_a_leader_the_same_site_is_asked_again() {
-    let script = |count| if count < 4 { Act::Refuse(Code::NoLeader, 0) } else { Act::Done };
-    let (asked, cluster) = pay_at(Box::new(script)).await;
-    assert_eq!(asked, Ok(paid(1)));
+async fn without_a_leader_the_same_site_is_retried() {
+    let script = |count| if count < 4 { Act::Reject(Code::NoLeader, 0) } else { Act::Done };
+    let (result, cluster) = pay_at(Box::new(script)).await;
+    assert_eq!(result, Ok(paid(1)));
     let bodies = cluster.sites[0].requests();
     assert_eq!(bodies.len(), 4);
     assert_same_bytes(&bodies);
 }
 
 #[tokio::test]
-async fn hints_in_a_circle_end_at_the_deadline() {
+async fn cyclic_leader_hints_end_at_the_deadline() {
     let circle =
-        vec![always(Act::Refuse(Code::NotLeader, 2)), always(Act::Refuse(Code::NotLeader, 1))];
+        vec![always(Act::Reject(Code::NotLeader, 2)), always(Act::Reject(Code::NotLeader, 1))];
     let cluster = Cluster::start(circle);
     let client = cluster.client().await;
-    let asked = client.pay(&pay(), &signer(), Duration::from_secs(2)).await;
-    assert_eq!(asked, Err(ClientError::OutcomeUnknown { last: Some(Code::NotLeader) }));
-    // Ever more slowly: after 0, 5, 10, 20, ... 640 ms, which makes at most ten copies.
+    let result = client.pay(&pay(), &signer(), Duration::from_secs(2)).await;
+    assert_eq!(result, Err(ClientError::OutcomeUnknown { last: Some(Code::NotLeader) }));
+    // The back-off is 0, 5, 10, 20, ... 640 ms, which allows at most ten copies.
     let copies: usize = cluster.sites.iter().map(|site| site.requests().len()).sum();
     assert!((2..12).contains(&copies), "{copies} copies");
 }
 
 #[tokio::test]
-async fn a_refusal_is_an_answer() {
-    let (asked, cluster) = pay_at(always(Act::Refuse(Code::RateLimited, 0))).await;
-    let reply = asked.unwrap();
+async fn a_rejection_is_a_response() {
+    let (result, cluster) = pay_at(always(Act::Reject(Code::RateLimited, 0))).await;
+    let reply = result.unwrap();
     assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, 10));
     assert_eq!(cluster.sites[0].requests().len(), 1);
-    let (asked, _) = pay_at(always(Act::Error(Code::UnknownKind))).await;
-    assert_eq!(asked, Err(ClientError::Refused(Code::UnknownKind)));
+    let (result, _) = pay_at(always(Act::Error(Code::UnknownKind))).await;
+    assert_eq!(result, Err(ClientError::Refused(Code::UnknownKind)));
 }
 
 #[tokio::test]
-async fn a_refusal_after_a_lost_copy_proves_nothing() {
-    for first in [Act::Drop, Act::Refuse(Code::NotLeader, 0)] {
+async fn a_rejection_after_a_lost_copy_proves_nothing() {
+    for first in [Act::Drop, Act::Reject(Code::NotLeader, 0)] {
         let script = move |count| match count {
             1 => first,
-            _ => Act::Refuse(Code::BadSignature, 0),
+            _ => Act::Reject(Code::BadSignature, 0),
         };
-        let (asked, _) = pay_at(Box::new(script)).await;
+        let (result, _) = pay_at(Box::new(script)).await;
         let last = Some(Code::BadSignature);
-        assert_eq!(asked, Err(ClientError::OutcomeUnknown { last }));
+        assert_eq!(result, Err(ClientError::OutcomeUnknown { last }));
     }
 }
 
 #[tokio::test]
-async fn an_answer_that_cannot_be_read_is_no_outcome() {
+async fn an_unreadable_response_leaves_the_outcome_unknown() {
     for act in [Act::UnknownCode, Act::WrongKind, Act::Error(Code::Ok)] {
-        let (asked, _) = pay_at(always(act)).await;
-        assert_eq!(asked, Err(ClientError::Unreadable));
-        assert!(asked.unwrap_err().may_have_acted());
+        let (result, _) = pay_at(always(act)).await;
+        assert_eq!(result, Err(ClientError::Unreadable));
+        assert!(result.unwrap_err().may_have_acted());
     }
 }
 
 #[tokio::test]
-async fn an_oversize_answer_ends_the_connection_and_not_the_request() {
+async fn an_oversize_response_ends_the_connection_but_not_the_request() {
     for length in [16_385, u32::MAX] {
         let script = move |count| if count == 1 { Act::Announce(length) } else { Act::Done };
-        let (asked, cluster) = pay_at(Box::new(script)).await;
-        assert_eq!(asked, Ok(paid(1)));
+        let (result, cluster) = pay_at(Box::new(script)).await;
+        assert_eq!(result, Ok(paid(1)));
         assert!(cluster.sites[0].was_closed_with(CloseCode::FrameTooLarge));
         assert_same_bytes(&cluster.sites[0].requests());
     }
 }
 
 #[tokio::test]
-async fn an_answer_told_twice_is_one_answer() {
+async fn a_duplicate_response_is_ignored() {
     let cluster = Cluster::start(vec![always(Act::Twice)]);
     let client = cluster.client().await;
     for _ in 0..20 {
-        assert_eq!(client.pay(&pay(), &signer(), WITHIN).await, Ok(paid(1)));
+        assert_eq!(client.pay(&pay(), &signer(), TIMEOUT).await, Ok(paid(1)));
     }
 }
 
@@ -408,96 +408,96 @@ async fn a_draining_site_gets_nothing_new() {
     assert_eq!(client.sites(), [Ok(1), Ok(2)]);
     cluster.sites[0].deadline_ms.store(50, Ordering::Relaxed);
     cluster.endpoints[0].set_server_config(None);
-    cluster.sites[0].go_away.notify_one();
+    cluster.sites[0].drain.notify_one();
     until(|| client.sites()[0].is_err()).await;
     for _ in 0..8 {
-        assert_eq!(client.pay(&pay(), &signer(), WITHIN).await, Ok(paid(2)));
+        assert_eq!(client.pay(&pay(), &signer(), TIMEOUT).await, Ok(paid(2)));
     }
     assert!(cluster.sites[0].requests().is_empty());
-    // It does not close by its own deadline, so we do.
+    // The site does not close by its own deadline, so the client does.
     until(|| cluster.sites[0].was_closed_with(CloseCode::Normal)).await;
 }
 
 #[tokio::test]
-async fn a_leaving_site_still_answers() {
+async fn a_draining_site_still_responds() {
     let cluster = Cluster::start(vec![always(Act::Hold)]);
     let client = cluster.client().await;
-    let asked = {
+    let result = {
         let client = client.clone();
-        tokio::spawn(async move { client.pay(&pay(), &signer(), WITHIN).await })
+        tokio::spawn(async move { client.pay(&pay(), &signer(), TIMEOUT).await })
     };
     let site = &cluster.sites[0];
     until(|| site.requests().len() == 1).await;
     cluster.endpoints[0].set_server_config(None);
-    site.go_away.notify_one();
+    site.drain.notify_one();
     until(|| client.sites()[0].is_err()).await;
     assert_eq!(client.ping(1, SHORT).await, Err(ClientError::NotSent));
     site.release.notify_waiters();
-    assert_eq!(asked.await.unwrap(), Ok(paid(1)));
+    assert_eq!(result.await.unwrap(), Ok(paid(1)));
     assert_eq!(site.requests().len(), 1);
 }
 
 #[tokio::test]
-async fn what_cannot_be_sent_is_refused_here() {
+async fn an_invalid_request_is_rejected_locally() {
     let cluster = Cluster::start(vec![always(Act::Done)]);
     let client = cluster.client().await;
     let (signer, long) = (signer(), [b'x'; 300]);
-    let asked = client.pay(&Pay { payer_token: &long, ..pay() }, &signer, WITHIN).await;
-    assert!(matches!(asked, Err(ClientError::Invalid(error)) if error.field() == "payer_token"));
-    let asked = client.refund(&Refund { reason: &long, ..refund() }, &signer, WITHIN).await;
-    assert!(matches!(asked, Err(ClientError::Invalid(error)) if error.field() == "reason"));
+    let result = client.pay(&Pay { payer_token: &long, ..pay() }, &signer, TIMEOUT).await;
+    assert!(matches!(result, Err(ClientError::Invalid(error)) if error.field() == "payer_token"));
+    let result = client.refund(&Refund { reason: &long, ..refund() }, &signer, TIMEOUT).await;
+    assert!(matches!(result, Err(ClientError::Invalid(error)) if error.field() == "reason"));
     // Bytes that the count does not cover would be read as the next fields.
     let tags = Tags { count: 0, encoded: &[0; 64] };
-    let asked = client.pay(&Pay { tags, ..pay() }, &signer, WITHIN).await;
-    assert!(matches!(asked, Err(ClientError::Invalid(_))));
-    let asked = client.pay(&pay(), &signer, Duration::from_secs(241)).await;
-    assert_eq!(asked, Err(ClientError::DeadlineTooLong));
-    let asked = client.pay(&pay(), &signer, Duration::ZERO).await;
-    assert_eq!(asked, Err(ClientError::NotSent));
+    let result = client.pay(&Pay { tags, ..pay() }, &signer, TIMEOUT).await;
+    assert!(matches!(result, Err(ClientError::Invalid(_))));
+    let result = client.pay(&pay(), &signer, Duration::from_secs(241)).await;
+    assert_eq!(result, Err(ClientError::DeadlineTooLong));
+    let result = client.pay(&pay(), &signer, Duration::ZERO).await;
+    assert_eq!(result, Err(ClientError::NotSent));
     assert!(cluster.sites[0].requests().is_empty());
 }
 
 #[tokio::test]
-async fn a_full_window_is_said_at_once() {
+async fn a_full_window_fails_at_once() {
     let cluster = Cluster::start(vec![always(Act::Silent)]);
     let config = ClientConfig { in_flight_max: 1, ..cluster.config() };
     let client = cluster.client_with(config).await;
     let (signer, pay) = (signer(), pay());
     let (first, second) =
-        tokio::join!(client.pay(&pay, &signer, SHORT), client.pay(&pay, &signer, WITHIN),);
+        tokio::join!(client.pay(&pay, &signer, SHORT), client.pay(&pay, &signer, TIMEOUT),);
     assert_eq!(first, Err(ClientError::OutcomeUnknown { last: None }));
     assert_eq!(second, Err(ClientError::Full));
-    // We gave up, the site has not: it still counts the request.
-    assert_eq!(client.pay(&pay, &signer, WITHIN).await, Err(ClientError::Full));
+    // The caller has given up, but the site still counts the request.
+    assert_eq!(client.pay(&pay, &signer, TIMEOUT).await, Err(ClientError::Full));
     until(|| !cluster.sites[0].requests().is_empty()).await;
     assert_eq!(cluster.sites[0].requests().len(), 1);
     // A new connection is a new window.
     cluster.sites[0].cut();
     until(|| client.sites()[0].is_err()).await;
-    let asked = client.pay(&pay, &signer, WITHIN / 100).await;
-    assert_eq!(asked, Err(ClientError::OutcomeUnknown { last: None }));
+    let result = client.pay(&pay, &signer, TIMEOUT / 100).await;
+    assert_eq!(result, Err(ClientError::OutcomeUnknown { last: None }));
 }
 
 #[tokio::test]
-async fn the_site_s_own_window_is_kept() {
+async fn the_sites_own_window_is_respected() {
     let cluster = Cluster::start(vec![always(Act::Silent)]);
     cluster.sites[0].hello.lock().unwrap().in_flight_max = 2;
     let client = cluster.client().await;
     let (signer, pay) = (signer(), pay());
-    let ask = |within| client.pay(&pay, &signer, within);
-    let (first, second, third) = tokio::join!(ask(SHORT), ask(SHORT), ask(WITHIN));
+    let send = |within| client.pay(&pay, &signer, within);
+    let (first, second, third) = tokio::join!(send(SHORT), send(SHORT), send(TIMEOUT));
     let unknown = Err(ClientError::OutcomeUnknown { last: None });
     assert_eq!((first, second, third), (unknown, unknown, Err(ClientError::Full)));
 }
 
-/// Pays again and again: a notice takes its time.
-async fn until_answered(client: &Client, wanted: Result<OrderReply, ClientError>) {
+/// Pays until the result is `wanted`, because a control frame takes time to arrive.
+async fn pay_until(client: &Client, wanted: Result<OrderReply, ClientError>) {
     let paying = async {
-        while client.pay(&pay(), &signer(), WITHIN).await != wanted {
+        while client.pay(&pay(), &signer(), TIMEOUT).await != wanted {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(WITHIN, paying).await.unwrap_or_else(|_| panic!("never {wanted:?}"));
+    tokio::time::timeout(TIMEOUT, paying).await.unwrap_or_else(|_| panic!("never {wanted:?}"));
 }
 
 #[tokio::test]
@@ -505,32 +505,32 @@ async fn an_overloaded_leader_gets_nothing_through_other_sites() {
     let cluster = Cluster::start(vec![always(Act::Done), always(Act::Done)]);
     let client = cluster.client().await;
     let (signer, pay) = (signer(), pay());
-    let ask = || client.pay(&pay, &signer, WITHIN);
+    let send = || client.pay(&pay, &signer, TIMEOUT);
     let leader = &cluster.sites[0];
-    leader.tell_leader(1, 4);
+    leader.announce_leader(1, 4);
     leader.throttle(0, u32::MAX);
-    until_answered(&client, Err(ClientError::Full)).await;
+    pay_until(&client, Err(ClientError::Full)).await;
     let sent = || cluster.sites.iter().map(|site| site.requests().len()).sum::<usize>();
     let before = sent();
-    assert_eq!((ask().await, sent()), (Err(ClientError::Full), before));
+    assert_eq!((send().await, sent()), (Err(ClientError::Full), before));
     // The newer throttle replaces the older one, and expires.
     leader.throttle(0, 1);
-    until_answered(&client, Ok(paid(1))).await;
+    pay_until(&client, Ok(paid(1))).await;
 }
 
 #[tokio::test]
-async fn a_throttle_leaves_room_and_holds_no_copy_back() {
+async fn a_throttle_admits_requests_below_its_limit_and_all_copies() {
     let cluster = Cluster::start(vec![always(Act::Silent), always(Act::Done)]);
     let client =
         cluster.client_with(ClientConfig { resend_after: SHORT, ..cluster.config() }).await;
     let [silent, other] = [0, 1].map(|at| &cluster.sites[at]);
-    other.tell_leader(2, 4);
+    other.announce_leader(2, 4);
     other.throttle(0, u32::MAX);
-    until_answered(&client, Err(ClientError::Full)).await;
+    pay_until(&client, Err(ClientError::Full)).await;
     let before = silent.requests().len();
-    silent.tell_leader(1, 5);
+    silent.announce_leader(1, 5);
     silent.throttle(1_000, u32::MAX);
-    until_answered(&client, Ok(paid(2))).await;
+    pay_until(&client, Ok(paid(2))).await;
     until(|| silent.requests().len() > before).await;
     assert_eq!(silent.requests().len(), before + 1, "the new leader was asked once");
 }
@@ -539,7 +539,7 @@ async fn a_throttle_leaves_room_and_holds_no_copy_back() {
 async fn events_come_and_are_acknowledged_across_lost_connections() {
     let cluster = Cluster::start(vec![always(Act::Done)]);
     let client = cluster.client().await;
-    let mut subscription = client.subscribe(WITHIN).await.unwrap();
+    let mut subscription = client.subscribe(TIMEOUT).await.unwrap();
     for times in 1..4 {
         assert_eq!(subscription.next().await, Ok(event()));
         subscription.acknowledge(77).await.unwrap();
@@ -561,36 +561,36 @@ async fn events_come_and_are_acknowledged_across_lost_connections() {
 async fn events_come_from_every_site_and_are_acknowledged_there() {
     let cluster = Cluster::start(vec![always(Act::Done), always(Act::Done)]);
     let client = cluster.client().await;
-    let mut subscription = client.subscribe(WITHIN).await.unwrap();
+    let mut subscription = client.subscribe(TIMEOUT).await.unwrap();
     for times in 1..4 {
         let (first, second) = (subscription.next().await, subscription.next().await);
         let mut ids = [first.unwrap().event_id, second.unwrap().event_id];
-        // Not in the order in which they came.
+        // Acknowledge in reverse order.
         ids.reverse();
         for event_id in ids {
             subscription.acknowledge(event_id).await.unwrap();
         }
         ids.sort_unstable();
         assert_eq!(ids, [77, 78]);
-        let heard = |site: usize| cluster.sites[site].acknowledged();
-        until(|| heard(0).len() == times && heard(1).len() == times).await;
-        assert!(heard(0).iter().all(|id| *id == 77) && heard(1).iter().all(|id| *id == 78));
+        let acked = |site: usize| cluster.sites[site].acknowledged();
+        until(|| acked(0).len() == times && acked(1).len() == times).await;
+        assert!(acked(0).iter().all(|id| *id == 77) && acked(1).iter().all(|id| *id == 78));
         cluster.sites.iter().for_each(|site| site.cut());
     }
     // A site that stays down does not block the events of the others.
     cluster.endpoints[0].close(CloseCode::Draining.wire().into(), b"gone");
     until(|| client.sites()[0].is_err()).await;
-    let mut heard = 0;
-    while heard < 3 {
+    let mut acked = 0;
+    while acked < 3 {
         if subscription.next().await.unwrap().event_id == 78 {
-            heard += 1;
+            acked += 1;
             cluster.sites[1].cut();
         }
     }
     assert_eq!(subscription.acknowledge(5).await, Err(ClientError::ConnectionLost));
 }
 
-async fn refused(config: ClientConfig) -> LinkError {
+async fn connect_error(config: ClientConfig) -> LinkError {
     match Client::connect(config).await.err() {
         Some(ConnectError::Unreachable(error)) => error,
         other => panic!("{other:?}"),
@@ -598,30 +598,30 @@ async fn refused(config: ClientConfig) -> LinkError {
 }
 
 #[tokio::test]
-async fn strangers_do_not_get_in_and_wrong_names_are_noticed() {
+async fn untrusted_certificates_and_wrong_names_fail_to_connect() {
     let cluster = Cluster::start(vec![always(Act::Done)]);
-    let stranger = Authority::new().issue("gw-1.gateway.payswitch");
+    let stranger = Ca::new().issue("gw-1.gateway.payswitch");
     let config = ClientConfig {
         cert_pem: stranger.0.into_bytes(),
         key_pem: stranger.1.into_bytes(),
         ..cluster.config()
     };
-    assert_eq!(refused(config).await, LinkError::Handshake);
+    assert_eq!(connect_error(config).await, LinkError::Handshake);
     let mut config = cluster.config();
     config.sites[0].server_name = "site-9.site.payswitch".to_owned();
-    assert_eq!(refused(config).await, LinkError::Handshake);
+    assert_eq!(connect_error(config).await, LinkError::Handshake);
     let mut config = cluster.config();
     config.sites[0].server_name = "no name".to_owned();
-    assert_eq!(refused(config).await, LinkError::Address);
-    // A greeting that makes no sense.
+    assert_eq!(connect_error(config).await, LinkError::Address);
+    // The site sends an invalid HELLO.
     cluster.sites[0].hello.lock().unwrap().shards = 0;
-    assert_eq!(refused(cluster.config()).await, LinkError::Protocol);
-    // No server answers at this address.
+    assert_eq!(connect_error(cluster.config()).await, LinkError::Protocol);
+    // No server responds at this address.
     let mut config = cluster.config();
     let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     config.sites[0].address = nobody.local_addr().unwrap();
     config.connect_timeout = SHORT;
-    assert_eq!(refused(config).await, LinkError::Silent);
+    assert_eq!(connect_error(config).await, LinkError::Silent);
 }
 
 #[tokio::test]
@@ -629,33 +629,34 @@ async fn a_site_of_another_cluster_gets_no_request() {
     let cluster = Cluster::start(vec![always(Act::Done), always(Act::Done)]);
     cluster.sites[1].hello.lock().unwrap().cluster = 2;
     let client = Client::connect(cluster.config()).await.unwrap();
-    let settled = |site: &Result<u8, LinkError>| *site != Err(LinkError::Silent);
-    until(|| client.sites().iter().all(settled)).await;
+    let has_result = |site: &Result<u8, LinkError>| *site != Err(LinkError::Silent);
+    until(|| client.sites().iter().all(has_result)).await;
     let strange = client.sites().iter().position(|site| *site == Err(LinkError::OtherCluster));
     let strange = strange.expect("one of them is refused");
     for _ in 0..4 {
-        client.pay(&pay(), &signer(), WITHIN).await.unwrap();
+        client.pay(&pay(), &signer(), TIMEOUT).await.unwrap();
     }
     assert!(cluster.sites[strange].requests().is_empty());
     assert!(cluster.sites[strange].was_closed_with(CloseCode::WrongSite));
 }
 
 #[tokio::test]
-async fn settings_that_cannot_be_used_are_refused() {
+async fn settings_that_cannot_be_used_are_rejected() {
     let cluster = Cluster::start(vec![always(Act::Done)]);
-    let told = async |config| Client::connect(config).await.err().map(|error| error.to_string());
+    let error_of =
+        async |config| Client::connect(config).await.err().map(|error| error.to_string());
     let config = ClientConfig { key_pem: b"no key".to_vec(), ..cluster.config() };
-    assert_eq!(told(config).await, Some(TlsError::Key.to_string()));
+    assert_eq!(error_of(config).await, Some(TlsError::Key.to_string()));
     let config = ClientConfig { ca_pem: Vec::new(), ..cluster.config() };
-    assert_eq!(told(config).await, Some(TlsError::Authority.to_string()));
+    assert_eq!(error_of(config).await, Some(TlsError::Authority.to_string()));
     let config = ClientConfig { sites: Vec::<Site>::new(), ..cluster.config() };
-    assert_eq!(told(config).await, Some("no site is configured".to_owned()));
+    assert_eq!(error_of(config).await, Some("no site is configured".to_owned()));
     let config = ClientConfig { streams: 0, ..cluster.config() };
-    assert_eq!(told(config).await, Some("the setting streams must not be zero".to_owned()));
+    assert_eq!(error_of(config).await, Some("the setting streams must not be zero".to_owned()));
 }
 
 #[test]
-fn errors_tell_their_source() {
+fn errors_expose_their_source() {
     let error = ConnectError::Unreachable(LinkError::Closed(CloseCode::TooManyConnections));
     let source = error.source().expect("a source").to_string();
     assert_eq!(source, "the site closed the connection: TOO_MANY_CONNECTIONS");

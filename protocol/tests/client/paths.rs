@@ -1,7 +1,7 @@
 //! Which sites a client connects to, and from where.
 
 use super::site::{Act, Cluster, always, paid, until};
-use super::{SHORT, WITHIN, pay, signer};
+use super::{SHORT, TIMEOUT, pay, signer};
 use protocol::client::{Client, ClientConfig, ForcedOut, LinkError};
 use protocol::code::CloseCode;
 use std::collections::HashSet;
@@ -26,7 +26,7 @@ async fn every_attempt_and_every_reconnection_has_a_new_source_port() {
             ports.insert(dead.recv_from(&mut [0; 2_048]).await.unwrap().1.port());
         }
     };
-    tokio::time::timeout(WITHIN, retried).await.unwrap();
+    tokio::time::timeout(TIMEOUT, retried).await.unwrap();
     assert_eq!(client.failures(), [Some("the site does not respond (timed out)".to_owned())]);
 }
 
@@ -51,19 +51,19 @@ async fn a_request_leaves_a_site_that_is_forced_out_and_no_client_returns() {
     let client = open(cluster.config());
     until(|| client.sites() == [Ok(1), Ok(2)]).await;
     // Its term is above the survivor's.
-    old.tell_leader(1, 9);
+    old.announce_leader(1, 9);
     while old.requests().is_empty() {
-        let _unanswered = client.pay(&pay(), &signer(), SHORT).await;
+        let _timed_out = client.pay(&pay(), &signer(), SHORT).await;
     }
     let other = open(only_old.clone());
-    other.greeted(WITHIN).await.unwrap();
+    other.greeted(TIMEOUT).await.unwrap();
 
     let (pay, signer, before) = (pay(), signer(), old.requests().len());
     let remove = async {
         until(|| old.requests().len() > before).await;
         survivor.force_out(0b01);
     };
-    let (reply, ()) = tokio::join!(client.pay(&pay, &signer, WITHIN), remove);
+    let (reply, ()) = tokio::join!(client.pay(&pay, &signer, TIMEOUT), remove);
     assert_eq!(reply, Ok(paid(2)));
     until(|| old.was_closed_with(CloseCode::WrongSite)).await;
     for client in [other, open(only_old)] {
@@ -73,6 +73,6 @@ async fn a_request_leaves_a_site_that_is_forced_out_and_no_client_returns() {
     assert!(!forced_out.is_disputed_by(1));
     old.force_out(0b10);
     until(|| forced_out.is_disputed_by(1)).await;
-    assert_eq!(client.pay(&pay, &signer, WITHIN).await, Ok(paid(2)));
+    assert_eq!(client.pay(&pay, &signer, TIMEOUT).await, Ok(paid(2)));
     assert_eq!(old.requests().len(), before + 1);
 }

@@ -1,4 +1,4 @@
-//! Mock sites: real QUIC over loopback, with scripted answers.
+//! Mock sites: real QUIC over loopback, with scripted responses.
 
 use protocol::client::{Client, ClientConfig, Site, Transport};
 use protocol::code::{CloseCode, Code, OrderState, Reason, RefundState};
@@ -20,16 +20,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Longer than any pause of the machine: nothing here may end by silence that
-/// a test did not ask for.
+/// A timeout longer than any stall of the machine, so that only a test's own timeouts fire.
 const LONG: Duration = Duration::from_secs(120);
 
 /// A certificate and its key, PEM.
 pub type Identity = (String, String);
 
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Ca(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl Ca {
     pub fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -47,24 +46,24 @@ impl Authority {
 /// A site's reaction to a request.
 #[derive(Clone, Copy)]
 pub enum Act {
-    /// Carries it out.
+    /// Executes the request and responds.
     Done,
     Silent,
-    /// Carries it out and answers when released.
+    /// Executes the request, and responds when released.
     Hold,
-    /// Answers with a code and a leader hint.
-    Refuse(Code, u8),
+    /// Responds with a code and a leader hint.
+    Reject(Code, u8),
     /// Closes the connection.
     Drop,
-    /// Answers with an error frame.
+    /// Responds with an error frame.
     Error(Code),
-    /// Announces an answer of this many bytes.
+    /// Announces a response of this many bytes.
     Announce(u32),
-    /// Answers with a code that no table has.
+    /// Responds with a code that no table has.
     UnknownCode,
-    /// Answers with the reply to another kind of request.
+    /// Responds with the reply to another kind of request.
     WrongKind,
-    /// Answers in two copies.
+    /// Sends the response twice.
     Twice,
 }
 
@@ -80,16 +79,16 @@ pub struct FakeSite {
     pub hello: Mutex<Hello>,
     script: Script,
     requests: Mutex<Vec<Vec<u8>>>,
-    pub go_away: Notify,
+    pub drain: Notify,
     /// Leaders to announce on the control stream of the next or only connection.
     leaders: Mutex<Vec<Leader>>,
-    tell: Notify,
+    announce: Notify,
     /// A throttle to announce on that stream.
     throttle: Mutex<Option<Throttle>>,
     forced_out: AtomicU32,
     /// The deadline in its GOAWAY.
     pub deadline_ms: AtomicU32,
-    /// Releases the held answers.
+    /// Releases the held responses.
     pub release: Notify,
     acknowledged: Mutex<Vec<u64>>,
     connections: Mutex<Vec<quinn::Connection>>,
@@ -97,16 +96,22 @@ pub struct FakeSite {
 }
 
 impl FakeSite {
-    fn new(number: u8, script: Script) -> Self {
-        let hello =
-            Hello { in_flight_max: 64, shards: 12, site: number, sites: 2, time_ms: 1, cluster: 1 };
+    fn new(site_id: u8, script: Script) -> Self {
+        let hello = Hello {
+            in_flight_max: 64,
+            shards: 12,
+            site: site_id,
+            sites: 2,
+            time_ms: 1,
+            cluster: 1,
+        };
         Self {
             hello: Mutex::new(hello),
             script,
             requests: Mutex::default(),
-            go_away: Notify::new(),
+            drain: Notify::new(),
             leaders: Mutex::default(),
-            tell: Notify::new(),
+            announce: Notify::new(),
             throttle: Mutex::default(),
             forced_out: AtomicU32::new(0),
             deadline_ms: AtomicU32::new(50_000),
@@ -126,7 +131,7 @@ impl FakeSite {
         self.acknowledged.lock().unwrap().clone()
     }
 
-    /// How the connections that have ended did so.
+    /// Returns why each closed connection ended.
     pub fn closed(&self) -> Vec<quinn::ConnectionError> {
         self.closed.lock().unwrap().clone()
     }
@@ -142,21 +147,21 @@ impl FakeSite {
     }
 
     /// Tells the client that `site` leads every shard.
-    pub fn tell_leader(&self, site: u8, term: u64) {
+    pub fn announce_leader(&self, site: u8, term: u64) {
         let leader = |shard| Leader { shard, site, term };
         *self.leaders.lock().unwrap() = (0..12).map(leader).collect();
-        self.tell.notify_one();
+        self.announce.notify_one();
     }
 
     pub fn throttle(&self, in_flight_max: u32, duration_ms: u32) {
         *self.throttle.lock().unwrap() = Some(Throttle { in_flight_max, duration_ms });
-        self.tell.notify_one();
+        self.announce.notify_one();
     }
 
     /// Reports a forced quorum to one open connection, and in every later HELLO.
     pub fn force_out(&self, sites: u32) {
         self.forced_out.store(sites, Ordering::Relaxed);
-        self.tell.notify_one();
+        self.announce.notify_one();
     }
 
     fn forced_quorum(&self) -> ForcedQuorum {
@@ -177,21 +182,21 @@ impl FakeSite {
 }
 
 pub struct Cluster {
-    pub authority: Authority,
+    pub ca: Ca,
     pub sites: Vec<Arc<FakeSite>>,
     pub endpoints: Vec<quinn::Endpoint>,
 }
 
 impl Cluster {
     pub fn start(scripts: Vec<Script>) -> Self {
-        let authority = Authority::new();
+        let ca = Ca::new();
         let (mut sites, mut endpoints) = (Vec::new(), Vec::new());
-        for (script, number) in scripts.into_iter().zip(1..) {
-            let site = Arc::new(FakeSite::new(number, script));
-            endpoints.push(start(&authority, &site, ([127, 0, 0, 1], 0).into()));
+        for (script, site_id) in scripts.into_iter().zip(1..) {
+            let site = Arc::new(FakeSite::new(site_id, script));
+            endpoints.push(start(&ca, &site, ([127, 0, 0, 1], 0).into()));
             sites.push(site);
         }
-        Self { authority, sites, endpoints }
+        Self { ca, sites, endpoints }
     }
 
     /// Ends a site with all its connections and starts it again at its address.
@@ -201,18 +206,18 @@ impl Cluster {
         self.sites[at].cut();
         // The socket is free once the last task has seen the end.
         until(|| std::net::UdpSocket::bind(address).is_ok()).await;
-        self.endpoints.insert(at, start(&self.authority, &self.sites[at], address));
+        self.endpoints.insert(at, start(&self.ca, &self.sites[at], address));
     }
 
     pub fn config(&self) -> ClientConfig {
-        let sites = self.endpoints.iter().zip(1..).map(|(endpoint, number)| Site {
+        let sites = self.endpoints.iter().zip(1..).map(|(endpoint, site_id)| Site {
             address: endpoint.local_addr().unwrap(),
-            server_name: format!("site-{number}.site.payswitch"),
+            server_name: format!("site-{site_id}.site.payswitch"),
         });
-        let (cert, key) = self.authority.issue("gw-1.gateway.payswitch");
+        let (cert, key) = self.ca.issue("gw-1.gateway.payswitch");
         let mut config = ClientConfig::new(
             sites.collect(),
-            self.authority.0.pem().into_bytes(),
+            self.ca.0.pem().into_bytes(),
             cert.into_bytes(),
             key.into_bytes(),
         );
@@ -245,19 +250,19 @@ pub async fn until(mut condition: impl FnMut() -> bool) {
     tokio::time::timeout(LONG, poll).await.expect("it happens");
 }
 
-fn start(authority: &Authority, site: &Arc<FakeSite>, address: SocketAddr) -> quinn::Endpoint {
-    let number = site.hello.lock().unwrap().site;
-    let config = server_config(authority, &format!("site-{number}.site.payswitch"));
+fn start(ca: &Ca, site: &Arc<FakeSite>, address: SocketAddr) -> quinn::Endpoint {
+    let site_id = site.hello.lock().unwrap().site;
+    let config = server_config(ca, &format!("site-{site_id}.site.payswitch"));
     let endpoint = quinn::Endpoint::server(config, address).unwrap();
     tokio::spawn(serve(endpoint.clone(), Arc::clone(site)));
     endpoint
 }
 
-fn server_config(authority: &Authority, name: &str) -> quinn::ServerConfig {
-    let (cert, key) = authority.issue(name);
+fn server_config(ca: &Ca, name: &str) -> quinn::ServerConfig {
+    let (cert, key) = ca.issue(name);
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.0.pem().as_bytes()).unwrap()).unwrap();
+    roots.add(CertificateDer::from_pem_slice(ca.0.pem().as_bytes()).unwrap()).unwrap();
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
@@ -306,8 +311,8 @@ async fn greet_and_serve(quic: &quinn::Connection, site: &Arc<FakeSite>) {
     let farewell = async {
         loop {
             tokio::select! {
-                () = site.go_away.notified() => break,
-                () = site.tell.notified() => {}
+                () = site.drain.notified() => break,
+                () = site.announce.notified() => {}
             }
             frame.clear();
             Leaders::encode_frame(&site.leaders.lock().unwrap(), 0, &mut frame);
@@ -358,7 +363,7 @@ async fn stream(
     }
 }
 
-/// Answers a frame; `false`: drop the connection.
+/// Responds to a frame. Returns `false` to drop the connection.
 fn react(
     site: &FakeSite,
     header: Header,
@@ -374,8 +379,8 @@ fn react(
         }
         kind::SUBSCRIBE => {
             Subscribe::reply_frame(correlation, out);
-            let number = site.hello.lock().unwrap().site;
-            event_of(number).encode_frame(correlation, out);
+            let site_id = site.hello.lock().unwrap().site;
+            event_of(site_id).encode_frame(correlation, out);
             return true;
         }
         kind::ACK => {
@@ -389,27 +394,27 @@ fn react(
         requests.push(body.to_vec());
         requests.len()
     };
-    let number = site.hello.lock().unwrap().site;
+    let site_id = site.hello.lock().unwrap().site;
     let reply_kind = header.kind | kind::REPLY;
     match (site.script)(count) {
         Act::Silent => {}
         Act::Drop => return false,
-        Act::Done => answer(header.kind, paid(number), correlation, out),
-        Act::Hold => answer(header.kind, paid(number), correlation, held),
+        Act::Done => respond(header.kind, paid(site_id), correlation, out),
+        Act::Hold => respond(header.kind, paid(site_id), correlation, held),
         Act::Twice => {
-            answer(header.kind, paid(number), correlation, out);
-            answer(header.kind, paid(number), correlation, out);
+            respond(header.kind, paid(site_id), correlation, out);
+            respond(header.kind, paid(site_id), correlation, out);
         }
-        Act::Refuse(code, leader_hint) => {
-            let refusal = OrderReply {
+        Act::Reject(code, leader_hint) => {
+            let rejection = OrderReply {
                 code,
                 state: OrderState::None,
                 leader_hint,
                 retry_after_ms: 10,
-                ..paid(number)
+                ..paid(site_id)
             };
             let start = out.len();
-            answer(header.kind, refusal, correlation, out);
+            respond(header.kind, rejection, correlation, out);
             if code == Code::InvalidField {
                 FieldAtFault(ShortText::new(b"payer_token").unwrap()).encode(out);
                 frame::end(&mut out[start..], 0);
@@ -425,25 +430,25 @@ fn react(
         }
         Act::UnknownCode => {
             let start = out.len();
-            answer(header.kind, paid(number), correlation, out);
+            respond(header.kind, paid(site_id), correlation, out);
             out[start + 16..start + 18].copy_from_slice(&9_999_u16.to_le_bytes());
         }
-        Act::WrongKind => paid(number).encode_frame(kind::CLOSE | kind::REPLY, correlation, out),
+        Act::WrongKind => paid(site_id).encode_frame(kind::CLOSE | kind::REPLY, correlation, out),
     }
     true
 }
 
-fn answer(asked: u8, reply: OrderReply, correlation: u64, out: &mut Vec<u8>) {
-    match asked {
+fn respond(request: u8, reply: OrderReply, correlation: u64, out: &mut Vec<u8>) {
+    match request {
         kind::REFUND | kind::QUERY_REFUND => {
             let refunded = RefundReply { code: reply.code, ..refunded() };
-            refunded.encode_frame(asked | kind::REPLY, correlation, out);
+            refunded.encode_frame(request | kind::REPLY, correlation, out);
         }
-        _ => reply.encode_frame(asked | kind::REPLY, correlation, out),
+        _ => reply.encode_frame(request | kind::REPLY, correlation, out),
     }
 }
 
-/// A paid reply whose `channel` identifies the answering site.
+/// A paid reply whose `channel` identifies the responding site.
 pub fn paid(site: u8) -> OrderReply {
     OrderReply {
         code: Code::Ok,

@@ -1,11 +1,10 @@
-//! Golden vectors: frames in hex with a readable twin, one for every message
-//! kind and every code, under `protocol/vectors/`. Other languages check their
-//! encoders against the same files.
+//! Golden vectors: frames in hex with a *twin* (their fields as readable lines), one for every
+//! message kind and every code, under `protocol/vectors/`. Other languages check their encoders
+//! against the same files.
 //!
-//! Here both directions are held: decode(hex) is the twin, encode(twin) is the
-//! hex, and the signature is the key's over the canonical form. After a change
-//! of the wire: `UPDATE_VECTORS=1 cargo test -p protocol --test vectors`, and
-//! read the difference before it is committed.
+//! The tests check both directions: decode(hex) is the twin, encode(twin) is the hex, and the
+//! signature is the key's over the canonical form. After a change of the wire: `UPDATE_VECTORS=1
+//! cargo test -p protocol --test vectors`, and read the difference before it is committed.
 
 mod samples;
 mod twin;
@@ -67,7 +66,7 @@ fn parse(text: &str) -> Vec<Twin> {
     vectors
 }
 
-/// The files' vectors; rewritten first, once, when that is asked for.
+/// Returns the files' vectors, after regenerating them once if `UPDATE_VECTORS` is set.
 fn files() -> &'static [(&'static str, Vec<Twin>)] {
     static VECTORS: OnceLock<Vec<(&'static str, Vec<Twin>)>> = OnceLock::new();
     VECTORS.get_or_init(|| {
@@ -83,7 +82,7 @@ fn files() -> &'static [(&'static str, Vec<Twin>)] {
 }
 
 #[test]
-fn frames_and_twins_are_each_other() {
+fn frames_and_twins_convert_into_each_other() {
     for (file, vectors) in files() {
         for vector in vectors {
             let name = format!("{file}: {}", vector.text("vector"));
@@ -156,7 +155,7 @@ fn every_kind_and_every_code_has_a_vector() {
 }
 
 #[test]
-fn files_are_what_the_samples_give() {
+fn files_match_the_samples() {
     for (file, _) in files() {
         let same = std::fs::read_to_string(path(file)).unwrap() == render(file);
         assert!(same, "vectors/{file}.txt differs from its samples: see the head of this file");

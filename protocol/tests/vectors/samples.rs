@@ -1,4 +1,4 @@
-//! The samples behind the vectors.
+//! The sample messages from which the golden vectors are generated.
 
 mod lifecycle;
 
@@ -102,7 +102,7 @@ pub fn samples(file: &str) -> Vec<Sample> {
         "requests" => requests(),
         "replies" => replies(),
         "control" => control(),
-        "refusals" => refusals(),
+        "refusals" => rejections(),
         "channel" => channel(),
         "lifecycle" => lifecycle::samples(),
         other => panic!("{other}"),
@@ -292,7 +292,7 @@ fn paid() -> OrderReply {
     }
 }
 
-fn refused(code: Code) -> OrderReply {
+fn rejected(code: Code) -> OrderReply {
     OrderReply {
         code,
         retry_after_ms: if code.retryable() { 25 } else { 0 },
@@ -308,7 +308,7 @@ fn refused(code: Code) -> OrderReply {
     }
 }
 
-/// A frame of [`plain`] with parts behind its body.
+/// A frame of [`plain`] with parts after its body.
 fn with_parts(mut sample: Sample, encode: impl FnOnce(&mut Vec<u8>)) -> Sample {
     encode(&mut sample.frame);
     frame::end(&mut sample.frame, 0);
@@ -363,7 +363,7 @@ fn replies() -> Vec<Sample> {
         refund("refund: in progress", kind::REFUND, RefundState::Processing, 0, 250),
         refund("query_refund: done", kind::QUERY_REFUND, RefundState::Success, 250, 0),
         with_parts(
-            reply("pay: a field is at fault", kind::PAY, refused(Code::InvalidField)),
+            reply("pay: a field is at fault", kind::PAY, rejected(Code::InvalidField)),
             |out| FieldAtFault(text("payer_token")).encode(out),
         ),
         with_parts(reply("query: another amount moved", kind::QUERY, named), |out| {
@@ -376,7 +376,11 @@ fn replies() -> Vec<Sample> {
             |out| Moved(200).encode(out),
         ),
         with_parts(
-            reply("pay: conflict with a paid order", kind::PAY, refused(Code::IdempotencyConflict)),
+            reply(
+                "pay: conflict with a paid order",
+                kind::PAY,
+                rejected(Code::IdempotencyConflict),
+            ),
             |out| {
                 Existing::encode_with(out, |out| {
                     named.encode(out);
@@ -452,7 +456,7 @@ fn control() -> Vec<Sample> {
     samples
 }
 
-fn refusals() -> Vec<Sample> {
+fn rejections() -> Vec<Sample> {
     let mut samples = Vec::new();
     for &code in Code::ALL.iter().skip(1) {
         let error = ErrorFrame {
@@ -464,7 +468,7 @@ fn refusals() -> Vec<Sample> {
             error.encode_frame(1, out);
         }));
         samples.push(plain(&format!("pay refused: {}", code.name()), |out| {
-            refused(code).encode_frame(kind::PAY | kind::REPLY, 1, out);
+            rejected(code).encode_frame(kind::PAY | kind::REPLY, 1, out);
         }));
     }
     samples

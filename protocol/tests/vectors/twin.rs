@@ -1,5 +1,4 @@
-//! The readable twin of a frame: its fields as `name: value` lines in wire
-//! order, and back to bytes.
+//! Converts between a frame and its *twin*: its fields as `name: value` lines in wire order.
 
 mod lifecycle;
 
@@ -569,8 +568,8 @@ pub fn derived(twin: &mut Twin, frame: &[u8]) {
 
 /// A line of a leader: `leader.SHARD: site N term T`.
 fn leader(shard: &str, line: &str) -> Leader {
-    let words: Vec<&str> = line.split(' ').collect();
-    let [_, site, _, term] = words[..] else { panic!("{line}") };
+    let tokens: Vec<&str> = line.split(' ').collect();
+    let [_, site, _, term] = tokens[..] else { panic!("{line}") };
     Leader {
         shard: shard.parse().unwrap(),
         site: site.parse().unwrap(),

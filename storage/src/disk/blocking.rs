@@ -1,9 +1,8 @@
 //! The writer thread: blocking direct writes with real-time priority.
 //!
-//! The flush runs in the calling thread's own context, so its priority counts
-//! even when every core is busy; an io_uring flush ends in a kernel worker of
-//! normal priority. On busy cores a durable batch took this thread 0.17 ms (p50) and the
-//! ring 4.0 ms, one scheduler tick.
+//! The flush runs in the calling thread's own context, so its priority counts even when every core
+//! is busy; an io_uring flush ends in a kernel worker of normal priority. On busy cores a durable
+//! batch took this thread 0.17 ms (p50) and io_uring 4.0 ms, one scheduler tick.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -80,7 +79,7 @@ fn run(
     }
 }
 
-/// One write; only an interruption before the first byte is repeated.
+/// Issues one write, and retries only if it was interrupted before the first byte.
 fn write_once(file: &File, write: &Write) -> Result<(), DiskError> {
     let bytes = &write.buffer[write.from..write.from + write.bytes];
     loop {

@@ -1,8 +1,8 @@
-//! The files of a log: names, listing, identity, reading in order.
+//! A log's directory: lists its segment files, scans them in order, and stores its metadata files.
 //!
-//! Reading only, and without a lock, so that a log can be checked while its
-//! node runs. Reads bypass the page cache where the file system can: after a
-//! failed flush the cache may show what the medium never got.
+//! Reading takes no lock, so that a log can be checked while its site runs. Reads bypass the page
+//! cache where the file system can: after a failed flush the cache may show what the medium never
+//! got.
 
 use std::collections::VecDeque;
 use std::fs::{DirEntry, File, OpenOptions};
@@ -19,13 +19,13 @@ use crate::scan::Position;
 
 /// Bytes per read while scanning.
 const PIECE_BYTES: usize = 1 << 20;
-/// Reads ahead of the verifier.
+/// The number of reads that may run ahead of the verifier.
 const PIECES: usize = 4;
 /// Segments open while scanning.
 const SEGMENTS_OPEN: usize = 16;
 /// The file that names the log's owner.
 const IDENTITY_FILE: &str = "identity";
-/// How many segments were prepared.
+/// The file that records how many segments were preallocated.
 const PREPARED_FILE: &str = "prepared";
 
 /// A log directory, for reading.
@@ -59,7 +59,7 @@ impl Directory {
         self.replace(PREPARED_FILE, &block)
     }
 
-    /// Replaces a small file as a whole, durably: old or new, never half.
+    /// Replaces a small file atomically and durably.
     fn replace(&self, name: &str, block: &[u8]) -> io::Result<()> {
         let temporary = self.dir.join(name).with_extension("tmp");
         let file = File::create(&temporary)?;
@@ -89,7 +89,7 @@ impl Directory {
 /// as durable as its path.
 ///
 /// # Errors
-/// One of them cannot be made, or its name not be made durable.
+/// Fails if a directory cannot be created, or its parent cannot be synced.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
@@ -97,17 +97,17 @@ pub fn make_dir(dir: &Path) -> io::Result<()> {
     if missing.is_empty() {
         // An earlier start created the directory and may have ended before the sync. Errors are
         // ignored, because the parent may be traversable but not readable.
-        let _ = sync_above(dir);
+        let _ = sync_parent(dir);
     }
-    missing.into_iter().try_for_each(sync_above)
+    missing.into_iter().try_for_each(sync_parent)
 }
 
 /// Makes the name of `path` durable.
-fn sync_above(path: &Path) -> io::Result<()> {
+fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         None => Ok(()),
-        Some(above) if above.as_os_str().is_empty() => File::open(".")?.sync_all(),
-        Some(above) => File::open(above)?.sync_all(),
+        Some(parent) if parent.as_os_str().is_empty() => File::open(".")?.sync_all(),
+        Some(parent) => File::open(parent)?.sync_all(),
     }
 }
 
@@ -163,7 +163,7 @@ pub(crate) fn is_bad_block(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|errno| MEDIUM.contains(&errno))
 }
 
-struct Load {
+struct ReadResult {
     buffer: Buffer,
     bytes: usize,
     segment: SegmentFile,
@@ -197,7 +197,7 @@ impl Source for Directory {
         segments: &[SegmentFile],
         visit: &mut VisitPiece<'_>,
     ) -> Result<(), DiskError> {
-        let (full, loads) = mpsc::sync_channel::<Load>(PIECES);
+        let (full, results) = mpsc::sync_channel::<ReadResult>(PIECES);
         let (empty, buffers) = mpsc::sync_channel::<Buffer>(PIECES);
         for _ in 0..PIECES {
             let _ = empty.try_send(Buffer::new(PIECE_BYTES));
@@ -206,33 +206,33 @@ impl Source for Directory {
             let dir = &self.dir;
             let reader = scope.spawn(move || read_ahead(dir, from, segments, &full, &buffers));
             // Moved in here so that leaving the loop ends the reader.
-            let (loads, empty) = (loads, empty);
-            deliver(&loads, &empty, visit);
-            drop((loads, empty));
+            let (results, empty) = (results, empty);
+            deliver(&results, &empty, visit);
+            drop((results, empty));
             reader.join().unwrap_or(Err(DiskError::short(DiskOp::Read)))
         })
     }
 }
 
 fn deliver(
-    loads: &mpsc::Receiver<Load>,
+    results: &mpsc::Receiver<ReadResult>,
     empty: &mpsc::SyncSender<Buffer>,
     visit: &mut VisitPiece<'_>,
 ) {
-    while let Ok(load) = loads.recv() {
-        if load.bytes == 0 {
+    while let Ok(result) = results.recv() {
+        if result.bytes == 0 {
             return;
         }
         let piece = Piece {
-            segment: load.segment.id,
-            segment_bytes: load.segment.bytes,
-            bytes: &load.buffer[..load.bytes],
-            unreadable: &load.unreadable,
+            segment: result.segment.id,
+            segment_bytes: result.segment.bytes,
+            bytes: &result.buffer[..result.bytes],
+            unreadable: &result.unreadable,
         };
         if visit(piece) == ControlFlow::Break(()) {
             return;
         }
-        let _ = empty.try_send(load.buffer);
+        let _ = empty.try_send(result.buffer);
     }
 }
 
@@ -249,7 +249,7 @@ fn segments_among(
         let Some(id) = entry.file_name().to_str().and_then(segment_of) else { continue };
         match entry.metadata() {
             Ok(metadata) => segments.push(SegmentFile { id, bytes: metadata.len() }),
-            // A running node has deleted it meanwhile.
+            // A running site has deleted it meanwhile.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
@@ -258,7 +258,7 @@ fn segments_among(
     Ok(segments)
 }
 
-/// Opens segments ahead of reading them, so that they stay readable if a running node deletes its
+/// Opens segments ahead of reading them, so that they stay readable if a running site deletes its
 /// oldest segments meanwhile.
 fn open_ahead<'s>(
     dir: &Path,
@@ -274,12 +274,12 @@ fn open_ahead<'s>(
     Ok(())
 }
 
-/// Reads everything and ends with an empty load. Stops early if the receiver is dropped.
+/// Reads everything and ends with an empty result. Stops early if the receiver is dropped.
 fn read_ahead(
     dir: &Path,
     from: Position,
     segments: &[SegmentFile],
-    full: &mpsc::SyncSender<Load>,
+    full: &mpsc::SyncSender<ReadResult>,
     buffers: &mpsc::Receiver<Buffer>,
 ) -> Result<(), DiskError> {
     let mut segments = segments.iter().filter(|segment| segment.id >= from.segment);
@@ -293,16 +293,16 @@ fn read_ahead(
             let Ok(mut buffer) = buffers.recv() else { return Ok(()) };
             let bytes = (end - offset).min(PIECE_BYTES as u64) as usize;
             let mut unreadable = Vec::new();
-            if !is_read(&mut file, &mut buffer[..bytes], offset)? {
+            if !try_read(&mut file, &mut buffer[..bytes], offset)? {
                 read_by_block(&mut file, &mut buffer[..bytes], offset, &mut unreadable)?;
             }
             offset += bytes as u64;
-            if full.send(Load { buffer, bytes, segment, unreadable }).is_err() {
+            if full.send(ReadResult { buffer, bytes, segment, unreadable }).is_err() {
                 return Ok(());
             }
         }
     }
-    let last = Load {
+    let last = ReadResult {
         buffer: Buffer::new(0),
         bytes: 0,
         segment: SegmentFile { id: 0, bytes: 0 },
@@ -313,7 +313,7 @@ fn read_ahead(
 }
 
 /// Reads whole blocks; `false` when the device cannot read some of them.
-fn is_read(file: &mut SegmentReader, buffer: &mut [u8], offset: u64) -> Result<bool, DiskError> {
+fn try_read(file: &mut SegmentReader, buffer: &mut [u8], offset: u64) -> Result<bool, DiskError> {
     match file.read(buffer, offset) {
         Ok(bytes) if bytes == buffer.len() => Ok(true),
         Ok(_) => Err(DiskError::short(DiskOp::Read)),
@@ -322,7 +322,7 @@ fn is_read(file: &mut SegmentReader, buffer: &mut [u8], offset: u64) -> Result<b
     }
 }
 
-/// After a failed read: block by block, zeros where it cannot be read.
+/// Retries a failed read block by block, and fills unreadable blocks with zeros.
 fn read_by_block(
     file: &mut SegmentReader,
     buffer: &mut [u8],
@@ -331,7 +331,7 @@ fn read_by_block(
 ) -> Result<(), DiskError> {
     for (nth, block) in buffer.chunks_mut(BLOCK_BYTES).enumerate() {
         let at = offset + (nth * BLOCK_BYTES) as u64;
-        if !is_read(file, block, at)? {
+        if !try_read(file, block, at)? {
             block.fill(0);
             unreadable.push(at);
         }
@@ -346,7 +346,7 @@ mod tests {
     /// A misaligned buffer imitates a file system that reports its lack of direct I/O only at the
     /// first read.
     #[test]
-    fn where_direct_reads_are_refused_the_page_cache_is_read() {
+    fn reads_fall_back_to_the_page_cache_without_direct_io() {
         let dir = tempfile::tempdir().unwrap();
         let path = segment_path(dir.path(), 1);
         let bytes: Vec<u8> = (0..3 * BLOCK_BYTES).map(|at| (at / 7) as u8).collect();
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_device_says_of_a_block_is_a_bad_block() {
+    fn only_medium_errors_count_as_bad_blocks() {
         let is_bad = |errno| is_bad_block(&io::Error::from_raw_os_error(errno));
         assert!([libc::EIO, libc::ENODATA, libc::EILSEQ].into_iter().all(is_bad));
         let others = [libc::EINVAL, libc::ENOMEM, libc::EACCES, libc::ESTALE, libc::EBADF];

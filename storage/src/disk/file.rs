@@ -1,7 +1,7 @@
 //! A log directory on a real file system.
 //!
-//! Holds the lock, the current segment and the background thread, and writes
-//! through one of two backends. Tested by `tests/wal/files.rs` with both.
+//! Holds the lock, the current segment and the thread that preallocates spare segments, and writes
+//! through io_uring or a writer thread.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -15,11 +15,11 @@ use super::blocking::BlockingWriter;
 use super::directory::{Directory, make_dir};
 use super::files::DirFiles;
 use super::pages::FilePages;
-use super::prepare::{Plan, Prepared, Preparer, fill_up, is_full, open_for_writing};
+use super::prepare::{Prepared, Preparer, PreparerConfig, extend_spare, is_full, open_for_writing};
 use super::uring::UringWriter;
 use super::{
-    BackendKind, Buffer, Disk, DiskError, DiskFacts, DiskOp, Fallback, Room, SegmentFile, Source,
-    Space, VisitPiece, Write, Written, segment_path, sys,
+    BackendKind, Buffer, Disk, DiskError, DiskInfo, DiskOp, DiskUsage, Fallback, SegmentFile,
+    Source, Space, VisitPiece, Write, Written, segment_path, sys,
 };
 use crate::config::{Backend, LogConfig};
 use crate::error::LogError;
@@ -27,7 +27,7 @@ use crate::format::{BLOCK_BYTES, decode_prepared};
 use crate::notify::Notify;
 use crate::scan::Position;
 
-/// A killed process keeps the lock until its last write has ended in the kernel.
+/// Locking is retried, because a killed process keeps the lock until its last write has ended.
 const LOCK_TRIES: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(25);
 
@@ -50,7 +50,7 @@ pub struct FileDisk {
     existing: VecDeque<SegmentFile>,
     segment_bytes: u64,
     reserve_bytes: u64,
-    archives_make_room: bool,
+    evict_archives: bool,
     direct: bool,
     fallback: Option<Fallback>,
     _lock: File,
@@ -81,7 +81,7 @@ impl FileDisk {
             existing: VecDeque::new(),
             segment_bytes: config.segment_bytes,
             reserve_bytes: config.reserve_bytes,
-            archives_make_room: config.archives_make_room,
+            evict_archives: config.evict_archives,
             direct,
             fallback,
             _lock: lock,
@@ -90,24 +90,24 @@ impl FileDisk {
 
     /// Extends an earlier run's spares that are smaller than the segment size (the configured size
     /// was raised, or the file system truncated them). They might not hold the largest batch.
-    fn fill_up_spares(&mut self) -> Result<(), DiskError> {
+    fn extend_spares(&mut self) -> Result<(), DiskError> {
         for spare in self.existing.iter_mut().filter(|spare| spare.bytes < self.segment_bytes) {
             let path = segment_path(self.directory.path(), spare.id);
-            spare.bytes = fill_up(&path, spare.bytes, self.segment_bytes, self.direct)
+            spare.bytes = extend_spare(&path, spare.bytes, self.segment_bytes, self.direct)
                 .map_err(|error| DiskError::io(DiskOp::Prepare, &error))?;
         }
         Ok(())
     }
 
-    /// Counts a segment that an earlier run named and did not count. Its loss would go unnoticed,
-    /// and a log without any count is refused.
+    /// Adds a segment that an earlier run created but did not count to the file `prepared`.
+    /// Otherwise its loss would go undetected, and a log without any count is rejected.
     fn count_segments(&mut self, last: u64) -> Result<(), DiskError> {
         let counted = self.load_prepared()?.and_then(|block| decode_prepared(&block).ok());
         if counted.unwrap_or(0) >= last {
             return Ok(());
         }
         match self.directory.store_prepared(last) {
-            // A full disk must not keep a site from finishing what is open.
+            // A full disk must not keep a site from finishing its open payments.
             Err(error) if is_full(&error) && counted.is_some() => Ok(()),
             stored => stored.map_err(|error| DiskError::io(DiskOp::Directory, &error)),
         }
@@ -164,7 +164,7 @@ fn remove_leftovers_and_probe(dir: &std::path::Path) -> std::io::Result<bool> {
     }
 }
 
-/// The writer thread is preferred, because it is better on busy cores. The ring is the fallback
+/// The writer thread is preferred, because it is better on busy cores. io_uring is the fallback
 /// when no thread can be spawned.
 fn start_writer(
     backend: Backend,
@@ -267,17 +267,17 @@ impl Disk for FileDisk {
         }
         self.directory.sync().map_err(|error| DiskError::io(DiskOp::Sync, &error))?;
         self.existing = spares.iter().copied().collect();
-        self.fill_up_spares()?;
+        self.extend_spares()?;
         let last = spares.last().or(current.as_ref()).map_or(0, |segment| segment.id);
         self.count_segments(last)?;
-        let plan = Plan {
+        let plan = PreparerConfig {
             dir: self.directory.dir(),
             segment_bytes: self.segment_bytes,
             reserve_bytes: self.reserve_bytes,
             direct: self.direct,
             next_id: last + 1,
             existing: spares.len(),
-            archives_make_room: self.archives_make_room,
+            evict_archives: self.evict_archives,
             allocate: sys::allocate,
             available: sys::available_bytes,
         };
@@ -290,7 +290,7 @@ impl Disk for FileDisk {
         let prepared = match self.existing.pop_front() {
             Some(segment) => {
                 let file = self.open_segment(segment.id)?;
-                preparer.taken();
+                preparer.on_taken();
                 Some(Prepared { segment, file })
             }
             None => preparer.take()?,
@@ -348,16 +348,16 @@ impl Disk for FileDisk {
         self.preparer.as_ref().map_or(Space::Ok, Preparer::space)
     }
 
-    fn room(&self) -> Option<Room> {
-        self.preparer.as_ref().map(Preparer::room).filter(|room| room.total_bytes > 0)
+    fn usage(&self) -> Option<DiskUsage> {
+        self.preparer.as_ref().map(Preparer::usage).filter(|usage| usage.total_bytes > 0)
     }
 
-    fn facts(&self) -> DiskFacts {
+    fn info(&self) -> DiskInfo {
         let (backend, realtime) = match &self.writer {
             Writer::Uring(_) => (BackendKind::Uring, false),
             Writer::Blocking(thread) => (BackendKind::Blocking, thread.realtime()),
         };
-        DiskFacts {
+        DiskInfo {
             backend,
             direct: self.direct,
             realtime,

@@ -1,8 +1,7 @@
-//! Whole files beside the segments: written once, synced, named, read, removed.
+//! Access to the files beside the log's segments, which are written once and then only read.
 //!
-//! For checkpoints and archives: none of this is on the worker's path. A file is durable
-//! after [`Files::sync`], its name after [`Files::sync_dir`]. Tested through
-//! `tests/wal/checkpoint.rs`, on directories and on the simulated disk.
+//! Checkpoints and archives use it, off the worker's thread. A file's content is durable after
+//! [`Files::sync`], and its name after [`Files::sync_dir`].
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -12,23 +11,23 @@ use std::path::PathBuf;
 use super::remove::remove_gradually;
 use super::{DiskError, DiskOp, sys};
 
-/// Bytes after which the kernel is asked to begin writing them out. Left alone it
-/// collects a whole file and writes it at the sync, and the log waits behind it.
+/// The bytes after which writeback is started. Otherwise the kernel would write a whole file at the
+/// sync, and the log's writes would wait behind it.
 const WRITE_OUT_BYTES: u64 = 1 << 20;
 
 /// The files of a log's directory.
 pub trait Files: Clone + Send {
-    /// Directory for reports.
+    /// Returns the directory's path, for messages.
     fn dir(&self) -> PathBuf;
-    /// All names.
+    /// Lists the names of all files.
     fn list(&mut self) -> Result<Vec<String>, DiskError>;
     /// Length of a file in bytes; `None` when there is no such file.
     fn size(&mut self, name: &str) -> Result<Option<u64>, DiskError>;
-    /// Starts a file, empty even if it existed.
+    /// Creates a file, or truncates an existing one.
     fn create(&mut self, name: &str) -> Result<(), DiskError>;
-    /// Adds to the file started last.
+    /// Appends to the most recently created file.
     fn append(&mut self, bytes: &[u8]) -> Result<(), DiskError>;
-    /// Makes the content of the file started last durable.
+    /// Makes the content of the most recently created file durable.
     fn sync(&mut self) -> Result<(), DiskError>;
     /// Renames a file, replacing any file of that name.
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError>;
@@ -53,7 +52,7 @@ pub struct DirFiles {
     writing: Option<File>,
     /// Bytes of the file being written.
     written: u64,
-    /// How many of them the kernel was asked to write out.
+    /// The bytes of that file whose writeback has been started.
     written_out: u64,
     reading: Option<(String, File)>,
 }
@@ -63,7 +62,7 @@ impl DirFiles {
         DirFiles { dir, writing: None, written: 0, written_out: 0, reading: None }
     }
 
-    fn started(&mut self) -> io::Result<&mut File> {
+    fn open_file(&mut self) -> io::Result<&mut File> {
         self.writing.as_mut().ok_or_else(|| ErrorKind::NotFound.into())
     }
 }
@@ -111,21 +110,21 @@ impl Files for DirFiles {
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
-        self.started().and_then(|file| file.write_all(bytes)).map_err(failed(DiskOp::Write))?;
+        self.open_file().and_then(|file| file.write_all(bytes)).map_err(failed(DiskOp::Write))?;
         self.written += bytes.len() as u64;
         let waiting = self.written - self.written_out;
         if waiting >= WRITE_OUT_BYTES
             && let Some(file) = &self.writing
         {
             // Only a hint: the sync reports any write error.
-            sys::write_out(file, self.written_out, waiting);
+            sys::start_writeback(file, self.written_out, waiting);
             self.written_out = self.written;
         }
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), DiskError> {
-        self.started().and_then(|file| file.sync_all()).map_err(failed(DiskOp::Sync))
+        self.open_file().and_then(|file| file.sync_all()).map_err(failed(DiskOp::Sync))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {

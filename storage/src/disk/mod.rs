@@ -1,9 +1,9 @@
 //! The log's interface to a disk, and its implementations.
 //!
-//! [`FileDisk`] uses a directory and writes through io_uring or a writer thread. [`SimDisk`] is in
-//! memory, follows a seed, and tears, loses, misdirects, rots, delays, fails and fills up. The log
-//! is generic over [`Disk`] and cannot tell them apart. Any error of `write` or of a completed
-//! write means that the medium can no longer be trusted: the log stops permanently.
+//! [`FileDisk`] uses a directory and writes through io_uring or a writer thread. [`SimDisk`] is a
+//! deterministic in-memory disk that simulates torn, lost, misdirected, slow and failed writes, bit
+//! rot and a full disk. The log is generic over [`Disk`]. After any write error the medium can no
+//! longer be trusted, so the log stops permanently.
 
 mod blocking;
 mod buffer;
@@ -86,38 +86,38 @@ impl std::fmt::Display for DiskError {
     }
 }
 
-/// Room on the file system.
+/// Whether the file system has enough free space for the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Space {
     /// New segments can be prepared.
     Ok,
-    /// Only the reserve is left: take no new payments, finish the rest.
+    /// Only the reserve file's space is left: reject new payments, and finish the others.
     Reserve,
 }
 
 /// How full the file system is, as last seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Room {
+pub struct DiskUsage {
     /// Bytes available to an unprivileged process.
     pub free_bytes: u64,
     /// Bytes that would be available on an empty file system.
     pub total_bytes: u64,
     /// With fewer free bytes, only the reserve is left ([`Space::Reserve`]).
     pub needed_bytes: u64,
-    /// Archives that were removed since the start, so that the log has room.
+    /// The number of archives deleted since startup to free space for the log.
     pub archives_removed: u64,
 }
 
 /// A segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentFile {
-    /// Number from 1.
+    /// The segment's sequence number, starting at 1.
     pub id: u64,
     /// Length in bytes.
     pub bytes: u64,
 }
 
-/// Consecutive bytes of a segment, in whole blocks, handed over while scanning.
+/// Consecutive bytes of a segment, in whole blocks, that a scan passes to its visitor.
 #[derive(Debug, Clone, Copy)]
 pub struct Piece<'a> {
     /// The segment.
@@ -135,14 +135,14 @@ pub type VisitPiece<'v> = dyn FnMut(Piece<'_>) -> ControlFlow<()> + 'v;
 
 /// The reading side of a disk.
 pub trait Source {
-    /// Directory for reports.
+    /// Returns the directory's path, for error messages.
     fn dir(&self) -> PathBuf;
-    /// The identity block, when one was stored.
+    /// Reads the identity block, if there is one.
     fn load_identity(&mut self) -> Result<Option<Vec<u8>>, DiskError>;
-    /// The block that counts prepared segments, when one was stored. Read before
-    /// the segments are listed, it never counts more than there are.
+    /// Reads the block that counts prepared segments, if there is one. Call this before listing the
+    /// segments, so that the count never exceeds the list.
     fn load_prepared(&mut self) -> Result<Option<Vec<u8>>, DiskError>;
-    /// The file that says where the log begins, when segments were released.
+    /// Reads the file that records where the log begins, if old segments were deleted.
     fn load_released(&mut self) -> Result<Option<Vec<u8>>, DiskError>;
     /// All segment files in ascending order.
     fn segments(&mut self) -> Result<Vec<SegmentFile>, DiskError>;
@@ -156,7 +156,7 @@ pub trait Source {
     ) -> Result<(), DiskError>;
 }
 
-/// A write to the current segment. The buffer travels with it and comes back.
+/// A write to the current segment. Its buffer is returned in [`Written`].
 #[derive(Debug)]
 pub struct Write {
     /// The buffer.
@@ -174,7 +174,7 @@ pub struct Write {
 pub struct Written {
     /// The buffer, for the next batch.
     pub buffer: Buffer,
-    /// Durable, or failed for ever.
+    /// `Ok` if the write is durable. An error is permanent.
     pub result: Result<(), DiskError>,
     /// Microseconds from start to durable.
     pub elapsed_us: u64,
@@ -207,16 +207,16 @@ pub enum Fallback {
 
 /// How a disk is set up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DiskFacts {
+pub struct DiskInfo {
     /// The backend in use.
     pub backend: BackendKind,
     /// Whether writes bypass the page cache.
     pub direct: bool,
     /// Whether the writer has real-time priority.
     pub realtime: bool,
-    /// The fallback that matters most, when there was one.
+    /// The most significant fallback in use, if any.
     pub fallback: Option<Fallback>,
-    /// Prepared segments waiting.
+    /// The number of prepared segments that are ready for use.
     pub spares: usize,
 }
 
@@ -226,25 +226,25 @@ pub trait Disk: Source {
     type Pages: Pages;
     /// See [`Pages`].
     fn pages(&self) -> Self::Pages;
-    /// Access to the whole files beside the segments, from other threads too.
+    /// Access to the directory's other files, such as checkpoints, from any thread.
     type Files: Files;
     /// See [`Files`].
     fn files(&self) -> Self::Files;
-    /// Unpredictable bits, for the log's own id.
+    /// Returns random bits for a new log's ID.
     fn random(&mut self) -> Result<u64, DiskError>;
     /// Stores the identity block durably.
     fn store_identity(&mut self, block: &[u8]) -> Result<(), DiskError>;
     /// Overwrites a range with zeros, durably.
     fn erase(&mut self, segment: u64, from: u64, to: u64) -> Result<(), DiskError>;
-    /// Switches to writing. `current` continues. `spares` are empty and follow it; each is extended
+    /// Starts writing, in the segment `current`. `spares` are empty and follow it; each is extended
     /// to the configured segment size if it is smaller.
     fn begin(
         &mut self,
         current: Option<SegmentFile>,
         spares: &[SegmentFile],
     ) -> Result<(), DiskError>;
-    /// Makes the next prepared segment the current one. `None` when none is
-    /// ready yet; the sleeper is woken when one is.
+    /// Makes the next prepared segment the current one. Returns `None` if none is ready yet; the
+    /// log's thread is woken when one is.
     fn next_segment(&mut self) -> Result<Option<SegmentFile>, DiskError>;
     /// A zeroed buffer of at least `bytes` for batches.
     fn buffer(&mut self, bytes: usize) -> Buffer {
@@ -254,7 +254,7 @@ pub trait Disk: Source {
     fn register(&mut self, _buffers: [&Buffer; 2]) {}
     /// Starts a write. Must not be called while one is in flight.
     fn write(&mut self, write: Write) -> Result<(), DiskError>;
-    /// The completed write, without blocking.
+    /// Returns the completed write, if any, without blocking.
     fn poll(&mut self) -> Option<Written>;
     /// Sleeps until a write completes or a segment becomes ready, at most
     /// `timeout_us` microseconds.
@@ -263,12 +263,12 @@ pub trait Disk: Source {
     fn failure(&self) -> Option<DiskError> {
         None
     }
-    /// Room on the file system.
+    /// Returns whether the file system has enough free space.
     fn space(&self) -> Space;
-    /// How full the file system is; `None` if this disk has none, or it was not measured yet.
-    fn room(&self) -> Option<Room>;
+    /// Returns how full the file system is, or `None` if that has not been measured.
+    fn usage(&self) -> Option<DiskUsage>;
     /// How the disk is set up.
-    fn facts(&self) -> DiskFacts;
+    fn info(&self) -> DiskInfo;
 }
 
 /// The file of a segment in `dir`.

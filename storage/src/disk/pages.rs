@@ -1,8 +1,7 @@
-//! Random reads of segments, beside the writer and off its thread.
+//! Random reads of segments, from threads other than the writer's.
 //!
-//! The caller asks for durable blocks only; those are never written again, so
-//! that no lock is needed. A segment that was deleted meanwhile is "gone", not
-//! an error. Tested through `tests/wal/reader.rs`.
+//! Callers read only durable blocks. Those are never written again, so no lock is needed. A segment
+//! that was deleted meanwhile is reported as [`PageFault::Gone`].
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -16,13 +15,13 @@ use crate::scan::Position;
 pub enum PageFault {
     /// The segment does not exist (any more).
     Gone,
-    /// The device cannot read it.
+    /// The device cannot read the page.
     Unreadable,
     /// The segment could not be opened, or the read failed for a reason other than the medium.
     Failed(DiskError),
 }
 
-/// The segments of a log, for reading at any place.
+/// Random read access to the segments of a log.
 pub trait Pages: Clone + Send {
     /// Directory for reports.
     fn dir(&self) -> PathBuf;
@@ -31,7 +30,7 @@ pub trait Pages: Clone + Send {
     fn read(&mut self, at: Position, buffer: &mut [u8]) -> Result<usize, PageFault>;
 }
 
-/// The segments in a directory. Opens them by itself; a clone has none open.
+/// Reads the segments in a directory, opening them on demand. Clones share no open file.
 #[derive(Debug)]
 pub struct FilePages {
     dir: PathBuf,

@@ -26,14 +26,14 @@ pub fn remove_gradually(dir: &Path, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps the space of a file that is about to be deleted or replaced.
+/// Holds a file open while it is deleted or replaced, so that its space is not freed at once.
 pub struct LargeFile {
     dir: PathBuf,
     file: File,
 }
 
 impl LargeFile {
-    /// `None`: it is small, or cannot be opened.
+    /// Opens the file. Returns `None` if it is small or cannot be opened.
     pub fn hold(path: &Path) -> Option<Self> {
         fs::symlink_metadata(path).ok().filter(|metadata| metadata.len() > 2 * STEP_BYTES)?;
         let file = OpenOptions::new().write(true).open(path).ok()?;

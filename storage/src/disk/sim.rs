@@ -1,10 +1,9 @@
-//! A disk in memory that obeys a seed and misbehaves on request.
+//! A deterministic in-memory disk with fault injection.
 //!
-//! A clone is another handle to the same disk: keep one, let the log be dropped
-//! (the process dies), call [`SimDisk::crash`] (the power goes), and open again.
-//! A write becomes durable when its completion is polled; a crash before that
-//! keeps a subset of its 512-byte sectors. Deterministic: same seed, same calls,
-//! same bytes.
+//! A clone is another handle to the same disk. To simulate a power cut, keep a clone, drop the log,
+//! call [`SimDisk::crash`], and open the log again. A write becomes durable when its completion is
+//! polled; a crash before that keeps a subset of its 512-byte sectors. The same seed and calls
+//! produce the same bytes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
@@ -13,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::sim_files::SimFiles;
 use super::{
-    BackendKind, Disk, DiskError, DiskFacts, DiskOp, Files, PageFault, Pages, Piece, Room,
+    BackendKind, Disk, DiskError, DiskInfo, DiskOp, DiskUsage, Files, PageFault, Pages, Piece,
     SegmentFile, Source, Space, VisitPiece, Write, Written,
 };
 use crate::format::{BLOCK_BYTES, encode_prepared};
@@ -22,43 +21,43 @@ use crate::scan::Position;
 
 const SECTOR: usize = 512;
 
-/// A misbehaviour of the n-th write (counted from 0) or of the disk.
+/// A fault of the n-th write (counted from 0) or of a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The write fails once with this error number, a random part of it done.
+    /// The write fails with this error number, after a random part of it was stored.
     FailWrite {
-        /// Which write.
+        /// The write's index.
         nth: u64,
         /// The error number.
         errno: i32,
     },
-    /// The write reports fewer bytes than asked.
+    /// The write reports fewer bytes than requested.
     ShortWrite {
-        /// Which write.
+        /// The write's index.
         nth: u64,
     },
     /// The write is confirmed and never happens.
     LoseWrite {
-        /// Which write.
+        /// The write's index.
         nth: u64,
     },
     /// The write is confirmed and lands elsewhere.
     Misdirect {
-        /// Which write.
+        /// The write's index.
         nth: u64,
         /// Where it lands.
         to: Position,
     },
     /// The write takes this many polls.
     Delay {
-        /// Which write.
+        /// The write's index.
         nth: u64,
         /// Polls before it completes.
         polls: u32,
     },
     /// The block cannot be read.
     Unreadable {
-        /// Where.
+        /// The block's position.
         at: Position,
     },
 }
@@ -68,11 +67,11 @@ pub enum Fault {
 pub enum Tear {
     /// Nothing.
     Nothing,
-    /// All of it, although never confirmed.
+    /// The whole write, although it was never confirmed.
     Everything,
     /// The first sectors, up to a random one.
     Prefix,
-    /// Each sector by the toss of a coin.
+    /// A random subset of the sectors.
     Sectors,
 }
 
@@ -81,17 +80,17 @@ struct State {
     random: u64,
     identity: Option<Vec<u8>>,
     prepared: u64,
-    files: BTreeMap<u64, Vec<u8>>,
+    segments: BTreeMap<u64, Vec<u8>>,
     segment_bytes: u64,
     /// Segments that fit on the disk.
     capacity: usize,
     current: u64,
     spares: VecDeque<u64>,
-    flight: Option<(Write, u32)>,
+    in_flight: Option<(Write, u32)>,
     writes: u64,
     faults: Vec<Fault>,
     unreadable: BTreeSet<Position>,
-    small: SimFiles,
+    other_files: SimFiles,
     /// Segments whose removal is not durable.
     removed: Vec<(u64, Vec<u8>)>,
 }
@@ -100,7 +99,7 @@ struct State {
 #[derive(Debug, Clone)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
-    /// The file that this handle has started last.
+    /// The ID of the file that this handle created last.
     writing: u64,
 }
 
@@ -111,16 +110,16 @@ impl SimDisk {
             random: seed,
             identity: None,
             prepared: 0,
-            files: BTreeMap::new(),
+            segments: BTreeMap::new(),
             segment_bytes,
             capacity: usize::MAX,
             current: 0,
             spares: VecDeque::new(),
-            flight: None,
+            in_flight: None,
             writes: 0,
             faults: Vec::new(),
             unreadable: BTreeSet::new(),
-            small: SimFiles::default(),
+            other_files: SimFiles::default(),
             removed: Vec::new(),
         };
         SimDisk { state: Arc::new(Mutex::new(state)), writing: 0 }
@@ -148,64 +147,63 @@ impl SimDisk {
         self.state().writes
     }
 
-    /// Power loss: what is in flight is torn, everything confirmed stays.
+    /// Simulates a power cut: the write in flight is torn, and confirmed writes survive.
     pub fn crash(&self, tear: Tear) {
         let mut state = self.state();
-        if let Some((write, _)) = state.flight.take() {
+        if let Some((write, _)) = state.in_flight.take() {
             state.store_torn(&write, tear);
         }
         state.spares.clear();
-        let mut small = std::mem::take(&mut state.small);
-        small.crash(|| state.next_random());
-        state.small = small;
+        let mut other_files = std::mem::take(&mut state.other_files);
+        other_files.crash(|| state.next_random());
+        state.other_files = other_files;
         for (segment, file) in std::mem::take(&mut state.removed) {
             if state.next_random() & 1 == 0 {
-                state.files.insert(segment, file);
+                state.segments.insert(segment, file);
             }
         }
     }
 
-    /// Lets the next `operations` changes of whole files succeed and all later
-    /// ones fail, until the next crash.
+    /// Lets the next `operations` file operations succeed and all later ones fail, until the next
+    /// crash.
     pub fn fail_files_after(&self, operations: u64) {
         let mut state = self.state();
-        (state.small.left, state.small.once) = (Some(operations), false);
+        (state.other_files.fail_after, state.other_files.fail_once) = (Some(operations), false);
     }
 
-    /// Lets the next `operations` changes of whole files succeed and the one behind
-    /// them fail.
+    /// Lets the next `operations` file operations succeed, and fails only the one after them.
     pub fn fail_one_file_after(&self, operations: u64) {
         let mut state = self.state();
-        (state.small.left, state.small.once) = (Some(operations), true);
+        (state.other_files.fail_after, state.other_files.fail_once) = (Some(operations), true);
     }
 
-    /// Changes of whole files so far.
+    /// Returns the number of modifying [`Files`] operations so far.
     pub fn file_operations(&self) -> u64 {
-        self.state().small.done
+        self.state().other_files.operations
     }
 
-    /// Changes a whole file directly, without counting an operation.
+    /// Changes a non-segment file directly, without counting an operation.
     pub fn edit_file(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
-        if let Some(bytes) = self.state().small.edit(name) {
+        if let Some(bytes) = self.state().other_files.edit(name) {
             change(bytes);
         }
     }
 
     /// Changes a segment behind the log's back. The closure may resize it.
     pub fn edit(&self, segment: u64, change: impl FnOnce(&mut Vec<u8>)) {
-        if let Some(file) = self.state().files.get_mut(&segment) {
+        if let Some(file) = self.state().segments.get_mut(&segment) {
             change(file);
         }
     }
 
     /// Removes a segment file.
     pub fn remove(&self, segment: u64) {
-        self.state().files.remove(&segment);
+        self.state().segments.remove(&segment);
     }
 
     /// The contents of a segment.
     pub fn contents(&self, segment: u64) -> Option<Vec<u8>> {
-        self.state().files.get(&segment).cloned()
+        self.state().segments.get(&segment).cloned()
     }
 
     /// Replaces or removes the identity block.
@@ -213,8 +211,8 @@ impl SimDisk {
         self.state().identity = identity;
     }
 
-    /// Bits from the disk's seed.
-    pub fn toss(&self) -> u64 {
+    /// Returns random bits derived from the disk's seed.
+    pub fn random_bits(&self) -> u64 {
         self.state().next_random()
     }
 
@@ -234,7 +232,7 @@ impl State {
     }
 
     fn store(&mut self, at: Position, bytes: &[u8]) {
-        let Some(file) = self.files.get_mut(&at.segment) else { return };
+        let Some(file) = self.segments.get_mut(&at.segment) else { return };
         let from = (at.offset as usize).min(file.len());
         let to = (from + bytes.len()).min(file.len());
         file[from..to].copy_from_slice(&bytes[..to - from]);
@@ -294,11 +292,11 @@ impl State {
         }
     }
 
-    /// Keeps two empty segments ready while the disk has room.
+    /// Keeps two empty segments ready while the disk has space.
     fn prepare(&mut self) {
-        while self.spares.len() < 2 && self.files.len() < self.capacity {
-            let id = self.files.last_key_value().map_or(0, |(id, _)| *id) + 1;
-            self.files.insert(id, vec![0; self.segment_bytes as usize]);
+        while self.spares.len() < 2 && self.segments.len() < self.capacity {
+            let id = self.segments.last_key_value().map_or(0, |(id, _)| *id) + 1;
+            self.segments.insert(id, vec![0; self.segment_bytes as usize]);
             self.spares.push_back(id);
             self.prepared = id;
         }
@@ -321,12 +319,12 @@ impl Source for SimDisk {
     }
 
     fn load_released(&mut self) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self.state().small.read(RELEASED_FILE).map(<[u8]>::to_vec))
+        Ok(self.state().other_files.read(RELEASED_FILE).map(<[u8]>::to_vec))
     }
 
     fn segments(&mut self) -> Result<Vec<SegmentFile>, DiskError> {
         let state = self.state();
-        let files = state.files.iter();
+        let files = state.segments.iter();
         Ok(files.map(|(id, file)| SegmentFile { id: *id, bytes: file.len() as u64 }).collect())
     }
 
@@ -339,7 +337,7 @@ impl Source for SimDisk {
         let state = self.state();
         let block_bytes = BLOCK_BYTES as u64;
         for segment in segments.iter().filter(|segment| segment.id >= from.segment) {
-            let Some(file) = state.files.get(&segment.id) else { continue };
+            let Some(file) = state.segments.get(&segment.id) else { continue };
             let mut offset = if segment.id == from.segment { from.offset } else { 0 };
             while offset + block_bytes <= file.len() as u64 {
                 let at = Position { segment: segment.id, offset };
@@ -377,7 +375,7 @@ impl Pages for SimDisk {
 
     fn read(&mut self, at: Position, buffer: &mut [u8]) -> Result<usize, PageFault> {
         let state = self.state();
-        let file = state.files.get(&at.segment).ok_or(PageFault::Gone)?;
+        let file = state.segments.get(&at.segment).ok_or(PageFault::Gone)?;
         let from = (at.offset as usize).min(file.len());
         let to = (from + buffer.len()).min(file.len());
         let end = Position { offset: to as u64, ..at };
@@ -396,42 +394,42 @@ impl Files for SimDisk {
 
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
         let state = self.state();
-        let segments = state.files.keys().map(|id| segment_name(*id));
-        Ok(state.small.list().into_iter().chain(segments).collect())
+        let segments = state.segments.keys().map(|id| segment_name(*id));
+        Ok(state.other_files.list().into_iter().chain(segments).collect())
     }
 
     fn size(&mut self, name: &str) -> Result<Option<u64>, DiskError> {
         let state = self.state();
         let bytes = match segment_of(name) {
-            Some(segment) => state.files.get(&segment).map(Vec::len),
-            None => state.small.read(name).map(<[u8]>::len),
+            Some(segment) => state.segments.get(&segment).map(Vec::len),
+            None => state.other_files.read(name).map(<[u8]>::len),
         };
         Ok(bytes.map(|bytes| bytes as u64))
     }
 
     fn create(&mut self, name: &str) -> Result<(), DiskError> {
-        let started = self.state().small.create(name)?;
+        let started = self.state().other_files.create(name)?;
         self.writing = started;
         Ok(())
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
-        self.state().small.append(self.writing, bytes)
+        self.state().other_files.append(self.writing, bytes)
     }
 
     fn sync(&mut self) -> Result<(), DiskError> {
-        self.state().small.sync(self.writing)
+        self.state().other_files.sync(self.writing)
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
-        self.state().small.rename(from, to)
+        self.state().other_files.rename(from, to)
     }
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         let mut state = self.state();
-        let Some(segment) = segment_of(name) else { return state.small.remove(name) };
-        state.small.step()?;
-        if let Some(file) = state.files.remove(&segment) {
+        let Some(segment) = segment_of(name) else { return state.other_files.remove(name) };
+        state.other_files.step()?;
+        if let Some(file) = state.segments.remove(&segment) {
             state.removed.push((segment, file));
         }
         Ok(())
@@ -439,7 +437,7 @@ impl Files for SimDisk {
 
     fn sync_dir(&mut self) -> Result<(), DiskError> {
         let mut state = self.state();
-        state.small.sync_dir()?;
+        state.other_files.sync_dir()?;
         state.removed.clear();
         Ok(())
     }
@@ -451,7 +449,7 @@ impl Files for SimDisk {
         buffer: &mut [u8],
     ) -> Result<Option<usize>, DiskError> {
         let state = self.state();
-        let Some(bytes) = state.small.read(name) else { return Ok(None) };
+        let Some(bytes) = state.other_files.read(name) else { return Ok(None) };
         let from = (offset as usize).min(bytes.len());
         let to = (from + buffer.len()).min(bytes.len());
         buffer[..to - from].copy_from_slice(&bytes[from..to]);
@@ -472,7 +470,7 @@ impl Disk for SimDisk {
     }
 
     fn random(&mut self) -> Result<u64, DiskError> {
-        Ok(self.toss())
+        Ok(self.random_bits())
     }
 
     fn store_identity(&mut self, block: &[u8]) -> Result<(), DiskError> {
@@ -494,7 +492,7 @@ impl Disk for SimDisk {
         let mut state = self.state();
         let bytes = state.segment_bytes as usize;
         for spare in spares {
-            let file = state.files.entry(spare.id).or_default();
+            let file = state.segments.entry(spare.id).or_default();
             file.resize(file.len().max(bytes), 0);
         }
         state.current = current.map_or(0, |segment| segment.id);
@@ -508,29 +506,29 @@ impl Disk for SimDisk {
         state.prepare();
         let Some(id) = state.spares.pop_front() else { return Ok(None) };
         state.current = id;
-        let bytes = state.files.get(&id).map_or(0, |file| file.len() as u64);
+        let bytes = state.segments.get(&id).map_or(0, |file| file.len() as u64);
         state.prepare();
         Ok(Some(SegmentFile { id, bytes }))
     }
 
     fn write(&mut self, write: Write) -> Result<(), DiskError> {
         let mut state = self.state();
-        assert!(state.flight.is_none(), "one write in flight");
+        assert!(state.in_flight.is_none(), "one write in flight");
         let nth = state.writes;
         state.writes += 1;
         let polls = state.faults.iter().find_map(|fault| match fault {
             Fault::Delay { nth: n, polls } if *n == nth => Some(*polls),
             _ => None,
         });
-        state.flight = Some((write, polls.unwrap_or(0)));
+        state.in_flight = Some((write, polls.unwrap_or(0)));
         Ok(())
     }
 
     fn poll(&mut self) -> Option<Written> {
         let mut state = self.state();
-        let (write, polls) = state.flight.take()?;
+        let (write, polls) = state.in_flight.take()?;
         if polls > 0 {
-            state.flight = Some((write, polls - 1));
+            state.in_flight = Some((write, polls - 1));
             return None;
         }
         let result = state.complete(&write);
@@ -538,25 +536,25 @@ impl Disk for SimDisk {
     }
 
     fn wait(&mut self, _timeout_us: u64) {
-        if let Some((_, polls)) = &mut self.state().flight {
+        if let Some((_, polls)) = &mut self.state().in_flight {
             *polls = 0;
         }
     }
 
     fn space(&self) -> Space {
         let state = self.state();
-        match state.files.len() < state.capacity {
+        match state.segments.len() < state.capacity {
             true => Space::Ok,
             false => Space::Reserve,
         }
     }
 
-    fn room(&self) -> Option<Room> {
+    fn usage(&self) -> Option<DiskUsage> {
         None
     }
 
-    fn facts(&self) -> DiskFacts {
-        DiskFacts {
+    fn info(&self) -> DiskInfo {
+        DiskInfo {
             backend: BackendKind::Sim,
             direct: true,
             realtime: false,

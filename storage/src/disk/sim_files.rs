@@ -1,6 +1,6 @@
-//! Whole files on the simulated disk, and the effects of a power cut. Unsynced content survives in
-//! part or as zeros, and unsynced names and removals survive up to a random one. Operations can be
-//! made to fail from the n-th on, which simulates a process that dies between any two of them.
+//! The simulated disk's non-segment files, and the effects of a power cut on them. Unsynced content
+//! survives in part or as zeros, and a random prefix of the unsynced directory operations survives.
+//! Operations can be made to fail from the n-th on, which simulates a process crash.
 
 use std::collections::BTreeMap;
 
@@ -13,51 +13,50 @@ struct Content {
 }
 
 #[derive(Debug, Clone)]
-enum NameOp {
-    Link(String, u64),
+enum DirOp {
+    Create(String, u64),
     Rename(String, String),
     Remove(String),
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct SimFiles {
     contents: BTreeMap<u64, Content>,
     names: BTreeMap<String, u64>,
     durable: BTreeMap<String, u64>,
-    pending: Vec<NameOp>,
-    made: u64,
-    /// Operations that still succeed.
-    pub(super) left: Option<u64>,
-    /// Only one fails then.
-    pub(super) once: bool,
-    pub(super) done: u64,
+    pending: Vec<DirOp>,
+    last_id: u64,
+    /// The number of operations that will succeed before the injected failure.
+    pub(super) fail_after: Option<u64>,
+    /// Whether only one operation fails, instead of all later ones.
+    pub(super) fail_once: bool,
+    pub(super) operations: u64,
 }
 
-fn apply(names: &mut BTreeMap<String, u64>, op: &NameOp) {
+fn apply(names: &mut BTreeMap<String, u64>, op: &DirOp) {
     match op {
-        NameOp::Link(name, id) => {
+        DirOp::Create(name, id) => {
             names.insert(name.clone(), *id);
         }
-        NameOp::Rename(from, to) => {
+        DirOp::Rename(from, to) => {
             if let Some(id) = names.remove(from) {
                 names.insert(to.clone(), id);
             }
         }
-        NameOp::Remove(name) => {
+        DirOp::Remove(name) => {
             names.remove(name);
         }
     }
 }
 
 impl SimFiles {
-    /// Counts one changing operation; fails from the set one on.
+    /// Counts a modifying operation, and fails it if the injected failure is due.
     pub(super) fn step(&mut self) -> Result<(), DiskError> {
-        self.done += 1;
-        match &mut self.left {
+        self.operations += 1;
+        match &mut self.fail_after {
             Some(0) => {
-                if std::mem::take(&mut self.once) {
-                    self.left = None;
+                if std::mem::take(&mut self.fail_once) {
+                    self.fail_after = None;
                 }
                 Err(DiskError { op: DiskOp::Write, errno: Some(5) })
             }
@@ -69,7 +68,7 @@ impl SimFiles {
         }
     }
 
-    fn name(&mut self, op: NameOp) {
+    fn change_dir(&mut self, op: DirOp) {
         apply(&mut self.names, &op);
         self.pending.push(op);
     }
@@ -78,13 +77,13 @@ impl SimFiles {
         self.names.keys().cloned().collect()
     }
 
-    /// Returns the number under which the file is written.
+    /// Creates a file and returns its ID.
     pub(super) fn create(&mut self, name: &str) -> Result<u64, DiskError> {
         self.step()?;
-        self.made += 1;
-        self.contents.insert(self.made, Content::default());
-        self.name(NameOp::Link(name.to_owned(), self.made));
-        Ok(self.made)
+        self.last_id += 1;
+        self.contents.insert(self.last_id, Content::default());
+        self.change_dir(DirOp::Create(name.to_owned(), self.last_id));
+        Ok(self.last_id)
     }
 
     pub(super) fn append(&mut self, file: u64, bytes: &[u8]) -> Result<(), DiskError> {
@@ -105,13 +104,13 @@ impl SimFiles {
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
         self.step()?;
-        self.name(NameOp::Rename(from.to_owned(), to.to_owned()));
+        self.change_dir(DirOp::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         self.step()?;
-        self.name(NameOp::Remove(name.to_owned()));
+        self.change_dir(DirOp::Remove(name.to_owned()));
         Ok(())
     }
 
@@ -127,23 +126,23 @@ impl SimFiles {
         self.contents.get(id).map(|content| &content.bytes[..])
     }
 
-    /// The content behind a name, to spoil it.
+    /// Returns a file's content, so that a test can corrupt it.
     pub(super) fn edit(&mut self, name: &str) -> Option<&mut Vec<u8>> {
         let id = self.names.get(name)?;
         self.contents.get_mut(id).map(|content| &mut content.bytes)
     }
 
-    /// Power loss; `toss` gives random bits.
-    pub(super) fn crash(&mut self, mut toss: impl FnMut() -> u64) {
-        let survive = (toss() % (self.pending.len() as u64 + 1)) as usize;
+    /// Simulates a power cut.
+    pub(super) fn crash(&mut self, mut random: impl FnMut() -> u64) {
+        let survive = (random() % (self.pending.len() as u64 + 1)) as usize;
         let mut names = self.durable.clone();
         for op in self.pending.drain(..).take(survive) {
             apply(&mut names, &op);
         }
         for content in self.contents.values_mut() {
             let unsynced = content.bytes.len() - content.synced;
-            let kept = content.synced + (toss() % (unsynced as u64 + 1)) as usize;
-            if toss() & 1 == 0 {
+            let kept = content.synced + (random() % (unsynced as u64 + 1)) as usize;
+            if random() & 1 == 0 {
                 content.bytes.truncate(kept);
             } else {
                 content.bytes[kept..].fill(0);
@@ -152,6 +151,6 @@ impl SimFiles {
         }
         self.durable = names.clone();
         self.names = names;
-        (self.left, self.once) = (None, false);
+        (self.fail_after, self.fail_once) = (None, false);
     }
 }

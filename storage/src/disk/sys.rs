@@ -20,14 +20,14 @@ pub(crate) fn eventfd() -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Adds one. A full counter already wakes, so the result does not matter.
+/// Increments the counter. Errors are ignored: a full counter already wakes the reader.
 pub(crate) fn eventfd_write(event: &OwnedFd) {
     let one = 1u64;
     // SAFETY: eight readable bytes, as eventfd demands.
     unsafe { libc::write(event.as_raw_fd(), (&raw const one).cast(), 8) };
 }
 
-/// Takes the counter; says whether it was above zero.
+/// Resets the counter, and returns whether it was above zero.
 pub(crate) fn eventfd_drain(event: &OwnedFd) -> bool {
     let mut count = 0u64;
     // SAFETY: eight writable bytes, as eventfd demands; the fd never blocks.
@@ -46,11 +46,11 @@ pub(crate) fn poll_readable(event: &OwnedFd, timeout_us: u64) -> bool {
     unsafe { libc::ppoll(&raw mut entry, 1, &raw const timeout, std::ptr::null()) > 0 }
 }
 
-/// Bytes on the file system that an ordinary process may still allocate, and how many it could
-/// on an empty one.
+/// Returns the bytes that an unprivileged process may still allocate on the file system, and how
+/// many it could if the file system were empty.
 ///
 /// # Errors
-/// The path is not there.
+/// Fails if the path does not exist.
 pub fn available_bytes(path: &Path) -> io::Result<(u64, u64)> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: all-zero is a valid statvfs, which is plain data.
@@ -69,8 +69,8 @@ pub(crate) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Real-time priority for the calling thread: a log write is worth more than
-/// any computation, and takes microseconds of CPU.
+/// Gives the calling thread real-time priority. A log write is more urgent than any computation,
+/// and takes only microseconds of CPU time.
 pub(crate) fn become_realtime() -> io::Result<()> {
     let param = libc::sched_param { sched_priority: 10 };
     // SAFETY: thread 0 is the caller; the struct outlives the call.
@@ -78,7 +78,7 @@ pub(crate) fn become_realtime() -> io::Result<()> {
     Ok(())
 }
 
-/// A low priority for the calling thread; best effort.
+/// Lowers the calling thread's priority, ignoring failure.
 pub fn become_background() {
     // SAFETY: plain integers; a failure leaves the priority as it was.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 10) };
@@ -92,8 +92,8 @@ pub(crate) fn cpu_time(clock: libc::clockid_t) -> std::time::Duration {
     std::time::Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Has the kernel begin to write part of a file out, without waiting for it.
-pub(crate) fn write_out(file: &File, offset: u64, bytes: u64) {
+/// Starts writeback of part of a file, without waiting for it.
+pub(crate) fn start_writeback(file: &File, offset: u64, bytes: u64) {
     let (offset, bytes) = (offset as libc::off64_t, bytes as libc::off64_t);
     // SAFETY: no pointers; the descriptor is borrowed for the call.
     unsafe {

@@ -1,4 +1,4 @@
-//! One write in flight through io_uring, completed through an eventfd.
+//! The io_uring backend. One write is in flight at a time, and an eventfd signals completion.
 //!
 //! Registered buffers spare the kernel pinning pages per write. The file is
 //! opened `O_DSYNC`, so one request writes and flushes: 9,500 writes/s of 4 KiB where a
@@ -19,7 +19,7 @@ pub(super) struct UringWriter {
     ring: IoUring,
     /// Addresses of the registered buffers, by their index in the kernel.
     registered: Vec<*const u8>,
-    flight: Option<Flight>,
+    in_flight: Option<InFlight>,
 }
 
 // SAFETY: `registered` is only compared with, never read through; everything
@@ -28,12 +28,12 @@ unsafe impl Send for UringWriter {}
 
 impl std::fmt::Debug for UringWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "UringWriter(in flight: {})", self.flight.is_some())
+        write!(f, "UringWriter(in flight: {})", self.in_flight.is_some())
     }
 }
 
 /// Owns the memory and the file that the kernel works on, until it is done.
-struct Flight {
+struct InFlight {
     write: Write,
     _file: Arc<File>,
     started: Instant,
@@ -48,25 +48,25 @@ impl UringWriter {
         let ring = IoUring::builder().setup_clamp().build(4).map_err(failed)?;
         ring.submitter().register_eventfd(notify.fd()).map_err(failed)?;
         ring.submitter().register_files(&[lock.as_raw_fd()]).map_err(failed)?;
-        Ok(UringWriter { ring, registered: Vec::new(), flight: None })
+        Ok(UringWriter { ring, registered: Vec::new(), in_flight: None })
     }
 
-    /// Registers the batch buffers. When the kernel refuses (memory lock
-    /// limit), plain writes do the same work a little slower.
+    /// Registers the batch buffers. If that fails (memory lock limit), slower plain writes are
+    /// used.
     pub(super) fn register(&mut self, buffers: [&Buffer; 2]) {
         let parts = buffers.map(|buffer| libc::iovec {
             iov_base: buffer.as_ptr().cast_mut().cast(),
             iov_len: buffer.len(),
         });
-        // SAFETY: the log keeps both buffers, or a flight does, for as long as
-        // this ring lives; the ring waits for its flight before it is dropped.
+        // SAFETY: the log or the write in flight owns both buffers for as long as this ring lives,
+        // and the ring waits for that write before it is dropped.
         if unsafe { self.ring.submitter().register_buffers(&parts) }.is_ok() {
             self.registered = buffers.map(|buffer| buffer.as_ptr()).to_vec();
         }
     }
 
     pub(super) fn write(&mut self, file: &Arc<File>, write: Write) -> Result<(), DiskError> {
-        debug_assert!(self.flight.is_none(), "one write in flight");
+        debug_assert!(self.in_flight.is_none(), "one write in flight");
         let fd = types::Fd(file.as_raw_fd());
         let start = write.buffer[write.from..write.from + write.bytes].as_ptr();
         let bytes = write.bytes as u32;
@@ -77,9 +77,9 @@ impl UringWriter {
             }
             None => opcode::Write::new(fd, start, bytes).offset(write.offset).build(),
         };
-        self.flight = Some(Flight { write, _file: Arc::clone(file), started: Instant::now() });
-        // SAFETY: the flight just stored owns buffer and file until the
-        // completion is taken, and is not touched before.
+        self.in_flight = Some(InFlight { write, _file: Arc::clone(file), started: Instant::now() });
+        // SAFETY: the `InFlight` just stored owns buffer and file until the completion is taken,
+        // and is not touched before.
         let queued = unsafe { self.ring.submission().push(&entry) };
         if queued.is_err() {
             return Err(DiskError::short(DiskOp::Write));
@@ -90,7 +90,7 @@ impl UringWriter {
 
     pub(super) fn poll(&mut self) -> Option<Written> {
         let result = self.ring.completion().next()?.result();
-        let flight = self.flight.take()?;
+        let flight = self.in_flight.take()?;
         let elapsed_us = flight.started.elapsed().as_micros() as u64;
         let result = match usize::try_from(result) {
             Ok(written) if written == flight.write.bytes => Ok(()),
@@ -104,15 +104,15 @@ impl UringWriter {
 impl Drop for UringWriter {
     /// The kernel may still read the buffer: wait for it.
     fn drop(&mut self) {
-        while self.flight.is_some() {
+        while self.in_flight.is_some() {
             if self.ring.submit_and_wait(1).is_err() {
                 // The memory must outlive the request; better leaked than reused.
-                std::mem::forget(self.flight.take());
+                std::mem::forget(self.in_flight.take());
                 return;
             }
             self.poll();
         }
-        // Nothing is in flight: the lock may go at once.
+        // Nothing is in flight, so the lock can be released at once.
         let _ = self.ring.submitter().unregister_files();
     }
 }

@@ -1,33 +1,33 @@
 //! A log's older data: reading blocks back, checkpoints, and log compaction.
 
 use super::Log;
+use crate::block_index::{NotInLog, ReadPlan};
 use crate::checkpoint::{Checkpoint, Checkpoints};
 use crate::disk::Disk;
 use crate::error::LogError;
-use crate::places::{NotInLog, Route};
 use crate::reader::BlockReader;
-use crate::release::{Release, merge};
+use crate::release::{Release, advance_anchors};
 
 /// A [`Release`] of a log on this disk.
 pub type LogRelease<D> = Release<<D as Disk>::Files, <D as Disk>::Pages>;
 
 impl<D: Disk> Log<D> {
-    /// Where the durable blocks `from..to` of a shard can be read. The route may end earlier: where
-    /// the durable part ends, where an unwritten block replaces them, or because it has too many
-    /// legs. Ask again from there.
+    /// Plans a read of a shard's durable blocks `from..to`. The plan may end earlier: at the end of
+    /// the durable data, where an unwritten block replaces them, or at its maximum number of runs.
+    /// The caller then plans again from there.
     ///
     /// # Errors
     /// [`NotInLog`] when the log does not reach back that far.
-    pub fn route(&self, shard: u16, from: u64, to: u64) -> Result<Route, NotInLog> {
-        self.places.route(shard, from, to, self.durable_end)
+    pub fn plan_read(&self, shard: u16, from: u64, to: u64) -> Result<ReadPlan, NotInLog> {
+        self.block_index.plan_read(shard, from, to, self.durable_end)
     }
 
     /// The first block of a shard that can be read back.
     pub fn first_index(&self, shard: u16) -> Option<u64> {
-        self.places.first(shard)
+        self.block_index.first(shard)
     }
 
-    /// A reader for the routes of this log; it may go to another thread.
+    /// Returns a reader that executes this log's read plans, on any thread.
     pub fn reader(&self) -> BlockReader<D::Pages> {
         BlockReader::new(self.disk.pages(), self.identity)
     }
@@ -56,21 +56,21 @@ impl<D: Disk> Log<D> {
         checkpoints: &[Checkpoint],
         segment: u64,
     ) -> Result<Option<LogRelease<D>>, LogError> {
-        self.sound()?;
+        self.check_poison()?;
         for Checkpoint { shard, index, .. } in checkpoints.iter().copied() {
             if !self.spans.release(shard, index) {
                 return Err(LogError::IndexGap { shard, index });
             }
         }
-        merge(&mut self.anchors, checkpoints);
+        advance_anchors(&mut self.anchors, checkpoints);
         let last = self.durable_end.segment.min(segment);
-        let first = self.holdings.first_needed(&self.anchors, last);
+        let first = self.contents.first_needed(&self.anchors, last);
         if first <= self.first_segment {
             return Ok(None);
         }
         self.first_segment = first;
-        self.places.release(first);
-        self.holdings.release(first);
+        self.block_index.release(first);
+        self.contents.release(first);
         Ok(Some(Release {
             files: self.disk.files(),
             pages: self.disk.pages(),
@@ -80,7 +80,7 @@ impl<D: Disk> Log<D> {
         }))
     }
 
-    /// The checkpoint files of this log; may go to another thread.
+    /// Returns a handle to this log's checkpoint files, which any thread may use.
     pub fn checkpoints(&self) -> Checkpoints<D::Files> {
         Checkpoints::new(self.disk.files(), self.identity)
     }

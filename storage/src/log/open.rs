@@ -1,5 +1,4 @@
-//! The steps of opening a log besides the scan: its owner, its beginning, and where writing
-//! continues.
+//! Opens a log: checks its owner, and finds where it begins and where writing continues.
 
 use crate::checkpoint::Checkpoints;
 use crate::config::{LogConfig, Settings};
@@ -13,40 +12,40 @@ use crate::scan::{ScanError, ShardEnd, Verified};
 
 use super::{Log, Recovery};
 
-/// A log that is locked and whose owner is known, but that was not read yet: its
-/// checkpoints can be read first, so that replay need only go on from them.
+/// A log that is locked and whose owner is known, but that was not read yet. Its checkpoints can be
+/// read first, so that replay can start from them.
 #[derive(Debug)]
-pub struct Closed<D: Disk = FileDisk> {
+pub struct LockedLog<D: Disk = FileDisk> {
     pub(super) disk: D,
     pub(super) settings: Settings,
-    /// `None` in a new log.
+    /// The identity found on disk, or `None` in a new log.
     pub(super) stored: Option<Identity>,
 }
 
-impl Closed<FileDisk> {
+impl LockedLog<FileDisk> {
     /// Locks the directory. `notify` is woken at every completion later.
     ///
     /// # Errors
     /// As [`Log::open`].
-    pub fn lock(config: &LogConfig, notify: Notify) -> Result<Closed<FileDisk>, LogError> {
+    pub fn lock(config: &LogConfig, notify: Notify) -> Result<LockedLog<FileDisk>, LogError> {
         config.settings().check()?;
         let disk = FileDisk::open(config, notify)?;
-        Closed::with_disk(disk, config.settings())
+        LockedLog::with_disk(disk, config.settings())
     }
 }
 
-impl<D: Disk> Closed<D> {
-    /// [`Closed::lock`] on any disk.
+impl<D: Disk> LockedLog<D> {
+    /// [`LockedLog::lock`] on any disk.
     ///
     /// # Errors
     /// As [`Log::with_disk`].
-    pub fn with_disk(mut disk: D, settings: Settings) -> Result<Closed<D>, LogError> {
+    pub fn with_disk(mut disk: D, settings: Settings) -> Result<LockedLog<D>, LogError> {
         settings.check()?;
         let stored = load_identity(&mut disk, &settings)?;
-        Ok(Closed { disk, settings, stored })
+        Ok(LockedLog { disk, settings, stored })
     }
 
-    /// The checkpoint files; `None` in a new log. May go to other threads.
+    /// Returns a handle to the checkpoint files for any thread, or `None` in a new log.
     pub fn checkpoints(&self) -> Option<Checkpoints<D::Files>> {
         Some(Checkpoints::new(self.disk.files(), self.stored?))
     }
@@ -59,14 +58,14 @@ impl<D: Disk> Closed<D> {
         self,
         replay: &mut dyn FnMut(Frame<'_>) -> Result<(), ReplayError>,
     ) -> Result<(Log<D>, Recovery), LogError> {
-        Log::recover(self, &mut Frames(replay))
+        Log::recover(self, &mut ReplayFn(replay))
     }
 
-    /// As [`Closed::open`], for a caller that also checks the log as a whole.
+    /// As [`LockedLog::open`], for a caller that also checks the log as a whole.
     ///
     /// # Errors
-    /// As [`Log::open`], and [`LogError::Refused`].
-    pub fn open_judged(self, replay: &mut dyn Replay) -> Result<(Log<D>, Recovery), LogError> {
+    /// As [`Log::open`], and [`LogError::Rejected`].
+    pub fn open_checked(self, replay: &mut dyn Replay) -> Result<(Log<D>, Recovery), LogError> {
         Log::recover(self, replay)
     }
 }
@@ -76,21 +75,21 @@ pub trait Replay {
     /// Takes the next frame.
     ///
     /// # Errors
-    /// [`ReplayError`]: the log is refused.
+    /// An error rejects the log.
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), ReplayError>;
 
     /// Called after the last valid frame, with the last block of each shard. The log is still
     /// unchanged, and a torn tail is not cut yet.
     ///
     /// # Errors
-    /// [`ReplayError`]: the log is refused as it is.
+    /// An error rejects the log and leaves it unchanged.
     fn end(&mut self, ends: &[ShardEnd]) -> Result<(), ReplayError>;
 }
 
 /// A [`Replay`] that passes frames to a closure and accepts any end.
-struct Frames<'f>(&'f mut dyn FnMut(Frame<'_>) -> Result<(), ReplayError>);
+struct ReplayFn<'f>(&'f mut dyn FnMut(Frame<'_>) -> Result<(), ReplayError>);
 
-impl Replay for Frames<'_> {
+impl Replay for ReplayFn<'_> {
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), ReplayError> {
         (self.0)(frame)
     }
@@ -144,7 +143,7 @@ pub(super) fn load_identity<D: Disk>(
     if identity.worker != settings.worker {
         return Err(identity_damage(disk, DamageCause::Foreign));
     }
-    // Stored after the first segment was counted, so the count must be there.
+    // The identity is stored after the first segment is counted, so the count must exist.
     if disk.load_prepared().map_err(LogError::Disk)?.is_none() {
         return Err(identity_damage(disk, DamageCause::MissingSegment));
     }
@@ -157,7 +156,7 @@ pub(super) fn identity_damage<D: Disk>(disk: &D, cause: DamageCause) -> LogError
     LogError::Damage(Box::new(damage))
 }
 
-/// Where the log begins, when segments were released.
+/// Reads where the log begins, if old segments were deleted.
 pub(crate) fn load_released<S: Source>(
     source: &mut S,
     identity: &Identity,

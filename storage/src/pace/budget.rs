@@ -1,20 +1,21 @@
 //! The budget's rules. Times and measurements come from the caller.
 //!
-//! A job's *debt* grows from 0 to 1 with the age of its backlog. Every allowance grows smoothly with
-//! it, so that a steady load settles at a steady pace instead of alternating between rest and burst.
+//! A job's *debt* grows from 0 to 1 with the age of its backlog. Every allowance grows smoothly
+//! with it, so that a steady load reaches a steady pace instead of alternating between rest and
+//! burst.
 
 use std::time::{Duration, Instant};
 
 /// Shorter slices cost more CPU time, because each begins with a wake-up and cold caches.
 pub(super) const SLICE: Duration = Duration::from_millis(1);
-/// The cores that one job without debt gets when none is idle, and all such jobs together.
+/// The cores that one job without debt gets if no core is idle, and that all such jobs share.
 const JOB_CORES: f32 = 0.1;
 const SITE_CORES: f32 = 0.3;
 /// Idle cores that jobs leave to bursts of payments.
 const RESERVED_CORES: f64 = 0.75;
 /// The disk bandwidth of a job without debt.
 const DISK_BYTES_PER_S: f32 = 25e6;
-/// The pressure of payments that merely wait for their own write.
+/// The queue pressure when payments merely wait for their own log write.
 const ORDINARY_PRESSURE: f32 = 0.15;
 /// The kernel counts idle time in steps of 10 ms.
 const MEASURE_EVERY: Duration = Duration::from_millis(100);
@@ -22,10 +23,10 @@ const MEASURE_EVERY: Duration = Duration::from_millis(100);
 /// Totals of CPU time.
 #[derive(Clone, Copy)]
 pub(super) struct Usage {
-    /// What the process may use, which a container can limit.
+    /// The number of cores that the process may use, which a container can limit.
     pub(super) cores: f64,
-    pub(super) own_s: f64,
-    /// Of the whole host. A sandbox may hide it.
+    pub(super) process_s: f64,
+    /// The whole host's idle time, or `None` if a sandbox hides it.
     pub(super) idle_s: Option<f64>,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Budget {
     spare: f32,
     next_turn: Instant,
     measured: Option<(Instant, Usage)>,
-    /// By jobs, since that measurement.
+    /// The CPU time that jobs have used since the last measurement.
     used: Duration,
 }
 
@@ -51,7 +52,7 @@ impl Budget {
         let (usage, used) = (read(), std::mem::take(&mut self.used));
         let Some((then, before)) = self.measured.replace((now, usage)) else { return };
         let span_s = (now - then).as_secs_f64();
-        let unused_s = usage.cores * span_s - (usage.own_s - before.own_s);
+        let unused_s = usage.cores * span_s - (usage.process_s - before.process_s);
         let idle_s = usage.idle_s.zip(before.idle_s).map_or(unused_s, |(new, old)| new - old);
         self.spare = ((idle_s.min(unused_s) + used.as_secs_f64()) / span_s - RESERVED_CORES) as f32;
     }
@@ -59,7 +60,8 @@ impl Budget {
     /// Counts a slice. Returns the time from its start to the job's next one.
     pub(super) fn charge(&mut self, cpu: Duration, disk_bytes: usize, debt: f32) -> Duration {
         self.used += cpu;
-        let disk = Duration::from_secs_f32(disk_bytes as f32 / grown(DISK_BYTES_PER_S, debt));
+        let disk =
+            Duration::from_secs_f32(disk_bytes as f32 / scale_by_debt(DISK_BYTES_PER_S, debt));
         cpu.div_f32(self.cores(debt)).max(disk)
     }
 
@@ -71,11 +73,11 @@ impl Budget {
     }
 
     fn cores(&self, debt: f32) -> f32 {
-        grown(JOB_CORES, debt).max(self.spare)
+        scale_by_debt(JOB_CORES, debt).max(self.spare)
     }
 }
 
-fn grown(allowance: f32, debt: f32) -> f32 {
+fn scale_by_debt(allowance: f32, debt: f32) -> f32 {
     allowance / (1.0 - debt).powi(2)
 }
 
@@ -94,7 +96,7 @@ mod tests {
     fn shares<const N: usize>(usage: Usage, debts: [f32; N]) -> [u32; N] {
         let start = Instant::now();
         let mut budget = Budget::new(start);
-        budget.measure(start, || Usage { own_s: 0.0, idle_s: Some(0.0), ..usage });
+        budget.measure(start, || Usage { process_s: 0.0, idle_s: Some(0.0), ..usage });
         budget.measure(start + SECOND, || usage);
         let (mut ready, mut used) = ([start; N], [Duration::ZERO; N]);
         while let Some(job) =
@@ -107,7 +109,7 @@ mod tests {
         used.map(|used| (used.as_secs_f32() * 100.0).round() as u32)
     }
 
-    const BUSY: Usage = Usage { cores: 8.0, own_s: 2.0, idle_s: Some(0.0) };
+    const BUSY: Usage = Usage { cores: 8.0, process_s: 2.0, idle_s: Some(0.0) };
 
     #[test]
     fn jobs_take_turns_on_scarce_cores_and_debt_earns_more() {

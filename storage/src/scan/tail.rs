@@ -1,22 +1,22 @@
 //! Classifies the data after the first invalid block: zeros, the one write that may have been in
 //! flight, or proof that something later was durable.
 
-use super::{BLOCK, Cut, Position, ScanError, Scanner};
+use super::{BLOCK, Position, ScanError, Scanner, TornTail};
 use crate::error::DamageCause;
 use crate::format::{BatchHeader, HeaderFault, SegmentHeader, is_zero};
 use crate::frame::Lsn;
 
-/// The first place that does not check out, and what follows it.
+/// The first invalid block, and what follows it.
 #[derive(Debug)]
 pub(super) struct Tail {
     pub(super) at: Position,
     pub(super) cause: DamageCause,
     pub(super) record: Option<(Lsn, u64)>,
-    /// Ranges of blocks that are not zero, at most one per segment.
+    /// The non-zero ranges as (segment, from, to), at most one per segment.
     written: Vec<(u64, u64, u64)>,
     /// The first block that the device could not read.
     unreadable: Option<Position>,
-    /// Where the first bad batch ends, if its header is sound.
+    /// Where the first bad batch ends, if its header is valid.
     batch_end: Option<Position>,
 }
 
@@ -28,7 +28,7 @@ impl Scanner<'_> {
         self.tail = Some(Tail { at, cause, record, written, unreadable, batch_end: None });
     }
 
-    /// A block behind the first bad place: zeros, torn data, proof, or unknown.
+    /// Classifies a block of the tail as zeros, torn data, proof of damage, or unreadable.
     pub(super) fn tail_block(&mut self, block: &[u8]) -> Result<(), ScanError> {
         if self.unreadable.binary_search(&self.pos.offset).is_ok() {
             let at = self.pos;
@@ -64,8 +64,8 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Where in this segment the one write that can have been in flight begins, if
-    /// it can have gone to this segment.
+    /// Returns the offset at which the last write in flight would have begun in `segment`, or
+    /// `None` if it cannot have gone there.
     fn write_start(&self, segment: u64) -> Option<u64> {
         let end = self.verified.end;
         match segment.checked_sub(end.segment)? {
@@ -75,24 +75,24 @@ impl Scanner<'_> {
         }
     }
 
-    /// How many bytes it can have: a batch and the header of a segment.
+    /// Returns the maximum size of the write in flight: a batch and a segment header.
     fn reach(&self) -> u64 {
         self.verified.write_max + BLOCK
     }
 
-    /// Whether that write can have touched the block at hand.
+    /// Whether the write in flight can have touched the current block.
     fn within_reach(&self) -> bool {
         let Position { segment, offset } = self.pos;
         let start = self.write_start(segment);
         start.is_some_and(|start| offset >= start && offset + BLOCK <= start + self.reach())
     }
 
-    /// The next segment's header: the log went on there, or this is proof.
+    /// Handles a later segment's header, which either continues the log or proves damage.
     fn tail_segment(&mut self, header: &SegmentHeader, block: &[u8]) -> Result<(), ScanError> {
-        let spotless = self.tail.as_ref().is_some_and(|tail| tail.written.is_empty());
-        if !spotless && header.identity == self.identity {
+        let all_zero = self.tail.as_ref().is_some_and(|tail| tail.written.is_empty());
+        if !all_zero && header.identity == self.identity {
             let batch = header.first_batch.saturating_sub(1);
-            return Err(self.proven(batch));
+            return Err(self.proven_damage(batch));
         }
         self.enter_segment(header, block)
     }
@@ -102,10 +102,10 @@ impl Scanner<'_> {
             return Err(self.damage(self.pos, DamageCause::Foreign, None));
         }
         if header.watermark >= self.verified.next_batch {
-            return Err(self.proven(header.watermark));
+            return Err(self.proven_damage(header.watermark));
         }
-        let at_home = header.segment == self.pos.segment && header.offset == self.pos.offset;
-        if at_home && header.batch == self.verified.next_batch {
+        let belongs_here = header.segment == self.pos.segment && header.offset == self.pos.offset;
+        if belongs_here && header.batch == self.verified.next_batch {
             if let Some(tail) = &mut self.tail {
                 let offset = self.pos.offset + header.disk_bytes();
                 tail.batch_end = Some(Position { offset, ..self.pos });
@@ -126,9 +126,9 @@ impl Scanner<'_> {
 
     /// Decides the case where nothing later was proven durable. The data after the end must be
     /// within reach of the one write that may have been in flight.
-    pub(super) fn judge(&mut self) -> Result<Option<Cut>, ScanError> {
+    pub(super) fn classify_tail(&mut self) -> Result<Option<TornTail>, ScanError> {
         if self.begins_durable && self.verified.batches == 0 {
-            return Err(self.proven(self.verified.next_batch));
+            return Err(self.proven_damage(self.verified.next_batch));
         }
         let Some(tail) = &self.tail else { return Ok(None) };
         if let Some(at) = tail.unreadable {
@@ -156,9 +156,9 @@ impl Scanner<'_> {
         }
         if tail.batch_end.is_some_and(|end| Position { segment, offset: to } > end) {
             // Only a later write reaches there, and it began when this one was durable.
-            return Err(self.proven(self.verified.next_batch));
+            return Err(self.proven_damage(self.verified.next_batch));
         }
-        Ok(Some(Cut {
+        Ok(Some(TornTail {
             file: (self.path)(segment),
             offset: start,
             bytes: to - start,

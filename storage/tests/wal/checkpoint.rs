@@ -1,15 +1,15 @@
-//! Checkpoint files: whole or not there after a crash at every step, the last two
-//! kept, and anything altered named by its place.
+//! Checkpoint files: a crash at any step leaves them complete or absent, the last two are kept, and
+//! any damage is reported with its position.
 
 use storage::disk::{Files, SimDisk, Tear};
 use storage::{
     CHECKPOINT_CHUNK_MAX, CHECKPOINT_NOTE_BYTES, Checkpoint, CheckpointError, CheckpointFault,
-    CheckpointNote, Checkpoints, Closed, Log, LogConfig, Notify,
+    CheckpointNote, Checkpoints, LockedLog, Log, LogConfig, Notify,
 };
 
 use crate::settings;
 
-fn of(shard: u16, index: u64) -> Checkpoint {
+fn checkpoint(shard: u16, index: u64) -> Checkpoint {
     Checkpoint { shard, index, term: index / 10 + 1, chain: [index as u8; 32] }
 }
 
@@ -21,15 +21,15 @@ fn chunks(index: u64) -> Vec<Vec<u8>> {
     (1..=index % 4 + 1).map(|n| vec![(index * 3 + n) as u8; (n * 700) as usize]).collect()
 }
 
-fn write<F: Files>(store: &Checkpoints<F>, of: Checkpoint) -> Result<(), CheckpointError> {
-    let mut writer = store.create(of, &note(of.index))?;
-    for chunk in chunks(of.index) {
+fn write<F: Files>(store: &Checkpoints<F>, meta: Checkpoint) -> Result<(), CheckpointError> {
+    let mut writer = store.create(meta, &note(meta.index))?;
+    for chunk in chunks(meta.index) {
         if let Err(error) = writer.chunk(&chunk) {
             writer.abandon();
             return Err(error);
         }
     }
-    assert_eq!(writer.commit()?, of);
+    assert_eq!(writer.commit()?, meta);
     Ok(())
 }
 
@@ -39,13 +39,13 @@ fn read<F: Files>(
     index: u64,
 ) -> Result<(Checkpoint, Vec<Vec<u8>>), CheckpointError> {
     let mut chunks = Vec::new();
-    let (of, noted) = store.read(shard, index, &mut |chunk| chunks.push(chunk.to_vec()))?;
-    assert_eq!(noted, Some(note(of.index)));
-    Ok((of, chunks))
+    let (meta, noted) = store.read(shard, index, &mut |chunk| chunks.push(chunk.to_vec()))?;
+    assert_eq!(noted, Some(note(meta.index)));
+    Ok((meta, chunks))
 }
 
 fn check<F: Files>(store: &mut Checkpoints<F>, shard: u16, index: u64) {
-    assert_eq!(read(store, shard, index).unwrap(), (of(shard, index), chunks(index)));
+    assert_eq!(read(store, shard, index).unwrap(), (checkpoint(shard, index), chunks(index)));
 }
 
 fn sim(seed: u64) -> (SimDisk, Checkpoints<SimDisk>) {
@@ -67,11 +67,11 @@ fn the_last_two_of_each_shard_are_kept_on_files() {
     let log = open();
     let mut store = log.checkpoints();
     for index in [10, 20, 300, 4000] {
-        write(&store, of(3, index)).unwrap();
+        write(&store, checkpoint(3, index)).unwrap();
     }
-    write(&store, of(300, 7)).unwrap();
-    // One that was never finished, and a chunk that cannot be.
-    let mut unfinished = store.create(of(3, 5000), &note(1)).unwrap();
+    write(&store, checkpoint(300, 7)).unwrap();
+    // Leave a checkpoint unfinished, and try chunks of invalid sizes.
+    let mut unfinished = store.create(checkpoint(3, 5000), &note(1)).unwrap();
     assert!(matches!(unfinished.chunk(&[]), Err(CheckpointError::ChunkBytes(0))));
     let long = vec![0; CHECKPOINT_CHUNK_MAX + 1];
     assert!(matches!(unfinished.chunk(&long), Err(CheckpointError::ChunkBytes(_))));
@@ -85,20 +85,20 @@ fn the_last_two_of_each_shard_are_kept_on_files() {
     check(&mut store, 300, 7);
     let missing = read(&mut store, 3, 20);
     assert!(matches!(missing, Err(CheckpointError::Missing { shard: 3, index: 20 })));
-    // By its name: the log prepares its next segment in a temporary file, too.
+    // Check by name, because the log also prepares segments in temporary files.
     assert!(!dir.path().join("0003-0000000000001388.tmp").exists());
 }
 
-/// The process dies before each operation in turn, then the power goes.
+/// The process dies before each operation in turn, then the power fails.
 #[test]
 fn a_crash_at_every_step_leaves_whole_checkpoints_only() {
     for seed in 0..20 {
         for steps in 0.. {
             let (disk, mut store) = sim(seed);
-            write(&store, of(1, 10)).unwrap();
-            write(&store, of(1, 20)).unwrap();
+            write(&store, checkpoint(1, 10)).unwrap();
+            write(&store, checkpoint(1, 20)).unwrap();
             disk.fail_files_after(steps);
-            let written = write(&store, of(1, 30));
+            let written = write(&store, checkpoint(1, 30));
             let committed = written.is_ok();
             disk.crash(Tear::Nothing);
             let found = store.list(1).unwrap();
@@ -108,9 +108,9 @@ fn a_crash_at_every_step_leaves_whole_checkpoints_only() {
             for index in found {
                 check(&mut store, 1, index);
             }
-            // It goes on as if nothing had been.
-            write(&store, of(1, 30)).unwrap();
-            write(&store, of(1, 40)).unwrap();
+            // Later checkpoints work normally.
+            write(&store, checkpoint(1, 30)).unwrap();
+            write(&store, checkpoint(1, 40)).unwrap();
             assert_eq!(store.list(1).unwrap(), [40, 30]);
             if committed {
                 break;
@@ -119,18 +119,18 @@ fn a_crash_at_every_step_leaves_whole_checkpoints_only() {
     }
 }
 
-/// A disk that fails at one step and then works again, like a full one that gets room.
+/// A disk that fails at one step and then works again, like a full one after space is freed.
 #[test]
 fn a_failure_at_every_step_leaves_nothing_but_checkpoints() {
     let mut failures = 0;
     for steps in 0.. {
         let (disk, mut store) = sim(7);
         for index in [10, 20] {
-            write(&store, of(1, index)).unwrap();
+            write(&store, checkpoint(1, index)).unwrap();
         }
         let before = disk.file_operations();
         disk.fail_one_file_after(steps);
-        let written = write(&store, of(1, 30));
+        let written = write(&store, checkpoint(1, 30));
         if disk.file_operations() - before <= steps {
             break;
         }
@@ -140,21 +140,21 @@ fn a_failure_at_every_step_leaves_nothing_but_checkpoints() {
         assert!(!names.iter().any(|name| name.ends_with(".tmp")), "{steps}: {names:?}");
         let found = store.list(1).unwrap();
         assert!(written.is_err() || found[0] == 30);
-        // Only the older ones could not be removed: it is there all the same.
+        // If only the removal of older ones failed, the new checkpoint exists.
         assert!(written.is_err() || found.len() == 3, "{steps}: {found:?}");
         for index in found {
             check(&mut store, 1, index);
         }
-        write(&store, of(1, 40)).unwrap();
+        write(&store, checkpoint(1, 40)).unwrap();
         assert_eq!(store.list(1).unwrap().len(), 2, "the next one removes what stayed");
     }
     assert!(failures > 8, "only {failures} steps");
 }
 
 #[test]
-fn every_altered_byte_and_every_length_is_refused() {
+fn every_altered_byte_and_every_length_is_rejected() {
     let (disk, mut store) = sim(1);
-    write(&store, of(2, 1)).unwrap();
+    write(&store, checkpoint(2, 1)).unwrap();
     let name = "0002-0000000000000001.checkpoint";
     let mut whole = Vec::new();
     disk.edit_file(name, |bytes| whole = bytes.clone());
@@ -175,11 +175,11 @@ fn every_altered_byte_and_every_length_is_refused() {
 }
 
 #[test]
-fn a_foreign_or_renamed_checkpoint_is_refused() {
+fn a_foreign_or_renamed_checkpoint_is_rejected() {
     let (mine, mut store) = sim(1);
     let (other, theirs) = sim(2);
-    write(&theirs, of(2, 1)).unwrap();
-    write(&store, of(2, 1)).unwrap();
+    write(&theirs, checkpoint(2, 1)).unwrap();
+    write(&store, checkpoint(2, 1)).unwrap();
     let name = "0002-0000000000000001.checkpoint";
     let mut foreign = Vec::new();
     other.edit_file(name, |bytes| foreign = bytes.clone());
@@ -188,21 +188,21 @@ fn a_foreign_or_renamed_checkpoint_is_refused() {
         matches!(error, CheckpointError::Bad { offset: 0, fault: CheckpointFault::Foreign, .. })
     };
     assert!(foreign(read(&mut store, 2, 1).unwrap_err()));
-    write(&store, of(2, 1)).unwrap();
+    write(&store, checkpoint(2, 1)).unwrap();
     let mut files = mine.clone();
     files.rename(name, "0002-0000000000000005.checkpoint").unwrap();
     assert!(foreign(read(&mut store, 2, 5).unwrap_err()));
 }
 
 #[test]
-fn a_damaged_checkpoint_is_set_aside_and_the_one_before_counts() {
+fn a_damaged_checkpoint_is_set_aside_and_the_previous_one_is_used() {
     let (disk, mut store) = sim(1);
-    write(&store, of(1, 10)).unwrap();
-    write(&store, of(1, 20)).unwrap();
+    write(&store, checkpoint(1, 10)).unwrap();
+    write(&store, checkpoint(1, 20)).unwrap();
     store.set_aside(1, 20).unwrap();
     disk.crash(Tear::Nothing);
     assert_eq!(store.list(1).unwrap(), [10]);
-    write(&store, of(1, 30)).unwrap();
+    write(&store, checkpoint(1, 30)).unwrap();
     assert_eq!(store.list(1).unwrap(), [30, 10], "the sound one is not given up for it");
     let mut files = disk.clone();
     assert!(files.list().unwrap().iter().any(|name| name.ends_with(".checkpoint.damaged")));
@@ -212,8 +212,8 @@ fn a_damaged_checkpoint_is_set_aside_and_the_one_before_counts() {
 fn two_checkpoints_can_be_written_at_the_same_time() {
     let (disk, mut store) = sim(4);
     let (one, other) = (store.clone(), store.clone());
-    let begin = |store: &Checkpoints<SimDisk>, of| store.create(of, &note(of.index)).unwrap();
-    let mut writers = [(6, begin(&one, of(1, 6))), (7, begin(&other, of(2, 7)))];
+    let begin = |store: &Checkpoints<SimDisk>, meta| store.create(meta, &note(meta.index)).unwrap();
+    let mut writers = [(6, begin(&one, checkpoint(1, 6))), (7, begin(&other, checkpoint(2, 7)))];
     for nth in 0..4 {
         for (index, writer) in &mut writers {
             if let Some(chunk) = chunks(*index).get(nth) {
@@ -229,22 +229,22 @@ fn two_checkpoints_can_be_written_at_the_same_time() {
     check(&mut store, 2, 7);
 }
 
-/// The same checkpoint from two sides: neither spoils the other's file.
+/// Neither writer corrupts the other's file.
 #[test]
 fn one_checkpoint_can_be_written_twice_at_the_same_time() {
     let dir = tempfile::tempdir().unwrap();
     let config = LogConfig { segment_bytes: 2 << 20, ..LogConfig::new(dir.path(), 9, 4) };
     let log = Log::open(config, Notify::new().unwrap(), &mut |_| Ok(())).unwrap().0;
     let (disk, store) = sim(4);
-    at_the_same_time(log.checkpoints(), || {});
-    at_the_same_time(store, || disk.crash(Tear::Nothing));
+    write_concurrently(log.checkpoints(), || {});
+    write_concurrently(store, || disk.crash(Tear::Nothing));
 }
 
-fn at_the_same_time<F: Files>(mut store: Checkpoints<F>, crash: impl Fn()) {
+fn write_concurrently<F: Files>(mut store: Checkpoints<F>, crash: impl Fn()) {
     for (index, first) in [(7, true), (11, false)] {
-        let of = of(1, index);
-        let mut own = store.create(of, &note(index)).unwrap();
-        let mut beside = store.create_beside(of, &note(index)).unwrap();
+        let meta = checkpoint(1, index);
+        let mut own = store.create(meta, &note(index)).unwrap();
+        let mut beside = store.create_beside(meta, &note(index)).unwrap();
         for chunk in chunks(index) {
             own.chunk(&chunk).unwrap();
             beside.chunk(&chunk).unwrap();
@@ -256,8 +256,8 @@ fn at_the_same_time<F: Files>(mut store: Checkpoints<F>, crash: impl Fn()) {
         crash();
         check(&mut store, 1, index);
         // Abandoning one leaves the other whole.
-        let mut own = store.create(of, &note(index)).unwrap();
-        let beside = store.create_beside(of, &note(index)).unwrap();
+        let mut own = store.create(meta, &note(index)).unwrap();
+        let beside = store.create_beside(meta, &note(index)).unwrap();
         own.chunk(b"another state").unwrap();
         beside.abandon();
         own.commit().unwrap();
@@ -265,9 +265,9 @@ fn at_the_same_time<F: Files>(mut store: Checkpoints<F>, crash: impl Fn()) {
 }
 
 #[test]
-fn a_checkpoint_given_up_leaves_nothing() {
+fn an_abandoned_checkpoint_leaves_nothing() {
     let (disk, mut store) = sim(1);
-    let mut writer = store.create(of(1, 10), &note(1)).unwrap();
+    let mut writer = store.create(checkpoint(1, 10), &note(1)).unwrap();
     writer.chunk(b"half").unwrap();
     writer.abandon();
     assert_eq!(store.list(1).unwrap(), []);
@@ -279,24 +279,24 @@ fn a_checkpoint_given_up_leaves_nothing() {
 fn checkpoints_can_be_read_before_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let config = LogConfig { segment_bytes: 2 << 20, ..LogConfig::new(dir.path(), 1, 0) };
-    let closed = Closed::lock(&config, Notify::new().unwrap()).unwrap();
+    let closed = LockedLog::lock(&config, Notify::new().unwrap()).unwrap();
     assert!(closed.checkpoints().is_none(), "a new log has no identity yet");
     let (log, _) = closed.open(&mut |_| Ok(())).unwrap();
-    write(&log.checkpoints(), of(3, 7)).unwrap();
+    write(&log.checkpoints(), checkpoint(3, 7)).unwrap();
     log.close().unwrap();
-    let closed = Closed::lock(&config, Notify::new().unwrap()).unwrap();
+    let closed = LockedLog::lock(&config, Notify::new().unwrap()).unwrap();
     let mut store = closed.checkpoints().unwrap();
     check(&mut store, 3, 7);
-    let second = Closed::lock(&config, Notify::new().unwrap());
+    let second = LockedLog::lock(&config, Notify::new().unwrap());
     assert!(second.is_err(), "it is locked meanwhile");
 }
 
 #[test]
 fn a_checkpoint_is_read_chunk_by_chunk_to_its_end() {
     let (_disk, mut store) = sim(8);
-    write(&store, of(1, 6)).unwrap();
+    write(&store, checkpoint(1, 6)).unwrap();
     let mut reader = store.open(1, 6).unwrap();
-    assert_eq!((reader.of(), reader.note()), (of(1, 6), Some(note(6))));
+    assert_eq!((reader.checkpoint(), reader.note()), (checkpoint(1, 6), Some(note(6))));
     let (mut chunk, mut read_back) = (Vec::new(), Vec::new());
     while reader.chunk(&mut chunk).unwrap() {
         read_back.push(chunk.clone());
@@ -308,9 +308,9 @@ fn a_checkpoint_is_read_chunk_by_chunk_to_its_end() {
 
 /// A file as it was written before there were notes, byte by byte.
 #[test]
-fn a_file_of_the_first_version_is_read_and_a_newer_one_named() {
+fn version_1_is_read_and_an_unknown_version_is_reported() {
     let (disk, mut store) = sim(9);
-    write(&store, of(1, 6)).unwrap();
+    write(&store, checkpoint(1, 6)).unwrap();
     let name = "0001-0000000000000006.checkpoint";
     let patch = |version: u8, keep_note: bool| {
         disk.edit_file(name, |bytes| {
@@ -329,7 +329,7 @@ fn a_file_of_the_first_version_is_read_and_a_newer_one_named() {
     };
     patch(1, false);
     let (found, noted) = store.read(1, 6, &mut |_| {}).unwrap();
-    assert_eq!((found, noted), (of(1, 6), None));
+    assert_eq!((found, noted), (checkpoint(1, 6), None));
     patch(3, true);
     let newer = store.read(1, 6, &mut |_| {}).unwrap_err();
     let CheckpointError::Bad { offset: 0, fault, .. } = newer else { panic!("{newer}") };
@@ -349,12 +349,12 @@ fn a_readable_checkpoint_is_never_deleted_in_favour_of_an_unreadable_one() {
         };
         let (log, _) = Log::open(config, Notify::new().unwrap(), &mut |_| Ok(())).unwrap();
         let mut store = log.checkpoints();
-        write(&store, of(1, 10)).unwrap();
+        write(&store, checkpoint(1, 10)).unwrap();
         let newest = dir.path().join(format!("0001-{:016x}.checkpoint", 20));
         std::os::unix::fs::symlink(target, newest).unwrap();
-        write(&store, of(1, 30)).unwrap();
+        write(&store, checkpoint(1, 30)).unwrap();
         assert_eq!(store.list(1).unwrap(), listed);
-        write(&store, of(1, 40)).unwrap();
+        write(&store, checkpoint(1, 40)).unwrap();
         assert_eq!(store.list(1).unwrap(), [40, 30]);
         assert_eq!(store.list_damaged().unwrap().len(), damaged);
     }

@@ -6,7 +6,6 @@ use storage::{BLOCK_BYTES, FrameKind, LogError, Lsn, Space};
 use crate::Record;
 use crate::node::{Node, for_each_seed};
 
-/// Of Linux's `errno.h`.
 const EIO: i32 = 5;
 
 fn crashes(kind: &str, tear: impl Fn(&Node) -> Tear) {
@@ -28,17 +27,17 @@ fn crashes(kind: &str, tear: impl Fn(&Node) -> Tear) {
 }
 
 #[test]
-fn a_crash_loses_nothing_acknowledged_whatever_of_the_last_write_arrived() {
+fn a_torn_write_loses_nothing_acknowledged() {
     for tear in [Tear::Nothing, Tear::Everything, Tear::Prefix, Tear::Sectors] {
         crashes(&format!("{tear:?}"), |_| tear);
     }
 }
 
-/// Of the write that opens a segment only the header's page reaches the disk. The
-/// restart goes on in the segment before, where a seal still fits; the header
-/// that nothing follows must not stand in the way of the restart after that.
+/// Only the header of a segment's first write reaches the disk. The restart continues in the
+/// previous segment, where a seal still fits. The orphaned header must not make the next restart
+/// fail.
 #[test]
-fn crash_that_leaves_a_segment_header_alone() {
+fn crash_that_leaves_only_a_segment_header() {
     for_each_seed("header alone", |seed| {
         let mut node = Node::new(seed);
         let mut log = node.recover();
@@ -64,7 +63,7 @@ fn crash_that_leaves_a_segment_header_alone() {
 #[test]
 fn crash_while_sealing() {
     for_each_seed("seal torn", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         log.idle(0).unwrap();
         log.idle(5_000).unwrap();
         assert!(log.in_flight());
@@ -77,7 +76,7 @@ fn crash_while_sealing() {
 #[test]
 fn crash_while_recovering() {
     for_each_seed("recovery torn", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         node.submit(&mut log).unwrap();
         drop(log);
         node.disk.crash(Tear::Sectors);
@@ -112,7 +111,7 @@ fn delayed_writes_are_waited_for() {
 
 fn failing(kind: &str, fault: impl Fn(u64) -> Fault) {
     for_each_seed(kind, |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         let acked = node.acked;
         node.disk.inject(fault(node.disk.writes()));
         assert!(node.submit(&mut log).unwrap());
@@ -143,7 +142,7 @@ fn a_short_write_stops_the_log_for_ever() {
 }
 
 #[test]
-fn a_full_disk_waits_and_goes_on() {
+fn the_log_waits_on_a_full_disk_and_resumes() {
     for_each_seed("full", |seed| {
         let mut node = Node::new(seed);
         node.disk.set_capacity(2);

@@ -1,10 +1,10 @@
-//! Damage to what is proven durable.
+//! Damage to data that a later batch or a seal (an empty batch) proves durable.
 
 use storage::disk::{Fault, SimDisk, Tear};
 use storage::{BLOCK_BYTES, DamageCause, FrameKind, Position, Settings};
 
 use crate::Record;
-use crate::node::{BLOCK, Node, Placed, SEGMENT, for_each_seed};
+use crate::node::{BLOCK, DiskBatch, Node, SEGMENT, for_each_seed};
 
 #[test]
 fn the_largest_epoch_does_not_wrap() {
@@ -22,11 +22,10 @@ fn the_largest_epoch_does_not_wrap() {
     }
 }
 
-/// Damages one batch that a later batch or a seal proves durable, and expects
-/// that very place to be named.
-fn damaged(kind: &str, harm: impl Fn(&Node, &Placed)) {
+/// Damages a batch that is proven durable, and expects the error to give its position.
+fn check_damage(kind: &str, corrupt: impl Fn(&Node, &DiskBatch)) {
     for_each_seed(kind, |seed| {
-        let (node, log) = Node::grown(seed);
+        let (node, log) = Node::populated(seed);
         match seed % 3 {
             0 => log.close().unwrap(),
             1 => drop(log),
@@ -43,11 +42,11 @@ fn damaged(kind: &str, harm: impl Fn(&Node, &Placed)) {
         let batches = node.batches();
         let proven = &batches[..batches.len() - 1];
         let target = proven[node.random().below(proven.len() as u64) as usize];
-        harm(&node, &target);
-        let damage = node.refused();
+        corrupt(&node, &target);
+        let damage = node.rejected();
         assert!(target.holds(&damage), "{target:?}: {damage}");
-        // Refusing changes nothing.
-        assert_eq!(node.refused(), damage);
+        // A rejected log is left unchanged.
+        assert_eq!(node.rejected(), damage);
     });
 }
 
@@ -57,7 +56,7 @@ fn flip(node: &Node, at: Position, bit: u64) {
     });
 }
 
-fn flip_in(node: &Node, target: &Placed, from: u64, to: u64) {
+fn flip_in(node: &Node, target: &DiskBatch, from: u64, to: u64) {
     let random = node.random();
     let offset = target.offset + from + random.below(to - from);
     flip(node, Position { segment: target.segment, offset }, random.below(8));
@@ -65,22 +64,24 @@ fn flip_in(node: &Node, target: &Placed, from: u64, to: u64) {
 
 #[test]
 fn flipped_bit_in_a_batch_header() {
-    damaged("header bit", |node, target| flip_in(node, target, 0, 128));
+    check_damage("header bit", |node, target| flip_in(node, target, 0, 128));
 }
 
 #[test]
 fn flipped_bit_anywhere_in_a_batch() {
-    damaged("body bit", |node, target| flip_in(node, target, 0, target.bytes));
+    check_damage("body bit", |node, target| flip_in(node, target, 0, target.bytes));
 }
 
 #[test]
 fn flipped_bit_in_the_padding() {
-    damaged("padding bit", |node, target| flip_in(node, target, target.bytes - 1, target.bytes));
+    check_damage("padding bit", |node, target| {
+        flip_in(node, target, target.bytes - 1, target.bytes)
+    });
 }
 
 #[test]
 fn zeroed_block() {
-    damaged("zeroed", |node, target| {
+    check_damage("zeroed", |node, target| {
         node.disk.edit(target.segment, |bytes| {
             bytes[target.offset as usize..][..BLOCK_BYTES].fill(0);
         });
@@ -89,7 +90,7 @@ fn zeroed_block() {
 
 #[test]
 fn noise_over_a_whole_batch() {
-    damaged("noise", |node, target| {
+    check_damage("noise", |node, target| {
         let random = node.random();
         let noise: Vec<u8> = (0..target.bytes).map(|_| random.below(256) as u8).collect();
         node.disk.edit(target.segment, |bytes| {
@@ -99,8 +100,8 @@ fn noise_over_a_whole_batch() {
 }
 
 #[test]
-fn an_older_block_in_its_place() {
-    damaged("stale", |node, target| {
+fn block_replaced_by_an_older_one() {
+    check_damage("stale", |node, target| {
         let other = node.batches()[0];
         let source = if other.batch == target.batch { node.batches()[1] } else { other };
         let stale = node.disk.contents(source.segment).unwrap();
@@ -113,7 +114,7 @@ fn an_older_block_in_its_place() {
 
 #[test]
 fn unreadable_block() {
-    damaged("unreadable", |node, target| {
+    check_damage("unreadable", |node, target| {
         node.disk.inject(Fault::Unreadable { at: target.at() });
     });
 }
@@ -130,24 +131,24 @@ fn blocks_from(disk: &SimDisk, at: Position) -> Vec<Position> {
     blocks
 }
 
-/// After an orderly end these blocks become unreadable. A start must not overwrite them, because
-/// their contents are unknown.
+/// Makes the `lost` blocks unreadable after a clean shutdown. A start must not overwrite them,
+/// because their contents are unknown.
 fn unreadable_after_close(kind: &str, lost: impl Fn(&Node) -> Vec<Position>) {
     for_each_seed(kind, |seed| {
-        let (node, log) = Node::grown(seed);
+        let (node, log) = Node::populated(seed);
         log.close().unwrap();
         let lost = lost(&node);
         for at in &lost {
             node.disk.inject(Fault::Unreadable { at: *at });
         }
-        let damage = node.refused();
+        let damage = node.rejected();
         assert_eq!(damage.cause, DamageCause::Unreadable);
         let is_named = |at: &Position| {
             let file = format!("{:016x}.wal", at.segment);
             damage.offset == at.offset && damage.file.ends_with(file)
         };
         assert!(lost.iter().any(is_named), "{damage}");
-        assert_eq!(node.refused(), damage, "refusing changes nothing");
+        assert_eq!(node.rejected(), damage, "refusing changes nothing");
     });
 }
 
@@ -184,8 +185,8 @@ fn unreadable_whole_log() {
     });
 }
 
-/// Text in the form of a batch header: magic, version and checksum that fit, every
-/// byte printable unless the version is given.
+/// Forges a batch header with a valid magic and checksum. Every byte is printable, unless `version`
+/// is given.
 fn forged(version: Option<u16>) -> Vec<u8> {
     let mut bytes = vec![b'a'; 128];
     bytes[..4].copy_from_slice(b"PSWB");
@@ -206,9 +207,9 @@ fn forged(version: Option<u16>) -> Vec<u8> {
 fn a_payload_that_looks_like_a_header_is_torn_data() {
     for version in [None, Some(1)] {
         for_each_seed("forged header", |seed| {
-            let (mut node, mut log) = Node::grown(3 * seed + 1);
+            let (mut node, mut log) = Node::populated(3 * seed + 1);
             let mut payload = vec![b'x'; 9_000];
-            // Behind the headers of batch and frame this is where the second block begins.
+            // After the batch and frame headers, this is where the second block begins.
             payload[BLOCK_BYTES - 128 - 64..][..128].copy_from_slice(&forged(version));
             let record = Record::other(FrameKind::Note, 0, payload);
             log.append(&record.frame()).unwrap();
@@ -219,7 +220,7 @@ fn a_payload_that_looks_like_a_header_is_torn_data() {
             node.disk.edit(torn.segment, |file| file[torn.offset as usize..][..512].fill(0));
             let (log, records, recovery) = node.open().expect("torn, not refused");
             assert_eq!(records, node.appended);
-            let cut = recovery.cut.expect("the cut is told");
+            let cut = recovery.torn_tail.expect("the cut is told");
             assert_eq!((cut.offset + cut.bytes, cut.batch), (torn.offset + torn.bytes, torn.batch));
             drop(log);
             node.recover();
@@ -228,12 +229,12 @@ fn a_payload_that_looks_like_a_header_is_torn_data() {
 }
 
 #[test]
-fn headers_of_another_version_or_log_where_no_torn_write_reaches_are_refused() {
+fn headers_of_another_version_or_log_where_no_torn_write_reaches_are_rejected() {
     for_each_seed("version out of reach", |seed| {
         for (version, cause) in
             [(None, DamageCause::UnknownVersion(0x7a7a)), (Some(1), DamageCause::Foreign)]
         {
-            let (mut node, mut log) = Node::grown(seed);
+            let (mut node, mut log) = Node::populated(seed);
             while node.batches().last().unwrap().segment < 2 {
                 node.write(&mut log, 1).unwrap();
             }
@@ -248,7 +249,7 @@ fn headers_of_another_version_or_log_where_no_torn_write_reaches_are_refused() {
                 node.disk.edit(at.segment, |file| {
                     file[at.offset as usize..][..128].copy_from_slice(&forged(version));
                 });
-                let damage = node.refused();
+                let damage = node.rejected();
                 assert_eq!((damage.cause, damage.offset), (cause, at.offset));
                 node.disk.edit(at.segment, |file| *file = whole);
             }
@@ -259,7 +260,7 @@ fn headers_of_another_version_or_log_where_no_torn_write_reaches_are_refused() {
 #[test]
 fn flipped_bit_and_a_torn_tail() {
     for_each_seed("bit and torn tail", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         assert!(node.submit(&mut log).unwrap());
         drop(log);
         let batches = node.batches();
@@ -267,7 +268,7 @@ fn flipped_bit_and_a_torn_tail() {
         let proven = &batches[..batches.len() - 1];
         let target = proven[node.random().below(proven.len() as u64) as usize];
         flip_in(&node, &target, 0, target.bytes);
-        let damage = node.refused();
+        let damage = node.rejected();
         assert!(target.holds(&damage), "{target:?}: {damage}");
     });
 }
@@ -275,7 +276,7 @@ fn flipped_bit_and_a_torn_tail() {
 #[test]
 fn damaged_last_batch_is_noticed_after_a_seal() {
     for_each_seed("last batch", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         let last = *node.batches().last().unwrap();
         if seed % 2 == 0 {
             log.idle(10).unwrap();
@@ -291,7 +292,7 @@ fn damaged_last_batch_is_noticed_after_a_seal() {
         }
         assert_eq!(node.batches().len() as u64, last.batch + 1);
         flip_in(&node, &last, 0, last.bytes);
-        let damage = node.refused();
+        let damage = node.rejected();
         assert!(last.holds(&damage), "{damage}");
         assert!(damage.durable.is_none_or(|durable| durable == last.batch));
     });
@@ -300,25 +301,25 @@ fn damaged_last_batch_is_noticed_after_a_seal() {
 /// Without a seal the last batch looks like one that was never confirmed. Only that batch may be
 /// cut, and the cut is reported.
 #[test]
-fn damaged_last_batch_without_a_seal_is_cut_and_told() {
+fn damaged_last_batch_without_a_seal_is_truncated_and_reported() {
     for_each_seed("last batch unsealed", |seed| {
-        let (node, log) = Node::grown(seed);
+        let (node, log) = Node::populated(seed);
         drop(log);
         let last = *node.batches().last().unwrap();
         flip_in(&node, &last, 0, 128);
         let (_, records, recovery) = node.open().unwrap();
-        let cut = recovery.cut.expect("the cut is told");
+        let cut = recovery.torn_tail.expect("the cut is told");
         assert_eq!(cut.batch, last.batch);
         assert!(records.len() < node.acked && records == node.appended[..records.len()]);
     });
 }
 
-/// A sound header says how long its write was. Data behind that is of a later write, even if
-/// nothing of it can be decoded.
+/// A valid header states the length of its write. Any data after that is from a later write, even
+/// if it cannot be decoded.
 #[test]
 fn damage_to_the_last_batch_and_to_its_seal_is_no_torn_write() {
     for_each_seed("batch and seal", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         let record = Record::other(FrameKind::Note, 0, vec![1; 100]);
         log.append(&record.frame()).unwrap();
         node.appended.push(record);
@@ -328,7 +329,7 @@ fn damage_to_the_last_batch_and_to_its_seal_is_no_torn_write() {
         let [.., last, seal] = node.batches()[..] else { panic!("too few batches") };
         flip_in(&node, &last, 128, 228);
         flip_in(&node, &seal, 0, 128);
-        let damage = node.refused();
+        let damage = node.rejected();
         assert!(last.holds(&damage) || seal.holds(&damage), "{last:?}: {damage}");
     });
 }
@@ -336,7 +337,7 @@ fn damage_to_the_last_batch_and_to_its_seal_is_no_torn_write() {
 #[test]
 fn a_damaged_seal_loses_nothing() {
     for_each_seed("seal damaged", |seed| {
-        let (mut node, log) = Node::grown(seed);
+        let (mut node, log) = Node::populated(seed);
         log.close().unwrap();
         let seal = *node.batches().last().unwrap();
         flip_in(&node, &seal, 0, 128);
@@ -347,13 +348,13 @@ fn a_damaged_seal_loses_nothing() {
 #[test]
 fn lost_write() {
     for_each_seed("lost write", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         let next = node.disk.writes();
         node.disk.inject(Fault::LoseWrite { nth: next });
         let batch = node.batches().last().unwrap().batch + 1;
         node.write(&mut log, 1 + seed % 3).unwrap();
         log.close().unwrap();
-        let damage = node.refused();
+        let damage = node.rejected();
         assert_eq!(damage.batch, batch, "{damage}");
     });
 }
@@ -361,7 +362,7 @@ fn lost_write() {
 #[test]
 fn misdirected_write() {
     for_each_seed("misdirected write", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         let batches = node.batches();
         let (lost, over) = (batches.len() as u64 + 1, node.random().below(batches.len() as u64));
         let victim = batches[over as usize];
@@ -369,7 +370,7 @@ fn misdirected_write() {
         node.disk.inject(Fault::Misdirect { nth, to: victim.at() });
         node.write(&mut log, 1 + seed % 2).unwrap();
         log.close().unwrap();
-        let damage = node.refused();
+        let damage = node.rejected();
         assert!(damage.batch == victim.batch && damage.batch < lost, "{damage}");
     });
 }
@@ -377,7 +378,7 @@ fn misdirected_write() {
 #[test]
 fn misdirected_write_into_empty_space() {
     for_each_seed("misdirected ahead", |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         let last = *node.batches().last().unwrap();
         let nth = node.disk.writes();
         let to = Position { segment: last.segment + 1, offset: 5 * BLOCK };
@@ -386,69 +387,69 @@ fn misdirected_write_into_empty_space() {
         if seed % 2 == 0 {
             log.close().unwrap();
         }
-        let damage = node.refused();
+        let damage = node.rejected();
         assert!(damage.batch <= last.batch + 1, "{damage}");
     });
 }
 
-fn files_harmed(kind: &str, harm: impl Fn(&Node, u64), causes: &[DamageCause]) {
+fn check_file_damage(kind: &str, corrupt: impl Fn(&Node, u64), causes: &[DamageCause]) {
     for_each_seed(kind, |seed| {
-        let (mut node, mut log) = Node::grown(seed);
+        let (mut node, mut log) = Node::populated(seed);
         while node.batches().last().unwrap().segment < 4 {
             node.write(&mut log, 1).unwrap();
         }
         log.close().unwrap();
-        harm(&node, seed);
-        let damage = node.refused();
+        corrupt(&node, seed);
+        let damage = node.rejected();
         assert!(causes.contains(&damage.cause), "{damage}");
     });
 }
 
 #[test]
 fn missing_segment_in_the_middle() {
-    let harm = |node: &Node, seed| node.disk.remove(1 + seed % 3);
-    files_harmed("missing segment", harm, &[DamageCause::MissingSegment]);
+    let corrupt = |node: &Node, seed| node.disk.remove(1 + seed % 3);
+    check_file_damage("missing segment", corrupt, &[DamageCause::MissingSegment]);
 }
 
 #[test]
 fn missing_segments_at_the_end() {
-    let harm = |node: &Node, seed| {
+    let corrupt = |node: &Node, seed| {
         for segment in 2 + seed % 3..100 {
             node.disk.remove(segment);
         }
     };
-    files_harmed("missing end", harm, &[DamageCause::MissingSegment]);
+    check_file_damage("missing end", corrupt, &[DamageCause::MissingSegment]);
 }
 
 #[test]
 fn truncated_segment() {
-    let harm = |node: &Node, seed| {
+    let corrupt = |node: &Node, seed| {
         let bytes = [0, 1_000, 8_192, 40_000, 61_440][(seed % 5) as usize];
         node.disk.edit(1 + seed % 4, |file| file.truncate(bytes));
     };
-    files_harmed("truncated", harm, &[DamageCause::SegmentLength]);
+    check_file_damage("truncated", corrupt, &[DamageCause::SegmentLength]);
 }
 
 #[test]
 fn swapped_segments() {
-    let harm = |node: &Node, _| {
+    let corrupt = |node: &Node, _| {
         let (two, three) = (node.disk.contents(2).unwrap(), node.disk.contents(3).unwrap());
         node.disk.edit(2, |file| *file = three);
         node.disk.edit(3, |file| *file = two);
     };
-    files_harmed("swapped", harm, &[DamageCause::Misplaced]);
+    check_file_damage("swapped", corrupt, &[DamageCause::Misplaced]);
 }
 
 #[test]
 fn emptied_segment() {
-    let harm = |node: &Node, seed| node.disk.edit(1 + seed % 3, |file| file.fill(0));
-    files_harmed("emptied", harm, &[DamageCause::SegmentHeader, DamageCause::BatchHeader]);
+    let corrupt = |node: &Node, seed| node.disk.edit(1 + seed % 3, |file| file.fill(0));
+    check_file_damage("emptied", corrupt, &[DamageCause::SegmentHeader, DamageCause::BatchHeader]);
 }
 
 #[test]
 fn segment_of_another_log() {
-    let harm = |node: &Node, seed| {
-        let (other, mut log) = Node::grown(seed + 1_000_000);
+    let corrupt = |node: &Node, seed| {
+        let (other, mut log) = Node::populated(seed + 1_000_000);
         let mut other = other;
         while other.batches().last().unwrap().segment < 4 {
             other.write(&mut log, 1).unwrap();
@@ -456,44 +457,44 @@ fn segment_of_another_log() {
         let foreign = other.disk.contents(1 + seed % 4).unwrap();
         node.disk.edit(1 + seed % 4, |file| *file = foreign);
     };
-    files_harmed("foreign segment", harm, &[DamageCause::Foreign]);
+    check_file_damage("foreign segment", corrupt, &[DamageCause::Foreign]);
 }
 
 #[test]
 fn segment_header_damaged() {
-    let harm = |node: &Node, seed| {
+    let corrupt = |node: &Node, seed| {
         let offset = node.random().below(BLOCK);
         flip(node, Position { segment: 1 + seed % 4, offset }, seed % 8);
     };
     let causes = [DamageCause::SegmentHeader, DamageCause::BatchHeader, DamageCause::Misplaced];
-    files_harmed("segment header", harm, &causes);
+    check_file_damage("segment header", corrupt, &causes);
 }
 
 #[test]
 fn identity_lost_or_damaged() {
-    let harm = |node: &Node, _| node.disk.set_identity(None);
-    files_harmed("no identity", harm, &[DamageCause::MissingIdentity]);
-    let harm = |node: &Node, _| node.disk.set_identity(Some(vec![1; 4096]));
-    files_harmed("identity", harm, &[DamageCause::Identity]);
-    let harm = |node: &Node, _| node.disk.set_identity(Some(Vec::new()));
-    files_harmed("empty identity", harm, &[DamageCause::Identity]);
+    let corrupt = |node: &Node, _| node.disk.set_identity(None);
+    check_file_damage("no identity", corrupt, &[DamageCause::MissingIdentity]);
+    let corrupt = |node: &Node, _| node.disk.set_identity(Some(vec![1; 4096]));
+    check_file_damage("identity", corrupt, &[DamageCause::Identity]);
+    let corrupt = |node: &Node, _| node.disk.set_identity(Some(Vec::new()));
+    check_file_damage("empty identity", corrupt, &[DamageCause::Identity]);
 }
 
-/// Data far behind the end is no torn write.
+/// Data far beyond the end cannot be a torn write.
 #[test]
 fn rot_where_nothing_was_written() {
     for_each_seed("rot in empty space", |seed| {
-        let (node, log) = Node::grown(seed);
+        let (node, log) = Node::populated(seed);
         log.close().unwrap();
         let last = node.batches().last().unwrap().segment;
         flip(&node, Position { segment: last + 2, offset: 7_000 + seed * 11 }, seed % 8);
-        assert_eq!(node.refused().cause, DamageCause::UnexpectedData);
+        assert_eq!(node.rejected().cause, DamageCause::UnexpectedData);
     });
 }
 
 #[test]
-fn another_cluster_or_worker_is_refused() {
-    let (mut node, log) = Node::grown(1);
+fn another_cluster_or_worker_is_rejected() {
+    let (mut node, log) = Node::populated(1);
     log.close().unwrap();
     let own = node.settings;
     let of_cluster = DamageCause::Cluster { found: own.cluster, configured: 8 };
@@ -502,7 +503,7 @@ fn another_cluster_or_worker_is_refused() {
         (Settings { worker: 3, ..own }, DamageCause::Foreign),
     ] {
         node.settings = foreign;
-        assert_eq!(node.refused().cause, cause);
+        assert_eq!(node.rejected().cause, cause);
     }
     node.settings = own;
     node.recover();

@@ -21,9 +21,9 @@ pub fn config(dir: &Path, backend: Backend) -> LogConfig {
 }
 
 /// The shard of [`Writer`].
-pub const WRITTEN: u16 = 2;
+pub const SHARD: u16 = 2;
 
-/// A writer of one shard's chain that knows what it wrote.
+/// Writes one shard's chain, and tracks its last block.
 pub struct Writer {
     pub log: Log,
     pub notify: Notify,
@@ -51,7 +51,7 @@ impl Writer {
         self.index += 1;
         let frame = Frame {
             kind: FrameKind::Block,
-            shard: WRITTEN,
+            shard: SHARD,
             term: 1,
             index: self.index,
             chain: self.chain,
@@ -92,7 +92,7 @@ pub fn payload(n: u64) -> Vec<u8> {
 }
 
 /// Writes `count` batches of one record each and drops the log like a kill.
-fn written(dir: &Path, backend: Backend, count: u64) {
+fn write_log(dir: &Path, backend: Backend, count: u64) {
     let (mut writer, ..) = open_with(config(dir, backend)).unwrap();
     for n in 1..=count {
         writer.write(&payload(n));
@@ -111,13 +111,13 @@ fn flip(path: &Path, offset: u64) {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_kill() {
+fn acknowledged_records_survive_a_kill() {
     for backend in BACKENDS {
         let dir = tempfile::tempdir().unwrap();
         for round in 0..4u64 {
             let (mut writer, recovery, payloads) = open_with(config(dir.path(), backend)).unwrap();
             assert_eq!(recovery.frames, round * 40);
-            assert_eq!(recovery.cut, None);
+            assert_eq!(recovery.torn_tail, None);
             let expected: Vec<_> = (1..=round * 40).map(payload).collect();
             assert_eq!(payloads, expected);
             for n in round * 40 + 1..=(round + 1) * 40 {
@@ -134,7 +134,7 @@ fn what_was_acknowledged_is_there_after_a_kill() {
 #[test]
 fn each_backend_reads_what_the_other_wrote() {
     let dir = tempfile::tempdir().unwrap();
-    written(dir.path(), Backend::Uring, 20);
+    write_log(dir.path(), Backend::Uring, 20);
     let (mut writer, recovery, payloads) =
         open_with(config(dir.path(), Backend::Blocking)).unwrap();
     assert_eq!(payloads.len(), 20);
@@ -146,7 +146,7 @@ fn each_backend_reads_what_the_other_wrote() {
     assert_eq!(recovery.disk.backend, BackendKind::Uring);
 }
 
-/// Where the payload of block `index` stands: file, offset.
+/// Returns the file, offset and LSN of the payload of block `index`.
 fn find(dir: &Path, index: u64) -> (PathBuf, u64, Lsn) {
     let mut found = None;
     read(dir, &mut |at| {
@@ -159,7 +159,7 @@ fn find(dir: &Path, index: u64) -> (PathBuf, u64, Lsn) {
     found.unwrap()
 }
 
-fn refused(config: LogConfig) -> storage::Damage {
+fn rejected(config: LogConfig) -> storage::Damage {
     match open_with(config) {
         Err(LogError::Damage(damage)) => *damage,
         Err(error) => panic!("refused for the wrong reason: {error}"),
@@ -171,10 +171,10 @@ fn refused(config: LogConfig) -> storage::Damage {
 fn a_flipped_bit_in_the_middle_is_named_by_file_offset_and_record() {
     for backend in BACKENDS {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), backend, 60);
+        write_log(dir.path(), backend, 60);
         let (file, offset, lsn) = find(dir.path(), 30);
         flip(&file, offset + 5);
-        let damage = refused(config(dir.path(), backend));
+        let damage = rejected(config(dir.path(), backend));
         assert_eq!((&damage.file, damage.record), (&file, Some(lsn)));
         assert_eq!(damage.offset + storage::FRAME_HEADER_BYTES as u64, offset);
         assert_eq!(damage.cause, DamageCause::BatchBody);
@@ -189,10 +189,10 @@ fn a_flipped_bit_in_the_middle_is_named_by_file_offset_and_record() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_told() {
+fn a_torn_tail_is_truncated_and_reported() {
     for backend in BACKENDS {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), backend, 25);
+        write_log(dir.path(), backend, 25);
         let (file, offset, _) = find(dir.path(), 25);
         // The last batch was not followed by anything: this is what a power cut
         // in its write leaves.
@@ -206,7 +206,7 @@ fn a_torn_tail_is_cut_and_told() {
         flip(&file, offset + 600);
         let torn = verify(dir.path()).unwrap().torn;
         let (mut writer, recovery, payloads) = open_with(config(dir.path(), backend)).unwrap();
-        let cut = recovery.cut.unwrap();
+        let cut = recovery.torn_tail.unwrap();
         assert_eq!(torn.as_ref(), Some(&cut));
         assert_eq!((&cut.file, cut.offset), (&file, batch));
         assert_eq!(cut.bytes, 4096);
@@ -214,13 +214,13 @@ fn a_torn_tail_is_cut_and_told() {
         writer.write(b"instead");
         drop(writer);
         let (_, recovery, payloads) = open_with(config(dir.path(), backend)).unwrap();
-        assert_eq!((recovery.cut, payloads.len()), (None, 25));
+        assert_eq!((recovery.torn_tail, payloads.len()), (None, 25));
         assert_eq!(payloads[24], b"instead");
     }
 }
 
 #[test]
-fn a_damaged_last_batch_is_refused_after_idle_and_after_a_clean_stop() {
+fn a_damaged_last_batch_is_rejected_after_idle_and_after_a_clean_stop() {
     for (backend, clean) in [(Backend::Blocking, true), (Backend::Uring, false)] {
         let dir = tempfile::tempdir().unwrap();
         let (mut writer, ..) = open_with(config(dir.path(), backend)).unwrap();
@@ -242,13 +242,13 @@ fn a_damaged_last_batch_is_refused_after_idle_and_after_a_clean_stop() {
         assert!(verify(dir.path()).unwrap().sealed);
         let (file, offset, lsn) = find(dir.path(), 5);
         flip(&file, offset);
-        let damage = refused(config(dir.path(), backend));
+        let damage = rejected(config(dir.path(), backend));
         assert_eq!((damage.file, damage.record), (file, Some(lsn)));
     }
 }
 
 #[test]
-fn a_second_opener_is_refused() {
+fn a_second_opener_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     for backend in BACKENDS {
         let (writer, ..) = open_with(config(dir.path(), backend)).unwrap();
@@ -260,13 +260,13 @@ fn a_second_opener_is_refused() {
 }
 
 #[test]
-fn another_cluster_or_worker_is_refused() {
+fn another_cluster_or_worker_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    written(dir.path(), Backend::Auto, 3);
+    write_log(dir.path(), Backend::Auto, 3);
     let own = config(dir.path(), Backend::Auto);
     let of_cluster = DamageCause::Cluster { found: own.cluster, configured: 8 };
-    assert_eq!(refused(LogConfig { cluster: 8, ..own.clone() }).cause, of_cluster);
-    assert_eq!(refused(LogConfig { worker: 2, ..own.clone() }).cause, DamageCause::Foreign);
+    assert_eq!(rejected(LogConfig { cluster: 8, ..own.clone() }).cause, of_cluster);
+    assert_eq!(rejected(LogConfig { worker: 2, ..own.clone() }).cause, DamageCause::Foreign);
     assert_eq!(open_with(own).unwrap().2.len(), 3);
 }
 
@@ -274,12 +274,12 @@ fn another_cluster_or_worker_is_refused() {
 fn missing_truncated_and_counted_files() {
     let fresh = || {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), Backend::Blocking, 60);
+        write_log(dir.path(), Backend::Blocking, 60);
         dir
     };
     let dir = fresh();
     std::fs::remove_file(segment(dir.path(), 2)).unwrap();
-    let damage = refused(config(dir.path(), Backend::Auto));
+    let damage = rejected(config(dir.path(), Backend::Auto));
     assert_eq!((damage.cause, damage.file), (DamageCause::MissingSegment, segment(dir.path(), 2)));
 
     let dir = fresh();
@@ -289,21 +289,21 @@ fn missing_truncated_and_counted_files() {
         .unwrap()
         .set_len(8192)
         .unwrap();
-    let damage = refused(config(dir.path(), Backend::Auto));
+    let damage = rejected(config(dir.path(), Backend::Auto));
     assert_eq!((damage.cause, damage.offset), (DamageCause::SegmentLength, 8192));
 
     let dir = fresh();
     std::fs::remove_file(dir.path().join("prepared")).unwrap();
-    assert_eq!(refused(config(dir.path(), Backend::Auto)).cause, DamageCause::MissingSegment);
+    assert_eq!(rejected(config(dir.path(), Backend::Auto)).cause, DamageCause::MissingSegment);
 
     let dir = fresh();
     std::fs::remove_file(dir.path().join("identity")).unwrap();
-    assert_eq!(refused(config(dir.path(), Backend::Auto)).cause, DamageCause::MissingIdentity);
+    assert_eq!(rejected(config(dir.path(), Backend::Auto)).cause, DamageCause::MissingIdentity);
     assert!(matches!(verify(dir.path()), Err(storage::VerifyError::NoLog(_))));
 }
 
 #[test]
-fn payloads_of_no_and_of_all_bytes() {
+fn empty_and_maximum_payloads() {
     for backend in BACKENDS {
         let dir = tempfile::tempdir().unwrap();
         let (mut writer, ..) = open_with(config(dir.path(), backend)).unwrap();
@@ -320,12 +320,14 @@ fn payloads_of_no_and_of_all_bytes() {
             chain: [0; 32],
             payload: &vec![1; max + 1],
         };
-        let refused = writer.log.append(&frame);
-        assert!(matches!(refused, Err(LogError::PayloadTooLarge { max: told }) if told == max));
+        let rejected = writer.log.append(&frame);
+        assert!(
+            matches!(rejected, Err(LogError::PayloadTooLarge { max: reported }) if reported == max)
+        );
         writer.append(b"x");
         let second = Frame { payload: &large, ..frame };
         assert!(matches!(writer.log.append(&second), Err(LogError::BatchFull)));
-        assert!(writer.log.room() < max);
+        assert!(writer.log.remaining() < max);
         writer.flush();
         drop(writer);
         let (_, _, payloads) = open_with(config(dir.path(), backend)).unwrap();
@@ -334,7 +336,7 @@ fn payloads_of_no_and_of_all_bytes() {
 }
 
 #[test]
-fn a_block_without_a_predecessor_is_not_taken() {
+fn a_block_without_a_predecessor_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut writer, ..) = open_with(config(dir.path(), Backend::Auto)).unwrap();
     for n in 1..=3 {
@@ -343,26 +345,26 @@ fn a_block_without_a_predecessor_is_not_taken() {
     writer.index = 7;
     let frame = Frame {
         kind: FrameKind::Block,
-        shard: WRITTEN,
+        shard: SHARD,
         term: 1,
         index: 8,
         chain: [0; 32],
         payload: b"",
     };
-    let refused = writer.log.append(&frame);
-    assert!(matches!(refused, Err(LogError::IndexGap { shard: WRITTEN, index: 8 })));
+    let rejected = writer.log.append(&frame);
+    assert!(matches!(rejected, Err(LogError::IndexGap { shard: SHARD, index: 8 })));
 }
 
 #[test]
-fn a_broken_chain_is_refused() {
+fn a_broken_chain_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut writer, ..) = open_with(config(dir.path(), Backend::Auto)).unwrap();
     writer.write(b"one");
     writer.chain = [3; 32];
     writer.write(b"two");
     drop(writer);
-    let damage = refused(config(dir.path(), Backend::Auto));
-    assert_eq!(damage.cause, DamageCause::Chain { shard: WRITTEN, index: 2 });
+    let damage = rejected(config(dir.path(), Backend::Auto));
+    assert_eq!(damage.cause, DamageCause::Chain { shard: SHARD, index: 2 });
     assert_eq!(damage.record, Some(Lsn(2)));
 }
 
@@ -392,9 +394,9 @@ fn a_log_can_be_verified_while_it_is_written() {
 }
 
 #[test]
-fn what_replay_refuses_is_told() {
+fn a_replay_error_is_reported() {
     let dir = tempfile::tempdir().unwrap();
-    written(dir.path(), Backend::Blocking, 5);
+    write_log(dir.path(), Backend::Blocking, 5);
     let config = config(dir.path(), Backend::Blocking);
     let mut seen = 0;
     let opened = Log::open(config, Notify::new().unwrap(), &mut |_| {
@@ -405,12 +407,12 @@ fn what_replay_refuses_is_told() {
     assert_eq!(error.to_string(), "record 3 cannot be replayed: not mine");
 }
 
-struct Judge {
+struct EndCheck {
     frames: u64,
     last: u64,
 }
 
-impl storage::Replay for Judge {
+impl storage::Replay for EndCheck {
     fn frame(&mut self, _: Frame<'_>) -> Result<(), storage::ReplayError> {
         self.frames += 1;
         Ok(())
@@ -425,9 +427,9 @@ impl storage::Replay for Judge {
 /// A caller can compare the log with other evidence before a torn tail is cut: the tail may be an
 /// acknowledged batch that is damaged.
 #[test]
-fn a_log_that_is_refused_as_a_whole_is_not_changed() {
+fn a_log_that_is_rejected_as_a_whole_is_not_changed() {
     let dir = tempfile::tempdir().unwrap();
-    written(dir.path(), Backend::Blocking, 25);
+    write_log(dir.path(), Backend::Blocking, 25);
     let (file, offset, _) = find(dir.path(), 25);
     flip(&file, offset);
     let bytes = || {
@@ -439,23 +441,25 @@ fn a_log_that_is_refused_as_a_whole_is_not_changed() {
     };
     let before = bytes();
     let open = |last| {
-        let mut judge = Judge { frames: 0, last };
+        let mut check = EndCheck { frames: 0, last };
         let own = config(dir.path(), Backend::Blocking);
-        let closed = storage::Closed::lock(&own, Notify::new().unwrap()).unwrap();
-        (closed.open_judged(&mut judge).map(|(_, recovery)| recovery), judge.frames)
+        let closed = storage::LockedLog::lock(&own, Notify::new().unwrap()).unwrap();
+        (closed.open_checked(&mut check).map(|(_, recovery)| recovery), check.frames)
     };
     for _ in 0..2 {
-        let (refused, frames) = open(25);
-        let Err(LogError::Refused(why)) = refused else { panic!("opened, or for another reason") };
+        let (rejected, frames) = open(25);
+        let Err(LogError::Rejected(why)) = rejected else {
+            panic!("opened, or for another reason")
+        };
         assert_eq!((why.to_string().as_str(), frames), ("ends early", 24));
         assert!(bytes() == before, "refusing changes nothing");
     }
     let (opened, _) = open(24);
-    assert!(opened.unwrap().cut.is_some());
+    assert!(opened.unwrap().torn_tail.is_some());
 }
 
 #[test]
-fn sizes_that_cannot_work_are_refused_before_anything_is_touched() {
+fn invalid_sizes_are_rejected_before_anything_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let inner = dir.path().join("log");
     let own = config(&inner, Backend::Auto);
@@ -471,7 +475,7 @@ fn sizes_that_cannot_work_are_refused_before_anything_is_touched() {
     assert!(!inner.exists());
 }
 
-/// Segments and batches became larger than the spares of the run before.
+/// The configured sizes have grown since the previous run prepared its spare segments.
 #[test]
 fn spares_smaller_than_a_batch_are_filled_up() {
     for backend in BACKENDS {
@@ -496,8 +500,8 @@ fn spares_smaller_than_a_batch_are_filled_up() {
     }
 }
 
-/// A spare loses its end while the log is open: nothing is acknowledged that the next
-/// start would refuse.
+/// A spare loses its end while the log is open: nothing is acknowledged that the next start would
+/// reject.
 #[test]
 fn a_spare_cut_short_ends_the_log_before_anything_is_written_to_it() {
     for backend in BACKENDS {
@@ -559,7 +563,7 @@ fn a_spare_that_was_deleted_ends_the_log_before_anything_is_written_to_it() {
 #[test]
 fn a_foreign_directory_does_not_stop_a_start() {
     let dir = tempfile::tempdir().unwrap();
-    written(dir.path(), Backend::Blocking, 3);
+    write_log(dir.path(), Backend::Blocking, 3);
     std::fs::create_dir(dir.path().join("copy.tmp")).unwrap();
     assert_eq!(open_with(config(dir.path(), Backend::Blocking)).unwrap().2.len(), 3);
 }
@@ -570,7 +574,7 @@ fn a_patch_of_any_length_is_read_in_part_only() {
     let dir = tempfile::tempdir().unwrap();
     let (mut writer, ..) = open_with(config(dir.path(), Backend::Blocking)).unwrap();
     (1..=40).for_each(|n| writer.write(&payload(n)));
-    let (shard, index, chain) = (WRITTEN, writer.index, writer.chain);
+    let (shard, index, chain) = (SHARD, writer.index, writer.chain);
     let checkpoint = storage::Checkpoint { shard, index, term: 1, chain };
     writer.log.plan_release(&[checkpoint]).unwrap().unwrap().run().unwrap();
     let patch = dir.path().join(format!("{:016x}.blocks.zst", 1));
@@ -582,7 +586,7 @@ fn a_patch_of_any_length_is_read_in_part_only() {
 }
 
 #[test]
-fn why_no_segment_can_be_prepared_is_told() {
+fn a_failure_to_prepare_a_segment_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("reserve")).unwrap();
     let own = LogConfig { reserve_bytes: 1 << 20, ..config(dir.path(), Backend::Blocking) };
@@ -597,7 +601,7 @@ fn small_files_of_any_length_are_read_in_part_only() {
         [("identity", None), ("prepared", None), ("released", Some(DamageCause::Identity))]
     {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), Backend::Blocking, 3);
+        write_log(dir.path(), Backend::Blocking, 3);
         let options =
             std::fs::File::options().create(true).append(true).open(dir.path().join(name));
         options.unwrap().set_len(1 << 42).unwrap();
@@ -611,7 +615,7 @@ fn small_files_of_any_length_are_read_in_part_only() {
 }
 
 #[test]
-fn directories_are_made_with_all_above_them() {
+fn parent_directories_are_created() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("data").join("site").join("worker-0");
     storage::disk::make_dir(&log).unwrap();

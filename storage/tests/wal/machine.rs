@@ -9,8 +9,7 @@ use crate::files::{Writer, config, open_with, payload};
 const CHILD_DIR: &str = "STORAGE_TEST_CHILD_DIR";
 const CHILD_BACKEND: &str = "STORAGE_TEST_CHILD_BACKEND";
 
-/// Not a test by itself: the process that `kill_nine` kills. It prints each
-/// ordinal once it is durable.
+/// Not a test by itself: the process that `kill_nine` kills. It prints each LSN once it is durable.
 #[test]
 fn child_of_kill_nine() {
     use std::io::Write;
@@ -44,18 +43,18 @@ fn kill_nine_loses_nothing_acknowledged() {
                 .spawn()
                 .unwrap();
             let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-            let mut told = 0;
+            let mut reported = 0;
             for line in lines {
                 let line = line.unwrap_or_default();
                 let number = line.strip_prefix("durable ").and_then(|text| text.parse().ok());
                 acked = number.unwrap_or(acked);
-                told += u64::from(number.is_some());
-                if told == 20 * round {
+                reported += u64::from(number.is_some());
+                if reported == 20 * round {
                     child.kill().unwrap();
                 }
             }
             child.wait().unwrap();
-            assert!(told >= 20 * round, "the child ended by itself");
+            assert!(reported >= 20 * round, "the child ended by itself");
             let (_writer, recovery, payloads) =
                 open_with(config(dir.path(), Backend::Blocking)).unwrap();
             assert!(recovery.last.0 >= acked, "{} of {acked}", recovery.last);
@@ -93,7 +92,7 @@ fn full_file_system(root: &Path, log_dir: &Path) {
     let (mut writer, recovery, _) = open_with(config.clone()).unwrap();
     assert!(recovery.disk.backend == BackendKind::Blocking);
     wait_for_space(&mut writer, Space::Ok);
-    // Both spares too: a half-made one would be filled over.
+    // Wait for both spares, or the filler would take the space of an unfinished one.
     for _ in 0..200 {
         if writer.log.stats().disk.spares == 2 {
             break;
@@ -106,7 +105,7 @@ fn full_file_system(root: &Path, log_dir: &Path) {
     let mut file = std::fs::File::create(&filler).unwrap();
     while std::io::Write::write_all(&mut file, &[1; 16 << 10]).is_ok() {}
     wait_for_space(&mut writer, Space::Reserve);
-    // Payments under way can still be logged, segments further on.
+    // Payments in progress can still be logged, for several more segments.
     let before = writer.log.stats().segment;
     let mut last = Lsn(0);
     while writer.log.stats().segment < before + 3 {

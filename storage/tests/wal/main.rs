@@ -1,8 +1,7 @@
 //! The log: crashes, damage, reading back, releasing, checkpoints, on simulated and real disks.
 //!
-//! Three promises are checked. A pure crash never refuses and never loses an acknowledged frame.
-//! Damage to anything proven durable is refused and named by its place. Nothing is ever lost in
-//! silence.
+//! Three guarantees are checked. After a mere crash, the log opens and has every acknowledged
+//! frame. Damage to data proven durable is reported with its position. No loss is silent.
 
 mod checkpoint;
 mod crashes;
@@ -38,12 +37,12 @@ impl Record {
         Self { kind: FrameKind::Block, shard: shard as u16, term: 1, index, chain, payload }
     }
 
-    /// One that is no block.
+    /// Creates a record that is not a block.
     fn other(kind: FrameKind, shard: usize, payload: Vec<u8>) -> Self {
         Self { kind, shard: shard as u16, term: 2, index: 0, chain: [0; 32], payload }
     }
 
-    fn of(frame: Frame<'_>) -> Self {
+    fn from_frame(frame: Frame<'_>) -> Self {
         let Frame { kind, shard, term, index, chain, payload } = frame;
         Self { kind, shard, term, index, chain, payload: payload.to_vec() }
     }
@@ -54,7 +53,7 @@ impl Record {
     }
 }
 
-/// Chain values by index, per shard; index 0 stands before the first block.
+/// Chain values by index, per shard; index 0 precedes the first block.
 type Chains = Vec<Vec<[u8; 32]>>;
 
 fn chains(records: &[Record]) -> Chains {

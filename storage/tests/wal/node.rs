@@ -1,5 +1,5 @@
-//! A node on a simulated disk that knows all that it was ever told. `FAULT_TRIALS` sets the seeds
-//! of each kind of fault (default 120); a failure prints kind and seed.
+//! A log writer on a simulated disk. `FAULT_TRIALS` sets the number of seeds for each kind of fault
+//! (default 120). A failure prints the kind and the seed.
 
 use storage::disk::SimDisk;
 use storage::{
@@ -11,7 +11,7 @@ use crate::{Chains, Record, SHARDS, chains, settings};
 pub const BLOCK: u64 = BLOCK_BYTES as u64;
 pub const SEGMENT: u64 = 64 << 10;
 
-/// A node that writes to one disk, and everything it was ever told.
+/// Writes a log, and remembers every record that it appended and how many were acknowledged.
 pub struct Node {
     pub disk: SimDisk,
     pub settings: Settings,
@@ -24,7 +24,7 @@ pub struct Random(SimDisk);
 
 impl Random {
     pub fn below(&self, bound: u64) -> u64 {
-        self.0.toss() % bound
+        self.0.random_bits() % bound
     }
 }
 
@@ -42,14 +42,13 @@ impl Node {
     pub fn open(&self) -> Result<(Log<SimDisk>, Vec<Record>, Recovery), LogError> {
         let mut records = Vec::new();
         let (log, recovery) = Log::with_disk(self.disk.clone(), self.settings, &mut |frame| {
-            records.push(Record::of(frame));
+            records.push(Record::from_frame(frame));
             Ok(())
         })?;
         Ok((log, records, recovery))
     }
 
-    /// Opens, checks what came back against what was acknowledged, and goes on
-    /// from there.
+    /// Opens the log, checks that all acknowledged records were recovered, and continues.
     pub fn recover(&mut self) -> Log<SimDisk> {
         let (log, records, recovery) = self.open().expect("a pure crash never refuses");
         assert!(records.len() >= self.acked, "{} of {} acked", records.len(), self.acked);
@@ -122,9 +121,8 @@ impl Node {
         Ok(())
     }
 
-    /// A log of several batches in more than one segment, everything confirmed
-    /// but the last batch not proven.
-    pub fn grown(seed: u64) -> (Node, Log<SimDisk>) {
+    /// Writes several segments. All batches are acknowledged, but no seal follows the last.
+    pub fn populated(seed: u64) -> (Node, Log<SimDisk>) {
         let mut node = Node::new(seed);
         let mut log = node.recover();
         let batches = 12 + node.random().below(30);
@@ -132,11 +130,11 @@ impl Node {
         (node, log)
     }
 
-    pub fn batches(&self) -> Vec<Placed> {
-        placed(&self.disk)
+    pub fn batches(&self) -> Vec<DiskBatch> {
+        find_batches(&self.disk)
     }
 
-    pub fn refused(&self) -> Damage {
+    pub fn rejected(&self) -> Damage {
         match self.open() {
             Err(LogError::Damage(damage)) => *damage,
             Err(error) => panic!("refused for the wrong reason: {error}"),
@@ -144,7 +142,7 @@ impl Node {
                 "silent: {} of {} acknowledged, cut {:?}",
                 records.len(),
                 self.acked,
-                recovery.cut
+                recovery.torn_tail
             ),
         }
     }
@@ -152,14 +150,14 @@ impl Node {
 
 /// A batch on disk, found by its magic without the library's help.
 #[derive(Debug, Clone, Copy)]
-pub struct Placed {
+pub struct DiskBatch {
     pub batch: u64,
     pub segment: u64,
     pub offset: u64,
     pub bytes: u64,
 }
 
-impl Placed {
+impl DiskBatch {
     pub fn holds(&self, damage: &Damage) -> bool {
         damage.batch == self.batch
             && damage.file.ends_with(format!("{:016x}.wal", self.segment))
@@ -176,16 +174,16 @@ impl Placed {
     }
 }
 
-pub fn placed(disk: &SimDisk) -> Vec<Placed> {
+pub fn find_batches(disk: &SimDisk) -> Vec<DiskBatch> {
     let mut batches = Vec::new();
     for segment in 1.. {
         let Some(bytes) = disk.contents(segment) else { break };
         for (nth, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
             if block.starts_with(b"PSWB") {
-                let word = |at: usize| u64::from_le_bytes(block[at..at + 8].try_into().unwrap());
+                let u64_at = |at: usize| u64::from_le_bytes(block[at..at + 8].try_into().unwrap());
                 let body = u64::from(u32::from_le_bytes(block[64..68].try_into().unwrap()));
-                batches.push(Placed {
-                    batch: word(24),
+                batches.push(DiskBatch {
+                    batch: u64_at(24),
                     segment,
                     offset: nth as u64 * BLOCK,
                     bytes: (128 + body).next_multiple_of(BLOCK),
@@ -197,8 +195,8 @@ pub fn placed(disk: &SimDisk) -> Vec<Placed> {
 }
 
 pub fn for_each_seed(kind: &str, trial: impl Fn(u64)) {
-    struct Told<'a>(&'a str, u64);
-    impl Drop for Told<'_> {
+    struct SeedReporter<'a>(&'a str, u64);
+    impl Drop for SeedReporter<'_> {
         fn drop(&mut self) {
             if std::thread::panicking() {
                 eprintln!("failed: kind {} seed {}", self.0, self.1);
@@ -207,7 +205,7 @@ pub fn for_each_seed(kind: &str, trial: impl Fn(u64)) {
     }
     let trials = std::env::var("FAULT_TRIALS").ok().and_then(|text| text.parse().ok());
     for seed in 0..trials.unwrap_or(120) {
-        let _told = Told(kind, seed);
+        let _reporter = SeedReporter(kind, seed);
         trial(seed);
     }
 }

@@ -7,10 +7,10 @@ use std::sync::mpsc;
 use storage::disk::{Fault, SimDisk, Tear};
 use storage::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, Backend, BlockReadError, CHAIN_START, Damage, DamageCause,
-    Frame, FrameKind, Log, LogConfig, Position, Route, Settings, chain_next,
+    Frame, FrameKind, Log, LogConfig, Position, ReadPlan, Settings, chain_next,
 };
 
-use crate::files::{WRITTEN, config, open_with};
+use crate::files::{SHARD, config, open_with};
 use crate::{SHARDS, finish, settings};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,14 +22,14 @@ struct Block {
 }
 
 impl Block {
-    fn of(frame: Frame<'_>) -> Block {
+    fn from_frame(frame: Frame<'_>) -> Block {
         assert_eq!(frame.kind, FrameKind::Block);
         let Frame { term, index, chain, payload, .. } = frame;
         Block { index, term, chain, payload: payload.to_vec() }
     }
 }
 
-/// A shard as it must be: where it starts, and the blocks that count.
+/// A shard's expected state: where it starts, and the blocks that were not replaced.
 #[derive(Debug, Clone)]
 struct Shard {
     base: u64,
@@ -57,11 +57,11 @@ impl Shard {
 struct Model {
     disk: SimDisk,
     settings: Settings,
-    /// After everything appended, and after everything durable.
+    /// The shards' states after all appended frames, and after only the durable ones.
     appended: Vec<Shard>,
     durable: Vec<Shard>,
-    /// After what the write in flight brings.
-    flying: Vec<Shard>,
+    /// The shards' states once the write in flight has completed.
+    in_flight: Vec<Shard>,
     term: u64,
 }
 
@@ -76,13 +76,13 @@ impl Model {
             settings,
             appended: shards.clone(),
             durable: shards.clone(),
-            flying: shards,
+            in_flight: shards,
             term: 1,
         }
     }
 
-    fn below(&self, bound: u64) -> u64 {
-        self.disk.toss() % bound
+    fn random_below(&self, bound: u64) -> u64 {
+        self.disk.random_bits() % bound
     }
 
     fn open(&self) -> Log<SimDisk> {
@@ -90,9 +90,9 @@ impl Model {
     }
 
     fn append(&mut self, log: &mut Log<SimDisk>) {
-        let at = self.below(SHARDS as u64) as usize;
-        let (back, bytes) = (self.below(40), self.below(2_500));
-        let (kind, jump) = (self.below(400), 1 + self.below(1_000));
+        let at = self.random_below(SHARDS as u64) as usize;
+        let (back, bytes) = (self.random_below(40), self.random_below(2_500));
+        let (kind, jump) = (self.random_below(400), 1 + self.random_below(1_000));
         let shard = &mut self.appended[at];
         let payload: Vec<u8> = (0..bytes).map(|n| (n * 7 + bytes) as u8).collect();
         let mut next = shard.next();
@@ -119,19 +119,19 @@ impl Model {
             *shard = Shard { base, base_chain, blocks: Vec::new() };
         } else {
             shard.blocks.truncate((next - shard.base - 1) as usize);
-            shard.blocks.push(Block::of(frame));
+            shard.blocks.push(Block::from_frame(frame));
         }
     }
 
     fn submit(&mut self, log: &mut Log<SimDisk>) {
         if log.submit().unwrap() {
-            self.flying = self.appended.clone();
+            self.in_flight = self.appended.clone();
         }
     }
 
     fn poll(&mut self, log: &mut Log<SimDisk>) {
         finish(log);
-        self.durable = self.flying.clone();
+        self.durable = self.in_flight.clone();
     }
 
     /// Power loss: unconfirmed blocks are gone.
@@ -139,42 +139,42 @@ impl Model {
         drop(log);
         self.disk.crash(Tear::Nothing);
         self.appended = self.durable.clone();
-        self.flying = self.durable.clone();
+        self.in_flight = self.durable.clone();
         self.open()
     }
 
-    /// Whether block `index` is durable and nothing on its way replaces it.
+    /// Whether block `index` is durable and no pending write replaces it.
     fn readable(&self, at: usize, index: u64) -> Option<&Block> {
         let block = self.durable[at].get(index)?;
         let stays = |shard: &Shard| shard.get(index) == Some(block);
-        (stays(&self.flying[at]) && stays(&self.appended[at])).then_some(block)
+        (stays(&self.in_flight[at]) && stays(&self.appended[at])).then_some(block)
     }
 
     fn check(&self, log: &Log<SimDisk>) {
         let mut reader = log.reader().clone();
         for at in 0..SHARDS {
             let shard = &self.durable[at];
-            let from = shard.base + 1 + self.below(shard.blocks.len() as u64 + 2);
-            let to = from + self.below(60);
+            let from = shard.base + 1 + self.random_below(shard.blocks.len() as u64 + 2);
+            let to = from + self.random_below(60);
             let expected: Vec<_> =
                 (from..to).map_while(|index| self.readable(at, index)).cloned().collect();
-            let max_bytes = [1, 3_000, 1 << 20][self.below(3) as usize];
+            let max_bytes = [1, 3_000, 1 << 20][self.random_below(3) as usize];
             let mut found = Vec::new();
             let mut next = from;
-            while let Ok(route) = log.route(at as u16, next, to) {
-                assert!(route.from() == next && route.to() <= to.max(next));
-                let route = match shard.base {
+            while let Ok(plan) = log.plan_read(at as u16, next, to) {
+                assert!(plan.from() == next && plan.to() <= to.max(next));
+                let plan = match shard.base {
                     base if next > base && next <= shard.next() => {
-                        route.after(shard.chain_before(next))
+                        plan.after(shard.chain_before(next))
                     }
-                    _ => route,
+                    _ => plan,
                 };
                 let mut bytes = 0;
                 let before = found.len();
                 let reached = reader
-                    .blocks(&route, max_bytes, &mut |frame| {
+                    .blocks(&plan, max_bytes, &mut |frame| {
                         bytes += frame.payload.len() + storage::FRAME_HEADER_BYTES;
-                        found.push(Block::of(frame));
+                        found.push(Block::from_frame(frame));
                     })
                     .unwrap();
                 assert!(bytes <= max_bytes || found.len() == before + 1, "bounded by bytes");
@@ -190,23 +190,23 @@ impl Model {
 }
 
 #[test]
-fn reads_what_counts_and_nothing_that_was_replaced() {
+fn replaced_blocks_are_never_read() {
     let trials = std::env::var("READER_TRIALS").ok().and_then(|text| text.parse().ok());
     for seed in 0..trials.unwrap_or(60) {
         println!("seed {seed}");
         let mut model = Model::new(seed);
         let mut log = model.open();
         for _ in 0..60 {
-            for _ in 0..model.below(12) {
+            for _ in 0..model.random_below(12) {
                 model.append(&mut log);
             }
-            match model.below(12) {
+            match model.random_below(12) {
                 0 => log = model.crash(log),
                 1 => {}
                 _ => model.submit(&mut log),
             }
             model.check(&log);
-            if model.below(3) > 0 {
+            if model.random_below(3) > 0 {
                 model.poll(&mut log);
             }
             model.check(&log);
@@ -215,7 +215,7 @@ fn reads_what_counts_and_nothing_that_was_replaced() {
 }
 
 /// A log of one shard on the simulated disk with `blocks` blocks, each a batch.
-fn written(blocks: u64) -> (SimDisk, Log<SimDisk>) {
+fn log_with_blocks(blocks: u64) -> (SimDisk, Log<SimDisk>) {
     let disk = SimDisk::new(1, 64 << 10);
     let (mut log, _) =
         Log::with_disk(disk.clone(), settings(64 << 10, 16 << 10), &mut |_| Ok(())).unwrap();
@@ -231,35 +231,35 @@ fn written(blocks: u64) -> (SimDisk, Log<SimDisk>) {
     (disk, log)
 }
 
-fn read_all(log: &Log<SimDisk>, route: &Route) -> (u64, Result<u64, BlockReadError>) {
+fn read_all(log: &Log<SimDisk>, plan: &ReadPlan) -> (u64, Result<u64, BlockReadError>) {
     let mut blocks = 0;
-    let end = log.reader().blocks(route, usize::MAX, &mut |_| blocks += 1);
+    let end = log.reader().blocks(plan, usize::MAX, &mut |_| blocks += 1);
     (blocks, end)
 }
 
 fn damaged(log: &Log<SimDisk>) -> (u64, Damage) {
-    let route = log.route(0, 1, u64::MAX).unwrap();
-    match read_all(log, &route) {
+    let plan = log.plan_read(0, 1, u64::MAX).unwrap();
+    match read_all(log, &plan) {
         (blocks, Err(BlockReadError::Damage(damage))) => (blocks, *damage),
         (blocks, other) => panic!("after {blocks} blocks: {other:?}"),
     }
 }
 
-/// Block `index` of `written`: each takes one page, 15 to a segment, after one
-/// page of header and, at the very start, one for the opening seal.
+/// Returns the position of a block of `log_with_blocks`. Each takes one page, 15 to a segment,
+/// after one page of header and, at the very start, one for the opening seal.
 fn page(index: u64) -> Position {
     let nth = index;
     Position { segment: nth / 15 + 1, offset: (nth % 15 + 1) * BLOCK_BYTES as u64 }
 }
 
 #[test]
-fn damage_is_named_by_its_place_and_what_came_before_is_delivered() {
+fn damage_is_located_and_earlier_blocks_are_delivered() {
     for (offset, cause) in [
         (5, DamageCause::BatchHeader),
         (BATCH_HEADER_BYTES as u64 + 100, DamageCause::BatchBody),
         (BLOCK_BYTES as u64 - 1, DamageCause::Padding),
     ] {
-        let (disk, log) = written(40);
+        let (disk, log) = log_with_blocks(40);
         let at = page(20);
         disk.edit(at.segment, |bytes| bytes[(at.offset + offset) as usize] ^= 1);
         let (blocks, damage) = damaged(&log);
@@ -271,17 +271,17 @@ fn damage_is_named_by_its_place_and_what_came_before_is_delivered() {
 
 #[test]
 fn a_page_that_vanished_or_cannot_be_read_is_damage() {
-    let (disk, log) = written(40);
+    let (disk, log) = log_with_blocks(40);
     let at = page(29);
     disk.edit(at.segment, |bytes| bytes[at.offset as usize..].fill(0));
     let (blocks, damage) = damaged(&log);
     assert_eq!((blocks, damage.cause, damage.offset), (28, DamageCause::BatchHeader, at.offset));
 
-    let (disk, log) = written(40);
+    let (disk, log) = log_with_blocks(40);
     disk.inject(Fault::Unreadable { at: page(3) });
     assert_eq!(damaged(&log).1.cause, DamageCause::Unreadable);
 
-    let (disk, log) = written(40);
+    let (disk, log) = log_with_blocks(40);
     disk.edit(2, |bytes| bytes.truncate(8 * BLOCK_BYTES));
     let (blocks, damage) = damaged(&log);
     assert_eq!((blocks, damage.cause), (page_count(8), DamageCause::BatchHeader));
@@ -294,7 +294,7 @@ fn page_count(pages: u64) -> u64 {
 
 #[test]
 fn an_older_copy_of_a_page_is_noticed() {
-    let (disk, log) = written(40);
+    let (disk, log) = log_with_blocks(40);
     let (from, to) = (page(10), page(21));
     let old = disk.contents(from.segment).unwrap();
     let old = old[from.offset as usize..from.offset as usize + BLOCK_BYTES].to_vec();
@@ -306,46 +306,45 @@ fn an_older_copy_of_a_page_is_noticed() {
 }
 
 #[test]
-fn a_missing_segment_is_gone_and_a_wrong_predecessor_is_refused() {
-    let (disk, log) = written(40);
-    let route = log.route(0, 1, 41).unwrap();
+fn a_missing_segment_is_gone_and_a_wrong_predecessor_is_rejected() {
+    let (disk, log) = log_with_blocks(40);
+    let plan = log.plan_read(0, 1, 41).unwrap();
     disk.remove(2);
-    let (blocks, end) = read_all(&log, &route);
+    let (blocks, end) = read_all(&log, &plan);
     assert!(matches!(end, Err(BlockReadError::Gone(gone)) if gone.index == blocks + 1));
     assert_eq!(log.first_index(0), Some(1));
-    assert!(log.route(1, 1, 2).is_err(), "a shard without blocks");
+    assert!(log.plan_read(1, 1, 2).is_err(), "a shard without blocks");
 
-    let (_, log) = written(3);
-    let route = log.route(0, 2, 4).unwrap().after([9; 32]);
-    let (_, end) = read_all(&log, &route);
+    let (_, log) = log_with_blocks(3);
+    let plan = log.plan_read(0, 2, 4).unwrap().after([9; 32]);
+    let (_, end) = read_all(&log, &plan);
     assert_eq!(end.unwrap(), 4, "passing the predecessor gives the chain");
-    let route = log.route(0, 1, 4).unwrap().after([9; 32]);
-    let (blocks, end) = read_all(&log, &route);
+    let plan = log.plan_read(0, 1, 4).unwrap().after([9; 32]);
+    let (blocks, end) = read_all(&log, &plan);
     let Err(BlockReadError::Damage(damage)) = end else { panic!("accepted") };
     assert_eq!((blocks, damage.cause), (0, DamageCause::Chain { shard: 0, index: 1 }));
 }
 
-/// On files: another thread reads what is durable while the log goes on.
 #[test]
 fn another_thread_reads_while_the_log_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let config = LogConfig { segment_bytes: 256 << 10, ..config(dir.path(), Backend::Auto) };
     let (mut writer, ..) = open_with(config).unwrap();
     let payload = |index: u64| vec![index as u8; (index * 37 % 3_000) as usize];
-    let (routes, inbox) = mpsc::channel::<Route>();
+    let (routes, inbox) = mpsc::channel::<ReadPlan>();
     let mut reader = writer.log.reader();
     let read = std::thread::spawn(move || {
         let (mut blocks, mut rounds) = (0, 0);
-        while let Ok(route) = inbox.recv() {
-            let mut next = route.from();
+        while let Ok(plan) = inbox.recv() {
+            let mut next = plan.from();
             let end = reader
-                .blocks(&route, usize::MAX, &mut |frame| {
+                .blocks(&plan, usize::MAX, &mut |frame| {
                     assert_eq!((frame.index, frame.payload), (next, &payload(next)[..]));
                     next += 1;
                 })
                 .unwrap();
             assert_eq!(end, next);
-            blocks += next - route.from();
+            blocks += next - plan.from();
             rounds += 1;
         }
         (blocks, rounds)
@@ -354,12 +353,12 @@ fn another_thread_reads_while_the_log_is_written() {
     for index in 1..=600 {
         writer.append(&payload(index));
         writer.submit();
-        // The route of what was durable before, read while this one is written.
+        // Read the earlier, durable blocks while this one is written.
         if index > 1 {
             let from = (index * 31) % (index - 1) + 1;
-            let route = writer.log.route(WRITTEN, from, u64::MAX).unwrap();
-            expected += route.to().min(index) - from;
-            routes.send(route).unwrap();
+            let plan = writer.log.plan_read(SHARD, from, u64::MAX).unwrap();
+            expected += plan.to().min(index) - from;
+            routes.send(plan).unwrap();
         }
         writer.finish();
     }

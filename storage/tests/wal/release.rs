@@ -1,5 +1,5 @@
 //! Log compaction: a crash at any step loses nothing that is needed and never makes an intact log
-//! fail to open. Missing or altered data after the recorded beginning is refused. `RELEASE_TRIALS`
+//! fail to open. Missing or altered data after the recorded beginning is rejected. `RELEASE_TRIALS`
 //! sets the seeds (default 100).
 
 use storage::disk::{Files, SimDisk, Tear};
@@ -8,19 +8,19 @@ use storage::{
     Log, LogError, LogRelease, Lsn, Notify, Recovery, chain_next, verify,
 };
 
-use crate::files::{WRITTEN, Writer, config, open_with};
+use crate::files::{SHARD, Writer, config, open_with};
 use crate::{Chains, Record, SHARDS, chains, finish, settings};
 
 const SEGMENT: u64 = 32 << 10;
 
-/// A node that writes, checkpoints and releases, and all that it ever wrote.
+/// Writes, checkpoints and compacts a log, and remembers every record.
 struct Node {
     disk: SimDisk,
-    /// By ordinal, from 1.
+    /// All records, in LSN order.
     records: Vec<Record>,
     acked: usize,
     chains: Chains,
-    /// By shard: blocks up to here are never replaced.
+    /// Each shard's commit index. Blocks up to it are never replaced.
     committed: Vec<u64>,
     released: Vec<Option<u64>>,
 }
@@ -39,21 +39,21 @@ impl Node {
         (node, log)
     }
 
-    fn below(&self, bound: u64) -> u64 {
-        self.disk.toss() % bound
+    fn random_below(&self, bound: u64) -> u64 {
+        self.disk.random_bits() % bound
     }
 
     fn try_open(&self) -> Result<(Log<SimDisk>, Vec<Record>, Recovery), LogError> {
         let mut records = Vec::new();
         let (log, recovery) =
             Log::with_disk(self.disk.clone(), settings(SEGMENT, 8 << 10), &mut |frame| {
-                records.push(Record::of(frame));
+                records.push(Record::from_frame(frame));
                 Ok(())
             })?;
         Ok((log, records, recovery))
     }
 
-    /// Opens and demands: everything acknowledged that was not released, in order.
+    /// Opens the log, and expects all acknowledged records that were not deleted, in order.
     fn recover(&mut self) -> Log<SimDisk> {
         let (log, found, recovery) = self.try_open().expect("a sound log is never refused");
         let last = recovery.last.0 as usize;
@@ -61,7 +61,7 @@ impl Node {
         assert_eq!(recovery.frames, found.len() as u64);
         let first = last - found.len();
         assert_eq!(found, self.records[first..last]);
-        self.check_given_up(first);
+        self.check_deleted(first);
         self.records.truncate(last);
         self.acked = last;
         self.chains = chains(&self.records);
@@ -72,8 +72,8 @@ impl Node {
         log
     }
 
-    /// Records before the first one that came back are not needed.
-    fn check_given_up(&self, first: usize) {
+    /// Asserts that the records before the first recovered one are no longer needed.
+    fn check_deleted(&self, first: usize) {
         for (at, record) in self.records[..first].iter().enumerate() {
             let shard = usize::from(record.shard);
             let newer = |other: &Record| (other.kind, other.shard) == (record.kind, record.shard);
@@ -85,9 +85,10 @@ impl Node {
     }
 
     fn append(&mut self, log: &mut Log<SimDisk>) {
-        let at = self.below(SHARDS as u64) as usize;
-        let payload: Vec<u8> = vec![self.below(250) as u8 + 1; self.below(1_800) as usize];
-        let (kind, back) = (self.below(8), self.below(24));
+        let at = self.random_below(SHARDS as u64) as usize;
+        let payload: Vec<u8> =
+            vec![self.random_below(250) as u8 + 1; self.random_below(1_800) as usize];
+        let (kind, back) = (self.random_below(8), self.random_below(24));
         let record = match kind {
             0 | 1 => {
                 Record::other([FrameKind::HardState, FrameKind::Note][kind as usize], at, payload)
@@ -103,13 +104,13 @@ impl Node {
             }
         };
         match log.append(&record.frame()) {
-            Ok(_) => self.wrote(record),
+            Ok(_) => self.remember(record),
             Err(LogError::BatchFull) => {}
             Err(error) => panic!("{error}"),
         }
     }
 
-    fn wrote(&mut self, record: Record) {
+    fn remember(&mut self, record: Record) {
         if record.kind == FrameKind::Block {
             let chain = &mut self.chains[usize::from(record.shard)];
             chain.truncate(record.index as usize);
@@ -118,13 +119,13 @@ impl Node {
         self.records.push(record);
     }
 
-    /// A block of shard 0 in a batch of its own.
+    /// Writes a block of shard 0 in a batch of its own.
     fn write_block(&mut self, log: &mut Log<SimDisk>) {
         let (payload, index) = (vec![1; 1_500], self.chains[0].len() as u64);
         let chain = chain_next(&self.chains[0][index as usize - 1], &payload);
         let record = Record::block(0, index, chain, payload);
         log.append(&record.frame()).unwrap();
-        self.wrote(record);
+        self.remember(record);
         assert!(log.submit().unwrap());
         finish(log);
     }
@@ -134,9 +135,9 @@ impl Node {
         Checkpoint { shard: shard as u16, index, term: 1, chain }
     }
 
-    /// One batch, durable, and some of it committed.
+    /// Writes one durable batch, and commits a part of it.
     fn write(&mut self, log: &mut Log<SimDisk>) {
-        for _ in 0..=self.below(6) {
+        for _ in 0..=self.random_below(6) {
             self.append(log);
         }
         log.submit().unwrap();
@@ -151,7 +152,7 @@ impl Node {
         for at in 0..SHARDS {
             let last = self.chains[at].len() as u64 - 1;
             let more = last - self.committed[at];
-            self.committed[at] += self.below(more + 1);
+            self.committed[at] += self.random_below(more + 1);
         }
     }
 
@@ -159,8 +160,8 @@ impl Node {
     fn checkpoints(&mut self) -> Vec<Checkpoint> {
         let mut checkpoints = Vec::new();
         for at in 0..SHARDS {
-            let index = self.committed[at] - self.below(self.committed[at].min(4) + 1);
-            if index > 0 && self.below(8) > 0 {
+            let index = self.committed[at] - self.random_below(self.committed[at].min(4) + 1);
+            if index > 0 && self.random_below(8) > 0 {
                 self.released[at] = self.released[at].max(Some(index));
                 checkpoints.push(self.checkpoint(at, index));
             }
@@ -170,11 +171,12 @@ impl Node {
 
     fn crash(&mut self, log: Log<SimDisk>) -> Log<SimDisk> {
         drop(log);
-        self.disk.crash([Tear::Nothing, Tear::Sectors, Tear::Everything][self.below(3) as usize]);
+        self.disk
+            .crash([Tear::Nothing, Tear::Sectors, Tear::Everything][self.random_below(3) as usize]);
         self.recover()
     }
 
-    fn refused(&self) -> Damage {
+    fn rejected(&self) -> Damage {
         match self.try_open() {
             Err(LogError::Damage(damage)) => *damage,
             Err(error) => panic!("refused for the wrong reason: {error}"),
@@ -184,30 +186,30 @@ impl Node {
 }
 
 #[test]
-fn a_crash_at_every_step_loses_nothing_and_refuses_nothing() {
+fn a_crash_at_every_step_loses_nothing_and_rejects_nothing() {
     let trials = std::env::var("RELEASE_TRIALS").ok().and_then(|text| text.parse().ok());
     let mut releases = 0;
     for seed in 0..trials.unwrap_or(100) {
         println!("seed {seed}");
         let (mut node, mut log) = Node::new(seed);
         for _ in 0..12 {
-            for _ in 0..node.below(12) {
+            for _ in 0..node.random_below(12) {
                 node.write(&mut log);
             }
             let checkpoints = node.checkpoints();
             let Some(mut release) = log.plan_release(&checkpoints).unwrap() else { continue };
             releases += 1;
             let first = release.first();
-            if node.below(2) == 0 {
+            if node.random_below(2) == 0 {
                 node.write(&mut log);
             }
-            if node.below(3) > 0 {
-                let steps = node.below(10);
+            if node.random_below(3) > 0 {
+                let steps = node.random_below(10);
                 node.disk.fail_files_after(steps);
             }
             let done = release.run().is_ok();
             assert!(!done || node.disk.contents(first - 1).is_none(), "the segment is gone");
-            if node.below(2) == 0 || !done {
+            if node.random_below(2) == 0 || !done {
                 log = node.crash(log);
             }
         }
@@ -235,8 +237,8 @@ fn about_to_release() -> (Node, Log<SimDisk>, LogRelease<SimDisk>) {
     unreachable!("some seed releases")
 }
 
-/// A log whose first segments are released, closed.
-fn trimmed() -> Node {
+/// Returns a closed log whose first segments have been deleted.
+fn compacted() -> Node {
     let (mut node, mut log, mut release) = about_to_release();
     release.run().unwrap();
     for _ in 0..8 {
@@ -251,54 +253,54 @@ fn first_kept(disk: &SimDisk) -> u64 {
 }
 
 #[test]
-fn a_released_log_is_a_log_and_what_is_behind_its_beginning_must_be_there() {
-    let mut node = trimmed();
+fn a_compacted_log_opens_only_with_all_its_remaining_segments() {
+    let mut node = compacted();
     let first = first_kept(&node.disk);
     assert!(first > 1);
     let log = node.recover();
-    let early = log.route(0, 1, 2).unwrap_err();
+    let early = log.plan_read(0, 1, 2).unwrap_err();
     assert_eq!(early.first, log.first_index(0));
     drop(log);
 
-    let node = trimmed();
+    let node = compacted();
     node.disk.edit(first, |bytes| bytes[100] ^= 1);
-    let damage = node.refused();
+    let damage = node.rejected();
     assert_eq!((damage.cause, damage.offset), (DamageCause::SegmentHeader, 0));
 
-    let node = trimmed();
+    let node = compacted();
     node.disk.edit(first, |bytes| bytes.fill(0));
-    assert_eq!(node.refused().cause, DamageCause::SegmentHeader);
+    assert_eq!(node.rejected().cause, DamageCause::SegmentHeader);
 
-    let node = trimmed();
+    let node = compacted();
     node.disk.edit(first, |bytes| bytes[BLOCK_BYTES + 300] ^= 1);
-    let damage = node.refused();
+    let damage = node.rejected();
     assert!(damage.file.ends_with(format!("{first:016x}.wal")));
 
-    let node = trimmed();
+    let node = compacted();
     node.disk.remove(first);
-    let damage = node.refused();
+    let damage = node.rejected();
     assert_eq!(damage.cause, DamageCause::MissingSegment);
     assert!(damage.file.ends_with(format!("{first:016x}.wal")));
 }
 
 #[test]
 fn the_record_of_the_beginning_is_checked() {
-    let node = trimmed();
+    let node = compacted();
     let mut files = node.disk.clone();
     Files::remove(&mut files, "released").unwrap();
-    assert_eq!(node.refused().cause, DamageCause::MissingSegment);
+    assert_eq!(node.rejected().cause, DamageCause::MissingSegment);
 
-    let node = trimmed();
+    let node = compacted();
     let mut whole = Vec::new();
     node.disk.edit_file("released", |bytes| whole = bytes.clone());
     for at in 0..whole.len() {
         node.disk.edit_file("released", |bytes| bytes[at] ^= 1 << (at % 8));
-        let damage = node.refused();
+        let damage = node.rejected();
         assert!(damage.file.ends_with("released"), "{damage}");
         node.disk.edit_file("released", |bytes| bytes.clone_from(&whole));
     }
     node.disk.edit_file("released", |bytes| bytes.truncate(128));
-    node.refused();
+    node.rejected();
 
     // The record of another state of the same log: its anchors do not fit.
     let (mut node, mut log) = Node::new(77);
@@ -311,12 +313,12 @@ fn the_record_of_the_beginning_is_checked() {
     checkpoints.extend((1..SHARDS).map(|at| node.checkpoint(at, node.committed[at])));
     log.plan_release(&checkpoints).unwrap().expect("something to release").run().unwrap();
     drop(log);
-    let cause = node.refused().cause;
+    let cause = node.rejected().cause;
     assert!(matches!(cause, DamageCause::Chain { shard: 0, .. }), "{cause}");
 }
 
 #[test]
-fn what_is_still_needed_stays() {
+fn segments_that_are_still_needed_are_kept() {
     let (mut node, mut log) = Node::new(5);
     let early = Record::other(FrameKind::HardState, 2, b"vote".to_vec());
     log.append(&early.frame()).unwrap();
@@ -333,11 +335,11 @@ fn what_is_still_needed_stays() {
     let older = [node.checkpoint(0, 3)];
     assert!(log.plan_release(&older).unwrap().is_some(), "an older one changes nothing");
     let replaced = Record { index: 30, ..node.records[1].clone() };
-    let refused = log.append(&replaced.frame());
-    assert!(matches!(refused, Err(LogError::IndexGap { shard: 0, index: 30 })));
+    let rejected = log.append(&replaced.frame());
+    assert!(matches!(rejected, Err(LogError::IndexGap { shard: 0, index: 30 })));
 }
 
-/// A vote on its way does not replace a durable one: a crash may leave nothing of it.
+/// A vote in flight does not replace a durable one: a crash may leave nothing of it.
 #[test]
 fn a_vote_in_flight_does_not_release_the_one_before() {
     for tear in [Tear::Nothing, Tear::Everything] {
@@ -375,7 +377,7 @@ fn a_vote_in_flight_does_not_release_the_one_before() {
     }
 }
 
-/// The process ends when `released` has its name but the directory is not synced. The power goes
+/// The process ends when `released` has its name but the directory is not synced. The power fails
 /// during the next start.
 #[test]
 fn a_start_deletes_nothing_for_a_beginning_that_is_not_durable() {
@@ -389,7 +391,7 @@ fn a_start_deletes_nothing_for_a_beginning_that_is_not_durable() {
             || Log::with_disk(node.disk.clone(), settings(SEGMENT, 8 << 10), &mut |_| Ok(()));
         assert!(open().is_err(), "ends while it deletes");
         for _ in 0..trial {
-            node.disk.toss();
+            node.disk.random_bits();
         }
         node.disk.crash(Tear::Nothing);
         let (log, _) = open().expect("a crash never refuses");
@@ -423,17 +425,17 @@ fn on_files_the_log_shrinks_and_is_verified_and_read() {
         }
     };
     write(&mut writer, &mut chains, 120);
-    let old = writer.log.route(WRITTEN, 1, 121).unwrap();
+    let old = writer.log.plan_read(SHARD, 1, 121).unwrap();
     let mut reader = writer.log.reader();
-    let checkpoint = Checkpoint { shard: WRITTEN, index: 100, term: 1, chain: chains[100] };
+    let checkpoint = Checkpoint { shard: SHARD, index: 100, term: 1, chain: chains[100] };
     let mut release = writer.log.plan_release(&[checkpoint]).unwrap().unwrap();
     let first = release.first();
     std::thread::spawn(move || release.run()).join().unwrap().unwrap();
     assert!(matches!(reader.blocks(&old, 1, &mut |_| ()), Err(BlockReadError::Gone(_))));
     write(&mut writer, &mut chains, 30);
-    let from = writer.log.first_index(WRITTEN).unwrap();
+    let from = writer.log.first_index(SHARD).unwrap();
     assert!((2..=101).contains(&from));
-    let route = writer.log.route(WRITTEN, from, 151).unwrap();
+    let route = writer.log.plan_read(SHARD, from, 151).unwrap();
     assert_eq!(reader.blocks(&route, usize::MAX, &mut |_| ()).unwrap(), 151);
     let report = verify(dir.path()).unwrap();
     assert_eq!((report.last, report.blocks), (Lsn(150), 151 - from));
@@ -449,5 +451,5 @@ fn on_files_the_log_shrinks_and_is_verified_and_read() {
     .unwrap();
     assert_eq!((recovery.frames, blocks), (151 - from, 151 - from));
     assert_eq!(recovery.shards[0].index, 150);
-    assert_eq!(log.first_index(WRITTEN), Some(from));
+    assert_eq!(log.first_index(SHARD), Some(from));
 }

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::engine::signer;
 use crate::link::https::grants::{WRONG_KEK, with_token};
 use crate::secret::Kek;
-use books::{Day, Filter, Kind, Line, States};
+use books::{BookRecord, Day, Filter, Kind, StateFilter};
 use protocol::id::MchId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -101,12 +101,12 @@ fn each_record(
     day: Day,
     filter: Filter,
     ledger: &mut dyn Ledger,
-    each: &mut dyn FnMut(&Line, Day),
+    each: &mut dyn FnMut(&BookRecord, Day),
 ) -> Result<(), String> {
     let from = Some(layout.start_ms(day).saturating_sub(MAX_SKEW_MS));
     // A record that ended even later is found with the next day, whose bill is due by then.
     let to = Some(due_ms(day.plus(1)));
-    let open = Filter { state: Some(States::Open), ..filter.clone() };
+    let open = Filter { state: Some(StateFilter::Open), ..filter.clone() };
     for filter in [open, Filter { from, to, ..filter }] {
         ledger.records(&filter, &mut |record| {
             let first = layout.day_of(record.created_at.saturating_sub(MAX_SKEW_MS));
@@ -197,7 +197,7 @@ mod tests {
     const ACCOUNT: &str = "2021/2088000000000001";
 
     /// The days for which one record makes a bill necessary.
-    fn needed(record: Line) -> Vec<Day> {
+    fn needed(record: BookRecord) -> Vec<Day> {
         let partner = Accounts::default().named(Layout::of("alipay").unwrap(), "2021").unwrap();
         let mut books = MemoryBooks::default();
         (books.records, books.as_of) = (vec![record], hours(36));
@@ -208,15 +208,15 @@ mod tests {
 
     #[test]
     fn an_order_that_failed_over_needs_its_sellers_bill() {
-        let elsewhere = Line { method: Method::QrCode, ..paid(1, hours(1), hours(1)) };
+        let elsewhere = BookRecord { method: Method::QrCode, ..paid(1, hours(1), hours(1)) };
         assert!(needed(elsewhere.clone()).is_empty());
-        assert_eq!(needed(Line { charge_no: Some(charge(1, 2)), ..elsewhere }), [DAY]);
+        assert_eq!(needed(BookRecord { charge_no: Some(charge(1, 2)), ..elsewhere }), [DAY]);
     }
 
     #[test]
     fn a_payment_that_ended_overnight_needs_the_bill_of_its_first_day() {
         let begun =
-            |hour| Line { account: Some(ACCOUNT.into()), ..paid(1, hours(hour), hours(30)) };
+            |hour| BookRecord { account: Some(ACCOUNT.into()), ..paid(1, hours(hour), hours(30)) };
         assert_eq!(needed(begun(23)), [DAY]);
         assert!(needed(begun(25)).is_empty());
     }

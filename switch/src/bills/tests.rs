@@ -8,7 +8,7 @@ use super::watch::Watch;
 use super::*;
 use crate::admin::api::GapCause;
 use crate::admin::finance::statement::StatementQuery;
-use books::Line;
+use books::BookRecord;
 use std::fs;
 use tempfile::TempDir;
 
@@ -27,7 +27,7 @@ impl Fixture {
         fs::write(dir.path().join("bill.zip"), SAMPLE).unwrap();
         books
             .records
-            .push(Line { account: Some(SELLER.into()), ..paid(1, at(HOUR_MS), at(HOUR_MS)) });
+            .push(BookRecord { account: Some(SELLER.into()), ..paid(1, at(HOUR_MS), at(HOUR_MS)) });
         books.as_of = hours(36);
         Self { dir, books }
     }
@@ -35,7 +35,7 @@ impl Fixture {
     /// Otherwise the sample's charge at 23:59:58 stays undecided: the next bill may reverse it.
     fn book_the_last_payment(&mut self) {
         let record = paid(3, hours(23), hours(23));
-        self.books.records.push(Line { account: Some(SELLER.into()), moved: 29, ..record });
+        self.books.records.push(BookRecord { account: Some(SELLER.into()), moved: 29, ..record });
     }
 
     pub(crate) fn book_a_wrong_amount(&mut self) {
@@ -225,7 +225,7 @@ fn a_day_that_needs_a_bill_which_never_came_is_overdue_until_it_is_accepted() {
     );
     accept(&fixture).unwrap();
     // This payment is at 00:02, so the previous day's bill may have it.
-    let early = Line { account: Some(SELLER.into()), ..paid(9, at(120_000), at(120_000)) };
+    let early = BookRecord { account: Some(SELLER.into()), ..paid(9, at(120_000), at(120_000)) };
     fixture.books.records.push(early);
     let report = fixture.compare(now).unwrap();
     assert_eq!((report.is_overdue, report.accepted), (true, None));

@@ -124,7 +124,7 @@ fn list(
 ) -> Result<Page, Failure> {
     let mut all: Option<Page> = None;
     loop {
-        let wanted = limit - all.as_ref().map_or(0, |all| all.lines.len());
+        let wanted = limit - all.as_ref().map_or(0, |all| all.records.len());
         let mut pairs = filter.clone();
         pairs.push(("limit".into(), wanted.min(LIMIT_MAX).to_string()));
         pairs.extend(after.map(|after| ("after".into(), after)));
@@ -134,7 +134,7 @@ fn list(
             Some(all) => join(all, page),
         };
         match joined.next {
-            Some(next) if joined.lines.len() < limit => after = Some(next.to_string()),
+            Some(next) if joined.records.len() < limit => after = Some(next.to_string()),
             _ => return Ok(joined),
         }
         all = Some(joined);
@@ -143,7 +143,7 @@ fn list(
 
 /// Joins two pages. The first page's `as_of` holds for both.
 fn join(mut first: Page, second: Page) -> Page {
-    first.lines.extend(second.lines);
+    first.records.extend(second.records);
     let days = match (first.days, second.days) {
         (Some(newer), Some(older)) => Some(Days { first: older.first, last: newer.last }),
         (newer, older) => newer.or(older),
@@ -179,7 +179,7 @@ fn verify(
     let verified = books.verify(&keys)?;
     let report = Report {
         sealed: verified.sealed,
-        lines: verified.lines,
+        lines: verified.records,
         growing: verified.growing.iter().map(ToString::to_string).collect(),
         problems: verified.problems.iter().map(ToString::to_string).collect(),
     };

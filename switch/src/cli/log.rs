@@ -402,7 +402,7 @@ mod tests {
             batch_max_bytes: 64 << 10,
             reserve_bytes: 0,
             idle_seal_us: 1_000,
-            archives_make_room: true,
+            evict_archives: true,
         }
     }
 

@@ -5,7 +5,7 @@ use super::books::source::{self, Source, SourceArgs};
 use super::{Exit, Failure, print};
 use crate::bookkeeper::read_key;
 use crate::engine::text::Printable;
-use books::{Books, JwsError, KeySet, Live, Receipt, Wanted};
+use books::{Books, JwsError, KeySet, LiveState, Receipt, ReceiptQuery};
 use clap::{Args, Subcommand};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use std::io::Write;
@@ -84,7 +84,7 @@ fn make(config: &Path, args: MakeArgs) -> Result<Vec<u8>, Failure> {
             source::query_site(&site, "/v1/books/receipt", &pairs)
         }
         Source::Dir(books) => {
-            let wanted = Wanted { mch_id: mch, out_trade_no, out_refund_no, at: None };
+            let wanted = ReceiptQuery { mch_id: mch, out_trade_no, out_refund_no, at: None };
             let trusted = keys.as_deref().map(source::read_keys).transpose()?;
             sign(config, &books, &wanted, trusted.unwrap_or_default()).map(Into::into)
         }
@@ -96,13 +96,13 @@ fn make(config: &Path, args: MakeArgs) -> Result<Vec<u8>, Failure> {
 fn sign(
     config: &Path,
     books: &Books,
-    wanted: &Wanted,
+    wanted: &ReceiptQuery,
     mut trusted: KeySet,
 ) -> Result<String, Failure> {
     let (section, cluster) = source::own_books(config)?;
     let key = read_key(&section.receipt_key).map_err(|error| Failure::new(Exit::Usage, error))?;
     trusted.insert(&key);
-    let view = books.view(Live::default());
+    let view = books.view(LiveState::default());
     let receipt = view.receipt(wanted, &format!("{cluster:016x}"), &key, &trusted)?;
     let days = view.days()?;
     receipt.ok_or_else(|| {
@@ -125,7 +125,7 @@ fn verify(file: &Path, keys: &Path) -> Result<Receipt, Failure> {
     })
 }
 
-fn describe(Receipt { cluster, line: record, refunded, as_of }: &Receipt) -> String {
+fn describe(Receipt { cluster, record, refunded, as_of }: &Receipt) -> String {
     fn text(value: Option<impl ToString>) -> Option<String> {
         value.map(|value| value.to_string())
     }

@@ -21,7 +21,7 @@ use std::io::{BufRead, Read, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 use storage::{
-    Checkpoints, Closed, DiskError, FRAME_HEADER_BYTES, Frame, FrameKind, Log, LogError, Notify,
+    Checkpoints, DiskError, FRAME_HEADER_BYTES, Frame, FrameKind, LockedLog, Log, LogError, Notify,
     Replay, ReplayError, ShardEnd,
 };
 
@@ -38,7 +38,7 @@ impl From<LogError> for Failure {
             LogError::Config(_)
             | LogError::Damage(_)
             | LogError::Replay { .. }
-            | LogError::Refused(_) => Exit::Usage,
+            | LogError::Rejected(_) => Exit::Usage,
             _ => Exit::Environment,
         };
         Self::new(exit, error)
@@ -148,7 +148,7 @@ struct Writer<L> {
     notify: Notify,
 }
 
-impl Writer<Closed> {
+impl Writer<LockedLog> {
     fn lock(config: &Config) -> Result<Self, Failure> {
         let log_config = config.worker_log();
         // Opening an empty directory would create a log.
@@ -157,7 +157,7 @@ impl Writer<Closed> {
             return Err(Failure::new(Exit::Usage, text));
         }
         let notify = Notify::new().map_err(|error| Failure::new(Exit::Environment, error))?;
-        Ok(Self { log: Closed::lock(&log_config, notify.clone())?, notify })
+        Ok(Self { log: LockedLog::lock(&log_config, notify.clone())?, notify })
     }
 
     fn read(
@@ -167,7 +167,7 @@ impl Writer<Closed> {
     ) -> Result<(Writer<Log>, LogReplay), Failure> {
         let shards = initial_shards(out, config, self.log.checkpoints())?;
         let mut read = LogReplay { shards, newest_us: BTreeMap::new() };
-        let (log, _) = self.log.open_judged(&mut read)?;
+        let (log, _) = self.log.open_checked(&mut read)?;
         Ok((Writer { log, notify: self.notify }, read))
     }
 }
@@ -379,7 +379,7 @@ fn append_frame(
     append: &Append,
 ) -> Result<(), Failure> {
     let write = |frame: &Frame<'_>| {
-        if FRAME_HEADER_BYTES + frame.payload.len() > log.room() {
+        if FRAME_HEADER_BYTES + frame.payload.len() > log.remaining() {
             flush(log, notify)?;
         }
         log.append(frame)?;
@@ -471,7 +471,7 @@ mod tests {
         let command =
             std::thread::spawn(move || run(&mut Vec::new(), &mut &b""[..], &path, None).is_ok());
         let pipe = std::fs::File::create(&peers).unwrap();
-        let is_locked = Closed::lock(&config.worker_log(), Notify::new().unwrap()).is_err();
+        let is_locked = LockedLog::lock(&config.worker_log(), Notify::new().unwrap()).is_err();
         drop(pipe);
         assert!(!command.join().unwrap(), "an empty list of peers is damaged");
         assert!(is_locked);

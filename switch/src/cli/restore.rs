@@ -304,17 +304,17 @@ fn next_steps(config: &Config, args: &RestoreArgs) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use books::{Books, Day, FileName, Growing, Part, ReceiptKey};
+    use books::{Books, Day, FileName, GrowingFile, Part, ReceiptKey};
 
     #[test]
     fn a_file_that_was_copied_just_before_its_seal_is_not_damaged() {
         let dir = tempfile::tempdir().unwrap();
-        let name = FileName { day: Day::of(1_800_000_000_000), shard: 0, part: Part::Fill(1) };
+        let name = FileName { day: Day::of(1_800_000_000_000), shard: 0, part: Part::Backfill(1) };
         let day = dir.path().join(format!("lines/day={}", name.day));
         fs::create_dir_all(&day).unwrap();
         let books = Books::open(dir.path()).unwrap();
-        books.keep_key(&ReceiptKey::from_seed([1; 32])).unwrap();
-        books.write(&Growing::new(name)).unwrap();
+        books.register_key(&ReceiptKey::from_seed([1; 32])).unwrap();
+        books.write(&GrowingFile::new(name)).unwrap();
         verify_books(dir.path()).unwrap();
         fs::write(day.join(format!("_{}.jws", name.file())), "invalid").unwrap();
         assert!(verify_books(dir.path()).is_err());

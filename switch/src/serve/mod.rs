@@ -324,7 +324,7 @@ fn recover(
     shared: &Arc<Shared>,
 ) -> Result<(Worker, Recovery, Arc<dyn History>), ServeError> {
     let (log_config, settings) = (config.worker_log(), WorkerSettings::of(config));
-    let locked = match storage::Closed::lock(&log_config, notify) {
+    let locked = match storage::LockedLog::lock(&log_config, notify) {
         Ok(locked) => locked,
         Err(error) => return Err(log_error(&error)),
     };
@@ -341,7 +341,7 @@ fn recover(
             started.elapsed().as_millis()
         );
     }
-    let opened = locked.open_judged(&mut recovering);
+    let opened = locked.open_checked(&mut recovering);
     let (log, recovery) = opened.map_err(|error| log_error(&error))?;
     // The history is opened only now, so that a start that the log rejects writes nothing.
     let history = store::open(opening, config, &recovering, &shared.metrics)?;
@@ -369,14 +369,14 @@ fn log_error(error: &storage::LogError) -> ServeError {
     match error {
         storage::LogError::Damage(_)
         | storage::LogError::Replay { .. }
-        | storage::LogError::Refused(_) => ServeError::Damaged(error.to_string()),
+        | storage::LogError::Rejected(_) => ServeError::Damaged(error.to_string()),
         _ => ServeError::Log(error.to_string()),
     }
 }
 
 fn report_recovery(recovery: &Recovery, started: Instant) {
     let Recovery { frames, batches, disk, .. } = recovery;
-    match &recovery.cut {
+    match &recovery.torn_tail {
         Some(cut) => info!(
             "log: a torn tail of {} bytes in {} at offset {} was truncated (an interrupted write, \
              never acknowledged)",

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use history::{DiskHistory, History, HistoryError, Notice, Opening, Scrub, Status};
+use history::{DiskHistory, History, HistoryError, HistoryLoader, HistoryWarning, Scrub, Status};
 use storage::disk::become_background;
 use storage::pace::{Backlog, Job};
 use tracing::{error, info, warn};
@@ -32,8 +32,8 @@ const RESTORE: &str = "`payswitch history copy DIR` rebuilds the history from th
                        docs/reference/older-recovery.md#restore-the-history";
 
 /// Loads the history's filters while the caller reads the log.
-pub(super) fn start_opening(config: &Config) -> Opening {
-    Opening::start(&config.data_dir.join(HISTORY))
+pub(super) fn start_opening(config: &Config) -> HistoryLoader {
+    HistoryLoader::start(&config.data_dir.join(HISTORY))
         .with_filter_mib(config.history.filter_mib)
         .at_site(config.site.into())
 }
@@ -41,7 +41,7 @@ pub(super) fn start_opening(config: &Config) -> Opening {
 /// Opens the history and starts its threads. It may be incomplete if other sites can supply the
 /// rest.
 pub(super) fn open(
-    opening: Opening,
+    opening: HistoryLoader,
     config: &Config,
     recovering: &Recovering,
     metrics: &Arc<Metrics>,
@@ -55,7 +55,7 @@ pub(super) fn open(
     };
     let dir = dir.display();
     let history = Arc::new(opened.map_err(|error| match error {
-        HistoryError::Foreign(_) => {
+        HistoryError::OtherCluster(_) => {
             ServeError::Damaged(format!("{dir}: {error}: move this directory elsewhere"))
         }
         _ if error.is_damage() => ServeError::Damaged(format!("{dir}: {error}. {RESTORE}")),
@@ -130,15 +130,15 @@ fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
 
 /// Logs the history's events. A merge does not say why it failed, so a scrub looks for damage.
 fn watch(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<()>) {
-    let poll = |history: Arc<DiskHistory>| (history.take_notices(), history.status());
+    let poll = |history: Arc<DiskHistory>| (history.take_warnings(), history.status());
     while let Some((events, status)) = history.upgrade().map(poll) {
         if let Ok(status) = status {
             publish(status, metrics);
         }
         for event in events {
             match event {
-                Notice::Moved { .. } => warn!("{event}"),
-                Notice::MergeFailed => {
+                HistoryWarning::Moved { .. } => warn!("{event}"),
+                HistoryWarning::MergeFailed => {
                     error!("{event}: see docs/RUNBOOK.md#checkpoint-fails");
                     metrics.history_merge_failures.add(1);
                     // This fails harmlessly if a scrub is already requested, or scrubbing is off.

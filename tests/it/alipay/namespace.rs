@@ -5,7 +5,7 @@ use crate::namespace::as_in_production;
 
 /// The ID that Alipay gets.
 fn sent_id(payment: &Payment<'_>) -> String {
-    let args = ["explain", payment.merchant, payment.no, "--records"];
+    let args = ["explain", payment.merchant, payment.id, "--records"];
     let records = done(&payment.world.deployment.admin(&args));
     records.split_once("\"charge_no\":\"").unwrap().1[..29].to_owned()
 }
@@ -13,21 +13,21 @@ fn sent_id(payment: &Payment<'_>) -> String {
 fn pay(payment: &Payment<'_>) -> String {
     let id = sent_id(payment);
     payment.world.alipay.post(&format!("payer/pay/{id}"));
-    payment.ends("PAID");
+    payment.wait_final("PAID");
     id
 }
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn a_second_deployment_neither_sees_nor_refunds_the_payments_of_the_first() {
-    let world = World::new(BY_HAND);
+    let world = World::new(MANUAL_PAYERS);
     as_in_production(&world.deployment, 1);
     let orders = ["paid", "closed", "refunded"].map(|no| world.payment(MERCHANTS[0], no));
     let offer = |order: &Payment<'_>| drop(order.order("QR_CODE", "WEB", json!({})));
     let [paid, closed, refunded] = &orders;
 
     let first = world.deployment.serve_providers();
-    world.name_account(0);
+    world.assign_account(0);
     orders.iter().for_each(offer);
     let theirs = orders.each_ref().map(pay);
     refunded.refund(1_250, "");
@@ -35,11 +35,11 @@ fn a_second_deployment_neither_sees_nor_refunds_the_payments_of_the_first() {
     std::fs::remove_dir_all(world.deployment.file("data/site-1")).unwrap();
 
     let _second = world.deployment.serve_providers();
-    world.name_account(0);
+    world.assign_account(0);
     orders.iter().for_each(offer);
     world.alipay.post(&format!("payer/scan/{}", sent_id(closed)));
     closed.close();
-    assert_eq!(closed.ends("CLOSED")["refunded"], 0);
+    assert_eq!(closed.wait_final("CLOSED")["refunded"], 0);
     let ours = [paid, refunded].map(pay);
     assert_eq!(world.alipay.ledger().matches("\"did\":\"refund\"").count(), 1);
     let is_found = |id: &str| world.deployment.admin(&["explain", id]).status.success();
@@ -47,12 +47,12 @@ fn a_second_deployment_neither_sees_nor_refunds_the_payments_of_the_first() {
 }
 
 #[test]
-fn an_upgraded_deployment_keeps_its_ids_whatever_its_configuration_says() {
+fn an_upgraded_deployment_keeps_its_ids_regardless_of_configuration() {
     let world = World::new("");
     let deployment = &world.deployment;
     deployment.set("log.first_level", 8);
     let old = world.deployment.serve_providers();
-    world.name_account(0);
+    world.assign_account(0);
     assert!(old.stop().success());
     deployment.set("log.first_level", switch::engine::Level::NEWEST.number());
     as_in_production(deployment, 1);
@@ -60,7 +60,7 @@ fn an_upgraded_deployment_keeps_its_ids_whatever_its_configuration_says() {
     done(&deployment.admin(&["level", "raise"]));
     let payment = world.payment(MERCHANTS[0], "order-1");
     payment.charge(ALIPAY_CODE);
-    payment.is_booked("217P2QPTH4BPNA96135QS2T78NP01");
+    payment.wait_booked("217P2QPTH4BPNA96135QS2T78NP01");
     let args = ["alipay-code", "--account", &world.alipay.account(0)];
     assert!(text(&deployment.configured(1, "try", &args)).contains("has no namespace"));
 }

@@ -24,7 +24,7 @@ fn a_seller_shares_once_it_has_a_receiver_although_responses_are_errors() {
     let (caller, admin) = (Caller::new(&deployment), |line: &str| deployment.admin_line(line));
     done(&admin(&format!("account M000001 alipay {app}/{SELLER} --app-auth-code code")));
 
-    let put = |path: &str, body: &Value| caller.ask("PUT", path, &body.to_string()).json();
+    let put = |path: &str, body: &Value| caller.send("PUT", path, &body.to_string()).json();
     let frozen = json!({ "amount": 1_000, "tags": { "profit_sharing": "true" } });
     let sale = payment(with(barcode(ALIPAY_CODE), frozen));
     let add = format!("receiver add M000001 {PARTNER}");
@@ -123,7 +123,7 @@ fn a_payment_that_operators_decided_is_shared_and_finished() {
 }
 
 #[test]
-fn a_new_account_says_that_it_needs_the_receivers_again() {
+fn a_new_account_warns_that_it_needs_the_receivers_again() {
     let (deployment, alipay, _switch) = sharing_site(|_| {});
     let admin = |line: String| done(&deployment.admin_line(&line));
     for (owner, account, warns) in [

@@ -84,7 +84,7 @@ fn payments_after_the_last_full_backup_are_restored_from_an_encrypted_remote() {
     let switch = deployment.serve();
     let output = deployment.file("follow.out");
     let follower = Process::start("backup --follow", shipping(deployment, "--follow"), &output);
-    follower.says("waiting for a full backup");
+    follower.wait_log("waiting for a full backup");
     let first = paid(deployment, "first");
     let folder = ship_first_backup(deployment);
     let second = paid(deployment, "second");
@@ -93,7 +93,7 @@ fn payments_after_the_last_full_backup_are_restored_from_an_encrypted_remote() {
     fs::write(deployment.file("cut"), "").unwrap();
     let third = paid(deployment, "third");
     let paid_at = SystemTime::now();
-    follower.says("upload by ./ship failed");
+    follower.wait_log("upload by ./ship failed");
     assert!(verify_until_gap(deployment, &folder, "is incomplete").contains(": 2 payments"));
     assert!(stamp(deployment, "last-tail") < paid_at);
     fs::remove_file(deployment.file("cut")).unwrap();
@@ -114,10 +114,11 @@ fn payments_after_the_last_full_backup_are_restored_from_an_encrypted_remote() {
     done(&restore(deployment, ""));
     assert!(deployment.file("new/rclone.conf").exists());
     let site = serve(deployment, "new/site.toml");
-    site.says("serves gateways");
+    site.wait_log("serves gateways");
     let is_current = || deployment.status().unwrap()["books"]["state"] == "current";
     wait_until("the books are backfilled", is_current);
-    let restored = ["first", "second", "third", "fourth"].map(|number| found(deployment, number));
+    let restored =
+        ["first", "second", "third", "fourth"].map(|order_id| found(deployment, order_id));
     assert_eq!(restored, [first, second, third, fourth]);
 
     let tails = rclone(deployment, &format!("lsf {folder}tails"));

@@ -61,12 +61,12 @@ fn day_with_a_missing_reversal() -> (Deployment, Day, [Process; 2]) {
 fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
     let (deployment, day, _processes) = day_with_a_missing_reversal();
     let expect = |line: &str, code: i32, parts: &[&str]| {
-        let words = Vec::from_iter(line.split(' '));
-        let output = deployment.configured(1, words[0], &words[1..]);
-        let said = text(&output);
-        assert_eq!(output.status.code(), Some(code), "{line}: {said}");
-        assert!(parts.iter().all(|it| said.contains(it)), "{line}: {said}");
-        said
+        let args = Vec::from_iter(line.split(' '));
+        let output = deployment.configured(1, args[0], &args[1..]);
+        let printed = text(&output);
+        assert_eq!(output.status.code(), Some(code), "{line}: {printed}");
+        assert!(parts.iter().all(|it| printed.contains(it)), "{line}: {printed}");
+        printed
     };
     let month = format!("statement --from {} --to {day}", day.plus(-1));
     let reconcile = format!("reconcile --service csv --account cardsJPY --day {day}");

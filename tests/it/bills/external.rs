@@ -4,7 +4,7 @@ use tests::cluster::Cluster;
 use tests::json_of;
 
 use super::*;
-use crate::code_payments::insist;
+use crate::code_payments::retry_admin;
 use crate::shop::Shop;
 
 /// The ID by which the provider knows a payment of M000001.
@@ -21,22 +21,22 @@ fn qr_order(now_ms: u64) -> Value {
 }
 
 impl World {
-    fn refund_in_console(&self, service: usize, charge: &str, fen: i64) {
-        self.wallets[service].post(&format!("console/refund/{charge}/{fen}"));
+    fn refund_in_console(&self, provider: usize, charge: &str, fen: i64) {
+        self.wallets[provider].post(&format!("console/refund/{charge}/{fen}"));
     }
 
-    fn is_refunded(&self, path: &str, fen: i64) {
+    fn wait_refunded(&self, path: &str, fen: i64) {
         self.caller.until(path, |payment| payment["refunded"] == fen);
     }
 
     fn two_operators(&self, command: &str) {
-        let words: Vec<_> = command.split(' ').skip(2).collect();
+        let args: Vec<_> = command.split(' ').skip(2).collect();
         for _ in 0..2 {
-            assert!(done(&self.run("admin", &words)).starts_with("proposed: record"));
+            assert!(done(&self.run("admin", &args)).starts_with("proposed: record"));
         }
         let [cert, key] =
             ["pem", "key"].map(|it| self.deployment.path(&format!("certs/admin-2.{it}")));
-        let second = [&["--cert", &cert, "--key", &key], &words[..]].concat();
+        let second = [&["--cert", &cert, "--key", &key], &args[..]].concat();
         assert!(done(&self.run("admin", &second)).starts_with("recorded"));
         assert!(text(&self.run("admin", &second)).contains("already recorded"));
     }
@@ -51,8 +51,8 @@ fn external_refunds_reach_the_payment_and_all_reports_agree() {
     });
     let shop = Shop::open();
     done(&world.run("admin", &["merchant", "webhook", "set", "M000001", &shop.url()]));
-    a_refund_response_reports_one(&world);
-    a_callback_reports_one(&world, &shop);
+    a_refund_response_reports_an_external_refund(&world);
+    a_callback_reports_an_external_refund(&world, &shop);
     let wechat = world.pay(WECHAT, 0);
     world.refund_in_console(WECHAT, &charge_id(&world.deployment, "wechatpay-0"), 300);
 
@@ -68,7 +68,7 @@ fn external_refunds_reach_the_payment_and_all_reports_agree() {
     world.site.take().unwrap().kill();
     world.move_to(59 * HOUR_MS);
 
-    world.is_refunded(&wechat, 1_000);
+    world.wait_refunded(&wechat, 1_000);
     for day in [world.day, world.day.plus(1)] {
         assert_eq!(world.report(WECHAT, day, 0)["unfinished"], false);
     }
@@ -76,17 +76,17 @@ fn external_refunds_reach_the_payment_and_all_reports_agree() {
     assert!(story.contains("admin and admin-2 recorded a chargeback of 7.00 CNY"), "{story}");
     let books = world.caller.get(&format!("{wechat}/refunds")).to_string();
     assert!(["PROVIDER", "CHARGEBACK", "茶"].iter().all(|it| books.contains(it)), "{books}");
-    world.deployment.assert_audit_says("refunded 4550;");
+    world.deployment.assert_audit("refunded 4550;");
 }
 
-fn a_refund_response_reports_one(world: &World) {
+fn a_refund_response_reports_an_external_refund(world: &World) {
     let path = world.pay(ALIPAY, 0);
     world.refund_in_console(ALIPAY, &charge_id(&world.deployment, "alipay-0"), 300);
     world.caller.put(&format!("{path}/refunds/r-1"), &json!({ "amount": 250, "currency": "CNY" }));
-    world.is_refunded(&path, 550);
+    world.wait_refunded(&path, 550);
 }
 
-fn a_callback_reports_one(world: &World, shop: &Shop) {
+fn a_callback_reports_an_external_refund(world: &World, shop: &Shop) {
     done(&world.run("admin", &["merchant", "events", "M000001", "--external-refunds", "on"]));
     world.caller.put("M000001/qr", &qr_order(world.deployment.now_ms()));
     world.caller.ends("M000001/qr", "PAID");
@@ -113,11 +113,11 @@ fn a_follower_forwards_refund_callbacks_and_loses_none_with_the_leader() {
     cluster.deployment.receive_callbacks();
     cluster.sites().for_each(|site| crate::namespace::as_in_production(&cluster.deployment, site));
     cluster.start();
-    insist(&cluster, &["account", "M000001", "alipay", &alipay.account(0)]);
-    insist(&cluster, &["drain", "1"]);
-    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    retry_admin(&cluster, &["account", "M000001", "alipay", &alipay.account(0)]);
+    retry_admin(&cluster, &["drain", "1"]);
+    let (_api_server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     let order = qr_order(now_ms()).to_string();
-    wait_until("it is paid", || caller.ask("PUT", "qr", &order).json()["state"] == "PAID");
+    wait_until("it is paid", || caller.send("PUT", "qr", &order).json()["state"] == "PAID");
     let refund = format!("console/refund/{}/3000", charge_id(&cluster.deployment, "qr"));
     let is_refunded = |fen: i64| drop(caller.until("qr", |payment| payment["refunded"] == fen));
     alipay.post(&refund);
@@ -127,5 +127,5 @@ fn a_follower_forwards_refund_callbacks_and_loses_none_with_the_leader() {
     alipay.post(&refund);
     [2, 3].into_iter().for_each(|site| cluster.start_site(site));
     is_refunded(6_000);
-    cluster.deployment.assert_audit_says("refunded 6000;");
+    cluster.deployment.assert_audit("refunded 6000;");
 }

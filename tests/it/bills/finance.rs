@@ -82,7 +82,7 @@ mod long {
 }
 
 #[test]
-fn a_site_without_a_persons_key_accepts_locally_and_reconciles_with_the_timers() {
+fn a_site_without_a_staff_key_accepts_locally_and_reconciles_with_the_timers_key() {
     let deployment = Deployment::init(2);
     let _site = deployment.serve();
     fails(&reconcile_sample(&deployment, 1), 1, "only_there");
@@ -161,7 +161,7 @@ fn before_level_9_there_is_no_finance_role_and_acceptances_stay_local() {
 #[test]
 fn finance_closes_the_month_in_which_the_cluster_began() {
     let mut world = World::new();
-    (0..2).for_each(|service| world.trade(service));
+    (0..2).for_each(|provider| world.trade(provider));
     done(&world.run("admin", &["merchant", "rename", "M000001", NAME]));
     // By then, the bill of the idle second day can no longer arrive.
     world.move_to(73 * HOUR_MS);
@@ -173,8 +173,8 @@ fn finance_closes_the_month_in_which_the_cluster_began() {
 
     done(&world.run("admin", &["staff", "set", "admin-2", "--role", "finance"]));
     let finance = |line: &str| world.deployment.run_as(1, "admin-2", line);
-    let reconcile = |service: usize, more: &str| {
-        let (kind, account, day) = (world.kind(service), &world.accounts[service], world.day);
+    let reconcile = |provider: usize, more: &str| {
+        let (kind, account, day) = (world.kind(provider), &world.accounts[provider], world.day);
         finance(&format!(
             "reconcile --site 1 --service {kind} --account {account} --day {day}{more}"
         ))
@@ -183,9 +183,9 @@ fn finance_closes_the_month_in_which_the_cluster_began() {
         || finance(&format!("statement {period} --out {}", world.deployment.path("month.csv")));
     fails(&finance("admin level raise"), 1, "wrong_role");
     fails(&export(), 3, "is missing");
-    world.plant(0, "hash");
+    world.inject_faults(0, "hash");
     fails(&reconcile(0, ""), 3, "SHA-1");
-    world.plant(0, "fee,foreign");
+    world.inject_faults(0, "fee,foreign");
     let details: Value = serde_json::from_slice(&reconcile(0, " --json").stdout).unwrap();
     let example = details["report"]["findings"][0]["examples"][0].as_str().unwrap();
     assert!(done(&finance(&format!("admin explain {example}"))).contains("wechatpay-"));
@@ -204,7 +204,7 @@ fn the_file_adds_up_to_the_bills(world: &World) {
     let row = format!(r#""M000001","'=茶,""1""","Alipay","'{}","Bill""#, world.accounts[1]);
     assert!(file.contains(&row) && file.lines().count() == 6, "{file}");
     assert_eq!(file.matches("Bill with accepted differences").count(), 3, "{file}");
-    let bills = [0, 1].map(|service| world.report(service, world.day, 0)["bill"].take());
+    let bills = [0, 1].map(|provider| world.report(provider, world.day, 0)["bill"].take());
     for (key, from_end) in [("paid", 8), ("refunded", 7), ("fees", 4)] {
         let cells = file.lines().skip(1).map(|line| line.rsplit(',').nth(from_end).unwrap());
         let sum: i64 = cells.map(|it| it.replace('.', "").parse::<i64>().unwrap()).sum();
@@ -218,8 +218,8 @@ fn a_day_under_two_names_counts_once(world: &World) {
     let [old, new] =
         [world.accounts[1].as_str(), SELLER].map(|it| sums.join(format!("alipay-{it}")));
     let [first, second] = [0, 1].map(|later| world.day.plus(later).to_string());
-    (0..2).for_each(|service| world.plant(service, ""));
-    (0..2).for_each(|service| drop(world.report(service, world.day.plus(1), 0)));
+    (0..2).for_each(|provider| world.inject_faults(provider, ""));
+    (0..2).for_each(|provider| drop(world.report(provider, world.day.plus(1), 0)));
     let total = || {
         let text = done(&world.run("statement", &["--from", &first, "--to", &second, "--json"]));
         serde_json::from_str::<Value>(&text).unwrap()["total"].take()

@@ -5,13 +5,13 @@ use crate::namespace::as_in_production;
 
 impl World {
     /// At each provider, refunds a part of the previous payment and makes this one.
-    fn continue_with(&self, number: u64) {
-        for service in [WECHAT, ALIPAY] {
-            let (kind, previous) = (self.kind(service), number - 1);
+    fn continue_with(&self, index: u64) {
+        for provider in [WECHAT, ALIPAY] {
+            let (kind, previous) = (self.kind(provider), index - 1);
             let path = format!("M00000{}/{kind}-{previous}/refunds/r-2", 1 + previous % 2);
             self.caller.put(&path, &json!({ "amount": 100, "currency": "CNY" }));
             self.caller.ends(&path, "SUCCESS");
-            self.pay(service, number);
+            self.pay(provider, index);
         }
     }
 
@@ -28,7 +28,7 @@ fn audit_and_bills_are_clean_after_a_crash_and_restores() {
     let mut world = World::with(|deployment| as_in_production(deployment, 1));
     let namespace = world.deployment.status().unwrap()["namespace"].take();
     assert!(namespace.is_string());
-    (0..2).for_each(|service| world.trade(service));
+    (0..2).for_each(|provider| world.trade(provider));
 
     world.site.take().unwrap().kill();
     world.move_to(13 * HOUR_MS);
@@ -38,12 +38,12 @@ fn audit_and_bills_are_clean_after_a_crash_and_restores() {
     done(&world.run("recover", &["--restored"]));
     world.move_to(14 * HOUR_MS);
     world.continue_with(13);
-    world.deployment.assert_audit_says("log: paid 28182 ");
+    world.deployment.assert_audit("log: paid 28182 ");
 
     world.rebuild();
     world.move_to(15 * HOUR_MS);
     done(&world.run("admin", &["channel", "release"]));
-    // The native channel does not run here, so it could not be asked about new orders.
+    // The native channel does not run here, so it could not be queried about new orders.
     let admin = |line: &str| drop(done(&world.run("admin", &Vec::from_iter(line.split(' ')))));
     crate::restore::finish(&world.deployment, 1, admin);
     world.continue_with(14);
@@ -54,8 +54,8 @@ fn audit_and_bills_are_clean_after_a_crash_and_restores() {
     assert!(world.wallets[ALIPAY].ledger().contains(begin["charge_no"].as_str().unwrap()));
 
     world.move_to(59 * HOUR_MS);
-    for service in 0..2 {
-        let report = world.report(service, world.day, 0);
+    for provider in 0..2 {
+        let report = world.report(provider, world.day, 0);
         assert_eq!([&report["bill"]["payments"], &report["findings"]], [&json!(15), &json!([])]);
     }
 }

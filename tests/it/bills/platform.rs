@@ -5,7 +5,7 @@ use protocol::message::Pay;
 use tests::gateway::{Merchant, merchant, pay, signed_pay};
 
 use super::*;
-use crate::code_payments::stored_keys::Stored;
+use crate::code_payments::stored_keys::StoredAccount;
 use crate::onboarding::walk;
 
 const MERCHANTS: [&str; 2] = ["M000001", "M000002"];
@@ -31,8 +31,8 @@ fn make_service_provider(deployment: &Deployment) {
 
 /// Channels for agreements and orders. Only a callback can report an order as paid.
 pub(super) fn add_channels(deployment: &Deployment, wallets: &[Wallet; 2]) {
-    for (service, product) in [(ALIPAY, "agreement"), (ALIPAY, "order"), (WECHAT, "order")] {
-        let channel = deployment.connect(&wallets[service], product);
+    for (provider, product) in [(ALIPAY, "agreement"), (ALIPAY, "order"), (WECHAT, "order")] {
+        let channel = deployment.connect(&wallets[provider], product);
         channel.set("first_query_after_ms", 100).set("query_plan_ms", [100]);
         channel.set("reply_timeout_ms", 30_000).set("payer_plan_ms", [600_000]);
     }
@@ -73,7 +73,7 @@ impl World {
     }
 
     #[track_caller]
-    fn withhold(&self, path: &str, state: &str) -> Value {
+    fn charge_agreement(&self, path: &str, state: &str) -> Value {
         self.put(path, "WALLET", "RECURRING");
         self.caller.ends(path, state)
     }
@@ -104,7 +104,7 @@ fn a_service_provider_charges_and_reconciles_each_seller_with_its_own_token() {
     a_former_account_still_refunds(&world);
     no_token_is_shown(&world);
     let sums = "log: paid 7001 refunded 250; provider: charged 7001 refunded 250";
-    world.deployment.assert_audit_says(sums);
+    world.deployment.assert_audit(sums);
     a_seller_can_be_tried(&world);
     bills_are_fetched_for_days_with_attempts(&mut world);
     statements_need_the_bills_of_former_accounts(&world);
@@ -133,7 +133,7 @@ fn an_authorisation_code_is_exchanged_once_despite_mistakes_and_approval() {
     let propose = format!("account M000001 alipay {} --propose", seller(0, 0));
     assert!(done(&admin(&propose)).contains("proposed"));
     done(&world.deployment.admin_as("admin-2", &propose));
-    world.withhold("M000001/january", "PAID");
+    world.charge_agreement("M000001/january", "PAID");
 }
 
 const SCENE: &str = "INDUSTRY|MOBILE";
@@ -159,9 +159,9 @@ fn a_payer_signs_with_a_payment_and_is_charged_until_the_agreement_ends() {
     let (caller, scene) = (&world.caller, SCENE.replace('|', "%7C"));
     let path = |id: &str| format!("{id}/agreement?sign_scene={scene}");
     let cancel = |id: &str| caller.post(&format!("{id}/agreement/cancel?sign_scene={scene}"));
-    let charge = |id: &str, number: &str, amount: i64, state| {
+    let charge = |id: &str, agreement_no: &str, amount: i64, state| {
         let order = json!({
-            "amount": amount, "method": "WALLET", "scene": "RECURRING", "payer_token": number,
+            "amount": amount, "method": "WALLET", "scene": "RECURRING", "payer_token": agreement_no,
             "time_expire": world.deployment.now_ms() + HOUR_MS,
         });
         caller.pay(id, order);
@@ -203,14 +203,14 @@ fn a_payer_signs_with_a_payment_and_is_charged_until_the_agreement_ends() {
     }
     world.replan(ALIPAY, "");
     done(&world.authorise(0, 0, TOKENS[0]));
-    for (id, number) in ["a-2", "b-2", "c-2"].into_iter().zip(numbers) {
-        assert_eq!(charge(id, number, 1_000, "FAILED"), "PAYER_INVALID");
+    for (id, agreement_no) in ["a-2", "b-2", "c-2"].into_iter().zip(numbers) {
+        assert_eq!(charge(id, agreement_no, 1_000, "FAILED"), "PAYER_INVALID");
     }
     let printed = world.site.as_ref().unwrap().printed();
     assert!(!printed.contains("callback failed"), "{printed}");
     let story = done(&world.deployment.admin(&["explain", "M000001", "a"]));
     world.deployment.assert_hides(&numbers, &[story, printed]);
-    world.deployment.assert_audit_says("provider: charged 401009 refunded 0");
+    world.deployment.assert_audit("provider: charged 401009 refunded 0");
     world.replan(ALIPAY, "--bad-signature=100%");
     assert_eq!(caller.get(&path("a"))["code"], "CHANNEL_UNAVAILABLE");
 }
@@ -253,7 +253,7 @@ fn a_key_rotation_keeps_sellers_tokens_and_waits_for_their_offers() {
     let early = use_keys(&world, &[&new]);
     assert!(early.contains("0 secrets and 1 open offers"), "{early}");
     assert_eq!(world.offer("M000002/app"), offer);
-    world.withhold("M000001/january", "PAID");
+    world.charge_agreement("M000001/january", "PAID");
 
     use_keys(&world, &[&new, &old]);
     world.move_to(14 * HOUR_MS);
@@ -282,7 +282,7 @@ fn offers_with_a_token_survive_a_restart(world: &mut World) {
 fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
     let mut world = World::with(make_service_provider);
     done(&world.authorise(0, 0, TOKENS[0]));
-    world.withhold("M000001/january", "PAID");
+    world.charge_agreement("M000001/january", "PAID");
     world.pay(WECHAT, 0);
     for file in ["channels/wechat.toml", "channels/alipay.toml"] {
         let text = world.deployment.read(file);
@@ -295,20 +295,20 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
     tests::assert_fails(&try_wechat(&world), 1, "this channel has no account");
 
     world.replan(WECHAT, "--payers=60s");
-    for (service, fields) in [
+    for (provider, fields) in [
         (
             WECHAT,
             "certificate=@apiclient_cert.pem key=@apiclient_key.pem api_key=@apiclient_apiv3.key",
         ),
         (ALIPAY, "key=@app_key.pem alipay_key=@alipay_pub.pem service_provider=true"),
     ] {
-        let (kind, fields) = (world.kind(service), fields.replace('@', "channels/"));
+        let (kind, fields) = (world.kind(provider), fields.replace('@', "channels/"));
         done(
             &world
                 .deployment
-                .run(&format!("admin keys put {kind} {} {fields}", world.accounts[service])),
+                .run(&format!("admin keys put {kind} {} {fields}", world.accounts[provider])),
         );
-        assert_eq!(world.report(service, world.day, 0)["bill"]["payments"], 1);
+        assert_eq!(world.report(provider, world.day, 0)["bill"]["payments"], 1);
     }
     let put = format!("admin keys put wechatpay {} appid=", world.accounts[WECHAT]);
     tests::assert_fails(&world.deployment.run(&format!("{put}wxmistyped")), 1, "`appid`");
@@ -318,7 +318,7 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
     a_seller_can_be_tried(&world);
     let key = world.deployment.read("channels/app_key.pem");
     let shown = world.deployment.run(&format!("admin keys show alipay {}", world.accounts[ALIPAY]));
-    // Past the modulus, which is public.
+    // This line of the key lies past the modulus, which is public.
     world.deployment.assert_hides(&[key.lines().nth(12).unwrap()], &[done(&shown)]);
 
     // Keys that no longer load must not drop their account from the run.
@@ -338,7 +338,7 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
 fn a_run_skips_an_account_whose_revoked_keys_were_removed() {
     let mut world = World::new();
     world.pay(WECHAT, 0);
-    let keys = Stored::take_from(&world.deployment, &world.wallets[WECHAT]);
+    let keys = StoredAccount::take_from(&world.deployment, &world.wallets[WECHAT]);
     assert!(world.site.take().unwrap().stop().success());
     world.site = Some(world.deployment.serve());
     keys.put(&world.deployment);
@@ -384,15 +384,15 @@ fn a_seller_can_be_tried(world: &World) {
 }
 
 fn an_agreement_is_charged_once_for_each_order(world: &World) {
-    world.withhold("M000001/january", "PAID");
+    world.charge_agreement("M000001/january", "PAID");
     assert_eq!(world.put("M000001/january", "WALLET", "RECURRING")["replayed"], true);
-    assert_eq!(world.withhold("M000002/stranger", "FAILED")["reason"], "PAYER_INVALID");
+    assert_eq!(world.charge_agreement("M000002/stranger", "FAILED")["reason"], "PAYER_INVALID");
 
     world.replan(ALIPAY, "--system-error=100%");
     let shop = Merchant { ahead_ms: world.deployment.ahead_ms(), ..merchant(&world.deployment, 0) };
     let payer_token = AGREEMENT.as_bytes();
     let order = Pay { scene: Scene::Recurring, payer_token, ..pay(&shop, "february", 1_000) };
-    let reply = crate::ask(&world.deployment, &signed_pay(&shop, &order, 1));
+    let reply = crate::send_one(&world.deployment, &signed_pay(&shop, &order, 1));
     assert!(matches!(reply.state, OrderState::Processing | OrderState::Paid));
     world.caller.ends("M000001/february", "PAID");
 
@@ -405,7 +405,10 @@ fn an_agreement_is_charged_once_for_each_order(world: &World) {
 
 fn a_revoked_token_stops_only_its_merchant(world: &World) {
     world.replan(ALIPAY, &format!("--revoked={}", TOKENS[0]));
-    assert_eq!(world.withhold("M000001/april", "FAILED")["channel_ref"], "invalid-app-auth-token");
+    assert_eq!(
+        world.charge_agreement("M000001/april", "FAILED")["channel_ref"],
+        "invalid-app-auth-token"
+    );
     world.deployment.wait_alarm("AccountOut", true);
     world.pay(ALIPAY, 1);
     done(&world.authorise(0, 0, TOKENS[2]));
@@ -467,7 +470,7 @@ fn statements_need_the_bills_of_former_accounts(world: &World) {
 }
 
 fn one_sellers_rejected_token_hides_no_difference_of_another(world: &World) {
-    world.plant(ALIPAY, "missing");
+    world.inject_faults(ALIPAY, "missing");
     // The plan no longer revokes the first token, so the renewed one is rejected.
     let output = world.reconcile(ALIPAY, world.day, &[]);
     assert!(text(&output).contains("using the stored bill"), "{}", text(&output));

@@ -1,4 +1,4 @@
-//! `payswitch books` and `payswitch receipt` ask a running site.
+//! `payswitch books` and `payswitch receipt` query a running site.
 
 use std::fs;
 use std::path::Path;
@@ -8,15 +8,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tests::{Deployment, done, text};
 
-use super::keeping::{booked, paid, refunded};
+use super::durability::{paid, refunded, wait_booked};
 
 #[test]
-fn a_site_and_its_directory_give_the_same_answers() {
+fn a_site_and_its_directory_give_the_same_results() {
     let (deployment, _channel, switch) = Deployment::serving(2);
     paid(&deployment, "first", 1250);
     paid(&deployment, "second", 200);
     refunded(&deployment, "first", 30);
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     // `@` stands for the deployment's directory.
     let root = deployment.file("");
     let run = |command: &str| {
@@ -25,7 +25,7 @@ fn a_site_and_its_directory_give_the_same_answers() {
             .payswitch(&Vec::from_iter(command.replace('@', root.to_str().unwrap()).split(' ')))
     };
     let json = |command: &str| serde_json::from_str::<Value>(&done(&run(command))).unwrap();
-    let answers = |source: &str| {
+    let results = |source: &str| {
         let filter = format!("--tag store=门7 --utc-offset -03:30{source}");
         [
             json(&format!("books list --json {filter}"))["lines"].take(),
@@ -36,20 +36,20 @@ fn a_site_and_its_directory_give_the_same_answers() {
         ]
     };
 
-    let of_site = answers(" --cert @/certs/viewer.pem --key @/certs/viewer.key");
-    let [lines, groups, csv, receipt, keys] = &of_site;
+    let of_site = results(" --cert @/certs/viewer.pem --key @/certs/viewer.key");
+    let [records, groups, csv, receipt, keys] = &of_site;
     let nets =
         |of: &Value| Vec::from_iter(of.as_array().unwrap().iter().map(|it| it["net"].as_i64()));
-    assert_eq!(nets(lines), [Some(-30), Some(200), Some(1250)]);
+    assert_eq!(nets(records), [Some(-30), Some(200), Some(1250)]);
     assert_eq!(nets(groups).into_iter().sum::<Option<i64>>(), Some(1420));
     assert_eq!(csv.as_str().unwrap().lines().count(), 4);
     fs::write(deployment.file("receipt"), receipt.as_str().unwrap()).unwrap();
     fs::write(deployment.file("keys"), keys.to_string()).unwrap();
     assert_eq!(json("receipt verify @/receipt --keys @/keys --json")["net"], -30);
 
-    let refused = run("books totals --amount-max 12.50");
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(text(&refused).contains("--amount-max: \"12.50\": expected"), "{}", text(&refused));
+    let rejected = run("books totals --amount-max 12.50");
+    assert_eq!(rejected.status.code(), Some(2));
+    assert!(text(&rejected).contains("--amount-max: \"12.50\": expected"), "{}", text(&rejected));
     assert_eq!(run("receipt make M000001 third").status.code(), Some(1));
 
     assert!(switch.stop().success());
@@ -57,7 +57,7 @@ fn a_site_and_its_directory_give_the_same_answers() {
     assert_eq!(run("books list").status.code(), Some(3));
     // A receipt needs a seal.
     seal_all(&deployment);
-    assert_eq!(answers(" --dir @/data/site-1/books"), of_site);
+    assert_eq!(results(" --dir @/data/site-1/books"), of_site);
 }
 
 /// A site seals a file only when it is full or its day is over.
@@ -66,7 +66,7 @@ fn seal_all(deployment: &Deployment) {
     let key = fs::read_to_string(deployment.file("receipt.key")).unwrap();
     let key = books::ReceiptKey::from_pem(&key).unwrap();
     for file in books.days().unwrap().into_iter().flat_map(|day| books.files(day).unwrap()) {
-        let chain = books::Chain { last_block: 0, value: [0; 32] };
+        let chain = books::ChainPosition { last_block: 0, value: [0; 32] };
         books.seal(&books.read(file.name).unwrap(), chain, &key).unwrap();
     }
 }
@@ -74,8 +74,8 @@ fn seal_all(deployment: &Deployment) {
 /// The number of records in a directory, and whether the commands warn about it.
 fn read_offline(deployment: &Deployment, dir: &Path) -> (usize, bool) {
     let run = |command: &str| {
-        let words = ["books", "--dir", dir.to_str().unwrap()].into_iter().chain(command.split(' '));
-        let output = deployment.payswitch(&Vec::from_iter(words));
+        let args = ["books", "--dir", dir.to_str().unwrap()].into_iter().chain(command.split(' '));
+        let output = deployment.payswitch(&Vec::from_iter(args));
         done(&output);
         let [printed, errors] =
             [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
@@ -96,13 +96,13 @@ fn only_a_directory_that_may_be_incomplete_causes_a_warning() {
     let dir = deployment.file("data/site-1/books");
     let warns = || read_offline(&deployment, &dir).1;
     paid(&deployment, "first", 100);
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     assert!(warns(), "the site is running");
     switch.kill();
     assert!(warns(), "the site was killed");
 
     let switch = deployment.serve();
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     assert!(switch.stop().success());
     assert_eq!(read_offline(&deployment, &dir), (1, false));
 
@@ -118,7 +118,7 @@ fn a_stopping_site_waits_for_books_whose_disk_stalls() {
     const STALL: Duration = Duration::from_secs(7);
     let (deployment, _channel, switch) = Deployment::serving(2);
     let dir = deployment.file("data/site-1/books");
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     assert!(switch.stop().success());
     // The bookkeeper blocks on this pipe until the test writes the file's content to it.
     let pipe = dir.join("state/s000");
@@ -130,7 +130,7 @@ fn a_stopping_site_waits_for_books_whose_disk_stalls() {
     paid(&deployment, "last", 100);
     switch.signal("TERM");
     std::thread::sleep(STALL);
-    assert!(switch.runs(), "{:?}: {}", read_offline(&deployment, &dir), switch.printed());
+    assert!(switch.is_running(), "{:?}: {}", read_offline(&deployment, &dir), switch.printed());
     fs::write(&pipe, state).unwrap();
     assert!(switch.wait(Duration::from_secs(90)).success());
     assert_eq!(read_offline(&deployment, &dir), (1, false), "{}", switch.printed());

@@ -7,8 +7,8 @@ use tests::gateway::now_ms;
 use tests::http::{Response, send};
 use tests::{Deployment, wait_until};
 
-use super::keeping::{booked, paid, refunded};
-use super::merchants::{file, is_refused};
+use super::durability::{paid, refunded, wait_booked};
+use super::merchants::{assert_error, file};
 use crate::cluster::wait_spread;
 use crate::http::{Caller, order};
 use crate::reach::{control, local, wire};
@@ -21,7 +21,7 @@ fn get(caller: &Caller, path: &str) -> Response {
 fn pay(caller: &Caller, nth: usize) {
     let (path, body) = (format!("o-{nth}"), order(100));
     wait_until("it is paid", || {
-        let response = caller.ask("PUT", &path, &body);
+        let response = caller.send("PUT", &path, &body);
         assert!(response.status != 200 || response.json()["state"] == "PAID", "{response:?}");
         response.status == 200
     });
@@ -33,7 +33,7 @@ fn first_report(caller: &Caller, path: &str) -> Response {
     wait_until("a site has the report", || {
         match get(caller, path) {
             response if response.status == 200 => report = Some(response),
-            response => is_refused(&response, 503, "BOOKS_UNAVAILABLE"),
+            response => assert_error(&response, 503, "BOOKS_UNAVAILABLE"),
         }
         report.is_some()
     });
@@ -52,11 +52,11 @@ fn a_site_that_is_cut_off_returns_no_incomplete_report() {
     let _wire = wire(&cluster.deployment, &links);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    let _server = cluster.deployment.http_front();
+    let _server = cluster.deployment.api_server();
     let (caller, from) = (Caller::new(&cluster.deployment), now_ms() - 60_000);
     wait_spread(&cluster, 2);
     pay(&caller, 0);
-    booked(&cluster.deployment, 1);
+    wait_booked(&cluster.deployment, 1);
 
     control(&cluster, "cut 1-2");
     control(&cluster, "cut 1-3");
@@ -67,7 +67,7 @@ fn a_site_that_is_cut_off_returns_no_incomplete_report() {
 
     let paths = ["totals", "export"].map(|it| format!("/v1/{it}/M000001?from={from}"));
     let totals = first_report(&caller, &paths[0]).json();
-    // Midnight may divide them.
+    // Midnight may split the payments into two groups.
     let groups = totals["groups"].as_array().unwrap();
     let count: u64 = groups.iter().map(|it| it["paid_count"].as_u64().unwrap()).sum();
     assert_eq!(count, PAYMENTS as u64, "{totals}");
@@ -76,7 +76,7 @@ fn a_site_that_is_cut_off_returns_no_incomplete_report() {
 
     cluster.kill(2);
     cluster.kill(3);
-    paths.iter().for_each(|path| is_refused(&get(&caller, path), 503, "BOOKS_UNAVAILABLE"));
+    paths.iter().for_each(|path| assert_error(&get(&caller, path), 503, "BOOKS_UNAVAILABLE"));
 }
 
 #[test]
@@ -86,9 +86,9 @@ fn polling_from_the_last_as_of_misses_no_payment() {
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let (deployment, caller) = (&cluster.deployment, Caller::new(&cluster.deployment));
-    let _server = deployment.http_front();
+    let _server = deployment.api_server();
     wait_spread(&cluster, 1);
-    booked(deployment, 1);
+    wait_booked(deployment, 1);
     let (mut from, mut seen, mut end) = (now_ms(), BTreeSet::new(), u64::MAX);
     std::thread::scope(|scope| {
         let payer = scope.spawn(|| (0..PAYMENTS).for_each(|nth| pay(&caller, nth)));
@@ -99,8 +99,8 @@ fn polling_from_the_last_as_of_misses_no_payment() {
             let page =
                 first_report(&caller, &format!("/v1/payments/M000001?limit=1000&from={from}"))
                     .json();
-            let lines = page["lines"].as_array().unwrap();
-            seen.extend(lines.iter().map(|line| line["out_trade_no"].to_string()));
+            let records = page["lines"].as_array().unwrap();
+            seen.extend(records.iter().map(|record| record["out_trade_no"].to_string()));
             from = page["as_of"].as_u64().unwrap();
             from > end
         });
@@ -113,16 +113,16 @@ fn a_receipt_states_a_refund_that_has_just_succeeded() {
     let (deployment, _channel, _switch) = Deployment::serving(1);
     let caller = Caller::new(&deployment);
     paid(&deployment, "o-1", 1_250);
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     let keys = books::KeySet::from_json(&get(&caller, "/v1/receipt-keys").body).unwrap();
     refunded(&deployment, "o-1", 1_250);
     wait_until("there is a receipt", || {
-        let answer = caller.ask("GET", "o-1/receipt", "");
-        if answer.status == 200 {
-            let receipt = keys.verify_receipt(&answer.body).unwrap();
-            assert_eq!((receipt.line.net, receipt.refunded), (1_250, Some(1_250)));
-            assert!(receipt.as_of > Some(receipt.line.at));
+        let response = caller.send("GET", "o-1/receipt", "");
+        if response.status == 200 {
+            let receipt = keys.verify_receipt(&response.body).unwrap();
+            assert_eq!((receipt.record.net, receipt.refunded), (1_250, Some(1_250)));
+            assert!(receipt.as_of > Some(receipt.record.at));
         }
-        answer.status == 200
+        response.status == 200
     });
 }

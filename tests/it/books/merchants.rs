@@ -1,11 +1,12 @@
-//! Merchants' lists, totals, exports and receipts, at the HTTP front and at the site behind it.
+//! Merchants' lists, totals, exports and receipts, at the HTTP API server and at the site behind
+//! it.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
-use books::{Books, Chain, Day, FileName, Growing, Line, Part, ReceiptKey, Tags};
+use books::{BookRecord, Books, ChainPosition, Day, FileName, GrowingFile, Part, ReceiptKey, Tags};
 use protocol::id::TransactionId;
 use serde_json::{Value, json};
 use switch::admin::client::{Client, ClientError};
@@ -20,10 +21,10 @@ use crate::http::{Caller, order};
 /// The token `shop` is for this merchant only. All merchants share one shard, and so its files.
 const OWN: &str = "M000001";
 const OTHER: &str = "M000002";
-/// Allows the gateway `gw-1` only.
-const ELSEWHERE: &str = "M000003";
-/// Allows another address only.
-const FAR: &str = "M000004";
+/// A merchant that allows only the gateway `gw-1`.
+const GW_1_ONLY: &str = "M000003";
+/// A merchant that allows only another IP address.
+const OTHER_IP: &str = "M000004";
 const SHOP: (&str, &str) = ("Authorization", "Bearer test");
 const SHA256_OF_TEST: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
 const TAG: &str = "=1+1,\"朝阳\" ☕\r\nمتجر<b>";
@@ -31,7 +32,7 @@ const REASON: &str = "@太小; zu klein";
 
 struct Shop {
     deployment: Deployment,
-    /// Its token is for all merchants.
+    /// A caller whose token covers all merchants.
     all: Caller,
     channel: Process,
     _switch: Process,
@@ -43,29 +44,29 @@ fn merchants_read_their_own_books_and_nobody_elses() {
     shop.sell();
     lists_are_paged_and_added_up(&shop);
     texts_stay_text(&shop);
-    receipts_state_the_line(&shop);
+    receipts_match_their_records(&shop);
     only_a_token_for_the_merchant_opens_its_books(&shop);
     no_filter_leads_to_another_merchant(&shop);
     a_gateway_is_held_to_one_merchant_that_allows_it(&shop);
-    bad_questions_are_told_why(&shop);
-    an_empty_number_is_still_no_path(&shop);
+    invalid_queries_are_explained(&shop);
+    an_empty_id_matches_no_path(&shop);
     operators_changes_are_paged(&shop);
     an_unread_export_keeps_nobody_waiting(&shop);
-    a_damaged_file_gives_no_smaller_answer(&shop);
+    a_damaged_file_gives_no_partial_result(&shop);
     an_open_refund_is_listed_and_has_no_receipt(&shop);
-    deleted_days_give_no_smaller_answer(&shop);
+    deleted_days_give_no_partial_result(&shop);
 }
 
-fn deleted_days_give_no_smaller_answer(shop: &Shop) {
+fn deleted_days_give_no_partial_result(shop: &Shop) {
     let (dir, kept) = (shop.deployment.file("data/site-1/books"), Day::of(now_ms()).plus(-1));
     assert!(!Books::open(dir).unwrap().delete_before(kept).unwrap().is_empty());
     for path in ["totals", "export"] {
-        let answer = shop.get(&format!("/v1/{path}/{OWN}?from={}", kept.plus(-80)));
-        // The site that is away may keep more days.
-        is_refused(&answer, 503, "BOOKS_UNAVAILABLE");
+        let response = shop.get(&format!("/v1/{path}/{OWN}?from={}", kept.plus(-80)));
+        // The unreachable site may keep more days.
+        assert_error(&response, 503, "BOOKS_UNAVAILABLE");
         let at_site = shop.at_site("viewer", &format!("/v1/books/{path}?from={}", kept.plus(-80)));
         assert_eq!(at_site.unwrap_err().0, "not_kept");
-        shop.own(&format!("/v1/{path}/{OWN}?from={kept}T00:00:00Z"));
+        shop.get_own(&format!("/v1/{path}/{OWN}?from={kept}T00:00:00Z"));
     }
     for (from, end) in [(kept.plus(-80), true), (kept, false)] {
         let page = shop.get(&format!("/v1/payments/{OWN}?from={from}T00:00:00Z"));
@@ -91,7 +92,7 @@ impl Shop {
             .edit("gateway_cert = ", &format!("books = [{}]\ngateway_cert = ", sites.join(",")));
         let mut merchants = std::fs::read_to_string(deployment.file("merchants.toml")).unwrap();
         for (id, rule) in
-            [(ELSEWHERE, r#"gateways = ["gw-1"]"#), (FAR, r#"addresses = ["203.0.113.7"]"#)]
+            [(GW_1_ONLY, r#"gateways = ["gw-1"]"#), (OTHER_IP, r#"addresses = ["203.0.113.7"]"#)]
         {
             let entry = format!("id = \"{id}\"\n");
             merchants = merchants.replace(&entry, &format!("{entry}{rule}\n"));
@@ -101,14 +102,13 @@ impl Shop {
         Self { all: Caller::new(&deployment), deployment, channel, _switch }
     }
 
-    /// Both merchants use the number `o|1`, and refund it under `r-1`. Amounts of the other one
-    /// begin with 9.
+    /// Both merchants use the order ID `o|1` and refund ID `r-1`. `OTHER`'s amounts begin with 9.
     fn sell(&self) {
         let put = |path: String, body: &Value| {
             let path = format!("/v1/payments/{path}");
-            let ask = || self.send("PUT", &path, &body.to_string());
-            wait_until("it is final", || ask().status != 202);
-            assert_eq!(ask().status, 200, "{:?}", ask());
+            let request = || self.send("PUT", &path, &body.to_string());
+            wait_until("it is final", || request().status != 202);
+            assert_eq!(request().status, 200, "{:?}", request());
         };
         let own = (1..=5).map(|at| (OWN, format!("o|{at}"), at * 100));
         for (mch, no, amount) in own.chain([(OTHER, "o|1".into(), 900), (OTHER, "x".into(), 901)]) {
@@ -132,7 +132,7 @@ impl Shop {
         send(&self.all.address, method, path, &headers, body).unwrap()
     }
 
-    /// With the token for all merchants.
+    /// Sends a GET with the token for all merchants.
     fn get(&self, path: &str) -> Response {
         self.send("GET", path, "")
     }
@@ -141,25 +141,25 @@ impl Shop {
         send(&self.all.address, "GET", path, headers, "").unwrap()
     }
 
-    /// A good answer to the token `shop`.
-    fn own(&self, path: &str) -> Response {
-        let answer = self.get_with(&[SHOP], path);
-        assert_eq!(answer.status, 200, "{path}: {answer:?}");
-        answer
+    /// Sends a GET with the token `shop`, and expects success.
+    fn get_own(&self, path: &str) -> Response {
+        let response = self.get_with(&[SHOP], path);
+        assert_eq!(response.status, 200, "{path}: {response:?}");
+        response
     }
 
-    /// Every line of a list, by following `next`.
+    /// Returns every record of a list, by following `next`.
     fn list(&self, query: &str) -> Vec<Value> {
-        let (mut lines, mut after) = (Vec::new(), String::new());
+        let (mut records, mut after) = (Vec::new(), String::new());
         loop {
-            let page = self.own(&format!("/v1/payments/{OWN}?{query}{after}")).json();
-            lines.extend(page["lines"].as_array().unwrap().iter().cloned());
-            let Some(next) = page["next"].as_str() else { return lines };
+            let page = self.get_own(&format!("/v1/payments/{OWN}?{query}{after}")).json();
+            records.extend(page["lines"].as_array().unwrap().iter().cloned());
+            let Some(next) = page["next"].as_str() else { return records };
             after = format!("&after={next}");
         }
     }
 
-    /// Asks the site itself, with the certificate of this name.
+    /// Queries the site directly, with the named certificate.
     fn at_site(&self, name: &str, path: &str) -> Result<Value, (String, String)> {
         let [cert, key] =
             ["pem", "key"].map(|end| self.deployment.file(&format!("certs/{name}.{end}")));
@@ -177,13 +177,14 @@ impl Shop {
     fn plant(&self, days_ago: i32, count: u64, tags: &Tags) -> PathBuf {
         let dir = self.deployment.file("data/site-1/books");
         let name =
-            FileName { day: Day::of(now_ms()).plus(-days_ago), shard: 0, part: Part::Fill(1) };
-        let model: Line = serde_json::from_value(self.list("kind=payment").remove(0)).unwrap();
-        let mut file = Growing::new(name);
+            FileName { day: Day::of(now_ms()).plus(-days_ago), shard: 0, part: Part::Backfill(1) };
+        let model: BookRecord =
+            serde_json::from_value(self.list("kind=payment").remove(0)).unwrap();
+        let mut file = GrowingFile::new(name);
         for nth in 0..count {
             let transaction_id = TransactionId::new(0, 1_000_000 * days_ago as u64 + nth);
             let (at, tags) = (name.day.start_ms() + nth, Some(tags.clone()));
-            file.push(Line {
+            file.push(BookRecord {
                 at,
                 created_at: at,
                 transaction_id,
@@ -194,13 +195,13 @@ impl Shop {
         }
         let key = std::fs::read_to_string(self.deployment.file("receipt.key")).unwrap();
         let (key, chain) =
-            (ReceiptKey::from_pem(&key).unwrap(), Chain { last_block: 0, value: [0; 32] });
+            (ReceiptKey::from_pem(&key).unwrap(), ChainPosition { last_block: 0, value: [0; 32] });
         Books::open(&dir).unwrap().seal(&file, chain, &key).unwrap();
         dir.join("lines").join(name.to_string())
     }
 }
 
-/// All that can be asked about a merchant.
+/// Returns the paths of all of a merchant's reports.
 fn paths(mch: &str) -> [String; 6] {
     [
         "payments/@",
@@ -213,14 +214,14 @@ fn paths(mch: &str) -> [String; 6] {
     .map(|path| format!("/v1/{}", path.replace('@', mch)))
 }
 
-fn amounts(lines: &[Value]) -> Vec<u64> {
-    lines.iter().map(|line| line["amount"].as_u64().unwrap()).collect()
+fn amounts(records: &[Value]) -> Vec<u64> {
+    records.iter().map(|record| record["amount"].as_u64().unwrap()).collect()
 }
 
-/// What the chunks of a body hold; `None` without the last one.
-pub(super) fn file(answer: &Response) -> Option<String> {
-    assert_eq!((answer.status, answer.header("transfer-encoding")), (200, Some("chunked")));
-    let (mut rest, mut file) = (answer.body.as_str(), String::new());
+/// Decodes a chunked body. Returns `None` if the last chunk is missing.
+pub(super) fn file(response: &Response) -> Option<String> {
+    assert_eq!((response.status, response.header("transfer-encoding")), (200, Some("chunked")));
+    let (mut rest, mut file) = (response.body.as_str(), String::new());
     loop {
         let (length, after) = rest.split_once("\r\n")?;
         match usize::from_str_radix(length, 16).unwrap() {
@@ -234,31 +235,35 @@ pub(super) fn file(answer: &Response) -> Option<String> {
 }
 
 #[track_caller]
-pub(super) fn is_refused(answer: &Response, status: u16, code: &str) {
-    assert_eq!((answer.status, answer.json()["code"].as_str()), (status, Some(code)), "{answer:?}");
+pub(super) fn assert_error(response: &Response, status: u16, code: &str) {
+    assert_eq!(
+        (response.status, response.json()["code"].as_str()),
+        (status, Some(code)),
+        "{response:?}"
+    );
 }
 
 fn lists_are_paged_and_added_up(shop: &Shop) {
     let all = shop.list("");
     assert_eq!(amounts(&all), [20, 10, 500, 400, 300, 200, 100]);
     assert_eq!(shop.list("limit=2"), all);
-    let page = shop.own(&format!("/v1/payments/{OWN}?limit=2")).json();
+    let page = shop.get_own(&format!("/v1/payments/{OWN}?limit=2")).json();
     assert_eq!(page["lines"].as_array().unwrap()[..], all[..2]);
     assert!(page["as_of"].is_u64(), "{page}");
     assert_eq!(amounts(&shop.list("kind=payment&amount_min=200&amount_max=300")), [300, 200]);
-    let refunds = shop.own(&format!("/v1/payments/{OWN}/o%7C1/refunds")).json();
+    let refunds = shop.get_own(&format!("/v1/payments/{OWN}/o%7C1/refunds")).json();
     assert_eq!(refunds["lines"], json!([all[1], all[0]]));
-    assert_eq!(shop.own(&format!("/v1/payments/{OWN}/o|2/refunds")).json()["lines"], json!([]));
-    is_refused(&shop.get(&format!("/v1/payments/{OWN}/x/refunds")), 404, "ORDER_NOT_FOUND");
+    assert_eq!(shop.get_own(&format!("/v1/payments/{OWN}/o|2/refunds")).json()["lines"], json!([]));
+    assert_error(&shop.get(&format!("/v1/payments/{OWN}/x/refunds")), 404, "ORDER_NOT_FOUND");
 
-    let totals = shop.own(&format!("/v1/totals/{OWN}?utc_offset=+08:00")).json();
+    let totals = shop.get_own(&format!("/v1/totals/{OWN}?utc_offset=+08:00")).json();
     let groups = totals["groups"].as_array().unwrap();
-    // Midnight may divide them.
+    // Midnight may split the payments into two groups.
     let sum = |name: &str| groups.iter().map(|group| group[name].as_i64().unwrap()).sum::<i64>();
     assert_eq!(["paid_count", "paid", "refunded", "net"].map(sum), [5, 1_500, 30, 1_470]);
     assert_eq!(totals["utc_offset"], "+08:00");
 
-    let export = shop.own(&format!("/v1/export/{OWN}?format=jsonl"));
+    let export = shop.get_own(&format!("/v1/export/{OWN}?format=jsonl"));
     assert!(export.header("payswitch-as-of").is_some(), "{export:?}");
     let exported = file(&export).unwrap();
     let exported: Vec<Value> =
@@ -271,28 +276,29 @@ fn texts_stay_text(shop: &Shop) {
     let found = shop.list(&format!("tag.%E5%BA%97={}", encoded.replace("%20", "+")));
     assert_eq!((amounts(&found), &found[0]["tags"]), (vec![200], &json!({ "店": TAG })));
     assert_eq!(shop.list("kind=refund")[0]["refund_reason"], REASON);
-    let totals = shop.own(&format!("/v1/totals/{OWN}?by=tag.%E5%BA%97")).json();
+    let totals = shop.get_own(&format!("/v1/totals/{OWN}?by=tag.%E5%BA%97")).json();
     assert!(totals["groups"].as_array().unwrap().iter().any(|it| it["group"] == TAG), "{totals}");
 
-    let csv = file(&shop.own(&format!("/v1/export/{OWN}"))).unwrap();
+    let csv = file(&shop.get_own(&format!("/v1/export/{OWN}"))).unwrap();
     let cell = format!(",\"{}\",", json!({ "店": TAG }).to_string().replace('"', "\"\""));
     assert!(csv.contains(&cell) && csv.contains(&format!(",{REASON},")), "{csv}");
     assert_eq!(csv.lines().count(), 1 + 7, "{csv}");
-    let excel = file(&shop.own(&format!("/v1/export/{OWN}?excel=true"))).unwrap();
+    let excel = file(&shop.get_own(&format!("/v1/export/{OWN}?excel=true"))).unwrap();
     assert!(excel.starts_with('\u{feff}') && excel.contains(&format!("'{REASON}")), "{excel}");
 }
 
-fn receipts_state_the_line(shop: &Shop) {
+fn receipts_match_their_records(shop: &Shop) {
     let keys = shop.get_with(&[], "/v1/receipt-keys");
     let keys = books::KeySet::from_json(&keys.body).unwrap();
-    let lines = shop.list("out_trade_no=o%7C1");
-    for (path, line) in [("refunds/r-2/", &lines[0]), ("refunds/r-1/", &lines[1]), ("", &lines[2])]
+    let records = shop.list("out_trade_no=o%7C1");
+    for (path, record) in
+        [("refunds/r-2/", &records[0]), ("refunds/r-1/", &records[1]), ("", &records[2])]
     {
-        let receipt = shop.own(&format!("/v1/payments/{OWN}/o|1/{path}receipt"));
-        assert_eq!(&json!(keys.verify_receipt(&receipt.body).unwrap().line), line);
+        let receipt = shop.get_own(&format!("/v1/payments/{OWN}/o|1/{path}receipt"));
+        assert_eq!(&json!(keys.verify_receipt(&receipt.body).unwrap().record), record);
     }
     let unknown = shop.get(&format!("/v1/payments/{OWN}/o|1/refunds/r-3/receipt"));
-    is_refused(&unknown, 404, "REFUND_NOT_FOUND");
+    assert_error(&unknown, 404, "REFUND_NOT_FOUND");
     let unbooked = |at: &str| {
         let path = format!("/v1/books/receipt?mch={OWN}&out_trade_no=x{at}");
         shop.at_site("viewer", &path).unwrap_err().0
@@ -306,28 +312,28 @@ fn only_a_token_for_the_merchant_opens_its_books(shop: &Shop) {
     let made_up =
         format!("key_id=1, timestamp={}, nonce=1, signature={}", now_ms(), "ab".repeat(32));
     let signature = ("Payswitch-Signature", made_up.as_str());
-    // It has the form that the front passes on to the switch.
+    // The signature is well-formed, so the HTTP API server passes it on to the site.
     let queried = shop.get_with(&[signature], &format!("/v1/payments/{OTHER}/o|1"));
-    is_refused(&queried, 401, "BAD_SIGNATURE");
+    assert_error(&queried, 401, "BAD_SIGNATURE");
     for path in paths(OTHER) {
         assert_eq!(shop.get(&path).status, 200, "{path}");
         for headers in [&[][..], &[signature], &[("Authorization", "Bearer guess")]] {
-            is_refused(&shop.get_with(headers, &path), 401, "UNAUTHORISED");
+            assert_error(&shop.get_with(headers, &path), 401, "UNAUTHORISED");
         }
         for headers in [&[SHOP][..], &[SHOP, signature]] {
-            is_refused(&shop.get_with(headers, &path), 403, "GATEWAY_NOT_ALLOWED");
+            assert_error(&shop.get_with(headers, &path), 403, "GATEWAY_NOT_ALLOWED");
         }
     }
-    let refusals = [
-        (ELSEWHERE, "GATEWAY_NOT_ALLOWED"),
-        (FAR, "ADDRESS_NOT_ALLOWED"),
+    let rejections = [
+        (GW_1_ONLY, "GATEWAY_NOT_ALLOWED"),
+        (OTHER_IP, "ADDRESS_NOT_ALLOWED"),
         ("M9", "UNKNOWN_MERCHANT"),
     ];
-    // Nobody but the front names a caller to the site.
+    // Only the HTTP API server may name a caller to the site.
     let claims = ["Payswitch-Caller", "X-Forwarded-For"].map(|name| (name, "203.0.113.7"));
     let headers = [("Authorization", &*shop.all.authorization), claims[0], claims[1]];
-    for (mch, code) in refusals {
-        paths(mch).iter().for_each(|path| is_refused(&shop.get_with(&headers, path), 403, code));
+    for (mch, code) in rejections {
+        paths(mch).iter().for_each(|path| assert_error(&shop.get_with(&headers, path), 403, code));
     }
 }
 
@@ -341,7 +347,7 @@ fn no_filter_leads_to_another_merchant(shop: &Shop) {
             "mch_id=M000002",
             "kind=payment;mch=M000002",
         ] {
-            is_refused(&shop.get_with(&[SHOP], &format!("{path}?{query}")), 400, "INVALID_FIELD");
+            assert_error(&shop.get_with(&[SHOP], &format!("{path}?{query}")), 400, "INVALID_FIELD");
         }
     }
     for mch in [
@@ -353,15 +359,14 @@ fn no_filter_leads_to_another_merchant(shop: &Shop) {
         "*",
     ] {
         for path in paths(mch) {
-            let answer = shop.get_with(&[SHOP], &path);
-            assert!([400, 403, 404].contains(&answer.status), "{path}: {answer:?}");
+            let response = shop.get_with(&[SHOP], &path);
+            assert!([400, 403, 404].contains(&response.status), "{path}: {response:?}");
         }
     }
     let theirs = shop.get(&format!("/v1/payments/{OTHER}?limit=1")).json();
     let (refund, next) = (&theirs["lines"][0], theirs["next"].as_str().unwrap());
-    let numbers =
-        ["transaction_id", "channel_ref", "refund_no"].map(|it| refund[it].as_str().unwrap());
-    let [id, channel_ref, refund_no] = numbers;
+    let ids = ["transaction_id", "channel_ref", "refund_no"].map(|it| refund[it].as_str().unwrap());
+    let [id, channel_ref, refund_no] = ids;
     let filters = [
         ("transaction_id", id),
         ("number", id),
@@ -373,15 +378,18 @@ fn no_filter_leads_to_another_merchant(shop: &Shop) {
     for query in filters.map(|(name, value)| format!("{name}={value}")) {
         assert_ne!(shop.get(&format!("/v1/payments/{OTHER}?{query}")).json()["lines"], json!([]));
         assert_eq!(shop.list(&query), [] as [Value; 0], "{query}");
-        assert_eq!(shop.own(&format!("/v1/totals/{OWN}?{query}")).json()["groups"], json!([]));
-        assert_eq!(file(&shop.own(&format!("/v1/export/{OWN}?format=jsonl&{query}"))).unwrap(), "");
+        assert_eq!(shop.get_own(&format!("/v1/totals/{OWN}?{query}")).json()["groups"], json!([]));
+        assert_eq!(
+            file(&shop.get_own(&format!("/v1/export/{OWN}?format=jsonl&{query}"))).unwrap(),
+            ""
+        );
     }
-    let page = shop.own(&format!("/v1/payments/{OWN}?after={next}")).json();
-    let lines = page["lines"].as_array().unwrap();
-    assert!(!lines.is_empty() && lines.iter().all(|line| line["mch_id"] == OWN), "{page}");
-    let totals = shop.own(&format!("/v1/totals/{OWN}?by=mch")).json();
+    let page = shop.get_own(&format!("/v1/payments/{OWN}?after={next}")).json();
+    let records = page["lines"].as_array().unwrap();
+    assert!(!records.is_empty() && records.iter().all(|line| line["mch_id"] == OWN), "{page}");
+    let totals = shop.get_own(&format!("/v1/totals/{OWN}?by=mch")).json();
     assert!(totals["groups"].as_array().unwrap().iter().all(|it| it["group"] == OWN), "{totals}");
-    is_refused(
+    assert_error(
         &shop.get_with(&[SHOP], &format!("/v1/payments/{OWN}/x/receipt")),
         404,
         "ORDER_NOT_FOUND",
@@ -389,32 +397,38 @@ fn no_filter_leads_to_another_merchant(shop: &Shop) {
 }
 
 fn a_gateway_is_held_to_one_merchant_that_allows_it(shop: &Shop) {
-    let refusal = |name: &str, path: &str| shop.at_site(name, path).unwrap_err().0;
-    let number = "?out_trade_no=o%7C1";
+    let rejection = |name: &str, path: &str| shop.at_site(name, path).unwrap_err().0;
+    let order_query = "?out_trade_no=o%7C1";
     for what in ["lines", "totals", "export", "refunds", "receipt"] {
-        let of = |mch: &str| format!("/v1/books/merchants/{mch}/{what}{number}");
-        assert_eq!(refusal("http", &format!("/v1/books/{what}{number}&mch={OWN}")), "wrong_role");
-        assert_eq!(refusal("http", &format!("{}&mch={OTHER}", of(OWN))), "bad_request");
-        assert_eq!(refusal("http", &of(ELSEWHERE)), "gateway_not_allowed");
-        assert_eq!(refusal("http", &of(FAR)), "address_not_allowed");
+        let of = |mch: &str| format!("/v1/books/merchants/{mch}/{what}{order_query}");
+        assert_eq!(
+            rejection("http", &format!("/v1/books/{what}{order_query}&mch={OWN}")),
+            "wrong_role"
+        );
+        assert_eq!(rejection("http", &format!("{}&mch={OTHER}", of(OWN))), "bad_request");
+        assert_eq!(rejection("http", &of(GW_1_ONLY)), "gateway_not_allowed");
+        assert_eq!(rejection("http", &of(OTHER_IP)), "address_not_allowed");
         // The merchant allows it, but it has no `trust_certificate`.
-        assert_eq!(refusal("gw-1", &of(ELSEWHERE)), "gateway_not_allowed");
-        assert_eq!(refusal("site-1", &of(OWN)), "wrong_role");
+        assert_eq!(rejection("gw-1", &of(GW_1_ONLY)), "gateway_not_allowed");
+        assert_eq!(rejection("site-1", &of(OWN)), "wrong_role");
         let plain = shop.deployment.address("admin", "listen");
-        for path in [of(OWN), format!("/v1/books/{what}{number}&mch={OWN}")] {
+        for path in [of(OWN), format!("/v1/books/{what}{order_query}&mch={OWN}")] {
             assert_eq!(tests::http::get(&plain, &path).unwrap().status, 403, "{path}");
         }
     }
     for path in ["/v1/books/changes", "/v1/merchant?mch=M000001", "/v1/in-doubt"] {
-        assert_eq!(refusal("http", path), "wrong_role");
+        assert_eq!(rejection("http", path), "wrong_role");
     }
-    let lines =
+    let records =
         |name, path: &str| amounts(shop.at_site(name, path).unwrap()["lines"].as_array().unwrap());
-    assert_eq!(lines("http", &format!("/v1/books/merchants/{OWN}/lines{number}")), [20, 10, 100]);
-    assert_eq!(lines("viewer", &format!("/v1/books/lines{number}")), [90, 20, 10, 900, 100]);
+    assert_eq!(
+        records("http", &format!("/v1/books/merchants/{OWN}/lines{order_query}")),
+        [20, 10, 100]
+    );
+    assert_eq!(records("viewer", &format!("/v1/books/lines{order_query}")), [90, 20, 10, 900, 100]);
 }
 
-fn bad_questions_are_told_why(shop: &Shop) {
+fn invalid_queries_are_explained(shop: &Shop) {
     let cases = [
         ("payments", "form=2026-12-17", "form", "unknown parameter"),
         ("payments", "from=03/04/2026", "from", "year first"),
@@ -429,25 +443,25 @@ fn bad_questions_are_told_why(shop: &Shop) {
         ("export", "kind=payment&kind=refund", "kind", "more than once"),
     ];
     for (what, query, field, cause) in cases {
-        let answer = shop.get(&format!("/v1/{what}/{OWN}?{query}"));
-        is_refused(&answer, 400, "INVALID_FIELD");
-        let problem = answer.json();
+        let response = shop.get(&format!("/v1/{what}/{OWN}?{query}"));
+        assert_error(&response, 400, "INVALID_FIELD");
+        let problem = response.json();
         assert_eq!(problem["field"], field, "{problem}");
         assert!(problem["detail"].as_str().unwrap().contains(cause), "{problem}");
     }
     let old = format!("GET /v1/export/{OWN} HTTP/1.0\r\n{}: {}\r\n\r\n", SHOP.0, SHOP.1);
-    is_refused(&exchange(&shop.all.address, &old).unwrap(), 400, "OLD_HTTP");
+    assert_error(&exchange(&shop.all.address, &old).unwrap(), 400, "OLD_HTTP");
 }
 
 /// A caller whose variable is empty must not get status 200, which says that a state is final.
-fn an_empty_number_is_still_no_path(shop: &Shop) {
+fn an_empty_id_matches_no_path(shop: &Shop) {
     for path in ["/", "//", "/o|1/refunds/"] {
         for method in ["GET", "PUT"] {
-            let answer = shop.send(method, &format!("/v1/payments/{OWN}{path}"), "");
-            is_refused(&answer, 404, "NO_SUCH_PATH");
+            let response = shop.send(method, &format!("/v1/payments/{OWN}{path}"), "");
+            assert_error(&response, 404, "NO_SUCH_PATH");
         }
     }
-    is_refused(
+    assert_error(
         &shop.get(&format!("/v1/payments/{OWN}/o|1/refunds/receipt")),
         404,
         "REFUND_NOT_FOUND",
@@ -455,18 +469,18 @@ fn an_empty_number_is_still_no_path(shop: &Shop) {
 }
 
 fn operators_changes_are_paged(shop: &Shop) {
-    done(&shop.deployment.admin(&["merchant", "suspend", FAR, "--note", "T-1207"]));
+    done(&shop.deployment.admin(&["merchant", "suspend", OTHER_IP, "--note", "T-1207"]));
     let changes = |query: &str| shop.at_site("viewer", &format!("/v1/books/changes?{query}"));
-    let newest = || changes(&format!("mch={FAR}&limit=1")).unwrap();
+    let newest = || changes(&format!("mch={OTHER_IP}&limit=1")).unwrap();
     wait_until("the change is booked", || newest()["changes"][0]["note"] == "T-1207");
     let after = newest()["next"].as_str().unwrap().to_owned();
-    let older = changes(&format!("mch={FAR}&after={after}")).unwrap();
+    let older = changes(&format!("mch={OTHER_IP}&after={after}")).unwrap();
     assert_eq!((&older["changes"][0]["kind"], &older["next"]), (&json!("merchant"), &Value::Null));
     assert!(changes("merchant=M1").unwrap_err().1.starts_with("merchant: unknown parameter"));
 }
 
 fn an_unread_export_keeps_nobody_waiting(shop: &Shop) {
-    // 24 MB: more than the sockets on its way hold.
+    // The export has 24 MB, more than the socket buffers hold.
     shop.plant(20, 3_000, &Tags::new([("filler", "x".repeat(8_000))]));
     let path = format!("/v1/export/{OWN}?day={}", Day::of(now_ms()).plus(-20));
     let mut unread = TcpStream::connect(&shop.all.address).unwrap();
@@ -475,34 +489,34 @@ fn an_unread_export_keeps_nobody_waiting(shop: &Shop) {
     unread.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 200");
     assert_eq!(shop.list("").len(), 7);
-    shop.own(&format!("/v1/totals/{OWN}"));
+    shop.get_own(&format!("/v1/totals/{OWN}"));
     assert!(file(&shop.get(&format!("/v1/export/{OTHER}"))).is_some());
-    // It is still under way.
+    // The first export is still running.
     let second = || shop.get(&format!("/v1/export/{OWN}"));
-    is_refused(&second(), 503, "OVERLOADED");
+    assert_error(&second(), 503, "OVERLOADED");
     drop(unread);
     wait_until("its place is free", || second().status == 200);
 }
 
-fn a_damaged_file_gives_no_smaller_answer(shop: &Shop) {
+fn a_damaged_file_gives_no_partial_result(shop: &Shop) {
     shop.plant(11, 3, &Tags::default());
     let damaged = shop.plant(10, 3, &Tags::default());
     let bytes = std::fs::read(&damaged).unwrap();
     std::fs::write(&damaged, &bytes[..bytes.len() - 1]).unwrap();
     let (from, name) =
         (Day::of(now_ms()).plus(-11), damaged.file_name().unwrap().to_str().unwrap());
-    assert!(file(&shop.own(&format!("/v1/export/{OWN}?day={from}"))).is_some());
-    // The connection may break before the head has left.
+    assert!(file(&shop.get_own(&format!("/v1/export/{OWN}?day={from}"))).is_some());
+    // The connection may break before the response headers are sent.
     let (path, headers) = (format!("/v1/export/{OWN}?from={from}"), [SHOP]);
     match send(&shop.all.address, "GET", &path, &headers, "") {
-        Ok(answer) if answer.status == 200 => assert_eq!(file(&answer), None),
-        Ok(answer) => is_refused(&answer, 503, "BOOKS_UNAVAILABLE"),
+        Ok(response) if response.status == 200 => assert_eq!(file(&response), None),
+        Ok(response) => assert_error(&response, 503, "BOOKS_UNAVAILABLE"),
         Err(_) => {}
     }
     for what in ["payments", "totals"] {
-        let answer = shop.get(&format!("/v1/{what}/{OWN}?from={from}"));
-        is_refused(&answer, 503, "BOOKS_UNAVAILABLE");
-        assert!(!answer.body.contains(name), "{answer:?}");
+        let response = shop.get(&format!("/v1/{what}/{OWN}?from={from}"));
+        assert_error(&response, 503, "BOOKS_UNAVAILABLE");
+        assert!(!response.body.contains(name), "{response:?}");
     }
     let (code, message) =
         shop.at_site("viewer", &format!("/v1/books/totals?from={from}")).unwrap_err();
@@ -512,13 +526,13 @@ fn a_damaged_file_gives_no_smaller_answer(shop: &Shop) {
 fn an_open_refund_is_listed_and_has_no_receipt(shop: &Shop) {
     shop.channel.signal("STOP");
     let refunds = format!("/v1/payments/{OWN}/o|1/refunds");
-    let asked = shop.all.impatient().ask(
+    let response = shop.all.impatient().send(
         "PUT",
         &format!("{refunds}/r-3"),
         r#"{"amount": 30, "currency": "CNY"}"#,
     );
-    assert_eq!(asked.status, 202, "{asked:?}");
-    let listed = || shop.own(&refunds).json()["lines"].as_array().unwrap().clone();
+    assert_eq!(response.status, 202, "{response:?}");
+    let listed = || shop.get_own(&refunds).json()["lines"].as_array().unwrap().clone();
     wait_until("the books have it", || listed().len() == 3);
     assert_eq!((amounts(&listed()), &listed()[2]["at"]), (vec![10, 20, 30], &Value::Null));
     assert_eq!(shop.list("state=open"), listed()[2..]);
@@ -537,19 +551,20 @@ fn the_page_leads_to_a_receipt_that_pyjwt_verifies_unless_it_is_changed() {
     paid["tags"] = json!({ "store": "朝阳" });
     let refund = r#"{"amount": 250, "currency": "CNY", "reason": "one cup too many"}"#;
     for (path, body) in [("order-1001", &*paid.to_string()), ("order-1001/refunds/r-1", refund)] {
-        wait_until("it is final", || caller.ask("PUT", path, body).status == 200);
+        wait_until("it is final", || caller.send("PUT", path, body).status == 200);
         wait_until("it is booked", || {
-            caller.ask("GET", &format!("{path}/receipt"), "").status == 200
+            caller.send("GET", &format!("{path}/receipt"), "").status == 200
         });
     }
     let (page, dir) = (documents::page("docs/reference/reports-api.md"), deployment.file(""));
     let blocks = documents::blocks(&page);
     let of = |kind| blocks.iter().filter(move |(it, _)| *it == kind).map(|(_, text)| *text);
     let commands = Vec::from_iter(of("sh")).join("\necho\n");
-    let told =
+    let output =
         done(&documents::run(&dir, deployment.port_base(), &format!("cd /tmp/ps\n{commands}")));
-    let answers: Vec<_> = told.lines().filter(|line| line.starts_with('{')).map(shape).collect();
-    assert_eq!(answers, Vec::from_iter(of("json").map(shape)));
+    let responses: Vec<_> =
+        output.lines().filter(|line| line.starts_with('{')).map(shape).collect();
+    assert_eq!(responses, Vec::from_iter(of("json").map(shape)));
 
     let verify = || {
         let mut python = Command::new(tests::python());
@@ -564,7 +579,7 @@ fn the_page_leads_to_a_receipt_that_pyjwt_verifies_unless_it_is_changed() {
     assert!(text(&verify()).contains("InvalidSignatureError"), "{}", text(&verify()));
 }
 
-/// An answer's names, without its values.
+/// Returns a response's field names, without its values.
 fn shape(json: &str) -> Value {
     fn of(value: Value) -> Value {
         match value {

@@ -1,4 +1,4 @@
-//! Routes as operators steer them and callers meet them, at three sites with two wallets.
+//! Routing as operators control it and callers see it, at three sites with two wallets.
 
 use protocol::code::{Code, Method, Scene};
 use protocol::message::{FieldAtFault, OfferWallet, OrderReply, Pay};
@@ -16,7 +16,7 @@ const MERCHANTS: usize = 12;
 struct World {
     cluster: Cluster,
     _wallet: Wallet,
-    /// Site 2 leads its shard, which is not the one that records drains.
+    /// A merchant whose shard site 2 leads. That shard is not the one that records drains.
     shop: Merchant,
     /// The same for all orders, so that one can be repeated.
     time_expire_ms: u64,
@@ -44,7 +44,8 @@ impl World {
         Self { cluster, _wallet: wallet, shop, time_expire_ms: now_ms() + 1_800_000 }
     }
 
-    /// Sends a pay to site 1, which forwards it. Returns the code, with the wallet or the field.
+    /// Sends a payment to site 1, which forwards it. Returns the code, with the wallet or the
+    /// field.
     fn forwarded(&self, order: &Pay<'_>) -> (Code, String) {
         let body = run(async {
             let mut gateway = Gateway::open(&self.cluster.deployment).await;
@@ -55,38 +56,38 @@ impl World {
         });
         let (reply, parts) = OrderReply::decode_with_parts(&body).unwrap();
         let wallet = OfferWallet::of(parts).map(|OfferWallet(name)| name);
-        let told = wallet.or(FieldAtFault::of(parts).map(|FieldAtFault(name)| name));
-        (reply.code, told.unwrap_or_default().to_string())
+        let detail = wallet.or(FieldAtFault::of(parts).map(|FieldAtFault(name)| name));
+        (reply.code, detail.unwrap_or_default().to_string())
     }
 
-    fn qr_order(&self, no: &str) -> Pay<'static> {
+    fn qr_order(&self, id: &str) -> Pay<'static> {
         Pay {
             method: Method::QrCode,
             time_expire_ms: self.time_expire_ms,
-            ..pay(&self.shop, no, 100)
+            ..pay(&self.shop, id, 100)
         }
     }
 
-    /// The wallet of a new QR order's offer, or the code of its refusal.
-    fn wallet(&self, no: &str) -> Result<String, Code> {
-        let (order, mut told) = (self.qr_order(no), (Code::Ok, String::new()));
+    /// The wallet of a new QR order's offer, or the code of its rejection.
+    fn wallet(&self, id: &str) -> Result<String, Code> {
+        let (order, mut result) = (self.qr_order(id), (Code::Ok, String::new()));
         wait_until("the order has its offer", || {
-            told = self.forwarded(&order);
-            told != (Code::Ok, String::new())
+            result = self.forwarded(&order);
+            result != (Code::Ok, String::new())
         });
-        if told.0 == Code::Ok { Ok(told.1) } else { Err(told.0) }
+        if result.0 == Code::Ok { Ok(result.1) } else { Err(result.0) }
     }
 
-    fn put(&self, no: &str, body: &Value) -> (u16, Value) {
-        let answer = Caller::new(&self.cluster.deployment).call("PUT", no, body);
-        (answer.status, answer.json())
+    fn put(&self, id: &str, body: &Value) -> (u16, Value) {
+        let response = Caller::new(&self.cluster.deployment).call("PUT", id, body);
+        (response.status, response.json())
     }
 
     /// What `admin route` at site 3 prints for a QR order.
     fn route(&self, more: &[&str]) -> String {
-        let ask = "route --method QR_CODE --scene WEB --amount 100 --currency CNY --merchant";
-        let ask: Vec<_> = ask.split(' ').chain([self.shop.id.as_str()]).collect();
-        self.cluster.admin(3, &[&ask, more].concat())
+        let args = "route --method QR_CODE --scene WEB --amount 100 --currency CNY --merchant";
+        let args: Vec<_> = args.split(' ').chain([self.shop.id.as_str()]).collect();
+        self.cluster.admin(3, &[&args, more].concat())
     }
 
     fn drain(&self, verb: &str, channel: usize) {
@@ -104,9 +105,9 @@ impl World {
 }
 
 #[test]
-fn operators_steer_payments_between_wallets_and_unfit_requests_are_refused() {
+fn operators_steer_payments_between_wallets_and_unroutable_ones_are_rejected() {
     let mut world = World::start();
-    unfit_requests_are_refused(&world);
+    unroutable_requests_are_rejected(&world);
     a_drain_holds_at_every_site(&world);
     maintenance_is_scheduled_and_cancelled(&world);
     a_reload_takes_all_routes_or_none(&mut world);
@@ -114,14 +115,14 @@ fn operators_steer_payments_between_wallets_and_unfit_requests_are_refused() {
     skips_are_explained_while_the_site_that_routed_is_up(&mut world);
 }
 
-fn unfit_requests_are_refused(world: &World) {
+fn unroutable_requests_are_rejected(world: &World) {
     let dollars = Pay { currency: Currency::new(*b"USD").unwrap(), ..world.qr_order("a") };
     assert_eq!(world.forwarded(&dollars), (Code::InvalidField, "currency".into()));
     let at_a_till = Pay { scene: Scene::Pos, ..pay(&world.shop, "a", 100) };
     assert_eq!(world.forwarded(&at_a_till), (Code::InvalidField, "scene".into()));
     assert_eq!(world.wallet("a").unwrap(), "wechatpay");
 
-    let _front = world.cluster.deployment.http_front();
+    let _api_server = world.cluster.deployment.api_server();
     let mut page = json!({
         "amount": 1250, "currency": "CNY", "method": "WALLET", "scene": "WEB",
         "time_expire": now_ms() + 600_000,
@@ -190,7 +191,7 @@ fn a_reload_takes_all_routes_or_none(world: &mut World) {
     let settings = world.cluster.deployment.site(2);
     settings.set("routes[0].weights", [0, 1]).set("channels[2].name", "unknown");
     world.cluster.process(2).signal("HUP");
-    world.cluster.process(2).says("was not started with unknown as channel 3");
+    world.cluster.process(2).wait_log("was not started with unknown as channel 3");
     assert_eq!((world.routes(2), world.wallet("d").unwrap()), (before.clone(), "wechatpay".into()));
 
     settings.set("channels[2].name", "other-order").set("channels[2].connections", 7);
@@ -215,7 +216,10 @@ fn a_rate_is_added_raised_lowered_and_removed_site_by_site(world: &mut World) {
             world.cluster.process(site).signal("HUP");
             let rates = rate.map(|rate| format!("3={rate}")).unwrap_or_default();
             wait_until("the rate is in use", || world.routes(site)["rates"] == rates);
-            world.cluster.process(site).says(&format!("charges_per_second by channel ID: {rates}"));
+            world
+                .cluster
+                .process(site)
+                .wait_log(&format!("charges_per_second by channel ID: {rates}"));
             world.wallet(&orders.next().unwrap()).unwrap();
         }
         assert_eq!(world.routes(1)["wait_for_restart"], json!([]));

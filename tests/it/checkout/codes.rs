@@ -5,14 +5,15 @@ use tests::cluster::Cluster;
 use tests::http::get;
 use tests::wait_for;
 
-/// A merchant's program.
+/// A merchant's API client.
 struct Api {
     caller: Caller,
     merchant: &'static str,
 }
 
 impl Api {
-    /// A POST if it has a body. `MCH` in the path stands for the merchant.
+    /// Sends a POST if there is a body, and otherwise a GET. `MCH` in the path stands for the
+    /// merchant.
     fn send(&self, path: &str, body: &Value) -> Response {
         let method = if body.is_null() { "GET" } else { "POST" };
         let path = format!("/v1/{}", path.replace("MCH", self.merchant));
@@ -96,7 +97,7 @@ fn setup_faults_are_reported_and_verification_files_served() {
     let (world, name) = (World::new(), "MP_verify_AbCd0123.txt");
     let (site, server) = (&world.site, &world.url["http://".len()..]);
     get(server, &format!("/q/{SHOP}/{:032}", 0)).unwrap();
-    site.says("make 127.0.0.1 append its client's address to X-Forwarded-For");
+    site.wait_log("make 127.0.0.1 append its client's address to X-Forwarded-For");
 
     world.deployment.set("checkout.verification_files", [name]);
     let checked = world.deployment.check(1);
@@ -203,7 +204,7 @@ fn a_standalone_server_finds_the_leader_and_retries_survive_its_crash() {
     let mut cluster = Cluster::init(3, 1);
     cluster.deployment.set("admin.checkout_url", "http://127.0.0.1:1");
     cluster.start();
-    let _server = cluster.deployment.http_front();
+    let _server = cluster.deployment.api_server();
     let printed = cluster.admin(1, &["merchant", "token", "create", SHOP]);
     let caller = Caller::at(&cluster.deployment.http_address(), printed.lines().last().unwrap());
     let api = Api { caller, merchant: SHOP };

@@ -20,7 +20,7 @@ fn world() -> World {
 
 fn data(shop: &Shop, id: &str, sequence: u32) -> Value {
     let find = || {
-        let messages = shop.messages().into_iter().filter(|it| it.number == id);
+        let messages = shop.messages().into_iter().filter(|it| it.order_id == id);
         let mut all = messages.map(|it| it.body.parse::<Value>().unwrap()["data"].take());
         all.find(|it| it["sequence"] == sequence)
     };

@@ -1,4 +1,4 @@
-//! The end of a recorded link does not depend on the next leader's clock.
+//! The expiry of a recorded payment link does not depend on the next leader's clock.
 
 use super::{SHOP, World};
 use serde_json::{Value, json};

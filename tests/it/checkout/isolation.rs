@@ -39,8 +39,8 @@ fn one_address_cannot_use_up_the_rate_of_a_merchants_codes() {
     let world = World::new();
     world.admin(&format!("limit set {SHOP} --pay-per-minute 1 --burst 8"));
     let code = world.admin(&format!("merchant code create {SHOP} --amount 100"));
-    let error_of = |number| {
-        let mut payer = world.payer(number);
+    let error_of = |index| {
+        let mut payer = world.payer(index);
         let purchase = payer.scan(&code);
         payer.pay(&purchase, WECHAT)["error"].take()
     };

@@ -1,4 +1,4 @@
-//! Recorded links beside payments and the deprecated `/v1/checkouts`.
+//! Payment links that are recorded in the log, beside payments and the deprecated `/v1/checkouts`.
 
 use super::{SHOP, WECHAT, World, terms};
 use serde_json::{Value, json};
@@ -74,8 +74,8 @@ fn only_the_expiry_may_differ_in_a_retry(world: &World) {
         ("return_url", json!("http://127.0.0.1:1/?a=2")),
         ("tags", json!({})),
     ] {
-        let told = put(field, value);
-        assert!(told["code"] == CONFLICT && told["field"] == field, "{told}");
+        let response = put(field, value);
+        assert!(response["code"] == CONFLICT && response["field"] == field, "{response}");
     }
     let shown = world.state("a");
     for field in ["amount", "currency", "subject", "tags", "time_expire"] {
@@ -91,8 +91,8 @@ fn bad_terms_create_nothing(world: &World) {
         ("tags", json!({ "to.wechatpay.unknown": "1", "to.alipay.unknown": "1" })),
         ("time_expire", json!(now_ms() + 25 * 3_600_000)),
     ] {
-        let told = world.call("PUT", "links", "bad", &terms(json!({ field: value })));
-        assert_eq!(told["field"], field, "{told}");
+        let response = world.call("PUT", "links", "bad", &terms(json!({ field: value })));
+        assert_eq!(response["field"], field, "{response}");
     }
     let token = world.admin(&format!("merchant token create {}", super::OTHER));
     for (method, path, body) in [
@@ -120,9 +120,12 @@ fn payment_routes_point_to_the_link(world: &World) {
         ("GET", "a/refunds/r", Value::Null),
         ("PUT", "a/shares/s", json!({ "finish": true })),
     ] {
-        let told = world.call(method, "payments", path, &body);
-        assert!(told["status"] == 409 && told["money"] == "possibly", "{path}: {told}");
-        assert!(told["detail"].as_str().unwrap().ends_with("/v1/links/M000001/a"), "{told}");
+        let response = world.call(method, "payments", path, &body);
+        assert!(response["status"] == 409 && response["money"] == "possibly", "{path}: {response}");
+        assert!(
+            response["detail"].as_str().unwrap().ends_with("/v1/links/M000001/a"),
+            "{response}"
+        );
     }
 }
 
@@ -151,9 +154,9 @@ fn an_operator_closes_a_link_and_its_open_try(world: &World) {
 
 fn unrecorded_links_work_but_never_share_an_id_with_a_recorded_one(world: &World) {
     let (cheap, mut payer) = (world.unrecorded_link("c", 2_000), world.payer(2));
-    let dear = world.link("c", json!({ "amount": 9_000 }));
+    let expensive = world.link("c", json!({ "amount": 9_000 }));
     assert_eq!(payer.pay(&cheap, WECHAT)["error"], "expired");
-    assert_eq!(payer.pay(&dear, WECHAT)["amount"], "90.00");
+    assert_eq!(payer.pay(&expensive, WECHAT)["amount"], "90.00");
     assert_eq!(world.call("PUT", "checkouts", "c", &terms(Value::Null))["code"], CONFLICT);
 
     world.unrecorded_link("d", 2_000);

@@ -15,13 +15,13 @@ use std::process::Command;
 use tests::gateway::now_ms;
 use tests::{Process, done};
 
-struct Scene {
+struct Fixture {
     browser: Browser,
     phone: Process,
     world: World,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         Self::of(World::new())
     }
@@ -40,7 +40,7 @@ impl Scene {
     /// Opens a text in one of the phone's apps.
     fn scan(&mut self, app: &str, text: &str) {
         let printed = self.phone.printed();
-        let origin = printed.split_whitespace().skip_while(|word| *word != app).nth(1).unwrap();
+        let origin = printed.split_whitespace().skip_while(|token| *token != app).nth(1).unwrap();
         let text: String = text.bytes().map(|byte| format!("%{byte:02X}")).collect();
         self.browser.open_tab(&format!("{origin}/phone/scan?text={text}"));
     }
@@ -54,7 +54,7 @@ impl Scene {
     #[track_caller]
     fn confirm(&mut self, amount: &str) {
         self.browser.shows("#wallet-amount", amount);
-        self.keep_picture(&format!("sheet-{amount}"));
+        self.save_screenshot(&format!("sheet-{amount}"));
         self.tap("wallet-pay");
     }
 
@@ -68,11 +68,11 @@ impl Scene {
         for width in [390, 1280] {
             self.browser.resize(width);
             self.browser.until(&format!("document.documentElement.scrollWidth == {width}"));
-            self.keep_picture(&format!("{state}-{picture}-{width}"));
+            self.save_screenshot(&format!("{state}-{picture}-{width}"));
         }
     }
 
-    fn keep_picture(&mut self, name: &str) {
+    fn save_screenshot(&mut self, name: &str) {
         if let Some(dir) = std::env::var_os("PAYSWITCH_TEST_SHOTS") {
             self.browser.screenshot(&Path::new(&dir).join(format!("{name}.png")));
         }
@@ -88,14 +88,14 @@ impl Scene {
     }
 
     #[track_caller]
-    fn is_paid(&self, id: &str, ordinal: u8, channel: u8) {
+    fn assert_paid(&self, id: &str, ordinal: u8, channel: u8) {
         let link = self.world.state(id);
         assert!(link["state"] == "PAID" && link["payment"]["channel"] == channel, "{link}");
         assert_eq!(link["payment"]["out_trade_no"], format!("{id}*{ordinal}"));
     }
 
     /// The page's error responses are expected. Exceptions and blocked content are not.
-    fn has_no_errors(mut self) {
+    fn assert_no_errors(mut self) {
         self.browser.errors.retain(|error| !error.contains("the server responded with a status"));
         assert!(self.browser.errors.is_empty(), "{:#?}", self.browser.errors);
     }
@@ -104,7 +104,7 @@ impl Scene {
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn links_are_paid_on_a_desktop_inside_wechat_and_in_a_phones_browser() {
-    let mut it = Scene::new();
+    let mut it = Fixture::new();
     wechat_scans_the_desktop(&mut it);
     the_desktop_changes_wallet(&mut it);
     for (wallet, channel) in [("wechatpay", 2), ("alipay", 3)] {
@@ -114,16 +114,16 @@ fn links_are_paid_on_a_desktop_inside_wechat_and_in_a_phones_browser() {
         it.tap(&format!("pay-{wallet}"));
         it.confirm("68.50");
         it.reaches("paid", "phone");
-        it.is_paid(wallet, 1, channel);
+        it.assert_paid(wallet, 1, channel);
         let arrival =
             it.browser.value("performance.getEntriesByType('navigation')[0].redirectCount");
         assert_eq!(arrival, 1, "the wallet returns through /back");
     }
     assert_eq!(it.world.close("alipay")["state"], "PAID");
-    it.has_no_errors();
+    it.assert_no_errors();
 }
 
-fn wechat_scans_the_desktop(it: &mut Scene) {
+fn wechat_scans_the_desktop(it: &mut Fixture) {
     let shop = format!("http://{}/ready?order=a", it.world.deployment.http_address());
     let link = it.world.link("a", json!({ "return_url": shop }));
     let desktop = it.browser.open_tab(&link);
@@ -144,18 +144,18 @@ fn wechat_scans_the_desktop(it: &mut Scene) {
     it.tap("resume");
     it.confirm("68.50");
     tests::wait_until("the payment", || it.world.state("a")["state"] == "PAID");
-    it.is_paid("a", 1, 2);
-    it.browser.turn_to(&desktop);
+    it.assert_paid("a", 1, 2);
+    it.browser.switch_to(&desktop);
     it.browser.until(&format!("location.href == '{shop}'"));
     it.browser.open_tab(&link);
     it.reaches("paid", "desktop");
     assert_eq!([it.browser.text("h2"), it.browser.text("main dl")], ["Already paid", ""]);
 }
 
-fn the_desktop_changes_wallet(it: &mut Scene) {
+fn the_desktop_changes_wallet(it: &mut Fixture) {
     let desktop = it.browser.open_tab(&it.world.link("b", Value::Null));
     it.tap("more");
-    let offer = |it: &mut Scene, wallet: &str, app: &str| {
+    let offer = |it: &mut Fixture, wallet: &str, app: &str| {
         it.tap(&format!("pay-{wallet}"));
         if wallet == "alipay" {
             it.browser.shows("main", "can take five minutes");
@@ -177,15 +177,15 @@ fn the_desktop_changes_wallet(it: &mut Scene) {
     assert_eq!(it.browser.text("#wallet-pay"), "");
     it.scan("alipay", &current);
     it.confirm("68.50");
-    it.browser.turn_to(&desktop);
+    it.browser.switch_to(&desktop);
     it.reaches("paid", "late");
-    it.is_paid("b", 2, 3);
+    it.assert_paid("b", 2, 3);
 }
 
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn a_printed_code_is_paid_inside_alipay_and_dead_ends_are_explained() {
-    let mut it = Scene::of(World::with(|it| it.set("checkout.icp", "京ICP备12345678号-1")));
+    let mut it = Fixture::of(World::with(|it| it.set("checkout.icp", "京ICP备12345678号-1")));
     let brief = it.world.link("brief", json!({ "time_expire": now_ms() + 5_000 }));
     let code = alipay_scans_the_poster(&mut it);
 
@@ -225,18 +225,18 @@ fn a_printed_code_is_paid_inside_alipay_and_dead_ends_are_explained() {
     it.scan("wechat", &code);
     it.reaches("revoked", "scan");
     it.browser.shows("footer a", "京ICP备12345678号-1");
-    it.has_no_errors();
+    it.assert_no_errors();
 }
 
 /// Returns the code's URL.
-fn alipay_scans_the_poster(it: &mut Scene) -> String {
+fn alipay_scans_the_poster(it: &mut Fixture) -> String {
     let poster = it.world.deployment.path("code.svg");
     let options = format!("--store 望京店 --max-amount 100000 --svg {poster}");
     let code = it.world.admin(&format!("merchant code create {SHOP} {options}"));
     it.browser.open_tab(&format!("file://{poster}"));
     it.browser.until("document.readyState == 'complete' && !!document.querySelector('path')");
     assert_eq!(it.decode(), code);
-    it.keep_picture("poster");
+    it.save_screenshot("poster");
 
     it.scan("alipay", &code);
     it.tap("language");

@@ -1,4 +1,4 @@
-//! A merchant whose WeChat Pay account is bound only to its own service account.
+//! A merchant whose WeChat Pay account is bound only to its own WeChat service account (服务号).
 
 use super::{OTHER, Payer, SHOP, WECHAT, World};
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ impl World {
         self.deployment.run(&format!("admin keys put wechatpay {} {fields}", self.own_account()))
     }
 
-    /// The output, and the URL of a code that no server has cached.
+    /// Creates a collection code, which no server has cached. Returns the output and its URL.
     pub(super) fn new_code(&self, merchant: &str) -> (String, String) {
         let line = format!("merchant code create {merchant} --amount 1800");
         let printed = done(&self.deployment.admin_line(&line));
@@ -76,8 +76,8 @@ impl World {
     }
 }
 
-fn in_wechat(world: &World, number: u32) -> Payer<'_> {
-    Payer { agent: "MicroMessenger", ..world.payer(number) }
+fn in_wechat(world: &World, index: u32) -> Payer<'_> {
+    Payer { agent: "MicroMessenger", ..world.payer(index) }
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn an_accounts_own_secret_identifies_its_payers_and_never_appears() {
     let (_, failed) = world.sign_in(&mut in_wechat(&world, 3), SHOP, APPID);
     assert_eq!(failed.status, 403);
     let account = world.own_account();
-    world.site.says(&format!("{APPID}: account {account}: WeChat rejects the AppSecret"));
+    world.site.wait_log(&format!("{APPID}: account {account}: WeChat rejects the AppSecret"));
 
     printed.push(done(&world.put_keys("app_secret=own.secret")));
     assert!(!world.new_code(SHOP).0.contains(WARNING));

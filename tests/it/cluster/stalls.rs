@@ -9,7 +9,7 @@ use tests::gateway::merchant;
 use tests::{Caller, Deployment, Process, done, wait_for, wait_until};
 
 use super::SHARDS;
-use crate::code_payments::insist;
+use crate::code_payments::retry_admin;
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
@@ -22,7 +22,7 @@ fn a_freeze_that_ends_the_connection_fails_and_rejects_no_payment() {
         for at in 0..20 {
             let id = format!("order-{till}-{at}");
             let response = wait_for("the HTTP server reaches the site", || {
-                let response = caller.ask("PUT", &id, &crate::http::order(100)).json();
+                let response = caller.send("PUT", &id, &crate::http::order(100)).json();
                 (response["code"] != "NO_SITE").then_some(response)
             });
             assert!(response["state"].is_string(), "{response}");
@@ -37,7 +37,7 @@ fn a_freeze_that_ends_the_connection_fails_and_rejects_no_payment() {
         (1..5).for_each(|till| drop(scope.spawn(move || pay(till))));
         site.signal("CONT");
     });
-    site.says("connection ended");
+    site.wait_log("connection ended");
 }
 
 fn start_acquirer(deployment: &Deployment, faults: &[&str]) -> Process {
@@ -57,8 +57,8 @@ fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 1, ..Setup::default() });
     let _acquirer = start_acquirer(&cluster.deployment, &["--latency=1s"]);
     let (mut cluster, _channel) = cluster.serve();
-    insist(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
-    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    retry_admin(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
+    let (_api_server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     let shard = merchant(&cluster.deployment, 0).id.shard(SHARDS);
     let booked = |cluster: &Cluster, kind: &str| {
         cluster.deployment.read("data/channel/iso8583.jsonl").matches(kind).count()
@@ -101,8 +101,8 @@ fn requests_at_the_vault_outlast_a_handover_and_a_freeze_during_an_upgrade() {
     let (mut cluster, _channel) = cluster.serve();
     (1..=2).for_each(|site| cluster.upgrade(site));
     cluster.deployment.wait_providers();
-    insist(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
-    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    retry_admin(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
+    let (_api_server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     let (caller, shard) = (caller.impatient(), merchant(&cluster.deployment, 0).id.shard(SHARDS));
     let refunded = |path: &str| assert_eq!(caller.processed(path)["state"], "SUCCESS", "{path}");
 

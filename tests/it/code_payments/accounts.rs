@@ -1,4 +1,4 @@
-//! One account in trouble, a service that is slow, and what operators learn of both.
+//! A failing account, a slow provider, and what operators see of both.
 
 use protocol::code::Reason;
 use protocol::message::OrderReply;
@@ -6,22 +6,22 @@ use tests::caller::barcode;
 
 use super::*;
 
-const CODE: &[u8] = b"134567890123456789";
+const BARCODE: &[u8] = b"134567890123456789";
 
 impl World {
-    pub(super) fn charges_all_to_the_first_account(&self) {
+    pub(super) fn assign_first_account(&self) {
         self.deployment.assign("*", &self.wallet);
     }
 
-    /// The first answer to a code payment.
-    fn send(&self, no: &str) -> OrderReply {
+    /// Makes a barcode payment, and returns the first response.
+    fn send(&self, id: &str) -> OrderReply {
         let m = merchant(&self.deployment, 0);
-        let order = signed_pay(&m, &Pay { wait_ms: 2_000, ..code_pay(&m, no, CODE) }, 1);
-        crate::ask(&self.deployment, &order)
+        let order = signed_pay(&m, &Pay { wait_ms: 2_000, ..barcode_pay(&m, id, BARCODE) }, 1);
+        crate::send_one(&self.deployment, &order)
     }
 
-    fn explain(&self, no: &str) -> String {
-        done(&self.deployment.admin(&["explain", merchant(&self.deployment, 0).id.as_str(), no]))
+    fn explain(&self, id: &str) -> String {
+        done(&self.deployment.admin(&["explain", merchant(&self.deployment, 0).id.as_str(), id]))
     }
 }
 
@@ -46,16 +46,16 @@ fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
             > 0
     );
     deployment.wait_providers();
-    world.charges_all_to_the_first_account();
-    assert_eq!(charge(deployment, "beside", CODE), (Code::Ok, OrderState::Paid));
+    world.assign_first_account();
+    assert_eq!(charge(deployment, "beside", BARCODE), (Code::Ok, OrderState::Paid));
 
-    // As Notepad saves it.
+    // Notepad saves files with a byte order mark.
     std::fs::write(&file, ["\u{feff}".as_bytes(), &sound].concat()).unwrap();
     switch.signal("HUP");
     world.deployment.wait_alarm("AccountOut", false);
     std::fs::write(&file, "damaged").unwrap();
     switch.signal("HUP");
-    switch.says("reload failed");
+    switch.wait_log("reload failed");
 
     deployment
         .add_channel("own", "http", "charge", "http://127.0.0.1:1")
@@ -74,10 +74,10 @@ fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
 }
 
 #[test]
-fn a_revoked_certificate_takes_its_account_out_and_the_service_s_words_are_shown() {
+fn a_revoked_certificate_disables_its_account_and_the_providers_error_is_shown() {
     let world = World::start("");
     let switch = world.serve();
-    world.charges_all_to_the_first_account();
+    world.assign_first_account();
     world.wallet.replan(&format!("--revoked={}\n", world.wallet.account(0)));
     let mut number = 0;
     wait_until("a charge is refused unsigned", || {
@@ -88,7 +88,7 @@ fn a_revoked_certificate_takes_its_account_out_and_the_service_s_words_are_shown
     let story = world.explain(&format!("till-{number}"));
     let line = story.lines().find(|line| line.contains("charge: HTTP 401, SIGN_ERROR, "));
     assert!(line.is_some_and(|line| line.contains(", request ")), "{story}");
-    switch.says("charge: HTTP 401, SIGN_ERROR, ");
+    switch.wait_log("charge: HTTP 401, SIGN_ERROR, ");
     wait_until("payers are refused at once", || {
         number += 1;
         world.send(&format!("till-{number}")).code == Code::ChannelUnavailable
@@ -104,21 +104,22 @@ fn charges_that_get_no_connection_fail_as_not_sent() {
     let deployment = &world.deployment;
     deployment.set("channels[1].connections", 1);
     let _switch = world.serve();
-    world.charges_all_to_the_first_account();
+    world.assign_first_account();
     world.wallet.replan("--down=all:hang\n");
     let m = merchant(deployment, 0);
     run(async {
         let mut gateway = Gateway::open(deployment).await;
-        // Once the plan holds, one request keeps the only connection for longer than others may wait.
+        // Once the plan applies, one request keeps the only connection for longer than others may
+        // wait.
         for round in 0..10 {
             let orders = [0, 1].map(|at| {
-                let order = code_pay(&m, &format!("till-{round}-{at}"), CODE);
+                let order = barcode_pay(&m, &format!("till-{round}-{at}"), BARCODE);
                 [1, 0].map(|wait_ms| signed_pay(&m, &Pay { wait_ms, ..order }, 1))
             });
             for [hasty, _] in &orders {
                 gateway.order(hasty).await;
             }
-            // A repeated pay waits for the outcome, which follows two retries.
+            // A repeated request waits for the outcome, which follows two retries.
             for _ in 0..10 {
                 if gateway.order(&orders[1][1]).await.reason == Reason::NotSent {
                     return;
@@ -133,11 +134,11 @@ fn charges_that_get_no_connection_fail_as_not_sent() {
 fn a_blocked_account_is_named_with_its_code_until_a_payment_succeeds() {
     let world = World::start("");
     let _switch = world.serve();
-    world.charges_all_to_the_first_account();
+    world.assign_first_account();
     let (caller, mut numbers) = (crate::http::Caller::new(&world.deployment), 0..);
     let pay = tests::caller::payment(barcode("134567890123456789"));
     let mut alarm_after_payment = || {
-        caller.ask("PUT", &format!("till-{}", numbers.next().unwrap()), &pay.to_string());
+        caller.send("PUT", &format!("till-{}", numbers.next().unwrap()), &pay.to_string());
         world.deployment.alarm("AccountOut")
     };
     world.wallet.replan(&format!("--blocked={}\n", world.wallet.account(0)));
@@ -164,9 +165,9 @@ fn a_revoked_certificate_is_one_ticket_until_it_stops_most_payments() {
     let status = cluster.admin(1, &["status"]);
     assert_eq!(status.matches("cannot take payments").count(), 1, "{status}");
     assert!(!status.contains("has no working keys"), "{status}");
-    let order = signed_pay(&m, &code_pay(&m, "stopped", CODE), 1);
+    let order = signed_pay(&m, &barcode_pay(&m, "stopped", BARCODE), 1);
     wait_until("it pages", || {
-        crate::ask(&cluster.deployment, &order);
+        crate::send_one(&cluster.deployment, &order);
         cluster.admin(1, &["status"]).contains("has no working keys")
     });
 }

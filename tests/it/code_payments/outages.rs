@@ -3,7 +3,7 @@
 use super::*;
 use crate::reach::{control, wire};
 
-const CODE: &[u8] = b"134567890123456789";
+const BARCODE: &[u8] = b"134567890123456789";
 
 /// Sends barcode payments until one gets this code, and returns its order ID.
 fn pay_until(deployment: &Deployment, code: Code, order_id: impl Fn(u64) -> String) -> String {
@@ -11,7 +11,7 @@ fn pay_until(deployment: &Deployment, code: Code, order_id: impl Fn(u64) -> Stri
     run(async {
         let mut gateway = Gateway::open(deployment).await;
         for attempt in 1..=300 {
-            let order = Pay { wait_ms: 200, ..code_pay(&m, &order_id(attempt), CODE) };
+            let order = Pay { wait_ms: 200, ..barcode_pay(&m, &order_id(attempt), BARCODE) };
             if gateway.order(&signed_pay(&m, &order, attempt)).await.code == code {
                 return order_id(attempt);
             }
@@ -25,7 +25,7 @@ fn pay_until(deployment: &Deployment, code: Code, order_id: impl Fn(u64) -> Stri
 fn a_payment_for_a_provider_that_is_down_is_rejected_and_keeps_its_order_id() {
     let world = World::start("");
     let (deployment, _switch) = (&world.deployment, world.serve());
-    world.charges_all_to_the_first_account();
+    world.assign_first_account();
     world.wallet.replan("--down=all:refuse\n");
     let rejected = pay_until(deployment, Code::ChannelUnavailable, |n| format!("till-{n}"));
     world.wallet.replan("");

@@ -1,7 +1,7 @@
 //! Profit sharing, from both APIs to the provider and the books.
 
 use super::*;
-use crate::books::keeping::booked;
+use crate::books::durability::wait_booked;
 use crate::cluster::connect_to;
 use crate::http::Caller;
 use protocol::client::Client;
@@ -28,14 +28,14 @@ fn sale(is_frozen: bool) -> Value {
 
 /// Creates a payment, refund or share, and returns its final state or its error.
 fn outcome(caller: &Caller, path: &str, body: &Value) -> String {
-    let mut told = caller.ask("PUT", path, &body.to_string()).json();
+    let mut response = caller.send("PUT", path, &body.to_string()).json();
     wait_until(path, || {
-        if told["final"] == false {
-            told = caller.ask("GET", path, "").json();
+        if response["final"] == false {
+            response = caller.send("GET", path, "").json();
         }
-        told["final"] != false
+        response["final"] != false
     });
-    told["code"].as_str().or(told["state"].as_str()).unwrap().to_owned()
+    response["code"].as_str().or(response["state"].as_str()).unwrap().to_owned()
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_payment_is_shared_finished_and_refunded() {
     let deployment = &world.deployment;
     allow_sharing(deployment);
     let _switch = world.serve();
-    world.charges_all_to_the_first_account();
+    world.assign_first_account();
     let caller = Caller::new(deployment);
     let share =
         |amount: i64, to: &str| json!({"amount": amount, "currency": "CNY", "receiver": to});
@@ -66,7 +66,7 @@ fn a_payment_is_shared_finished_and_refunded() {
     }
     let explained = done(&deployment.admin(&["explain", "chain"]));
     assert!(explained.contains(&format!("for {STORE} succeeded")), "{explained}");
-    booked(deployment, 1);
+    wait_booked(deployment, 1);
     let totals = json_of(&deployment.run("books totals --from yesterday --json"));
     let days = totals["groups"].as_array().unwrap();
     let sum = |name: &str| days.iter().filter_map(|day| day[name].as_i64()).sum::<i64>();
@@ -84,7 +84,7 @@ fn operators_add_and_remove_receivers() {
     allow_sharing(deployment);
     let _switch = world.serve();
     let admin = |line: &str| deployment.admin_line(line);
-    world.charges_all_to_the_first_account();
+    world.assign_first_account();
     let caller = Caller::new(deployment);
     let share = |id: &str| {
         assert_eq!(outcome(&caller, id, &sale(true)), "PAID");
@@ -155,13 +155,13 @@ fn a_follower_forwards_signed_shares_and_captures() {
 async fn shares(client: &Client, signer: &Signer, m: &Merchant) {
     let mut buffer = Vec::new();
     let tags = Tags::build(&[Share::TAG], &mut buffer).unwrap();
-    let frozen = Pay { tags, ..code_pay(m, "chain", b"134567890123456789") };
+    let frozen = Pay { tags, ..barcode_pay(m, "chain", b"134567890123456789") };
     let request = async || client.pay(&frozen, signer, WITHIN).await.unwrap();
     until(request, |it| it.state == OrderState::Paid).await;
     let (amount, receiver) =
         (Amount::new(300).unwrap(), Receiver::parse(STORE.as_bytes()).unwrap());
     let payout = Some(Payout { amount, currency: frozen.currency, receiver });
-    let (mch_id, order, auth) = (m.id, by_no("chain"), Auth::NONE);
+    let (mch_id, order, auth) = (m.id, by_id("chain"), Auth::NONE);
     let id = OutRefundNo::parse(b"s").unwrap();
     let share =
         Share { mch_id, order, out_share_no: id, payout, description: b"", wait_ms: 1, auth };
@@ -180,7 +180,7 @@ async fn captures(client: &Client, signer: &Signer, m: &Merchant) {
     until(request, |it| Authorised::of(it.parts()) == Some(Authorised(500))).await;
     let Pay { mch_id, currency, wait_ms, auth, .. } = held;
     let amount = Amount::new(300).unwrap();
-    let capture = Capture { mch_id, order: by_no("held"), amount, currency, wait_ms, auth };
+    let capture = Capture { mch_id, order: by_id("held"), amount, currency, wait_ms, auth };
     let request = async || client.capture(&capture, signer, WITHIN).await.unwrap().reply;
     assert_eq!(until(request, |it| it.state == OrderState::Paid).await.amount, 300);
 }
@@ -193,26 +193,26 @@ fn frozen_payment(plan: &str) -> (World, Process) {
         .set("channels[1].manual_after_ms", 3_000)
         .set("channels[1].query_plan_ms", [200]);
     let switch = world.serve();
-    world.charges_all_to_the_first_account();
+    world.assign_first_account();
     assert_eq!(outcome(&Caller::new(&world.deployment), "a", &sale(true)), "PAID");
     (world, switch)
 }
 
 #[test]
-fn a_finish_waits_until_the_provider_has_settled_the_payment() {
+fn a_finish_waits_for_the_providers_settlement() {
     let (world, _switch) = frozen_payment("--time-lapse 20");
     let caller = Caller::new(&world.deployment);
     assert_eq!(outcome(&caller, "a/shares/rest", &json!({"finish": true})), "SUCCESS");
 }
 
 #[test]
-fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
+fn a_share_that_always_gets_an_unknown_code_stays_manual() {
     let (world, _switch) = frozen_payment("--follow-up-code NEW_RULE");
     let caller = Caller::new(&world.deployment);
     let share = json!({"amount": 100, "currency": "CNY", "receiver": STORE});
-    caller.impatient().ask("PUT", "a/shares/s", &share.to_string());
+    caller.impatient().send("PUT", "a/shares/s", &share.to_string());
     let is_manual = || {
-        let share = caller.ask("GET", "a/shares/s", "").json();
+        let share = caller.send("GET", "a/shares/s", "").json();
         share["state"] == "MANUAL" && share["channel_ref"] == "NEW_RULE"
     };
     // By the site's own clock, this spans many of its queries.
@@ -227,7 +227,7 @@ fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
 }
 
 #[test]
-fn after_a_restore_the_query_of_an_unknown_share_asks_for_its_put() {
+fn after_a_restore_the_query_of_an_unknown_share_requires_its_put() {
     let (world, switch) = frozen_payment("--time-lapse 600");
     assert!(switch.stop().success());
     done(&world.deployment.configured(1, "recover", &["--restored"]));
@@ -249,7 +249,7 @@ fn waiting_shares_change_their_leader_during_an_upgrade_and_are_parked_after_it(
     cluster.deployment.set("log.first_level", 12);
     let (mut cluster, _native) = cluster.serve();
     cluster.deployment.assign("*", &wallet);
-    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let (_api_server, caller) = (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
     let shard = merchant(&cluster.deployment, 0).id.shard(12);
     let share = |cluster: &Cluster, (from, to): (u8, u8), receiver: &str, state: &str| {
         cluster.deployment.wait_providers();
@@ -269,7 +269,7 @@ fn waiting_shares_change_their_leader_during_an_upgrade_and_are_parked_after_it(
     assert!(!is_unparked(&cluster));
 
     (2..=3).for_each(|site| cluster.upgrade(site));
-    insist(&cluster, &["level", "raise"]);
+    retry_admin(&cluster, &["level", "raise"]);
     wait_until("every shard has followed", || {
         !cluster.deployment.of_shards(1, "level").contains(&12)
     });

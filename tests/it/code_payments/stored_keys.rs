@@ -13,18 +13,18 @@ use crate::browser::Browser;
 use crate::keys::RELOADED;
 use crate::reload::reload;
 
-const CODE: &[u8] = b"134567890123456789";
+const BARCODE: &[u8] = b"134567890123456789";
 const PAID: (Code, OrderState) = (Code::Ok, OrderState::Paid);
 const KEYS_FILE: &str = "channels/wechat.toml";
 
-/// The account that the keys file has lost, and all that commands have printed.
-pub(crate) struct Stored {
+/// An account whose keys move from the keys file to the cluster, and all commands' output.
+pub(crate) struct StoredAccount {
     pub(crate) id: String,
     fields: String,
     printed: RefCell<String>,
 }
 
-impl Stored {
+impl StoredAccount {
     pub(crate) fn take_from(deployment: &Deployment, wallet: &Wallet) -> Self {
         let fields = format!(
             "certificate=channels/apiclient_cert.pem key=channels/apiclient_key.pem \
@@ -55,7 +55,7 @@ impl Stored {
     /// Searches the outputs, and every file but the simulator's own: as text, in hex and as DER.
     fn assert_hidden(&self, deployment: &Deployment) {
         let pem = deployment.read("channels/apiclient_key.pem");
-        // Past the modulus, which is public.
+        // This line of the key lies past the modulus, which is public.
         let line = pem.lines().nth(12).unwrap();
         let [v3, v2] =
             [3, 2].map(|it| deployment.read(&format!("channels/apiclient_apiv{it}.key")));
@@ -87,7 +87,7 @@ fn files_with(path: &Path, secrets: &[Vec<u8>]) -> Vec<PathBuf> {
 fn stored_keys_reach_every_site_survive_rotations_and_never_appear_in_clear() {
     let mut cluster = Cluster::init(3, 1);
     let (wallet, _) = add_till(&cluster.deployment, "");
-    let keys = Stored::take_from(&cluster.deployment, &wallet);
+    let keys = StoredAccount::take_from(&cluster.deployment, &wallet);
     cluster.start();
     cluster.stop(3);
     let deployment = &cluster.deployment;
@@ -145,7 +145,7 @@ fn stored_keys_stay_while_they_are_needed_and_are_restored() {
     deployment.connect(&world.wallet, "code-v2");
     deployment.set("default_route", [0; 0]);
     let file = deployment.read(KEYS_FILE);
-    let keys = Stored::take_from(deployment, &world.wallet);
+    let keys = StoredAccount::take_from(deployment, &world.wallet);
     let empty = deployment.read(KEYS_FILE);
     let site = deployment.serve();
     wait_until("a channel without accounts pages nobody", || {
@@ -170,14 +170,14 @@ fn stored_keys_stay_while_they_are_needed_and_are_restored() {
         done(&keys.run(deployment, "put", fields));
     }
     assign(&keys.id);
-    wait_until("a payment succeeds", || charge(deployment, "sale", CODE) == PAID);
+    wait_until("a payment succeeds", || charge(deployment, "sale", BARCODE) == PAID);
     assert_fails(&remove(), 1, "needs the account");
     assign("");
     assert_fails(&remove(), 1, "can still be refunded");
     assert_fails(&keys.run(deployment, "put", "api_v2_key="), 1, "can still be refunded");
     done(&deployment.run("backup backups"));
     let m = merchant(deployment, 0);
-    let refund = signed_refund(&m, by_no("sale"), "all", 1_234, 2);
+    let refund = signed_refund(&m, by_id("sale"), "all", 1_234, 2);
     run(async { Gateway::open(deployment).await.refund(&refund).await });
     wait_until("nothing needs the keys", || remove().status.success());
     wait_until("the link drops them", || keys.show(deployment)["state"] == "missing");
@@ -205,7 +205,7 @@ fn stored_keys_stay_while_they_are_needed_and_are_restored() {
 fn revoked_keys_can_be_removed_despite_refundable_payments_once_every_site_sees_it() {
     let mut cluster = Cluster::init(3, 1);
     let (wallet, _) = add_till(&cluster.deployment, "");
-    let keys = Stored::take_from(&cluster.deployment, &wallet);
+    let keys = StoredAccount::take_from(&cluster.deployment, &wallet);
     cluster.start();
     keys.put(&cluster.deployment);
     let abandon = |cluster: &Cluster| keys.run(&cluster.deployment, "remove", "--abandon-refunds");
@@ -255,7 +255,7 @@ fn a_rejected_account_does_not_hide_the_next_one() {
     ]));
     world.wallet.replan(&format!("--revoked={}\n--revoked={}\n", ids[0], ids[1]));
     let sale = payment(barcode(&Provider::WeChat.barcode(1))).to_string();
-    Caller::new(deployment).impatient().ask("PUT", "M000001/sale", &sale);
+    Caller::new(deployment).impatient().send("PUT", "M000001/sale", &sale);
     let alarms = wait_for("an alarm for each account", || {
         let mut all = deployment.status().unwrap()["alarms"].as_array()?.clone();
         all.retain(|it| it["name"] == "AccountOut");
@@ -278,8 +278,8 @@ fn order(deployment: &Deployment, id: &str) {
     assert!(["WAIT_PAYER", "PAID"].iter().any(|state| shown["state"] == *state), "{shown}");
 }
 
-/// Stores a wrong API v3 key, which no probe can notice, and waits for its first callback.
-fn fail_a_callback(deployment: &Deployment) -> (Wallet, Process, Stored) {
+/// Stores a wrong API v3 key, which no probe can detect, and waits for its first callback.
+fn fail_a_callback(deployment: &Deployment) -> (Wallet, Process, StoredAccount) {
     deployment.init_wallet(Provider::WeChat);
     deployment.settings("wechatpay.toml").set("accounts[0].public_key_only", true);
     shorten_platform_certificate(deployment);
@@ -287,12 +287,12 @@ fn fail_a_callback(deployment: &Deployment) -> (Wallet, Process, Stored) {
     deployment.connect(&wallet, "order").set("payer_plan_ms", [3_600_000]);
     deployment.route(["QR_CODE"], [2]);
     deployment.receive_callbacks();
-    let keys = Stored::take_from(deployment, &wallet);
+    let keys = StoredAccount::take_from(deployment, &wallet);
     let site = deployment.serve();
     done(&keys.run(deployment, "put", &keys.fields.replace("apiclient_apiv3", "partner_apiv3")));
     done(&deployment.admin(&["account", "M000001", "wechatpay", &keys.id]));
     order(deployment, "first");
-    site.says(&format!("the API v3 key of {} does not decrypt its callbacks", keys.id));
+    site.wait_log(&format!("the API v3 key of {} does not decrypt its callbacks", keys.id));
     (wallet, site, keys)
 }
 
@@ -344,10 +344,10 @@ fn shorten_platform_certificate(deployment: &Deployment) {
 }
 
 #[test]
-fn a_merchant_that_stops_its_migration_changes_its_keys_and_sees_the_platform_certificate_end() {
+fn a_merchant_that_stops_its_migration_changes_keys_and_sees_the_certificate_expiry() {
     let deployment = &Deployment::init(1);
     let (wallet, _) = add_till(deployment, "");
-    let keys = Stored::take_from(deployment, &wallet);
+    let keys = StoredAccount::take_from(deployment, &wallet);
     let _site = deployment.serve();
     keys.put(deployment);
     assert_eq!(keys.show(deployment)["platform_expires_ms"], Value::Null);

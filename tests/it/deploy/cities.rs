@@ -42,9 +42,9 @@ fn deploy(world: &mut World) -> Process {
 /// Carries both replication and the HTTP API servers' requests.
 fn relay_between_cities(world: &World) -> Process {
     let mut args = vec!["wan".to_owned(), format!("--control={}", world.address(1, CONTROL))];
-    let ways = [(1, 3), (2, 3), (3, 1), (3, 2)].into_iter();
+    let directions = [(1, 3), (2, 3), (3, 1), (3, 2)].into_iter();
     for (relay, ((from, to), port)) in
-        (RELAYS..).zip(ways.flat_map(|it| [(it, 7_400), (it, 7_401)]))
+        (RELAYS..).zip(directions.flat_map(|it| [(it, 7_400), (it, 7_401)]))
     {
         let (listen, target) = (world.address(1, relay), world.address(to, port));
         world.edit(from, SITE, |text| text.replace(&target, &listen));
@@ -79,7 +79,7 @@ impl Nginx {
         let mut command = Command::new(tests::nginx());
         command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(&dir);
         let nginx = Self(Process::start("nginx", command, &dir.join("nginx.out")));
-        nginx.0.says("start worker process");
+        nginx.0.wait_log("start worker process");
         nginx
     }
 
@@ -94,7 +94,7 @@ impl Nginx {
 
 impl Drop for Nginx {
     fn drop(&mut self) {
-        if self.0.runs() {
+        if self.0.is_running() {
             self.0.signal("TERM");
             self.0.wait(Duration::from_secs(60));
         }
@@ -119,18 +119,18 @@ fn run_as_alice(world: &World, block: &str) {
     assert!(is_shown(shown, &world.run(&commands)), "{shown}");
 }
 
-fn order(number: u64) -> String {
-    format!("/v1/payments/tea-shop/sale-{number}")
+fn order(index: u64) -> String {
+    format!("/v1/payments/tea-shop/sale-{index}")
 }
 
 /// Takes a barcode of each wallet in turn, and never retries.
-fn sell(till: &Caller, number: u64) -> Value {
-    let barcode = format!("{}{number:016}", if number.is_multiple_of(2) { 13 } else { 28 });
+fn sell(till: &Caller, index: u64) -> Value {
+    let barcode = format!("{}{index:016}", if index.is_multiple_of(2) { 13 } else { 28 });
     let body = json!({
         "amount": 100, "currency": "CNY", "method": "MICROPAY", "scene": "POS",
         "payer_token": barcode, "time_expire": now_ms() + 600_000,
     });
-    till.put(&order(number), &body)
+    till.put(&order(index), &body)
 }
 
 #[test]
@@ -186,5 +186,5 @@ fn the_manuals_exercise_fails_no_payment() {
     assert_eq!(till.get(&order(REJECTED))["code"], "ORDER_NOT_FOUND");
     // The first city has every payment, and its votes suffice.
     set_links("cut=on");
-    (0..sales.into_inner()).for_each(|number| drop(first_city.reaches(&order(number), "PAID")));
+    (0..sales.into_inner()).for_each(|index| drop(first_city.reaches(&order(index), "PAID")));
 }

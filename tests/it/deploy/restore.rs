@@ -35,7 +35,7 @@ systemctl() (
   done
 )"#;
 
-/// Also removes the indentation of a block in a list.
+/// Runs a block of commands, after removing the indentation that it has in a list.
 fn run(world: &World, commands: &str) -> String {
     let commands = commands.replace("=/etc/", "=$PWD/etc/").replace("\n   ", "\n");
     let computer = commands.trim_start().lines().next().filter(|line| line.starts_with("# On "));
@@ -94,8 +94,8 @@ pub(super) fn all_sites_are_lost_and_rebuilt(
     for commands in [section("### Rebuild"), section("### Resume")].concat() {
         run(world, &commands);
         world.start_enabled();
-        // As systemd waits for each site's notification.
-        world.sites.iter().for_each(|site| site.says("serves gateways"));
+        // systemd would wait for each site's notification too.
+        world.sites.iter().for_each(|site| site.wait_log("serves gateways"));
     }
     wait_until("the payment is restored", || is_paid(world));
     // The guide's earlier steps leave no archive either.

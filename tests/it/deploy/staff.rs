@@ -94,8 +94,9 @@ fn the_restore_is_resumed_and_finished_as_printed(world: &World) {
     assert!(world.run(resume).contains("payments are resumed"));
     wait_until("the site has asked for today's bills", || {
         let output = world.attempt(bills);
-        let asked = ["WeChat Pay", "Alipay"].map(|it| format!("{it} provides the bill from 10:00"));
-        output.status.code() == Some(3) && asked.iter().all(|it| text(&output).contains(it))
+        let messages =
+            ["WeChat Pay", "Alipay"].map(|it| format!("{it} provides the bill from 10:00"));
+        output.status.code() == Some(3) && messages.iter().all(|it| text(&output).contains(it))
     });
     let list =
         "kind,id,amount,currency,from,to\nperiod,channel 4,,,2020-01-01T00:00Z,2060-01-01T00:00Z";

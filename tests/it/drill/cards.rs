@@ -1,4 +1,4 @@
-//! The drills of cards, and the search for card data in all that they leave behind.
+//! The card drills, and a search for card data in everything that they leave behind.
 
 use data_encoding::{HEXLOWER, HEXUPPER};
 use memchr::memmem;
@@ -9,17 +9,17 @@ use std::process::Command;
 use std::time::Duration;
 use tests::http;
 
-use super::played;
+use super::run_passing;
 use crate::simulated_host::CARD_PREFIX;
 
-/// How a drill's order numbers begin with the default seed. A search that misses them is blind.
-const ORDERS: &[u8] = b"0729c890bc6";
-/// Begins an archive of the log, and each page of the books.
+/// The prefix of a drill's order IDs with the default seed. Finding it proves that a search works.
+const ORDER_PREFIX: &[u8] = b"0729c890bc6";
+/// The zstd magic number, which begins a log archive and each page of the books.
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 #[test]
 fn two_acquirers_share_a_merchant_and_their_bills_show_exactly_what_was_planted() {
-    let (printed, result) = played(&["two-acquirers", "--quick", "--duration", "3"]);
+    let (printed, result) = run_passing(&["two-acquirers", "--quick", "--duration", "3"]);
     assert_eq!(result["passed"], true, "{printed}");
     assert!(printed.contains("planted missing reversal found"), "{printed}");
 }
@@ -36,19 +36,19 @@ fn the_search_finds_a_card_in_any_encoding_also_in_a_packed_file() {
     ];
     for card in cards {
         let (mut search, packed) = (Search::default(), zstd::encode_all(card, 1).unwrap());
-        search.look("file", &"a", &[b"PAR1", &packed[..], b"PAR1"].concat());
+        search.scan("file", &"a", &[b"PAR1", &packed[..], b"PAR1"].concat());
         assert!(search.leaks.contains("a (file unpacked)"), "{card:?}");
     }
 }
 
-/// Plays a drill to a clean audit, and searches its sites. The search must see payments in each of
+/// Runs a drill to a clean audit, and searches its sites. The search must see payments in each of
 /// the `kinds` of places. Returns what the drill printed, and its JSON.
-pub(super) fn searched(args: &[&str], kinds: &[&str]) -> (String, Value) {
+pub(super) fn run_and_search(args: &[&str], kinds: &[&str]) -> (String, Value) {
     let (dir, mut search) = (tempfile::tempdir().unwrap(), Search::default());
     let args = [args, &["--dir", dir.path().to_str().unwrap()]].concat();
     let mut pages = 0;
     let outcome = std::thread::scope(|scope| {
-        let drill = scope.spawn(|| played(&args));
+        let drill = scope.spawn(|| run_passing(&args));
         while !drill.is_finished() {
             pages += search.pages(dir.path()).unwrap_or(0);
             search.live_log(&dir.path().join("data/site-1/worker-0"));
@@ -78,14 +78,14 @@ struct Search {
 }
 
 impl Search {
-    /// Looks at the metrics and the status of the running sites. Returns how many it has got.
+    /// Scans the running sites' metrics and status. Returns the number of pages fetched.
     fn pages(&mut self, dir: &Path) -> Option<usize> {
         let file = std::fs::read_to_string(dir.join("gateway.toml")).ok()?;
         let (gateway, mut pages) = (file.parse::<toml::Table>().ok()?, 0);
         for site in gateway.get("sites")?.as_array()? {
             for path in ["/metrics", "/status"] {
                 let Ok(page) = http::get(site.get("admin")?.as_str()?, path) else { continue };
-                self.look("page", &path, page.body.as_bytes());
+                self.scan("page", &path, page.body.as_bytes());
                 pages += usize::from(page.status == 200);
             }
         }
@@ -96,15 +96,15 @@ impl Search {
     fn live_log(&mut self, dir: &Path) {
         for path in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path()) {
             if !self.seen.contains("wal") && path.extension().is_some_and(|it| it == "wal") {
-                self.look("wal", &path.display(), &std::fs::read(&path).unwrap_or_default());
+                self.scan("wal", &path.display(), &std::fs::read(&path).unwrap_or_default());
             }
         }
     }
 
-    fn output(&mut self, kind: &str, words: &[&str], dir: &Path) {
+    fn output(&mut self, kind: &str, args: &[&str], dir: &Path) {
         let mut command = Command::new(tests::binaries().join("payswitch"));
-        let printed = tests::done(&command.args(words).arg(dir).output().unwrap());
-        self.look(kind, &dir.display(), printed.as_bytes());
+        let printed = tests::done(&command.args(args).arg(dir).output().unwrap());
+        self.scan(kind, &dir.display(), printed.as_bytes());
     }
 
     fn folder(&mut self, dir: &Path) {
@@ -113,7 +113,7 @@ impl Search {
             let kind = path.extension().unwrap_or_default().to_string_lossy();
             match path.is_dir() {
                 true => self.folder(&path),
-                false => self.look(&kind, &path.display(), &std::fs::read(&path).unwrap()),
+                false => self.scan(&kind, &path.display(), &std::fs::read(&path).unwrap()),
             }
         }
         if dir.join("keyspaces").is_dir() {
@@ -121,23 +121,23 @@ impl Search {
         }
     }
 
-    /// Looks at the rows of a history, whose files are compressed in blocks.
+    /// Scans the rows of a history, whose files are compressed in blocks.
     fn tables(&mut self, dir: &Path) {
         let database = fjall::Database::builder(dir).open().unwrap();
         for name in database.list_keyspace_names() {
             let table = database.keyspace(&name, Default::default).unwrap();
             let rows = table.iter().map(|row| row.into_inner().unwrap());
             let rows: Vec<_> = rows.map(|(key, value)| [&key[..], &value[..]].concat()).collect();
-            self.look("history", &dir.display(), &rows.concat());
+            self.scan("history", &dir.display(), &rows.concat());
         }
     }
 
-    /// Looks at bytes, and at all that is packed within them.
-    fn look(&mut self, kind: &str, place: &dyn std::fmt::Display, bytes: &[u8]) {
+    /// Scans bytes, including any compressed data within them.
+    fn scan(&mut self, kind: &str, location: &dyn std::fmt::Display, bytes: &[u8]) {
         if encodings().iter().any(|card| memmem::find(bytes, card).is_some()) {
-            self.leaks.insert(format!("{place} ({kind})"));
+            self.leaks.insert(format!("{location} ({kind})"));
         }
-        if memmem::find(bytes, ORDERS).is_some() {
+        if memmem::find(bytes, ORDER_PREFIX).is_some() {
             self.seen.insert(kind.to_owned());
         }
         for at in memmem::find_iter(bytes, &ZSTD) {
@@ -145,7 +145,7 @@ impl Search {
             let mut unpacked = Vec::new();
             // A frame that a kill has cut counts as far as it goes.
             drop(std::io::copy(&mut frame, &mut unpacked));
-            self.look(&format!("{kind} unpacked"), place, &unpacked);
+            self.scan(&format!("{kind} unpacked"), location, &unpacked);
         }
     }
 }

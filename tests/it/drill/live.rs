@@ -52,7 +52,7 @@ fn http(deployment: &Deployment) -> String {
 fn https(deployment: &Deployment) -> (Process, String) {
     done(&deployment.run("certificate lb.channel.payswitch --ca certs --out lb --host localhost"));
     deployment.settings("http.toml").set("http.cert", "lb.pem").set("http.key", "lb.key");
-    let (server, port) = (deployment.start_http_front(), deployment.port_base() + 6);
+    let (server, port) = (deployment.start_api_server(), deployment.port_base() + 6);
     wait_until("it listens", || std::net::TcpStream::connect(deployment.http_address()).is_ok());
     (server, format!("--http https://localhost:{port} --ca certs/ca.pem --token http.token"))
 }
@@ -63,7 +63,7 @@ fn wait_for_charges(deployment: &Deployment, drill: &mut Process, more: u64) {
         || std::fs::metadata(deployment.file("ledger/ledger.bin")).map_or(0, |it| it.len());
     let mut until = None;
     wait_until("the drill pays", || {
-        assert!(drill.runs(), "{}", drill.printed());
+        assert!(drill.is_running(), "{}", drill.printed());
         drill.printed().contains("load  ")
             && booked() >= *until.get_or_insert_with(|| booked() + more * 48)
     });
@@ -115,7 +115,7 @@ fn shard_of(merchant: &str) -> u16 {
 #[ignore = "slow: .ci/run tests"]
 fn it_passes_through_a_killed_leader_and_ignores_other_merchants() {
     let (mut cluster, _provider) = cluster(3).serve();
-    let _front = cluster.deployment.http_front();
+    let _api_server = cluster.deployment.api_server();
     let real = Caller::new(&cluster.deployment);
     let mut drill = start(&cluster.deployment, &http(&cluster.deployment));
     wait_for_charges(&cluster.deployment, &mut drill, 20);
@@ -207,7 +207,7 @@ fn after_a_forced_quorum_the_idle_simulator_blocks_payments_only_without_its_key
         let resumed = cluster.admin(1, &["restore", "resume"]);
         assert_eq!(resumed.contains("channel 2 (drill) is down"), !is_simulated, "{resumed}");
         let (deployment, order) = (&cluster.deployment, format!("order-{is_simulated}"));
-        let (_front, caller) = (deployment.http_front(), Caller::new(deployment));
+        let (_api_server, caller) = (deployment.api_server(), Caller::new(deployment));
         let body = json!({
             "amount": 100, "currency": "CNY", "method": "WALLET", "scene": "APP",
             "payer_token": "tok_1", "time_expire": deployment.now_ms() + 600_000,

@@ -7,13 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 use tests::Deployment;
 
-use super::{NATIVE_ONLY, TURN, cards, clean, played, targets, told};
+use super::{DRILL_LOCK, NATIVE_ONLY, assert_clean, cards, run_drill, run_passing, targets};
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
-fn the_example_of_a_plan_is_played_and_audited() {
+fn the_example_plan_is_run_and_audited() {
     let plan = concat!(env!("CARGO_MANIFEST_DIR"), "/../loadgen/plans/evening-peak.toml");
-    let (code, printed, result) = told(&["--plan", plan, "--waive-timing"]);
+    let (code, printed, result) = run_drill(&["--plan", plan, "--waive-timing"]);
     assert_eq!(code, Some(0), "{printed}");
     assert_eq!(result["drill"], "evening-peak");
     assert_eq!(result["audit"]["violation_count"], 0, "{printed}");
@@ -28,9 +28,9 @@ fn the_example_of_a_plan_is_played_and_audited() {
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
-fn a_second_site_is_killed_when_the_first_is_level_on_top_of_a_history() {
+fn a_second_site_is_killed_once_the_first_has_caught_up_over_a_history() {
     let args = ["second-kill", "--quick", "--history", "6000"];
-    let (printed, result) = played(&args);
+    let (printed, result) = run_passing(&args);
     assert!(result["history"]["payments"].as_u64().unwrap() >= 6_000, "{printed}");
     let audited = result["audit"]["checked"]["payments"].as_u64().unwrap();
     assert!(audited > result["history"]["payments"].as_u64().unwrap());
@@ -52,14 +52,15 @@ fn a_second_site_is_killed_when_the_first_is_level_on_top_of_a_history() {
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
-fn nothing_happens_for_a_while_and_that_is_counted() {
-    let (printed, result) = played(&["steady", "--quick", "--minutes", "0.1", "--round-trip=40"]);
+fn a_steady_run_reports_its_counters() {
+    let (printed, result) =
+        run_passing(&["steady", "--quick", "--minutes", "0.1", "--round-trip=40"]);
     let repetition = &result["repetitions"][0];
     for count in ["campaigns", "elections", "transfers", "terms", "noticed"] {
         assert!(repetition["changes"][count].is_u64(), "{count}: {printed}");
     }
     assert!(repetition["sizes"]["site_mib"].as_u64().unwrap() > 0, "{printed}");
-    // Without a trace: from the figures of the whole stretch.
+    // Without a trace, the latency comes from the statistics of the whole period.
     assert!(result["latency_us"]["during"]["count"].as_u64().unwrap() > 2_000, "{printed}");
     let checked = &result["audit"]["checked"];
     let (payments, acks) =
@@ -71,14 +72,14 @@ fn nothing_happens_for_a_while_and_that_is_counted() {
 /// generator late, the drill has no result and is repeated.
 fn measured(args: &[&str]) -> (String, Value) {
     for _ in 0..10 {
-        let (code, printed, result) = told(args);
+        let (code, printed, result) = run_drill(args);
         // Three times a maximum that the host kept low is no overload.
-        let refused = result["repetitions"][0]["hints"][0].as_u64();
-        let mild = args[0] == "overload" && refused.is_some_and(|n| n <= 100);
+        let rejected = result["repetitions"][0]["hints"][0].as_u64();
+        let mild = args[0] == "overload" && rejected.is_some_and(|n| n <= 100);
         let late = printed.contains("the generator was the bottleneck at");
         // A repeat must not hide a missed target.
         if !(matches!(code, Some(0 | 5)) && mild || code == Some(5) && late) {
-            return clean(args, (code, printed, result));
+            return assert_clean(args, (code, printed, result));
         }
     }
     panic!("the machine was busy ten times");
@@ -86,7 +87,7 @@ fn measured(args: &[&str]) -> (String, Value) {
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
-fn an_overload_is_one_of_the_maximum_that_was_found_before() {
+fn an_overload_is_relative_to_the_measured_maximum() {
     let (printed, result) = measured(&["overload", "--quick"]);
     let maximum = result["maximum"]["answered"].as_f64().unwrap();
     assert!(maximum > 0.0 && result["maximum"]["steps"].as_array().unwrap().len() > 3);
@@ -109,10 +110,10 @@ fn an_overload_is_one_of_the_maximum_that_was_found_before() {
 fn the_maximum_is_found_without_and_with_distance() {
     let (printed, result) = measured(&["wan-delay", "--quick", "--waive-timing"]);
     let distance = &result["distance"];
-    let most = |way: &str| distance[way]["answered"].as_f64().unwrap();
+    let most = |case: &str| distance[case]["answered"].as_f64().unwrap();
     assert!(most("near") > 0.0 && most("far") > 0.0, "{printed}");
     // The round trip of twice 5 ms is a lower bound, even on a busy machine.
-    let p50 = |way: &str| distance[way]["steps"][0]["p50_ms"].as_f64();
+    let p50 = |case: &str| distance[case]["steps"][0]["p50_ms"].as_f64();
     assert!(p50("far").is_none_or(|ms| ms > 10.0), "{printed}");
     assert!(distance["relay_dropped"].is_u64() && distance["udp_buffer_errors"].is_u64());
     assert!(distance["far"]["steps"][0]["relay_cores"].is_f64(), "{printed}");
@@ -127,7 +128,7 @@ fn the_maximum_is_found_without_and_with_distance() {
 #[ignore = "a long drill: .ci/run long"]
 fn every_purchase_in_doubt_is_reversed_and_no_site_keeps_card_data() {
     let kinds = ["wal", "zst unpacked", "history", "parquet unpacked", "dump", "export"];
-    let (printed, result) = cards::searched(&["cards", "--quick"], &kinds);
+    let (printed, result) = cards::run_and_search(&["cards", "--quick"], &kinds);
     for goal in ["partial approvals", "overtaken", "reversed by another", "payments not final"] {
         assert_eq!(targets(&result, goal)[0]["met"], true, "{printed}");
     }
@@ -137,7 +138,7 @@ fn every_purchase_in_doubt_is_reversed_and_no_site_keeps_card_data() {
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn a_crash_loses_only_cards_and_barcodes_in_flight() {
-    let (printed, result) = played(&["kill-site", "--quick", "--round-trip=40"]);
+    let (printed, result) = run_passing(&["kill-site", "--quick", "--round-trip=40"]);
     let sales = |name| result["repetitions"][0]["sales"][name].as_u64().unwrap();
     assert!(
         Some(sales("failed") + sales("rejected")) >= result["losses"]["card"]["lost"].as_u64(),
@@ -151,7 +152,7 @@ fn a_crash_loses_only_cards_and_barcodes_in_flight() {
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn every_outcome_after_a_restore_agrees_with_the_providers() {
-    let (code, printed, _) = told(&["restore", "--rate", "10000", "--duration", "20"]);
+    let (code, printed, _) = run_drill(&["restore", "--rate", "10000", "--duration", "20"]);
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("the S3 remote is pruned"), "{printed}");
 }
@@ -159,14 +160,14 @@ fn every_outcome_after_a_restore_agrees_with_the_providers() {
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn racing_tabs_pay_each_link_once_through_a_failover() {
-    let (code, printed, _) = told(&["checkout", "--quick"]);
+    let (code, printed, _) = run_drill(&["checkout", "--quick"]);
     assert_eq!(code, Some(0), "{printed}");
 }
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn captures_voids_and_shares_survive_a_kill_in_each_state() {
-    let (printed, result) = played(&["lifecycle", "--quick"]);
+    let (printed, result) = run_passing(&["lifecycle", "--quick"]);
     for count in ["captures", "voids", "shares"] {
         assert!(result["audit"]["checked"][count].as_u64().unwrap() > 5, "{count}: {printed}");
     }
@@ -176,7 +177,7 @@ fn captures_voids_and_shares_survive_a_kill_in_each_state() {
 #[ignore = "a long drill: .ci/run long"]
 fn a_peak_day_meets_the_goals_of_every_phase() {
     let args = ["peak-day", "--repeat=1"];
-    let (printed, result) = clean(&args, told(&args));
+    let (printed, result) = assert_clean(&args, run_drill(&args));
     let phases = result["repetitions"][0]["peak_day"]["phases"].as_array().unwrap();
     let phase = |name: &str| phases.iter().find(|it| it["name"] == name).unwrap();
     for name in ["flash sale", "configured rate", "slow provider", "quota"] {
@@ -188,8 +189,8 @@ fn a_peak_day_meets_the_goals_of_every_phase() {
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
-fn closes_overtake_old_answers_and_no_money_goes_back_twice() {
-    let (printed, result) = played(&["channel-stragglers", "--quick"]);
+fn closes_overtake_old_responses_and_nothing_is_refunded_twice() {
+    let (printed, result) = run_passing(&["channel-stragglers", "--quick"]);
     assert!(result["audit"]["checked"]["cancels"].as_u64().unwrap() > 50, "{printed}");
 }
 
@@ -211,7 +212,7 @@ print(json.dumps(rows))";
 fn a_site_with_a_damaged_log_is_replaced_under_load_and_all_books_add_up() {
     let dir = tempfile::tempdir().unwrap();
     let kept = dir.path().to_str().unwrap();
-    let (printed, result) = played(&["damaged-middle", "--quick", "--dir", kept]);
+    let (printed, result) = run_passing(&["damaged-middle", "--quick", "--dir", kept]);
     let repetition = &result["repetitions"][0];
     let mark = repetition["marks"][0]["text"].as_str().unwrap();
     assert!(mark.ends_with("damaged log; site 4 takes its place"), "{mark}: {printed}");
@@ -233,7 +234,7 @@ fn a_site_with_a_damaged_log_is_replaced_under_load_and_all_books_add_up() {
         let has_tags = site["tags_unknown"] == 0 && stores.len() == 5;
         assert!(has_tags || site["site"] == "site-4", "{site}: {stores:?}");
     }
-    // The audit misses the lines of a file that is gone.
+    // The audit detects the missing records of a deleted file.
     let within = |dir: PathBuf| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let day = within(data(&sites[0]).join("books/lines")).next().unwrap();
     let file = within(day).find(|file| file.extension().is_some_and(|it| it == "parquet"));
@@ -248,13 +249,16 @@ fn a_site_with_a_damaged_log_is_replaced_under_load_and_all_books_add_up() {
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn a_rolling_restart_under_purchases_is_clean_and_leaves_no_card_data() {
-    cards::searched(&["cards-restart", "--quick", "--round-trip=40"], &["wal", "dump", "export"]);
+    cards::run_and_search(
+        &["cards-restart", "--quick", "--round-trip=40"],
+        &["wal", "dump", "export"],
+    );
 }
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn what_was_done_before_a_drill_is_stopped_is_audited() {
-    let _turn = TURN.lock();
+    let _guard = DRILL_LOCK.lock();
     let deployment = Deployment::init(5);
     let json = deployment.file("drill.json");
     let args = ["drill", "kill-site", "--rate=600", "--duration", "3", "--repeat", "20"];
@@ -262,8 +266,8 @@ fn what_was_done_before_a_drill_is_stopped_is_audited() {
     let ports = format!("--port-base={}", deployment.port_base());
     args.extend([&ports, "--waive-timing"]);
     let mut drill = deployment.start_loadgen("drill.out", &args);
-    drill.says("; payments ");
-    drill.says("audited later");
+    drill.wait_log("; payments ");
+    drill.wait_log("audited later");
     drill.signal("INT");
     let ended = drill.wait(Duration::from_secs(120)).code();
     let printed = drill.printed();
@@ -274,13 +278,13 @@ fn what_was_done_before_a_drill_is_stopped_is_audited() {
     assert!(repetitions >= 2, "{printed}");
     assert_eq!(result["audited"], repetitions, "{printed}");
     assert_eq!(result["audit"]["violation_count"], 0, "{printed}");
-    let told = format!("audited     {repetitions} of {repetitions} repetitions");
-    assert!(printed.contains(&told), "{printed}");
+    let expected = format!("audited     {repetitions} of {repetitions} repetitions");
+    assert!(printed.contains(&expected), "{printed}");
 }
 
 #[test]
 #[ignore = "a long drill: .ci/run long"]
-fn faults_of_a_plan_wait_for_their_place_and_leave_each_other_alone() {
+fn a_plans_faults_wait_for_their_turn_and_do_not_interfere() {
     let dir = tempfile::tempdir().unwrap();
     let plan = dir.path().join("plan.toml");
     let fault = |at: f64, what: &str| format!("[[faults]]\nat = {at}\nhold = 1\nwhat = {what}\n");
@@ -292,7 +296,7 @@ fn faults_of_a_plan_wait_for_their_place_and_leave_each_other_alone() {
     ];
     let text = format!("rate = 300\n[[phases]]\nseconds = 8\n{}", faults.concat());
     std::fs::write(&plan, text).unwrap();
-    let (code, printed, result) = told(&["--plan", plan.to_str().unwrap(), "--waive-timing"]);
+    let (code, printed, result) = run_drill(&["--plan", plan.to_str().unwrap(), "--waive-timing"]);
     assert_eq!(code, Some(0), "{printed}");
     assert!(result["ended"].is_null(), "{printed}");
     assert_eq!(result["audit"]["violation_count"], 0, "{printed}");

@@ -54,9 +54,9 @@ fn assert_paid(deployment: &Deployment, orders: Range<u64>) {
 fn a_pool_grows_while_dns_fails() {
     let deployment = Deployment::init(1);
     let (_faults, (wallet, _)) = (deployment.with_faults(), wallet(&deployment));
-    deployment.names(&[(NAME, "127.0.0.1")]);
+    deployment.set_dns(&[(NAME, "127.0.0.1")]);
     let switch = serve(&deployment, &wallet);
-    deployment.names(&[]);
+    deployment.set_dns(&[]);
     let mut round = 0;
     wait_until("the log names the lookup", || {
         round += 1;
@@ -98,10 +98,10 @@ mod long {
         let deployment = Deployment::init(1);
         let (_faults, (wallet, port)) = (deployment.with_faults(), wallet(&deployment));
         let at_old = old_address(port);
-        deployment.names(&[("delay-ms", "40"), (NAME, "127.0.0.2")]);
+        deployment.set_dns(&[("delay-ms", "40"), (NAME, "127.0.0.2")]);
         let _switch = serve(&deployment, &wallet);
         assert_paid(&deployment, 0..20);
-        deployment.names(&[("delay-ms", "40"), (NAME, "127.0.0.1")]);
+        deployment.set_dns(&[("delay-ms", "40"), (NAME, "127.0.0.1")]);
         // Probes may keep one open.
         wait_until("the pool is idle", || at_old.lock().unwrap().len() <= 1);
         assert_paid(&deployment, 20..40);
@@ -116,7 +116,7 @@ mod long {
     fn a_channel_comes_up_with_lookups_of_4_s() {
         let deployment = Deployment::init(1);
         let (_faults, (wallet, _)) = (deployment.with_faults(), wallet(&deployment));
-        deployment.names(&[("delay-ms", "4000"), (NAME, "127.0.0.1")]);
+        deployment.set_dns(&[("delay-ms", "4000"), (NAME, "127.0.0.1")]);
         let _switch = serve(&deployment, &wallet);
         assert_paid(&deployment, 0..20);
     }

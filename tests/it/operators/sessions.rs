@@ -10,7 +10,7 @@ use tests::http::{self, Response};
 use tests::{Deployment, done, wait_until};
 
 use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_spread};
-use crate::{ask, run};
+use crate::{run, send_one};
 
 /// A browser that has logged in.
 struct Tab {
@@ -21,8 +21,8 @@ struct Tab {
 /// The code of the link that `payswitch admin console` prints at site 1.
 fn code(deployment: &Deployment, name: &str, options: &[&str]) -> String {
     let file = |end| deployment.file(&format!("certs/{name}.{end}")).display().to_string();
-    let words = ["console", "--cert", &file("pem"), "--key", &file("key")];
-    let output = deployment.admin(&[&words[..], options].concat());
+    let args = ["console", "--cert", &file("pem"), "--key", &file("key")];
+    let output = deployment.admin(&[&args[..], options].concat());
     done(&output);
     let link = String::from_utf8(output.stdout).unwrap();
     let start =
@@ -35,15 +35,15 @@ fn log_in(address: &str, code: &str) -> Response {
 }
 
 #[track_caller]
-fn refused(answer: &Response, status: u16, code: &str) {
-    let body = answer.json();
-    assert_eq!((answer.status, body["error"]["code"].as_str()), (status, Some(code)), "{body}");
+fn assert_error(response: &Response, status: u16, code: &str) {
+    let body = response.json();
+    assert_eq!((response.status, body["error"]["code"].as_str()), (status, Some(code)), "{body}");
 }
 
 #[track_caller]
-fn ok(answer: &Response) -> Value {
-    assert_eq!(answer.status, 200, "{answer:?}");
-    answer.json()
+fn ok(response: &Response) -> Value {
+    assert_eq!(response.status, 200, "{response:?}");
+    response.json()
 }
 
 impl Tab {
@@ -98,12 +98,12 @@ fn sessions_at_three_sites() {
 
 fn a_code_works_once_and_at_its_site(deployment: &Deployment) {
     let code = code(deployment, "admin", &["--hours", "2"]);
-    refused(&log_in(&deployment.admin_address(2), &code), 401, "wrong_code");
+    assert_error(&log_in(&deployment.admin_address(2), &code), 401, "wrong_code");
     let session = &ok(&log_in(&deployment.admin_address(1), &code))["session"];
     assert_eq!((&session["name"], &session["role"]), (&json!("admin"), &json!("operator")));
     let at = |key: &str| session[key].as_u64().unwrap();
     assert_eq!(at("ends_ms") - at("begins_ms"), 2 * 3_600_000);
-    refused(&log_in(&deployment.admin_address(1), &code), 401, "wrong_code");
+    assert_error(&log_in(&deployment.admin_address(1), &code), 401, "wrong_code");
     assert_eq!(deployment.admin(&["console", "--hours", "25"]).status.code(), Some(2));
 }
 
@@ -114,9 +114,9 @@ fn a_session_works_at_no_other_cluster(deployment: &Deployment) {
     std::fs::write(other.file("certs/ca.pem"), [read(&other), read(deployment)].concat()).unwrap();
     let _site = other.start_switch();
     wait_until("the other cluster answers", || other.status().is_ok());
-    let answer = Tab::open(deployment, "admin", &[]).at(&other, 1).get("/v1/session");
-    refused(&answer, 401, "bad_session");
-    assert!(answer.body.contains("another cluster"), "{answer:?}");
+    let response = Tab::open(deployment, "admin", &[]).at(&other, 1).get("/v1/session");
+    assert_error(&response, 401, "bad_session");
+    assert!(response.body.contains("another cluster"), "{response:?}");
 }
 
 /// The merchants are led by three different sites.
@@ -149,7 +149,7 @@ fn a_viewer_reads_at_any_site_and_changes_nothing(cluster: &Cluster, merchant: &
             assert_eq!(ok(&tab.get("/v1/session"))["role"], "viewer");
             assert_eq!(ok(&tab.post("/v1/route", &payment))["channels"][0]["number"], 1);
             let request = json!({ "mch": mch, "pay_per_minute": 0 });
-            refused(&tab.post("/v1/limit", &request), 403, "wrong_role");
+            assert_error(&tab.post("/v1/limit", &request), 403, "wrong_role");
         }
     }
 }
@@ -179,7 +179,7 @@ fn a_viewer_sees_no_key_and_no_payer(deployment: &Deployment, merchant: &Merchan
 fn two_operators_decide_and_one_cannot(cluster: &Cluster, merchant: &Merchant) {
     let deployment = &cluster.deployment;
     let order = pay(merchant, "d-1", 900);
-    let state = || ask(deployment, &signed_pay(merchant, &order, 1)).state;
+    let state = || send_one(deployment, &signed_pay(merchant, &order, 1)).state;
     wait_until("it waits for operators", || state() == OrderState::Manual);
     let decision = json!({
         "mch": merchant.id.to_string(), "out_trade_no": "d-1", "success": true, "note": "OPS-8",
@@ -192,8 +192,8 @@ fn two_operators_decide_and_one_cannot(cluster: &Cluster, merchant: &Merchant) {
     let second = Tab::open(deployment, "admin-2", &[]);
     for tab in cluster.sites().map(|site| second.at(deployment, site)) {
         let proposed = ok(&tab.get("/v1/cluster/in-doubt"))["items"][0]["proposed"].take();
-        let told = ["operator", "word", "note"].map(|key| proposed[key].as_str());
-        assert_eq!(told, [Some("admin"), Some(""), Some("")]);
+        let fields = ["operator", "word", "note"].map(|key| proposed[key].as_str());
+        assert_eq!(fields, [Some("admin"), Some(""), Some("")]);
     }
     ok(&second.post("/v1/decide", &decision));
     let reply = run(async { queried(&connect(cluster).await, merchant, "d-1").await });
@@ -213,7 +213,7 @@ fn a_drain_under_load_fails_no_request(cluster: &Cluster, merchants: &[Merchant]
     };
     std::thread::scope(|scope| {
         let operator = scope.spawn(|| {
-            // Site 1 leads shard 0, which records the drain, and is not the site that is asked.
+            // Site 1 leads shard 0, which records the drain, and the request goes to another site.
             for (drained, leads) in [(true, 0), (false, 4)] {
                 goes_on();
                 let plan = ok(&tab.get(&format!("/v1/drain?site=1&drained={drained}")));

@@ -7,7 +7,7 @@ use super::desk::{Desk, story_of};
 use crate::http::order;
 use crate::shop::Shop;
 
-/// As from a version that words its response differently.
+/// Simulates a site of another version, whose response has different wording.
 const REWORD_DECISIONS: &str = "(real => { window.fetch = async (path, options) => {
     const response = await real(path, options);
     return path == '/v1/decide' ? Response.json({ done: 'noted' }, { status: response.status }) : response;
@@ -37,14 +37,14 @@ fn authorisations_are_voided_and_captured(desk: &mut Desk) {
     desk.visit(&story_of("voided"));
     desk.page.click("Void");
     desk.confirm("Void", "The request is accepted.");
-    assert!(shop.takes("voided").body.contains("CLOSED"));
+    assert!(shop.receive("voided").body.contains("CLOSED"));
 
     desk.visit(&story_of("captured"));
     desk.page.click("Capture");
     desk.page.fill("amount", "30");
     desk.page.click("Review");
     desk.confirm("Confirm the capture", "The request is accepted.");
-    let first = shop.takes("captured");
+    let first = shop.receive("captured");
     desk.page.shows("h1", "30.00 CNY Paid");
     desk.page.click("Resend");
     desk.confirm("Resend", "queued for delivery");
@@ -99,5 +99,5 @@ fn evidence_and_rejections_are_translated(desk: &mut Desk) {
     desk.page.fill("note", "T-2");
     desk.page.press("Enter");
     desk.page.shows("dialog", "不能判定为未扣款");
-    desk.expect_refusal("/v1/decide/check", 409);
+    desk.expect_rejection("/v1/decide/check", 409);
 }

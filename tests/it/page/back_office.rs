@@ -7,7 +7,7 @@ use tests::{text, wait_until};
 use super::desk::{Desk, MARKUP, ORDER, story_of};
 use crate::browser::Tab;
 use crate::http::order;
-use crate::shop::{Shop, TAKEN};
+use crate::shop::{ACCEPTED, Shop};
 
 const SHOP: &str = "merchant?mch=shop";
 const CAPTURED: &str = "captured-1";
@@ -36,7 +36,7 @@ fn clerks_and_operators_run_the_back_office_in_the_console() {
     a_complaint_is_refunded_once(&mut desk, &clerks);
     an_old_login_is_renewed_and_shared_by_tabs(&mut desk, &clerks[0]);
     a_disabled_clerk_is_logged_out(&mut desk, &operators[0], &clerks[1]);
-    a_mismatched_confirmation_says_so(&mut desk, &operators);
+    a_mismatched_confirmation_is_reported(&mut desk, &operators);
     a_capture_is_shown_and_its_event_retried(&mut desk);
     a_merchant_is_created_and_its_token_revoked(&mut desk);
     h5_is_switched_off(&mut desk);
@@ -63,7 +63,7 @@ fn a_clerk_is_enrolled(desk: &mut Desk, operators: &[Tab; 2], (name, site): (&st
     desk.page.shows("main", "Public key");
     let key = desk.page.text("#passkey-public code");
     for (operator, outcome) in operators.iter().zip(["Nothing has changed yet.", "role support"]) {
-        desk.page.turn_to(operator);
+        desk.page.switch_to(operator);
         desk.visit("staff");
         desk.page.click("Add a person");
         desk.page.fill("person", name);
@@ -74,7 +74,7 @@ fn a_clerk_is_enrolled(desk: &mut Desk, operators: &[Tab; 2], (name, site): (&st
     }
     desk.page.shows("main", &format!("{name} Support"));
     desk.page.shows("main", "admin-2 Operator Not listed");
-    desk.page.turn_to(&tab);
+    desk.page.switch_to(&tab);
     // The clerk's site may learn of the passkey a moment after the leader.
     wait_until("the passkey logs in", || {
         desk.page.value("document.getElementById('passkey-login')?.click()");
@@ -87,7 +87,7 @@ fn a_clerk_is_enrolled(desk: &mut Desk, operators: &[Tab; 2], (name, site): (&st
 
 fn a_complaint_is_refunded_once(desk: &mut Desk, [first, second]: &[Tab; 2]) {
     for clerk in [second, first] {
-        desk.page.turn_to(clerk);
+        desk.page.switch_to(clerk);
         desk.page.fill("q", ORDER);
         desk.page.press("Enter");
         desk.page.click("Refund");
@@ -110,9 +110,9 @@ fn a_complaint_is_refunded_once(desk: &mut Desk, [first, second]: &[Tab; 2]) {
     desk.page.shows("[aria-label=Details]", "Refunded 103.00 CNY");
     desk.page.shows("[aria-label=Timeline]", "mei");
 
-    desk.page.turn_to(second);
+    desk.page.switch_to(second);
     desk.confirm("Confirm the refund", "This refund was not made");
-    desk.expect_refusal("/v1/refund", 409);
+    desk.expect_rejection("/v1/refund", 409);
     let story = desk.cluster.admin(1, &["--json", "explain", "M000001", ORDER]);
     let story: Value = serde_json::from_str(&story).unwrap();
     let refunds = story["refunds"].as_array().unwrap().iter();
@@ -123,7 +123,7 @@ fn two_operators_record_an_external_refund(desk: &mut Desk, operators: &[Tab; 2]
     for (operator, outcome) in
         operators.iter().zip(["Nothing has changed yet.", "30.00 CNY as refund"])
     {
-        desk.page.turn_to(operator);
+        desk.page.switch_to(operator);
         desk.visit(&story_of(ORDER));
         desk.page.click("Record an external refund");
         desk.page.fill("total", "30");
@@ -140,7 +140,7 @@ fn two_operators_record_an_external_refund(desk: &mut Desk, operators: &[Tab; 2]
 }
 
 fn an_old_login_is_renewed_and_shared_by_tabs(desk: &mut Desk, clerk: &Tab) {
-    desk.page.turn_to(clerk);
+    desk.page.switch_to(clerk);
     desk.page.value(REJECT_AN_OLD_LOGIN);
     desk.page.click("Refund");
     desk.page.fill("amount", "7");
@@ -156,28 +156,28 @@ fn an_old_login_is_renewed_and_shared_by_tabs(desk: &mut Desk, clerk: &Tab) {
     desk.page.open_tab(url.as_str().unwrap());
     desk.page.shows("h1", "1,234.50 CNY");
     desk.page.click("Log out");
-    desk.page.turn_to(clerk);
+    desk.page.switch_to(clerk);
     desk.page.shows("h1", "You have logged out");
     desk.page.until("!document.querySelector('dialog')");
 }
 
 fn a_disabled_clerk_is_logged_out(desk: &mut Desk, operator: &Tab, clerk: &Tab) {
-    desk.page.turn_to(operator);
+    desk.page.switch_to(operator);
     desk.page.click("Disable: lan");
     desk.confirm("Disable", "disabled");
-    desk.page.turn_to(clerk);
+    desk.page.switch_to(clerk);
     desk.visit("staff");
     desk.page.shows(".who", "Log in");
-    desk.expect_refusal("", 401);
-    desk.page.turn_to(operator);
+    desk.expect_rejection("", 401);
+    desk.page.switch_to(operator);
 }
 
-fn a_mismatched_confirmation_says_so(desk: &mut Desk, [first, second]: &[Tab; 2]) {
+fn a_mismatched_confirmation_is_reported(desk: &mut Desk, [first, second]: &[Tab; 2]) {
     for (operator, role, outcome) in [
         (second, "finance", "Nothing has changed yet."),
         (first, "operator", "differs from admin-2"),
     ] {
-        desk.page.turn_to(operator);
+        desk.page.switch_to(operator);
         desk.visit("staff");
         desk.page.click("Add a person");
         desk.page.fill("person", "mei");
@@ -189,7 +189,7 @@ fn a_mismatched_confirmation_says_so(desk: &mut Desk, [first, second]: &[Tab; 2]
 fn a_capture_is_shown_and_its_event_retried(desk: &mut Desk) {
     const EVENTS: &str = "[aria-label='Events to the merchant']";
     let shop = Shop::open();
-    shop.answers("500 Internal Server Error");
+    shop.respond_with("500 Internal Server Error");
     desk.visit("merchant?mch=M000001");
     desk.page.click("Set URL");
     desk.page.fill("url", &shop.url());
@@ -201,14 +201,14 @@ fn a_capture_is_shown_and_its_event_retried(desk: &mut Desk) {
     desk.visit(&story_of(CAPTURED));
     desk.page.shows("h1", "50.00 CNY Authorised");
     let (path, body) = (format!("{CAPTURED}/capture"), r#"{"amount":3000,"currency":"CNY"}"#);
-    wait_until("the capture", || desk.caller.ask("POST", &path, body).json()["state"] == "PAID");
+    wait_until("the capture", || desk.caller.send("POST", &path, body).json()["state"] == "PAID");
     desk.visit(&story_of(CAPTURED));
     desk.page.shows("[aria-label=Capture]", "Capture of 30.00 CNY Succeeded");
     desk.page.shows(EVENTS, "Rejected HTTP 500");
     desk.page.click("Retry now");
-    shop.answers(TAKEN);
+    shop.respond_with(ACCEPTED);
     desk.confirm("Retry now", "queued for delivery");
-    shop.takes(CAPTURED);
+    shop.receive(CAPTURED);
 }
 
 fn a_merchant_is_created_and_its_token_revoked(desk: &mut Desk) {
@@ -287,7 +287,7 @@ fn two_operators_change_an_account(desk: &mut Desk, [_, second]: &[Tab; 2]) {
     desk.confirm("Propose", "Nothing has changed yet.");
     desk.page.shows(ACCOUNTS, "None yet. Proposed by admin:");
     assert!(!desk.page.text(ACCOUNTS).contains("Approve"));
-    desk.page.turn_to(second);
+    desk.page.switch_to(second);
     desk.visit(SHOP);
     desk.page.click("Approve");
     desk.page.shows("dialog", "What will happen");

@@ -1,4 +1,4 @@
-//! Three sites with their console in a browser, and what a person does there again and again.
+//! A fixture of three sites with their console in a browser, and the steps that tests share.
 
 use std::path::PathBuf;
 
@@ -12,9 +12,9 @@ use crate::browser::{Browser, Tab};
 use crate::cluster::wait_spread;
 use crate::http::Caller;
 
-/// Text that must stay text. A note has at most 32 characters.
+/// Markup that the console must show as plain text. A note has at most 32 characters.
 pub(super) const MARKUP: &str = "<img src=x><b id=taken>店</b>";
-/// As long as a number may be, and without a place to break it.
+/// An order ID of the maximum length, at which no line can break.
 pub(super) const ORDER: &str = "WWWWWWWWWWWWWWWWWWWWWWWWWWWWWWW1";
 pub(super) const REFUND: &str = "back-1";
 pub(super) const IN_DOUBT: &str = "in-doubt-1";
@@ -25,7 +25,7 @@ pub(super) struct Desk {
     channel: Process,
     pub(super) caller: Caller,
     downloads: TempDir,
-    _front: Process,
+    _api_server: Process,
 }
 
 pub(super) fn story_of(order: &str) -> String {
@@ -48,33 +48,34 @@ impl Desk {
         let channel = cluster.deployment.channel(&["--plan", plan.to_str().unwrap()]);
         cluster.start();
         wait_spread(&cluster, 1);
-        let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+        let (_api_server, caller) =
+            (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
         let downloads = tempfile::tempdir().unwrap();
         let url = format!("http://{}/", cluster.deployment.address("admin", "listen"));
         let page = Browser::open(program, downloads.path(), &url.replace("127.0.0.1", "localhost"));
-        let desk = Self { page, cluster, channel, caller, downloads, _front };
+        let desk = Self { page, cluster, channel, caller, downloads, _api_server };
         desk.pay(ORDER, "PAID");
         let refund = json!({ "amount": 250, "currency": "CNY", "reason": MARKUP });
         desk.put(&format!("{ORDER}/refunds/{REFUND}"), &refund, "SUCCESS");
         desk
     }
 
-    fn pay(&self, number: &str, state: &str) {
+    fn pay(&self, id: &str, state: &str) {
         let order = json!({
             "amount": 123_450, "currency": "CNY", "method": "WALLET", "scene": "APP",
             "payer_token": "tok_1", "time_expire": now_ms() + 3_600_000,
             "tags": { "store": MARKUP, "till": "=1+1;=2", "subject": "W".repeat(128) },
         });
-        self.put(number, &order, state);
+        self.put(id, &order, state);
     }
 
     pub(super) fn put(&self, path: &str, body: &Value, state: &str) {
         let body = body.to_string();
-        wait_until(state, || self.caller.ask("PUT", path, &body).json()["state"] == state);
+        wait_until(state, || self.caller.send("PUT", path, &body).json()["state"] == state);
     }
 
-    /// The channel names another amount than it was asked for, and is silent from then on: its
-    /// answer to a query would settle the payment.
+    /// The channel reports a wrong amount and then stays silent, because its response to a query
+    /// would make the payment final.
     pub(super) fn leave_a_payment_in_doubt(&self) {
         let plan =
             |faults| self.channel.replan(&self.cluster.deployment.file("channel.plan"), faults);
@@ -103,7 +104,7 @@ impl Desk {
     }
 
     /// Makes a choice about the payment in doubt.
-    pub(super) fn decide(&mut self, button: &str, choice: &str, note: &str, told: &str) {
+    pub(super) fn decide(&mut self, button: &str, choice: &str, note: &str, outcome: &str) {
         self.visit("decide");
         self.page.click(button);
         assert_eq!(self.page.value("document.querySelectorAll('dialog :checked').length"), 0);
@@ -112,18 +113,18 @@ impl Desk {
         self.page.click("Review");
         self.page.shows("dialog", "What will happen");
         self.page.click("Send my decision");
-        self.page.shows("dialog", told);
+        self.page.shows("dialog", outcome);
         self.page.click("Close");
     }
 
-    /// Waits until the page has asked for new figures twice, and so has been drawn again.
+    /// Waits until the page has polled twice, and so has been drawn again.
     pub(super) fn outlast_polling(&mut self) {
         self.page.value("performance.clearResourceTimings()");
-        let asked = "performance.getEntriesByType('resource').map(it => it.name)";
-        self.page.until(&format!("{asked}.filter(it => it.includes('/v1/live')).length >= 2"));
+        let urls = "performance.getEntriesByType('resource').map(it => it.name)";
+        self.page.until(&format!("{urls}.filter(it => it.includes('/v1/live')).length >= 2"));
     }
 
-    /// The content of the download whose name begins so.
+    /// The content of the download whose name begins with `name`.
     pub(super) fn saved(&self, name: &str) -> String {
         let find = || -> Option<PathBuf> {
             let files = std::fs::read_dir(self.downloads.path()).unwrap().flatten();
@@ -135,8 +136,8 @@ impl Desk {
         std::fs::read_to_string(find().unwrap()).unwrap()
     }
 
-    /// Takes the browser's note about a request that was meant to be refused off its errors.
-    pub(super) fn expect_refusal(&mut self, path: &str, status: u16) {
+    /// Removes an expected rejection from the browser's list of errors.
+    pub(super) fn expect_rejection(&mut self, path: &str, status: u16) {
         let (path, status) = (format!("{path}\""), format!("status of {status}"));
         let is_it = |error: &String| error.contains(&path) && error.contains(&status);
         wait_until("the browser notes the refusal", || {

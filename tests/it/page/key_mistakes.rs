@@ -49,14 +49,14 @@ fn an_approved_mistake_fails_the_test_and_shows_on_the_merchants_page() {
     let create = format!("admin merchant create {merchant} --account wechatpay={account}");
     wait_until("the leader has the keys", || deployment.run(&create).status.success());
     done(&deployment.admin_line("policy account-approval on"));
-    let _front = deployment.http_front();
+    let _api_server = deployment.api_server();
     let mut page = Browser::open(tests::browser(), &deployment.file(""), "about:blank");
     let [second, first] = ["admin-2", "admin"].map(|it| page.log_in(&deployment.login_link(it)));
 
     page.visit(&format!("merchant?mch={merchant}"));
     page.shows(ACCOUNTS, "Active");
     propose_in_two_steps(&mut page, deployment);
-    page.turn_to(&second);
+    page.switch_to(&second);
     page.visit("decide");
     page.click("Approve");
     page.shows("dialog", "wxmistyped");
@@ -66,7 +66,7 @@ fn an_approved_mistake_fails_the_test_and_shows_on_the_merchants_page() {
     page.shows("dialog", "enter an `appid` that is bound to this account");
     assert!(changes.contains("API v2 key"), "the first step is kept: {changes}");
 
-    page.turn_to(&first);
+    page.switch_to(&first);
     let (caller, mut number) = (Caller::new(deployment), 0);
     wait_until("the page shows the rejections", || {
         number += 1;

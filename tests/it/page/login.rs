@@ -24,23 +24,23 @@ fn a_failed_login_names_its_cause_and_a_renewed_one_keeps_the_input() {
     fails(&mut page, DISTRUST_THE_CERTIFICATE, "does not trust this site's certificate");
     fails(&mut page, "delete window.PublicKeyCredential", "does not support passkeys");
 
-    for way in ["pasted", "this tab", "another tab"] {
-        submit_with_an_old_login(&mut page, &deployment, way);
+    for variant in ["pasted", "this tab", "another tab"] {
+        submit_with_an_old_login(&mut page, &deployment, variant);
         let link = deployment.login_link("admin");
-        match way {
+        match variant {
             "pasted" => paste(&mut page, &link),
             "this tab" => drop(page.value(&format!("location.href = {link:?}"))),
             _ => {
                 page.open_tab(&link);
                 page.shows(".who", "Log out");
-                page.turn_to(&tab);
+                page.switch_to(&tab);
             }
         }
         page.shows("dialog", "You are logged in again.");
-        assert!(!page.text("main").contains(way));
+        assert!(!page.text("main").contains(variant));
         page.value("document.querySelector('dialog .main').click()");
         page.click("Close");
-        page.shows("main", way);
+        page.shows("main", variant);
     }
     submit_with_an_old_login(&mut page, &deployment, "not a colleague's change");
     paste(&mut page, &deployment.login_link("admin-2"));

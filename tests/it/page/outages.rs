@@ -63,7 +63,7 @@ fn the_headline_names_the_payments_of_an_unreachable_wallet() {
     let deployment = &cluster.deployment;
     deployment.wait_providers();
     deployment.assign("*", &wallet);
-    let (_front, mut page) = (deployment.http_front(), console(deployment));
+    let (_api_server, mut page) = (deployment.api_server(), console(deployment));
     page.shows("h1", "Payments are operational.");
     drop(wallet);
     let (caller, mut sales) = (Caller::new(deployment).impatient(), 0..);

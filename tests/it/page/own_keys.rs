@@ -28,7 +28,7 @@ fn a_merchant_brings_its_own_keys() {
     wait_spread(&cluster, 1);
     let deployment = &cluster.deployment;
     done(&deployment.admin_line("policy account-approval on"));
-    let _front = deployment.http_front();
+    let _api_server = deployment.api_server();
     let mut page = Browser::open(tests::browser(), &deployment.file(""), "about:blank");
     let operators = ["admin-2", "admin"].map(|it| page.log_in(&deployment.login_link(it)));
 
@@ -43,11 +43,11 @@ fn a_merchant_brings_its_own_keys() {
     drop(alipay);
     let _alipay = deployment.start_wallet(Provider::Alipay, "");
     page.shows("main", "Nothing needs a decision");
-    let mut number = 500;
+    let mut index = 500;
     wait_until("a sale with the new key", || {
-        number += 1;
-        let fields = barcode(&Provider::Alipay.barcode(number));
-        caller.pay(&format!("{MERCHANT}/new-{number}"), fields)["state"] == "PAID"
+        index += 1;
+        let fields = barcode(&Provider::Alipay.barcode(index));
+        caller.pay(&format!("{MERCHANT}/new-{index}"), fields)["state"] == "PAID"
     });
 
     wait_until("the audit trail has the keys", || {
@@ -77,9 +77,9 @@ fn configure(deployment: &Deployment, wallets: &[Wallet; 2]) {
     bill.set("from", Day::local(now_ms(), 8 * 60).plus(-3).to_string()).set("clearing_days", 0);
 }
 
-fn sell(caller: &Caller, provider: Provider, number: u64) {
-    let path = format!("{MERCHANT}/{}-{number}", provider.kind());
-    caller.pay(&path, barcode(&provider.barcode(number)));
+fn sell(caller: &Caller, provider: Provider, index: u64) {
+    let path = format!("{MERCHANT}/{}-{index}", provider.kind());
+    caller.pay(&path, barcode(&provider.barcode(index)));
     caller.ends(&path, "PAID");
 }
 
@@ -89,15 +89,15 @@ fn under_load(caller: &Caller, work: impl FnOnce()) {
         let (_running, ended) = channel::<()>();
         scope.spawn(move || {
             let pause = || ended.recv_timeout(Duration::from_millis(600));
-            for number in (1..500).take_while(|_| pause() == Err(RecvTimeoutError::Timeout)) {
-                sell(caller, [Provider::WeChat, Provider::Alipay][number as usize % 2], number);
+            for index in (1..500).take_while(|_| pause() == Err(RecvTimeoutError::Timeout)) {
+                sell(caller, [Provider::WeChat, Provider::Alipay][index as usize % 2], index);
             }
         });
         work();
     });
 }
 
-/// Makes three mistakes on the way. Returns the merchant's token.
+/// Onboards the merchant, with three mistakes. Returns the merchant's token.
 fn onboard(page: &mut Browser, deployment: &Deployment, [wechat, alipay]: &[Wallet; 2]) -> String {
     let file = |name: &str| deployment.file(&format!("channels/{name}"));
     let submit = |page: &mut Browser, outcome: &str| {
@@ -141,7 +141,7 @@ fn onboard(page: &mut Browser, deployment: &Deployment, [wechat, alipay]: &[Wall
 fn rotate(page: &mut Browser, deployment: &Deployment, [second, first]: &[Tab; 2]) {
     let approve = |page: &mut Browser, change: &str, outcome: &str| {
         page.confirm("Save", "A second operator must approve");
-        page.turn_to(second);
+        page.switch_to(second);
         page.visit("decide");
         page.click("Approve");
         page.shows("dialog", change);
@@ -156,7 +156,7 @@ fn rotate(page: &mut Browser, deployment: &Deployment, [second, first]: &[Tab; 2
     );
     approve(page, "PUB_KEY_ID_", "has accepted the new keys");
 
-    page.turn_to(first);
+    page.switch_to(first);
     page.click("Enter keys: Alipay");
     page.attach("alipay.key", &deployment.file("wechatpay/public.key"));
     approve(page, "Application's private key", "The new keys are pending");

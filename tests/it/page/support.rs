@@ -18,7 +18,7 @@ fn support_finds_payments_and_exports_them() {
     refunds_are_shown(&mut desk, &before_refund);
     names_are_searched(&mut desk);
     names_are_typed(&mut desk);
-    clues_are_read(&mut desk);
+    search_text_is_parsed(&mut desk);
     amounts_are_searched(&mut desk);
     the_export_is_readable(&mut desk, &before_refund);
     stores_and_last_digits_are_searched(&mut desk);
@@ -103,7 +103,7 @@ fn names_are_searched(desk: &mut Desk) {
     for (path, size) in [("/v1/merchants/names", 1001), ("/v1/payments/refunded", 1)] {
         let request = format!("it.post('{path}', {{ ids: Array({size}).fill('x') }})");
         assert!(call(desk, "api", &request).as_str().unwrap().starts_with("error: ids: "));
-        desk.expect_refusal(path, 400);
+        desk.expect_rejection(path, 400);
     }
     desk.visit("totals?by=mch");
     desk.page.shows("tbody", CAFE);
@@ -132,7 +132,7 @@ fn names_are_typed(desk: &mut Desk) {
     desk.page.until("location.hash.includes('mch=M000005')");
 }
 
-fn clues_are_read(desk: &mut Desk) {
+fn search_text_is_parsed(desk: &mut Desk) {
     for (text, expected) in [
         ("25.80 at about 14:30", "25.80||14:30|2026-03-10|"),
         ("２５。８０　１４：３０左右", "25.80||14:30|2026-03-10|"),
@@ -176,7 +176,7 @@ fn amounts_are_searched(desk: &mut Desk) {
 
     let capture = r#"{"amount":3300,"currency":"CNY"}"#;
     wait_until("a partial capture is found by what was charged", || {
-        desk.caller.ask("POST", "hold/capture", capture);
+        desk.caller.send("POST", "hold/capture", capture);
         desk.visit("search?q=33.00");
         desk.page.text("tbody").contains("hold")
     });
@@ -192,17 +192,17 @@ fn stores_and_last_digits_are_searched(desk: &mut Desk) {
         body["tags"] = json!({ "store": store, "checkout": "x", "code": "y", "table": "7" });
         desk.put(id, &body, "PAID");
     }
-    let mut line = Value::Null;
+    let mut record = Value::Null;
     wait_until("the payment is in the books", || {
-        line = call(desk, "api", "it.get('/v1/books/lines', { number: 'scanned' })")["lines"][0]
+        record = call(desk, "api", "it.get('/v1/books/lines', { number: 'scanned' })")["lines"][0]
             .clone();
-        line.is_object()
+        record.is_object()
     });
     wait_until("this site has applied both stores, whose shards it may only follow", || {
         call(desk, "api", "it.get('/v1/merchants/stores', { q: '望京' })")[1].is_object()
     });
     let [ours, wallets] = ["transaction_id", "channel_ref"]
-        .map(|name| line[name].as_str().unwrap())
+        .map(|name| record[name].as_str().unwrap())
         .map(|id| &id[id.len() - 4..]);
     for (text, expected) in [
         ("望京".to_owned(), "望京二店 Tea House (M000002)"),

@@ -16,18 +16,18 @@ use crate::run;
 fn support_finance_and_two_operators_do_their_work_in_the_console() {
     let mut desk = Desk::with_a_refunded_payment();
     without_a_session_no_payment_is_shown(&mut desk);
-    let first = a_code_works_once(&mut desk);
-    a_payment_is_found_by_each_of_its_numbers(&mut desk);
+    let first = a_login_code_works_once(&mut desk);
+    a_payment_is_found_by_each_of_its_ids(&mut desk);
     takings_and_a_receipt_are_saved(&mut desk);
     a_rate_is_raised_for_an_hour(&mut desk);
-    a_drained_channel_is_passed_over(&mut desk);
+    a_drained_channel_is_skipped(&mut desk);
     a_drain_under_load_fails_no_request(&mut desk);
     desk.leave_a_payment_in_doubt();
-    every_page_fits_a_telephone_and_a_keyboard(&mut desk);
+    every_page_fits_a_phone_and_works_by_keyboard(&mut desk);
     a_manual_refund_is_to_be_decided_before_it_is_paid(&mut desk);
     a_viewer_has_no_controls(&mut desk);
     two_operators_decide_and_one_alone_cannot(&mut desk, &first);
-    an_ended_session_says_what_to_type(&mut desk);
+    an_expired_session_shows_the_login_command(&mut desk);
     assert_eq!(desk.page.errors, Vec::<String>::new());
 }
 
@@ -42,8 +42,8 @@ fn without_a_session_no_payment_is_shown(desk: &mut Desk) {
     }
 }
 
-/// Returns the tab of the first operator, which stays in front.
-fn a_code_works_once(desk: &mut Desk) -> Tab {
+/// Returns the tab of the first operator, which stays active.
+fn a_login_code_works_once(desk: &mut Desk) -> Tab {
     let link = desk.login_link("admin");
     let first = desk.page.open_tab(&link);
     desk.page.shows(".who", "admin until ");
@@ -52,18 +52,18 @@ fn a_code_works_once(desk: &mut Desk) -> Tab {
     desk.page.open_tab(&link);
     desk.page.shows("main", "This login link does not work.");
     desk.page.shows(".who", "Log in");
-    desk.expect_refusal("/v1/session", 401);
+    desk.expect_rejection("/v1/session", 401);
     // A link that is pasted keeps the view that a colleague sent.
     desk.visit(&story_of(ORDER));
     desk.page.fill("link", &desk.login_link("admin"));
     desk.page.press("Enter");
     desk.page.shows("h1", "1,234.50 CNY Partly refunded");
-    desk.page.turn_to(&first);
+    desk.page.switch_to(&first);
     first
 }
 
-fn a_payment_is_found_by_each_of_its_numbers(desk: &mut Desk) {
-    // The service's numbers are found once they are in the books.
+fn a_payment_is_found_by_each_of_its_ids(desk: &mut Desk) {
+    // The provider's IDs are found once they are in the books.
     desk.page.shows("[aria-label=\"Today's totals\"]", "CNY");
     wait_until("the refund is in the books", || {
         desk.visit("payments");
@@ -75,7 +75,7 @@ fn a_payment_is_found_by_each_of_its_numbers(desk: &mut Desk) {
     let story = done(&desk.cluster.deployment.admin(&["--json", "explain", "M000001", ORDER]));
     let story: Value = serde_json::from_str(&story).unwrap();
     let (charge, refund) = (&story["attempts"][0], &story["refunds"][0]);
-    let numbers = [
+    let ids = [
         &story["out_trade_no"],
         &story["transaction_id"],
         &charge["charge_no"],
@@ -84,13 +84,13 @@ fn a_payment_is_found_by_each_of_its_numbers(desk: &mut Desk) {
         &refund["refund_no"],
         &refund["channel_ref"],
     ];
-    for number in numbers.map(|number| number.as_str().unwrap()) {
+    for id in ids.map(|id| id.as_str().unwrap()) {
         desk.visit("changes");
         desk.page.press("/");
-        desk.page.write(number);
+        desk.page.write(id);
         desk.page.press("Enter");
         desk.page.shows("h1", "1,234.50 CNY Partly refunded");
-        desk.page.shows("main .notice", number);
+        desk.page.shows("main .notice", id);
         desk.page.shows("[aria-label=Details]", ORDER);
     }
     desk.page.shows("[aria-label=Tags]", MARKUP);
@@ -150,14 +150,14 @@ fn a_rate_is_raised_for_an_hour(desk: &mut Desk) {
     assert_eq!(desk.page.value("document.activeElement.value"), "M00");
 }
 
-fn a_drained_channel_is_passed_over(desk: &mut Desk) {
+fn a_drained_channel_is_skipped(desk: &mut Desk) {
     let config = desk.cluster.deployment.config();
     let name = config["channels"][0]["name"].as_str().unwrap();
     desk.visit("routes");
     desk.page.fill("mch", "M000001");
     desk.page.click("Preview route");
     desk.page.shows("#way", &format!("it would go to {name}."));
-    for (verb, effect, way) in [
+    for (verb, effect, route) in [
         ("Drain", "no channel is left", "rejected with CHANNEL_UNAVAILABLE"),
         ("Undrain", "new payments again", "it would go to "),
     ] {
@@ -165,7 +165,7 @@ fn a_drained_channel_is_passed_over(desk: &mut Desk) {
         desk.page.shows("dialog", effect);
         desk.page.click(&format!("{verb} {name}"));
         desk.page.click("Close");
-        desk.page.shows("#way", way);
+        desk.page.shows("#way", route);
     }
     desk.page.click(&format!("Drain {name}"));
     let later = "Math.round(Date.now() / 6e4 + 2880) * 6e4";
@@ -183,8 +183,8 @@ fn a_drained_channel_is_passed_over(desk: &mut Desk) {
 
 fn a_drain_under_load_fails_no_request(desk: &mut Desk) {
     /// Ends the load when the browser's part ends, also by a panic.
-    struct Ends<'a>(&'a AtomicBool);
-    impl Drop for Ends<'_> {
+    struct StopOnDrop<'a>(&'a AtomicBool);
+    impl Drop for StopOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::Relaxed);
         }
@@ -198,9 +198,9 @@ fn a_drain_under_load_fails_no_request(desk: &mut Desk) {
     let load = async {
         let client = connect(cluster).await;
         while !is_over.load(Ordering::Relaxed) {
-            let number = format!("load-{}", rounds.load(Ordering::Relaxed));
+            let order_id = format!("load-{}", rounds.load(Ordering::Relaxed));
             for merchant in &merchants {
-                paid(&client, merchant, &number).await;
+                paid(&client, merchant, &order_id).await;
             }
             rounds.fetch_add(1, Ordering::Relaxed);
         }
@@ -210,7 +210,7 @@ fn a_drain_under_load_fails_no_request(desk: &mut Desk) {
         wait_until("every shard has paid again", || rounds.load(Ordering::Relaxed) >= next);
     };
     std::thread::scope(|scope| {
-        let _ends = Ends(&is_over);
+        let _ends = StopOnDrop(&is_over);
         scope.spawn(|| run(load));
         one_more_round();
         page.click("Drain site 2");
@@ -230,7 +230,7 @@ fn a_drain_under_load_fails_no_request(desk: &mut Desk) {
     });
 }
 
-fn every_page_fits_a_telephone_and_a_keyboard(desk: &mut Desk) {
+fn every_page_fits_a_phone_and_works_by_keyboard(desk: &mut Desk) {
     let (story, in_doubt) = (story_of(ORDER), story_of(IN_DOUBT));
     let views = [
         ("", "Today's totals"),
@@ -301,8 +301,8 @@ fn a_manual_refund_is_to_be_decided_before_it_is_paid(desk: &mut Desk) {
 }
 
 fn two_operators_decide_and_one_alone_cannot(desk: &mut Desk, first: &Tab) {
-    let state = |desk: &Desk| desk.caller.ask("GET", IN_DOUBT, "").json()["state"].take();
-    desk.page.turn_to(first);
+    let state = |desk: &Desk| desk.caller.send("GET", IN_DOUBT, "").json()["state"].take();
+    desk.page.switch_to(first);
     desk.decide("Decide", "The money moved", "OPS-1", "Nothing is decided yet.");
     desk.log_in("admin");
     desk.decide("Change my choice", "The money moved", MARKUP, "Nothing is decided yet.");
@@ -314,7 +314,7 @@ fn two_operators_decide_and_one_alone_cannot(desk: &mut Desk, first: &Tab) {
     let shown = desk.page.text("main");
     assert!(!shown.contains("The money moved") && !shown.contains(MARKUP), "{shown}");
     desk.decide("Decide", "The money moved, and is to be reversed", "OPS-2", "chose otherwise");
-    desk.expect_refusal("/v1/decide", 409);
+    desk.expect_rejection("/v1/decide", 409);
     desk.page.shows("main", &format!("admin chose “The money moved”, with the note “{MARKUP}”"));
     desk.has_no_markup();
     assert_eq!(state(desk), "MANUAL");
@@ -335,7 +335,7 @@ fn two_operators_decide_and_one_alone_cannot(desk: &mut Desk, first: &Tab) {
     desk.has_no_markup();
 }
 
-fn an_ended_session_says_what_to_type(desk: &mut Desk) {
+fn an_expired_session_shows_the_login_command(desk: &mut Desk) {
     desk.page.value("(now => { Date.now = () => now() + 9 * 3600_000; })(Date.now)");
     desk.page.shows("main", "Your session has ended.");
     desk.page.shows("main", "payswitch admin console");

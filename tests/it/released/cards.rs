@@ -7,10 +7,11 @@ use serde_json::Value;
 use tests::{Deployment, Process, done, wait_until};
 
 use super::{
-    first_refunded, in_memory, is_at_newest_level, payments, raise, refund, released, sum, told,
+    first_refunded, in_memory, is_at_newest_level, payments, query_all, raise, refund, released,
+    sum,
 };
-use crate::books::keeping::booked;
-use crate::history::refused;
+use crate::books::durability::wait_booked;
+use crate::history::assert_start_fails;
 
 /// The UTC day on which the data was made.
 const DAY: &str = "2026-12-28";
@@ -46,7 +47,7 @@ fn file_lines(deployment: &Deployment, name: &str) -> Vec<Value> {
 }
 
 fn exported(deployment: &Deployment, filter: &[&str]) -> Vec<Value> {
-    booked(deployment, 1);
+    wait_booked(deployment, 1);
     let args = [&["export", "--format=jsonl"], filter].concat();
     json_lines(&done(&deployment.configured(1, "books", &args)))
 }
@@ -79,13 +80,13 @@ fn released_books_and_card_payments_are_opened_whole_raised_and_refunded_from() 
     assert!(in_memory(&deployment) < 150, "most are only in the history");
     assert_books_are_whole(&deployment);
 
-    // The open purchases keep their trace numbers through the rise and a crash.
+    // The open purchases keep their trace numbers through the level change and a crash.
     raise(&deployment);
     wait_until("every shard has followed", || is_at_newest_level(&deployment));
     switch.kill();
     let (_acquirer, switch) = (acquirer(&deployment), deployment.serve());
     wait_until("the open purchases are reversed", || sum(&deployment, "open") == 0);
-    let mut before = told(&deployment, &old);
+    let mut before = query_all(&deployment, &old);
     assert_eq!(before.values().filter(|(state, _)| *state == OrderState::Paid).count(), 328);
     let (_, refunded) = before.get_mut(&format!("{} {}", oldest.0, oldest.1)).unwrap();
     *refunded += 1;
@@ -99,7 +100,7 @@ fn released_books_and_card_payments_are_opened_whole_raised_and_refunded_from() 
     assert_eq!(count("reversed") + 1, new.len(), "{new:?}");
 
     let _switch = deployment.serve();
-    assert_eq!(told(&deployment, &old), before);
+    assert_eq!(query_all(&deployment, &old), before);
     assert_books_are_whole(&deployment);
     assert_eq!(exported(&deployment, &["--out-refund-no=after-the-rise"]).len(), 1);
     // The books have resumed from the release's state: a backfill would lack blocks and tags.
@@ -117,11 +118,11 @@ fn a_released_history_with_older_keys_is_damaged() {
         ["data/site-1/history", "whole", "empty"].map(|dir| deployment.file(dir));
     // A start without a history leaves an empty one.
     fs::rename(&history, &whole).unwrap();
-    refused(&deployment, "lacks final payments");
+    assert_start_fails(&deployment, "lacks final payments");
     fs::rename(&history, &empty).unwrap();
     fs::rename(whole, &history).unwrap();
     let keys = history.join("store/keyspaces/3");
     fs::remove_dir_all(&keys).unwrap();
     fs::rename(empty.join("store/keyspaces/3"), keys).unwrap();
-    refused(&deployment, "its keys are older than the rest");
+    assert_start_fails(&deployment, "its keys are older than the rest");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use switch::engine::Level;
 use tests::{Process, done, text, wait_until};
 
-use super::restore::{admin, moved, refund, saved};
+use super::restore::{admin, ledger_totals, refund, saved};
 use super::shops::{World, assert_includes};
 
 fn world() -> World {
@@ -48,7 +48,7 @@ fn continue_the_restore(world: &World) {
     let [_, late] = world.shops();
     assert_eq!(late.outcome("POST", "lost-link/close", ""), "IDEMPOTENCY_CONFLICT");
     assert_eq!(refund(&late, "lost-dismissed/refunds/new", 50), "SUCCESS");
-    assert_eq!(moved(world), [5_000, 250]);
+    assert_eq!(ledger_totals(world), [5_000, 250]);
 }
 
 #[test]

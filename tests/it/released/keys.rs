@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use switch::engine::Level;
 use tests::{done, text, wait_for, wait_until};
 
-use super::restore::{moved, refund, saved};
+use super::restore::{ledger_totals, refund, saved};
 use super::sets::{drop_checkpoints, total};
 use super::shops::{World, assert_includes};
 
@@ -52,7 +52,10 @@ fn trade_at_wechat(world: &World) {
         assert_eq!(refund(&shop, "lost/refunds/new", 50), "SUCCESS");
     }
     let at_partner = json!({ "state": "SUCCESS", "mchid": world.read("saved/partner") });
-    assert_eq!((moved(world), total(world, "wechatpay", &at_partner)), ([5_000, 100], 2_000));
+    assert_eq!(
+        (ledger_totals(world), total(world, "wechatpay", &at_partner)),
+        ([5_000, 100], 2_000)
+    );
 }
 
 fn trade_at_alipay(world: &World) {

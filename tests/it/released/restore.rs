@@ -41,7 +41,7 @@ fn assert_link(shop: &Shop<'_>, id: &str, expected: &Value) {
 }
 
 /// What the wallet has charged and refunded.
-pub(super) fn moved(world: &World) -> [i64; 2] {
+pub(super) fn ledger_totals(world: &World) -> [i64; 2] {
     let ledger = world.read("data/channel/wechatpay.jsonl");
     ["charge", "refund"].map(|did| {
         let entries = ledger.lines().filter_map(|line| line.parse::<Value>().ok());
@@ -80,7 +80,7 @@ fn refund_the_rest(world: &World) {
 
 /// The merchant retries what the restore has lost, which must move no money.
 fn retry_the_lost(world: &World) {
-    let ([_, late], before) = (world.shops(), moved(world));
+    let ([_, late], before) = (world.shops(), ledger_totals(world));
     let expire = late.query("links/late/paid-link")["time_expire"].take();
     let order = json!({
         "amount": 1_000, "currency": "CNY", "method": "QR_CODE", "scene": "WEB",
@@ -90,7 +90,7 @@ fn retry_the_lost(world: &World) {
         assert_eq!(late.outcome("PUT", id, &order.to_string()), "PAID", "{id}");
     }
     assert_eq!(refund(&late, "lost-listed/refunds/lost", 100), "SUCCESS");
-    assert_eq!((before, moved(world)), ([6_000, 300], before));
+    assert_eq!((before, ledger_totals(world)), ([6_000, 300], before));
 }
 
 /// Finishes the native channel, which has lost nothing, and then the wallet.
@@ -125,7 +125,7 @@ fn released_links_stores_external_refunds_and_staff_work_before_and_after_the_le
             world.visit(&tally, "").json()["tally"]["totals"][0]["net"] == net
         });
     }
-    assert_eq!(moved(&world), [8_000, 1_100]);
+    assert_eq!(ledger_totals(&world), [8_000, 1_100]);
     world.assert_totals(0, 2 * (NET - 400 + 1_000) + LOST_NET);
     let export = done(&world.payswitch("books export --from yesterday --format jsonl"));
     assert_eq!(["\"PROVIDER\"", "\"CHARGEBACK\""].map(|it| export.matches(it).count()), [2, 2]);
@@ -135,8 +135,11 @@ fn released_links_stores_external_refunds_and_staff_work_before_and_after_the_le
     let verified = done(&world.payswitch("backup verify offsite --scratch ."));
     assert!(verified.starts_with("backup 2 ") && verified.contains(": 16 payments"), "{verified}");
     let before = fs::read_dir(world.deployment.file("offsite/manifests")).unwrap().count();
-    let refused = world.payswitch("backup prune --keep-days 0 --scratch . --ship ./ship");
-    assert!(text(&refused).contains("listing by ./ship failed"), "it can only upload: {refused:?}");
+    let rejected = world.payswitch("backup prune --keep-days 0 --scratch . --ship ./ship");
+    assert!(
+        text(&rejected).contains("listing by ./ship failed"),
+        "it can only upload: {rejected:?}"
+    );
     assert_eq!(fs::read_dir(world.deployment.file("offsite/manifests")).unwrap().count(), before);
 }
 

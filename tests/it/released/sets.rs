@@ -9,7 +9,7 @@ use switch::engine::Level;
 use tests::{Process, done, wait_until};
 
 use super::records;
-use super::restore::{admin, moved, refund, saved};
+use super::restore::{admin, ledger_totals, refund, saved};
 use super::shops::{World, assert_includes};
 
 fn world() -> World {
@@ -101,7 +101,7 @@ fn trade(world: &World) {
     let at_partner = ["charge", "refund"].map(|did| {
         total(world, "wechatpay", &json!({ "did": did, "state": "SUCCESS", "mchid": partner }))
     });
-    assert_eq!((moved(world), at_partner), ([5_000, 307], [2_000, 157]));
+    assert_eq!((ledger_totals(world), at_partner), ([5_000, 307], [2_000, 157]));
     let approved = json!({ "did": "approved", "terminal": "SHOP2/T2" });
     assert_eq!(total(world, "iso8583", &approved), 5_000 + 300);
 }
@@ -134,8 +134,9 @@ fn released_sets_windows_and_bills_continue_from_their_log() {
     let world = world();
     drop_checkpoints(&world);
     // The recovery's lost period begins with the last request before it.
-    let [shut, loss] = ["shut", "restore"].map(|kind| records(&world.deployment, kind).remove(0));
-    let from_ms = shut["at_us"].as_u64().unwrap() / 1_000;
+    let [tombstone, loss] =
+        ["shut", "restore"].map(|kind| records(&world.deployment, kind).remove(0));
+    let from_ms = tombstone["at_us"].as_u64().unwrap() / 1_000;
     assert_includes(&loss, &json!({ "step": "unlisted", "lost_from_ms": from_ms }));
     let _site = raise_and_trade(&world);
 }

@@ -24,7 +24,7 @@ pub(super) struct World {
     pub(super) config: &'static str,
     ahead_s: i64,
     /// The archive's ports begin with these digits.
-    hundred: u16,
+    port_prefix: u16,
 }
 
 impl World {
@@ -33,12 +33,17 @@ impl World {
     }
 
     /// Starts the providers of an archive, ten minutes after it was made.
-    pub(super) fn unpack(archive: &str, hundred: u16) -> Self {
+    pub(super) fn unpack(archive: &str, port_prefix: u16) -> Self {
         let deployment = Deployment::init(1);
         let faults = deployment.with_faults();
         unpack(archive, &deployment.file(""));
-        let mut world =
-            Self { providers: Vec::new(), deployment, config: "site-1.toml", ahead_s: 0, hundred };
+        let mut world = Self {
+            providers: Vec::new(),
+            deployment,
+            config: "site-1.toml",
+            ahead_s: 0,
+            port_prefix,
+        };
         let made_s: i64 = world.read("saved/time").parse().unwrap();
         world.ahead_s = made_s + 600 - (now_ms() / 1_000).cast_signed();
         faults.step_clock(world.ahead_s).unwrap();
@@ -53,14 +58,14 @@ impl World {
         let line = format!("channel --config {name}.toml {options}");
         let output = self.deployment.file(&format!("{name}.out"));
         let provider = Process::start(name, self.command("loadgen", &line), &output);
-        provider.says("ready");
+        provider.wait_log("ready");
         self.providers.push(provider);
     }
 
     /// A file of the archive, with its addresses moved to the deployment's ports.
     pub(super) fn read(&self, name: &str) -> String {
         let content = fs::read_to_string(self.deployment.file(name)).unwrap();
-        let old = format!("127.0.0.1:{}", self.hundred);
+        let old = format!("127.0.0.1:{}", self.port_prefix);
         let mut parts = content.trim().split(&old);
         let start = parts.next().unwrap().to_owned();
         parts.fold(start, |text, part| {
@@ -170,7 +175,7 @@ impl World {
     }
 }
 
-/// Later versions may add fields.
+/// Asserts that `new` contains all of `old`. Later versions may add fields.
 pub(super) fn assert_includes(new: &Value, old: &Value) {
     fn includes(new: &Value, old: &Value) -> bool {
         match (new, old) {
@@ -232,7 +237,8 @@ impl Shop<'_> {
         response["code"].as_str().or(response["state"].as_str()).unwrap().to_owned()
     }
 
-    /// Captures and refunds the authorisation `n`, shares the payment `n`, and pays by code.
+    /// Captures and refunds the authorisation `n`, shares the payment `n`, and pays a collection
+    /// code.
     fn trade(&self, n: u8) {
         let capture = |n: u8| {
             self.outcome("POST", &format!("held-{n}/capture"), r#"{"amount":700,"currency":"CNY"}"#)
@@ -300,7 +306,7 @@ fn released_shops_work_before_and_after_the_level_rises() {
     use_all(2);
     world.assert_totals(2 * 400, 2 * (OLD_NET + 2 * (TRADE_NET + 1_000)));
 
-    // The release's backup directory continues across the rise.
+    // The release's backup directory continues across the level change.
     done(&world.payswitch("backup backups"));
     let verified = done(&world.payswitch("backup verify backups --scratch ."));
     assert!(verified.contains("is intact: 22 payments"), "{verified}");

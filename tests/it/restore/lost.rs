@@ -1,4 +1,4 @@
-//! What shops are told about payments that were made after the last backup.
+//! The responses that shops get about payments that were made after the last backup.
 //!
 //! Site and providers share a clock, which the tests advance to skip the waits.
 
@@ -58,9 +58,9 @@ impl World {
             channel.set("first_query_after_ms", 200).set("query_plan_ms", [200]);
             channel.set("payer_plan_ms", [200]).set("refund_plan_ms", [200]);
         }
-        let numbers = |first: u16| Vec::from_iter((first..).step_by(2).take(providers.len()));
-        deployment.route(["QR_CODE"], numbers(2)).set("any_wallet", true);
-        deployment.route(["MICROPAY"], numbers(3));
+        let channel_ids = |first: u16| Vec::from_iter((first..).step_by(2).take(providers.len()));
+        deployment.route(["QR_CODE"], channel_ids(2)).set("any_wallet", true);
+        deployment.route(["MICROPAY"], channel_ids(3));
         deployment.receive_callbacks();
         // During a restore the site takes no payments, so `serve` must not wait for that.
         deployment.without_channel();
@@ -87,7 +87,7 @@ impl World {
         done(&self.run(&format!("admin {line}")))
     }
 
-    /// Starts the site so many minutes after noon.
+    /// Starts the site this many minutes after noon.
     fn start_at(&mut self, minute: u64) {
         self.site = None;
         self.deployment.set_time(self.noon_ms + minute * MINUTE_MS);
@@ -104,17 +104,18 @@ impl World {
     /// Repeats a request until it has an error or a state that lasts, and returns that.
     fn outcome(&self, method: &str, path: &str, body: &str) -> String {
         wait_for(&format!("{method} {path}"), || {
-            let response = self.caller.ask_with(method, path, &[("Prefer", "wait=1")], body).json();
-            let word = response["code"].as_str().or(response["state"].as_str()).unwrap();
+            let response =
+                self.caller.send_with(method, path, &[("Prefer", "wait=1")], body).json();
+            let outcome = response["code"].as_str().or(response["state"].as_str()).unwrap();
             let lasts = !["PROCESSING", "WAIT_PAYER", "ORDER_NOT_FINAL", "RATE_LIMITED"]
-                .contains(&word)
-                && (word != UNAVAILABLE || !self.retries.get());
-            lasts.then(|| word.to_owned())
+                .contains(&outcome)
+                && (outcome != UNAVAILABLE || !self.retries.get());
+            lasts.then(|| outcome.to_owned())
         })
     }
 
     /// Runs requests that are expected to get [`UNAVAILABLE`].
-    fn once<T>(&self, requests: impl FnOnce() -> T) -> T {
+    fn without_retries<T>(&self, requests: impl FnOnce() -> T) -> T {
         self.retries.set(false);
         let outcomes = requests();
         self.retries.set(true);
@@ -149,7 +150,7 @@ impl World {
     }
 
     /// What a provider has charged and refunded.
-    fn moved(&self, provider: Provider) -> [i64; 2] {
+    fn ledger_totals(&self, provider: Provider) -> [i64; 2] {
         let ledger = self.wallet(provider).ledger();
         ["charge", "refund"].map(|did| {
             let entries = ledger.lines().filter_map(|line| line.parse::<Value>().ok());
@@ -190,32 +191,32 @@ impl World {
 fn a_lost_payment_is_never_reported_as_unpaid() {
     let mut world = World::new(&[WECHAT, ALIPAY]);
     done(&world.run("backup backups"));
-    let ways = [("qr", None), ("code", Some(ALIPAY))];
-    for (way, barcode) in ways {
+    let methods = [("qr", None), ("code", Some(ALIPAY))];
+    for (kind, barcode) in methods {
         for name in ["query", "close", "reverse", "late", "unclaimed"] {
-            assert_eq!(world.pay(&format!("{name}-{way}"), barcode), "PAID");
+            assert_eq!(world.pay(&format!("{name}-{kind}"), barcode), "PAID");
         }
     }
     world.restore();
     world.admin("channel release --keep-held");
-    for (way, barcode) in ways {
+    for (kind, barcode) in methods {
         let outcomes = [
-            world.outcome("GET", &format!("query-{way}"), ""),
-            world.outcome("POST", &format!("close-{way}/close"), ""),
-            world.outcome("POST", &format!("reverse-{way}/reverse"), ""),
-            world.pay(&format!("late-{way}"), barcode),
+            world.outcome("GET", &format!("query-{kind}"), ""),
+            world.outcome("POST", &format!("close-{kind}/close"), ""),
+            world.outcome("POST", &format!("reverse-{kind}/reverse"), ""),
+            world.pay(&format!("late-{kind}"), barcode),
         ];
-        assert_eq!(outcomes, ["PAID", "ORDER_PAID", "PAID", "PAID"], "{way}");
+        assert_eq!(outcomes, ["PAID", "ORDER_PAID", "PAID", "PAID"], "{kind}");
     }
     assert_eq!(world.outcome("GET", "never", ""), "ORDER_NOT_FOUND");
     for (provider, order) in [(WECHAT, "unclaimed-qr"), (ALIPAY, "Order unclaimed-code")] {
-        wait_until("the reversal is paid", || world.moved(provider) == [5_000, 1_000]);
+        wait_until("the reversal is paid", || world.ledger_totals(provider) == [5_000, 1_000]);
         let report = world.reconcile(provider, "");
         assert!(report.contains(&format!("a charge of 10.00 CNY for \"{order}\"")), "{report}");
     }
     drop(world.wallets.pop());
     assert_eq!(
-        world.once(|| world.outcome("POST", "unclaimed-code/close", "")),
+        world.without_retries(|| world.outcome("POST", "unclaimed-code/close", "")),
         UNAVAILABLE,
         "Alipay is down"
     );
@@ -236,8 +237,8 @@ fn retries_at_unionpay_wait_for_the_import_and_move_no_money() {
     assert!(undrained.contains("restore finish 3"), "{undrained}");
     let released = text(&world.deployment.run_on_terminal("admin channel release", "\n"));
     assert!(released.contains("no channel was released"), "{released}");
-    assert_eq!(world.once(|| requests(&world)), [UNAVAILABLE; 3]);
-    assert_eq!(world.once(|| world.outcome("POST", "code/close", "")), UNAVAILABLE);
+    assert_eq!(world.without_retries(|| requests(&world)), [UNAVAILABLE; 3]);
+    assert_eq!(world.without_retries(|| world.outcome("POST", "code/close", "")), UNAVAILABLE);
     assert_eq!(world.pay("wallet", Some(WECHAT)), "PAID", "UnionPay cannot have taken it");
     assert!(!world.run("admin restore finish 3").status.success(), "nothing is imported");
 
@@ -263,12 +264,12 @@ fn retries_at_unionpay_wait_for_the_import_and_move_no_money() {
     for shown in [world.admin("in-doubt"), world.admin("explain M000001 code")] {
         assert!(shown.contains("no query can confirm") && !shown.contains("in time"), "{shown}");
     }
-    assert_eq!([UNIONPAY, WECHAT].map(|it| world.moved(it)), [[3_000, 300], [1_000, 0]]);
+    assert_eq!([UNIONPAY, WECHAT].map(|it| world.ledger_totals(it)), [[3_000, 300], [1_000, 0]]);
     for second in ["", "--cert certs/admin-2.pem --key certs/admin-2.key"] {
         world.admin(&format!("decide M000001 code --moved --note billed {second}"));
     }
     assert_eq!(world.refund("code/refunds/r-1"), "SUCCESS");
-    assert_eq!(world.moved(UNIONPAY), [3_000, 600]);
+    assert_eq!(world.ledger_totals(UNIONPAY), [3_000, 600]);
 }
 
 #[test]
@@ -290,7 +291,11 @@ fn no_request_moves_money_until_operators_resume() {
     let own = std::mem::replace(&mut world.caller, revoked);
     let reversal = || world.outcome("POST", "old/reverse", "");
     assert_eq!(
-        world.once(|| [world.refund("old/refunds/r-1"), reversal(), world.pay("new", None)]),
+        world.without_retries(|| [
+            world.refund("old/refunds/r-1"),
+            reversal(),
+            world.pay("new", None)
+        ]),
         [UNAVAILABLE; 3]
     );
     assert!(!world.run(&by_staff("again")).status.success());
@@ -306,7 +311,7 @@ fn no_request_moves_money_until_operators_resume() {
     assert!(!world.run(&by_staff("again")).status.success(), "the lost refunds are not imported");
     world.caller = own;
     assert_eq!(world.pay("new", None), "PAID");
-    assert_eq!(world.moved(WECHAT), [2_000, 300]);
+    assert_eq!(world.ledger_totals(WECHAT), [2_000, 300]);
 }
 
 #[test]
@@ -334,9 +339,9 @@ fn a_forced_quorum_with_a_hold_adopts_what_it_lost_and_passes_the_audit() {
     };
     assert_eq!(lost_from_ms("open"), lost_from_ms("unlisted"), "the window covers both runs");
     world.start_at(20);
-    assert_eq!(world.once(|| world.pay("new", None)), UNAVAILABLE);
+    assert_eq!(world.without_retries(|| world.pay("new", None)), UNAVAILABLE);
     world.admin("restore resume");
     assert_eq!(requests(&world), ["PAID", "PAID", "SUCCESS"]);
     assert_eq!(world.pay("new", None), "PAID");
-    world.deployment.assert_audit_says("log: paid 3000 ");
+    world.deployment.assert_audit("log: paid 3000 ");
 }

@@ -1,5 +1,5 @@
 //! The switch where WeChat Pay is strict or in trouble: partners, appids, addresses, keys, refunds
-//! and failed code payments.
+//! and failed barcode payments.
 
 use std::net::TcpStream;
 
@@ -10,7 +10,7 @@ use tests::{Process, Provider, done, wait_until};
 use crate::orders::World;
 
 impl World {
-    /// Starts the service anew with a second address, which it returns, and names both to the site.
+    /// Restarts the simulator with a second address, which it returns, and configures both.
     fn with_two_addresses(self, plan: &str) -> (Self, String) {
         let Self { wallet, caller, deployment } = self;
         let second = deployment.local(55);
@@ -21,18 +21,19 @@ impl World {
         (Self { wallet, caller, deployment }, second)
     }
 
-    /// Starts a site with code payments beside the orders. Refunds are queried and repeated soon.
+    /// Starts a site with barcode payments beside the orders. Refunds are queried and repeated
+    /// soon.
     fn serve_till(&self) -> Process {
         self.deployment.connect(&self.wallet, "code").set("refund_plan_ms", [500]);
         self.deployment.route(["MICROPAY"], [3]);
         self.serve()
     }
 
-    /// A code payment, which must end in this state.
+    /// Makes a barcode payment, which must end in this state.
     #[track_caller]
     fn scan(&self, no: &str, state: &str) -> Value {
-        let told = self.caller.pay(no, barcode("134567890123456789"));
-        assert!(told["state"].is_string(), "{told}");
+        let response = self.caller.pay(no, barcode("134567890123456789"));
+        assert!(response["state"].is_string(), "{response}");
         self.caller.ends(no, state)
     }
 
@@ -43,11 +44,11 @@ impl World {
 
     fn refund(&self, path: &str, amount: u32) {
         let refund = json!({"amount": amount, "currency": "CNY", "reason": "cold"});
-        let told = self.caller.impatient().put(path, &refund);
-        assert!(told["state"].is_string(), "{told}");
+        let response = self.caller.impatient().put(path, &refund);
+        assert!(response["state"].is_string(), "{response}");
     }
 
-    /// The lines of the service's ledger.
+    /// The lines of the provider's ledger.
     fn entries(&self) -> Vec<Value> {
         self.wallet.ledger().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
@@ -84,7 +85,7 @@ fn an_app_a_page_and_a_mini_program_each_pay_with_their_own_appid() {
         let data = shown["offer"]["data"].as_str().unwrap_or_else(|| panic!("{no}: {shown}"));
         serde_json::from_str::<Value>(data).unwrap()[name].clone()
     };
-    // The service knows whose an openid is by its end.
+    // The simulator derives an openid's application from its suffix.
     let page =
         |appid| json!({"method": "WALLET", "scene": "WEB", "payer_token": format!("o{appid}")});
     let tagged = |mut fields: Value, appid| {
@@ -100,7 +101,7 @@ fn an_app_a_page_and_a_mini_program_each_pay_with_their_own_appid() {
 }
 
 #[test]
-fn orders_go_round_an_address_that_fails() {
+fn orders_avoid_an_address_that_fails() {
     let (world, second) =
         World::start("").with_two_addresses("--payer-after=1s\n--payer-never=100%\n");
     let _switch = world.serve();
@@ -119,9 +120,9 @@ fn orders_go_round_an_address_that_fails() {
 }
 
 #[test]
-fn notices_count_under_both_keys_while_a_merchant_changes() {
+fn callbacks_count_under_both_keys_while_a_merchant_migrates() {
     let world = World::start("--notice-by-certificate=100%\n");
-    // Only a notice can tell that an order is paid.
+    // Only a callback can report that an order is paid.
     world.deployment.set("channels[1].payer_plan_ms", [3_600_000]);
     let _switch = world.serve_till();
     world.shown("certificate");
@@ -132,7 +133,7 @@ fn notices_count_under_both_keys_while_a_merchant_changes() {
 }
 
 #[test]
-fn a_refund_that_is_turned_away_is_repeated_and_an_abnormal_one_waits_for_people() {
+fn a_temporarily_rejected_refund_is_retried_and_an_abnormal_one_waits_for_operators() {
     // An order's refunds must be two seconds apart.
     let world = World::start("--refund-not-ready=2s\n--refund-unfunded=1s\n--time-lapse=30\n");
     let _switch = world.serve_till();
@@ -155,14 +156,14 @@ fn a_refund_that_is_turned_away_is_repeated_and_an_abnormal_one_waits_for_people
 }
 
 #[test]
-fn a_failed_code_payment_is_reversed_once_and_a_limited_one_leaves_no_doubt() {
+fn a_failed_barcode_payment_is_reversed_once_and_a_rate_limited_one_leaves_no_doubt() {
     let world = World::start("--payer-after=500ms\n--decline=100%\n");
     let _switch = world.serve_till();
     assert_eq!(world.scan("declined", "FAILED")["reason"], "CHANNEL_DECLINED");
     let states: Vec<Value> = world.entries().iter().map(|entry| entry["state"].clone()).collect();
     assert_eq!(states, ["USERPAYING", "PAYERROR", "REVOKED"]);
 
-    // Half of them get RATELIMIT_EXCEEDED. One in doubt could not end, for no query is answered.
+    // Half of them get RATELIMIT_EXCEEDED. One in doubt would never end, since no query succeeds.
     world.wallet.replan("--rate-limit=0\n");
     for n in 0..8 {
         // The site soon takes this for a quota, and rejects some.
@@ -172,6 +173,6 @@ fn a_failed_code_payment_is_reversed_once_and_a_limited_one_leaves_no_doubt() {
         world.caller.ends(&id, "FAILED");
     }
     assert!(world.wallet.process.stop().success());
-    let told = world.deployment.read("wechatpay.out");
-    assert!(told.contains("reversed within 15 s 0") && told.contains("a reversal: 0"), "{told}");
+    let log = world.deployment.read("wechatpay.out");
+    assert!(log.contains("reversed within 15 s 0") && log.contains("a reversal: 0"), "{log}");
 }

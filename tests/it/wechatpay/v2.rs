@@ -48,10 +48,10 @@ impl Shop {
 
     /// Starts a payment, and returns its order ID.
     #[track_caller]
-    fn scan(&self, number: u64) -> String {
+    fn scan(&self, index: u64) -> String {
         let tags = json!({ "tags": { "store": "望京店", "subject": "茶 <&> ]]> 🍵" } });
-        let fields = with(barcode(&Provider::WeChat.barcode(number)), tags);
-        let id = format!("till-{number}");
+        let fields = with(barcode(&Provider::WeChat.barcode(index)), tags);
+        let id = format!("till-{index}");
         wait_until("it is accepted", || {
             self.caller.impatient().pay(&id, fields.clone())["state"].is_string()
         });
@@ -81,12 +81,12 @@ fn a_merchant_and_a_partner_charge_over_v2_and_refund_over_v3() {
     let malformed = shop.caller.pay("short", barcode("1345"));
     assert_eq!(malformed["state"], Value::Null, "{malformed}");
     let plans = ["", "--heard-twice=100%", "--payer-after=500ms", "--system-error=100%"];
-    for (number, plan) in (0..).zip(plans) {
-        if number == 2 {
+    for (index, plan) in (0..).zip(plans) {
+        if index == 2 {
             shop.use_partner();
         }
         shop.wallet.replan(plan);
-        let id = shop.scan(number);
+        let id = shop.scan(index);
         assert_eq!(shop.caller.ends(&id, "PAID")["channel_ref"].as_str().unwrap().len(), 28);
         shop.caller.refund(&format!("{id}/refunds/r"), 250);
         shop.caller.ends(&format!("{id}/refunds/r"), "SUCCESS");
@@ -97,7 +97,7 @@ fn a_merchant_and_a_partner_charge_over_v2_and_refund_over_v3() {
 
     let stranger = format!("{}/1234567890", shop.wallet.partner()[0]);
     done(&shop.deployment.admin(&["account", "M000001", "wechatpay", &stranger]));
-    (10..13).for_each(|number| drop(shop.scan(number)));
+    (10..13).for_each(|index| drop(shop.scan(index)));
     wait_until("an alarm names the sub-merchant", || {
         shop.deployment.alarm("AccountOut").is_some_and(|it| it.to_string().contains(&stranger))
     });
@@ -108,10 +108,10 @@ fn the_message_life_sets_the_expiry_and_cannot_be_lowered() {
     let shop = Shop::new("--v2=long-expiry");
     shop.deployment.set("channels[1].max_msg_life_ms", 119_999);
     assert_fails(&shop.deployment.check(1), 2, "allowed: 120000 to");
-    for (life_ms, number, state) in [(120_000, 1, "FAILED"), (360_000, 2, "PAID")] {
+    for (life_ms, index, state) in [(120_000, 1, "FAILED"), (360_000, 2, "PAID")] {
         shop.deployment.set("channels[1].max_msg_life_ms", life_ms);
         let _site = shop.serve();
-        shop.caller.ends(&shop.scan(number), state);
+        shop.caller.ends(&shop.scan(index), state);
     }
 }
 
@@ -146,11 +146,11 @@ fn a_wrong_key_disables_only_its_account_until_a_reload() {
     let key = shop.deployment.read(file);
     shop.deployment.write(file, &"x".repeat(32));
     let site = shop.serve();
-    site.says("disabled for new charges: WeChat Pay rejected api_v2_key");
+    site.wait_log("disabled for new charges: WeChat Pay rejected api_v2_key");
     shop.caller.ends(&shop.scan(1), "PAID");
     shop.deployment.write(file, &key);
     site.signal("HUP");
-    site.says("now using the reloaded keys");
+    site.wait_log("now using the reloaded keys");
     shop.use_partner();
     shop.caller.ends(&shop.scan(2), "PAID");
 }
@@ -167,7 +167,7 @@ fn a_product_that_is_changed_in_place_is_disabled() {
         deployment.set("channels[1].product", after);
         assert!(text(&deployment.check(1)).contains(warning));
         site.kill();
-        deployment.start_switch().says(warning);
+        deployment.start_switch().wait_log(warning);
     }
 }
 
@@ -179,9 +179,9 @@ fn each_reversal_has_its_own_certificate_whose_failure_stops_no_charge() {
     let sites = shops.each_ref().map(|shop| {
         shop.deployment.set("channels[1].reverse_after_ms", 1_000);
         let site = shop.serve();
-        (0..6).for_each(|number| drop(shop.scan(number)));
+        (0..6).for_each(|index| drop(shop.scan(index)));
         shop.use_partner();
-        (6..12).for_each(|number| drop(shop.scan(number)));
+        (6..12).for_each(|index| drop(shop.scan(index)));
         site
     });
     let [trusted, distrusted] = &shops;

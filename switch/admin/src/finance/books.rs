@@ -18,7 +18,7 @@ use axum::extract::{Extension, State};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{StatusCode, Version};
 use axum::response::{AppendHeaders, IntoResponse};
-use books::{Filter, LIMIT_DEFAULT, LIMIT_MAX, Page, Totals, Wanted};
+use books::{Filter, LIMIT_DEFAULT, LIMIT_MAX, Page, ReceiptQuery, Totals};
 use parameters::ParamReader;
 use scope::{BooksRequest, Operator, QueryScope};
 use serde::Serialize;
@@ -174,7 +174,7 @@ pub(crate) async fn receipt<W: QueryScope>(
     let (querier, mut params) = (request.querier, ParamReader::new(request.parameters));
     let (mch_id, out_trade_no) = params.payment(querier)?;
     let out_refund_no = params.take("out_refund_no", crate::shared::request::out_refund_no)?;
-    let wanted = Wanted { mch_id, out_trade_no, out_refund_no, at: params.time("at")? };
+    let wanted = ReceiptQuery { mch_id, out_trade_no, out_refund_no, at: params.time("at")? };
     params.finish()?;
     match with_timeout(site.books.runner()?.receipt(querier, wanted)).await? {
         Receipt::Signed(jws) => Ok(([(CONTENT_TYPE, "application/jose")], jws).into_response()),

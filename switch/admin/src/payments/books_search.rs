@@ -4,7 +4,7 @@ use crate::api::SiteState;
 use crate::client::ClientError;
 use crate::shared::Context;
 use crate::shared::lists::silent_leader;
-use books::{Day, Line, Page};
+use books::{BookRecord, Day, Page};
 use std::time::{Duration, Instant};
 
 const PAGE_SIZE: usize = 200;
@@ -15,7 +15,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct BooksMatches {
     /// Newest first.
-    pub(super) records: Vec<Line>,
+    pub(super) records: Vec<BookRecord>,
     /// The first and the last day that were searched, or `None` if the books are empty.
     pub(super) days: Option<(Day, Day)>,
     /// Whether older days were skipped, because time ran out or enough was found.
@@ -59,7 +59,7 @@ async fn search_at(
     let (mut booked, mut after) = (BooksMatches::default(), String::new());
     loop {
         let page = page(site, other, &format!("{filter}&limit={PAGE_SIZE}{after}")).await?;
-        booked.records.extend(page.lines);
+        booked.records.extend(page.records);
         // A payment that becomes final while later pages are read is in none of them.
         booked.as_of = if after.is_empty() { page.as_of } else { booked.as_of };
         if let Some(days) = page.days {

@@ -9,7 +9,7 @@ use crate::shared::lists::collect;
 use crate::shared::request::{ApiError, ApiResult, Query, json, mch_id, text, wait};
 use crate::shared::{Context, Site};
 use axum::extract::State;
-use books::{Kind, Line};
+use books::{BookRecord, Kind};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -209,7 +209,7 @@ fn note_books(lookup: &mut Lookup, booked: &Result<BooksMatches, String>, now_ms
 async fn add_records(
     site: &Context,
     lookup: &mut Lookup,
-    mut records: Vec<Line>,
+    mut records: Vec<BookRecord>,
 ) -> Result<(), ApiError> {
     // Payment records come first, because they have everything that a hit needs.
     records.sort_by_key(|record| record.kind != Kind::Payment);
@@ -236,7 +236,7 @@ fn keep_newest(lookup: &mut Lookup) {
     lookup.hits.truncate(HITS_MAX);
 }
 
-fn hit(record: &Line, by: NumberKind) -> Hit {
+fn hit(record: &BookRecord, by: NumberKind) -> Hit {
     Hit {
         mch_id: record.mch_id.to_string(),
         out_trade_no: record.out_trade_no.to_string(),
@@ -255,7 +255,7 @@ fn hit(record: &Line, by: NumberKind) -> Hit {
 /// Finds the payment of a refund's record. Returns `None` if this site lags behind those books.
 async fn refund_hit(
     site: &Context,
-    record: &Line,
+    record: &BookRecord,
     by: NumberKind,
 ) -> Result<Option<Hit>, ApiError> {
     let order = SearchKey { mch_id: Some(record.mch_id), id: ShortText::from(record.out_trade_no) };
@@ -268,7 +268,7 @@ async fn refund_hit(
 }
 
 /// Returns which of the record's IDs matches.
-fn kind_of(record: &Line, id: &str) -> NumberKind {
+fn kind_of(record: &BookRecord, id: &str) -> NumberKind {
     match id {
         _ if record.out_trade_no.as_str() == id => NumberKind::OutTradeNo,
         _ if record.transaction_id.to_string() == id => NumberKind::TransactionId,

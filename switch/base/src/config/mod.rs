@@ -363,7 +363,7 @@ impl Config {
             batch_max_bytes: (self.log.batch_max_kib as usize) << 10,
             reserve_bytes: u64::from(self.log.reserve_mib) << 20,
             idle_seal_us: self.log.idle_seal_ms * 1000,
-            archives_make_room: self.log.archive_mib != Some(0),
+            evict_archives: self.log.archive_mib != Some(0),
         }
     }
 

@@ -6,7 +6,7 @@
 
 use crate::Engine;
 use crate::order::{Attempt, AttemptState, FollowUp, FollowUpKind};
-use books::{Kind, Line, State};
+use books::{BookRecord, Kind, State};
 use protocol::code::{OrderState, RefundState};
 use protocol::id::{MchId, ShortText};
 
@@ -22,7 +22,7 @@ pub struct Ended {
 impl Engine {
     /// Returns the record of a payment in memory (ordinal 0), or of one of its refunds.
     #[inline]
-    pub fn book_record(&self, sequence: u64, ordinal: u8) -> Option<Line> {
+    pub fn book_record(&self, sequence: u64, ordinal: u8) -> Option<BookRecord> {
         if ordinal == 0 {
             return self.payment_book_record(sequence);
         }
@@ -31,7 +31,7 @@ impl Engine {
     }
 
     /// The records of a payment in memory and of all its refunds, final or not.
-    pub fn book_records(&self, sequence: u64) -> impl Iterator<Item = Line> {
+    pub fn book_records(&self, sequence: u64) -> impl Iterator<Item = BookRecord> {
         let refunds = self.refunds_of(sequence);
         let refunds = refunds.filter_map(|(_, refund)| self.refund_book_record(refund));
         self.payment_book_record(sequence).into_iter().chain(refunds)
@@ -58,14 +58,14 @@ impl Engine {
     }
 
     #[inline]
-    fn payment_book_record(&self, sequence: u64) -> Option<Line> {
+    fn payment_book_record(&self, sequence: u64) -> Option<BookRecord> {
         let order = self.state.orders.payment(sequence)?;
         let moved = match order.attempt.state {
             AttemptState::Succeeded => order.effective_amount(),
             _ => 0,
         };
         let captured = self.capture_of(sequence).filter(|(_, it)| it.state == RefundState::Success);
-        let record = Line {
+        let record = BookRecord {
             kind: Kind::Payment,
             at: if order.state.is_final() { order.finished_ms } else { order.created_ms },
             created_at: order.created_ms,
@@ -97,13 +97,13 @@ impl Engine {
         Some(self.with_attempt(record, sequence, &order.attempt))
     }
 
-    fn refund_book_record(&self, refund: &FollowUp) -> Option<Line> {
+    fn refund_book_record(&self, refund: &FollowUp) -> Option<BookRecord> {
         let order = self.state.orders.committed(refund.sequence).filter(|_| !refund.proposed)?;
         let amount = refund.reported_amount();
         let moved = if refund.state == RefundState::Success { amount } else { 0 };
         // Orphans and cancelled payments never counted as paid, so their refunds subtract nothing.
         let counted = refund.kind.reduces_payment() && order.state == OrderState::Paid;
-        let record = Line {
+        let record = BookRecord {
             kind: match refund.kind {
                 FollowUpKind::Merchant | FollowUpKind::External(_) => Kind::Refund,
                 FollowUpKind::Reversal => Kind::Reversal,
@@ -136,9 +136,9 @@ impl Engine {
 
     /// Adds an attempt's channel, account and charge ID to a record.
     #[inline(always)]
-    fn with_attempt(&self, record: Line, sequence: u64, attempt: &Attempt) -> Line {
+    fn with_attempt(&self, record: BookRecord, sequence: u64, attempt: &Attempt) -> BookRecord {
         let account = self.state.accounts.text(attempt.account);
-        Line {
+        BookRecord {
             channel: Some(attempt.channel).filter(|channel| *channel > 0),
             account: (!account.is_empty()).then(|| account.clone()),
             charge_no: Some(self.state.orders.charge_id(sequence, attempt.ordinal)),

@@ -6,7 +6,7 @@ use super::ids::{Digest, Tail};
 use super::rules::{has_same_id, total_returned};
 use super::sides::{Billed, Booked, Payment, Sides};
 use crate::channel::bill::Kind;
-use books::{Day, Line, State};
+use books::{BookRecord, Day, State};
 use protocol::code::Reason;
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::RefundOrigin;
@@ -54,7 +54,7 @@ pub(super) fn billed_total(entries: &[Billed], charge: &Booked) -> i64 {
 pub(super) struct Orders(HashMap<Digest, Option<(MchId, OutTradeNo)>>);
 
 impl Orders {
-    pub(super) fn note(&mut self, payment: Digest, record: &Line) {
+    pub(super) fn note(&mut self, payment: Digest, record: &BookRecord) {
         let known = self.0.entry(payment).or_insert(Some((record.mch_id, record.out_trade_no)));
         let is_decided = (record.state, record.reason) == (State::Success, Reason::Operator);
         if is_decided && matches!(record.origin, None | Some(RefundOrigin::Chargeback)) {

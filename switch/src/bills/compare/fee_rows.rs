@@ -7,7 +7,7 @@ use super::ids::{self, Digest};
 use super::{Comparison, CsvScope, LOOKUPS_MAX, Ledger, span};
 use crate::bills::LOOKBACK_DAYS;
 use crate::channel::bill::{Entry, Kind, printable};
-use books::{Filter, Line};
+use books::{BookRecord, Filter};
 use protocol::id::MchId;
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl FeeRows {
         self.merchants.insert(key, Merchant::Unknown(printable(text)));
     }
 
-    pub(super) fn note(&mut self, csv: &CsvScope, record: &Line) {
+    pub(super) fn note(&mut self, csv: &CsvScope, record: &BookRecord) {
         if self.keys.is_empty() {
             return;
         }

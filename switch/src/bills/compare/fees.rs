@@ -9,7 +9,7 @@ use super::{Class, Finding, Scope};
 use crate::admin::api::ExactSums;
 use crate::channel::bill::{Entry, Fee, Kind, PARTS, Rate, Step, rounded_fen};
 use crate::config::fees::FeeSection;
-use books::{Day, Line};
+use books::{BookRecord, Day};
 use protocol::id::MchId;
 use protocol::money::Currency;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -96,7 +96,7 @@ impl FeeLines {
     }
 
     /// Counts a record that became final on the bill's day.
-    pub(super) fn add_booked(&mut self, record: &Line) {
+    pub(super) fn add_booked(&mut self, record: &BookRecord) {
         if record.net != 0 {
             *self.booked.entry(record.mch_id).or_default() += record.net;
         }
@@ -113,7 +113,7 @@ impl FeeLines {
     }
 
     /// Assigns a payment's lines to the merchant of a record of this account.
-    pub(super) fn attribute(&mut self, payment: Digest, record: &Line, skips_charges: bool) {
+    pub(super) fn attribute(&mut self, payment: Digest, record: &BookRecord, skips_charges: bool) {
         let start = (payment, skips_charges);
         let first = self.lines.partition_point(|it| (it.payment, it.kind != Kind::Charge) < start);
         let lines = self.lines[first..].iter_mut();

@@ -2,7 +2,7 @@
 //! bytes because a comparison holds millions of them.
 
 use crate::engine::Namespace;
-use books::Line;
+use books::BookRecord;
 use protocol::channel::order_digest;
 use sha2::{Digest as _, Sha256};
 
@@ -41,7 +41,7 @@ impl Digest {
 }
 
 /// Derives the log's namespace from a record. This works for any record with an account.
-pub fn namespace_of(record: &Line) -> Option<Namespace> {
+pub fn namespace_of(record: &BookRecord) -> Option<Namespace> {
     let (sent, _) = parse(record.charge_no.filter(|_| record.account.is_some())?.as_bytes())?;
     let (sent, own) = (sent.to_bytes(), order_digest(&record.mch_id, &record.out_trade_no));
     Some(Namespace::from_bytes(std::array::from_fn(|at| sent[at] ^ own[at])))

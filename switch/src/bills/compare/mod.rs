@@ -30,7 +30,7 @@ use crate::admin::api::ExactSums;
 use crate::channel::bill::{Entry, Kind, Layout, Totals, currency_of, printable};
 use crate::config::fees::FeeSection;
 use crate::engine::Namespace;
-use books::{Day, Filter, Line, States, Zone};
+use books::{BookRecord, Day, Filter, StateFilter, Zone};
 use bridge::Bridge;
 use fees::Fees;
 use foreign::ForeignOwners;
@@ -94,7 +94,7 @@ pub trait Ledger {
     ///
     /// # Errors
     /// It cannot be read.
-    fn sent_rrn(&mut self, _: &Line) -> Result<Option<String>, String> {
+    fn sent_rrn(&mut self, _: &BookRecord) -> Result<Option<String>, String> {
         Ok(None)
     }
 
@@ -107,7 +107,8 @@ pub trait Ledger {
     ///
     /// # Errors
     /// Not all records could be read.
-    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String>;
+    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&BookRecord))
+    -> Result<(), String>;
 }
 
 /// The account's bills of other days.
@@ -164,7 +165,7 @@ impl Scope {
 
     /// Whether statements take a record from the bills. They take it from the books if its day has
     /// no bill, in Beijing or at the provider.
-    fn is_stated_from_bills(&self, record: &Line) -> bool {
+    fn is_stated_from_bills(&self, record: &BookRecord) -> bool {
         self.has_bill(self.day_of(record.at)) && self.has_bill(self.layout.day_of(record.at))
     }
 
@@ -180,7 +181,7 @@ impl Scope {
     }
 
     /// The first and the last day whose bill may have a record.
-    fn bill_days(&self, record: &Line) -> (Day, Day) {
+    fn bill_days(&self, record: &BookRecord) -> (Day, Day) {
         let first = self.day_of(record.created_at.saturating_sub(self.lead_ms()));
         let last = self.day_of(record.at + MAX_SKEW_MS).plus(self.clearing_days());
         let end = self.csv.as_ref().and_then(|it| it.section.to);
@@ -192,7 +193,7 @@ impl Scope {
         day.plus(-self.clearing_days() - i32::from(self.csv.is_some()))
     }
 
-    fn covers(&self, record: &Line) -> bool {
+    fn covers(&self, record: &BookRecord) -> bool {
         if let Some(CsvScope { section, .. }) = &self.csv {
             return record.channel.is_some_and(|it| section.channels.contains(&it))
                 && section.covers(record.account.as_deref());
@@ -356,7 +357,7 @@ impl Comparison {
         self.days_read.extend(is_over.then_some(self.day));
         self.sides.fees.sort();
         // Open records come first, so that one that becomes final meanwhile is not missed.
-        self.load(ledger, &Filter { state: Some(States::Open), ..Filter::default() }, None)?;
+        self.load(ledger, &Filter { state: Some(StateFilter::Open), ..Filter::default() }, None)?;
         let from = self
             .scope
             .start_ms(self.day.plus(-self.scope.clearing_days()))
@@ -440,7 +441,7 @@ impl Comparison {
         filter: Filter,
         only: &HashSet<Digest>,
     ) -> Result<(), String> {
-        for filter in [Filter { state: Some(States::Open), ..Filter::default() }, filter] {
+        for filter in [Filter { state: Some(StateFilter::Open), ..Filter::default() }, filter] {
             ledger.records(&filter, &mut |record| {
                 let booked = self.sides.convert_record(&self.scope, record);
                 if let Some(booked) = booked.filter(|it| only.contains(&it.payment)) {
@@ -584,7 +585,7 @@ impl Comparison {
     ) -> Result<bool, String> {
         let (reference, mut is_known) =
             (ShortText::new(ids::format_id(digest, tail).as_bytes()), false);
-        let open = Filter { reference, state: Some(States::Open), ..Filter::default() };
+        let open = Filter { reference, state: Some(StateFilter::Open), ..Filter::default() };
         for filter in [open, Filter { reference, from, ..Filter::default() }] {
             ledger.records(&filter, &mut |record| {
                 let booked = self

@@ -12,7 +12,7 @@ use crate::bills::{HOUR_MS, LOOKBACK_DAYS, days};
 use crate::channel::bill::{Kind, printable};
 use crate::channel::iso8583::Stamp;
 use crate::config::bills::BillSection;
-use books::{Filter, Line};
+use books::{BookRecord, Filter};
 use protocol::id::ShortText;
 use std::collections::{BTreeMap, HashSet};
 
@@ -45,7 +45,7 @@ impl CsvScope {
     }
 
     /// The keys of a record. A declined card has a response code instead of a reference.
-    pub(super) fn keys(&self, record: &Line) -> [Option<Digest>; 2] {
+    pub(super) fn keys(&self, record: &BookRecord) -> [Option<Digest>; 2] {
         let is_reference = |it: &ShortText| {
             !self.is_cards || it.as_str().split_once('/').is_some_and(|it| !it.1.is_empty())
         };
@@ -76,7 +76,7 @@ pub(super) struct Index {
     /// New entries, which are searchable after [`Self::sort`].
     added: Vec<(Digest, Ids)>,
     /// Card records that got no reference, because they failed or operators decided them.
-    unreferenced: Vec<Line>,
+    unreferenced: Vec<BookRecord>,
     pub(super) captures: Captures,
 }
 
@@ -86,7 +86,7 @@ impl Index {
         self.added.push((key, (record.payment, record.charge, refund)));
     }
 
-    pub(super) fn add_unreferenced(&mut self, record: &Line) {
+    pub(super) fn add_unreferenced(&mut self, record: &BookRecord) {
         // A purchase that was reversed after an inconclusive code looks like a decline. Declines
         // are common, so they must leave space for the timeouts.
         let limit =
@@ -208,7 +208,7 @@ impl Comparison {
         &mut self,
         ledger: &mut dyn Ledger,
         filter: &Filter,
-        is_wanted: impl Fn(&Line) -> bool,
+        is_wanted: impl Fn(&BookRecord) -> bool,
     ) -> Result<(), String> {
         self.scope.filters(filter).iter().try_for_each(|filter| {
             ledger.records(filter, &mut |record| {
@@ -263,7 +263,8 @@ impl Comparison {
         let amounts: HashSet<_> = rows.map(|it| it.fen).collect();
         let mut records = std::mem::take(&mut self.sides.index.unreferenced);
         let end = self.scope.end_ms(self.day) + self.scope.lead_ms();
-        let may_count = |it: &Line| it.moved > 0 || !it.state.is_final() && it.created_at < end;
+        let may_count =
+            |it: &BookRecord| it.moved > 0 || !it.state.is_final() && it.created_at < end;
         records.retain(|it| may_count(it) || is_suspect(it.created_at) || is_suspect(it.at));
         records.sort_by_key(|it| {
             (it.moved == 0, !may_count(it), !amounts.contains(&it.amount), it.channel_ref.is_some())

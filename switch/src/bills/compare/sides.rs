@@ -9,7 +9,7 @@ use super::labels::Labels;
 use super::references::Index;
 use crate::channel::bill::{Entry, Kind, Step};
 use crate::engine::Namespace;
-use books::{Day, Line, State};
+use books::{BookRecord, Day, State};
 use protocol::id::TransactionId;
 use protocol::message::RefundOrigin;
 use std::collections::{HashMap, HashSet};
@@ -115,7 +115,7 @@ impl Sides {
     }
 
     /// Converts a record, unless it has no ID at a channel or belongs in the bill of shares.
-    pub(super) fn convert_record(&mut self, scope: &Scope, record: &Line) -> Option<Booked> {
+    pub(super) fn convert_record(&mut self, scope: &Scope, record: &BookRecord) -> Option<Booked> {
         if record.kind.is_sharing() {
             return None;
         }
@@ -173,7 +173,7 @@ impl Sides {
     }
 
     /// Lets the rows of a CSV bill find a record, and its merchant.
-    fn index_record(&mut self, scope: &Scope, booked: &Booked, record: &Line) {
+    fn index_record(&mut self, scope: &Scope, booked: &Booked, record: &BookRecord) {
         let Some(csv) = &scope.csv else { return };
         let keys = csv.keys(record);
         self.index.captures.add(booked.payment, record, keys);
@@ -194,7 +194,7 @@ impl Sides {
     }
 
     /// Adds the result of [`Self::convert_record`].
-    pub(super) fn add_record(&mut self, booked: Booked, record: &Line) {
+    pub(super) fn add_record(&mut self, booked: Booked, record: &BookRecord) {
         self.merchants.add(booked.payment, record.mch_id.as_str().as_bytes());
         self.booked.push(booked);
     }

@@ -37,8 +37,8 @@ pub(in crate::bills) fn charge(payment: u64, attempt: u8) -> ChannelNo {
 }
 
 /// A payment of 12.50 yuan that is paid at its first attempt.
-pub(in crate::bills) fn paid(payment: u64, created_at: u64, at: u64) -> Line {
-    Line {
+pub(in crate::bills) fn paid(payment: u64, created_at: u64, at: u64) -> BookRecord {
+    BookRecord {
         kind: Of::Payment,
         at,
         created_at,
@@ -69,12 +69,12 @@ pub(in crate::bills) fn paid(payment: u64, created_at: u64, at: u64) -> Line {
     }
 }
 
-fn unpaid(state: State, record: &Line) -> Line {
-    Line { state, moved: 0, net: 0, ..record.clone() }
+fn unpaid(state: State, record: &BookRecord) -> BookRecord {
+    BookRecord { state, moved: 0, net: 0, ..record.clone() }
 }
 
 /// The successful refund of a payment; one that the merchant requested is for 2.50 yuan.
-fn refund(kind: Of, of: &Line, created_at: u64, at: u64) -> Line {
+fn refund(kind: Of, of: &BookRecord, created_at: u64, at: u64) -> BookRecord {
     let digest = digest(of.transaction_id.sequence());
     let (number, moved) = match kind {
         Of::Reversal => (channel_number(&digest, NumberKind::Reversal, 1), of.amount),
@@ -82,7 +82,17 @@ fn refund(kind: Of, of: &Line, created_at: u64, at: u64) -> Line {
         _ => (hashed_refund_number(&digest, &OutRefundNo::parse(b"r-1").unwrap()), 250),
     };
     let (state, refund_no) = (State::Success, Some(number));
-    Line { kind, at, created_at, ordinal: 1, state, amount: moved, moved, refund_no, ..of.clone() }
+    BookRecord {
+        kind,
+        at,
+        created_at,
+        ordinal: 1,
+        state,
+        amount: moved,
+        moved,
+        refund_no,
+        ..of.clone()
+    }
 }
 
 /// A row of a bill.
@@ -98,7 +108,7 @@ struct BillRow {
 }
 
 /// The row that the provider bills when a record's money moves.
-fn bill_row(kind: Kind, record: &Line, at: u64) -> BillRow {
+fn bill_row(kind: Kind, record: &BookRecord, at: u64) -> BillRow {
     let text = |number: Option<ChannelNo>| number.map(|it| it.to_string()).unwrap_or_default();
     let sub_merchant =
         record.account.as_deref().unwrap_or("").split('/').nth(1).unwrap_or("").into();
@@ -117,7 +127,7 @@ fn bill_row(kind: Kind, record: &Line, at: u64) -> BillRow {
 /// Books in memory.
 #[derive(Clone, Debug, Default)]
 pub(in crate::bills) struct MemoryBooks {
-    pub(in crate::bills) records: Vec<Line>,
+    pub(in crate::bills) records: Vec<BookRecord>,
     pub(in crate::bills) as_of: u64,
     lookups: usize,
     accounts: Option<BTreeSet<String>>,
@@ -136,7 +146,11 @@ impl Ledger for MemoryBooks {
         Ok(self.records.iter().find_map(namespace_of).unwrap_or_default())
     }
 
-    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+    fn records(
+        &mut self,
+        filter: &Filter,
+        each: &mut dyn FnMut(&BookRecord),
+    ) -> Result<(), String> {
         self.lookups += usize::from(filter.reference.is_some());
         self.records.iter().filter(|record| filter.matches(record)).for_each(each);
         Ok(())
@@ -179,13 +193,13 @@ struct World {
 }
 
 impl World {
-    fn of(records: &[&Line], rows: &[BillRow]) -> Self {
+    fn of(records: &[&BookRecord], rows: &[BillRow]) -> Self {
         let mut world = Self::default();
         world.add(records, rows);
         world
     }
 
-    fn add(&mut self, records: &[&Line], rows: &[BillRow]) {
+    fn add(&mut self, records: &[&BookRecord], rows: &[BillRow]) {
         self.books.records.extend(records.iter().copied().cloned());
         self.provider.rows.extend_from_slice(rows);
     }
@@ -298,12 +312,12 @@ fn a_charge_at_midnight_waits_for_its_reversal() {
 fn a_refund_is_checked_once_it_is_final() {
     let record = paid(1, at(NOON), at(NOON));
     let done = refund(Of::Refund, &record, at(NOON + HOUR), at(3 * MIDNIGHT + NOON));
-    let classes = |refund: &Line, kind| {
+    let classes = |refund: &BookRecord, kind| {
         let rows =
             [bill_row(Kind::Charge, &record, record.at), bill_row(kind, refund, refund.created_at)];
         World::of(&[&record, refund], &rows).classes()
     };
-    let open = Line { at: done.created_at, ..unpaid(State::Processing, &done) };
+    let open = BookRecord { at: done.created_at, ..unpaid(State::Processing, &done) };
     let failed = unpaid(State::Failed, &done);
     assert_eq!(classes(&open, Kind::RefundAccepted), [(0, Class::Open)]);
     assert_eq!(classes(&done, Kind::RefundAccepted), []);
@@ -355,7 +369,7 @@ fn records_count_only_for_the_account_that_got_the_money() {
             sub_merchant: sub_merchant.into(),
             ..bill_row(Kind::Charge, &record, record.at)
         };
-        let record = Line { account: account.map(Into::into), ..record.clone() };
+        let record = BookRecord { account: account.map(Into::into), ..record.clone() };
         World { channels: channels.to_vec(), ..World::of(&[&record], &[billed]) }.classes()
     };
     assert_eq!(classes(Some("1900000109/77/wxa"), "77", &[]), []);
@@ -393,7 +407,8 @@ fn many_late_refunds_are_found_without_a_lookup_for_each() {
 fn many_payments_of_another_account_are_not_taken_for_unknown_ones() {
     let (mut world, count) = (World::default(), 2 * LOOKUPS_MAX as u64);
     for payment in 0..count {
-        let record = Line { account: Some("2021".into()), ..paid(payment, at(NOON), at(NOON)) };
+        let record =
+            BookRecord { account: Some("2021".into()), ..paid(payment, at(NOON), at(NOON)) };
         world.add(&[&record], &[bill_row(Kind::Charge, &record, record.at)]);
     }
     assert_eq!(world.compare(DAY, true).counts(), &[(Class::Account, count)].into());
@@ -474,20 +489,21 @@ fn scenario() -> impl Strategy<Value = Scenario> {
 }
 
 impl Scenario {
-    fn record(&self, payment: u64) -> Line {
+    fn record(&self, payment: u64) -> BookRecord {
         let record = paid(payment, self.times[0], self.times[1]);
-        Line { account: Some(self.account.into()), channel: Some(self.channel), ..record }
+        BookRecord { account: Some(self.account.into()), channel: Some(self.channel), ..record }
     }
 
     /// Adds records and bill rows that agree.
     fn add_matching(&self, payment: u64, world: &mut World) {
         let ([_, t1, t2, t3], record) = (self.times, self.record(payment));
         let (charged, last) =
-            (bill_row(Kind::Charge, &record, t1), Line { at: t3, ..record.clone() });
+            (bill_row(Kind::Charge, &record, t1), BookRecord { at: t3, ..record.clone() });
         let back = |kind| refund(kind, &record, t2, t3);
         let undone = [charged.clone(), bill_row(Kind::Reversal, &record, t2)];
-        let second = Line { charge_no: Some(charge(payment, 2)), ..last.clone() };
-        let elsewhere = |record: &Line| Line { account: Some("2021".into()), ..record.clone() };
+        let second = BookRecord { charge_no: Some(charge(payment, 2)), ..last.clone() };
+        let elsewhere =
+            |record: &BookRecord| BookRecord { account: Some("2021".into()), ..record.clone() };
         match self.variant {
             0 => world.add(&[&record], &[charged]),
             1 => world.add(
@@ -520,12 +536,12 @@ impl Scenario {
             }
             9 => {
                 let (closed, reversal) =
-                    (Line { state: State::Closed, ..last }, back(Of::Reversal));
+                    (BookRecord { state: State::Closed, ..last }, back(Of::Reversal));
                 world.add(&[&closed, &reversal], &[charged, bill_row(Kind::Refund, &reversal, t2)]);
             }
             _ => {
                 let foreign = BillRow { charge_no: format!("TILL-{payment}"), ..charged.clone() };
-                let open = Line { at: record.created_at, ..unpaid(State::Manual, &record) };
+                let open = BookRecord { at: record.created_at, ..unpaid(State::Manual, &record) };
                 world.add(&[&open], &[charged, foreign]);
             }
         }
@@ -567,7 +583,7 @@ impl Scenario {
             ),
             9 => (
                 Class::State,
-                vec![Line { at: t3, ..record.clone() }],
+                vec![BookRecord { at: t3, ..record.clone() }],
                 vec![charged.clone(), bill_row(Kind::Reversal, &record, t2)],
             ),
             _ => (
@@ -635,7 +651,7 @@ fn the_bridge_names_why_the_totals_of_a_correct_day_differ() {
 #[test]
 fn the_list_of_a_restore_gives_a_reference_only_to_its_own_charge() {
     let first = paid(1, at(NOON), at(NOON));
-    let second = Line { charge_no: Some(charge(1, 2)), ..first.clone() };
+    let second = BookRecord { charge_no: Some(charge(1, 2)), ..first.clone() };
     let mut world = World::of(&[], &[&first, &second].map(|it| bill_row(Kind::Charge, it, it.at)));
     let mut day = Comparison::new(world.compare(DAY, true).scope.clone(), DAY);
     world.provider.read(DAY, true, &mut |entry| {

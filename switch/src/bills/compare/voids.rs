@@ -9,7 +9,7 @@ use super::ids::{Digest, Tail};
 use super::rules::ENTRIES_MAX;
 use super::sides::{Billed, Payment};
 use crate::channel::bill::{Kind, Step};
-use books::Line;
+use books::BookRecord;
 use std::collections::{HashMap, HashSet};
 
 /// The payments that were authorised and then captured.
@@ -22,7 +22,7 @@ pub(super) struct Captures {
 }
 
 impl Captures {
-    pub(super) fn add(&mut self, payment: Digest, record: &Line, keys: [Option<Digest>; 2]) {
+    pub(super) fn add(&mut self, payment: Digest, record: &BookRecord, keys: [Option<Digest>; 2]) {
         // Without its reference, a partial capture looks like a purchase that operators reduced.
         if record.capture_ref.is_some() || (1..record.amount).contains(&record.moved) {
             let is_distinct =

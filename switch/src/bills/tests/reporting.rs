@@ -29,7 +29,11 @@ impl Ledger for Accepting {
         Ok(vec![self.1.clone()])
     }
 
-    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+    fn records(
+        &mut self,
+        filter: &Filter,
+        each: &mut dyn FnMut(&BookRecord),
+    ) -> Result<(), String> {
         self.0.records(filter, each)
     }
 }

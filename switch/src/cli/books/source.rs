@@ -7,7 +7,7 @@ use crate::cli::{Exit, Failure};
 use crate::config::books::BooksSection;
 use crate::config::{AdminView, BooksView};
 use books::{
-    Books, Defaults, ExportQuery, Filter, KeySet, ListQuery, Live, Page, QueryError, Totals,
+    Books, Defaults, ExportQuery, Filter, KeySet, ListQuery, LiveState, Page, QueryError, Totals,
     TotalsQuery, View,
 };
 use clap::Args;
@@ -150,7 +150,7 @@ fn view(books: &Books, filter: &Filter) -> Result<View, Failure> {
         true => {
             Err(option_error("state: files contain only final records; omit --dir to query a site"))
         }
-        false => Ok(books.view(Live::default())),
+        false => Ok(books.view(LiveState::default())),
     }
 }
 

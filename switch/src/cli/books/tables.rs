@@ -4,7 +4,7 @@
 use super::Report;
 use crate::cli::admin::show::{amount, table, time, time_in};
 use crate::engine::text::Printable;
-use books::{By, Group, Line, Page, Totals, Zone};
+use books::{BookRecord, Group, GroupBy, Page, Totals, Zone};
 use jiff::tz::{Offset, TimeZone};
 use std::collections::BTreeMap;
 
@@ -26,13 +26,13 @@ pub(super) fn page(page: &Page) -> String {
         "tags",
     ];
     let since = page.from.map(|from| format!(" since {}", time(from))).unwrap_or_default();
-    let mut text = match (page.lines.len(), page.days) {
+    let mut text = match (page.records.len(), page.days) {
         (0, Some(days)) if page.from.is_none() => {
             format!("No records. The UTC days {} to {} were searched.\n", days.first, days.last)
         }
         (0, _) => format!("No records{since}.\n"),
         (count, _) => {
-            let rows: Vec<_> = page.lines.iter().map(row).collect();
+            let rows: Vec<_> = page.records.iter().map(row).collect();
             let end = match page.next {
                 Some(next) => format!(". For older ones add --after {next}"),
                 None => format!("{since}."),
@@ -44,7 +44,7 @@ pub(super) fn page(page: &Page) -> String {
     text
 }
 
-fn row(record: &Line) -> Vec<String> {
+fn row(record: &BookRecord) -> Vec<String> {
     vec![
         time(record.at),
         record.kind.name().into(),
@@ -70,7 +70,7 @@ pub(super) fn totals(totals: &Totals) -> String {
     head.extend(["gross", "refunded", "net_of_refunds", "returned"]);
     let has_shares = totals.groups.iter().any(|group| group.shared != 0);
     head.extend(has_shares.then_some("shared"));
-    let column = if matches!(totals.by, Some(By::Tag(_))) { head.len() } else { 2 };
+    let column = if matches!(totals.by, Some(GroupBy::Tag(_))) { head.len() } else { 2 };
     head.splice(column..column, by.as_deref());
     let row = |day: String, group: &Group, name: String| {
         let counts = [group.paid_count, group.failed_count, group.closed_count, group.refund_count];

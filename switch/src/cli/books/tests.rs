@@ -2,7 +2,7 @@
 
 use crate::cli::tests::{deployment, run};
 use crate::cli::{Exit, Failure};
-use books::{Books, Chain, FileName, Growing, Line, Part, ReceiptKey};
+use books::{BookRecord, Books, ChainPosition, FileName, GrowingFile, Part, ReceiptKey};
 use serde_json::{Value, json};
 use std::fs;
 use tempfile::TempDir;
@@ -15,7 +15,7 @@ struct Fixture {
     root: TempDir,
     config: String,
     books: Books,
-    file: Growing,
+    file: GrowingFile,
 }
 
 impl Fixture {
@@ -24,7 +24,7 @@ impl Fixture {
         let config = deployment(&root.path().join("ps"));
         let section = super::source::own_books(config.as_ref()).unwrap().0;
         let day = books::Day::of(FIRST_MS);
-        let mut file = Growing::new(FileName { day, shard: 5, part: Part::Block(1) });
+        let mut file = GrowingFile::new(FileName { day, shard: 5, part: Part::Block(1) });
         (0..1_200).for_each(|n| file.push(record(n)));
         let books = Books::create(root.path().join("copy")).unwrap();
         let copy = Self { root, config, books, file };
@@ -33,8 +33,8 @@ impl Fixture {
     }
 
     fn seal(&self, key: &ReceiptKey) {
-        self.books.keep_key(key).unwrap();
-        self.books.seal(&self.file, Chain { last_block: 1, value: [0; 32] }, key).unwrap();
+        self.books.register_key(key).unwrap();
+        self.books.seal(&self.file, ChainPosition { last_block: 1, value: [0; 32] }, key).unwrap();
     }
 
     /// Runs a command, in which `@` stands for the temporary directory.
@@ -44,7 +44,7 @@ impl Fixture {
     }
 }
 
-fn record(n: u64) -> Line {
+fn record(n: u64) -> BookRecord {
     let tags = match n {
         0 => Value::Null,
         1 => json!({"store": "南京\u{1b}[2J\u{9b}\u{202e}"}),
@@ -72,7 +72,7 @@ fn lists_follow_pages_and_totals_follow_the_local_day() {
     let first = list("--limit 1100");
     let rest = list(&format!("--limit 1100 --after {}", first.next.unwrap()));
     assert_eq!((rest.next, first.tags_missing, rest.tags_missing), (None, false, true));
-    assert!([first.lines, rest.lines].concat().into_iter().eq((0..1_200).rev().map(record)));
+    assert!([first.records, rest.records].concat().into_iter().eq((0..1_200).rev().map(record)));
 
     let totals = copy.run("books totals --dir @/copy --day 2026-12 --utc-offset +08:00").unwrap();
     let expected = "\

@@ -7,7 +7,7 @@ use crate::bookkeeper::changes;
 use crate::cli::{Exit, Failure};
 use crate::config::Config;
 use crate::engine::Namespace;
-use books::{Books, Day, Filter, Line, Live, Page, View};
+use books::{BookRecord, Books, Day, Filter, LiveState, Page, View};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -25,7 +25,7 @@ pub(super) struct Directory {
 impl Directory {
     pub(super) fn open(dir: &Path, now_ms: u64) -> Result<Self, Failure> {
         let books = Books::open(dir).map_err(|error| Failure::new(Exit::Usage, error))?;
-        Ok(Self { dir: dir.to_owned(), view: books.view(Live::default()), now_ms })
+        Ok(Self { dir: dir.to_owned(), view: books.view(LiveState::default()), now_ms })
     }
 }
 
@@ -51,7 +51,11 @@ impl Ledger for Directory {
         Ok(Namespace::NONE)
     }
 
-    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+    fn records(
+        &mut self,
+        filter: &Filter,
+        each: &mut dyn FnMut(&BookRecord),
+    ) -> Result<(), String> {
         if filter.wants_open() {
             return Ok(());
         }
@@ -96,7 +100,7 @@ impl Ledger for Site {
         Ok(status.shards.iter().map(|it| it.level).max())
     }
 
-    fn sent_rrn(&mut self, record: &Line) -> Result<Option<String>, String> {
+    fn sent_rrn(&mut self, record: &BookRecord) -> Result<Option<String>, String> {
         let (mch, order) = (record.mch_id, percent_encode(record.out_trade_no.as_str()));
         let story =
             match self.0.get::<Explain>(&format!("/v1/story?mch={mch}&out_trade_no={order}")) {
@@ -125,9 +129,13 @@ impl Ledger for Site {
         hex.parse().map_err(|error| format!("the site reported an invalid namespace: {error}"))
     }
 
-    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+    fn records(
+        &mut self,
+        filter: &Filter,
+        each: &mut dyn FnMut(&BookRecord),
+    ) -> Result<(), String> {
         let query = query(filter);
-        if !filter.wants_open() && !filter.has_number() {
+        if !filter.wants_open() && !filter.has_id() {
             let mut records = JsonLines { rest: Vec::new(), each };
             let path = format!("/v1/books/export?format=jsonl{query}");
             self.0.download(&path, &mut records).map_err(|error| error.to_string())?;
@@ -140,7 +148,7 @@ impl Ledger for Site {
         let mut after = String::new();
         loop {
             let page = self.page(&format!("limit=1000{query}{after}"))?;
-            page.lines.iter().for_each(&mut *each);
+            page.records.iter().for_each(&mut *each);
             let Some(next) = page.next else { return Ok(()) };
             after = format!("&after={next}");
         }
@@ -170,7 +178,7 @@ fn query(filter: &Filter) -> String {
 struct JsonLines<'a> {
     /// The start of an incomplete line.
     rest: Vec<u8>,
-    each: &'a mut dyn FnMut(&Line),
+    each: &'a mut dyn FnMut(&BookRecord),
 }
 
 impl Write for JsonLines<'_> {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use history::{DiskHistory, History, HistoryError, Opening, Row};
+use history::{DiskHistory, History, HistoryError, HistoryLoader, Row};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::cli::{Exit, Failure};
@@ -16,8 +16,8 @@ const BATCH_ROWS: usize = 200_000;
 
 /// Opens the history. Fails on a gap: no other site could fill it, so this one would never lead.
 pub(super) fn open_history(config: &Config, log: &Recovering) -> Result<DiskHistory, Failure> {
-    let opening =
-        Opening::start(&config.data_dir.join(HISTORY)).with_filter_mib(config.history.filter_mib);
+    let opening = HistoryLoader::start(&config.data_dir.join(HISTORY))
+        .with_filter_mib(config.history.filter_mib);
     let opened = opening.finish(config.cluster, config.history.generation_keys);
     let why = match opened.and_then(|history| history.with_checked_keys(digest_of)) {
         Ok(history) if log.is_history_complete(&history) => return Ok(history),

@@ -86,7 +86,7 @@ impl NodeControl {
                 (log.segment + 1).saturating_sub(log.first_segment.max(1)) + log.disk.spares as u64;
             metrics.log_segments.set(segments);
             metrics.log_bytes.set(segments * self.segment_bytes);
-            let usage = log.room.unwrap_or_default();
+            let usage = log.usage.unwrap_or_default();
             metrics.disk_free_bytes.set(usage.free_bytes);
             metrics.disk_free_bytes_min.set(usage.needed_bytes);
         }

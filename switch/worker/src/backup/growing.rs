@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use books::{FileName, Growing, Line};
+use books::{BookRecord, FileName, GrowingFile};
 
 use super::Error;
 use super::manifest::{BookFile, Increments, Object};
@@ -19,9 +19,9 @@ fn parse(name: &str) -> Option<FileName> {
 }
 
 /// Reads an unsealed file. Returns `None` for any other file, which must be copied exactly.
-pub(super) fn read(name: &str, path: &Path) -> Option<Growing> {
+pub(super) fn read(name: &str, path: &Path) -> Option<GrowingFile> {
     let name = parse(name).filter(|_| !is_sealed(path))?;
-    Growing::decode(name, std::fs::read(path).ok()?.into()).ok()
+    GrowingFile::decode(name, std::fs::read(path).ok()?.into()).ok()
 }
 
 pub(super) fn is_sealed(path: &Path) -> bool {
@@ -32,19 +32,19 @@ pub(super) fn is_sealed(path: &Path) -> bool {
 /// Stores the records that `known` lacks, and returns all parts.
 pub(super) fn copy(
     repository: &Repository,
-    file: &Growing,
+    file: &GrowingFile,
     known: Option<&BookFile>,
 ) -> Result<(Vec<Object>, Increments), Error> {
-    let is_in = |stored: Increments, record: &Line| record.block <= stored.last_block;
+    let is_in = |stored: Increments, record: &BookRecord| record.block <= stored.last_block;
     // A repair may have replaced the file instead of extending it.
     let known = known
         .and_then(|known| Some((&known.parts, known.increments?)))
-        .filter(|(_, it)| file.lines().filter(|record| is_in(*it, record)).count() == it.records);
+        .filter(|(_, it)| file.records().filter(|record| is_in(*it, record)).count() == it.records);
     let mut parts = known.map(|(parts, _)| parts.clone()).unwrap_or_default();
     let mut last_block = known.and_then(|(_, stored)| stored.last_block);
-    let is_new = |record: &Line| known.is_none_or(|(_, stored)| !is_in(stored, record));
-    for records in Vec::from_iter(file.lines().filter(is_new)).chunks(PART_RECORDS) {
-        let mut part = Growing::new(file.name());
+    let is_new = |record: &BookRecord| known.is_none_or(|(_, stored)| !is_in(stored, record));
+    for records in Vec::from_iter(file.records().filter(is_new)).chunks(PART_RECORDS) {
+        let mut part = GrowingFile::new(file.name());
         part.extend(records);
         parts.push(repository.put(&part.encode())?);
         last_block = records.iter().map(|record| record.block).fold(last_block, Ord::max);
@@ -59,11 +59,11 @@ pub(super) fn join(
     parts: &[Object],
 ) -> Result<Vec<u8>, Error> {
     let invalid = || Error::damaged(Path::new(name), "is not a data file of the books");
-    let mut file = Growing::new(parse(name).ok_or_else(invalid)?);
+    let mut file = GrowingFile::new(parse(name).ok_or_else(invalid)?);
     for object in parts {
-        let part = Growing::decode(file.name(), repository.get(object)?.into());
+        let part = GrowingFile::decode(file.name(), repository.get(object)?.into());
         let part = part.map_err(|error| repository.damaged(object, error))?;
-        file.extend(&Vec::from_iter(part.lines()));
+        file.extend(&Vec::from_iter(part.records()));
     }
     Ok(file.encode())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use books::rfc3339;
 use bytes::Bytes;
-use history::{DiskHistory, History, Opening};
+use history::{DiskHistory, History, HistoryLoader};
 use storage::{Checkpoints, Log, Notify};
 
 use super::manifest::{Manifest, Position, Shard};
@@ -146,7 +146,7 @@ impl Backup {
         if let Some(books) = &config.books {
             book_files::load(&self.repository, &self.manifest.books, &books.dir)?;
         }
-        let opening = Opening::start(&config.data_dir.join(HISTORY))
+        let opening = HistoryLoader::start(&config.data_dir.join(HISTORY))
             .with_filter_mib(config.history.filter_mib);
         let disk = opening.finish(config.cluster, config.history.generation_keys);
         let disk = Arc::new(disk.map_err(Error::unavailable)?);

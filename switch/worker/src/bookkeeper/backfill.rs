@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use books::{Day, Growing, Line, Listed, Live};
+use books::{BookRecord, Day, GrowingFile, ListedFile, LiveState};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -106,7 +106,12 @@ fn checkpoint(site: &Site, shard: &Shard) -> Result<Ledger, Error> {
 }
 
 /// Removes lost records, backfills the ledger's payments, and lets the shard follow the log.
-fn begin(site: &Site, shard: &mut Shard, fill: Backfill, files: &[Listed]) -> Result<(), Error> {
+fn begin(
+    site: &Site,
+    shard: &mut Shard,
+    fill: Backfill,
+    files: &[ListedFile],
+) -> Result<(), Error> {
     super::copies::reset(site)?;
     shard.seal_strays(site, files)?;
     let since = fill.since.min(remove_lost(site, shard.id, fill.since, files)?);
@@ -169,7 +174,9 @@ fn backfill_rows(site: &Site, shard: &mut Shard, read: &PendingRows) -> Result<(
         let tags = ledger.tags_of(sequence);
         let is_read = ledger.engine.with_loaded(sequence, state, |engine| {
             records.extend(
-                engine.book_records(sequence).map(|record| Line { tags: tags.clone(), ..record }),
+                engine
+                    .book_records(sequence)
+                    .map(|record| BookRecord { tags: tags.clone(), ..record }),
             );
         });
         if !is_read {
@@ -188,8 +195,8 @@ fn backfill_rows(site: &Site, shard: &mut Shard, read: &PendingRows) -> Result<(
 
 /// Writes the final records that the books lack to new, sealed files of their days. In `records`,
 /// refunds must follow their payment.
-fn backfill_records(site: &Site, shard: u16, records: Vec<Line>) -> Result<(), Error> {
-    let mut days: BTreeMap<Day, Vec<Line>> = BTreeMap::new();
+fn backfill_records(site: &Site, shard: u16, records: Vec<BookRecord>) -> Result<(), Error> {
+    let mut days: BTreeMap<Day, Vec<BookRecord>> = BTreeMap::new();
     // The booked records of refunded payments may have tags that are not in memory.
     let mut refunded = HashMap::new();
     let mut payment = None;
@@ -210,9 +217,9 @@ fn backfill_records(site: &Site, shard: u16, records: Vec<Line>) -> Result<(), E
     let ledger = site.view.ledger(shard);
     let (growing, chain) = (ledger.growing().collect(), ledger.chain());
     drop(ledger);
-    let view = site.books.view(Live { growing, ..Live::default() });
+    let view = site.books.view(LiveState { growing, ..LiveState::default() });
     for (day, records) in days {
-        let mut records = view.lacking(day, shard, records)?;
+        let mut records = view.missing(day, shard, records)?;
         for record in records.iter_mut().filter(|record| record.tags.is_none()) {
             if record.ordinal == 0 {
                 refunded.remove(&record.transaction_id);
@@ -221,7 +228,7 @@ fn backfill_records(site: &Site, shard: u16, records: Vec<Line>) -> Result<(), E
             }
         }
         if !records.is_empty() {
-            let mut file = Growing::new(site.books.next_fill(day, shard)?);
+            let mut file = GrowingFile::new(site.books.next_backfill(day, shard)?);
             file.extend(&records);
             site.seal(&file, chain)?;
             site.view.metrics().records.add(file.len() as u64);

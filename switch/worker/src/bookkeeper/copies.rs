@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use books::{Day, FileName, Growing, Line, Tags, write_atomically};
+use books::{BookRecord, Day, FileName, GrowingFile, Tags, write_atomically};
 use tokio::sync::oneshot;
 
 use super::changes::Change;
@@ -142,10 +142,10 @@ fn add_tags(
         Ok(sealed) => sealed,
         Err(error) => return Ok(Err(error)),
     };
-    let mut new = Growing::new(name);
-    for record in old.lines() {
+    let mut new = GrowingFile::new(name);
+    for record in old.records() {
         let tags = record.tags.or_else(|| tags.get(&record.transaction_id.as_u64()).cloned());
-        new.push(Line { tags, ..record });
+        new.push(BookRecord { tags, ..record });
     }
     let marker = resealing_path(site, name.shard);
     write_atomically(&marker, name.to_string().as_bytes()).map_err(Error::io(&marker))?;

@@ -1,7 +1,7 @@
 //! A ledger is a shard of the books in memory: an engine that follows the log, the tags that the
 //! engine does not keep, and the records of the files that are not sealed (signed) yet.
 
-use books::{Chain, Day, FileName, Growing, Line, Part, Tags};
+use books::{BookRecord, ChainPosition, Day, FileName, GrowingFile, Part, Tags};
 use protocol::text::decode;
 use storage::CHAIN_START;
 
@@ -33,9 +33,9 @@ pub(super) struct Ledger {
 
 #[derive(Clone)]
 pub(super) struct UnsealedFile {
-    pub(super) records: Growing,
+    pub(super) records: GrowingFile,
     /// The file's last block, or `None` while it grows.
-    pub(super) end: Option<Chain>,
+    pub(super) end: Option<ChainPosition>,
     /// The number of records that are known to be on disk.
     pub(super) written: usize,
 }
@@ -45,7 +45,7 @@ pub(super) struct UnsealedFile {
 pub(super) struct Applied {
     pub(super) ended: Vec<Ended>,
     /// One record for each entry of `ended`, with the tags that are in memory.
-    pub(super) records: Vec<Line>,
+    pub(super) records: Vec<BookRecord>,
     pub(super) changes: Vec<Change>,
     /// The payments for which the block has started a refund.
     pub(super) refunded: Vec<u64>,
@@ -144,13 +144,13 @@ impl Ledger {
     }
 
     /// Returns the records of a payment in memory, final or not, with its cached tags.
-    pub(super) fn records(&self, sequence: u64) -> impl Iterator<Item = Line> {
+    pub(super) fn records(&self, sequence: u64) -> impl Iterator<Item = BookRecord> {
         self.engine
             .book_records(sequence)
-            .map(move |record| Line { tags: self.tags_of(sequence), ..record })
+            .map(move |record| BookRecord { tags: self.tags_of(sequence), ..record })
     }
 
-    pub(super) fn open_records(&self) -> impl Iterator<Item = Line> {
+    pub(super) fn open_records(&self) -> impl Iterator<Item = BookRecord> {
         let records = self.engine.unfinished().flat_map(|sequence| self.records(sequence));
         records.filter(|record| !record.state.is_final())
     }
@@ -170,12 +170,16 @@ impl Ledger {
     }
 
     /// Adds records of the last block to the growing file of their day.
-    pub(super) fn book(&mut self, day: Day, records: &[Line]) {
+    pub(super) fn book(&mut self, day: Day, records: &[BookRecord]) {
         let block = self.base.index;
         let grows = |file: &UnsealedFile| file.end.is_none() && file.records.name().day == day;
         let at = self.files.iter().position(grows).unwrap_or_else(|| {
             let name = FileName { day, shard: self.engine.shard(), part: Part::Block(block) };
-            self.files.push(UnsealedFile { records: Growing::new(name), end: None, written: 0 });
+            self.files.push(UnsealedFile {
+                records: GrowingFile::new(name),
+                end: None,
+                written: 0,
+            });
             self.files.len() - 1
         });
         self.files[at].records.extend(records);
@@ -183,7 +187,7 @@ impl Ledger {
     }
 
     /// Closes the chosen growing files at the last block.
-    pub(super) fn close(&mut self, is_chosen: impl Fn(&Growing) -> bool) {
+    pub(super) fn close(&mut self, is_chosen: impl Fn(&GrowingFile) -> bool) {
         let chain = self.chain();
         for file in self.files.iter_mut().filter(|file| is_chosen(&file.records)) {
             file.end.get_or_insert(chain);
@@ -205,12 +209,12 @@ impl Ledger {
     }
 
     /// A snapshot of the records of all unsealed files.
-    pub(super) fn growing(&self) -> impl Iterator<Item = Growing> {
+    pub(super) fn growing(&self) -> impl Iterator<Item = GrowingFile> {
         self.files.iter().map(|file| file.records.clone())
     }
 
-    pub(super) fn chain(&self) -> Chain {
-        Chain { last_block: self.base.index, value: self.base.chain }
+    pub(super) fn chain(&self) -> ChainPosition {
+        ChainPosition { last_block: self.base.index, value: self.base.chain }
     }
 
     /// Evicts once enough new payments have arrived to amortise the scan.

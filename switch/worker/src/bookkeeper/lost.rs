@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 
-use books::{Day, Line, Listed, Losing, Part};
+use books::{BookRecord, Day, ListedFile, LossScope, Part};
 use tracing::error;
 
 use super::error::Error;
@@ -23,12 +23,12 @@ pub(super) fn remove_lost(
     site: &Site,
     shard: u16,
     booked: u64,
-    files: &[Listed],
+    files: &[ListedFile],
 ) -> Result<u64, Error> {
     let (valid_block, lost_since) = search(site, shard, files)?;
     let Some(since) = lost_since else { return Ok(valid_block) };
     let failed = RefCell::new(Ok(()));
-    let is_lost = |record: &Line| {
+    let is_lost = |record: &BookRecord| {
         record.block.is_none_or(|block| block > valid_block)
             && is_valid(site, shard, record).map_or_else(
                 |error| {
@@ -42,8 +42,8 @@ pub(super) fn remove_lost(
     let chain = site.view.ledger(shard).chain();
     // A crash leaves the shard detached with the same block, so a repeat has the same label.
     let label = format!("s{shard:03}-{booked:012}");
-    let losing = Losing { shard, since, label: &label, chain };
-    let lines = site.books.lose(&losing, is_lost, site.view.receipt_key())?;
+    let losing = LossScope { shard, since, label: &label, chain };
+    let lines = site.books.move_lost(&losing, is_lost, site.view.receipt_key())?;
     failed.into_inner()?;
     site.update_lost_alarm();
     error!(
@@ -57,7 +57,7 @@ pub(super) fn remove_lost(
 }
 
 /// Returns the newest block of the valid files, and the first day with an invalid one.
-fn search(site: &Site, shard: u16, files: &[Listed]) -> Result<(u64, Option<Day>), Error> {
+fn search(site: &Site, shard: u16, files: &[ListedFile]) -> Result<(u64, Option<Day>), Error> {
     let (mut valid_block, mut lost_since, mut valid_days) = (0, None, 0);
     let mut names: Vec<_> = files.iter().map(|file| file.name).collect();
     names.sort_unstable_by(|a, b| b.cmp(a));
@@ -69,7 +69,7 @@ fn search(site: &Site, shard: u16, files: &[Listed]) -> Result<(u64, Option<Day>
                 continue;
             }
             let file = site.books.read(*name)?;
-            let Some(newest) = file.lines().max_by_key(|record| (record.block, record.at)) else {
+            let Some(newest) = file.records().max_by_key(|record| (record.block, record.at)) else {
                 continue;
             };
             if is_valid(site, shard, &newest)? {
@@ -88,7 +88,7 @@ fn search(site: &Site, shard: u16, files: &[Listed]) -> Result<(u64, Option<Day>
 }
 
 /// Whether the site's state yields this record.
-fn is_valid(site: &Site, shard: u16, record: &Line) -> Result<bool, Error> {
+fn is_valid(site: &Site, shard: u16, record: &BookRecord) -> Result<bool, Error> {
     let engine = &mut site.view.ledger(shard).engine;
     let Some(sequence) = engine.sequence_by_id(record.transaction_id) else { return Ok(false) };
     let unreadable = || Error::Row { shard, sequence };
@@ -96,7 +96,7 @@ fn is_valid(site: &Site, shard: u16, record: &Line) -> Result<bool, Error> {
         Some(_) => site.history.state(shard, sequence)?.ok_or_else(unreadable)?,
         None => Vec::new(),
     };
-    let (bare, mut own) = (Line { tags: None, block: None, ..record.clone() }, None);
+    let (bare, mut own) = (BookRecord { tags: None, block: None, ..record.clone() }, None);
     let read = |engine: &Engine| own = engine.book_record(sequence, record.ordinal);
     engine.with_loaded(sequence, &row, read).then(|| own == Some(bare)).ok_or_else(unreadable)
 }

@@ -17,8 +17,8 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use books::{
-    Defaults, ExportQuery, Filter, Format, Kind, ListQuery, Page, QueryError, States, Totals,
-    TotalsQuery, Wanted,
+    Defaults, ExportQuery, Filter, Format, Kind, ListQuery, Page, QueryError, ReceiptQuery,
+    StateFilter, Totals, TotalsQuery,
 };
 use protocol::id::{MchId, OutTradeNo};
 use tokio::sync::oneshot;
@@ -195,26 +195,26 @@ impl QueryRunner {
     ) -> Reply<Page> {
         let (mch, out_trade_no, kind) = (Some(mch_id), Some(out_trade_no), Some(Kind::Refund));
         let booked = Filter { mch, out_trade_no, kind, from, ..Filter::default() };
-        let open = Filter { state: Some(States::Open), ..booked.clone() };
+        let open = Filter { state: Some(StateFilter::Open), ..booked.clone() };
         let task = self.admit(caller, SlotKind::Short)?;
         let begun = task.begin(move |view| {
             // One snapshot for both, or a refund that ends in between would be in neither.
             let (books, live) = view.live(Some(&open))?;
             let (as_of, books) = (live.as_of, books.view(live));
             require_for_merchant(caller, as_of, None)?;
-            Ok((books.scan(&booked), Page { lines: books.all(&open)?, as_of, ..Page::default() }))
+            Ok((books.scan(&booked), Page { records: books.all(&open)?, as_of, ..Page::default() }))
         });
         let begun = begun.await?;
         let page = task.finish(begun, |(scan, page)| match scan.next() {
             Some(records) => {
-                page.lines.extend(records?);
+                page.records.extend(records?);
                 Ok(None)
             }
             None => Ok(Some(std::mem::take(page))),
         });
         let mut page = page.await?;
-        page.lines.sort_by_key(|record| record.ordinal);
-        page.tags_missing = page.lines.iter().any(|record| record.tags.is_none());
+        page.records.sort_by_key(|record| record.ordinal);
+        page.tags_missing = page.records.iter().any(|record| record.tags.is_none());
         Ok(page)
     }
 
@@ -222,7 +222,7 @@ impl QueryRunner {
     ///
     /// # Errors
     /// [`ReportError`].
-    pub async fn receipt(&self, caller: Querier, mut wanted: Wanted) -> Reply<Receipt> {
+    pub async fn receipt(&self, caller: Querier, mut wanted: ReceiptQuery) -> Reply<Receipt> {
         let task = self.admit(caller, SlotKind::Short)?;
         let begun = task.begin(move |view| {
             let is_filling = view.is_backfilling();
@@ -311,7 +311,7 @@ fn require_complete(as_of: Option<u64>, to: Option<u64>) -> Reply<()> {
     }
 }
 
-fn query_of(wanted: &Wanted) -> ListQuery {
+fn query_of(wanted: &ReceiptQuery) -> ListQuery {
     ListQuery::of(Filter {
         mch: Some(wanted.mch_id),
         out_trade_no: Some(wanted.out_trade_no),
@@ -323,7 +323,7 @@ fn query_of(wanted: &Wanted) -> ListQuery {
 
 /// Runs one step of the search for the newest matching record. The result is its time, if any.
 fn time_of_first((books, query): &mut (books::View, ListQuery)) -> Reply<Option<Option<u64>>> {
-    let Page { lines: records, next, .. } = books.page(query, Some(Instant::now() + SLICE))?;
+    let Page { records, next, .. } = books.page(query, Some(Instant::now() + SLICE))?;
     query.after = next;
     let at = records.first().map(|record| record.at);
     Ok((at.is_some() || next.is_none()).then_some(at))

@@ -63,7 +63,7 @@ fn payments(site: &Site, name: FileName, through: u64) -> Vec<Payment> {
     let file = file.inspect_err(|error| {
         error!("risk: daily averages omit the payments in an unreadable file: {error}")
     });
-    let records = file.iter().flat_map(|file| file.lines());
+    let records = file.iter().flat_map(|file| file.records());
     let unread = records.filter(|record| record.block.is_none_or(|block| block <= through));
     unread
         .filter_map(|record| {

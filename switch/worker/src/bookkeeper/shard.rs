@@ -7,7 +7,7 @@
 use std::fs;
 use std::io::ErrorKind;
 
-use books::{Day, Growing, Line, Listed, Live, Part, Tags};
+use books::{BookRecord, Day, GrowingFile, ListedFile, LiveState, Part, Tags};
 use bytes::Bytes;
 use storage::chain_next;
 use tracing::{error, warn};
@@ -66,7 +66,7 @@ impl Shard {
     pub(super) fn open(
         site: &Site,
         id: u16,
-        files: &[Listed],
+        files: &[ListedFile],
         segment: u64,
     ) -> Result<Self, Error> {
         let mut shard = Self {
@@ -93,8 +93,8 @@ impl Shard {
                 shard.unwritten_us = (!ledger.files.is_empty()).then(clock::mono_us);
                 // Only backfilling and copying write files that the state does not hold.
                 let resealed = fs::read_to_string(super::copies::resealing_path(site, id));
-                let is_stray = |Listed { name, .. }: &Listed| {
-                    backfill.is_some() && matches!(name.part, Part::Fill(_))
+                let is_stray = |ListedFile { name, .. }: &ListedFile| {
+                    backfill.is_some() && matches!(name.part, Part::Backfill(_))
                         || resealed.as_ref().is_ok_and(|it| *it == name.to_string())
                 };
                 let strays: Vec<_> = files.iter().copied().filter(is_stray).collect();
@@ -119,12 +119,12 @@ impl Shard {
     }
 
     /// Seals those of these files that a crash has left without a seal.
-    pub(super) fn seal_strays(&self, site: &Site, files: &[Listed]) -> Result<(), Error> {
+    pub(super) fn seal_strays(&self, site: &Site, files: &[ListedFile]) -> Result<(), Error> {
         let chain = site.view.ledger(self.id).chain();
         files
             .iter()
             .filter(|file| !file.sealed)
-            .try_for_each(|Listed { name, .. }| site.seal(&site.books.read(*name)?, chain))
+            .try_for_each(|ListedFile { name, .. }| site.seal(&site.books.read(*name)?, chain))
     }
 
     /// Applies the next block, and books the payments and refunds that it has ended. A detached
@@ -297,7 +297,7 @@ fn book(site: &Site, ledger: &mut Ledger, applied: &mut Applied) -> Result<(), E
 }
 
 /// Reads a shard's state file, or returns `None` if the shard has never written anything.
-fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>, Error> {
+fn read_state(site: &Site, shard: u16, files: &[ListedFile]) -> Result<Option<State>, Error> {
     let (path, config) =
         (site.state_path(shard), site.settings.engines[usize::from(shard)].clone());
     let why = match fs::read(&path) {
@@ -323,7 +323,7 @@ fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>
 }
 
 /// Whether there are files from after the state, as in a copy that was made while the site ran.
-fn has_newer_files(ledger: &Ledger, files: &[Listed]) -> bool {
+fn has_newer_files(ledger: &Ledger, files: &[ListedFile]) -> bool {
     files.iter().any(|file| {
         let grows =
             || ledger.files.iter().any(|it| it.end.is_none() && it.records.name() == file.name);
@@ -337,7 +337,7 @@ fn is_sealed_beyond(
     site: &Site,
     ledger: &Ledger,
     is_backfilling: bool,
-    files: &[Listed],
+    files: &[ListedFile],
 ) -> Result<bool, Error> {
     let keys = site.books.keys()?;
     let newest = files.chunk_by(|a, b| a.name.day == b.name.day).rev().take(2).flatten();
@@ -351,10 +351,12 @@ fn is_sealed_beyond(
 /// stop the books, so it is assumed not to have that record.
 fn has_duplicate(site: &Site, ledger: &Ledger) -> bool {
     ledger.growing().any(|file| {
-        let (name, first) = (file.name(), file.lines().take(1).collect());
+        let (name, first) = (file.name(), file.records().take(1).collect());
         // An empty file in memory hides its own copy on disk.
-        let others = site.books.view(Live { growing: vec![Growing::new(name)], ..Live::default() });
-        others.lacking(name.day, name.shard, first).is_ok_and(|lacking| lacking.is_empty())
+        let others = site
+            .books
+            .view(LiveState { growing: vec![GrowingFile::new(name)], ..LiveState::default() });
+        others.missing(name.day, name.shard, first).is_ok_and(|lacking| lacking.is_empty())
     })
 }
 
@@ -374,12 +376,13 @@ fn restore_tags(site: &Site, ledger: &mut Ledger, sequence: u64) -> Result<(), E
 pub(super) fn booked_tags(
     site: &Site,
     ledger: &Ledger,
-    payment: &Line,
+    payment: &BookRecord,
 ) -> Result<Option<Tags>, Error> {
     if !payment.state.is_final() {
         return Ok(None);
     }
-    let view = site.books.view(Live { growing: ledger.growing().collect(), ..Live::default() });
+    let view =
+        site.books.view(LiveState { growing: ledger.growing().collect(), ..LiveState::default() });
     match view.tags(payment.mch_id, payment.transaction_id, payment.at) {
         Err(error @ (books::Error::Damaged { .. } | books::Error::Missing { .. })) => {
             error!(

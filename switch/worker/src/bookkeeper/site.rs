@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use books::{
-    Books, Chain, Day, FILE_LINES, FileName, Growing, Listed, write_atomically,
+    Books, ChainPosition, Day, FILE_RECORDS, FileName, GrowingFile, ListedFile, write_atomically,
     write_parts_atomically,
 };
 use bytes::Bytes;
@@ -99,7 +99,7 @@ impl Site {
             removed => removed.and_then(|()| lock.sync_all()).map_err(Error::io(&stopped))?,
         }
         let books = Books::create(view.dir())?;
-        books.keep_key(view.receipt_key())?;
+        books.register_key(view.receipt_key())?;
         Ok(Self {
             view: view.clone(),
             books,
@@ -107,7 +107,7 @@ impl Site {
             settings: WorkerSettings::of(config),
             changes: RefCell::new(ChangeWriter::new(view.dir())),
             log_dir: config.worker_log().dir,
-            file_records: FILE_LINES,
+            file_records: FILE_RECORDS,
             deadline: None,
             retention: RefCell::new(RetentionClock::open(state_dir.join("clock.json"))),
             state_dir,
@@ -134,7 +134,7 @@ impl Site {
     }
 
     /// The files of all shards, by day.
-    pub(super) fn files(&self) -> Result<Vec<Vec<Listed>>, Error> {
+    pub(super) fn files(&self) -> Result<Vec<Vec<ListedFile>>, Error> {
         let mut shards: Vec<_> = self.settings.engines.iter().map(|_| Vec::new()).collect();
         for day in self.books.days()? {
             for file in self.books.files(day)? {
@@ -168,7 +168,7 @@ impl Site {
         &self,
         name: FileName,
         bytes: Bytes,
-        end: Option<Chain>,
+        end: Option<ChainPosition>,
         offload: &mut Offload<'_>,
     ) -> Result<(), Error> {
         self.before_write()?;
@@ -180,7 +180,7 @@ impl Site {
         })?)
     }
 
-    pub(super) fn seal(&self, records: &Growing, end: Chain) -> Result<(), Error> {
+    pub(super) fn seal(&self, records: &GrowingFile, end: ChainPosition) -> Result<(), Error> {
         self.write_records(records.name(), records.encode().into(), Some(end), &mut Offload::Inline)
     }
 

@@ -4,7 +4,7 @@
 //! all earlier bytes. The first part is [`Head`] as JSON. The records of each unsealed file follow,
 //! and then the chunks of the engine's checkpoint.
 
-use books::{Chain, Day, FileName, Growing, Part, Tags};
+use books::{ChainPosition, Day, FileName, GrowingFile, Part, Tags};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +75,7 @@ impl Snapshot {
     pub(super) fn of(cluster: u64, ledger: &Ledger, fill: Option<Backfill>, risk: String) -> Self {
         let Base { index, term, chain, members, .. } = ledger.base;
         let files = ledger.files.iter().map(|file| {
-            let FileName { day, part: Part::Block(first) | Part::Fill(first), .. } =
+            let FileName { day, part: Part::Block(first) | Part::Backfill(first), .. } =
                 file.records.name();
             File { day, first, end: file.end.map(|end| (end.last_block, end.value)) }
         });
@@ -138,8 +138,8 @@ impl State {
         };
         let files = files.into_iter().map(|File { day, first, end }| {
             let name = FileName { day, shard: config.shard, part: Part::Block(first) };
-            let records = Growing::decode(name, Bytes::copy_from_slice(parts.next()?)).ok()?;
-            let end = end.map(|(last_block, value)| Chain { last_block, value });
+            let records = GrowingFile::decode(name, Bytes::copy_from_slice(parts.next()?)).ok()?;
+            let end = end.map(|(last_block, value)| ChainPosition { last_block, value });
             Some(UnsealedFile { records, end, written: 0 })
         });
         let files = files.collect::<Option<_>>()?;

@@ -14,7 +14,7 @@ pub use reader::TallyReader;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use books::{Day, Line};
+use books::{BookRecord, Day};
 use protocol::id::MchId;
 use switch_base::merchants::store::{Tally, TallyResult, TallyState};
 
@@ -72,7 +72,7 @@ impl TallyTime {
 
 impl Tallies {
     /// Adds the records of the ledger's last block.
-    pub(super) fn add(&mut self, records: &[Line]) {
+    pub(super) fn add(&mut self, records: &[BookRecord]) {
         if self.count == 0 {
             return;
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-use books::{Day, FileName, Filter, Growing, Kind, Line, State, States};
+use books::{BookRecord, Day, FileName, Filter, GrowingFile, Kind, State, StateFilter};
 use history::History;
 use storage::chain_next;
 
@@ -29,7 +29,7 @@ const DAY_US: u64 = 86_400_000_000;
 const TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Returns a ledger that has applied these blocks without eviction, and its final records.
-fn replayed(cluster: &Cluster, blocks: &[Vec<u8>]) -> (Ledger, Vec<Line>) {
+fn replayed(cluster: &Cluster, blocks: &[Vec<u8>]) -> (Ledger, Vec<BookRecord>) {
     let (mut ledger, mut records) = (Ledger::empty(cluster.config(1).engine(0), &[1]), Vec::new());
     for (index, bytes) in (1..).zip(blocks) {
         let chain = chain_next(&ledger.base.chain, bytes);
@@ -44,8 +44,8 @@ fn replayed(cluster: &Cluster, blocks: &[Vec<u8>]) -> (Ledger, Vec<Line>) {
 }
 
 /// Strips the records' tags and blocks, which a backfill cannot recover.
-fn stripped(records: &[Line]) -> Vec<Line> {
-    records.iter().map(|record| Line { tags: None, block: None, ..record.clone() }).collect()
+fn stripped(records: &[BookRecord]) -> Vec<BookRecord> {
+    records.iter().map(|record| BookRecord { tags: None, block: None, ..record.clone() }).collect()
 }
 
 /// Repeats `work` with a crash at each of its writes in turn. Returns how many there were.
@@ -161,7 +161,7 @@ fn dropped_blocks_are_read_from_the_log_but_not_those_that_were_replaced() {
                     records,
                     "seed {seed}"
                 );
-                let open = Filter { state: Some(States::Open), ..all };
+                let open = Filter { state: Some(StateFilter::Open), ..all };
                 let shown = view.read(&open).unwrap().all(&open).unwrap();
                 assert_eq!(sorted(shown), sorted(ledger.open_records().collect()), "seed {seed}");
                 assert!(!view.is_backfilling(), "seed {seed}");
@@ -261,7 +261,8 @@ fn a_new_site_gets_the_tags_and_the_trail_of_another_whenever_it_crashes() {
         assert!(new.records().iter().any(|record| record.tags.is_none()), "seed {seed}");
         crash_at_each_write(|writes| survived(copy_all(&old, &mut new, writes)));
         let content = |scene: &Scene| {
-            let records = scene.records().into_iter().map(|record| Line { block: None, ..record });
+            let records =
+                scene.records().into_iter().map(|record| BookRecord { block: None, ..record });
             (Vec::from_iter(records), changes::read(scene.books().dir(), None, None, 100).unwrap())
         };
         assert_eq!(content(&new), content(&old), "seed {seed}");
@@ -269,7 +270,7 @@ fn a_new_site_gets_the_tags_and_the_trail_of_another_whenever_it_crashes() {
     }
 }
 
-fn expected_payment<'a>(records: &'a [Line], of: &Line) -> &'a Line {
+fn expected_payment<'a>(records: &'a [BookRecord], of: &BookRecord) -> &'a BookRecord {
     records.iter().find(|record| record.transaction_id == of.transaction_id).unwrap()
 }
 
@@ -298,15 +299,15 @@ fn rows_that_are_ahead_of_the_books_duplicate_no_record() {
 }
 
 /// The records below `lost/`.
-fn lost(scene: &Scene) -> Vec<Line> {
+fn lost(scene: &Scene) -> Vec<BookRecord> {
     let entries = |dir| fs::read_dir(dir).into_iter().flatten().map(|it| it.unwrap().path());
     let files = entries(scene.books().dir().join("lost")).flat_map(entries).flat_map(entries);
     let records = files.flat_map(|path| {
         let day = path.parent().unwrap().to_str().unwrap().rsplit_once('=').unwrap().1;
         let name = path.file_name().unwrap().to_str().unwrap();
         let name = FileName::parse(day.parse().unwrap(), name).unwrap();
-        let file = Growing::decode(name, fs::read(&path).unwrap().into()).unwrap();
-        file.lines().collect::<Vec<_>>()
+        let file = GrowingFile::decode(name, fs::read(&path).unwrap().into()).unwrap();
+        file.records().collect::<Vec<_>>()
     });
     sorted(records.collect())
 }
@@ -330,7 +331,7 @@ fn records_that_a_restored_log_lacks_are_set_aside_despite_crashes() {
         restored.commit(&vec![Vec::new(); more]);
         crash_at_each_write(|writes| survived(restored.book(writes)));
 
-        let is_kept = |record: &Line| record.block <= Some(kept.len() as u64);
+        let is_kept = |record: &BookRecord| record.block <= Some(kept.len() as u64);
         let (stay, gone): (Vec<_>, Vec<_>) =
             replayed(&cluster, &blocks).1.into_iter().partition(is_kept);
         set_aside += gone.len();
@@ -366,7 +367,7 @@ fn books_with_a_lost_damaged_or_old_state_keep_their_records_and_get_the_rest() 
 }
 
 /// Returns the blocks and records of a log that spans midnight.
-fn two_days(cluster: &Cluster) -> (Vec<Vec<u8>>, Vec<Line>) {
+fn two_days(cluster: &Cluster) -> (Vec<Vec<u8>>, Vec<BookRecord>) {
     let all = (0..100)
         .map(|seed| seeded_log(seed).0)
         .map(|blocks| (replayed(cluster, &blocks).1, blocks));
@@ -498,12 +499,12 @@ fn a_start_with_a_clock_far_ahead_deletes_nothing() {
 fn new_records_of_a_deleted_day_do_not_make_it_look_complete() {
     let cluster = Cluster::new(1);
     let ((blocks, records), mut scene) = (two_days(&cluster), Scene::new(&cluster));
-    let today = records.iter().map(Line::day).max().unwrap();
+    let today = records.iter().map(BookRecord::day).max().unwrap();
     scene.open(u64::MAX).unwrap().site.books.note_dropped(today).unwrap();
     scene.commit(&blocks);
     scene.book(u64::MAX).unwrap();
     assert_eq!(scene.records(), records);
-    let view = scene.books().view(books::Live::default());
+    let view = scene.books().view(books::LiveState::default());
     let filter = Filter { from: Some(today.start_ms()), ..Filter::default() };
     assert!(matches!(view.all(&filter), Err(books::Error::NotKept(_))));
     assert!(matches!(
@@ -522,7 +523,7 @@ fn days_that_were_too_old_to_be_booked_do_not_look_empty() {
         arrive(&mut scene, &blocks);
         scene.wall_us += DAY_US;
         scene.book(u64::MAX).unwrap();
-        let view = scene.books().view(books::Live::default());
+        let view = scene.books().view(books::LiveState::default());
         let since = |from| view.all(&Filter { from, ..Filter::default() });
         assert!(since(records.iter().map(|record| record.at).min()).is_err());
         assert!(!since(records.iter().map(|record| record.at).max()).unwrap().is_empty());
@@ -535,7 +536,7 @@ fn a_backfill_restores_no_part_of_a_deleted_day_when_more_days_are_kept() {
     for seed in 0..40 {
         let (blocks, _) = seeded_log(seed);
         let records = replayed(&cluster, &blocks).1;
-        let Some(first) = records.iter().map(Line::day).min() else { continue };
+        let Some(first) = records.iter().map(BookRecord::day).min() else { continue };
         let later = records.iter().filter(|record| record.day() > first);
         let Some(last) = later.filter_map(|record| record.block).max() else { continue };
         let (mut scene, (early, late)) = (Scene::new(&cluster), blocks.split_at(last as usize - 1));
@@ -551,7 +552,7 @@ fn a_backfill_restores_no_part_of_a_deleted_day_when_more_days_are_kept() {
         let whole = Filter { from: Some(first.start_ms()), ..Filter::default() };
         let count = |scene: &mut Scene| {
             scene.book(u64::MAX).unwrap();
-            scene.books().view(books::Live::default()).all(&whole).ok().map(|it| it.len())
+            scene.books().view(books::LiveState::default()).all(&whole).ok().map(|it| it.len())
         };
         assert_eq!(count(&mut scene).unwrap_or(records.len()), records.len(), "seed {seed}");
 
@@ -570,7 +571,7 @@ fn replacing_an_unfinished_day_duplicates_no_record() {
     for seed in 0..3 {
         let (blocks, _) = seeded_log(seed);
         let records = replayed(&cluster, &blocks).1;
-        let day = records.iter().map(Line::day).min().unwrap();
+        let day = records.iter().map(BookRecord::day).min().unwrap();
         let folder = |scene: &Scene| scene.books().dir().join(format!("lines/day={day}"));
         // The other site has the day in one file, and this one in many.
         let mut other = Scene::new(&cluster);
@@ -650,7 +651,7 @@ fn changes_name_the_payment_and_the_notes_and_are_read_in_pages() {
     let decided = all.changes.iter().find(|change| change["kind"] == "decided").unwrap();
     assert_eq!(["operator", "second", "note"].map(|key| &decided[key]), ["anna", "ben", "ledger"]);
     let is_decided =
-        |record: &&Line| decided["transaction_id"] == record.transaction_id.to_string();
+        |record: &&BookRecord| decided["transaction_id"] == record.transaction_id.to_string();
     let records = scene.records();
     let record =
         records.iter().filter(is_decided).find(|record| record.kind == Kind::Payment).unwrap();

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use books::{Books, Filter, Live, ReceiptKey};
+use books::{Books, Filter, LiveState, ReceiptKey};
 use protocol::id::MchId;
 
 use super::copies::Copies;
@@ -108,7 +108,7 @@ impl View {
     ///
     /// # Errors
     /// [`Unavailable`].
-    pub fn live(&self, open: Option<&Filter>) -> Result<(Books, Live), Unavailable> {
+    pub fn live(&self, open: Option<&Filter>) -> Result<(Books, LiveState), Unavailable> {
         // The lock is held to the end, so a failed writer cannot replace the ledgers meanwhile.
         let published = locked(&self.0.books);
         let Some(books) = published.clone() else {
@@ -127,7 +127,7 @@ impl View {
             }
         }
         let shards = u16::try_from(self.0.ledgers.len()).ok().filter(|shards| *shards > 0);
-        Ok((books, Live { growing, open: unfinished.into(), shards, as_of }))
+        Ok((books, LiveState { growing, open: unfinished.into(), shards, as_of }))
     }
 
     /// Everything that was final by this time is booked, Unix milliseconds. `None` until the books

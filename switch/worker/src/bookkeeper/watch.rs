@@ -7,7 +7,7 @@ use std::hash::RandomState;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use books::{Line, State};
+use books::{BookRecord, State};
 use protocol::code::Reason;
 use tracing::warn;
 
@@ -107,12 +107,12 @@ impl Watch {
 }
 
 /// Returns `None` unless the record is PAID: strangers' failed attempts must not freeze a shop.
-pub(super) fn payment(engine: &Engine, booked: &Line, source: Source) -> Option<Payment> {
+pub(super) fn payment(engine: &Engine, booked: &BookRecord, source: Source) -> Option<Payment> {
     to_payment(engine, booked, source).filter(|_| booked.state == State::Paid)
 }
 
 /// `None` unless the provider declined the payment. An outage says nothing about the payer.
-fn decline(engine: &Engine, booked: &Line, source: Source) -> Option<Payment> {
+fn decline(engine: &Engine, booked: &BookRecord, source: Source) -> Option<Payment> {
     use Reason::{ChannelDeclined, ChannelRisk, InsufficientFunds, PayerInvalid};
     match (booked.state, booked.reason) {
         (State::Failed, ChannelDeclined | ChannelRisk | InsufficientFunds | PayerInvalid) => {
@@ -122,7 +122,7 @@ fn decline(engine: &Engine, booked: &Line, source: Source) -> Option<Payment> {
     }
 }
 
-fn to_payment(engine: &Engine, booked: &Line, source: Source) -> Option<Payment> {
+fn to_payment(engine: &Engine, booked: &BookRecord, source: Source) -> Option<Payment> {
     let merchant = engine.merchant(&booked.mch_id)?;
     Some(Payment {
         mch_id: booked.mch_id,

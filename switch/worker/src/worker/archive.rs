@@ -133,7 +133,7 @@ impl<D: Disk> Runner for Compressor<D> {
     fn run(&mut self, mut release: Self::Job) -> Option<Self::Done> {
         // An archiver that falls behind gets more segments with its next release.
         let debt = release.first().saturating_sub(self.first) as f32 / SEGMENTS_PER_RUN as f32;
-        let backlog = Backlog::of(Job::Archive, debt);
+        let backlog = Backlog::from_debt(Job::Archive, debt);
         let result = Job::Archive.run(&backlog, || release.archive(self.max_bytes));
         if result.is_ok() {
             self.first = release.first();

@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use history::{DiskHistory, History, HistoryError, Notice, Opening};
+use history::{DiskHistory, History, HistoryError, HistoryLoader, HistoryWarning};
 use storage::{
     CHAIN_START, CheckpointError, Checkpoints, Frame, FrameKind, VerifyError, WholeLog, chain_next,
 };
@@ -104,7 +104,11 @@ impl From<HistoryError> for CopyError {
 ///
 /// # Errors
 /// [`CopyError`]; the site keeps the archives that the copy needed before.
-pub fn copy_history(config: &Config, dir: &Path, report: fn(Notice)) -> Result<u64, CopyError> {
+pub fn copy_history(
+    config: &Config,
+    dir: &Path,
+    report: fn(HistoryWarning),
+) -> Result<u64, CopyError> {
     let log_dir = config.worker_log().dir;
     let mut log = WholeLog::open(&log_dir)?;
     // All blocks after the checkpoints that are read next are in this segment or later ones.
@@ -138,9 +142,10 @@ fn update(
     log: &mut WholeLog,
     own: &Checkpoints,
     targets: Vec<Option<Restored>>,
-    report: fn(Notice),
+    report: fn(HistoryWarning),
 ) -> Result<u64, CopyError> {
-    let opening = Opening::start(&dir.join(HISTORY)).with_filter_mib(config.history.filter_mib);
+    let opening =
+        HistoryLoader::start(&dir.join(HISTORY)).with_filter_mib(config.history.filter_mib);
     let disk = opening.finish(config.cluster, config.history.generation_keys)?;
     let disk = Arc::new(disk.with_checked_keys(digest_of)?);
     if targets.iter().flatten().any(|target| target.engine.level().has_generations()) {
@@ -149,7 +154,7 @@ fn update(
     if targets.iter().flatten().any(|target| target.engine.level().folds_history()) {
         disk.allow_folding();
     }
-    disk.take_notices().into_iter().for_each(report);
+    disk.take_warnings().into_iter().for_each(report);
     let mut shards = shards(config, own, targets, &disk)?;
     let first = fs::read_to_string(dir.join(NEXT_SEGMENT)).ok().and_then(|text| text.parse().ok());
     match replay(log, first.unwrap_or(1), &mut shards) {
@@ -159,7 +164,7 @@ fn update(
     }?;
     shards.into_iter().flatten().try_for_each(|shard| shard.finish(own))?;
     while disk.merge_step()? {}
-    disk.take_notices().into_iter().for_each(report);
+    disk.take_warnings().into_iter().for_each(report);
     Ok((0..config.shards).map(|shard| disk.extent(shard).payments).sum())
 }
 

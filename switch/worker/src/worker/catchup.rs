@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crossbeam::queue::ArrayQueue;
 use raft::eraftpb::Entry;
 use storage::disk::{Disk, Pages};
-use storage::{BlockReader, Log, Route};
+use storage::{BlockReader, Log, ReadPlan};
 use tracing::error;
 
 use super::shard::Shard;
@@ -23,7 +23,7 @@ const READS_MAX: usize = 32;
 
 struct Request {
     token: u64,
-    route: Route,
+    route: ReadPlan,
     max_bytes: usize,
 }
 
@@ -92,7 +92,7 @@ impl CatchUp {
         wanted: WantedEntries,
         log: &Log<D>,
     ) -> Result<(), WantedEntries> {
-        let Ok(route) = log.route(shard, wanted.from, wanted.to) else { return Err(wanted) };
+        let Ok(route) = log.plan_read(shard, wanted.from, wanted.to) else { return Err(wanted) };
         let token = self.next_token;
         let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(usize::MAX);
         match self.requests.try_send(Request { token, route, max_bytes }) {
@@ -115,7 +115,7 @@ fn first_available<D: Disk>(log: &Log<D>, shard: u16, wanted: &WantedEntries) ->
 /// The blocks of a route, or as many of them as can be read.
 pub(super) fn read<P: Pages>(
     reader: &mut BlockReader<P>,
-    route: &Route,
+    route: &ReadPlan,
     max_bytes: usize,
 ) -> Vec<Entry> {
     let mut entries = Vec::new();

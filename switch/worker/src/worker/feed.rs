@@ -124,7 +124,7 @@ impl<D: Disk> Worker<D> {
         }
         for (shard, item) in items {
             if let Item::Pay(pay, _) = item {
-                shard.parking.history.warm(&pay.digest);
+                shard.parking.history.prefetch(&pay.digest);
                 shard.engine.prefetch_merchant(&pay.origin.mch_id);
             }
         }

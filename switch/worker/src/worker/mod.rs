@@ -318,7 +318,7 @@ pub struct Worker<D: Disk = FileDisk> {
     load: LoadLimit,
     /// The last [`LoadLimit::pressure`].
     pressure: f32,
-    low_disk_hurry: Option<[storage::pace::Hurry; 4]>,
+    low_disk_hurry: Option<[storage::pace::HurryGuard; 4]>,
     /// The channels' capacity, which is lent to an engine for each pay request.
     capacity: Capacity,
     channel_rates: ChannelRates,

@@ -100,7 +100,7 @@ impl Parking {
 
     /// Whether a payment with this digest may be in the history.
     pub(super) fn may_be_stored(&self, digest: &[u8; 16]) -> bool {
-        self.history.perhaps(digest)
+        self.history.may_contain(digest)
     }
 
     fn take(&mut self, wanted: &HistoryKey) -> Vec<Parked> {

@@ -288,7 +288,7 @@ impl<D: Disk> Worker<D> {
 
     /// Logs that archives were deleted because the disk is nearly full.
     fn log_removed_archives(&mut self) {
-        let removed = self.log.stats().room.map_or(0, |space| space.archives_removed);
+        let removed = self.log.stats().usage.map_or(0, |space| space.archives_removed);
         let more = removed - self.archives_removed;
         if more > 0 {
             warn!(more, "the disk is nearly full: deleted the {more} oldest log archives");
@@ -369,7 +369,7 @@ fn limit_usage(
     if connections_max > 0 {
         all.push((Limit::Connections, metrics.connections.value(), connections_max));
     }
-    if let Some(space) = report.log.and_then(|log| log.room) {
+    if let Some(space) = report.log.and_then(|log| log.usage) {
         let used = space.total_bytes.saturating_sub(space.free_bytes);
         all.push((Limit::Disk, used, space.total_bytes.saturating_sub(space.needed_bytes)));
     }

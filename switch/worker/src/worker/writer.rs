@@ -207,7 +207,7 @@ impl Writer {
             let is_ticket = matches!(append, Append::Ticket(_));
             // The last bytes are reserved for piggybacked commit indexes. A frame too large for an
             // empty batch will never fit: the log returns an error, which ends the worker.
-            let waits = log.unsubmitted() && bytes + 2 * FRAME_HEADER_BYTES > log.room();
+            let waits = log.unsubmitted() && bytes + 2 * FRAME_HEADER_BYTES > log.remaining();
             if !is_ticket && waits {
                 break;
             }
@@ -234,7 +234,7 @@ impl Writer {
         }
         for shard in shards {
             let needed = FRAME_HEADER_BYTES + crate::replica::HardState::LEN;
-            if log.room() < needed {
+            if log.remaining() < needed {
                 break;
             }
             if let Some(state) = shard.replica.commit_to_save() {

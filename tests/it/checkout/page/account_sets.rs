@@ -1,6 +1,6 @@
 //! A second WeChat Pay merchant ID, from onboarding to the checkout.
 
-use super::{SHOP, Scene, World};
+use super::{Fixture, SHOP, World};
 use serde_json::{Value, json};
 use tests::{Deployment, assert_fails, done, json_of};
 
@@ -25,7 +25,7 @@ fn accounts(deployment: &Deployment, mch: &str) -> Value {
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn a_named_set_is_onboarded_approved_and_sells_behind_one_button() {
-    let mut it = Scene::of(World::with(add_second_channel));
+    let mut it = Fixture::of(World::with(add_second_channel));
     it.world.deployment.wait_providers();
     let wechat = &it.world.wallets[0];
     let (first, second) = (wechat.account(0), wechat.partner().join("/"));
@@ -34,7 +34,7 @@ fn a_named_set_is_onboarded_approved_and_sells_behind_one_button() {
     an_approval_counts_only_for_its_set(&it.world.deployment, &first, &second);
     the_console_assigns_the_set(&mut it, &first, &second);
     either_channel_sells(&mut it, &first, &second);
-    it.has_no_errors();
+    it.assert_no_errors();
 }
 
 fn a_merchant_is_created_with_both_accounts(deployment: &Deployment, first: &str, second: &str) {
@@ -65,7 +65,7 @@ fn an_approval_counts_only_for_its_set(deployment: &Deployment, first: &str, sec
     assert!(left[0]["service"] == "wechatpay" && left[1].is_null(), "{left}");
 }
 
-fn the_console_assigns_the_set(it: &mut Scene, first: &str, second: &str) {
+fn the_console_assigns_the_set(it: &mut Fixture, first: &str, second: &str) {
     let (page, deployment) = (&mut it.browser, &it.world.deployment);
     let shop = format!("merchant?mch={SHOP}");
     page.log_in(&deployment.login_link("admin"));
@@ -101,7 +101,7 @@ fn the_console_assigns_the_set(it: &mut Scene, first: &str, second: &str) {
     assert_eq!(page.errors, Vec::<String>::new());
 }
 
-fn either_channel_sells(it: &mut Scene, first: &str, second: &str) {
+fn either_channel_sells(it: &mut Fixture, first: &str, second: &str) {
     let link = it.world.link("both", Value::Null);
     it.scan("browser", &link);
     it.reaches("open", "two-channels");
@@ -116,7 +116,7 @@ fn either_channel_sells(it: &mut Scene, first: &str, second: &str) {
         it.tap("pay-wechatpay");
         it.confirm("68.50");
         tests::wait_until("the payment", || it.world.state(app)["state"] == "PAID");
-        it.is_paid(app, 1, channel);
+        it.assert_paid(app, 1, channel);
         let story = done(&it.world.deployment.admin(&["explain", SHOP, &format!("{app}*1")]));
         assert!(story.contains(account), "{story}");
         it.world.admin(&format!("channel undrain {drained}"));

@@ -1,30 +1,30 @@
 //! Links with tags, and links that staff create.
 
-use super::{SHOP, Scene};
+use super::{Fixture, SHOP};
 use serde_json::{Value, json};
 use tests::wait_until;
 
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn links_carry_their_tags_and_staff_create_them_in_the_console() {
-    let mut it = Scene::new();
+    let mut it = Fixture::new();
     a_frozen_link_offers_only_wechat_and_is_shared(&mut it);
     let id = staff_create_a_link(&mut it);
-    it.is_paid(&id, 1, 2);
+    it.assert_paid(&id, 1, 2);
     wait_until("the books have both payments with their store, and no link", || {
         let listed = it.world.api(
             "GET",
             &format!("payments/{SHOP}?kind=payment&from=yesterday"),
             &Value::Null,
         );
-        let lines = listed["lines"].as_array().cloned().unwrap_or_default();
-        lines.len() == 2 && lines.iter().all(|line| line["tags"]["store"] == "north")
+        let records = listed["lines"].as_array().cloned().unwrap_or_default();
+        records.len() == 2 && records.iter().all(|record| record["tags"]["store"] == "north")
     });
     staff_find_and_close_an_unused_link(&mut it);
-    it.has_no_errors();
+    it.assert_no_errors();
 }
 
-fn staff_find_and_close_an_unused_link(it: &mut Scene) {
+fn staff_find_and_close_an_unused_link(it: &mut Fixture) {
     it.world.link("unused", json!({ "subject": "<b>茶</b>" }));
     it.browser.open_tab(&it.world.deployment.login_link("admin"));
     it.browser.shows(".who", "Log out");
@@ -36,15 +36,15 @@ fn staff_find_and_close_an_unused_link(it: &mut Scene) {
     it.browser.shows("main dl", "Closed");
 }
 
-fn pay_in_wechat(it: &mut Scene, link: &str, amount: &str) {
+fn pay_in_wechat(it: &mut Fixture, link: &str, amount: &str) {
     it.scan("wechat", link);
     it.tap("pay-wechatpay");
     it.confirm(amount);
     it.reaches("paid", "link");
 }
 
-fn a_frozen_link_offers_only_wechat_and_is_shared(it: &mut Scene) {
-    // With the checkout's own four, a try inside WeChat has the most tags possible.
+fn a_frozen_link_offers_only_wechat_and_is_shared(it: &mut Fixture) {
+    // With the checkout's own four tags, a try inside WeChat has the most tags possible.
     let mut tags: Value = (0..6).map(|name| (name.to_string(), "x")).collect();
     (tags["profit_sharing"], tags["store"]) = (json!("true"), json!("north"));
     let link = it.world.link("frozen", json!({ "tags": tags }));
@@ -52,12 +52,12 @@ fn a_frozen_link_offers_only_wechat_and_is_shared(it: &mut Scene) {
     pay_in_wechat(it, &link, "68.50");
     let path = format!("/v1/payments/{SHOP}/frozen*1/shares/s");
     let share = json!({ "amount": 300, "currency": "CNY", "receiver": "MERCHANT_ID:1900000110" });
-    let told = tests::Caller::new(&it.world.deployment).impatient().put(&path, &share);
-    assert!(told["state"] == "PROCESSING" || told["state"] == "SUCCESS", "{told}");
+    let response = tests::Caller::new(&it.world.deployment).impatient().put(&path, &share);
+    assert!(response["state"] == "PROCESSING" || response["state"] == "SUCCESS", "{response}");
 }
 
-/// Pays it by its QR code, and returns its ID.
-fn staff_create_a_link(it: &mut Scene) -> String {
+/// Creates a link in the console, pays it by its QR code, and returns its ID.
+fn staff_create_a_link(it: &mut Fixture) -> String {
     let console = it.browser.open_tab(&it.world.deployment.login_link("admin"));
     it.browser.shows(".who", "Log out");
     it.browser.value(&format!("location.hash = '#/merchant?mch={SHOP}'"));
@@ -70,9 +70,9 @@ fn staff_create_a_link(it: &mut Scene) -> String {
     let (id, link) = (it.browser.text("dialog code"), it.decode());
     it.browser.shows("dialog", &link);
     it.browser.resize(390);
-    it.keep_picture("console-link");
+    it.save_screenshot("console-link");
     pay_in_wechat(it, &link, "12.50");
-    it.browser.turn_to(&console);
+    it.browser.switch_to(&console);
     it.browser.click("Close");
     it.browser.click("Links that staff created");
     it.browser.shows("[aria-label='Changes']", &id);

@@ -1,11 +1,11 @@
-//! Who sees success, and how payers get on when a wallet fails. Each app has its own cookies.
+//! Who sees success, and how payers continue when a wallet fails. Each app has its own cookies.
 
 use super::super::WECHAT;
-use super::{SHOP, Scene, World};
+use super::{Fixture, SHOP, World};
 use serde_json::{Value, json};
 use tests::wait_until;
 
-impl Scene {
+impl Fixture {
     fn code(&self) -> String {
         self.world.admin(&format!("merchant code create {SHOP} --store 望京店 --amount 1800"))
     }
@@ -27,7 +27,7 @@ impl Scene {
         self.browser.text("main dl div:last-child dd")
     }
 
-    /// As when the payer comes back from another app.
+    /// Simulates the payer's return from another app.
     fn wake(&mut self) {
         self.browser.value("document.dispatchEvent(new Event('visibilitychange'))");
     }
@@ -36,7 +36,7 @@ impl Scene {
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn everybody_pays_a_forwarded_code_and_nobody_waits_to_start_over() {
-    let mut it = Scene::new();
+    let mut it = Fixture::new();
     let code = it.code();
     it.scan("wechat", &code);
     it.reaches("open", "code");
@@ -66,10 +66,10 @@ fn everybody_pays_a_forwarded_code_and_nobody_waits_to_start_over() {
     it.reaches("open", "code-desktop");
     assert_eq!(it.decode(), code);
     starting_over_shows_a_form_at_once(&mut it, &code);
-    it.has_no_errors();
+    it.assert_no_errors();
 }
 
-fn starting_over_shows_a_form_at_once(it: &mut Scene, code: &str) {
+fn starting_over_shows_a_form_at_once(it: &mut Fixture, code: &str) {
     it.scan("alipay", code);
     it.reaches("open", "code-alipay");
     // The wallet never opens the order, so it cannot be closed.
@@ -93,7 +93,7 @@ fn starting_over_shows_a_form_at_once(it: &mut Scene, code: &str) {
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn a_failed_bridge_and_a_lost_callback_do_not_stall_the_payer() {
     // Without the callback, only the page can cause a query.
-    let mut it = Scene::of(World::with(|it| it.set("channels[1].payer_plan_ms", [600_000])));
+    let mut it = Fixture::of(World::with(|it| it.set("channels[1].payer_plan_ms", [600_000])));
     it.plan_wechat("--notice-lost=100%");
     let link = it.world.link("a", Value::Null);
     it.scan("wechat", &link);
@@ -124,13 +124,13 @@ fn a_failed_bridge_and_a_lost_callback_do_not_stall_the_payer() {
     });
     it.browser.shows("main dl", "Refunded ¥68.50");
     it.reaches("paid", "refunded");
-    it.has_no_errors();
+    it.assert_no_errors();
 }
 
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn h5_is_not_offered_after_a_permanent_decline_or_when_switched_off() {
-    let mut it = Scene::new();
+    let mut it = Fixture::new();
     it.plan_wechat(&format!("--blocked={}", it.world.wallets[0].account(0)));
     let link = it.world.link("a", Value::Null);
     it.scan("browser", &link);
@@ -149,7 +149,7 @@ fn h5_is_not_offered_after_a_permanent_decline_or_when_switched_off() {
     it.tap("pay-alipay");
     it.confirm("68.50");
     it.receipt();
-    it.is_paid("a", 2, 3);
+    it.assert_paid("a", 2, 3);
 
     for (change, offered) in [("off", ""), ("on --wallet alipay", "pay-alipay")] {
         it.world.admin(&format!("merchant h5 {SHOP} {change}"));
@@ -163,5 +163,5 @@ fn h5_is_not_offered_after_a_permanent_decline_or_when_switched_off() {
         it.scan("wechat", &code);
         it.browser.shows("#pay-wechatpay:enabled", "WeChat Pay");
     }
-    it.has_no_errors();
+    it.assert_no_errors();
 }

@@ -1,16 +1,16 @@
 //! A merchant with its own appid, before and after the console has stored its AppSecret.
 
 use super::super::service_accounts::{SECRET, TOKEN, WARNING};
-use super::{SHOP, Scene, World};
+use super::{Fixture, SHOP, World};
 use serde_json::Value;
 use tests::wait_until;
 
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn a_merchant_with_its_own_appid_is_paid_inside_wechat_once_its_secret_is_stored() {
-    let mut it = Scene::of(World::with_own_appid(|deployment| deployment));
+    let mut it = Fixture::of(World::with_own_appid(|deployment| deployment));
     a_desktop_shows_wechat_pays_own_code(&mut it);
-    the_page_inside_wechat_says_what_works(&mut it);
+    the_page_inside_wechat_explains_what_works(&mut it);
     the_console_warns_and_takes_the_secret(&mut it);
 
     let code = it.world.new_code(SHOP).1;
@@ -21,10 +21,10 @@ fn a_merchant_with_its_own_appid_is_paid_inside_wechat_once_its_secret_is_stored
     it.browser.shows("h2", "Payment successful");
     it.browser.open_tab(&format!("{}/MP_verify_{TOKEN}.txt", it.world.url));
     it.browser.shows("body", TOKEN);
-    it.has_no_errors();
+    it.assert_no_errors();
 }
 
-fn a_desktop_shows_wechat_pays_own_code(it: &mut Scene) {
+fn a_desktop_shows_wechat_pays_own_code(it: &mut Fixture) {
     it.browser.open_tab(&it.world.link("a", Value::Null));
     it.browser.shows("main", "Open Alipay on your phone");
     it.reaches("open", "no-secret-desktop");
@@ -38,8 +38,8 @@ fn a_desktop_shows_wechat_pays_own_code(it: &mut Scene) {
     wait_until("the payment", || it.world.state("a")["state"] == "PAID");
 }
 
-fn the_page_inside_wechat_says_what_works(it: &mut Scene) {
-    let shows = |it: &mut Scene, advice: &str| {
+fn the_page_inside_wechat_explains_what_works(it: &mut Fixture) {
+    let shows = |it: &mut Fixture, advice: &str| {
         let code = it.world.new_code(SHOP).1;
         it.scan("wechat", &code);
         it.browser.shows("#advice", advice);
@@ -53,7 +53,7 @@ fn the_page_inside_wechat_says_what_works(it: &mut Scene) {
     shows(it, "No payment method works here");
 }
 
-fn the_console_warns_and_takes_the_secret(it: &mut Scene) {
+fn the_console_warns_and_takes_the_secret(it: &mut Fixture) {
     let (page, deployment) = (&mut it.browser, &it.world.deployment);
     page.open_tab("about:blank");
     page.log_in(&deployment.login_link("admin"));

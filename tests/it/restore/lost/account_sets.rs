@@ -38,7 +38,7 @@ fn a_restore_with_two_accounts_of_one_kind_charges_nothing_twice() {
     world.admin("channel drain 4");
     assert_eq!([world.pay("lost", None), world.pay("new", None)], ["PAID"; 2]);
     assert_eq!(world.refund("lost/refunds/r-1"), "SUCCESS");
-    assert_eq!(world.moved(WECHAT), [2_000, 300]);
+    assert_eq!(world.ledger_totals(WECHAT), [2_000, 300]);
     let story = world.admin("explain M000001 lost");
     assert!(story.contains(&other), "{story}");
 }

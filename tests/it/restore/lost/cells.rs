@@ -56,5 +56,5 @@ fn an_unknown_sub_merchant_is_listed_apart_until_it_is_onboarded_again() {
     });
     assert_eq!(unclaimed()["foreign"], json!([]));
     pay(&world);
-    assert_eq!(world.moved(WECHAT), [1_000, 0]);
+    assert_eq!(world.ledger_totals(WECHAT), [1_000, 0]);
 }

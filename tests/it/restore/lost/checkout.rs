@@ -8,7 +8,7 @@ use tests::http::{Response, send};
 const SHOP: &str = "M000001";
 
 impl World {
-    /// Only the test pays tries.
+    /// Adds the checkout. Simulated payers pay only when the test makes them.
     fn with_checkout(providers: &[Provider]) -> Self {
         let mut world = Self::new(providers);
         let plan = "--time-lapse=600\n--bill-early\n--manual-payers\n";
@@ -106,7 +106,7 @@ fn a_lost_scan_that_is_paid_after_the_restore_reaches_its_merchant() {
     wait_until("operators hear of the third", || world.admin("in-doubt").contains("MANUAL"));
     wait_until("nothing is unclaimed", || world.unclaimed().is_empty());
     assert!(paid(&shop).iter().all(|it| it["amount"] == 1_000), "{:?}", paid(&shop));
-    assert_eq!(providers.map(|it| world.moved(it)), [[1_000, 0]; 3]);
+    assert_eq!(providers.map(|it| world.ledger_totals(it)), [[1_000, 0]; 3]);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn an_imported_charge_is_adopted_by_its_name_or_else_listed_with_an_alarm() {
     wait_until("its event", || paid(&shop).len() >= orders.len() + 3);
     world.start_at(30);
     assert_eq!(world.unclaimed(), [Value::Null; 0]);
-    assert_eq!([WECHAT, ALIPAY].map(|it| world.moved(it)), [[1_000, 0], [3_000, 0]]);
+    assert_eq!([WECHAT, ALIPAY].map(|it| world.ledger_totals(it)), [[1_000, 0], [3_000, 0]]);
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn new_scans_and_staff_links_do_not_wait_for_unionpays_list() {
     assert_eq!(world.put_link("own")["code"], UNAVAILABLE);
     let again = world.browse(&format!("{lost}/pay"), r#"{"wallet":"wechatpay"}"#);
     assert_eq!(again.status, 503, "{again:?}");
-    assert_eq!([WECHAT, UNIONPAY].map(|it| world.moved(it)), [[2_000, 0], [1_000, 0]]);
+    assert_eq!([WECHAT, UNIONPAY].map(|it| world.ledger_totals(it)), [[2_000, 0], [1_000, 0]]);
 }
 
 #[test]

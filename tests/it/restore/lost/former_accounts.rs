@@ -27,7 +27,7 @@ fn retries_find_a_replaced_account_and_bills_find_a_forgotten_one() {
     world.start_at(21);
     assert_eq!(pay(&world, "before"), ["PAID"; 2]);
     assert_eq!(world.refund("before-qr/refunds/r-1"), "SUCCESS");
-    assert_eq!(world.moved(WECHAT), [5_000, 300]);
+    assert_eq!(world.ledger_totals(WECHAT), [5_000, 300]);
 
     world.deployment.wait_booked(1, world.noon_ms + 21 * MINUTE_MS);
     let day = Day::local(world.noon_ms, BEIJING_MIN);
@@ -64,7 +64,7 @@ fn a_mistyped_account_raises_an_alarm_whose_command_lets_the_shop_sell() {
     let output = assign(&world, &right);
     let sell = || [world.pay("qr", None), world.pay("code", Some(WECHAT))];
     wait_until("the alarm", || {
-        assert_eq!(world.once(sell), [UNAVAILABLE; 2]);
+        assert_eq!(world.without_retries(sell), [UNAVAILABLE; 2]);
         world.deployment.alarm(ALARM).is_some()
     });
     let command = format!("restore period {wrong}");
@@ -83,7 +83,7 @@ fn a_mistyped_account_raises_an_alarm_whose_command_lets_the_shop_sell() {
         200
     );
     tests::assert_fails(&world.run(&format!("admin {command}")), 1, "channel 3 is incomplete");
-    assert_eq!(world.once(sell), [UNAVAILABLE; 2]);
+    assert_eq!(world.without_retries(sell), [UNAVAILABLE; 2]);
     world.deployment.write("l.csv", &format!("kind,id,amount,currency\ncharge,{id},1,CNY\n"));
     world.admin("restore import 3 l.csv");
     world.admin(&command);
@@ -93,7 +93,7 @@ fn a_mistyped_account_raises_an_alarm_whose_command_lets_the_shop_sell() {
 
     world.start_at(21);
     assert_eq!(["lost", "next"].map(|it| world.pay(it, None)), ["PAID"; 2]);
-    assert_eq!(world.moved(WECHAT), [4_000, 0]);
+    assert_eq!(world.ledger_totals(WECHAT), [4_000, 0]);
     world.start_at(3 * 24 * 60);
     wait_until("the bills finish the wallet", || {
         world.run("admin restore bills --offer-minutes 0").status.success()

@@ -1,4 +1,5 @@
-//! The lists of several accounts, of sellers, and of an acquirer's portal.
+//! Importing transaction lists after a restore: of several accounts, of sellers, and of an
+//! acquirer.
 
 use super::*;
 
@@ -15,7 +16,7 @@ impl World {
         assert!(parts.iter().all(|it| printed.contains(it)), "{line} lacks {parts:?}: {printed}");
     }
 
-    /// Restarts the site so many minutes after noon, and waits for its books.
+    /// Restarts the site this many minutes after noon, and waits for its books.
     fn move_to(&mut self, minute: u64) {
         self.start_at(minute);
         wait_until("the books are current", || {
@@ -45,11 +46,11 @@ fn unionpay_is_finished_only_with_the_bills_of_a_former_account_and_of_the_last_
         .run(&format!("reconcile --service unionpay --account {current} --day {day} --lost a.csv"));
     world.admin("restore import 3 a.csv");
     world.assert_fails("finish 3", 1, &[&format!("for account {former}:")]);
-    // Both accounts reach the restore now, but a lost offer can still be paid.
+    // Both accounts' bills cover the restore now, but a lost offer can still be paid.
     let sums = "charges: 1 (10.00 CNY), refunds: 1 (3.00 CNY)";
     world.assert_fails("bills", 3, &[sums, "lost offers can be paid until"]);
     assert!(text(&world.run("admin status")).contains("restore bills"));
-    assert_eq!(world.once(|| world.refund("old/refunds/unlisted")), UNAVAILABLE);
+    assert_eq!(world.without_retries(|| world.refund("old/refunds/unlisted")), UNAVAILABLE);
 
     world.move_to(3 * DAY_MIN);
     let printed = text(&world.run("admin restore bills"));
@@ -57,7 +58,7 @@ fn unionpay_is_finished_only_with_the_bills_of_a_former_account_and_of_the_last_
         assert!(printed.contains(part), "{printed}");
     }
     assert_eq!(requests(&world), ["MANUAL", "SUCCESS"]);
-    assert_eq!(world.moved(UNIONPAY), [2_000, 300]);
+    assert_eq!(world.ledger_totals(UNIONPAY), [2_000, 300]);
 }
 
 #[test]
@@ -184,7 +185,7 @@ fn purchase(world: &World, order: &str, amount: i64) -> String {
 }
 
 #[test]
-fn a_card_row_with_a_slip_is_rejected_or_makes_the_retry_manual() {
+fn a_card_row_with_a_typo_is_rejected_or_makes_the_retry_manual() {
     let mut world = card_world();
     let requests =
         |world: &World| [world.refund("000123/refunds/r"), purchase(world, "000456", 3_400)];
@@ -203,7 +204,7 @@ fn a_card_row_with_a_slip_is_rejected_or_makes_the_retry_manual() {
         world.deployment.write("cards.csv", &list.replace(';', ",,\n"));
         world.add_period("cards.csv", "channel 2", "");
     };
-    // The slips follow more than a batch of valid rows.
+    // The typos follow more than a batch of valid rows.
     let valid = String::from_iter((0..1_100).map(|id| format!("charge,{id},1,CNY,0004,,;")));
     for (row, why) in [
         ("refund,636412000001,300,CNY,445566778899,,", "account: no terminal"),
@@ -220,9 +221,9 @@ fn a_card_row_with_a_slip_is_rejected_or_makes_the_retry_manual() {
 
     // A former account, and a refund that is more than a batch away from its lost charge.
     let known = "refund,a,7,CNY,0007/0008/5732,M000001,other;charge,-,9,CNY,,M000001,other;";
-    let slips =
+    let typos =
         "refund,636412000001,3,CNY,,M000001,000123;charge,636412000002,3400,CNY,,M000001,456;";
-    write(&format!("{known}{valid}{slips}"));
+    write(&format!("{known}{valid}{typos}"));
     let imported = text(&world.run("admin restore import 2 cards.csv"));
     assert!(imported.contains("charges: 1102 (45.09 CNY), refunds: 2 (0.10 CNY)"), "{imported}");
     crate::restore::finish(&world.deployment, 2, |line| drop(world.admin(line)));

@@ -12,7 +12,7 @@ impl World {
         });
         let prefer = [("Prefer", "wait-for-offer=30")];
         wait_for("an offer", || {
-            let payment = self.caller.ask_with("PUT", order, &prefer, &body.to_string()).json();
+            let payment = self.caller.send_with("PUT", order, &prefer, &body.to_string()).json();
             payment["offer"]["data"].as_str().map(str::to_owned)
         })
     }

@@ -1,14 +1,14 @@
 //! An account's keys move from a file into the cluster after the last backup.
 
 use super::*;
-use crate::code_payments::stored_keys::Stored;
+use crate::code_payments::stored_keys::StoredAccount;
 
 #[test]
 fn an_alarm_names_lost_keys_and_storing_them_again_finds_the_lost_payments() {
     let mut world = World::new(&[WECHAT]);
     done(&world.run("backup backups"));
     world.site = None;
-    let keys = Stored::take_from(&world.deployment, world.wallet(WECHAT));
+    let keys = StoredAccount::take_from(&world.deployment, world.wallet(WECHAT));
     world.site = Some(world.deployment.serve());
     keys.put(&world.deployment);
     assert_eq!(world.pay("sale", Some(WECHAT)), "PAID");
@@ -30,5 +30,5 @@ fn an_alarm_names_lost_keys_and_storing_them_again_finds_the_lost_payments() {
     world.admin("restore import 3 l.csv");
     world.admin("restore resume");
     assert_eq!(world.pay("sale", Some(WECHAT)), "PAID");
-    assert_eq!(world.moved(WECHAT), [1_000, 0]);
+    assert_eq!(world.ledger_totals(WECHAT), [1_000, 0]);
 }

@@ -111,9 +111,9 @@ impl Account<'_> {
         let mut query = first.clone();
         loop {
             let page = books::page(self.site, &query).await?;
-            let ids = page.lines.iter().map(|it| it.transaction_id).collect();
+            let ids = page.records.iter().map(|it| it.transaction_id).collect();
             let refunded = wait(self.site.control.refunded(ids)).await?;
-            let mut records = page.lines.iter();
+            let mut records = page.records.iter();
             if let Some(it) = records.find(|it| !refunded.contains(&(it.transaction_id, it.moved)))
             {
                 let hint = if self.is_revoked() { REVOKED_HINT } else { "" };

@@ -2,16 +2,19 @@
 
 use super::*;
 
-fn sale(payment: u64, sub_merchant: u8, at: u64) -> Line {
-    Line { account: Some(format!("{ACCOUNT}/{sub_merchant}").into()), ..paid(payment, at, at) }
+fn sale(payment: u64, sub_merchant: u8, at: u64) -> BookRecord {
+    BookRecord {
+        account: Some(format!("{ACCOUNT}/{sub_merchant}").into()),
+        ..paid(payment, at, at)
+    }
 }
 
-fn charged(record: &Line) -> BillRow {
+fn charged(record: &BookRecord) -> BillRow {
     bill_row(Kind::Charge, record, record.at)
 }
 
 /// A cell that has had this partner's sub-merchants 1 and 2.
-fn cell(lines: &[&Line], events: &[BillRow]) -> World {
+fn cell(lines: &[&BookRecord], events: &[BillRow]) -> World {
     let mut world = World::of(lines, events);
     let accounts = [format!("{ACCOUNT}/1"), format!("{ACCOUNT}/2/wx01"), "1900000110/9".into()];
     world.books.accounts = Some(accounts.into());
@@ -66,7 +69,7 @@ fn our_payments_are_found_among_many_foreign_ones() {
     let old = sale(3, 4, at(NOON) - 5 * MIDNIGHT);
     events.extend([&sale(1, 9, at(NOON)), &late].map(charged));
     events.push(bill_row(Kind::Refund, &old, at(NOON)));
-    let late = Line { at: at(5 * MIDNIGHT), ..late };
+    let late = BookRecord { at: at(5 * MIDNIGHT), ..late };
     let day = cell(&[&misdirected, &late, &old], &events).compare(DAY, true);
     let counts = [(Class::State, 1), (Class::Account, 1), (Class::Foreign, count)];
     assert_eq!((day.counts(), day.remark()), (&BTreeMap::from(counts), None));

@@ -31,17 +31,21 @@ impl Ledger for Site {
         Ok(Some(self.level))
     }
 
-    fn sent_rrn(&mut self, record: &Line) -> Result<Option<String>, String> {
+    fn sent_rrn(&mut self, record: &BookRecord) -> Result<Option<String>, String> {
         Ok(Some(format!("635104{:06}", record.transaction_id.sequence())))
     }
 
-    fn records(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+    fn records(
+        &mut self,
+        filter: &Filter,
+        each: &mut dyn FnMut(&BookRecord),
+    ) -> Result<(), String> {
         self.books.records(filter, each)
     }
 }
 
 impl Site {
-    fn new(records: &[&Line]) -> Self {
+    fn new(records: &[&BookRecord]) -> Self {
         Self {
             books: World::of(records, &[]).books,
             level: 11,
@@ -85,7 +89,7 @@ impl Site {
 }
 
 /// The days and kinds of the findings once five bills are in. `|` separates the days.
-fn findings(records: &[&Line], bills: &str) -> String {
+fn findings(records: &[&BookRecord], bills: &str) -> String {
     findings_at(Site::new(records), bills)
 }
 
@@ -111,8 +115,8 @@ fn approved(reference: &str) -> Option<ShortText> {
     ShortText::new(format!("A1/{reference}").as_bytes()).filter(|_| !reference.is_empty())
 }
 
-fn card(payment: u64, reference: &str) -> Line {
-    Line {
+fn card(payment: u64, reference: &str) -> BookRecord {
+    BookRecord {
         method: Method::Card,
         currency: Currency::new(*b"JPY").unwrap(),
         account: Some("SHOP/T1/5411".into()),
@@ -138,7 +142,7 @@ fn a_purchase_is_billed_once_within_the_clearing_delay() {
             assert_eq!(findings(&[&record], &bills.replace('X', &id)), expected, "{bills} {id}");
         }
     }
-    let after_midnight = Line { at: at(30 * HOUR), created_at: at(30 * HOUR), ..record };
+    let after_midnight = BookRecord { at: at(30 * HOUR), created_at: at(30 * HOUR), ..record };
     assert_eq!(findings(&[&after_midnight], "charge,,7,1250"), "");
 }
 
@@ -159,18 +163,20 @@ fn a_failed_purchase_must_be_reversed_in_full() {
     let report = Site::new(&[&failed]).upload(0, &format!("charge,,{RRN},600")).unwrap();
     let undecided = report.comparison.findings().next().unwrap();
     assert!(undecided.next.unwrap().ends_with(" --bill FILE"));
-    let after_error = Line { channel_ref: ShortText::new(b"96"), ..failed };
+    let after_error = BookRecord { channel_ref: ShortText::new(b"96"), ..failed };
     assert_eq!(findings(&[&after_error], &format!("charge,,{RRN},1250")), "0 state");
-    let decided_as_paid = Line { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
+    let decided_as_paid = BookRecord { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
     assert_eq!(findings(&[&decided_as_paid], &format!("charge,,{RRN},1250")), "");
 }
 
 #[test]
 fn captures_and_refunds_move_money_and_voids_do_not() {
-    let captured = Line { capture_ref: approved("8"), moved: 600, ..card(1, "7") };
+    let captured = BookRecord { capture_ref: approved("8"), moved: 600, ..card(1, "7") };
     let voided = unpaid(State::Closed, &card(2, "9"));
-    let refunded =
-        Line { channel_ref: approved("10"), ..refund(Of::Refund, &captured, at(NOON), at(NOON)) };
+    let refunded = BookRecord {
+        channel_ref: approved("10"),
+        ..refund(Of::Refund, &captured, at(NOON), at(NOON))
+    };
     for (bills, expected) in [
         ("authorisation,,7,1250 capture,,8,600 void,,7,650 void,,9,1250|refund,,10,250", ""),
         ("capture,,7,600 refund,,10,250 capture,,9,1250", "0 state"),
@@ -189,17 +195,17 @@ fn a_reference_must_be_unique_within_its_channel_and_account() {
     assert_eq!(report.comparison.sums()["M000001"].paid, 0);
     let with_ids = format!("charge,{},7,1250 charge,{},7,1250", charge(1, 1), charge(2, 1));
     assert_eq!(findings(&[&own, &other], &with_ids), "");
-    let elsewhere = Line { channel: Some(3), ..other.clone() };
-    let neighbour = Line { account: Some("SHOP2/T1/5411".into()), ..card(3, "7") };
+    let elsewhere = BookRecord { channel: Some(3), ..other.clone() };
+    let neighbour = BookRecord { account: Some("SHOP2/T1/5411".into()), ..card(3, "7") };
     assert_eq!(findings(&[&own, &elsewhere, &neighbour], "charge,,7,1250"), "");
-    let in_euro = Line { currency: Currency::new(*b"EUR").unwrap(), ..other };
+    let in_euro = BookRecord { currency: Currency::new(*b"EUR").unwrap(), ..other };
     assert_eq!(findings(&[&in_euro], ""), "");
     assert_eq!(findings(&[&in_euro], "charge,,7,1250"), "0 amount");
 }
 
 #[test]
 fn nothing_before_the_first_day_is_expected_or_counted_again() {
-    let early = Line { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
+    let early = BookRecord { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
     assert_eq!(findings(&[&early], ""), "");
     let mut site = Site::new(&[&early, &card(2, "8")]);
     let comparison = site.upload(0, "charge,,7,1250 charge,,8,1250").unwrap().comparison;
@@ -243,21 +249,21 @@ fn a_reversed_purchase_that_operators_decide_as_paid_is_found() {
     let rows = format!("charge,,{RRN},1250 reversal,,{RRN},1250");
     let mut in_doubt = Site::new(&[&unpaid(State::Manual, &card(1, ""))]);
     assert!(in_doubt.upload(0, &rows).unwrap().comparison.is_unfinished());
-    let decided = Line { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
+    let decided = BookRecord { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
     assert_eq!(findings(&[&decided], &rows), "0 state");
 }
 
 #[test]
 fn a_reversal_without_a_charge_is_a_difference() {
     let (noon, id) = (at(MIDNIGHT + NOON), charge(1, 1));
-    let failed = Line { at: noon, created_at: noon, ..unpaid(State::Failed, &card(1, "")) };
+    let failed = BookRecord { at: noon, created_at: noon, ..unpaid(State::Failed, &card(1, "")) };
     assert_eq!(findings(&[&failed], &format!("|reversal,{id},,600")), "1 only_there");
     assert_eq!(findings(&[&failed], &format!("|reversal,{id},,600|charge,{id},,600")), "");
 }
 
 #[test]
 fn a_refund_does_not_count_a_charge_from_before_the_first_day_again() {
-    let early = Line { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
+    let early = BookRecord { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
     let refunded = refund(Of::Refund, &card(1, "8"), at(NOON), at(NOON));
     let rows = format!("charge,{},,1250 refund,{},,250", charge(1, 1), refunded.refund_no.unwrap());
     let comparison = Site::new(&[&early, &refunded]).upload(0, &rows).unwrap().comparison;
@@ -279,7 +285,7 @@ fn our_refund_under_the_reference_of_its_charge_is_not_offered_as_external() {
 #[test]
 fn the_last_bill_leaves_nothing_undecided_or_overdue() {
     let noon = at(3 * MIDNIGHT + NOON);
-    let record = Line { at: noon, created_at: noon, ..card(1, "7") };
+    let record = BookRecord { at: noon, created_at: noon, ..card(1, "7") };
     assert_eq!(findings(&[&record], "||||charge,,8,1"), "4 only_there, 4 only_here");
     let mut site = Site::new(&[]);
     (0..5).for_each(|day| drop(site.upload(day, "").unwrap()));
@@ -322,7 +328,7 @@ fn a_late_reversal_names_its_purchase() {
 
 #[test]
 fn records_before_the_first_day_count_only_for_fees() {
-    let early = Line { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
+    let early = BookRecord { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
     let refunded = refund(Of::Refund, &card(1, "8"), early.at, early.at);
     let by_id =
         format!("charge,{},,1250 refund,{},,250", charge(1, 1), refunded.refund_no.unwrap());
@@ -342,9 +348,9 @@ fn records_before_the_first_day_count_only_for_fees() {
 fn own_providers_and_bridges_match_by_id_and_by_whole_reference() {
     for account in [Some("shop".into()), None] {
         let [channel_ref, refund_ref] = [b"p/7", b"r/7"].map(|it| ShortText::new(it));
-        let sale = Line { method: Method::Micropay, account, channel_ref, ..card(1, "") };
+        let sale = BookRecord { method: Method::Micropay, account, channel_ref, ..card(1, "") };
         let refunded =
-            Line { channel_ref: refund_ref, ..refund(Of::Refund, &sale, sale.at, sale.at) };
+            BookRecord { channel_ref: refund_ref, ..refund(Of::Refund, &sale, sale.at, sale.at) };
         let ids = [sale.charge_no, refunded.refund_no].map(|it| format!("{},", it.unwrap()));
         for [p, r] in [ids, [",p/7", ",r/7"].map(String::from)] {
             for (bills, expected) in [
@@ -363,7 +369,8 @@ fn own_providers_and_bridges_match_by_id_and_by_whole_reference() {
 #[test]
 fn an_unbilled_record_of_the_first_hours_points_to_the_previous_file() {
     for (hour, may_be_earlier) in [(3, true), (21, false)] {
-        let record = Line { at: at(hour * HOUR), created_at: at(hour * HOUR), ..card(1, "7") };
+        let record =
+            BookRecord { at: at(hour * HOUR), created_at: at(hour * HOUR), ..card(1, "7") };
         let mut site = Site::new(&[&record]);
         let [.., last] = [0, 1, 2].map(|day| site.upload(day, "").unwrap());
         let finding = last.comparison.findings().next().unwrap();
@@ -377,7 +384,8 @@ fn a_bill_covers_only_its_account_at_its_channels() {
     for (channel, account, is_covered) in
         [(2, "SHOP/T1/5411", true), (3, "SHOP/T1/5411", false), (2, "SHOP2/T1/5411", false)]
     {
-        let record = Line { channel: Some(channel), account: Some(account.into()), ..card(1, "7") };
+        let record =
+            BookRecord { channel: Some(channel), account: Some(account.into()), ..card(1, "7") };
         assert_eq!(report.comparison.scope.covers(&record), is_covered, "{channel} {account}");
     }
 }
@@ -407,7 +415,7 @@ fn unread_columns_are_not_stored_and_do_not_survive_a_correction() {
 }
 
 fn in_zone(zone: &str, sold_at: u64) -> Site {
-    let record = Line { at: sold_at, created_at: sold_at, ..card(1, "7") };
+    let record = BookRecord { at: sold_at, created_at: sold_at, ..card(1, "7") };
     Site { zone: Some(zone.parse().unwrap()), ..Site::new(&[&record]) }
 }
 
@@ -450,8 +458,8 @@ fn statements_count_a_sale_near_the_first_or_last_day_once_in_any_zone() {
 #[test]
 fn a_void_reverses_a_purchase_but_not_an_authorisation() {
     let (sale, failed) = (card(1, RRN), unpaid(State::Failed, &card(1, "")));
-    let decided = Line { moved: 600, net: 600, ..sale.clone() };
-    let captured = Line { capture_ref: approved("8"), ..decided.clone() };
+    let decided = BookRecord { moved: 600, net: 600, ..sale.clone() };
+    let captured = BookRecord { capture_ref: approved("8"), ..decided.clone() };
     let closed = unpaid(State::Closed, &sale);
     for (record, bills, expected) in [
         (&sale, "charge,X,1250 void,X,1250", "0 state"),
@@ -476,7 +484,7 @@ fn a_void_reverses_a_purchase_but_not_an_authorisation() {
             assert_eq!(findings(&[record], &bills.replace('X', &id)), expected, "{bills} {id}");
         }
     }
-    let whole = Line { capture_ref: approved("7"), ..card(1, "7") };
+    let whole = BookRecord { capture_ref: approved("7"), ..card(1, "7") };
     let report = Site::new(&[&whole]).upload(0, "capture,,7,1250 void,,7,1250").unwrap();
     assert_eq!((report.comparison.differences(), report.totals.remarks.len()), (0, 1));
     let totals =
@@ -494,7 +502,7 @@ fn fees(report: &Report) -> [i64; 2] {
 #[test]
 fn a_fee_row_belongs_to_the_merchant_of_its_reference() {
     let (sale, closed) = (card(1, "7"), unpaid(State::Closed, &card(2, "8")));
-    let other = Line { mch_id: MchId::parse(b"M2").unwrap(), ..card(4, "9") };
+    let other = BookRecord { mch_id: MchId::parse(b"M2").unwrap(), ..card(4, "9") };
     let by_id = format!("other,{},,0@8", charge(1, 1));
     for (rows, expected) in [
         ("charge,,7,1250@ other,,7,0@8", [8, 0]),

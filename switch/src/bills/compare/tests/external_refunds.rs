@@ -14,7 +14,7 @@ fn world(billed: &[(u64, i64)], recorded: &[(u64, i64)]) -> World {
     for (&(day, moved), ordinal) in recorded.iter().zip(1..) {
         let (then, origin) = (at(day * MIDNIGHT + NOON), Some(RefundOrigin::Provider));
         let back = refund(Of::Refund, &record, then, then);
-        world.add(&[&Line { ordinal, moved, origin, refund_no: None, ..back }], &[]);
+        world.add(&[&BookRecord { ordinal, moved, origin, refund_no: None, ..back }], &[]);
     }
     world
 }
@@ -44,7 +44,7 @@ fn a_record_that_no_bill_covers_is_a_difference() {
 fn a_refund_that_operators_repaid_by_hand_is_not_offered_for_recording() {
     let mut world = world(&[(1, 250)], &[]);
     let ours = refund(Of::Refund, &world.books.records[0], at(NOON), at(2 * MIDNIGHT + NOON));
-    world.add(&[&Line { reason: Reason::Operator, ..ours }], &[]);
+    world.add(&[&BookRecord { reason: Reason::Operator, ..ours }], &[]);
     let next = world.compare(DAY.plus(1), true).findings().next().unwrap().next.unwrap();
     assert!(next.starts_with("payswitch admin explain"), "{next}");
 }

@@ -8,7 +8,7 @@ fn rate(account: &str, from: Day, percent: &str, more: &str) -> FeeSection {
     toml::from_str(&format!("{head}\npercent = '{percent}'\n{more}")).unwrap()
 }
 
-fn with_fee(kind: Kind, record: &Line, fen: i64) -> BillRow {
+fn with_fee(kind: Kind, record: &BookRecord, fen: i64) -> BillRow {
     let fee = Fee { parts: fen * PARTS, base: record.amount * PARTS, rate: None };
     BillRow { fee, ..bill_row(kind, record, record.at) }
 }
@@ -16,7 +16,7 @@ fn with_fee(kind: Kind, record: &Line, fen: i64) -> BillRow {
 /// Whether a sub-merchant's charge of 12.50 yuan with this fee is a difference.
 fn differs(rates: &[FeeSection], fen: i64, stated: Option<&str>) -> bool {
     let record =
-        Line { account: Some(format!("{ACCOUNT}/7").into()), ..paid(1, at(HOUR), at(HOUR)) };
+        BookRecord { account: Some(format!("{ACCOUNT}/7").into()), ..paid(1, at(HOUR), at(HOUR)) };
     let mut charge = with_fee(Kind::Charge, &record, fen);
     charge.fee.rate = stated.map(|it| Rate::try_from(it.to_owned()).unwrap());
     let mut comparison = World::of(&[&record], &[charge]).compare(DAY, true);
@@ -64,7 +64,7 @@ fn the_most_specific_rate_applies_and_then_the_newest() {
 #[test]
 fn every_line_of_the_days_own_bill_is_in_exactly_one_row() {
     let [first, unknown, second] = [1, 2, 3].map(|index| paid(index, at(HOUR), at(HOUR)));
-    let second = Line { mch_id: MchId::parse(b"M2").unwrap(), ..second };
+    let second = BookRecord { mch_id: MchId::parse(b"M2").unwrap(), ..second };
     let old = paid(4, at(0) - HOUR, at(0) - HOUR);
     let returned = refund(Of::Refund, &old, at(0) - HOUR, at(HOUR));
     let failed = unpaid(State::Failed, &refund(Of::Refund, &second, at(HOUR), at(HOUR)));
@@ -116,11 +116,13 @@ fn a_reversal_returns_its_charge_and_discount_whatever_amounts_it_states() {
 #[test]
 fn the_books_are_summed_by_merchant_and_findings_name_theirs() {
     let billed = paid(1, at(HOUR), at(HOUR));
-    let returned = Line { net: -250, ..refund(Of::Refund, &billed, at(2 * HOUR), at(2 * HOUR)) };
-    let unbilled = Line { mch_id: MchId::parse(b"M2").unwrap(), ..paid(2, at(HOUR), at(HOUR)) };
+    let returned =
+        BookRecord { net: -250, ..refund(Of::Refund, &billed, at(2 * HOUR), at(2 * HOUR)) };
+    let unbilled =
+        BookRecord { mch_id: MchId::parse(b"M2").unwrap(), ..paid(2, at(HOUR), at(HOUR)) };
     let tomorrows = paid(3, at(24 * HOUR + 1), at(24 * HOUR + 1));
     // Only a lookup finds this record.
-    let older = Line { moved: 9, net: 9, ..paid(4, at(0) - 50 * HOUR, at(0) - 50 * HOUR) };
+    let older = BookRecord { moved: 9, net: 9, ..paid(4, at(0) - 50 * HOUR, at(0) - 50 * HOUR) };
     let events = [
         with_fee(Kind::Charge, &billed, 99),
         with_fee(Kind::Refund, &returned, 0),

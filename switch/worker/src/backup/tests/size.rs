@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use books::{FileName, Growing, Line, Part};
+use books::{BookRecord, FileName, GrowingFile, Part};
 
 use super::super::index;
 use super::super::manifest::{BookFile, Object, Sha, Shard};
@@ -65,14 +65,14 @@ fn a_manifest_costs_about_the_same_after_a_long_history() {
     assert!(old_plain > 30 * young_plain && old < 3 * young && old < 250_000, "{young} {old}");
 }
 
-fn sample_record(fixture: &Fixture) -> Line {
+fn sample_record(fixture: &Fixture) -> BookRecord {
     fixture.scene.borrow_mut().book_all();
     let files = tree(&fixture.books_file("lines"));
     fs::remove_dir_all(fixture.books_file("lines")).unwrap();
     let first_record = |(path, bytes): (PathBuf, Vec<u8>)| {
         let (day, file) = path.to_str()?.strip_prefix("day=")?.split_once('/')?;
         let name = FileName::parse(day.parse().ok()?, file)?;
-        Growing::decode(name, bytes.into()).ok()?.lines().next()
+        GrowingFile::decode(name, bytes.into()).ok()?.records().next()
     };
     files.into_iter().find_map(first_record).unwrap()
 }
@@ -91,21 +91,23 @@ fn a_growing_file_of_the_books_costs_only_its_new_records() {
         fixture.advance(8);
         let sample = sample_record(&fixture);
         let name = FileName { day: sample.day(), shard: 0, part: Part::Block(1) };
-        let (path, mut file) = (format!("lines/{name}"), Growing::new(name));
-        let write = |file: &Growing| {
+        let (path, mut file) = (format!("lines/{name}"), GrowingFile::new(name));
+        let write = |file: &GrowingFile| {
             put(&fixture.books_file(&path), &file.encode());
             fixture.ship(&bucket, "a").unwrap();
             bucket.uploaded()
         };
-        let assert_restored = |file: &Growing| {
-            let restored = Growing::decode(name, restored_file(&fixture, &path).into()).unwrap();
-            let [mut found, mut expected] = [&restored, file].map(|it| Vec::from_iter(it.lines()));
+        let assert_restored = |file: &GrowingFile| {
+            let restored =
+                GrowingFile::decode(name, restored_file(&fixture, &path).into()).unwrap();
+            let [mut found, mut expected] =
+                [&restored, file].map(|it| Vec::from_iter(it.records()));
             [&mut found, &mut expected].into_iter().for_each(|it| it.sort_by_key(|it| it.block));
             assert!(found == expected, "{} of {} records", found.len(), expected.len());
         };
         let record = |n: usize| {
             let account = Some(noise(n).to_string().into());
-            Line { account, block: Some(n as u64), ..sample.clone() }
+            BookRecord { account, block: Some(n as u64), ..sample.clone() }
         };
         let bytes = Vec::from_iter((0..10).map(|round| {
             file.extend(&Vec::from_iter((round * 500..(round + 1) * 500).map(record)));
@@ -114,7 +116,7 @@ fn a_growing_file_of_the_books_costs_only_its_new_records() {
         assert_restored(&file);
 
         // A repair replaces the file, and the seal comes after the last write.
-        file = Growing::new(name);
+        file = GrowingFile::new(name);
         file.extend(&Vec::from_iter((100..5_500).map(record)));
         write(&file);
         assert_restored(&file);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use books::{Day, Key, Line};
+use books::{BookRecord, Day, Key};
 use protocol::id::ShortText;
 use protocol::money::Currency;
 use switch_base::merchants::store::{TallyEntry, TallyTotal};
@@ -41,8 +41,8 @@ impl Sums {
     }
 
     /// Adds a record whose `net` is not zero.
-    pub(super) fn add(&mut self, record: &Line) {
-        let Line { at, currency, net, .. } = *record;
+    pub(super) fn add(&mut self, record: &BookRecord) {
+        let BookRecord { at, currency, net, .. } = *record;
         let totals = self.totals.entry((Day::local(at, self.offset_min), currency)).or_default();
         let total = &mut totals[usize::from(net < 0)];
         total.count += 1;

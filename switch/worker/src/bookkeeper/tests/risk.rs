@@ -14,7 +14,7 @@ fn assert_counted_once(scene: &Scene, seed: u64) -> usize {
     let watcher = keeper.site.view.watch().lock();
     assert_eq!(watcher.recount(0), None, "seed {seed}");
     for record in &paid {
-        let group = |it: &Line| (it.mch_id, it.currency, it.day());
+        let group = |it: &BookRecord| (it.mch_id, it.currency, it.day());
         let same = || paid.iter().filter(|it| group(it) == group(record));
         let expected = (same().map(|it| it.moved as u64).sum(), same().count() as u64);
         let mut means = watcher.means(record.mch_id, 0, record.at).into_iter();

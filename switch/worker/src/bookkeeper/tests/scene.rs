@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use books::{Books, Filter, Line, Live};
+use books::{BookRecord, Books, Filter, LiveState};
 use history::{History, MemoryHistory, Row};
 use protocol::message::Tags;
 use storage::{Backend, Frame, FrameKind, Log, Notify, chain_next};
@@ -174,7 +174,7 @@ impl Scene {
     }
 
     fn append(&mut self, kind: FrameKind, at: Base, payload: &[u8]) {
-        if self.log.room() < payload.len() + storage::FRAME_HEADER_BYTES {
+        if self.log.remaining() < payload.len() + storage::FRAME_HEADER_BYTES {
             self.flush();
         }
         let Base { index, term, chain, .. } = at;
@@ -264,12 +264,12 @@ impl Scene {
     }
 
     /// Returns the records in the files, sorted by key.
-    pub(super) fn records(&self) -> Vec<Line> {
-        sorted(self.books().view(Live::default()).all(&Filter::default()).unwrap())
+    pub(super) fn records(&self) -> Vec<BookRecord> {
+        sorted(self.books().view(LiveState::default()).all(&Filter::default()).unwrap())
     }
 }
 
-pub(super) fn sorted(mut records: Vec<Line>) -> Vec<Line> {
+pub(super) fn sorted(mut records: Vec<BookRecord>) -> Vec<BookRecord> {
     records.sort_by_key(|record| (record.transaction_id.as_u64(), record.ordinal));
     records
 }

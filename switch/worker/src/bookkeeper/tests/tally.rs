@@ -7,19 +7,19 @@ use switch_base::merchants::store::{TallyResult, TallyState};
 
 const DAY_MS: u64 = DAY_US / 1000;
 
-fn store_of(record: &Line) -> String {
+fn store_of(record: &BookRecord) -> String {
     format!("门 {}", record.out_trade_no)
 }
 
 /// Polls the store of a record, at that record's time.
-fn poll(view: &View, record: &Line) -> (TallyResult, Option<Loading>) {
+fn poll(view: &View, record: &BookRecord) -> (TallyResult, Option<Loading>) {
     let mut ledger = view.ledger(0);
     let now = TallyTime { block: ledger.base.index, now_ms: record.at, offset_min: 0 };
     let (tally, load) = ledger.tallies.open(record.mch_id, &store_of(record), now).unwrap();
     (tally.report(["", ""], None, now), load.map(Loading::new))
 }
 
-fn paid(records: &[Line]) -> impl Iterator<Item = &Line> {
+fn paid(records: &[BookRecord]) -> impl Iterator<Item = &BookRecord> {
     records.iter().filter(|record| record.net > 0)
 }
 
@@ -58,7 +58,7 @@ fn each_record_counts_once_whether_booked_before_during_or_after_the_scan() {
     assert!(refunds > 0);
 }
 
-fn history_with_payment(cluster: &Cluster) -> (Vec<Vec<u8>>, Line) {
+fn history_with_payment(cluster: &Cluster) -> (Vec<Vec<u8>>, BookRecord) {
     let with_payment = |seed| {
         let blocks = seeded_log(seed).0;
         let records = replayed(cluster, &blocks).1;
@@ -86,7 +86,7 @@ fn a_backfill_without_tags_gives_no_total_until_the_next_day() {
     while loading.step(&view).unwrap() {}
     let result = poll(&view, &payment).0;
     assert_eq!((result.state, result.tally.unwrap().totals.len()), (TallyState::Incomplete, 0));
-    let tomorrow = Line { at: payment.at + DAY_MS, ..payment };
+    let tomorrow = BookRecord { at: payment.at + DAY_MS, ..payment };
     for _ in ["left open", "opened anew"] {
         let result = load(&view, &tomorrow);
         assert!(result.state == TallyState::Complete && result.tally.unwrap().yesterday.is_none());
@@ -95,7 +95,7 @@ fn a_backfill_without_tags_gives_no_total_until_the_next_day() {
 }
 
 /// Polls after any scans have ended.
-fn load(view: &View, record: &Line) -> TallyResult {
+fn load(view: &View, record: &BookRecord) -> TallyResult {
     if let Some(mut loading) = poll(view, record).1 {
         while loading.step(view).unwrap() {
             assert!(poll(view, record).0.tally.unwrap().yesterday.is_none(), "a partial sum");
@@ -116,7 +116,7 @@ fn todays_total_becomes_yesterdays_whether_or_not_the_page_stays_open() {
     assert_eq!((first.totals.len(), first.yesterday.unwrap().len()), (1, 0));
     let midnight = payment.day().plus(1).start_ms();
     for at in [midnight, midnight + 1, midnight + DAY_MS - 1] {
-        let tally = load(&view, &Line { at, ..payment.clone() }).tally.unwrap();
+        let tally = load(&view, &BookRecord { at, ..payment.clone() }).tally.unwrap();
         assert_eq!(format!("{:?}", tally.yesterday.unwrap()), format!("{:?}", first.totals));
         view.ledger(0).tallies = Tallies::default();
     }
@@ -128,7 +128,7 @@ fn midnight_resets_the_total_but_keeps_the_latest_entries_for_a_while() {
     let (payment, scene) = (history_with_payment(&cluster).1, Scene::new(&cluster));
     let view = scene.open(u64::MAX).unwrap().site.view.clone();
     let midnight = payment.day().plus(1).start_ms();
-    let at = |at: u64| Line { at, ..payment.clone() };
+    let at = |at: u64| BookRecord { at, ..payment.clone() };
     let mut loading = poll(&view, &at(midnight - 100)).1.unwrap();
     while loading.step(&view).unwrap() {}
     // The last one comes from a leader whose clock is ahead.
@@ -138,7 +138,7 @@ fn midnight_resets_the_total_but_keeps_the_latest_entries_for_a_while() {
         (tally.totals[0].paid_count, tally.entries.len(), tally.entries[0].at)
     });
     assert_eq!(shown, [(60, 50, midnight), (1, 50, midnight), (1, 1, midnight)]);
-    view.ledger(0).tallies.add(&[Line { tags: None, ..at(midnight) }]);
+    view.ledger(0).tallies.add(&[BookRecord { tags: None, ..at(midnight) }]);
     assert_eq!(poll(&view, &at(midnight + 600_000)).0.state, TallyState::Incomplete);
 }
 

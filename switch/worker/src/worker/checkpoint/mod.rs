@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use history::{History, HistoryError};
 use storage::disk::Disk;
-use storage::pace::{self, Backlog, Hurry};
+use storage::pace::{self, Backlog, HurryGuard};
 use storage::{
     Checkpoint, CheckpointError, CheckpointWriter, Checkpoints, FileDisk, Log, LogRelease, Space,
 };
@@ -170,7 +170,7 @@ pub(super) struct Checkpointer<D: Disk = FileDisk> {
     payments: u64,
     /// Bytes appended to the log when the active checkpoint began.
     begun_at: u64,
-    hurry: Option<Hurry>,
+    hurry: Option<HurryGuard>,
 }
 
 impl Checkpointer {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use storage::disk::{SimDisk, Tear};
-use storage::{Closed, Log, LogError, Settings, chain_next};
+use storage::{LockedLog, Log, LogError, Settings, chain_next};
 
 use super::*;
 use crate::config::LevelSettings;
@@ -74,9 +74,9 @@ fn disk_with_log(config: &EngineConfig) -> SimDisk {
 
 /// Runs recovery as a site does at startup.
 fn start(disk: &SimDisk, settings: &WorkerSettings) -> Result<u64, LogError> {
-    let closed = Closed::with_disk(disk.clone(), log_settings())?;
+    let closed = LockedLog::with_disk(disk.clone(), log_settings())?;
     let mut recovering = Recovering::new(settings, closed.checkpoints().as_ref()).unwrap();
-    closed.open_judged(&mut recovering)?;
+    closed.open_checked(&mut recovering)?;
     Ok(recovering.finish(&history()).0[0].engine.applied())
 }
 
@@ -97,7 +97,7 @@ fn a_damaged_batch_under_a_checkpoint_is_rejected_and_kept() {
     let before = contents();
     for _ in 0..2 {
         let rejected = start(&disk, &settings).unwrap_err();
-        assert!(matches!(rejected, LogError::Refused(_)), "{rejected}");
+        assert!(matches!(rejected, LogError::Rejected(_)), "{rejected}");
         assert!(contents() == before, "refusing changes nothing");
     }
     disk.edit(1, |bytes| bytes[at] ^= 4);

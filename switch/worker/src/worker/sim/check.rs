@@ -203,7 +203,7 @@ impl Checker {
             let replayed = shard.tap.first().map_or(shard.engine.applied(), |first| first.0 - 1);
             let known = &self.shards[at];
             for index in known.log.len() as u64 + 1..=replayed.min(known.committed) {
-                let route = log.route(at as u16, index, index + 1).expect("it was replayed");
+                let route = log.plan_read(at as u16, index, index + 1).expect("it was replayed");
                 let mut blocks = Vec::new();
                 let read = log.reader().blocks(&route, usize::MAX, &mut |frame| {
                     blocks.push((frame.term, Bytes::copy_from_slice(frame.payload)));

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use storage::disk::{
-    Buffer, Disk, DiskError, DiskFacts, Room, SegmentFile, Source, Space, VisitPiece, Write,
+    Buffer, Disk, DiskError, DiskInfo, DiskUsage, SegmentFile, Source, Space, VisitPiece, Write,
     Written,
 };
 use storage::{Position, SimDisk};
@@ -192,11 +192,11 @@ impl Disk for TimedDisk {
         self.inner.space()
     }
 
-    fn room(&self) -> Option<Room> {
-        self.inner.room()
+    fn usage(&self) -> Option<DiskUsage> {
+        self.inner.usage()
     }
 
-    fn facts(&self) -> DiskFacts {
-        self.inner.facts()
+    fn info(&self) -> DiskInfo {
+        self.inner.info()
     }
 }

@@ -81,7 +81,7 @@ impl History for FaultyHistory {
         Ok(self.keys().get(digest).copied())
     }
 
-    fn perhaps(&self, digest: &[u8; 16]) -> bool {
+    fn may_contain(&self, digest: &[u8; 16]) -> bool {
         self.matches_all.load(Ordering::Relaxed) || self.keys().contains_key(digest)
     }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use history::{History, MemoryHistory};
 use storage::disk::Tear;
-use storage::{Closed, Frame, FrameKind, LogError, Notify, SimDisk, WholeLog};
+use storage::{Frame, FrameKind, LockedLog, LogError, Notify, SimDisk, WholeLog};
 
 use super::disk::{DiskSpeed, TimedDisk};
 use super::setup::{Flaw, MS, SECOND, START_WALL, Setup};
@@ -130,7 +130,7 @@ impl Site {
             Rc::clone(&self.disk_due_us),
         );
         let settings = setup.worker(self.id);
-        let closed = match Closed::with_disk(disk, setup.log()) {
+        let closed = match LockedLog::with_disk(disk, setup.log()) {
             Ok(closed) => closed,
             Err(LogError::Poisoned(_) | LogError::Disk(_)) => return false,
             Err(error) => panic!("site {} refuses its log: {error}", self.id),
@@ -209,10 +209,10 @@ impl Site {
 
     /// Does to the stopped site's log what `recover --force-quorum` does.
     pub(super) fn force_quorum(&mut self, setup: &Setup) {
-        let closed = Closed::with_disk(self.disk.clone(), setup.log()).unwrap();
+        let closed = LockedLog::with_disk(self.disk.clone(), setup.log()).unwrap();
         let checkpoints = closed.checkpoints();
         let mut read = Recovering::new(&setup.worker(self.id), checkpoints.as_ref()).unwrap();
-        let (mut log, _) = closed.open_judged(&mut read).unwrap();
+        let (mut log, _) = closed.open_checked(&mut read).unwrap();
         for (shard, replica) in (0..).zip(read.into_replicas()) {
             for append in replica.force_alone(START_WALL, []).unwrap() {
                 append.with_frame(shard, |frame| log.append(frame).unwrap());
@@ -247,7 +247,7 @@ impl Site {
 
     /// Whether the log and its archives together hold everything that the site ever wrote.
     pub(super) fn has_whole_log(&self) -> bool {
-        let mut log = WholeLog::over(self.disk.clone(), self.disk.clone()).expect("a log");
+        let mut log = WholeLog::with_source(self.disk.clone(), self.disk.clone()).expect("a log");
         let read = log.read(1..=u64::MAX, &mut |_| ControlFlow::Continue(()));
         read.expect("a sound log").gaps.is_empty()
     }

@@ -10,7 +10,7 @@ use crate::replica::Append;
 use crate::replica::{self, Base, Members, ReplicaConfig, Timing};
 use crate::worker::checkpoint::LastCheckpoint;
 use crate::worker::{Recovering, WorkerSettings};
-use storage::{Closed, Frame, FrameKind, Settings, SimDisk};
+use storage::{Frame, FrameKind, LockedLog, Settings, SimDisk};
 
 const INDEX: u64 = 5;
 
@@ -159,7 +159,7 @@ fn restarted(disk: &SimDisk, engine: &EngineConfig) -> Result<u64, String> {
         segment_bytes: 68 << 10,
         levels: LevelSettings::default(),
     };
-    let closed = Closed::with_disk(disk.clone(), log_settings()).map_err(|e| e.to_string())?;
+    let closed = LockedLog::with_disk(disk.clone(), log_settings()).map_err(|e| e.to_string())?;
     let checkpoints = closed.checkpoints();
     let recovering = Recovering::new(&settings, checkpoints.as_ref());
     let mut recovering = recovering.map_err(|error| error.to_string())?;

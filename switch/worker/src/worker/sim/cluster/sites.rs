@@ -323,7 +323,7 @@ fn read_back(process: &mut Process) -> Vec<(usize, WantedEntries, Vec<Entry>)> {
     let log = &process.worker.log;
     for (at, shard) in process.worker.shards.iter_mut().enumerate() {
         while let Some(wanted) = shard.replica.take_wanted() {
-            let route = log.route(shard.replica.shard(), wanted.from, wanted.to);
+            let route = log.plan_read(shard.replica.shard(), wanted.from, wanted.to);
             let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(usize::MAX);
             let entries = route.map(|route| catchup::read(&mut log.reader(), &route, max_bytes));
             found.push((at, wanted, entries.unwrap_or_default()));

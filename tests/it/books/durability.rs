@@ -6,43 +6,43 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use books::{Books, Filter, Kind, Line, ListQuery, Live, State};
+use books::{BookRecord, Books, Filter, Kind, ListQuery, LiveState, State};
 use protocol::code::{OrderState, RefundState};
 use protocol::message::{Pay, Tags};
 use serde_json::Value;
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, by_no, merchant, pay, signed_pay, signed_refund};
+use tests::gateway::{Gateway, by_id, merchant, pay, signed_pay, signed_refund};
 use tests::{Deployment, Process, done, wait_until};
 
 use crate::released::released;
-use crate::{ask, run};
+use crate::{run, send_one};
 
-/// The lines in the files of a directory, oldest first.
-fn lines(dir: &Path) -> Vec<Line> {
-    Books::open(dir).unwrap().view(Live::default()).all(&Filter::default()).unwrap()
+/// Returns the book records in a directory, oldest first.
+fn read_books(dir: &Path) -> Vec<BookRecord> {
+    Books::open(dir).unwrap().view(LiveState::default()).all(&Filter::default()).unwrap()
 }
 
-/// The merchant's number and the net of each line.
-fn nets(lines: &[Line]) -> Vec<(&str, i64)> {
-    lines.iter().map(|line| (line.out_trade_no.as_str(), line.net)).collect()
+/// Returns each record's order ID and net amount.
+fn nets(records: &[BookRecord]) -> Vec<(&str, i64)> {
+    records.iter().map(|record| (record.out_trade_no.as_str(), record.net)).collect()
 }
 
-pub(super) fn paid(deployment: &Deployment, number: &str, amount: i64) {
+pub(super) fn paid(deployment: &Deployment, order_id: &str, amount: i64) {
     let m = merchant(deployment, 0);
     let tags = Tags { count: 1, encoded: b"\x05store\x0a%E9%97%A87" };
-    let order = Pay { tags, ..pay(&m, number, amount) };
-    let reply = ask(deployment, &signed_pay(&m, &order, 1));
+    let order = Pay { tags, ..pay(&m, order_id, amount) };
+    let reply = send_one(deployment, &signed_pay(&m, &order, 1));
     assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
 }
 
-pub(super) fn refunded(deployment: &Deployment, number: &str, amount: i64) {
-    let refund = signed_refund(&merchant(deployment, 0), by_no(number), "r-1", amount, 1);
+pub(super) fn refunded(deployment: &Deployment, order_id: &str, amount: i64) {
+    let refund = signed_refund(&merchant(deployment, 0), by_id(order_id), "r-1", amount, 1);
     let state = || run(async { Gateway::open(deployment).await.refund(&refund).await.state });
     wait_until("the refund has succeeded", || state() == RefundState::Success);
 }
 
 /// Waits until a site has booked all that is final now.
-pub(crate) fn booked(deployment: &Deployment, site: u8) {
+pub(crate) fn wait_booked(deployment: &Deployment, site: u8) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     wait_until("the books are complete", || {
         deployment.site_status(site).is_ok_and(|it| it["books"]["as_of"].as_u64() > Some(now_ms))
@@ -51,7 +51,7 @@ pub(crate) fn booked(deployment: &Deployment, site: u8) {
 
 /// Stops the site when its books are complete.
 fn stop(deployment: &Deployment, switch: Process) {
-    booked(deployment, 1);
+    wait_booked(deployment, 1);
     assert!(switch.stop().success());
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn is_raised(deployment: &Deployment, alarm: &str) -> bool {
 }
 
 #[test]
-fn every_line_is_booked_once_with_its_tags_through_kills_and_stops() {
+fn every_record_is_booked_once_with_its_tags_through_kills_and_stops() {
     let (deployment, _channel, switch) = Deployment::serving(2);
     let dir = deployment.file("data/site-1/books");
     paid(&deployment, "first", 100);
@@ -69,24 +69,26 @@ fn every_line_is_booked_once_with_its_tags_through_kills_and_stops() {
     let switch = deployment.serve();
     paid(&deployment, "second", 200);
     stop(&deployment, switch);
-    assert_eq!(nets(&lines(&dir)), [("first", 100), ("second", 200)]);
+    assert_eq!(nets(&read_books(&dir)), [("first", 100), ("second", 200)]);
     assert!(dir.join("state/stopped.json").exists());
 
     let switch = deployment.serve();
     refunded(&deployment, "first", 30);
     done(&deployment.admin(&["merchant", "suspend", "M000002", "--note", "工单-7"]));
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     assert!(!dir.join("state/stopped.json").exists());
     let status = done(&deployment.admin(&["status"]));
     assert!(status.contains("books: current, complete up to 20"), "{status}");
     switch.kill();
     stop(&deployment, deployment.serve());
 
-    let all = lines(&dir);
+    let all = read_books(&dir);
     assert_eq!(nets(&all), [("first", 100), ("second", 200), ("first", -30)]);
-    for line in &all {
-        assert_eq!(line.tags.as_ref().unwrap().as_json(), r#"{"store":"门7"}"#);
-        assert!(line.block.is_some() && line.channel == Some(1) && line.channel_ref.is_some());
+    for record in &all {
+        assert_eq!(record.tags.as_ref().unwrap().as_json(), r#"{"store":"门7"}"#);
+        assert!(
+            record.block.is_some() && record.channel == Some(1) && record.channel_ref.is_some()
+        );
     }
     let months = fs::read_dir(dir.join("changes")).unwrap();
     let changes: String =
@@ -96,7 +98,7 @@ fn every_line_is_booked_once_with_its_tags_through_kills_and_stops() {
 }
 
 #[test]
-fn all_sites_derive_the_same_lines() {
+fn all_sites_derive_the_same_records() {
     let mut cluster = Cluster::init(3, 2);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
@@ -105,64 +107,67 @@ fn all_sites_derive_the_same_lines() {
     paid(&cluster.deployment, "meanwhile", 200);
     refunded(&cluster.deployment, "before", 100);
     cluster.bring_up(3);
-    cluster.sites().for_each(|site| booked(&cluster.deployment, site));
+    cluster.sites().for_each(|site| wait_booked(&cluster.deployment, site));
     cluster.sites().for_each(|site| cluster.stop(site));
-    let all =
-        [1, 2, 3].map(|site| lines(&cluster.deployment.file(&format!("data/site-{site}/books"))));
+    let all = [1, 2, 3]
+        .map(|site| read_books(&cluster.deployment.file(&format!("data/site-{site}/books"))));
     assert_eq!(nets(&all[0]), [("before", 100), ("meanwhile", 200), ("before", -100)]);
     assert!(all[1] == all[0] && all[2] == all[0], "{all:?}");
 }
 
-/// The payments of the log, and the net of those that are paid, from its dump alone.
+/// Returns the log's number of payments and their net amount, from its dump alone.
 fn money_of_the_log(deployment: &Deployment) -> (usize, i64) {
     let dump = deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()]);
     assert!(dump.status.success());
     let records = dump.stdout.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let (mut asked, mut paid, mut net) = (BTreeMap::new(), Vec::new(), 0);
+    let (mut begun, mut paid, mut net) = (BTreeMap::new(), Vec::new(), 0);
     for record in records.map(|line| serde_json::from_slice::<Value>(line).unwrap()) {
         let [shard, sequence, ordinal] =
             ["shard", "sequence", "ordinal"].map(|key| record[key].as_u64());
         let key = (shard, sequence, ordinal);
         match record["kind"].as_str() {
-            Some("begin" | "refund") => drop(asked.insert(key, record["amount"].as_i64().unwrap())),
+            Some("begin" | "refund") => drop(begun.insert(key, record["amount"].as_i64().unwrap())),
             Some("end") if record["order_state"] == "PAID" => {
                 paid.push((shard, sequence));
-                net += asked[&key];
+                net += begun[&key];
             }
             Some("refund_end")
                 if record["ending"] == "succeeded" && paid.contains(&(shard, sequence)) =>
             {
-                net -= asked[&key];
+                net -= begun[&key];
             }
             _ => {}
         }
     }
-    (asked.keys().filter(|(.., ordinal)| ordinal.is_none()).count(), net)
+    (begun.keys().filter(|(.., ordinal)| ordinal.is_none()).count(), net)
 }
 
-/// Lets what is open in a release's data end, and returns the lines that the site then has.
-fn books_of_release(deployment: &Deployment) -> Vec<Line> {
+/// Lets the open payments in a release's data finish, and returns the site's book records.
+fn books_of_release(deployment: &Deployment) -> Vec<BookRecord> {
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     wait_until("what was open has ended", || {
         deployment.status().unwrap()["shards"].as_array().unwrap().iter().all(|it| it["open"] == 0)
     });
     stop(deployment, switch);
-    let lines = lines(&deployment.file("data/site-1/books"));
-    let payments = lines.iter().filter(|line| line.kind == Kind::Payment).count();
-    assert!(lines.iter().all(|line| line.tags.is_some()), "the log is whole");
-    assert_eq!((payments, lines.iter().map(|line| line.net).sum()), money_of_the_log(deployment));
-    lines
+    let records = read_books(&deployment.file("data/site-1/books"));
+    let payments = records.iter().filter(|record| record.kind == Kind::Payment).count();
+    assert!(records.iter().all(|record| record.tags.is_some()), "the log is whole");
+    assert_eq!(
+        (payments, records.iter().map(|record| record.net).sum()),
+        money_of_the_log(deployment)
+    );
+    records
 }
 
 #[test]
 fn the_first_released_data_gets_complete_books() {
-    let lines = books_of_release(&released("level-1.tar.gz"));
-    assert!(lines.iter().any(|line| line.state == State::Success) && lines.len() > 153);
+    let records = books_of_release(&released("level-1.tar.gz"));
+    assert!(records.iter().any(|it| it.state == State::Success) && records.len() > 153);
 }
 
 #[test]
-fn released_data_gets_complete_books_and_without_its_archives_says_where_tags_are_missing() {
+fn released_data_gets_complete_books_and_reports_tags_lost_with_its_archives() {
     let deployment = released("level-4.tar.gz");
     let whole = books_of_release(&deployment);
 
@@ -173,23 +178,23 @@ fn released_data_gets_complete_books_and_without_its_archives_says_where_tags_ar
     assert!(archives.map(|path| fs::remove_file(path).unwrap()).count() >= 2);
     deployment.without_channel();
     stop(&deployment, deployment.serve());
-    let filled = lines(&dir);
-    let money = |lines: &[Line]| -> Vec<_> {
-        lines.iter().map(|line| Line { tags: None, block: None, ..line.clone() }).collect()
+    let filled = read_books(&dir);
+    let money = |records: &[BookRecord]| -> Vec<_> {
+        records.iter().map(|it| BookRecord { tags: None, block: None, ..it.clone() }).collect()
     };
     assert!(money(&filled) == money(&whole), "{} lines of {}", filled.len(), whole.len());
-    let unknown = filled.iter().filter(|line| line.tags.is_none()).count();
+    let unknown = filled.iter().filter(|it| it.tags.is_none()).count();
     assert!((100..filled.len()).contains(&unknown), "{unknown}");
-    let view = Books::open(&dir).unwrap().view(Live::default());
+    let view = Books::open(&dir).unwrap().view(LiveState::default());
     let all = ListQuery { limit: 1_000, ..ListQuery::of(Filter::default()) };
     assert!(view.page(&all, None).unwrap().tags_missing);
-    let day = filled.iter().find(|line| line.tags.is_none()).unwrap().day().to_string();
+    let day = filled.iter().find(|it| it.tags.is_none()).unwrap().day().to_string();
     let export = ["books", "export", "--tag", "store=7", "--day", &day, "--dir"];
     let output = deployment.payswitch(&[&export[..], &[dir.to_str().unwrap()]].concat());
     assert!(!output.status.success() && tests::text(&output).contains("tags are unknown"));
 
     let _switch = deployment.serve();
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     let output = deployment.run(&export[..6].join(" "));
     assert!(
         tests::text(&output).contains("tags are unknown"),
@@ -212,18 +217,18 @@ fn books_that_have_stopped_or_are_short_of_disk_raise_an_alarm_and_catch_up() {
     paid(&deployment, "stopped", 100);
     assert!(done(&deployment.admin(&["status"])).contains("books: stopped ("));
 
-    // They write before they say that they go on.
+    // The books must write successfully before they report that they have resumed.
     faults.disk_capacity(Some(1)).unwrap();
     fs::remove_file(&dir).unwrap();
     wait_until("the alarm is raised", || is_raised(&deployment, "BooksShortOfDisk"));
     paid(&deployment, "short", 200);
-    assert_eq!(lines(&dir), []);
+    assert_eq!(read_books(&dir), []);
 
     faults.disk_capacity(None).unwrap();
     let alarms = ["BooksStopped", "BooksShortOfDisk"];
     wait_until("the alarms end", || !alarms.iter().any(|alarm| is_raised(&deployment, alarm)));
     stop(&deployment, switch);
-    assert_eq!(nets(&lines(&dir)), [("stopped", 100), ("short", 200)]);
+    assert_eq!(nets(&read_books(&dir)), [("stopped", 100), ("short", 200)]);
 }
 
 #[test]
@@ -231,7 +236,7 @@ fn books_whose_disk_hangs_raise_an_alarm_and_hold_up_no_payment() {
     let deployment = Deployment::init(2);
     let dir = deployment.file("data/site-1/books");
     fs::create_dir_all(dir.join("state")).unwrap();
-    // Reading a pipe lasts until somebody has written.
+    // Reading a pipe blocks until somebody writes to it.
     let pipe = dir.join("state/s000");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let _channel = deployment.channel(&[]);
@@ -246,11 +251,11 @@ fn books_whose_disk_hangs_raise_an_alarm_and_hold_up_no_payment() {
     fs::write(&pipe, "no state").unwrap();
     wait_until("the alarm ends", || !is_raised(&deployment, "BooksBehind"));
     stop(&deployment, switch);
-    assert_eq!(nets(&lines(&dir)), [("early", 100), ("late", 200)]);
+    assert_eq!(nets(&read_books(&dir)), [("early", 100), ("late", 200)]);
 }
 
 #[test]
-fn books_that_survive_a_restore_say_what_it_has_lost() {
+fn books_that_survive_a_restore_report_what_it_lost() {
     let deployment = Deployment::init(2);
     deployment.edit("[books]", "[books]\ndir = \"books\"");
     let [dir, data, backup] = ["books", "data/site-1", "backup"].map(|name| deployment.file(name));
@@ -270,13 +275,13 @@ fn books_that_survive_a_restore_say_what_it_has_lost() {
     let switch = deployment.serve();
     paid(&deployment, "new", 300);
     wait_until("the alarm is raised", || is_raised(&deployment, "BooksLost"));
-    booked(&deployment, 1);
+    wait_booked(&deployment, 1);
     let shelved = deployment.file("shelved");
     fs::create_dir(&shelved).unwrap();
     let mut labels = fs::read_dir(dir.join("lost")).unwrap();
     fs::rename(labels.next().unwrap().unwrap().path(), shelved.join("lines")).unwrap();
     wait_until("the alarm ends", || !is_raised(&deployment, "BooksLost"));
     stop(&deployment, switch);
-    assert_eq!(nets(&lines(&shelved)), [("lost", 200), ("kept", -30)]);
-    assert_eq!(nets(&lines(&dir)), [("kept", 100), ("new", 300)]);
+    assert_eq!(nets(&read_books(&shelved)), [("lost", 200), ("kept", -30)]);
+    assert_eq!(nets(&read_books(&dir)), [("kept", 100), ("new", 300)]);
 }

@@ -1,4 +1,4 @@
-//! One line of the books, its place among the others, and its values as text.
+//! A record of the books, its sort position, and the parsing of its values from text.
 
 mod json;
 
@@ -16,56 +16,56 @@ use std::sync::Arc;
 /// minor units.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "json::Json", try_from = "json::Json")]
-pub struct Line {
-    /// Payment, or which kind of refund.
+pub struct BookRecord {
+    /// The kind of record.
     pub kind: Kind,
-    /// When it became final. While it is open: `created_at`.
+    /// The time at which the record became final, or `created_at` while it is open.
     pub at: u64,
-    /// When it was accepted.
+    /// The time at which the payment or refund was accepted.
     pub created_at: u64,
-    /// The switch's number of the payment.
+    /// The ID that payswitch assigned to the payment.
     pub transaction_id: TransactionId,
     /// 0 for a payment, else the refund's ordinal.
     pub ordinal: u8,
     /// The merchant.
     pub mch_id: MchId,
-    /// The merchant's number of the payment.
+    /// The merchant's order ID.
     pub out_trade_no: OutTradeNo,
-    /// The merchant's number of the refund.
+    /// The merchant's refund ID.
     pub out_refund_no: Option<OutRefundNo>,
     /// The outcome.
     pub state: State,
-    /// Why it is so.
+    /// The reason for the state.
     pub reason: Reason,
     /// How the payer paid.
     pub method: Method,
     /// Where the payer paid.
     pub scene: Scene,
-    /// Of all three amounts.
+    /// The currency of `amount`, `moved` and `net`.
     pub currency: Currency,
-    /// What was asked.
+    /// The amount that was requested or authorised.
     pub amount: i64,
-    /// What moved at the payment service, in either direction.
+    /// The amount that the provider transferred, in either direction.
     pub moved: i64,
-    /// What the merchant gained: `moved` if paid, minus `moved` if that was given back, else 0.
+    /// The effect on revenue: `moved` if paid, `-moved` for a refund or reversal of that, else 0.
     pub net: i64,
-    /// Of the last attempt, or of the refund.
+    /// The channel of the payment's last attempt, or of the refund.
     pub channel: Option<u16>,
-    /// The account at the payment service.
+    /// The account at the provider.
     pub account: Option<Arc<str>>,
-    /// The number of the charge that the payment service saw.
+    /// The charge ID that was sent to the provider.
     pub charge_no: Option<ChannelNo>,
-    /// The number of the refund that the payment service saw.
+    /// The refund ID that was sent to the provider.
     pub refund_no: Option<ChannelNo>,
-    /// The payment service's own number.
+    /// The provider's transaction ID.
     pub channel_ref: Option<ShortText>,
     /// The provider's ID of a payment's capture. `channel_ref` is that of its authorisation.
     pub capture_ref: Option<ShortText>,
     /// The merchant's reason for the refund, decoded.
     pub refund_reason: Option<Arc<str>>,
-    /// The payment's tags. `None`: unknown.
+    /// The payment's tags, or `None` if they are unknown.
     pub tags: Option<Tags>,
-    /// The block of the log in which it became final. `None`: filled in, or open.
+    /// The log block in which the record became final, or `None` if it is backfilled or open.
     pub block: Option<u64>,
     /// The receiver of a share, at most 255 bytes.
     pub receiver: Option<Arc<str>>,
@@ -73,13 +73,13 @@ pub struct Line {
     pub origin: Option<RefundOrigin>,
 }
 
-impl Line {
-    /// What no other line has.
+impl BookRecord {
+    /// Returns the record's unique key.
     pub fn key(&self) -> Key {
         Key { transaction_id: self.transaction_id, ordinal: self.ordinal }
     }
 
-    /// Its place in lists.
+    /// Returns the record's sort position in lists.
     pub fn position(&self) -> Position {
         Position {
             at: self.at,
@@ -88,23 +88,23 @@ impl Line {
         }
     }
 
-    /// The UTC day in whose directory it lies.
+    /// Returns the UTC day whose directory holds the record.
     pub fn day(&self) -> Day {
         Day::of(self.at)
     }
 }
 
-/// Names one line.
+/// The unique key of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
     /// The payment.
     pub transaction_id: TransactionId,
-    /// 0 for the payment itself.
+    /// The refund's ordinal, or 0 for the payment itself.
     pub ordinal: u8,
 }
 
-/// A place in the order of all lines: by time, then by key. It names no file, so every site
-/// understands it.
+/// A position in the order of all records: by time, then by key. It refers to no file, so it is a
+/// valid cursor on every site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Position {
     pub(crate) at: u64,
@@ -113,12 +113,12 @@ pub struct Position {
 }
 
 impl Position {
-    /// Behind every line that is older than `at`, and before all others.
+    /// Returns the position after every record that is older than `at`, and before all others.
     pub fn start_of(at: u64) -> Self {
         Self { at, transaction_id: 0, ordinal: 0 }
     }
 
-    /// `None`: it lies between lines.
+    /// Returns the record's key, or `None` if the position lies between records.
     pub(crate) fn key(self) -> Option<Key> {
         Some(Key {
             transaction_id: TransactionId::from_u64(self.transaction_id)?,
@@ -151,16 +151,16 @@ impl FromStr for Position {
 
 text_serde!(Position);
 
-/// What a line is about.
+/// The kind of transaction that a record describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     /// A payment.
     Payment,
-    /// A refund that the merchant asked for, or an external one.
+    /// A refund that the merchant requested, or an external one.
     Refund,
-    /// Gives back the charge of a payment that was cancelled or reversed.
+    /// Undoes the charge of a payment that was cancelled or reversed.
     Reversal,
-    /// Gives back a charge that appeared after its attempt had ended.
+    /// Refunds a charge that appeared after its attempt had ended.
     Orphan,
     /// Pays a part of a frozen payment to a receiver.
     Share,
@@ -178,7 +178,7 @@ impl Kind {
         matches!(self, Self::Share | Self::Finish)
     }
 
-    /// As files and JSON have it.
+    /// Returns the name used in files and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Payment => "payment",
@@ -202,7 +202,7 @@ pub enum State {
     Closed,
     /// The refund was made.
     Success,
-    /// Open: under way.
+    /// Open: in progress.
     Processing,
     /// Open: the payer must act.
     WaitPayer,
@@ -222,7 +222,7 @@ impl State {
         Self::Manual,
     ];
 
-    /// `None`: there is no payment.
+    /// Converts a payment's state. Returns `None` if there is no payment.
     pub fn of_order(state: OrderState) -> Option<Self> {
         match state {
             OrderState::None => None,
@@ -235,7 +235,7 @@ impl State {
         }
     }
 
-    /// `None`: there is no refund.
+    /// Converts a refund's state. Returns `None` if there is no refund.
     pub fn of_refund(state: RefundState) -> Option<Self> {
         match state {
             RefundState::None => None,
@@ -246,12 +246,12 @@ impl State {
         }
     }
 
-    /// Whether the state stays for ever.
+    /// Whether the state can no longer change.
     pub fn is_final(self) -> bool {
         matches!(self, Self::Paid | Self::Failed | Self::Closed | Self::Success)
     }
 
-    /// As files and JSON have it.
+    /// Returns the name used in files and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Paid => "PAID",
@@ -267,7 +267,7 @@ impl State {
 
 /// A value that files, JSON and filters hold as text.
 pub(crate) trait FromText: Sized {
-    /// What a valid text looks like.
+    /// Describes the valid texts, for error messages.
     fn expected() -> String;
 
     fn from_text(text: &str) -> Option<Self>;

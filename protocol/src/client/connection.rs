@@ -1,7 +1,7 @@
-//! One connection to one site: greeted, with its long-lived streams, each with
-//! one writer that drains everything queued into one write, and one reader.
+//! One QUIC connection to a site. Each of its long-lived streams has a reader task, and a writer
+//! task that sends all queued frames in one write.
 
-use super::error::{LinkError, LinkFailure};
+use super::error::{ConnFailure, LinkError};
 use super::pending::{ById, Pending};
 use super::sites::Shared;
 use crate::code::CloseCode;
@@ -18,59 +18,59 @@ use tokio::time::{Instant, timeout};
 /// How long to wait for a stream beyond the first: the server may allow fewer
 /// than we ask for, and opening then waits without end.
 const STREAM_WAIT: Duration = Duration::from_millis(50);
-/// Longest time that a leaving site may keep its connection, whatever it says.
-const LEAVE_MAX: Duration = Duration::from_secs(60);
+/// The longest time that a draining site may keep its connection, whatever deadline it announces.
+const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// Grace period after a draining site's deadline, so that its close can arrive.
-const LEAVE_GRACE: Duration = Duration::from_secs(1);
-/// A connection is silent once it has acknowledged nothing for two to three of these.
+const DRAIN_GRACE: Duration = Duration::from_secs(1);
+/// A connection is silent once it has acknowledged nothing for two to three such intervals.
 const SILENCE: Duration = Duration::from_millis(200);
-/// Chunks taken from a stream in one go.
+/// The maximum number of chunks per read from a stream.
 const CHUNKS: usize = 32;
 /// The capacity that a stream's buffers keep between writes.
 const BUFFER_KEPT: usize = 16 << 10;
 const FORCED_OUT: &str = "removed by a forced quorum";
 
 /// A connection that has received HELLO.
-pub(super) struct Link {
+pub(super) struct Connection {
     /// Unique within the client.
     pub(super) id: u64,
     pub(super) hello: Hello,
     pub(super) quic: quinn::Connection,
-    /// The server asked us to go: nothing new is sent here.
+    /// Whether the site has sent GOAWAY. No new requests are sent after that.
     draining: AtomicBool,
     silent: AtomicBool,
-    /// The site reaches no leader.
+    /// Whether the site reports that it reaches no leader.
     pub(super) cut_off: AtomicBool,
     streams: Vec<Arc<Queue>>,
-    /// Correlation ids that the server has not answered here. An asker that
-    /// gave up leaves its id behind: the server still counts the request.
-    unanswered: Mutex<HashSet<u64, ById>>,
+    /// The correlation IDs without a response on this connection. An ID stays here when its caller
+    /// gives up, because the site still counts the request.
+    in_flight: Mutex<HashSet<u64, ById>>,
     in_flight_max: usize,
-    /// The server's newest THROTTLE: most unanswered requests, and until when.
+    /// The site's latest THROTTLE: the limit on outstanding requests, and when it ends.
     throttle: Mutex<Option<(usize, Instant)>>,
 }
 
-/// Frames that wait for a stream's writer; bounded by the link's `in_flight_max`.
+/// Frames that wait for a stream's writer; bounded by the connection's `in_flight_max`.
 #[derive(Default)]
 struct Queue {
     frames: Mutex<Vec<u8>>,
     wake: Notify,
 }
 
-impl Link {
+impl Connection {
     /// Connects to a site, waits for HELLO and opens the streams. Starts no
     /// task before all of that is done, so it may be cancelled at any point.
     pub(super) async fn open(
         shared: &Arc<Shared>,
         site: usize,
         id: u64,
-    ) -> Result<Arc<Self>, LinkFailure> {
+    ) -> Result<Arc<Self>, ConnFailure> {
         let target = shared.config.sites.get(site).ok_or(LinkError::Address)?;
         let quic = shared.dial(target)?.await?;
         // Only HELLO shows that the server has accepted our certificate.
         let mut control = quic.accept_uni().await?;
         let Some((hello, forced_quorum)) = read_hello(&mut control).await else {
-            return Err(quic.close_reason().map_or(LinkError::Protocol.into(), LinkFailure::from));
+            return Err(quic.close_reason().map_or(LinkError::Protocol.into(), ConnFailure::from));
         };
         if hello.shards == 0 || hello.in_flight_max == 0 {
             return Err(LinkError::Protocol.into());
@@ -82,13 +82,13 @@ impl Link {
         // A removed site is still dialled, because only its HELLO reveals a second forced quorum.
         if !shared.learn(&hello, forced_quorum) {
             close(&quic, CloseCode::WrongSite, FORCED_OUT);
-            return Err(LinkFailure::new(LinkError::OtherCluster, FORCED_OUT));
+            return Err(ConnFailure::new(LinkError::OtherCluster, FORCED_OUT));
         }
-        // Must precede reading the control stream, because leader notices name shards.
+        // Must precede reading the control stream, because LEADER frames name shards.
         shared.leaders.set_shards(hello.shards);
         let opened = open_streams(&quic, shared.config.streams).await?;
         let (writers, readers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
-        let link = Arc::new(Self {
+        let conn = Arc::new(Self {
             id,
             hello,
             quic,
@@ -96,23 +96,23 @@ impl Link {
             silent: AtomicBool::new(false),
             cut_off: AtomicBool::new(false),
             streams: writers.iter().map(|_| Arc::default()).collect(),
-            unanswered: Mutex::default(),
+            in_flight: Mutex::default(),
             in_flight_max: hello.in_flight_max.min(shared.config.in_flight_max) as usize,
             throttle: Mutex::default(),
         });
-        for (queue, send) in link.streams.iter().zip(writers) {
-            tokio::spawn(write(Arc::clone(queue), link.quic.clone(), send));
+        for (queue, send) in conn.streams.iter().zip(writers) {
+            tokio::spawn(write(Arc::clone(queue), conn.quic.clone(), send));
         }
         for recv in readers {
-            tokio::spawn(read(Arc::clone(&link), Arc::clone(shared), recv));
+            tokio::spawn(read(Arc::clone(&conn), Arc::clone(shared), recv));
         }
-        tokio::spawn(watch_control(Arc::clone(&link), Arc::clone(shared), control));
-        tokio::spawn(watch_removal(Arc::clone(&link), Arc::clone(shared)));
-        tokio::spawn(watch_silence(Arc::clone(&link), Arc::clone(shared)));
-        Ok(link)
+        tokio::spawn(watch_control(Arc::clone(&conn), Arc::clone(shared), control));
+        tokio::spawn(watch_removal(Arc::clone(&conn), Arc::clone(shared)));
+        tokio::spawn(watch_silence(Arc::clone(&conn), Arc::clone(shared)));
+        Ok(conn)
     }
 
-    /// Whether answers can still come.
+    /// Whether responses can still arrive.
     pub(super) fn alive(&self) -> bool {
         self.quic.close_reason().is_none()
     }
@@ -127,27 +127,26 @@ impl Link {
         self.silent.load(Ordering::Relaxed)
     }
 
-    /// Whether the site's THROTTLE is in force and this link has reached its limit.
+    /// Whether the site's THROTTLE is in force and this connection has reached its limit.
     pub(super) fn is_throttled(&self, now: Instant) -> bool {
         let throttle = *self.throttle();
-        throttle.is_some_and(|(most, until)| now < until && self.unanswered().len() >= most)
+        throttle.is_some_and(|(limit, until)| now < until && self.in_flight().len() >= limit)
     }
 
     fn throttle(&self) -> MutexGuard<'_, Option<(usize, Instant)>> {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a frame on the stream that `key` chooses; `false` if the link is at its limit of
-    /// unanswered requests.
+    /// Queues a frame on the stream that `key` selects. Returns `false` at `in_flight_max`.
     pub(super) fn send(&self, key: u64, correlation: u64, frame: &[u8]) -> bool {
         let at = key % self.streams.len().max(1) as u64;
         let Some(queue) = self.streams.get(at as usize) else { return false };
-        let mut unanswered = self.unanswered();
-        if unanswered.len() >= self.in_flight_max {
+        let mut in_flight = self.in_flight();
+        if in_flight.len() >= self.in_flight_max {
             return false;
         }
-        unanswered.insert(correlation);
-        drop(unanswered);
+        in_flight.insert(correlation);
+        drop(in_flight);
         let mut frames = queue.lock();
         let first = frames.is_empty();
         frames.extend_from_slice(frame);
@@ -158,15 +157,15 @@ impl Link {
         true
     }
 
-    /// Delivers an answer to its caller, once. Drops a frame that matches no request on this link.
-    fn answer(&self, pending: &Pending, header: Header, body: &[u8]) {
-        if header.kind & kind::REPLY != 0 && self.unanswered().remove(&header.correlation) {
+    /// Delivers a response to its caller, once. Drops a frame that matches no outstanding request.
+    fn deliver(&self, pending: &Pending, header: Header, body: &[u8]) {
+        if header.kind & kind::REPLY != 0 && self.in_flight().remove(&header.correlation) {
             pending.deliver(header.correlation, self.id, header.kind, body);
         }
     }
 
-    fn unanswered(&self) -> MutexGuard<'_, HashSet<u64, ById>> {
-        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
+    fn in_flight(&self) -> MutexGuard<'_, HashSet<u64, ById>> {
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -204,8 +203,7 @@ async fn write(queue: Arc<Queue>, quic: quinn::Connection, mut send: quinn::Send
         std::mem::swap(&mut frames, &mut *queue.lock());
         if !frames.is_empty() {
             if send.write_all(&frames).await.is_err() {
-                // Lost, or the server does not read this stream any more:
-                // nothing sent on it would ever be answered.
+                // The connection is lost or the site stopped the stream, so no response would come.
                 close(&quic, CloseCode::ProtocolError, "a stream was stopped");
                 return;
             }
@@ -218,39 +216,39 @@ async fn write(queue: Arc<Queue>, quic: quinn::Connection, mut send: quinn::Send
     }
 }
 
-/// Hands every answer of a stream to its asker.
-async fn read(link: Arc<Link>, shared: Arc<Shared>, mut recv: quinn::RecvStream) {
+/// Delivers every response on a stream to its caller.
+async fn read(conn: Arc<Connection>, shared: Arc<Shared>, mut recv: quinn::RecvStream) {
     let mut splitter = Splitter::new();
     let mut chunks: [Bytes; CHUNKS] = std::array::from_fn(|_| Bytes::new());
     while let Ok(Some(count)) = recv.read_chunks(&mut chunks).await {
         for chunk in chunks.iter_mut().take(count) {
             let chunk = std::mem::take(chunk);
             let fed = splitter.push(&chunk, |header, body| {
-                link.answer(&shared.pending, header, body);
+                conn.deliver(&shared.pending, header, body);
             });
             if let Err(error) = fed {
-                close(&link.quic, error.close_code(), "not a frame of this protocol");
+                close(&conn.quic, error.close_code(), "not a frame of this protocol");
                 return;
             }
         }
     }
     // Only a draining server may end a stream that we keep open. Otherwise close the connection,
-    // because requests on this stream would never be answered.
-    if link.usable() {
-        close(&link.quic, CloseCode::ProtocolError, "a stream ended");
+    // because requests on this stream would never get a response.
+    if conn.usable() {
+        close(&conn.quic, CloseCode::ProtocolError, "a stream ended");
     }
 }
 
 /// Watches packets, not responses: a site that waits for a slow provider is not silent.
-async fn watch_silence(link: Arc<Link>, shared: Arc<Shared>) {
+async fn watch_silence(conn: Arc<Connection>, shared: Arc<Shared>) {
     let (mut last, mut awaits_ack) = ((0, 0), false);
-    while timeout(SILENCE, link.quic.closed()).await.is_err() {
-        let stats = link.quic.stats();
+    while timeout(SILENCE, conn.quic.closed()).await.is_err() {
+        let stats = conn.quic.stats();
         let (sent, received) =
             (stats.frame_tx.stream + stats.frame_tx.ping, stats.udp_rx.datagrams);
         let is_quiet = received == last.1;
         let is_silent = is_quiet && awaits_ack;
-        if link.silent.swap(is_silent, Ordering::Relaxed) != is_silent {
+        if conn.silent.swap(is_silent, Ordering::Relaxed) != is_silent {
             shared.changed();
         }
         awaits_ack = is_quiet && (awaits_ack || sent > last.0);
@@ -259,11 +257,11 @@ async fn watch_silence(link: Arc<Link>, shared: Arc<Shared>) {
 }
 
 /// Closes the connection when any client learns that a forced quorum has removed its site.
-async fn watch_removal(link: Arc<Link>, shared: Arc<Shared>) {
+async fn watch_removal(conn: Arc<Connection>, shared: Arc<Shared>) {
     tokio::select! {
-        _ = link.quic.closed() => {}
-        () = shared.forced_out.until_avoided(link.hello.cluster, link.hello.site) => {
-            close(&link.quic, CloseCode::WrongSite, FORCED_OUT);
+        _ = conn.quic.closed() => {}
+        () = shared.forced_out.until_avoided(conn.hello.cluster, conn.hello.site) => {
+            close(&conn.quic, CloseCode::WrongSite, FORCED_OUT);
         }
     }
 }
@@ -283,31 +281,31 @@ async fn read_frame(recv: &mut quinn::RecvStream) -> Option<(Header, Vec<u8>)> {
     Some((header, body))
 }
 
-/// Takes the site's notices until GOAWAY. The link then takes nothing new; the server closes it by
-/// its deadline, else we do.
-async fn watch_control(link: Arc<Link>, shared: Arc<Shared>, mut control: quinn::RecvStream) {
+/// Handles the site's control frames until GOAWAY. The connection then takes no new requests, and
+/// the client closes it if the site has not done so by its deadline.
+async fn watch_control(conn: Arc<Connection>, shared: Arc<Shared>, mut control: quinn::RecvStream) {
     let deadline = loop {
         let Some((header, body)) = read_frame(&mut control).await else {
-            close(&link.quic, CloseCode::ProtocolError, "the control stream ended");
+            close(&conn.quic, CloseCode::ProtocolError, "the control stream ended");
             break None;
         };
-        if header.kind == kind::LEADER && shared.learn(&link.hello, ForcedQuorum::of_leaders(&body))
+        if header.kind == kind::LEADER && shared.learn(&conn.hello, ForcedQuorum::of_leaders(&body))
         {
             if let Some(CutOff(is_cut_off)) = CutOff::of_leaders(&body) {
-                link.cut_off.store(is_cut_off, Ordering::Relaxed);
+                conn.cut_off.store(is_cut_off, Ordering::Relaxed);
             }
-            // Ignore a notice that cannot be decoded.
-            let news = Leaders::decode(&body).is_ok_and(|told| shared.leaders.told(&told));
-            if news {
+            // Ignore a frame that cannot be decoded.
+            let changed = Leaders::decode(&body).is_ok_and(|list| shared.leaders.announce(&list));
+            if changed {
                 shared.changed();
             }
         }
         if header.kind == kind::THROTTLE
             && let Ok(Throttle { in_flight_max, duration_ms }) = Throttle::decode(&body)
         {
-            let most = link.in_flight_max.min(in_flight_max as usize);
+            let limit = conn.in_flight_max.min(in_flight_max as usize);
             let until = Instant::now() + Duration::from_millis(duration_ms.into());
-            *link.throttle() = Some((most, until));
+            *conn.throttle() = Some((limit, until));
         }
         // Ignore other kinds: they belong to later protocol versions.
         if header.kind == kind::GOAWAY
@@ -317,13 +315,13 @@ async fn watch_control(link: Arc<Link>, shared: Arc<Shared>, mut control: quinn:
         }
     };
     if let Some(deadline) = deadline {
-        link.draining.store(true, Ordering::Release);
+        conn.draining.store(true, Ordering::Release);
         shared.changed();
-        let wait = deadline.min(LEAVE_MAX) + LEAVE_GRACE;
-        if timeout(wait, link.quic.closed()).await.is_err() {
-            close(&link.quic, CloseCode::Normal, "");
+        let wait = deadline.min(DRAIN_MAX) + DRAIN_GRACE;
+        if timeout(wait, conn.quic.closed()).await.is_err() {
+            close(&conn.quic, CloseCode::Normal, "");
         }
     }
-    // Wake the requests that wait on this connection: no answer will come.
+    // Wake the requests that wait on this connection: no response will come.
     shared.changed();
 }

@@ -1,6 +1,6 @@
-//! The JSON form of a line, as lists, exports and receipts have it.
+//! The JSON form of a record, used in lists, exports and receipts.
 
-use super::{FromText, Line, Tags};
+use super::{BookRecord, FromText, Tags};
 use serde::{Deserialize, Serialize};
 
 /// Members that a later version adds are ignored.
@@ -47,41 +47,41 @@ pub(super) struct Json {
     origin: Option<String>,
 }
 
-impl From<Line> for Json {
-    fn from(line: Line) -> Self {
+impl From<BookRecord> for Json {
+    fn from(record: BookRecord) -> Self {
         Self {
-            kind: line.kind.name().into(),
-            at: line.state.is_final().then_some(line.at),
-            created_at: line.created_at,
-            transaction_id: line.transaction_id.to_string(),
-            ordinal: line.ordinal,
-            mch_id: line.mch_id.to_string(),
-            out_trade_no: line.out_trade_no.to_string(),
-            out_refund_no: line.out_refund_no.map(|number| number.to_string()),
-            state: line.state.name().into(),
-            reason: line.reason.name().into(),
-            method: line.method.name().into(),
-            scene: line.scene.name().into(),
-            currency: line.currency.to_string(),
-            amount: line.amount,
-            moved: line.moved,
-            net: line.net,
-            channel: line.channel,
-            account: line.account.as_deref().map(String::from),
-            charge_no: line.charge_no.map(|number| number.to_string()),
-            refund_no: line.refund_no.map(|number| number.to_string()),
-            channel_ref: line.channel_ref.map(|number| number.to_string()),
-            capture_ref: line.capture_ref.map(|number| number.to_string()),
-            refund_reason: line.refund_reason.as_deref().map(String::from),
-            tags: line.tags,
-            block: line.block,
-            receiver: line.receiver.as_deref().map(String::from),
-            origin: line.origin.map(|origin| origin.name().into()),
+            kind: record.kind.name().into(),
+            at: record.state.is_final().then_some(record.at),
+            created_at: record.created_at,
+            transaction_id: record.transaction_id.to_string(),
+            ordinal: record.ordinal,
+            mch_id: record.mch_id.to_string(),
+            out_trade_no: record.out_trade_no.to_string(),
+            out_refund_no: record.out_refund_no.map(|id| id.to_string()),
+            state: record.state.name().into(),
+            reason: record.reason.name().into(),
+            method: record.method.name().into(),
+            scene: record.scene.name().into(),
+            currency: record.currency.to_string(),
+            amount: record.amount,
+            moved: record.moved,
+            net: record.net,
+            channel: record.channel,
+            account: record.account.as_deref().map(String::from),
+            charge_no: record.charge_no.map(|id| id.to_string()),
+            refund_no: record.refund_no.map(|id| id.to_string()),
+            channel_ref: record.channel_ref.map(|id| id.to_string()),
+            capture_ref: record.capture_ref.map(|id| id.to_string()),
+            refund_reason: record.refund_reason.as_deref().map(String::from),
+            tags: record.tags,
+            block: record.block,
+            receiver: record.receiver.as_deref().map(String::from),
+            origin: record.origin.map(|origin| origin.name().into()),
         }
     }
 }
 
-impl TryFrom<Json> for Line {
+impl TryFrom<Json> for BookRecord {
     type Error = String;
 
     fn try_from(json: Json) -> Result<Self, String> {

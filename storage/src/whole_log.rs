@@ -1,8 +1,8 @@
-//! A log and its archives, read as one: offline, or beside its running node.
+//! Reads a log and its archives (compressed old segments) as one, even while the site runs.
 //!
 //! The part before the log's own beginning may have gaps, where archives were deleted or never
 //! made. From the beginning on, nothing may be missing. If a segment is archived during a read, the
-//! reader continues in the archive. Tested by `tests/archive.rs`.
+//! reader continues in the archive.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -20,14 +20,14 @@ use crate::format::{BLOCK_BYTES, Identity, Released, SegmentHeader, encode_prepa
 use crate::frame::Frame;
 use crate::patch::{self, patches};
 use crate::release::segment_name;
-use crate::scan::{Begin, Bookmark, Found, Position, ScanError, scan};
+use crate::scan::{Bookmark, FrameLocation, Position, ScanError, ScanStart, scan};
 use crate::verify::{FrameAt, beginning, identity, scan_error};
 
 /// Bytes unpacked at once.
 const PIECE_BYTES: u64 = 1 << 20;
-/// The longest header of an archive.
+/// The maximum size of an archive's zstd frame header.
 const FRAME_HEADER_MAX: usize = 18;
-/// An archive cannot be unpacked.
+/// The error for an archive that cannot be decompressed.
 const DAMAGED: DiskError = DiskError { op: DiskOp::Read, errno: Some(libc::EBADMSG) };
 
 /// A summary of a read.
@@ -54,17 +54,17 @@ impl WholeLog {
     /// [`VerifyError`]: there is no log, or its identity cannot be read.
     pub fn open(dir: impl AsRef<Path>) -> Result<WholeLog, VerifyError> {
         let dir = dir.as_ref();
-        WholeLog::over(Directory::new(dir), DirFiles::new(dir.to_path_buf()))
+        WholeLog::with_source(Directory::new(dir), DirFiles::new(dir.to_path_buf()))
     }
 }
 
-/// Segments without a gap, which are read at once.
+/// A range of segments without a gap, which one scan reads.
 struct Part {
     first: u64,
-    /// `None`: up to the end of the log.
+    /// The last segment, or `None` to read to the end of the log.
     last: Option<u64>,
-    /// The segment with which the log itself begins.
-    begins: u64,
+    /// The first segment of the live log. Earlier ones exist only as archives.
+    log_start: u64,
     released: Option<Released>,
 }
 
@@ -73,12 +73,12 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     ///
     /// # Errors
     /// As [`WholeLog::open`].
-    pub fn over(mut source: S, files: F) -> Result<WholeLog<S, F>, VerifyError> {
+    pub fn with_source(mut source: S, files: F) -> Result<WholeLog<S, F>, VerifyError> {
         let identity = identity(&mut source)?;
         Ok(WholeLog { source, files, identity })
     }
 
-    /// The segments that are there, compressed or not, in order. The last ones may be empty.
+    /// Lists the existing segments, compressed or not, in order. The last ones may be empty.
     ///
     /// # Errors
     /// [`VerifyError::Disk`].
@@ -88,16 +88,16 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(all.into_iter().collect())
     }
 
-    /// Without those whose blocks came from another site.
+    /// Lists the segments, except those whose blocks came from another site.
     fn own_segments(&mut self) -> Result<Vec<u64>, VerifyError> {
-        // In this order: one that becomes an archive meanwhile is seen as one or the other.
+        // List live segments first, so that one that is archived meanwhile is not missed.
         let live = self.source.segments().map_err(VerifyError::Disk)?;
         let archived = archives(&mut self.files).map_err(VerifyError::Disk)?;
         let all: BTreeSet<u64> = live.iter().map(|file| file.id).chain(archived).collect();
         Ok(all.into_iter().collect())
     }
 
-    /// The segment with which the log itself begins.
+    /// Returns the first segment of the live log.
     ///
     /// # Errors
     /// [`VerifyError`].
@@ -133,7 +133,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     /// # Errors
     /// [`DiskError`].
     pub fn keep_archives_from(&mut self, segment: u64) -> Result<(), DiskError> {
-        self.put(KEPT_FROM, format!("{segment}\n").as_bytes())
+        self.write_file(KEPT_FROM, format!("{segment}\n").as_bytes())
     }
 
     /// The segment last passed to [`Self::keep_archives_from`].
@@ -150,7 +150,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     /// [`DiskError`].
     pub fn hold_archives(&mut self, from: Option<u64>) -> Result<(), DiskError> {
         match from {
-            Some(segment) => self.put(HELD_FROM, format!("{segment}\n").as_bytes()),
+            Some(segment) => self.write_file(HELD_FROM, format!("{segment}\n").as_bytes()),
             None if self.files.size(HELD_FROM)?.is_none() => Ok(()),
             None => self.files.remove(HELD_FROM),
         }
@@ -164,8 +164,8 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         kept_from(&mut self.files, HELD_FROM)
     }
 
-    /// Writes a file beside the log. It has its name when it is whole and durable.
-    pub(crate) fn put(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+    /// Writes a file in the log's directory, atomically and durably.
+    pub(crate) fn write_file(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         let temporary = format!("{name}.tmp");
         let files = &mut self.files;
         files.create(&temporary)?;
@@ -200,7 +200,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
                 break;
             }
             match self.read_part(&part, &mut report, each)? {
-                Some(behind) => next = behind,
+                Some(following) => next = following,
                 None => break,
             }
         }
@@ -216,10 +216,10 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         from: &Bookmark,
         each: &mut dyn FnMut(FrameAt<'_>) -> ControlFlow<()>,
     ) -> Result<(), VerifyError> {
-        let mut run = Run::new(&mut self.source, &self.files, from.at.segment, None);
-        match scan(&mut run, self.identity, Begin::Batch(from), true, &mut visitor(each)) {
+        let mut run = PartSource::new(&mut self.source, &self.files, from.at.segment, None);
+        match scan(&mut run, self.identity, ScanStart::Batch(from), true, &mut visitor(each)) {
             Ok(_) | Err(ScanError::Replay(..)) => Ok(()),
-            Err(error) => Err(self.named(scan_error(error))),
+            Err(error) => Err(self.with_archive_path(scan_error(error))),
         }
     }
 
@@ -248,16 +248,16 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     fn plan(&mut self, next: u64, to: u64) -> Result<Option<Part>, VerifyError> {
         let segments = self.own_segments()?;
         let released = beginning(&mut self.source, &self.identity)?;
-        let begins = released.as_ref().map_or(1, |released| released.header.segment);
-        let end = segments.last().copied().unwrap_or(0).max(begins);
+        let log_start = released.as_ref().map_or(1, |released| released.header.segment);
+        let end = segments.last().copied().unwrap_or(0).max(log_start);
         if next > to.min(end) {
             return Ok(None);
         }
         let first = segments.iter().copied().find(|segment| *segment >= next).unwrap_or(end);
         // Nothing may be missing from the log's beginning on.
-        let first = first.min(begins.max(next));
-        let last = last_of_run(&segments, first, begins).unwrap_or(u64::MAX).min(to);
-        Ok(Some(Part { first, last: (last < end).then_some(last), begins, released }))
+        let first = first.min(log_start.max(next));
+        let last = last_of_run(&segments, first, log_start).unwrap_or(u64::MAX).min(to);
+        Ok(Some(Part { first, last: (last < end).then_some(last), log_start, released }))
     }
 
     /// Returns the next segment to read; `None` at the end, or when `each` breaks.
@@ -267,30 +267,32 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         report: &mut WholeReport,
         each: &mut dyn FnMut(FrameAt<'_>) -> ControlFlow<()>,
     ) -> Result<Option<u64>, VerifyError> {
-        let Part { first, last, begins, .. } = *part;
+        let Part { first, last, log_start, .. } = *part;
         let header;
         let begin = match &part.released {
-            _ if first == 1 => Begin::Log,
+            _ if first == 1 => ScanStart::Log,
             // A part that ends before the log does may not reach the anchors.
-            Some(released) if first == begins && last.is_none() => Begin::Released(released),
+            Some(released) if first == log_start && last.is_none() => ScanStart::Released(released),
             _ => match self.first_block(first)? {
-                Some(block) if is_zero(&block) && self.is_spare(first, begins) => return Ok(None),
+                Some(block) if is_zero(&block) && self.is_spare(first, log_start) => {
+                    return Ok(None);
+                }
                 Some(block) => {
                     header = self.header(first, &block)?;
-                    Begin::Segment(&header)
+                    ScanStart::Segment(&header)
                 }
-                None if self.is_given_up(first)? => return Ok(Some(first)),
+                None if self.is_deleted(first)? => return Ok(Some(first)),
                 None => return Err(self.damage(first, DamageCause::MissingSegment)),
             },
         };
         // Read before the scan: from then on the part's last segment no longer grows.
-        let following = last.and_then(|last| self.sound_header(last + 1));
-        let mut run = Run::new(&mut self.source, &self.files, first, last);
+        let following = last.and_then(|last| self.valid_header(last + 1));
+        let mut run = PartSource::new(&mut self.source, &self.files, first, last);
         let scanned = scan(&mut run, self.identity, begin, true, &mut visitor(each));
         let at = run.at;
         match scanned {
             // The log continued after this segment, so this is not a torn write.
-            Ok((_, Some(_))) if last.is_some_and(|last| last < begins) => {
+            Ok((_, Some(_))) if last.is_some_and(|last| last < log_start) => {
                 Err(self.damage(at, DamageCause::BatchBody))
             }
             Ok((verified, _))
@@ -305,24 +307,24 @@ impl<S: Source, F: Files> WholeLog<S, F> {
             Err(ScanError::Replay(..)) => Ok(None),
             Err(ScanError::Disk(DAMAGED)) => Err(self.damage(at, DamageCause::Archive)),
             // The segment was deleted during the read, which continues after it.
-            Err(_) if self.is_given_up(at)? => Ok(Some(at)),
-            Err(error) => Err(self.named(scan_error(error))),
+            Err(_) if self.is_deleted(at)? => Ok(Some(at)),
+            Err(error) => Err(self.with_archive_path(scan_error(error))),
         }
     }
 
-    fn is_given_up(&mut self, segment: u64) -> Result<bool, VerifyError> {
+    fn is_deleted(&mut self, segment: u64) -> Result<bool, VerifyError> {
         Ok(!self.own_segments()?.contains(&segment) && segment < self.first_segment()?)
     }
 
-    /// Whether a segment whose first block was zero has never been written, or else lost its header.
-    fn is_spare(&mut self, segment: u64, begins: u64) -> bool {
-        // In this order: a running node may have written both meanwhile.
-        segment > begins
-            && (self.sound_header(segment + 1).is_none() || self.sound_header(segment).is_some())
+    /// Whether a segment whose first block is zero was never written, rather than damaged.
+    fn is_spare(&mut self, segment: u64, log_start: u64) -> bool {
+        // Check the later segment first: a running site may have written both meanwhile.
+        segment > log_start
+            && (self.valid_header(segment + 1).is_none() || self.valid_header(segment).is_some())
     }
 
-    /// The header of a segment, if it has a sound one. Its damage is told when it is read itself.
-    fn sound_header(&mut self, segment: u64) -> Option<SegmentHeader> {
+    /// Returns a segment's header if it is valid. Damage is reported when the segment is read.
+    fn valid_header(&mut self, segment: u64) -> Option<SegmentHeader> {
         let header = SegmentHeader::decode(&self.first_block(segment).ok()??).ok()?;
         (header.identity == self.identity && header.segment == segment).then_some(header)
     }
@@ -331,14 +333,14 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     fn first_block(&mut self, segment: u64) -> Result<Option<Vec<u8>>, VerifyError> {
         let (mut block, mut is_unreadable) = (Vec::new(), false);
         let file = SegmentFile { id: segment, bytes: BLOCK_BYTES as u64 };
-        let there = pieces(&mut self.source, &self.files, file, 0, &mut |piece| {
+        let exists = pieces(&mut self.source, &self.files, file, 0, &mut |piece| {
             block.extend_from_slice(&piece.bytes[..BLOCK_BYTES]);
             is_unreadable = piece.unreadable.contains(&0);
             ControlFlow::Break(())
         });
-        match there {
+        match exists {
             Ok(_) if is_unreadable => Err(self.damage(segment, DamageCause::Unreadable)),
-            Ok(there) => Ok(there.then_some(block)),
+            Ok(exists) => Ok(exists.then_some(block)),
             Err(DAMAGED) => Err(self.damage(segment, DamageCause::Archive)),
             Err(error) => Err(VerifyError::Disk(error)),
         }
@@ -358,11 +360,11 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         let file = self.source.dir().join(segment_name(segment));
         let (offset, batch, record, durable) = (0, 0, None, None);
         let damage = Damage { file, offset, batch, record, cause, durable };
-        self.named(VerifyError::Damage(Box::new(damage)))
+        self.with_archive_path(VerifyError::Damage(Box::new(damage)))
     }
 
-    /// Names the archive where the segment itself is gone.
-    fn named(&mut self, error: VerifyError) -> VerifyError {
+    /// Puts the archive's path into the error, if the segment's own file is gone.
+    fn with_archive_path(&mut self, error: VerifyError) -> VerifyError {
         let VerifyError::Damage(mut damage) = error else { return error };
         let name = damage.file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let archive = format!("{name}.zst");
@@ -377,39 +379,39 @@ impl<S: Source, F: Files> WholeLog<S, F> {
 
 fn visitor(
     each: &mut dyn FnMut(FrameAt<'_>) -> ControlFlow<()>,
-) -> impl FnMut(Found, Frame<'_>) -> Result<(), ReplayError> {
-    move |found, frame| match each(found.with(frame)) {
+) -> impl FnMut(FrameLocation, Frame<'_>) -> Result<(), ReplayError> {
+    move |found, frame| match each(found.with_frame(frame)) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(()) => Err(ReplayError::new("enough was read")),
     }
 }
 
 /// Where the segments from `first` on end, when that is before the log's beginning.
-fn last_of_run(segments: &[u64], first: u64, begins: u64) -> Option<u64> {
+fn last_of_run(segments: &[u64], first: u64, log_start: u64) -> Option<u64> {
     let from = segments.partition_point(|segment| *segment < first);
     let run = (first..).zip(&segments[from..]).take_while(|(expected, found)| expected == *found);
     let last = run.last().map_or(first, |(last, _)| last);
-    (last + 1 < begins).then_some(last)
+    (last + 1 < log_start).then_some(last)
 }
 
 /// The segments of a [`Part`], compressed or not.
-struct Run<'s, S: Source, F: Files> {
+struct PartSource<'s, S: Source, F: Files> {
     source: &'s mut S,
     files: &'s F,
-    /// `None`: up to the end of the log.
+    /// The last segment, or `None` to read to the end of the log.
     last: Option<u64>,
-    /// The one that is being read.
+    /// The segment that is being read.
     at: u64,
     listed: Vec<SegmentFile>,
 }
 
-impl<'s, S: Source, F: Files> Run<'s, S, F> {
-    fn new(source: &'s mut S, files: &'s F, first: u64, last: Option<u64>) -> Run<'s, S, F> {
-        Run { source, files, last, at: first, listed: Vec::new() }
+impl<'s, S: Source, F: Files> PartSource<'s, S, F> {
+    fn new(source: &'s mut S, files: &'s F, first: u64, last: Option<u64>) -> PartSource<'s, S, F> {
+        PartSource { source, files, last, at: first, listed: Vec::new() }
     }
 }
 
-impl<S: Source, F: Files> Source for Run<'_, S, F> {
+impl<S: Source, F: Files> Source for PartSource<'_, S, F> {
     fn dir(&self) -> PathBuf {
         self.source.dir()
     }
@@ -458,16 +460,16 @@ impl<S: Source, F: Files> Source for Run<'_, S, F> {
                 continue;
             }
             self.at = segment.id;
-            let mut goes_on = true;
-            let there = pieces(self.source, self.files, *segment, offset, &mut |piece| {
+            let mut continues = true;
+            let exists = pieces(self.source, self.files, *segment, offset, &mut |piece| {
                 let flow = visit(piece);
-                goes_on = flow.is_continue();
+                continues = flow.is_continue();
                 flow
             })?;
-            if !there {
+            if !exists {
                 return Err(DiskError { op: DiskOp::Open, errno: Some(libc::ENOENT) });
             }
-            if !goes_on {
+            if !continues {
                 break;
             }
         }
@@ -475,7 +477,7 @@ impl<S: Source, F: Files> Source for Run<'_, S, F> {
     }
 }
 
-/// Hands over the pieces of a segment or of its archive; `false` when there is neither.
+/// Visits the pieces of a segment or of its archive. Returns `false` if neither exists.
 fn pieces<S: Source, F: Files>(
     source: &mut S,
     files: &F,
@@ -496,7 +498,7 @@ fn pieces<S: Source, F: Files>(
     }
 }
 
-/// The length of a segment, as its archive says; 0 when it says nothing of use.
+/// Returns a segment's length from its archive's header, or 0 if the header has none.
 fn unpacked_bytes<F: Files>(files: &mut F, segment: u64) -> Result<u64, DiskError> {
     let mut header = [0; FRAME_HEADER_MAX];
     let read = files.read(&archive_name(segment), 0, &mut header)?.unwrap_or(0);
@@ -504,7 +506,7 @@ fn unpacked_bytes<F: Files>(files: &mut F, segment: u64) -> Result<u64, DiskErro
     Ok(bytes.ok().flatten().unwrap_or(0))
 }
 
-/// Hands over the pieces of an archive; `false` when there is none.
+/// Visits the pieces of an archive. Returns `false` if it does not exist.
 fn unpack<F: Files>(
     files: F,
     segment: SegmentFile,
@@ -512,7 +514,7 @@ fn unpack<F: Files>(
     visit: &mut VisitPiece<'_>,
 ) -> Result<bool, DiskError> {
     let failed = |error: io::Error| DiskError::io(DiskOp::Read, &error);
-    let stored = Stored::new(files, archive_name(segment.id));
+    let stored = FileReader::new(files, archive_name(segment.id));
     let mut decoder = Decoder::new(stored).map_err(failed)?;
     let mut buffer = vec![0; segment.bytes.min(PIECE_BYTES) as usize];
     let mut at = 0;
@@ -523,7 +525,7 @@ fn unpack<F: Files>(
         match decoder.read_exact(bytes) {
             Ok(()) => at += bytes.len() as u64,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            Err(error) if is_of_process(&error) => return Err(failed(error)),
+            Err(error) if is_system_error(&error) => return Err(failed(error)),
             Err(_) => return Err(DAMAGED),
         }
         let (id, segment_bytes, unreadable) = (segment.id, segment.bytes, &[][..]);
@@ -534,25 +536,25 @@ fn unpack<F: Files>(
     Ok(true)
 }
 
-/// Whether the error says nothing about the file's content.
-pub(crate) fn is_of_process(error: &io::Error) -> bool {
+/// Whether this is a system error that does not indicate damaged content.
+pub(crate) fn is_system_error(error: &io::Error) -> bool {
     error.raw_os_error().is_some() && !crate::disk::is_bad_block(error)
 }
 
-/// A file, read from its beginning.
-pub(crate) struct Stored<F> {
+/// Reads a file sequentially.
+pub(crate) struct FileReader<F> {
     files: F,
     name: String,
     offset: u64,
 }
 
-impl<F> Stored<F> {
-    pub(crate) fn new(files: F, name: String) -> Stored<F> {
-        Stored { files, name, offset: 0 }
+impl<F> FileReader<F> {
+    pub(crate) fn new(files: F, name: String) -> FileReader<F> {
+        FileReader { files, name, offset: 0 }
     }
 }
 
-impl<F: Files> Read for Stored<F> {
+impl<F: Files> Read for FileReader<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.files.read(&self.name, self.offset, buffer).map_err(io_error)?;
         let read = read.ok_or(io::ErrorKind::NotFound)?;

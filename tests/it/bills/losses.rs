@@ -37,8 +37,8 @@ fn statements_survive_the_site_that_reconciled() {
 fn a_month_shows_differences_and_closes_without_a_lost_bill() {
     let mut world = World::new();
     // M000001 takes 10.00 and 10.02 at WeChat Pay, and 10.04 at Alipay.
-    for (service, number) in [(WECHAT, 0), (WECHAT, 2), (ALIPAY, 4)] {
-        world.pay(service, number);
+    for (provider, index) in [(WECHAT, 0), (WECHAT, 2), (ALIPAY, 4)] {
+        world.pay(provider, index);
     }
     world.move_to(73 * HOUR_MS);
     let day = world.day;
@@ -49,13 +49,13 @@ fn a_month_shows_differences_and_closes_without_a_lost_bill() {
             format!("statement --from {day} --to {day} {options}").trim_end(),
         )
     };
-    let accept = |service| done(&world.reconcile(service, day, &["--accept", "--note", "T-1"]));
-    world.plant(WECHAT, "missing");
+    let accept = |provider| done(&world.reconcile(provider, day, &["--accept", "--note", "T-1"]));
+    world.inject_faults(WECHAT, "missing");
     fails(&world.reconcile(WECHAT, day, &[]), 1, ", merchant M000001\n");
     let finding = world.report(WECHAT, day, 1)["findings"][0].take();
     assert_eq!([&finding["finding"], &finding["mch"]], ["only_here", "M000001"]);
     accept(WECHAT);
-    world.plant(ALIPAY, "summary");
+    world.inject_faults(ALIPAY, "summary");
     fails(&world.reconcile(ALIPAY, day, &[]), 2, "add up to");
     fails(&run(&world, "--accepted-from-books"), 3, "is missing");
     accept(ALIPAY);
@@ -81,7 +81,7 @@ fn a_month_shows_differences_and_closes_without_a_lost_bill() {
     assert!(printed.contains("bill missing\n") && printed.contains(" 30.06 "), "{printed}");
 
     // A bill that turns up replaces the books' row.
-    world.plant(ALIPAY, "");
+    world.inject_faults(ALIPAY, "");
     let stored = world.report(ALIPAY, day, 0)["file"].as_str().unwrap().to_owned();
     let file = done(&run(&world, "--accepted-from-books"));
     assert!(

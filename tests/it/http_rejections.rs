@@ -1,4 +1,4 @@
-//! The HTTP front's answers to invalid requests and to payments that do not simply succeed.
+//! The HTTP API's responses to invalid requests and to payments that do not simply succeed.
 
 use serde_json::{Value, json};
 use tests::cluster::Cluster;
@@ -7,13 +7,13 @@ use tests::{Deployment, Process, done, wait_until};
 
 use crate::http::Caller;
 
-const FIRST: &str = "payswitch-signature";
-const SECOND: &str = "payswitch-signature-2";
+const SIGNATURE: &str = "payswitch-signature";
+const SIGNATURE_2: &str = "payswitch-signature-2";
 
-/// A front whose sites do not run, so that it must refuse these requests itself.
-fn front() -> (Deployment, Process, Caller) {
+/// Starts an HTTP API server without running sites, so it must reject requests by itself.
+fn lone_server() -> (Deployment, Process, Caller) {
     let deployment = Cluster::init(3, 1).deployment;
-    let (process, caller) = (deployment.start_http_front(), Caller::new(&deployment));
+    let (process, caller) = (deployment.start_api_server(), Caller::new(&deployment));
     wait_until("the front listens", || get(&caller.address, "/ready").is_ok());
     (deployment, process, caller)
 }
@@ -26,8 +26,8 @@ fn order() -> Value {
 }
 
 #[test]
-fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
-    let (_deployment, _process, front) = front();
+fn ambiguous_input_is_rejected_with_the_name_of_its_field() {
+    let (_deployment, _process, api) = lone_server();
     let cases = [
         ("amount", json!("1250"), "INVALID_AMOUNT", "is a string; expected a whole number"),
         ("amount", json!(12.5), "INVALID_AMOUNT", "fraction"),
@@ -49,17 +49,17 @@ fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
         ("notify", json!(1), "INVALID_FIELD", "expected true, false or a string"),
         ("tags", json!(["a"]), "INVALID_FIELD", "is a list; expected an object"),
     ];
-    for (field, value, code, says) in cases {
+    for (field, value, code, message) in cases {
         let mut body = order();
         body[field] = value;
         let text = body.to_string();
-        let answer = front.ask("PUT", "/v1/payments/M000001/order-1", &text);
-        let told = answer.json();
-        assert_eq!((answer.status, &told["code"]), (400, &json!(code)), "{text}");
-        assert_eq!(told["field"], field, "{told}");
-        let detail = told["detail"].as_str().unwrap();
-        assert!(detail.starts_with(&format!("{field}: ")) && detail.contains(says), "{told}");
-        assert_eq!(answer.header("content-type"), Some("application/problem+json"));
+        let response = api.send("PUT", "/v1/payments/M000001/order-1", &text);
+        let problem = response.json();
+        assert_eq!((response.status, &problem["code"]), (400, &json!(code)), "{text}");
+        assert_eq!(problem["field"], field, "{problem}");
+        let detail = problem["detail"].as_str().unwrap();
+        assert!(detail.starts_with(&format!("{field}: ")) && detail.contains(message), "{problem}");
+        assert_eq!(response.header("content-type"), Some("application/problem+json"));
     }
     let twice = order().to_string().replacen('{', "{\"amount\":1,", 1);
     let bodies = [
@@ -68,15 +68,15 @@ fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
         ("amount=1250&currency=CNY", "not JSON in UTF-8"),
         ("{\"amount\":1250", "not JSON in UTF-8"),
     ];
-    for (body, says) in bodies {
-        let answer = front.ask("PUT", "/v1/payments/M000001/order-1", body);
-        assert!(answer.json()["detail"].as_str().unwrap().contains(says), "{}", answer.body);
+    for (body, message) in bodies {
+        let response = api.send("PUT", "/v1/payments/M000001/order-1", body);
+        assert!(response.json()["detail"].as_str().unwrap().contains(message), "{}", response.body);
     }
 }
 
 #[test]
-fn http_has_its_own_refusals() {
-    let (_deployment, _process, front) = front();
+fn http_has_its_own_rejections() {
+    let (_deployment, _process, api) = lone_server();
     let payment = "/v1/payments/M000001/order-1";
     let (long, large) = (format!("/{}", "x".repeat(16 << 10)), "x".repeat((16 << 10) + 1));
     let cases = [
@@ -90,29 +90,29 @@ fn http_has_its_own_refusals() {
         ("POST", "/v1/payments/M000001/order-1/close", "{\"amount\":1}", 400, "INVALID_FIELD"),
     ];
     for (method, path, body, status, code) in cases {
-        let answer = front.ask(method, path, body);
-        assert_eq!((answer.status, &answer.json()["code"]), (status, &json!(code)));
+        let response = api.send(method, path, body);
+        assert_eq!((response.status, &response.json()["code"]), (status, &json!(code)));
         assert_eq!(
-            (&answer.json()["status"], &answer.json()["money"]),
+            (&response.json()["status"], &response.json()["money"]),
             (&json!(status), &json!("no"))
         );
-        assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
+        assert_eq!(response.header("x-content-type-options"), Some("nosniff"));
     }
     for guess in ["/v1/payments", "/v1/payments/M000001", payment] {
-        let body = front.ask("POST", guess, "").body;
+        let body = api.send("POST", guess, "").body;
         assert!(body.contains("use PUT /v1/payments/{mch_id}/{out_trade_no};"), "{body}");
     }
-    let allowed = front.ask("DELETE", payment, "");
+    let allowed = api.send("DELETE", payment, "");
     assert_eq!(allowed.header("allow").unwrap().split(',').count(), 3, "{allowed:?}");
-    let ready = front.ask("GET", "/ready/", "");
+    let ready = api.send("GET", "/ready/", "");
     assert_eq!(ready.status, 503);
 }
 
 #[test]
-fn who_does_not_say_who_he_is_gets_401() {
-    let (_deployment, _process, front) = front();
+fn a_caller_without_valid_credentials_gets_401() {
+    let (_deployment, _process, api) = lone_server();
     let good = "07".repeat(32);
-    let token = &front.authorization["Bearer ".len()..];
+    let token = &api.authorization["Bearer ".len()..];
     let signed =
         |key: u32| format!("key_id={key}, timestamp=1764028800000, nonce=1, signature={good}");
     let cases = [
@@ -121,28 +121,28 @@ fn who_does_not_say_who_he_is_gets_401() {
         ("authorization", "Bearer ".into(), "UNAUTHORISED"),
         ("authorization", format!("Bearer {}", &token[1..]), "UNAUTHORISED"),
         ("authorization", format!("Basic {token}"), "UNAUTHORISED"),
-        // The sites read key 0 as unsigned, and they trust this front.
-        (FIRST, signed(0), "BAD_SIGNATURE"),
-        (FIRST, signed(1).replace(&good, ""), "BAD_SIGNATURE"),
-        (FIRST, signed(1).replace(&good, "00"), "BAD_SIGNATURE"),
-        (FIRST, format!("{}, key_id=2", signed(1)), "BAD_SIGNATURE"),
-        (FIRST, "key_id=1".into(), "BAD_SIGNATURE"),
-        (SECOND, format!("key_id=2, signature={good}"), "BAD_SIGNATURE"),
+        // The sites read key 0 as unsigned, and they trust this server.
+        (SIGNATURE, signed(0), "BAD_SIGNATURE"),
+        (SIGNATURE, signed(1).replace(&good, ""), "BAD_SIGNATURE"),
+        (SIGNATURE, signed(1).replace(&good, "00"), "BAD_SIGNATURE"),
+        (SIGNATURE, format!("{}, key_id=2", signed(1)), "BAD_SIGNATURE"),
+        (SIGNATURE, "key_id=1".into(), "BAD_SIGNATURE"),
+        (SIGNATURE_2, format!("key_id=2, signature={good}"), "BAD_SIGNATURE"),
     ];
     for (header, value, code) in cases {
-        let answer =
-            send(&front.address, "GET", "/v1/payments/M000001/order-1", &[(header, &value)], "")
+        let response =
+            send(&api.address, "GET", "/v1/payments/M000001/order-1", &[(header, &value)], "")
                 .unwrap();
-        assert_eq!((answer.status, &answer.json()["code"]), (401, &json!(code)), "{value}");
-        assert_eq!(answer.header("www-authenticate"), Some("Bearer"));
-        assert!(!answer.body.contains(&good), "{}", answer.body);
+        assert_eq!((response.status, &response.json()["code"]), (401, &json!(code)), "{value}");
+        assert_eq!(response.header("www-authenticate"), Some("Bearer"));
+        assert!(!response.body.contains(&good), "{}", response.body);
     }
 }
 
 #[test]
 fn the_reference_needs_no_token_and_loads_nothing() {
-    let (_deployment, _process, front) = front();
-    let page = get(&front.address, "/docs").unwrap();
+    let (_deployment, _process, api) = lone_server();
+    let page = get(&api.address, "/docs").unwrap();
     assert_eq!((page.status, page.header("content-type")), (200, Some("text/html; charset=utf-8")));
     assert!(page.header("content-security-policy").unwrap().starts_with("default-src 'none';"));
     assert!(page.body.contains("<section id='pay'>") && !page.body.contains("<script"));
@@ -150,31 +150,31 @@ fn the_reference_needs_no_token_and_loads_nothing() {
 
 #[test]
 fn every_path_and_method_of_the_document_is_served() {
-    let (_deployment, _process, front) = front();
-    let document = front.ask("GET", "/openapi.json", "").json();
+    let (_deployment, _process, api) = lone_server();
+    let document = api.send("GET", "/openapi.json", "").json();
     let paths = document["paths"].as_object().unwrap();
     assert_eq!(paths.len(), 26);
     for (template, operations) in paths {
         for method in operations.as_object().unwrap().keys().filter(|key| *key != "parameters") {
-            // The path's own handler refuses an invalid name, or finds no site.
+            // The path's own handler rejects an invalid name, or finds no site.
             let wrong = ["out_trade_no", "mch_id"].into_iter().find(|it| template.contains(it));
             let path = wrong.map_or(template.clone(), |name| template.replace(name, "a%20b"));
-            let answer = front.ask(&method.to_uppercase(), &path.replace(['{', '}'], ""), "");
+            let response = api.send(&method.to_uppercase(), &path.replace(['{', '}'], ""), "");
             let code = if wrong.is_some() { "INVALID_FIELD" } else { "BOOKS_UNAVAILABLE" };
-            let problem = answer.json();
-            let told = (problem["code"].as_str(), problem["field"].as_str());
-            assert_eq!(told, (Some(code), wrong), "{method} {template}: {problem}");
+            let problem = response.json();
+            let actual = (problem["code"].as_str(), problem["field"].as_str());
+            assert_eq!(actual, (Some(code), wrong), "{method} {template}: {problem}");
         }
     }
 }
 
 #[test]
-fn a_caller_learns_when_to_ask_again() {
+fn a_caller_learns_when_to_retry() {
     let deployment = Deployment::init(1);
     let channel = deployment.channel(&["--payers", "600s"]);
     let _switch = deployment.serve();
     let caller = Caller::new(&deployment);
-    let pay = |number: &str, amount| caller.ask("PUT", number, &crate::http::order(amount));
+    let pay = |id: &str, amount| caller.send("PUT", id, &crate::http::order(amount));
     let open = pay("open", 5);
     assert_eq!((open.status, &open.json()["final"]), (202, &json!(false)));
     assert!(open.header("retry-after").is_some(), "{open:?}");
@@ -188,25 +188,28 @@ fn a_caller_learns_when_to_ask_again() {
 
     channel.stop();
     wait_until("the channel is down", || !deployment.channel_is_up());
-    let refused = pay("refused", 5);
-    assert_eq!((refused.status, &refused.json()["again"]), (503, &json!("same")));
+    let rejected = pay("refused", 5);
+    assert_eq!((rejected.status, &rejected.json()["again"]), (503, &json!("same")));
 }
 
 #[test]
-fn a_site_that_stands_still_leaves_the_outcome_unknown() {
+fn a_stalled_site_leaves_the_outcome_unknown() {
     let mut cluster = Cluster::init(3, 1);
     cluster.deployment.settings("http.toml").set("http.deadline_ms", 1_000);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    let _front = cluster.deployment.http_front();
+    let _api_server = cluster.deployment.api_server();
     let caller = Caller::new(&cluster.deployment);
-    let pay = |number: &str| caller.ask("PUT", number, &crate::http::order(5));
+    let pay = |id: &str| caller.send("PUT", id, &crate::http::order(5));
     wait_until("payments flow", || pay("first").status == 200);
     (1..=3).for_each(|site| cluster.process(site).signal("STOP"));
     let unknown = pay("second");
-    // A front that has noticed the silence sends nothing.
-    let told = (unknown.status, unknown.json()["money"].to_string());
-    assert!(matches!((told.0, &*told.1), (504, "\"possibly\"") | (503, "\"no\"")), "{unknown:?}");
+    // A server that has already detected the stall sends nothing.
+    let actual = (unknown.status, unknown.json()["money"].to_string());
+    assert!(
+        matches!((actual.0, &*actual.1), (504, "\"possibly\"") | (503, "\"no\"")),
+        "{unknown:?}"
+    );
     (1..=3).for_each(|site| cluster.process(site).signal("CONT"));
     wait_until("the same request has an outcome", || pay("second").json()["final"] == true);
     let end = pay("second").json();

@@ -1,8 +1,8 @@
 //! Checksums of every byte that a search reads.
 //!
-//! A flipped bit in Parquet can change an amount, or make a Bloom filter deny a number, and no
-//! error shows it. A seal would, but to check one means to hash the whole file. So each file has a
-//! CRC-32C for every block of its body, in a gap before the footer to which no offset points:
+//! A flipped bit in Parquet can silently change an amount, or make a Bloom filter miss an ID. The
+//! file's seal (its signature) would detect that, but only by hashing the whole file. So each block
+//! of the body has a CRC-32C, stored in an unreferenced gap before the footer:
 //!
 //! ```text
 //! body | u32 for each block | length of the body: u64 | CRC: u32 | "PSUM" | footer | u32 | "PAR1"
@@ -18,8 +18,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The bytes of one file, and the name by which errors call it.
-pub(crate) struct Data {
+/// The contents of one file, and its path for error messages.
+pub(crate) struct FileData {
     pub(crate) path: PathBuf,
     length: usize,
     source: Source,
@@ -30,7 +30,7 @@ enum Source {
     Memory(Bytes),
 }
 
-impl Data {
+impl FileData {
     pub(crate) fn on_disk(path: &Path, file: File, length: u64) -> Self {
         Self { path: path.into(), length: length as usize, source: Source::Disk(file) }
     }
@@ -43,7 +43,7 @@ impl Data {
         Error::damaged(&self.path, cause)
     }
 
-    /// The range lies within the file.
+    /// Reads a byte range, which must lie within the file.
     fn read(&self, range: Range<usize>) -> Result<Bytes, Error> {
         match &self.source {
             Source::Memory(bytes) => Ok(bytes.slice(range)),
@@ -62,12 +62,12 @@ impl Data {
 }
 
 /// The checksums of one file's body.
-pub(super) struct Sums {
-    body: usize,
+pub(super) struct Checksums {
+    body_len: usize,
     blocks: Box<[u32]>,
 }
 
-impl Sums {
+impl Checksums {
     /// Puts the checksums into a finished Parquet file.
     pub(super) fn insert(parquet: &mut Vec<u8>) {
         let end = parquet.len() - TAIL;
@@ -82,8 +82,8 @@ impl Sums {
         parquet.extend(footer);
     }
 
-    /// The checksums and the footer, both checked.
-    pub(super) fn read(data: &Data) -> Result<(Self, Bytes), Error> {
+    /// Reads and verifies the checksums and the footer.
+    pub(super) fn read(data: &FileData) -> Result<(Self, Bytes), Error> {
         let unfinished = || data.damaged("it does not end like a Parquet file");
         let end = data.length.checked_sub(TAIL).ok_or_else(unfinished)?;
         let tail = data.read(end..data.length)?;
@@ -95,27 +95,31 @@ impl Sums {
             return Err(data.damaged("it has no checksums; another program may have written it"));
         }
         let wrong = || data.damaged("its footer does not match its checksum");
-        let body = u64::from_le_bytes(std::array::from_fn(|at| trailer[at])) as usize;
-        if body.checked_add(body.div_ceil(BLOCK) * 4) != Some(start) {
+        let body_len = u64::from_le_bytes(std::array::from_fn(|at| trailer[at])) as usize;
+        if body_len.checked_add(body_len.div_ceil(BLOCK) * 4) != Some(start) {
             return Err(wrong());
         }
-        let table = data.read(body..start)?;
+        let table = data.read(body_len..start)?;
         let sum = crc32c_append(crc32c_append(crc32c(&table), &trailer[..8]), &footer);
         if sum != u32_at(&trailer, 8) {
             return Err(wrong());
         }
         let blocks = table.chunks_exact(4).map(|sum| u32_at(sum, 0)).collect();
-        Ok((Self { body, blocks }, footer))
+        Ok((Self { body_len, blocks }, footer))
     }
 
-    /// Bytes of the body, checked.
-    pub(super) fn checked(&self, data: &Data, range: Range<usize>) -> Result<Bytes, Error> {
-        if range.start > range.end || range.end > self.body {
+    /// Reads a range of the body, and verifies its checksums.
+    pub(super) fn read_checked(
+        &self,
+        data: &FileData,
+        range: Range<usize>,
+    ) -> Result<Bytes, Error> {
+        if range.start > range.end || range.end > self.body_len {
             return Err(data.damaged("its footer has an offset beyond the file's data"));
         }
         let first = range.start / BLOCK;
         let start = first * BLOCK;
-        let bytes = data.read(start..range.end.next_multiple_of(BLOCK).min(self.body))?;
+        let bytes = data.read(start..range.end.next_multiple_of(BLOCK).min(self.body_len))?;
         let mut sums = bytes.chunks(BLOCK).zip(&self.blocks[first..]);
         match sums.position(|(block, sum)| crc32c(block) != *sum) {
             None => Ok(bytes.slice(range.start - start..range.end - start)),
@@ -126,8 +130,8 @@ impl Sums {
         }
     }
 
-    pub(super) fn check_all(&self, data: &Data) -> Result<(), Error> {
-        self.checked(data, 0..self.body).map(drop)
+    pub(super) fn check_all(&self, data: &FileData) -> Result<(), Error> {
+        self.read_checked(data, 0..self.body_len).map(drop)
     }
 }
 
@@ -135,10 +139,10 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(std::array::from_fn(|byte| bytes[at + byte]))
 }
 
-/// Part of the format.
+/// The bytes covered by each checksum. This is part of the file format.
 const BLOCK: usize = 4_096;
 const MAGIC: &[u8] = b"PSUM";
-/// The body's length, the single CRC and [`MAGIC`].
+/// The size of our trailer: the body's length, the single CRC and [`MAGIC`].
 const TRAILER: usize = 16;
-/// Parquet's own end: the footer's length and `PAR1`.
+/// The size of Parquet's own trailer: the footer's length and `PAR1`.
 const TAIL: usize = 8;

@@ -1,5 +1,5 @@
-//! Gateways that misbehave at the front without harm to others: streams that end early, connections
-//! that end while the switch hangs, endless handshakes.
+//! Misbehaving gateways do not harm others: streams that end early, connections that end while the
+//! switch hangs, and handshakes that never finish.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,20 +22,20 @@ async fn subscribe(quic: &quinn::Connection) -> (quinn::SendStream, quinn::RecvS
 }
 
 /// Pays, and acknowledges the event of each payment.
-async fn pay_and_hear(
+async fn pay_and_ack(
     gateway: &mut Gateway,
     m: &Merchant,
     (send, recv): &mut (quinn::SendStream, quinn::RecvStream),
-    numbers: &[&str],
+    order_ids: &[&str],
 ) {
-    for number in numbers {
-        let order = Pay { notify: b"shop", ..pay(m, number, 100) };
+    for order_id in order_ids {
+        let order = Pay { notify: b"shop", ..pay(m, order_id, 100) };
         let paid = gateway.order(&signed_pay(m, &order, 1)).await;
-        assert_eq!(paid.state, OrderState::Paid, "{number}: {paid:?}");
+        assert_eq!(paid.state, OrderState::Paid, "{order_id}: {paid:?}");
         let (header, body) = frame(recv).await.unwrap();
-        assert_eq!((header.kind, header.correlation), (kind::EVENT, 9), "{number}");
+        assert_eq!((header.kind, header.correlation), (kind::EVENT, 9), "{order_id}");
         let event = Event::decode(&body).unwrap();
-        assert_eq!(event.out_trade_no.as_str(), *number);
+        assert_eq!(event.out_trade_no.as_str(), *order_id);
         let mut bytes = Vec::new();
         Ack { event_id: event.event_id }.encode_frame(10, &mut bytes);
         send.write_all(&bytes).await.unwrap();
@@ -58,23 +58,23 @@ pub(super) async fn until(what: &str, mut is_true: impl FnMut() -> bool) {
 }
 
 #[test]
-fn a_subscription_whose_stream_ended_eats_no_events() {
+fn a_subscription_whose_stream_ended_consumes_no_events() {
     let deployment = Deployment::init(20);
     let _channel = deployment.channel(&[]);
     let _switch = serve_without_repetition(&deployment);
     let m = merchant(&deployment, 0);
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
-        // One is reset by its client, one finished, of one the events are not wanted any more.
+        // The client resets one stream, finishes another, and stops reading a third.
         let (mut reset, _unread) = subscribe(&gateway.quic).await;
         let (mut finished, mut to_its_end) = subscribe(&gateway.quic).await;
         reset.reset(0_u32.into()).unwrap();
         finished.finish().unwrap();
         assert!(frame(&mut to_its_end).await.is_err(), "the switch finishes its side too");
         let mut events = subscribe(&gateway.quic).await;
-        let numbers = ["s-1", "s-2", "s-3", "s-4", "s-5", "s-6"];
-        pay_and_hear(&mut gateway, &m, &mut events, &numbers).await;
-        assert_eq!(deployment.metric("events_total"), numbers.len() as u64);
+        let order_ids = ["s-1", "s-2", "s-3", "s-4", "s-5", "s-6"];
+        pay_and_ack(&mut gateway, &m, &mut events, &order_ids).await;
+        assert_eq!(deployment.metric("events_total"), order_ids.len() as u64);
         until("all were taken over", || {
             let of = |shard| format!("shard=\"{shard}\"");
             (0..12).all(|shard| deployment.labelled_metric("outbox_events", &of(shard)) == 0)
@@ -116,14 +116,14 @@ fn what_arrives_with_the_end_of_its_connection_leaves_nothing_behind() {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
         switch.signal("CONT");
-        // The HTTP front keeps its own.
+        // The HTTP API server keeps its own connection.
         until("their end is noticed", || deployment.metric("connections") == 1).await;
 
         let mut gateway = Gateway::open(&deployment).await;
         let mut events = subscribe(&gateway.quic).await;
-        let numbers = ["n-1", "n-2", "n-3", "n-4", "n-5", "n-6"];
-        pay_and_hear(&mut gateway, &m, &mut events, &numbers).await;
-        assert_eq!(deployment.metric("events_total"), numbers.len() as u64);
+        let order_ids = ["n-1", "n-2", "n-3", "n-4", "n-5", "n-6"];
+        pay_and_ack(&mut gateway, &m, &mut events, &order_ids).await;
+        assert_eq!(deployment.metric("events_total"), order_ids.len() as u64);
         // The metric is published once a second, so only a 0 after another value is surely fresh.
         channel.signal("STOP");
         gateway.write(&signed_pay(&m, &pay(&m, "last", 100), 1)).await;
@@ -163,7 +163,7 @@ async fn one_way(switch: SocketAddr) -> SocketAddr {
 }
 
 #[test]
-fn one_host_without_end_of_handshakes_keeps_no_other_out() {
+fn one_hosts_unfinished_handshakes_lock_no_other_out() {
     let deployment = Deployment::init(20);
     deployment.set("gateway.handshake_timeout_ms", 60_000);
     let _channel = deployment.channel(&[]);
@@ -173,10 +173,10 @@ fn one_host_without_end_of_handshakes_keeps_no_other_out() {
         let relay = one_way(deployment.address("gateway", "listen").parse().unwrap()).await;
         // A client without a certificate.
         let stranger = client(&deployment, &Credentials { alpn: b"payswitch/1", identity: None });
-        let _under_way: Vec<_> =
+        let _pending: Vec<_> =
             (0..100).map(|_| stranger.connect(relay, "site-1.site.payswitch").unwrap()).collect();
-        let refused = || deployment.metric("connections_refused_total") >= 20;
-        until("has too many tags", refused).await;
+        let rejected = || deployment.metric("connections_refused_total") >= 20;
+        until("has too many tags", rejected).await;
         assert_eq!(deployment.metric("handshakes"), 16, "a quarter");
         let mut gateway = Gateway::open(&deployment).await;
         let paid = gateway.order(&signed_pay(&m, &pay(&m, "h-1", 100), 1)).await;
