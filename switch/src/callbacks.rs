@@ -252,7 +252,7 @@ impl Receiver {
                         if callback.reports_payment() && pause == POLL_BACKOFF.1 =>
                     {
                         return self
-                            .record_lost(provider, (charge.shard, payment), callback, deadline)
+                            .record_lost(provider, charge.shard, payment, callback, deadline)
                             .await;
                     }
                     None if is_mismatch => return Err(WRONG_PAYMENT),

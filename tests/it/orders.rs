@@ -45,7 +45,7 @@ impl World {
     }
 
     /// An order from a web page, with one more field about the payer.
-    fn web_order(&self, id: &str, (field, value): (&str, &str)) -> Value {
+    fn web_order(&self, id: &str, field: &str, value: &str) -> Value {
         self.caller.pay(id, json!({ "method": "WALLET", "scene": "WEB", field: value }))
     }
 }
@@ -154,7 +154,7 @@ fn another_applications_openid_is_declined_as_a_wrong_parameter() {
     let world = World::start("");
     let _switch = world.serve();
     let openid = format!("o1{}", world.wallet.keys().text("accounts[0].appids.page[1]"));
-    world.web_order("a", ("payer_token", &openid));
+    world.web_order("a", "payer_token", &openid);
     let failed = world.caller.ends("a", "FAILED");
     assert_eq!([&failed["reason"], &failed["channel_ref"]], ["CHANNEL_DECLINED", "PARAM_ERROR"]);
 }
@@ -165,7 +165,7 @@ fn a_page_inside_wechat_gets_parameters_that_the_wallet_verifies() {
     let _switch = world.serve();
 
     let openid = "oUpF8uMuAJO_M2pxb1Q9zNjWeS6o";
-    let shown = world.web_order("jsapi", ("payer_token", openid));
+    let shown = world.web_order("jsapi", "payer_token", openid);
     assert_eq!(shown["offer"]["kind"], 3, "{shown}");
     let wallet: Value = serde_json::from_str(shown["offer"]["data"].as_str().unwrap()).unwrap();
     let field = |name: &str| wallet[name].as_str().unwrap_or_else(|| panic!("{name}: {wallet}"));
@@ -182,7 +182,7 @@ fn a_page_outside_wechat_gets_an_address_to_open() {
     let world = World::start("--payer-after=3s\n");
     let _switch = world.serve();
 
-    let shown = world.web_order("h5", ("client_ip", "203.0.113.9"));
+    let shown = world.web_order("h5", "client_ip", "203.0.113.9");
     let offer = &shown["offer"];
     assert_eq!((&shown["state"], &offer["kind"]), (&json!("WAIT_PAYER"), &json!(2)), "{shown}");
     assert!(offer["data"].as_str().unwrap().starts_with("https://h5.example/pay?"), "{shown}");

@@ -212,17 +212,17 @@ impl Comparison {
             };
             let (was, id) = (name(sale.response), ack.transaction);
             let detail = format!("it was {was} with transaction ID {id}, and later {now}");
-            self.violation(Rule::Durable, (run, k), detail);
+            self.violation(Rule::Durable, run, k, detail);
         } else if sale.needs_query() {
             self.unresolved.push(k);
             let last = sale.queried.map_or("UNANSWERED", |ack| name(Some(ack)));
             *self.unverified.entry(last).or_default() += 1;
         } else if let Some(detail) = sale.mismatch(run.plan.amount(k).minor()) {
-            self.violation(Rule::Outcome, (run, k), detail);
+            self.violation(Rule::Outcome, run, k, detail);
         }
     }
 
-    fn violation(&mut self, invariant: Rule, (run, k): (&Run, u64), detail: String) {
+    fn violation(&mut self, invariant: Rule, run: &Run, k: u64, detail: String) {
         self.violation_count += 1;
         if self.violations.len() < KEPT_MAX {
             let payment = format!("{} {}", run.merchant(k), run.plan.out_trade_no(k));

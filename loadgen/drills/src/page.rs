@@ -55,7 +55,7 @@ impl Page {
         body: &'static str,
     ) -> Result<String, String> {
         let headers = vec![("origin", self.origin.clone()), ("cookie", self.cookies.join("; "))];
-        let response = request(&self.post, (method, url), headers, body).await;
+        let response = request(&self.post, method, url, headers, body).await;
         let response = response.ok_or("the checkout does not respond")?;
         for cookie in response.headers().get_all("set-cookie") {
             let pair = cookie.to_str().unwrap_or_default().split(';').next();

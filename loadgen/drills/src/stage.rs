@@ -399,7 +399,7 @@ impl Stage {
 
     /// Sets the native channel's faults. `None` restores its base faults.
     pub(crate) async fn set_faults(&self, faults: Option<&[String]>) -> Result<(), Failure> {
-        self.reload_plan((CHANNEL, &self.channel), faults.unwrap_or(&self.base_faults)).await
+        self.reload_plan(CHANNEL, &self.channel, faults.unwrap_or(&self.base_faults)).await
     }
 
     /// Sets the faults that a provider has in addition to its base faults.
@@ -411,7 +411,7 @@ impl Stage {
         let found = self.providers.iter().find(|(served, _)| served.kind == kind);
         let (served, process) =
             found.ok_or_else(|| Failure::usage("this deployment has no such provider"))?;
-        self.reload_plan((kind.name, process), &[&served.faults, more].concat()).await
+        self.reload_plan(kind.name, process, &[&served.faults, more].concat()).await
     }
 
     /// Replaces the faults of a channel of [`Extras::dedicated`], or of the second acquirer.
@@ -422,13 +422,14 @@ impl Stage {
     ) -> Result<(), Failure> {
         let found = self.dedicated.iter().find(|it| it.0 == name);
         let (_, process) = found.ok_or_else(|| Failure::usage("there is no such channel"))?;
-        self.reload_plan((name, process), faults).await
+        self.reload_plan(name, process, faults).await
     }
 
     /// Writes a channel's fault plan, and waits until its simulator has loaded it.
     async fn reload_plan(
         &self,
-        (name, channel): (&str, &Process),
+        name: &str,
+        channel: &Process,
         faults: &[String],
     ) -> Result<(), Failure> {
         self.deployment.write_plan(name, faults)?;

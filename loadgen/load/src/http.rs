@@ -175,13 +175,14 @@ struct Load {
 pub async fn drive(
     api: ApiServer,
     (plan, encoder): (Rc<Plan>, Encoder),
-    (phase, options): (&Phase, Options),
+    phase: &Phase,
+    options: Options,
     acks: Option<AckWriter>,
     stop: &Stop,
 ) -> Result<(Outcome, Result<(), Failure>), Failure> {
     let pool = RefCell::new(Pool::new(phase, &options)?);
     let merchant = encoder.merchant(plan.merchant(0));
-    let query = json::call(&plan, merchant, (0, Op::Query, 0), (0, 0), false);
+    let query = json::call(&plan, merchant, 0, Op::Query, 0, (0, 0), false);
     api.check(&query).await?;
     let mut known = vec![KnownState::Paid; plan.params().known as usize];
     known.reserve(phase.reserved_requests());
@@ -435,7 +436,7 @@ impl Load {
         let now_ms = now.as_millis() as u64;
         let times = (now_ms, self.expiry.borrow_mut().of(plan.params(), k, now_ms));
         let merchant = self.encoder.merchant(plan.merchant(k));
-        Some(json::call(plan, merchant, (n, op, k), times, self.api.notify))
+        Some(json::call(plan, merchant, n, op, k, times, self.api.notify))
     }
 
     async fn connect(&self) -> Option<Connection> {

@@ -92,7 +92,7 @@ impl Pacer {
         let thread = std::thread::Builder::new().name("pacer".to_owned());
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = register(timerfd_create(TimerfdClockId::Monotonic, flags)?)?;
-        let run = move || measure_stalls(start, (from_ns, until_ns), &stopped);
+        let run = move || measure_stalls(start, from_ns, until_ns, &stopped);
         let thread = Some(thread.spawn(run)?);
         let tick_ns = if pacing.pace == Pace::Tick { nanos(pacing.tick).max(1) } else { 1 };
         let early_ns = if pacing.pace == Pace::Spin { SPIN_NS } else { 0 };
@@ -176,7 +176,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 /// Sleeps repeatedly, and records how late each wake-up within the span is.
-fn measure_stalls(start: Instant, (from_ns, until_ns): (u64, u64), stop: &AtomicBool) -> Stalls {
+fn measure_stalls(start: Instant, from_ns: u64, until_ns: u64, stop: &AtomicBool) -> Stalls {
     let mut stalls = Stalls::default();
     tighten_timer_slack();
     let mut now_ns = elapsed_ns(start);

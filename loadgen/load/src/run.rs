@@ -364,7 +364,7 @@ pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
     let (outcome, ended) = match (api, args.workers) {
         (Some(api), _) => {
             let planned = (Rc::clone(&plan), encoder);
-            http::drive(api, planned, (&phase, options), acks, stop).await?
+            http::drive(api, planned, &phase, options, acks, stop).await?
         }
         (None, 1) => {
             let session =
@@ -379,7 +379,7 @@ pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
             session.close().await;
             driven
         }
-        _ => workers::drive(args, plan.params(), (&phase, options), acks, stop).await?,
+        _ => workers::drive(args, plan.params(), &phase, options, acks, stop).await?,
     };
     let report = Report::new(plan.params(), &phase, &outcome, &args.goals).with_pacing(pacing);
     let report = report.with_details(&outcome, origin, FaultHistory::default()).with_events(events);

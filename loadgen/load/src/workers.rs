@@ -68,7 +68,8 @@ async fn connect(
 pub(crate) async fn drive(
     args: &RunArgs,
     params: &Params,
-    (phase, options): (&Phase, Options),
+    phase: &Phase,
+    options: Options,
     acks: Option<AckWriter>,
     stop: &Stop,
 ) -> Result<WorkerResult, Failure> {

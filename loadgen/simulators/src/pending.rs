@@ -125,7 +125,8 @@ impl Queue {
     /// Queues an operation that has been pending since `since_ms`.
     pub(super) fn push(
         &mut self,
-        (charge, refund): (OutboundId, Option<OutboundId>),
+        charge: OutboundId,
+        refund: Option<OutboundId>,
         since_ms: u64,
         wait: Wait,
     ) {

@@ -63,7 +63,7 @@ impl AccountCall {
             Self::ExchangeCode(code) => sellers::exchange(adapter, account, code, now),
             Self::Receiver(change) => change.request(adapter, account, now, nonce, encrypt),
             Self::AlipayReceiver(change, token) => {
-                alipay::receivers::request(adapter, (account, token), change, now, nonce)
+                alipay::receivers::request(adapter, account, token, change, now, nonce)
                     .map_err(|why| why.to_string())
             }
             Self::SignIn { code, .. } => {

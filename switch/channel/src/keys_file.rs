@@ -201,7 +201,8 @@ impl KeysFile<'_> {
     pub fn certified_key(
         &self,
         account: &str,
-        (certificate, key): (&Path, &Path),
+        certificate: &Path,
+        key: &Path,
         expiries: &mut Vec<AccountCertificate>,
     ) -> Result<(Certificate, SigningKey), FileError> {
         let (path, parsed) =

@@ -69,21 +69,23 @@ impl Callers {
     pub(super) fn authorise(
         &self,
         headers: &HeaderMap,
-        (peer, address): (Option<&Peer>, IpAddr),
+        peer: Option<&Peer>,
+        address: IpAddr,
         mch_id: &MchId,
     ) -> Result<CallerAuth, Problem> {
         if let Some(Signed { signer, timestamp_ms }) = signature::read(headers)? {
             let signer = signer.for_caller(address);
             return Ok(CallerAuth { signer, signed_at_ms: Some(timestamp_ms), token: None });
         }
-        self.authorise_unsigned(headers, (peer, address), mch_id)
+        self.authorise_unsigned(headers, peer, address, mch_id)
     }
 
     /// Like [`Self::authorise`], but ignores any signature.
     pub(super) fn authorise_unsigned(
         &self,
         headers: &HeaderMap,
-        (peer, address): (Option<&Peer>, IpAddr),
+        peer: Option<&Peer>,
+        address: IpAddr,
         mch_id: &MchId,
     ) -> Result<CallerAuth, Problem> {
         let known = self.configured.read().unwrap_or_else(PoisonError::into_inner);

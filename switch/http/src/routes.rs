@@ -187,7 +187,7 @@ impl PaymentCall {
         headers: &HeaderMap,
     ) -> Result<Self, Problem> {
         let caller = proxies::caller(&server.proxies, peer, headers);
-        let auth = server.callers.authorise(headers, (peer, caller), &mch_id)?;
+        let auth = server.callers.authorise(headers, peer, caller, &mch_id)?;
         let offer_wait = hold::preferred_offer_wait(headers);
         let (wait, for_offer) =
             (offer_wait.or_else(|| hold::preferred_wait(headers)), offer_wait.is_some());

@@ -487,7 +487,7 @@ impl Reconciler {
             )));
         }
         comparison
-            .run(ledger, (as_of, is_over), &mut self.store())
+            .run(ledger, as_of, is_over, &mut self.store())
             .map_err(ReconcileError::NotReady)?;
         let unchecked = comparison.check_fees(&self.account.rates);
         // Alipay's response is the same for a day without trades and for a late bill.

@@ -52,7 +52,7 @@ impl StoredBills<'_> {
         each: OnEntry<'_>,
     ) -> Result<Bill, ReconcileError> {
         let mut file = File::open(&path).map_err(|error| ReconcileError::of_file(&path, &error))?;
-        let totals = self.parse(&mut file, &path.display(), (day, true), each)?;
+        let totals = self.parse(&mut file, &path.display(), day, true, each)?;
         Ok(Bill { totals, path: Some(path) })
     }
 
@@ -83,7 +83,7 @@ impl StoredBills<'_> {
         } else {
             copy_to(draft.as_file_mut())?;
         }
-        let totals = self.parse(draft.as_file_mut(), &path.display(), (day, false), each)?;
+        let totals = self.parse(draft.as_file_mut(), &path.display(), day, false, each)?;
         self.save(draft, day)?;
         Ok(Bill { totals, path: Some(path.to_owned()) })
     }
@@ -149,7 +149,7 @@ impl StoredBills<'_> {
             }
         };
         let name = format!("the file from {title}");
-        let totals = self.parse(draft.as_file_mut(), &name, (day, true), each)?;
+        let totals = self.parse(draft.as_file_mut(), &name, day, true, each)?;
         if let Some(sha1) = sha1
             && unpacked_sha1(draft.as_file()).map_err(|error| self.io_error(&error))? != sha1
         {
@@ -164,7 +164,8 @@ impl StoredBills<'_> {
         &self,
         file: &mut File,
         name: &dyn std::fmt::Display,
-        (day, is_delivered): (Day, bool),
+        day: Day,
+        is_delivered: bool,
         each: OnEntry<'_>,
     ) -> Result<Totals, ReconcileError> {
         let scope = &self.account.scope;

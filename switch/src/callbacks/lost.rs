@@ -50,7 +50,8 @@ impl Receiver {
     pub(super) async fn record_lost(
         &self,
         provider: &CallbackChannel,
-        (shard, payment): (u16, Option<u64>),
+        shard: u16,
+        payment: Option<u64>,
         callback: &Callback,
         deadline: Instant,
     ) -> Result<(), Rejection> {

@@ -184,7 +184,7 @@ impl Context<'_> {
         if let Some(to) = self.dispatch(shard, &by, pay.wait_ms, body)? {
             self.server.clocks.record_expiry(pay.time_expire_ms, self.now.wall_us / 1000);
             let digests = prehashed.map_or_else(|| PayDigests::of(&pay), |it| it.digests);
-            self.server.requests.pay(shard, (&pay, parts), digests, &to);
+            self.server.requests.pay(shard, &pay, parts, digests, &to);
         }
         self.count_accepted();
         Ok(())
@@ -200,7 +200,7 @@ impl Context<'_> {
         if let Some(to) =
             self.dispatch(shard, &by, self.hold_ms(parts).unwrap_or(request.wait_ms), body)?
         {
-            self.server.requests.order(shard, (&request, parts), &to);
+            self.server.requests.order(shard, &request, parts, &to);
         }
         self.count_accepted();
         Ok(())
@@ -255,7 +255,7 @@ impl Context<'_> {
             })?;
         let by = Authorised { mch_id: &query.mch_id, auth_hash, second: false };
         if let Some(to) = self.dispatch(shard, &by, self.hold_ms(parts).unwrap_or(0), body)? {
-            self.server.requests.query_refund(shard, (&query, parts), &to);
+            self.server.requests.query_refund(shard, &query, parts, &to);
         }
         self.count_accepted();
         Ok(())

@@ -174,16 +174,17 @@ fn query_note(doubt: &DoubtView) -> &'static str {
 
 /// Returns the latest result of a charge, as the provider reported or operators decided it.
 pub fn describe_charge_status(attempt: &AttemptView) -> Option<LatestEvidence> {
-    last_result((attempt.class, attempt.reason), attempt.charged, &attempt.channel_ref)
+    last_result(attempt.class, attempt.reason, attempt.charged, &attempt.channel_ref)
 }
 
 fn refund_result(refund: &RefundView) -> Option<LatestEvidence> {
-    last_result((refund.class, refund.reason), 0, &refund.channel_ref)
+    last_result(refund.class, refund.reason, 0, &refund.channel_ref)
 }
 
 /// Returns `None` until the provider or operators have given a result.
 fn last_result(
-    (class, reason): (Class, Reason),
+    class: Class,
+    reason: Reason,
     moved: i64,
     channel_ref: &ShortText,
 ) -> Option<LatestEvidence> {

@@ -37,7 +37,8 @@ const EARLY_CANCEL: &str = "The merchant cancelled the order before its payment 
 pub async fn explain(
     engines: Engines,
     log_dir: PathBuf,
-    (mch_id, out_trade_no): (MchId, OutTradeNo),
+    mch_id: MchId,
+    out_trade_no: OutTradeNo,
 ) -> Result<Explain, ControlError> {
     let shard = mch_id.shard(engines.shards);
     let subject = Subject::load(&engines, mch_id, out_trade_no).await?;
@@ -52,7 +53,8 @@ pub async fn explain(
 /// There is no such payment, or the history cannot be read.
 pub async fn attempts(
     engines: Engines,
-    (mch_id, out_trade_no): (MchId, OutTradeNo),
+    mch_id: MchId,
+    out_trade_no: OutTradeNo,
 ) -> Result<Vec<StoryAttempt>, ControlError> {
     match Subject::load(&engines, mch_id, out_trade_no).await? {
         Subject::Payment(payment) => Ok(payment.story(|_| None).attempts),

@@ -42,7 +42,7 @@ pub async fn find(
         views.extend(by_transaction_id(&engines, &search, &shards).await?);
         for shard in shards {
             let read = move |engine: &Engine| {
-                engine.views_with_id((search.mch_id.as_ref(), &search.id), RECENT_PAYMENTS, limit)
+                engine.views_with_id(search.mch_id.as_ref(), &search.id, RECENT_PAYMENTS, limit)
             };
             views.extend(engines.read(shard, read).await?);
         }

@@ -676,11 +676,11 @@ impl PaymentControl for NodeControl {
     }
 
     fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> PendingReply<Explain> {
-        spawn_reply(explain::explain(self.engines(), self.log_dir.clone(), (mch_id, out_trade_no)))
+        spawn_reply(explain::explain(self.engines(), self.log_dir.clone(), mch_id, out_trade_no))
     }
 
     fn attempts(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> PendingReply<Vec<StoryAttempt>> {
-        spawn_reply(explain::attempts(self.engines(), (mch_id, out_trade_no)))
+        spawn_reply(explain::attempts(self.engines(), mch_id, out_trade_no))
     }
 
     fn refunded(&self, ids: Vec<TransactionId>) -> PendingReply<Vec<(TransactionId, i64)>> {

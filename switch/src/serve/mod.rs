@@ -559,7 +559,7 @@ fn start_links(
     for channel in served {
         if let Some(cards) = &channel.cards {
             let view = Arc::clone(cluster_view);
-            let link = CardLink::start(config, (channel, cards), inbox, metrics, view)?;
+            let link = CardLink::start(config, channel, cards, inbox, metrics, view)?;
             links.push(AnyLink::Cards(link));
             continue;
         }

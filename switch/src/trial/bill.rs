@@ -31,7 +31,7 @@ pub(super) fn check(
     // A site never parses a bill: see `bills::runner`.
     let layout = Some(layout).filter(|_| !matches!(trial.keys, Keys::Running(_)));
     let finding = if layout.is_some() { "is readable" } else { "can be downloaded" };
-    std::thread::spawn(move || sender.send(read(&copy, (&signer, &grant), &channel, layout, day)));
+    std::thread::spawn(move || sender.send(read(&copy, &signer, &grant, &channel, layout, day)));
     match receiver.recv_timeout(trial.time_left()) {
         Ok(Ok(())) => transcript.pass("bill", &format!("the bill of {day} {finding}")),
         Ok(Err(NoBill::Absent)) => {
@@ -52,7 +52,8 @@ pub(super) fn check(
 
 fn read(
     provider: &Provider,
-    (signer, grant): (&str, &str),
+    signer: &str,
+    grant: &str,
     channel: &ChannelSection,
     layout: Option<&Layout>,
     day: Day,

@@ -27,7 +27,7 @@ impl Auditor {
         let Some(&capture) = self.captures.get(&row) else { return false };
         match (&line.fact, capture) {
             (Fact::Refund { ordinal: CAPTURE_ORDINAL, amount, .. }, _) => {
-                self.cards.note((line.trace, line.at_us), row, 1, Some(CAPTURE_ORDINAL));
+                self.cards.note(line.trace, line.at_us, row, 1, Some(CAPTURE_ORDINAL));
                 self.begin_capture(row, capture, *amount);
                 return true;
             }

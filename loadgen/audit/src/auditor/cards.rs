@@ -81,7 +81,8 @@ impl Cards {
     /// Notes the trace number and time of an attempt or refund, unless the number is 0.
     pub(crate) fn note(
         &mut self,
-        (trace, at_us): (u32, u64),
+        trace: u32,
+        at_us: u64,
         row: u32,
         attempt: u8,
         refund: Option<u8>,

@@ -65,7 +65,8 @@ impl Auditor {
     /// Checks a try against its link, if that is recorded.
     pub(super) fn check_terms(
         &mut self,
-        (mch_id, id): (&MchId, &OutTradeNo),
+        mch_id: &MchId,
+        id: &OutTradeNo,
         money: (i64, &str),
         expire_ms: u64,
     ) {

@@ -309,7 +309,7 @@ impl Auditor {
             Fact::Attempt(attempt) => {
                 self.attempt(row, attempt, line.at_us / 1_000);
                 self.note_account(row, attempt, line.account);
-                self.cards.note((line.trace, line.at_us), row, attempt, None);
+                self.cards.note(line.trace, line.at_us, row, attempt, None);
             }
             Fact::End { attempt, ending, retries, logged } => {
                 let (undone, expired) =
@@ -336,7 +336,7 @@ impl Auditor {
             Fact::Offered => self.note_offer(row),
             Fact::Cancel(cause) => self.cancel(row, cause),
             Fact::Refund { ordinal, attempt, amount, out_refund_no, refund_no } => {
-                self.cards.note((line.trace, line.at_us), row, attempt, Some(ordinal));
+                self.cards.note(line.trace, line.at_us, row, attempt, Some(ordinal));
                 let line = LoggedRefund {
                     begun_ms: line.at_us / 1_000,
                     amount,
@@ -376,7 +376,7 @@ impl Auditor {
         let Ok(mch_id) = MchId::parse(mch_id.as_bytes()) else { return };
         let (edit, until_ms) = match &line.fact {
             Fact::Merchant { status, limits, .. } => {
-                return self.merchants.put(line.shard, mch_id, (*status, limits), line.at_us);
+                return self.merchants.put(line.shard, mch_id, *status, limits, line.at_us);
             }
             Fact::Suspended { suspended, .. } => {
                 return self.merchants.suspend(line.shard, mch_id, *suspended, line.at_us);
@@ -385,7 +385,7 @@ impl Auditor {
             Fact::LimitsChange { change, until_ms, .. } => (Edit::Part(change), *until_ms),
             _ => return,
         };
-        self.merchants.set_limits(line.shard, mch_id, (edit, until_ms), line.at_us);
+        self.merchants.set_limits(line.shard, mch_id, edit, until_ms, line.at_us);
     }
 
     fn begin(&mut self, line: &DumpLine<'_>) {
@@ -421,7 +421,7 @@ impl Auditor {
         }
         self.check_unmarked(digest);
         if is_try && is_new {
-            self.check_terms((&mch_id, &out_trade_no), (amount, currency), expire_ms);
+            self.check_terms(&mch_id, &out_trade_no, (amount, currency), expire_ms);
             self.check_try(&mch_id, &out_trade_no);
         }
         if charge_number(&self.provider_digest(digest, !line.account.is_empty()), first).as_str()
@@ -464,7 +464,7 @@ impl Auditor {
                 self.shares.extend((mode == Mode::Freeze).then_some((row, Vec::new())));
                 self.note_account(row, first, line.account);
                 self.is_direct.push(is_direct);
-                self.cards.note((line.trace, at_us), row, first, None);
+                self.cards.note(line.trace, at_us, row, first, None);
             }
             Err(last) => {
                 let (shard, sequence) = (line.shard, line.sequence);

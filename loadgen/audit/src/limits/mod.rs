@@ -164,7 +164,8 @@ impl Merchants {
         &mut self,
         shard: u16,
         mch_id: MchId,
-        (status, limits): (Status, &Limits),
+        status: Status,
+        limits: &Limits,
         at_us: u64,
     ) {
         let known = self.known.remove(&(shard, mch_id));
@@ -204,7 +205,8 @@ impl Merchants {
         &mut self,
         shard: u16,
         mch_id: MchId,
-        (edit, until_ms): (Edit<'_>, u64),
+        edit: Edit<'_>,
+        until_ms: u64,
         at_us: u64,
     ) {
         let Some(merchant) = self.known.get_mut(&(shard, mch_id)) else { return };
@@ -378,7 +380,7 @@ mod tests {
 
     fn merchants(status: Status, limits: Limits) -> Merchants {
         let mut merchants = Merchants::default();
-        merchants.put(3, id(), (status, &limits), NOON_US);
+        merchants.put(3, id(), status, &limits, NOON_US);
         merchants
     }
 
@@ -418,11 +420,11 @@ mod tests {
         let later = |minutes: u64| NOON_US + minutes * 60 * SECOND_US;
         merchants.suspend(3, id(), true, later(1));
         assert!(pay(&mut merchants, 1, later(1)).is_none(), "it may have been under way");
-        merchants.put(3, id(), (Status::Active, &limits()), later(2));
+        merchants.put(3, id(), Status::Active, &limits(), later(2));
         assert!(pay(&mut merchants, 1, later(3)).is_some());
         merchants.suspend(3, id(), false, later(4));
         assert!(pay(&mut merchants, 1, later(5)).is_none());
-        merchants.put(3, id(), (Status::Blocked, &limits()), later(6));
+        merchants.put(3, id(), Status::Blocked, &limits(), later(6));
         assert!(pay(&mut merchants, 1, later(7)).is_some());
         merchants.suspend(3, id(), false, later(8));
         assert!(pay(&mut merchants, 1, later(9)).is_none());
@@ -475,7 +477,7 @@ mod tests {
     fn payments_in_flight_during_a_rule_change_are_allowed() {
         let mut merchants = merchants(Status::Active, limits());
         let later = NOON_US + 60 * SECOND_US;
-        merchants.put(3, id(), (Status::Blocked, &limits()), later);
+        merchants.put(3, id(), Status::Blocked, &limits(), later);
         assert_eq!(pay(&mut merchants, 1, later + SECOND_US), None);
         assert!(pay(&mut merchants, 1, later + GRACE_US).is_some());
     }
@@ -485,7 +487,7 @@ mod tests {
         let mut merchants = merchants(Status::Active, Limits { single_max: 10, ..limits() });
         let until_ms = (NOON_US + 100 * SECOND_US) / 1_000;
         let wide = Limits { single_max: 50, ..limits() };
-        merchants.set_limits(3, id(), (Edit::Whole(&wide), until_ms), NOON_US);
+        merchants.set_limits(3, id(), Edit::Whole(&wide), until_ms, NOON_US);
         let mut pay =
             |amount, second| pay(&mut merchants, amount, NOON_US + second * SECOND_US).is_some();
         assert!(!pay(50, 50) && pay(51, 52));
@@ -537,7 +539,7 @@ mod tests {
         let mut change = |text: &str, hours: u64| {
             let change: Change = serde_json::from_str(text).unwrap();
             let until_ms = if hours == 0 { 0 } else { (NOON_US + hours * HOUR_US) / 1_000 };
-            merchants.set_limits(3, id(), (Edit::Part(&change), until_ms), NOON_US);
+            merchants.set_limits(3, id(), Edit::Part(&change), until_ms, NOON_US);
         };
         change(r#"{"single_max":100}"#, 2);
         change(r#"{"single_max":50}"#, 1);

@@ -11,7 +11,7 @@ fn broken(is_restored: bool, charges: &[(u8, u64)]) -> Vec<u8> {
     test.begin();
     test.end(2, Ending::Succeeded, false);
     for &(attempt, at_ms) in charges {
-        test.book_at(kind::CHARGE, (attempt, 0), ChannelStatus::Success, test.amount(), at_ms);
+        test.book_at(kind::CHARGE, attempt, 0, ChannelStatus::Success, test.amount(), at_ms);
     }
     test.broken()
 }

@@ -10,7 +10,7 @@ impl Scenario {
         let mut test = Self::new();
         test.begin();
         test.auditor.note_account(0, 1, "SHOP/T1/5411");
-        test.auditor.cards.note((7, AT_US), 0, 1, None);
+        test.auditor.cards.note(7, AT_US, 0, 1, None);
         if ending == Ending::Reversed {
             test.record(Fact::Cancel(Cancel::GaveUp));
         }
@@ -62,7 +62,7 @@ fn a_booking_needs_its_trace_number_and_its_terminal_in_the_log() {
     let broken = |change: fn(&mut Terms)| {
         let mut test = Scenario::by_card(Ending::Succeeded, &[Received, Approved]);
         test.begin_refund(1, test.amount(), "back");
-        test.auditor.cards.note((19, AT_US), 0, 1, Some(1));
+        test.auditor.cards.note(19, AT_US, 0, 1, Some(1));
         test.record(Fact::RefundEnd { ordinal: 1, ending: Ending::Succeeded });
         test.at_host(Approved, |terms| {
             terms.refund = Some(TraceId { trace: 19, time: 0 });

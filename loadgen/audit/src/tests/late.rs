@@ -41,10 +41,10 @@ impl Scenario {
     fn pays_at(&mut self, at_ms: u64, reversed: bool) {
         let amount = self.amount();
         self.charge(1, ChannelStatus::Pending, amount);
-        self.book_at(kind::CHARGE, (1, 0), ChannelStatus::Success, amount, at_ms);
+        self.book_at(kind::CHARGE, 1, 0, ChannelStatus::Success, amount, at_ms);
         if reversed {
             let status = ChannelStatus::Reversed;
-            self.book_at(kind::REVERSE, (1, 0), status, amount, EXPIRE_MS + 5);
+            self.book_at(kind::REVERSE, 1, 0, status, amount, EXPIRE_MS + 5);
         }
     }
 

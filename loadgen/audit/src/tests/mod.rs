@@ -167,13 +167,14 @@ impl Scenario {
         status: ChannelStatus,
         amount: i64,
     ) {
-        self.book_at(operation, (attempt, ordinal), status, amount, AT_US / 1_000 + 1);
+        self.book_at(operation, attempt, ordinal, status, amount, AT_US / 1_000 + 1);
     }
 
     fn book_at(
         &mut self,
         operation: u8,
-        (attempt, ordinal): (u8, u8),
+        attempt: u8,
+        ordinal: u8,
         status: ChannelStatus,
         amount: i64,
         at_ms: u64,
@@ -363,7 +364,7 @@ fn rule_2_a_charge_before_its_record_or_under_another_id() {
     test.begin();
     test.end(1, Ending::Succeeded, false);
     let amount = test.amount();
-    test.book_at(kind::CHARGE, (1, 0), ChannelStatus::Success, amount, AT_US / 1_000 - 5_000);
+    test.book_at(kind::CHARGE, 1, 0, ChannelStatus::Success, amount, AT_US / 1_000 - 5_000);
     assert_eq!(test.broken(), [2]);
     let mut test = Scenario::new();
     test.begin_as(1, Some("00000000000000000000000000P01"));

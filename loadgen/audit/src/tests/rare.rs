@@ -290,7 +290,7 @@ fn rule_2_a_later_attempts_charge_does_not_come_before_its_own_record() {
         let Expiring(mut test) = payment;
         let (amount, at_ms) = (test.amount(), Expiring::EXPIRE_MS - before_ms);
         test.charge(1, ChannelStatus::Declined, amount);
-        test.book_at(kind::CHARGE, (2, 0), ChannelStatus::Success, amount, at_ms);
+        test.book_at(kind::CHARGE, 2, 0, ChannelStatus::Success, amount, at_ms);
         test.broken()
     };
     assert_eq!((charged(0), charged(900)), (CLEAN, CLEAN));
@@ -493,7 +493,7 @@ fn rule_2_a_refund_does_not_come_before_its_record() {
         let Expiring(mut test) = payment;
         let (amount, at_ms) = (test.amount(), Expiring::EXPIRE_MS - before_ms);
         test.charge(1, ChannelStatus::Success, amount);
-        test.book_at(kind::REFUND, (1, 1), ChannelStatus::Success, 5, at_ms);
+        test.book_at(kind::REFUND, 1, 1, ChannelStatus::Success, 5, at_ms);
         test.broken()
     };
     assert_eq!((refunded(0), refunded(900)), (CLEAN, CLEAN));

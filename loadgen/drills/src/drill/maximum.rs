@@ -214,7 +214,8 @@ pub(super) async fn maximum(
 pub(super) async fn compare_wan(
     stage: &Stage,
     line: &str,
-    (first, length): (f64, Duration),
+    first: f64,
+    length: Duration,
     stop: &Stop,
 ) -> Result<WanComparison, Failure> {
     let (errors, dropped) = (udp_buffer_errors(), stage.relay_stats().await?.dropped);

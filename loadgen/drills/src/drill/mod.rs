@@ -408,7 +408,7 @@ fn estimate<'a>(job: &'a DrillRun<'_>) -> Result<Workload<'a>, Failure> {
         Sequence::One(Action::Load(times)) => (usual, usual * load * times),
         _ => (usual, usual * load),
     };
-    let (before_s, before) = drill.preparation.estimate(&drill.mix, (load, step_length(args)));
+    let (before_s, before) = drill.preparation.estimate(&drill.mix, load, step_length(args));
     Ok(Workload {
         requests: requests * f64::from(args.repeat) + before,
         mix: drill.mix,
@@ -432,7 +432,7 @@ async fn run_load(
 ) -> Result<Requery, Failure> {
     let DrillRun { drill, rate, args, .. } = *job;
     let first = rate * drill.share * DEFAULT_SHARE;
-    report.set_prepared(drill.preparation.prepare(stage, (first, step_length(args)), stop).await?);
+    report.set_prepared(drill.preparation.prepare(stage, first, step_length(args), stop).await?);
     if let Some(sweep) = &report.prepared.sweep {
         sweep.check(args.waive_timing)?;
         stage.await_final(stop).await?;
@@ -548,7 +548,7 @@ async fn run_repetition(
     if let Some(planted) = record.0.found.planted.take() {
         record.0.found.freezes = Some(planted.evaluate(stage).await?);
     }
-    Ok(summarize(stage, (outcome, phase), record, not_final))
+    Ok(summarize(stage, outcome, phase, record, not_final))
 }
 
 /// Runs a script under load. Returns the load's outcome even if the script failed.
@@ -572,7 +572,7 @@ async fn drive(
         tokio::select! {
             biased;
             driven = stage.session.drive(&phase, &halt) => driven,
-            never = forward_signals((stop, &done), (&halt, &stop_seen)) => match never {},
+            never = forward_signals(stop, &done, &halt, &stop_seen) => match never {},
         }
     };
     let fault = async {
@@ -597,8 +597,10 @@ async fn drive(
 /// Forwards signals to a load that waits for its last responses, once the script has ended and no
 /// longer listens for them.
 async fn forward_signals(
-    (stop, done): (&Stop, &Notify),
-    (halt, stop_seen): (&Stop, &Cell<bool>),
+    stop: &Stop,
+    done: &Notify,
+    halt: &Stop,
+    stop_seen: &Cell<bool>,
 ) -> Infallible {
     done.notified().await;
     loop {
@@ -611,7 +613,8 @@ async fn forward_signals(
 /// Computes the figures of a script that ran to its end.
 fn summarize(
     stage: &Stage,
-    (mut outcome, phase): (Outcome, Phase),
+    mut outcome: Outcome,
+    phase: Phase,
     (mut record, ended): (script::ScriptRecord, Instant),
     not_final: usize,
 ) -> Finished {
@@ -693,7 +696,7 @@ pub(crate) async fn run_demo(
         Ok(result) => result,
         Err(failure) => return Ok(ScenarioResult::aborted(outcome, phase, failure)),
     };
-    let finished = summarize(stage, (outcome, phase), record, not_final);
+    let finished = summarize(stage, outcome, phase, record, not_final);
     println!("   {}", finished.repetition);
     let events = finished.repetition.events();
     let Finished { outcome, phase, not_final, .. } = finished;
@@ -735,7 +738,7 @@ mod tests {
             tokio::select! {
                 biased;
                 () = halt.notified() => {}
-                never = forward_signals((&stop, &done), (&halt, &stop_seen)) => match never {},
+                never = forward_signals(&stop, &done, &halt, &stop_seen) => match never {},
             }
         };
         let signals = async {

@@ -61,7 +61,8 @@ impl Preparation {
     pub(super) async fn prepare(
         &self,
         stage: &Stage,
-        (rate, length): (f64, Duration),
+        rate: f64,
+        length: Duration,
         stop: &Stop,
     ) -> Result<Prepared, Failure> {
         let mut prepared = Prepared::default();
@@ -77,7 +78,7 @@ impl Preparation {
                 prepared.maximum = Some(found);
             }
             Self::WanDelay(setting) => {
-                let found = maximum::compare_wan(stage, setting, (rate, length), stop).await?;
+                let found = maximum::compare_wan(stage, setting, rate, length, stop).await?;
                 prepared.distance = Some(found);
             }
         }
@@ -88,7 +89,7 @@ impl Preparation {
 impl Preparation {
     /// Estimates the preparation's seconds and requests, for a load of `rate` requests per second
     /// and search steps of length `step`.
-    pub(super) fn estimate(&self, mix: &Mix, (rate, step): (f64, Duration)) -> (f64, f64) {
+    pub(super) fn estimate(&self, mix: &Mix, rate: f64, step: Duration) -> (f64, f64) {
         let searched = STEPS * step.as_secs_f64();
         match self {
             Self::Nothing => (0.0, 0.0),
@@ -164,7 +165,7 @@ async fn requests_in_a_loop(
         tokio::select! {
             biased;
             driven = stage.session.drive(&phase, &halt) => driven,
-            never = forward_signals((stop, &finished), (&halt, &interrupted)) => match never {},
+            never = forward_signals(stop, &finished, &halt, &interrupted) => match never {},
         }
     };
     let watch = async {

@@ -74,7 +74,7 @@ impl<'a> Caller<'a> {
             return session.drive(phase, stop).await;
         }
         let planned = (self.plan.clone(), Encoder::new(without_keys(&self.plan)));
-        http::drive(self.api_server()?, planned, (phase, OPTIONS), self.acks.take(), stop).await
+        http::drive(self.api_server()?, planned, phase, OPTIONS, self.acks.take(), stop).await
     }
 
     /// Queries each payment once, and logs the responses in `dir`. It may be cancelled.
@@ -121,7 +121,7 @@ async fn query(
     merchants: &[Merchant],
     k: u64,
 ) -> Option<SiteResponse> {
-    let sent = client.send((plan, &merchants[plan.merchant(k) as usize]), (k, Op::Query, k), 0);
+    let sent = client.send((plan, &merchants[plan.merchant(k) as usize]), k, Op::Query, k, 0);
     match timeout(OPTIONS.deadline, sent).await.ok()?? {
         Ok(response) => Some(response),
         Err(problem) => {

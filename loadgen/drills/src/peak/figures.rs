@@ -284,7 +284,8 @@ pub(crate) struct Day {
 
 impl Day {
     pub(super) fn new(
-        (phases, sales): (&[Phase], &[Sale]),
+        phases: &[Phase],
+        sales: &[Sale],
         evidence: &Evidence,
         kill: Option<&Kill>,
         late: u64,

@@ -237,7 +237,7 @@ impl<'a> Traffic<'a> {
         let sales: Vec<_> = streams.iter().flat_map(|it| it.sales.borrow().clone()).collect();
         let evidence = evidence::read(&deployment.gateway.channel_ledger_dir)?;
         let phases = self.phases.take();
-        Ok(Day::new((&phases, &sales), &evidence, kill.as_ref(), self.shared.late.get()))
+        Ok(Day::new(&phases, &sales, &evidence, kill.as_ref(), self.shared.late.get()))
     }
 
     /// Gives open payments `open_max` to become final, and writes the acknowledgement logs.
@@ -333,7 +333,7 @@ impl SaleStream {
         let (mut op, mut is_first) = (Op::Pay, true);
         while self.with(k, |sale| sale.responded_ms.is_none()) {
             let request = (&self.plan, self.merchant(k));
-            match self.shared.client.send(request, (k, op, k), expire_ms).await {
+            match self.shared.client.send(request, k, op, k, expire_ms).await {
                 Some(Ok(response)) => {
                     self.on_response(k, &response, if op == Op::Pay { 0 } else { flag::REQUERY });
                     op = Op::Query;
@@ -363,7 +363,7 @@ impl SaleStream {
     async fn refund(&self, k: u64) {
         let (n, request) = (k + REFUND_OFFSET, (&self.plan, self.merchant(k)));
         loop {
-            let pause_ms = match self.shared.client.send(request, (n, Op::Refund, k), 0).await {
+            let pause_ms = match self.shared.client.send(request, n, Op::Refund, k, 0).await {
                 Some(Ok(response)) => return self.record(n, &response, 0),
                 Some(Err(it)) if !it.is_retryable() => {
                     return self.end_refund(k, RefundState::Failed, None);

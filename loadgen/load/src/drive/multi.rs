@@ -145,7 +145,8 @@ impl State {
     pub(super) fn update_routing(
         &mut self,
         link: &SiteLink,
-        (index, slot): (u32, &Slot),
+        index: u32,
+        slot: &Slot,
         response: &SiteResponse,
         flags: u8,
         now_ns: u64,

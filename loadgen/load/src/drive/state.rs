@@ -435,7 +435,7 @@ impl State {
         }
         let request = (slot.n, slot.op, k);
         let id = correlation(index, slot.n);
-        self.encoder.request(&self.plan, request, id, (timestamp_ms, expire_ms), &mut buffer);
+        self.encoder.request(&self.plan, request, id, timestamp_ms, expire_ms, &mut buffer);
         if buffer.len() > STREAM_BATCH {
             self.cursor = self.cursor.wrapping_add(1);
         }

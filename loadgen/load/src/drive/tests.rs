@@ -222,7 +222,7 @@ fn after_a_lost_connection_the_same_bytes_are_sent_again() {
                 let (seen, repeated) = (Arc::clone(&seen), Arc::clone(&repeated));
                 let quic = quic.clone();
                 tokio::task::spawn_local(async move {
-                    compare(index, (send, recv), &quic, &seen, &repeated).await;
+                    compare(index, send, recv, &quic, &seen, &repeated).await;
                 });
             }
         }
@@ -237,7 +237,8 @@ fn after_a_lost_connection_the_same_bytes_are_sent_again() {
 
 async fn compare(
     index: usize,
-    (mut send, mut recv): (quinn::SendStream, quinn::RecvStream),
+    mut send: quinn::SendStream,
+    mut recv: quinn::RecvStream,
     quic: &quinn::Connection,
     seen: &Mutex<HashMap<u64, Vec<u8>>>,
     repeated: &Mutex<u32>,
@@ -472,7 +473,7 @@ fn events_are_logged_acknowledged_and_awaited() {
     // An event of another run is not logged. It is acknowledged, or it would repeat for ever.
     let other = Plan::new(Params { run_id: 99, ..plan.params().clone() }).unwrap();
     let mut frame = Vec::new();
-    pays(Duration::from_secs(1), true).1.request(&other, (1, Op::Pay, 1), 7, (1, 2), &mut frame);
+    pays(Duration::from_secs(1), true).1.request(&other, (1, Op::Pay, 1), 7, 1, 2, &mut frame);
     let foreign = event(&Pay::decode(&frame[16..]).unwrap(), 0);
     let foreign = Event { event_id: u64::MAX, ..foreign };
     unacked.lock().unwrap().insert(u64::MAX, foreign);
@@ -483,7 +484,8 @@ fn events_are_logged_acknowledged_and_awaited() {
         &plan,
         (unsent, Op::Pay, unsent),
         7,
-        (1, 2),
+        1,
+        2,
         &mut frame,
     );
     let invented = event(&Pay::decode(&frame[16..]).unwrap(), 0);

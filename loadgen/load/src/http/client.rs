@@ -69,10 +69,12 @@ impl Client {
     pub async fn send(
         &self,
         (plan, merchant): (&Plan, &Merchant),
-        (n, op, k): (u64, Op, u64),
+        n: u64,
+        op: Op,
+        k: u64,
         expire_ms: u64,
     ) -> Option<Result<SiteResponse, Problem>> {
-        let call = json::call(plan, merchant, (n, op, k), (0, expire_ms), true);
+        let call = json::call(plan, merchant, n, op, k, (0, expire_ms), true);
         // The server closes idle connections.
         let mut idle = std::iter::from_fn(|| self.idle.borrow_mut().pop());
         let mut connection = match idle.find_map(|mut it| it.is_open().then_some(it)) {

@@ -34,7 +34,9 @@ struct Payment<'a> {
 pub(super) fn call(
     plan: &Plan,
     merchant: &Merchant,
-    (n, op, k): (u64, Op, u64),
+    n: u64,
+    op: Op,
+    k: u64,
     (now_ms, expire_ms): (u64, u64),
     notify: bool,
 ) -> Call {
@@ -43,7 +45,7 @@ pub(super) fn call(
     let (method, path, body) = match op {
         Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
             let token = &mut [0; 19];
-            let pay = encode::pay(plan, k, merchant, (token, expire_ms), Auth::NONE);
+            let pay = encode::pay(plan, k, merchant, token, expire_ms, Auth::NONE);
             let amount = if op == Op::Conflict { plan.conflicting_amount(k) } else { pay.amount };
             let body = Payment {
                 amount: amount.minor(),

@@ -312,7 +312,7 @@ impl Measurements {
         now_ns: u64,
     ) {
         if let Some(cause) = failure(sample.op, code) {
-            self.rejected(sample, (code.name(), cause), now_ns);
+            self.rejected(sample, code.name(), cause, now_ns);
         } else {
             self.succeeded(sample, code, site, now_ns);
         }
@@ -323,7 +323,7 @@ impl Measurements {
 
     /// Records a response that did not come from payswitch, such as a load balancer's.
     pub(crate) fn foreign(&mut self, sample: Sample, name: &'static str, now_ns: u64) {
-        self.rejected(sample, (name, name), now_ns);
+        self.rejected(sample, name, name, now_ns);
     }
 
     fn succeeded(&mut self, sample: Sample, code: Code, site: u8, now_ns: u64) {
@@ -346,12 +346,7 @@ impl Measurements {
         }
     }
 
-    fn rejected(
-        &mut self,
-        sample: Sample,
-        (code, cause): (&'static str, &'static str),
-        now_ns: u64,
-    ) {
+    fn rejected(&mut self, sample: Sample, code: &'static str, cause: &'static str, now_ns: u64) {
         if let Some(series) = &mut self.series {
             series.failed(sample.planned_ns, cause);
         }

@@ -161,7 +161,8 @@ pub fn longest_gaps(availability: &Availability, least_ns: u64, count: usize) ->
 /// Failed requests that were planned in this span, by cause.
 pub fn failures<'a>(
     trace: impl Iterator<Item = &'a TraceEntry>,
-    (from_ns, until_ns): (u64, u64),
+    from_ns: u64,
+    until_ns: u64,
 ) -> BTreeMap<&'static str, u64> {
     let mut failures = BTreeMap::new();
     for done in trace.filter(|done| (from_ns..until_ns).contains(&done.planned_ns)) {
@@ -274,7 +275,7 @@ mod tests {
             conflict(Code::Ok),
             done(0, 50, 51, End::NotSent),
         ];
-        let found = failures(trace.iter(), (0, 10 * MS));
+        let found = failures(trace.iter(), 0, 10 * MS);
         let expected = [("ACCEPTED", 1), ("OVERLOADED", 1), ("UNANSWERED", 1)];
         assert!(found.into_iter().eq(expected));
     }

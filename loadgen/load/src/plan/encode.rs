@@ -44,7 +44,8 @@ impl Encoder {
         plan: &Plan,
         (n, op, k): (u64, Op, u64),
         correlation: u64,
-        (timestamp_ms, expire_ms): (u64, u64),
+        timestamp_ms: u64,
+        expire_ms: u64,
         out: &mut Vec<u8>,
     ) {
         let merchant = &self.merchants[plan.merchant(k) as usize];
@@ -56,7 +57,7 @@ impl Encoder {
         let trailing = match op {
             Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
                 let token = &mut [0; 19];
-                let mut pay = pay(plan, k, merchant, (token, expire_ms), auth);
+                let mut pay = pay(plan, k, merchant, token, expire_ms, auth);
                 pay.tags = tags(plan.tag(k), &mut self.tags);
                 if op == Op::Conflict {
                     pay.amount = plan.conflicting_amount(k);
@@ -111,7 +112,8 @@ pub(crate) fn pay<'a>(
     plan: &Plan,
     k: u64,
     merchant: &Merchant,
-    (token, time_expire_ms): (&'a mut [u8; 19], u64),
+    token: &'a mut [u8; 19],
+    time_expire_ms: u64,
     auth: Auth<'a>,
 ) -> Pay<'a> {
     let method = plan.method(k);
@@ -122,7 +124,7 @@ pub(crate) fn pay<'a>(
         currency: plan.currency(),
         method,
         scene: if method == Method::Micropay { Scene::Pos } else { Scene::App },
-        payer_token: payer_token(plan, (k, method), token),
+        payer_token: payer_token(plan, k, method, token),
         device_id: &[],
         client_ip: [0; 16],
         time_expire_ms,
@@ -144,7 +146,7 @@ fn tags<'a>(tag: Option<(&str, &str)>, encoded: &'a mut Vec<u8>) -> Tags<'a> {
 }
 
 /// Encodes the payer's ID as `P` and six hex digits, or as a wallet's barcode.
-fn payer_token<'a>(plan: &Plan, (k, method): (u64, Method), token: &'a mut [u8; 19]) -> &'a [u8] {
+fn payer_token<'a>(plan: &Plan, k: u64, method: Method, token: &'a mut [u8; 19]) -> &'a [u8] {
     let payer = plan.payer(k);
     let wallet = if method == Method::Micropay { plan.barcode_wallet(k) } else { None };
     let (head, bits, length) = wallet.map_or((&b"P"[..], 4, 7), |wallet| {
@@ -191,7 +193,7 @@ mod tests {
         let key = MerchantKey::hmac(b"secret");
         for op in Op::ALL {
             let (request, mut out, mut canonical) = (first(&plan, op), Vec::new(), Vec::new());
-            encoder.request(&plan, request, 99, (1_700_000_000_000, EXPIRE_MS), &mut out);
+            encoder.request(&plan, request, 99, 1_700_000_000_000, EXPIRE_MS, &mut out);
             let (head, body) = out.split_first_chunk::<HEADER_LEN>().unwrap();
             let header = Header::decode(head).unwrap();
             assert_eq!((header.length as usize, header.correlation), (body.len(), 99));
@@ -224,7 +226,7 @@ mod tests {
         let plan = Plan::new(Params { mix, ..params() }).unwrap();
         let mut counts = std::collections::BTreeMap::<u64, u32>::new();
         for k in (0..10_000).filter(|k| plan.method(*k) == Method::Micropay) {
-            let barcode = payer_token(&plan, (k, Method::Micropay), &mut [0; 19]).to_vec();
+            let barcode = payer_token(&plan, k, Method::Micropay, &mut [0; 19]).to_vec();
             let barcode: u64 = String::from_utf8(barcode).unwrap().parse().unwrap();
             *counts.entry(barcode / 10_u64.pow(16)).or_default() += 1;
         }
@@ -240,7 +242,7 @@ mod tests {
         let mut encoder = encoder(&plan);
         let mut fingerprint = |request: (u64, Op, u64)| {
             let mut out = Vec::new();
-            encoder.request(&plan, request, 1, (5, EXPIRE_MS), &mut out);
+            encoder.request(&plan, request, 1, 5, EXPIRE_MS, &mut out);
             Pay::decode(&out[HEADER_LEN..]).unwrap().fingerprint()
         };
         let (n, op, k) = first(&plan, Op::Duplicate);

@@ -269,7 +269,7 @@ impl Alipay {
             Call::Close(trade) => self.close(account, trade, now_ms),
             Call::Cancel(trade) => self.cancel(account, trade, now_ms),
             Call::Refund(refund) => self.refund(account, refund, now_ms),
-            Call::Sharing(step, request) => self.sharing(account, (*step, request), now_ms),
+            Call::Sharing(step, request) => self.sharing(account, *step, request, now_ms),
             Call::QueryRefund(trade, refund_id, wants_time) => {
                 self.query_refund(account, trade, refund_id, *wants_time, now_ms)
             }

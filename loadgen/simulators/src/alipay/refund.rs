@@ -46,7 +46,7 @@ impl Alipay {
                 .ok_or(DISCORDANT);
         }
         if !self.base.faults.is_unchecked(hash64(pay.out_trade_no.as_bytes())) {
-            self.validate_refund((at, status), amount, now_ms)?;
+            self.validate_refund(at, status, amount, now_ms)?;
         }
         let id = hash64(out_refund_no.as_bytes());
         if self.base.is_unfunded(id, now_ms) {
@@ -72,7 +72,8 @@ impl Alipay {
 
     fn validate_refund(
         &self,
-        (at, status): (u32, Status),
+        at: u32,
+        status: Status,
         amount: i64,
         now_ms: u64,
     ) -> Result<(), Rejection> {

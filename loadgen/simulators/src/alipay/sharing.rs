@@ -145,7 +145,8 @@ impl Alipay {
     pub(super) fn sharing(
         &mut self,
         account: &Account,
-        (step, request): (Step, &Request),
+        step: Step,
+        request: &Request,
         now_ms: u64,
     ) -> Result<CallResult, Rejection> {
         if matches!(step, Step::Bind | Step::Unbind) {
@@ -202,7 +203,7 @@ impl Alipay {
         }
         let end = (now_ms, State::Success);
         let share = Share { id, receiver, amount, created_ms: now_ms, end };
-        if let Some(rejection) = self.check_share((at, status), &share) {
+        if let Some(rejection) = self.check_share(at, status, &share) {
             if self.follows(Reading::BurnsIds) {
                 self.sharing.rejected.insert((at, share.id));
             }
@@ -215,7 +216,7 @@ impl Alipay {
     }
 
     /// Returns why a share is rejected, if it is. Without a freeze, the seller's balance pays.
-    fn check_share(&self, (at, status): (u32, Status), new: &Share) -> Option<Rejection> {
+    fn check_share(&self, at: u32, status: Status, new: &Share) -> Option<Rejection> {
         let order = self.base.book.order(at);
         let is_within =
             |since_ms, wait_ms| new.created_ms < since_ms + self.base.scaled_ms(wait_ms);

@@ -333,7 +333,7 @@ impl Book {
     fn schedule(&mut self, entry: &Entry) {
         if entry.status == ChannelStatus::Pending && entry.operation != kind::AUTHORISE {
             let wait = Wait { steps: entry.steps, detail: entry.detail };
-            self.pending.push((entry.charge, entry.refund), entry.at_ms, wait);
+            self.pending.push(entry.charge, entry.refund, entry.at_ms, wait);
         }
     }
 

@@ -126,7 +126,8 @@ pub async fn start(args: &PhoneArgs) -> Result<Vec<(&'static str, String)>, Fail
 /// Sends one request with exactly these headers. Returns `None` if there is no response.
 pub async fn request(
     http: &HttpSender,
-    (method, url): (&str, &str),
+    method: &str,
+    url: &str,
     headers: Headers,
     body: impl Into<Bytes>,
 ) -> Option<Response<Bytes>> {
@@ -193,7 +194,7 @@ impl App {
         let cookies = headers.get("cookie").and_then(|it| it.to_str().ok()).unwrap_or_default();
         let (url, headers) =
             (format!("{}{link}/status", self.checkout), vec![("cookie", cookies.to_owned())]);
-        let response = request(&self.http, ("GET", &url), headers, "").await?;
+        let response = request(&self.http, "GET", &url, headers, "").await?;
         let status: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let Some(offer) = status["offer"]["text"].as_str() else { return self.redirect(link) };
         let mut form = Form::default();
@@ -214,7 +215,7 @@ impl App {
     async fn authorize(&self, query: &str) -> Option<Response<Bytes>> {
         let wallet = self.wallets.iter().find(|wallet| *wallet.kind == wechatpay::KIND)?;
         let url = format!("{}{}?{query}", wallet.origin, wechatpay::AUTHORIZE);
-        self.adapt(request(&wallet.http, ("GET", &url), self.identity(), "").await?)
+        self.adapt(request(&wallet.http, "GET", &url, self.identity(), "").await?)
     }
 
     async fn tap(&self, Tap { offer, referer, number }: Tap) -> Result<Response<Bytes>, String> {

@@ -19,7 +19,7 @@ impl App {
         }
         headers.extend(header("cookie").map(|all| ("cookie", self.own_cookies(all))));
         let url = format!("{}{}", self.checkout, head.uri.path_and_query()?);
-        self.adapt(request(&self.http, (head.method.as_str(), &url), headers, body).await?)
+        self.adapt(request(&self.http, head.method.as_str(), &url, headers, body).await?)
     }
 
     /// Browsers share cookies between ports, but apps do not, so each app prefixes their names.

@@ -77,7 +77,7 @@ impl Wallet {
 
     async fn call(&self, path: &str, headers: Headers, body: &str) -> Result<Bytes, String> {
         let url = format!("{}{path}", self.origin);
-        let response = super::request(&self.http, ("POST", &url), headers, body.to_owned()).await;
+        let response = super::request(&self.http, "POST", &url, headers, body.to_owned()).await;
         let response = response.ok_or("The wallet is unreachable")?;
         match response.status().is_success() {
             true => Ok(response.into_body()),

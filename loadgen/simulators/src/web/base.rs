@@ -228,7 +228,7 @@ impl<T: Terms> SimBase<T> {
         exchange.rejected = reject.map(|it| it.mode);
         exchange.limited |= reject.is_some()
             || !exchange.unavailable
-                && self.usage.exceeds(&self.plan.quota, (class, account), exchange.elapsed);
+                && self.usage.exceeds(&self.plan.quota, class, account, exchange.elapsed);
         if let Some(log) = &mut self.request_log {
             let (at_ms, throttled) = (exchange.now_ms, exchange.limited);
             log.push(&LoggedRequest { at_ms, class, id: id.to_owned(), throttled });

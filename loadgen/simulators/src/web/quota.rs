@@ -57,7 +57,8 @@ impl Usage {
     pub(super) fn exceeds(
         &mut self,
         quotas: &[Quota],
-        (class, account): (Class, &str),
+        class: Class,
+        account: &str,
         since_start: Duration,
     ) -> bool {
         let applies =
@@ -98,7 +99,7 @@ mod tests {
         let mut usage = Usage::default();
         let mut passed = |class, account, ms| {
             let at = Duration::from_millis(ms);
-            (0..5).filter(|_| !usage.exceeds(&quotas, (class, account), at)).count()
+            (0..5).filter(|_| !usage.exceeds(&quotas, class, account, at)).count()
         };
         assert_eq!(["a", "b", "c"].map(|account| passed(Class::Charges, account, 0)), [3, 1, 3]);
         assert_eq!([999, 1_000].map(|ms| passed(Class::Charges, "a", ms)), [0, 3]);

@@ -24,7 +24,7 @@ pub(super) fn for_event(
             let url =
                 book.order(at).terms.notify_url.as_deref().filter(|_| state == State::Success)?;
             let sealed = key.seal("transaction", &view::transaction(book, at, 0).to_string());
-            Some(callback((book, index), url, PAID, sealed, now_ms))
+            Some(callback(book, index, url, PAID, sealed, now_ms))
         }
         BookIndex::Refund(at) => {
             let url = book.refund(at).terms.notify_url.as_deref()?;
@@ -35,7 +35,7 @@ pub(super) fn for_event(
                 _ => return None,
             };
             let sealed = key.seal("refund", &view::refund_callback(book, at).to_string());
-            Some(callback((book, index), url, event, sealed, now_ms))
+            Some(callback(book, index, url, event, sealed, now_ms))
         }
     }
 }
@@ -45,18 +45,20 @@ pub(super) fn forged(
     book: &Book,
     at: u32,
     key: &ApiKey,
-    (now_ms, flaw): (u64, u64),
+    now_ms: u64,
+    flaw: u64,
 ) -> Option<Callback> {
     let url = book.order(at).terms.notify_url.as_deref()?;
     let sealed = key.seal("transaction", &view::as_if_paid(book, at, now_ms).to_string());
     Some(Callback {
         forged: Some(flaw),
-        ..callback((book, BookIndex::Order(at)), url, PAID, sealed, now_ms)
+        ..callback(book, BookIndex::Order(at), url, PAID, sealed, now_ms)
     })
 }
 
 fn callback(
-    (book, index): (&Book, BookIndex),
+    book: &Book,
+    index: BookIndex,
     url: &str,
     (event_type, summary): (&str, &str),
     sealed: Sealed,

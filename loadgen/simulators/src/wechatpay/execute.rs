@@ -176,7 +176,7 @@ impl WechatPay {
     /// Queues a forged "paid" callback for the order, if the plan says so.
     fn forge(&mut self, at: u32, hash: u64, account: &Account, now_ms: u64) {
         if let Some(flaw) = self.base.draw_forgery(hash) {
-            let callback = callback::forged(&self.base.book, at, &account.api_key, (now_ms, flaw));
+            let callback = callback::forged(&self.base.book, at, &account.api_key, now_ms, flaw);
             self.base.callbacks.extend(callback);
         }
     }
@@ -220,7 +220,7 @@ impl WechatPay {
             .is_unchecked(hash64(self.base.book.order(order).terms.out_trade_no.as_bytes()))
         {
             let pause_ms = self.base.scaled_ms(REFUNDS_PAUSE_MS);
-            rules::check_refund(self.base.book.order(order), request, (now_ms, pause_ms))?;
+            rules::check_refund(self.base.book.order(order), request, now_ms, pause_ms)?;
         }
         let hash = hash64(request.terms.out_refund_no.as_bytes());
         if now_ms < self.ready_ms(self.base.book.order(order)) {

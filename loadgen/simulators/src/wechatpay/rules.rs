@@ -146,7 +146,8 @@ pub(super) fn known_refund(
 pub(super) fn check_refund(
     order: &Order,
     request: &Refund,
-    (now_ms, pause_ms): (u64, u64),
+    now_ms: u64,
+    pause_ms: u64,
 ) -> Result<(), Rejected> {
     let reject = |issue| Err(Rejected::because(INVALID_REQUEST, issue));
     if order.state != State::Success || now_ms > order.paid_ms + REFUNDABLE_MS {

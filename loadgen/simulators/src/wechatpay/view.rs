@@ -44,15 +44,15 @@ fn party_fields(party: &Party) -> Value {
 /// An order's JSON, with its total overstated by `excess` fen.
 pub(super) fn transaction(book: &Book, at: u32, excess: i64) -> Value {
     let order = book.order(at);
-    order_json(order, at, (order.state, order.paid_ms), excess)
+    order_json(order, at, order.state, order.paid_ms, excess)
 }
 
 /// An order's JSON as if it had been paid.
 pub(super) fn as_if_paid(book: &Book, at: u32, now_ms: u64) -> Value {
-    order_json(book.order(at), at, (State::Success, now_ms), 0)
+    order_json(book.order(at), at, State::Success, now_ms, 0)
 }
 
-fn order_json(order: &Order, at: u32, (state, paid_ms): (State, u64), excess: i64) -> Value {
+fn order_json(order: &Order, at: u32, state: State, paid_ms: u64, excess: i64) -> Value {
     let (pay, party) = (&order.terms, &order.terms.party);
     let (trade_state, trade_state_desc) = state_texts(order, state);
     let mut body = party_fields(party);

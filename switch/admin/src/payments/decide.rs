@@ -32,7 +32,7 @@ pub(crate) async fn decide(
 ) -> ApiResult {
     let Preview { target, decision, note, effect } = preview(&site, operator, &request).await?;
     let verdict =
-        proposals(&site).submit((target, decision), &effect, (operator, note), Instant::now());
+        proposals(&site).submit((target, decision), &effect, operator, note, Instant::now());
     match verdict? {
         Submission::Agreed { first, note: first_note } => {
             let agreed = decide_command(target, decision, operator, [first_note, note]);
@@ -59,7 +59,7 @@ pub(crate) async fn check(
 ) -> ApiResult {
     let Preview { target, decision, effect, .. } = preview(&site, operator, &request).await?;
     if caller.session.is_none() {
-        proposals(&site).check((target, decision), operator, Instant::now())?;
+        proposals(&site).check(target, decision, operator, Instant::now())?;
     }
     Ok(json(&Done { done: effect }))
 }
@@ -159,7 +159,7 @@ pub(crate) async fn cluster_in_doubt(
     query: Query,
 ) -> ApiResult {
     let own = |shards, limit| with_proposals(&site, Some(shards), limit);
-    let mut list = collect(&site, ("/v1/in-doubt", None), query.limit()?, own).await?;
+    let mut list = collect(&site, "/v1/in-doubt", None, query.limit()?, own).await?;
     hide_proposals(&caller, &mut list.items);
     Ok(json(&list))
 }

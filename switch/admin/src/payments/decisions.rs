@@ -87,7 +87,8 @@ impl Proposals {
     /// Checks that an operator's decision would be accepted.
     pub(super) fn check(
         &mut self,
-        (target, decision): (DecisionTarget, Ruling),
+        target: DecisionTarget,
+        decision: Ruling,
         operator: ShortText,
         now: Instant,
     ) -> Result<(), ProposalError> {
@@ -115,10 +116,11 @@ impl Proposals {
         &mut self,
         (target, decision): (DecisionTarget, Ruling),
         effect: &str,
-        (operator, note): (ShortText, Note),
+        operator: ShortText,
+        note: Note,
         now: Instant,
     ) -> Result<Submission, ProposalError> {
-        let checked = self.check((target, decision), operator, now);
+        let checked = self.check(target, decision, operator, now);
         if let (Err(ProposalError::Contradicted { .. }), Some(known)) =
             (checked, self.0.get_mut(&target))
             && !known.disputed_by.contains(&operator)
@@ -167,7 +169,7 @@ mod tests {
         let (mut proposals, now) = (Proposals::default(), Instant::now());
         let (ann, lee) = (text("ann"), text("lee"));
         let mut submit = |id, decision, who, note| {
-            proposals.submit(on_order(id, decision), "PAID", (who, Note::parse(note).unwrap()), now)
+            proposals.submit(on_order(id, decision), "PAID", who, Note::parse(note).unwrap(), now)
         };
         assert_eq!(submit("1", MOVED, ann, "a"), Ok(Submission::Proposed));
         assert_eq!(submit("1", MOVED, ann, "b"), Ok(Submission::Proposed));
@@ -187,7 +189,7 @@ mod tests {
         let (mut proposals, now) = (Proposals::default(), Instant::now());
         let (ann, lee, note) = (text("ann"), text("lee"), Note::parse("n").unwrap());
         let mut submit =
-            |effect, who| proposals.submit(on_order("1", MOVED), effect, (who, note), now);
+            |effect, who| proposals.submit(on_order("1", MOVED), effect, who, note, now);
         assert_eq!(submit("PAID over 60", ann), Ok(Submission::Proposed));
         assert_eq!(submit("PAID over 70", lee), Ok(Submission::Proposed));
         assert_eq!(submit("PAID over 70", ann), Ok(Submission::Agreed { first: lee, note }));
@@ -199,17 +201,17 @@ mod tests {
         let (ann, lee, note) = (text("ann"), text("lee"), Note::parse("n").unwrap());
         for id in 0..PROPOSALS_MAX {
             let decision = on_order(&id.to_string(), MOVED);
-            assert_eq!(proposals.submit(decision, "", (ann, note), now), Ok(Submission::Proposed));
+            assert_eq!(proposals.submit(decision, "", ann, note, now), Ok(Submission::Proposed));
         }
         assert_eq!(
-            proposals.submit(on_order("x", MOVED), "", (ann, note), now),
+            proposals.submit(on_order("x", MOVED), "", ann, note, now),
             Err(ProposalError::Full)
         );
         assert!(proposals.find(&on_order("1", MOVED).0, now).is_some());
         let later = now + PROPOSAL_TTL;
         assert!(proposals.find(&on_order("1", MOVED).0, later).is_none());
         assert_eq!(
-            proposals.submit(on_order("1", MOVED), "", (lee, note), later),
+            proposals.submit(on_order("1", MOVED), "", lee, note, later),
             Ok(Submission::Proposed)
         );
     }

@@ -14,7 +14,7 @@ pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     let path =
         merchant.map_or("/v1/events".to_owned(), |mch_id| format!("/v1/events?mch={mch_id}"));
     let own = |shards, limit| wait(site.control.given_up_events(merchant, Some(shards), limit));
-    Ok(json(&collect(&site, (&path, merchant), query.limit()?, own).await?))
+    Ok(json(&collect(&site, &path, merchant, query.limit()?, own).await?))
 }
 
 pub(crate) async fn part(State(site): Site, query: Query) -> ApiResult {

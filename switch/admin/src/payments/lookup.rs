@@ -90,7 +90,7 @@ async fn search(
     let filter = format!("number={}{of}", percent_encode(key.id.as_str()));
     let own = |shards, limit| wait(site.control.find(key, Some(shards), limit));
     let path = format!("/v1/lookup/part?{filter}");
-    let held = collect(site, (&path, key.mch_id), HITS_MAX, own).await?;
+    let held = collect(site, &path, key.mch_id, HITS_MAX, own).await?;
     let mut lookup = Lookup {
         number: key.id.to_string(),
         mch_id: key.mch_id.map(|mch_id| mch_id.to_string()),

@@ -19,7 +19,8 @@ const PART_TIMEOUT: Duration = Duration::from_secs(2);
 /// `read_local` reads this site's shards, and those whose leader does not respond.
 pub(crate) async fn collect<T: ListEntry, F: Future<Output = Result<Vec<T>, ApiError>>>(
     site: &Arc<Context>,
-    (path, merchant): (&str, Option<MchId>),
+    path: &str,
+    merchant: Option<MchId>,
     limit: usize,
     read_local: impl Fn(BTreeSet<u16>, usize) -> F,
 ) -> Result<ClusterList<T>, ApiError> {

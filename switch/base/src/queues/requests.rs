@@ -96,12 +96,12 @@ impl Requests {
         match cx.waiter.kind {
             kind::PAY | kind::AUTHORISE | kind::LINK => {
                 let (pay, parts) = Pay::decode_with_parts(body).map_err(|error| error.code())?;
-                self.pay(admitted(&pay.mch_id, None)?, (&pay, parts), PayDigests::of(&pay), cx);
+                self.pay(admitted(&pay.mch_id, None)?, &pay, parts, PayDigests::of(&pay), cx);
             }
             kind::QUERY | kind::CLOSE | kind::REVERSE => {
                 let (request, parts) =
                     OrderRequest::decode_with_parts(body).map_err(|error| error.code())?;
-                self.order(admitted(&request.mch_id, Some(&request.order))?, (&request, parts), cx);
+                self.order(admitted(&request.mch_id, Some(&request.order))?, &request, parts, cx);
             }
             kind::CAPTURE => {
                 let capture = Capture::decode(body).map_err(|error| error.code())?;
@@ -118,11 +118,7 @@ impl Requests {
             kind::QUERY_REFUND | kind::QUERY_SHARE => {
                 let (query, parts) =
                     QueryRefund::decode_with_parts(body).map_err(|error| error.code())?;
-                self.query_refund(
-                    admitted(&query.mch_id, Some(&query.order))?,
-                    (&query, parts),
-                    cx,
-                );
+                self.query_refund(admitted(&query.mch_id, Some(&query.order))?, &query, parts, cx);
             }
             _ => return Err(Code::UnknownKind),
         }
@@ -132,7 +128,8 @@ impl Requests {
     pub fn pay(
         &self,
         shard: u16,
-        (pay, parts): (&Pay<'_>, Parts<'_>),
+        pay: &Pay<'_>,
+        parts: Parts<'_>,
         digests: PayDigests,
         cx: &RequestContext,
     ) {
@@ -174,7 +171,8 @@ impl Requests {
     pub fn order(
         &self,
         shard: u16,
-        (request, parts): (&OrderRequest<'_>, Parts<'_>),
+        request: &OrderRequest<'_>,
+        parts: Parts<'_>,
         cx: &RequestContext,
     ) {
         let input = OrderInput {
@@ -243,7 +241,8 @@ impl Requests {
     pub fn query_refund(
         &self,
         shard: u16,
-        (query, parts): (&QueryRefund<'_>, Parts<'_>),
+        query: &QueryRefund<'_>,
+        parts: Parts<'_>,
         cx: &RequestContext,
     ) {
         let input = QueryRefundInput {

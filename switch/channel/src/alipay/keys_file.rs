@@ -174,7 +174,7 @@ impl Entry {
         root: &Path,
         expiries: &mut Vec<AccountCertificate>,
     ) -> Result<Account, FileError> {
-        let (_, key) = file.certified_key(&self.app_id, (certificate, &self.key), expiries)?;
+        let (_, key) = file.certified_key(&self.app_id, certificate, &self.key, expiries)?;
         Ok(Account {
             app_id: self.app_id.clone(),
             seller_id: self.seller_id.clone(),

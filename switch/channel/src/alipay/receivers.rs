@@ -24,7 +24,8 @@ pub(crate) fn has_keys(adapter: &dyn Adapter, account: &str) -> bool {
 
 pub(crate) fn request(
     adapter: &dyn Adapter,
-    (account, token): (&str, &str),
+    account: &str,
+    token: &str,
     change: &ReceiverChange,
     now: HostTime,
     nonce: &[u8; 16],

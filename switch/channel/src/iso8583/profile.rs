@@ -204,9 +204,9 @@ impl Profile {
                 false => Ok(()),
             };
         };
-        require("network", network, 11, (Value::Trace, "trace"))?;
+        require("network", network, 11, Value::Trace, "trace")?;
         match self.function_field() {
-            Some(number) => require("network", network, number, (Value::Function, "function")),
+            Some(number) => require("network", network, number, Value::Function, "function"),
             None if self.sign_off => Err("sign_off needs {function} in [network]".into()),
             None => Ok(()),
         }
@@ -214,12 +214,12 @@ impl Profile {
 
     fn check_layouts(&self) -> Result<(), String> {
         for (name, layout) in self.financial() {
-            require(name, layout, 4, (Value::Amount, "amount"))?;
+            require(name, layout, 4, Value::Amount, "amount")?;
             if !layout.has(11, Value::FreshTrace) {
-                require(name, layout, 11, (Value::Trace, "trace"))?;
+                require(name, layout, 11, Value::Trace, "trace")?;
             }
             if self.match_fields.contains(&37) {
-                require(name, layout, 37, (Value::Rrn, "rrn"))?;
+                require(name, layout, 37, Value::Rrn, "rrn")?;
             }
         }
         if !self.purchase.values().any(|(_, value)| value == Value::Pan) {
@@ -239,7 +239,8 @@ fn require(
     name: &str,
     layout: &Layout,
     number: u8,
-    (value, text): (Value, &str),
+    value: Value,
+    text: &str,
 ) -> Result<(), String> {
     layout
         .has(number, value)

@@ -108,7 +108,7 @@ impl Content {
         ca: Arc<Ca>,
         expiries: &mut Vec<AccountCertificate>,
     ) -> Result<Account, FileError> {
-        let (_, key) = file.certified_key(mer_id, (certificate, key), expiries)?;
+        let (_, key) = file.certified_key(mer_id, certificate, key, expiries)?;
         for (name, cert) in [(&self.root, &ca.root), (&self.middle, &ca.middle)] {
             let (path, expiry_s) = (file.path_of(name), cert.certificate.expiry_s);
             expiries.push(AccountCertificate {

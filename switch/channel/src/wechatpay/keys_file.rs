@@ -164,7 +164,7 @@ impl Entry {
         expiries: &mut Vec<AccountCertificate>,
     ) -> Result<Account, FileError> {
         let (certificate, key) =
-            file.certified_key(&self.mchid, (&self.certificate, &self.key), expiries)?;
+            file.certified_key(&self.mchid, &self.certificate, &self.key, expiries)?;
         let read = |known: &PublicKey| {
             file.read_public(&known.key, |pem| PlatformKey::public(known.id.clone(), pem))
         };

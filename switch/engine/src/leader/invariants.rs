@@ -15,7 +15,10 @@ impl Engine {
     /// Checks that a new refund has an unused ordinal and stays within its charge.
     pub(super) fn check_refund(
         &self,
-        (sequence, kind, attempt, minor): (u64, FollowUpKind, u8, i64),
+        sequence: u64,
+        kind: FollowUpKind,
+        attempt: u8,
+        minor: i64,
         ordinal: u8,
         out: &mut Outputs,
     ) -> Result<Amount, Rejected> {

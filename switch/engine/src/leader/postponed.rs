@@ -74,7 +74,7 @@ impl Engine {
                     self.resume_reverse(sequence, wait, now, out);
                 }
                 Postponed::Adopted(sequence, digest) => {
-                    self.end_adoption((sequence, digest), now, out)
+                    self.end_adoption(sequence, digest, now, out)
                 }
                 Postponed::Orphan(charge) => self.refund_orphan(charge, now, out),
                 Postponed::RefundedTotal(sequence, total) => {

@@ -15,14 +15,14 @@ use protocol::message::{LongPoll, OrderRef};
 impl Engine {
     /// Makes the query wait for an open payment. Returns whether it waits.
     fn watch_order(&mut self, query: &OrderInput, now: Now, out: &mut Outputs) -> bool {
-        let found = self.watchable(&query.origin, (&query.order, &query.digest), now);
+        let found = self.watchable(&query.origin, &query.order, &query.digest, now);
         let open = found.filter(|sequence| {
             !self.state.orders[*sequence].state.is_final()
                 && !self.awaits_capture(*sequence, now.wall_us)
         });
         open.is_some_and(|sequence| {
             self.keep_polling(sequence, now);
-            self.attach_watch(Owner::Order(sequence), (&query.origin, query.known_state), now, out)
+            self.attach_watch(Owner::Order(sequence), &query.origin, query.known_state, now, out)
         })
     }
 
@@ -33,14 +33,14 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> bool {
-        let found = self.watchable(&query.origin, (&query.order, &query.digest), now);
+        let found = self.watchable(&query.origin, &query.order, &query.digest, now);
         let slot = found.and_then(|sequence| self.find_queried(sequence, query));
         let open = slot.filter(|slot| {
             let state = self.state.orders.refunds.get(*slot).map(|refund| refund.state);
             matches!(state, Some(RefundState::Processing | RefundState::Manual))
         });
         open.is_some_and(|slot| {
-            self.attach_watch(Owner::Refund(slot), (&query.origin, query.known_state), now, out)
+            self.attach_watch(Owner::Refund(slot), &query.origin, query.known_state, now, out)
         })
     }
 
@@ -48,7 +48,8 @@ impl Engine {
     fn watchable(
         &self,
         origin: &Origin,
-        (order, digest): (&OrderRef, &[u8; 16]),
+        order: &OrderRef,
+        digest: &[u8; 16],
         now: Now,
     ) -> Option<u64> {
         let merchant = self.merchant_of(origin).ok()?;
@@ -63,7 +64,8 @@ impl Engine {
     fn attach_watch(
         &mut self,
         owner: Owner,
-        (origin, known_state): (&Origin, Option<u8>),
+        origin: &Origin,
+        known_state: Option<u8>,
         now: Now,
         out: &mut Outputs,
     ) -> bool {
@@ -97,7 +99,7 @@ impl Engine {
         if let Some(checkout) = &query.origin.checkout
             && let Some(currency) = checkout.profile
         {
-            let reply = self.profile(query, (checkout, currency), now);
+            let reply = self.profile(query, checkout, currency, now);
             let reply = reply.map(|reply| self.with_link(reply, query));
             return out.replies.push(reply.unwrap_or_else(|rejected| rejected.reply(waiter)));
         }

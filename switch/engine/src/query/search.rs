@@ -78,7 +78,8 @@ impl Engine {
     /// `recent` newest ones, optionally of one merchant. Returns at most `limit`, newest first.
     pub fn views_with_id(
         &self,
-        (of, id): (Option<&MchId>, &ShortText),
+        of: Option<&MchId>,
+        id: &ShortText,
         recent: u64,
         limit: usize,
     ) -> Vec<OrderView> {

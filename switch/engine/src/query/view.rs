@@ -480,11 +480,11 @@ impl Engine {
             && !self.is_capturing(sequence);
         let attempt = open.then(|| {
             let state = order.attempt.state.name();
-            self.doubt_of((sequence, 0, order.attempt.ordinal), state, order.live.case)
+            self.doubt_of(sequence, 0, order.attempt.ordinal, state, order.live.case)
         });
         let refunds = self.refunds_of(sequence).filter(|(_, r)| r.is_open() && !r.proposed);
         let refunds = refunds.map(move |(_, r)| {
-            self.doubt_of((sequence, r.ordinal, r.attempt), r.state.name(), r.live.case)
+            self.doubt_of(sequence, r.ordinal, r.attempt, r.state.name(), r.live.case)
         });
         attempt.into_iter().chain(refunds).flatten()
     }
@@ -492,7 +492,9 @@ impl Engine {
     /// Returns `None` for an attempt that only awaits its first response.
     fn doubt_of(
         &self,
-        (sequence, ordinal, attempt): (u64, u8, u8),
+        sequence: u64,
+        ordinal: u8,
+        attempt: u8,
         state: &'static str,
         case: u32,
     ) -> Option<DoubtView> {

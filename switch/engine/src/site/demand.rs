@@ -85,7 +85,8 @@ impl Engine {
     #[inline]
     pub(super) fn count_charge(
         &mut self,
-        (merchant, digest): (u32, &[u8; 16]),
+        merchant: u32,
+        digest: &[u8; 16],
         choice: &Choice,
         picked: Option<u16>,
     ) {

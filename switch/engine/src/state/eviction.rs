@@ -116,7 +116,8 @@ impl Engine {
     pub fn needed_read(
         &self,
         mch_id: &MchId,
-        (order, digest): (&OrderRef, &[u8; 16]),
+        order: &OrderRef,
+        digest: &[u8; 16],
         may_contain: impl FnOnce(&[u8; 16]) -> bool,
     ) -> Option<HistoryKey> {
         match order {

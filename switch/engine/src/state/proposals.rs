@@ -118,7 +118,8 @@ impl Engine {
     pub(crate) fn reply_uncommitted(
         &mut self,
         sequence: u64,
-        (state, reason): (OrderState, Reason),
+        state: OrderState,
+        reason: Reason,
         now: Now,
         out: &mut Outputs,
     ) {

@@ -224,7 +224,9 @@ impl RestoreWindow {
     /// A merchant's guarding charges or refunds at a channel: all, or those of one amount.
     pub(crate) fn guards(
         &self,
-        (mch_id, channel, is_refund): (MchId, u16, bool),
+        mch_id: MchId,
+        channel: u16,
+        is_refund: bool,
         amount: Option<i64>,
     ) -> impl Iterator<Item = &LostEntry> {
         let mch_id = ShortText::truncated(mch_id.as_bytes()).unwrap_or_default();

@@ -194,7 +194,7 @@ impl Store {
     fn find(&self, engine: &Engine, input: &Input<'_>) -> Option<(u64, &[u8])> {
         let may_contain = |digest: &[u8; 16]| self.by_digest.contains_key(digest);
         let needed = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
-            engine.needed_read(&origin.mch_id, (order, digest), may_contain)
+            engine.needed_read(&origin.mch_id, order, digest, may_contain)
         };
         let wanted = match input {
             Input::Pay(pay) => {

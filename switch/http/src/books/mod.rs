@@ -131,7 +131,7 @@ impl FromRequestParts<Arc<ApiServer>> for MerchantCall {
         let params = PathParams::read(parts, server).await?;
         let (mch_id, peer) = (params.mch_id()?, parts.extensions.get());
         let caller = proxies::caller(&server.proxies, peer, &parts.headers);
-        let auth = server.callers.authorise_unsigned(&parts.headers, (peer, caller), &mch_id)?;
+        let auth = server.callers.authorise_unsigned(&parts.headers, peer, caller, &mch_id)?;
         if auth.is_api_token() {
             auth.finish(verify_at_leader(server, mch_id, &auth.signer).await)?;
         }

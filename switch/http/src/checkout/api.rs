@@ -181,7 +181,7 @@ impl FromRequestParts<Arc<ApiServer>> for LinkCall {
         let peer = parts.extensions.get();
         let caller = proxies::caller(&server.proxies, peer, &parts.headers);
         // A merchant's signature covers none of a link's fields.
-        let auth = server.callers.authorise_unsigned(&parts.headers, (peer, caller), &mch_id)?;
+        let auth = server.callers.authorise_unsigned(&parts.headers, peer, caller, &mch_id)?;
         Ok(Self { server: Arc::clone(server), mch_id, id, auth })
     }
 }

@@ -175,7 +175,7 @@ impl Finding {
             mch: of_record.or(of_entry).and_then(|it| sides.merchants.get(it.0)).map(str::to_owned),
             order: entry.and_then(|it| sides.labels.get(it.payment)).map(str::to_owned),
             examples: Vec::new(),
-            text: text(verdict.issue, (entry, booked), sides, day, scope),
+            text: text(verdict.issue, entry, booked, sides, day, scope),
             next: (verdict.issue != Issue::Foreign).then_some(next),
         }
     }
@@ -187,7 +187,8 @@ pub(super) fn own_tail(charge: Tail, refund: Tail) -> Tail {
 
 fn text(
     why: Issue,
-    (entry, record): (Option<&Billed>, Option<&Booked>),
+    entry: Option<&Billed>,
+    record: Option<&Booked>,
     sides: &Sides,
     day: Day,
     scope: &Scope,

@@ -351,7 +351,8 @@ impl Comparison {
     pub fn run(
         &mut self,
         ledger: &mut dyn Ledger,
-        (as_of, is_over): (u64, bool),
+        as_of: u64,
+        is_over: bool,
         bills: &mut dyn OtherBills,
     ) -> Result<(), String> {
         self.days_read.extend(is_over.then_some(self.day));
@@ -561,7 +562,7 @@ impl Comparison {
     fn look_up(&mut self, ledger: &mut dyn Ledger, item: &Unresolved) -> Result<(), String> {
         let Unresolved { payment, mut is_known, .. } = *item;
         for tail in &item.tails {
-            is_known |= self.load_by_id(ledger, payment, (payment, *tail), None)?;
+            is_known |= self.load_by_id(ledger, payment, payment, *tail, None)?;
         }
         // A payment's record has only its last attempt, which another account may have made.
         let since = self.scope.start_ms(self.day).saturating_sub(MAX_SKEW_MS);
@@ -569,7 +570,7 @@ impl Comparison {
         for tail in item.tails[0].later_charges().filter(|_| !item.is_foreign) {
             for digest in std::iter::once(payment).chain(native) {
                 is_known =
-                    is_known || self.load_by_id(ledger, payment, (digest, tail), Some(since))?;
+                    is_known || self.load_by_id(ledger, payment, digest, tail, Some(since))?;
             }
         }
         Ok(())
@@ -580,7 +581,8 @@ impl Comparison {
         &mut self,
         ledger: &mut dyn Ledger,
         payment: Digest,
-        (digest, tail): (Digest, Tail),
+        digest: Digest,
+        tail: Tail,
         from: Option<u64>,
     ) -> Result<bool, String> {
         let (reference, mut is_known) =

@@ -210,7 +210,7 @@ impl World {
             Scope { layout: &LAYOUT, name, signers, channels: self.channels.clone(), csv: None };
         let mut comparison = Comparison::new(scope, day);
         self.provider.read(day, true, &mut |entry| comparison.add(entry));
-        comparison.run(&mut self.books, (at(10 * 24 * HOUR), is_over), &mut self.provider).unwrap();
+        comparison.run(&mut self.books, at(10 * 24 * HOUR), is_over, &mut self.provider).unwrap();
         self.assert_bridged(day, &comparison);
         comparison
     }
@@ -658,7 +658,7 @@ fn the_list_of_a_restore_gives_a_reference_only_to_its_own_charge() {
         let reference = format!("line{}", entry.line);
         day.add(&Entry { reference: reference.as_bytes(), ..*entry });
     });
-    day.run(&mut world.books, (at(9 * MIDNIGHT), true), &mut world.provider).unwrap();
+    day.run(&mut world.books, at(9 * MIDNIGHT), true, &mut world.provider).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     day.append_lost(&day.scope, &mut LostFile::open(file.path()).unwrap()).unwrap();
     let list = std::fs::read_to_string(file.path()).unwrap();

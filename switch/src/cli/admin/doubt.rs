@@ -13,7 +13,7 @@ pub(super) fn run<W: Write>(
     client: &Client,
     limit: usize,
 ) -> Result<(), Failure> {
-    let ClusterList { items, more, silent } = lists::fetch(client, ("in-doubt", ""), limit)?;
+    let ClusterList { items, more, silent } = lists::fetch(client, "in-doubt", "", limit)?;
     let unseen = |it| lists::remark(it, "its pending decisions are not shown");
     let mut remarks: Vec<_> = silent.iter().map(unseen).collect();
     if more {
@@ -28,7 +28,7 @@ pub(super) fn run<W: Write>(
 
 /// The oldest payments in doubt, as many as a site lists.
 pub(super) fn oldest(client: &Client) -> Result<Vec<InDoubt>, Failure> {
-    Ok(lists::fetch(client, ("in-doubt", ""), LIST_ITEMS_MAX)?.items)
+    Ok(lists::fetch(client, "in-doubt", "", LIST_ITEMS_MAX)?.items)
 }
 
 fn text(items: &[InDoubt], remarks: &[String], now_ms: u64) -> String {

@@ -55,7 +55,7 @@ pub(super) fn run<W: Write>(
         return Err(Failure::new(Exit::Failed, format!("limit: expected 1 to {LIST_ITEMS_MAX}")));
     }
     let ClusterList { items: list, more, silent } =
-        lists::fetch(client, ("events", &filter), args.limit)?;
+        lists::fetch(client, "events", &filter, args.limit)?;
     for silent in &silent {
         print_err(format_args!(
             "payswitch: {}",

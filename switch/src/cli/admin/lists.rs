@@ -6,7 +6,8 @@ use crate::admin::client::{Client, ClientError};
 /// Fetches the list `name`, with one request if possible. `filter` is a query string, or empty.
 pub(super) fn fetch<T: ListEntry>(
     client: &Client,
-    (name, filter): (&str, &str),
+    name: &str,
+    filter: &str,
     limit: usize,
 ) -> Result<ClusterList<T>, ClientError> {
     let sep = if filter.is_empty() { "" } else { "&" };

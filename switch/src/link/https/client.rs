@@ -87,7 +87,7 @@ impl Client {
         self.redactor().add_request(request);
         block_on(async {
             let mut connection = self.connect(access, &self.tls).await?;
-            let streamed = connection.stream(request, (bytes_max, self.next_timeout()), sink).await;
+            let streamed = connection.stream(request, bytes_max, self.next_timeout(), sink).await;
             streamed.map_err(|why| format!("the download from {access} failed: {why}"))
         })
     }

@@ -130,7 +130,8 @@ impl Connection {
     pub(super) async fn stream(
         &mut self,
         request: &HttpRequest,
-        (bytes_max, pause_max): (u64, Duration),
+        bytes_max: u64,
+        pause_max: Duration,
         sink: &mut dyn std::io::Write,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let request = self.request(request).ok_or("its address is not a valid URL")?;

@@ -383,7 +383,7 @@ impl LinkThread {
             Ok(Call::Send(request)) if !call.lacks_channel_ref() => (request, None),
             Ok(Call::SendAs(request, certificate)) => {
                 let queued = job.age();
-                let sent = self.send_as((signer, &certificate), &request, job.until).await;
+                let sent = self.send_as(signer, &certificate, &request, job.until).await;
                 job.outcome.set(sent.outcome(job.age().saturating_sub(queued)));
                 return self.mutual_tls_evidence(sent, adapter, job, nonce).await;
             }
@@ -414,7 +414,7 @@ impl LinkThread {
                 let (reply, remark) = self
                     .verify(adapter, completed.as_ref().unwrap_or(job), response, nonce)
                     .await?;
-                let detail = self.record_health(job, &reply, (status, at, elapsed), signer);
+                let detail = self.record_health(job, &reply, status, at, elapsed, signer);
                 self.record_remark(remark, &reply, &call, status);
                 self.log_problems(&reply, &call);
                 if let Some(total) = reply.refunded_total {
@@ -536,7 +536,9 @@ impl LinkThread {
         &self,
         job: &Job,
         reply: &ProviderReply,
-        (status, at, elapsed): (u16, usize, Duration),
+        status: u16,
+        at: usize,
+        elapsed: Duration,
         signer: ShortText,
     ) -> u16 {
         let doubts_keys = reply.keys_rejected

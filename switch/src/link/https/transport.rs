@@ -211,7 +211,8 @@ impl LinkThread {
     /// the address. The account's keys are verified again instead.
     pub(super) async fn send_as(
         &self,
-        (account, certificate): (ShortText, &ClientCertificate),
+        account: ShortText,
+        certificate: &ClientCertificate,
         request: &HttpRequest,
         until: SendBy,
     ) -> Sent {

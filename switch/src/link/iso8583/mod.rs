@@ -71,7 +71,8 @@ impl CardLink {
     /// The profile or a certificate is unusable, or a system call fails.
     pub fn start(
         config: &Config,
-        (channel, cards): (&ChannelSection, &CardSection),
+        channel: &ChannelSection,
+        cards: &CardSection,
         inbox: &Rc<Inbox>,
         metrics: &Arc<Metrics>,
         cluster_view: Arc<ClusterView>,

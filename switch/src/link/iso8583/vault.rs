@@ -130,8 +130,7 @@ impl Vault {
         let (mut egress, kept) =
             idle.unwrap_or_else(|| (Egress::new(&self.access.host, self.access.port, None), None));
         let exchanged =
-            timeout_at(until.timer(), self.exchange(request, (&mut egress, kept), tls, until))
-                .await;
+            timeout_at(until.timer(), self.exchange(request, &mut egress, kept, tls, until)).await;
         let (response, connection) =
             match exchanged.unwrap_or_else(|_| Err("no response in time".to_owned())) {
                 Ok((response, connection)) => (Ok(response), Some(connection)),
@@ -155,7 +154,8 @@ impl Vault {
     async fn exchange(
         &self,
         request: &HttpRequest,
-        (egress, mut kept): (&mut Egress, Option<Connection>),
+        egress: &mut Egress,
+        mut kept: Option<Connection>,
         tls: &Arc<ClientConfig>,
         until: SendBy,
     ) -> Result<(HttpResponse, Connection), String> {

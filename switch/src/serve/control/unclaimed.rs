@@ -161,12 +161,12 @@ impl Search {
                 }
                 continue;
             }
-            let reported = self.is_reported(engines, (channel, entry), order).await?;
+            let reported = self.is_reported(engines, channel, entry, order).await?;
             if reported != Some(true) && is_new(key((channel, entry.id)), entry) {
                 self.named.extend(order.filter(|_| reported.is_none()));
                 found.count += 1;
                 if found.charges.len() < SHOWN_MAX {
-                    found.charges.push(describe((channel, entry), order, reported.is_some()));
+                    found.charges.push(describe(channel, entry, order, reported.is_some()));
                 }
             }
         }
@@ -214,7 +214,8 @@ impl Search {
     async fn is_reported(
         &mut self,
         engines: &Engines,
-        (channel, entry): (u16, &LostEntry),
+        channel: u16,
+        entry: &LostEntry,
         order: Option<Order>,
     ) -> Result<Option<bool>, ControlError> {
         let Some(digest) = entry.order else { return Ok(None) };
@@ -286,7 +287,8 @@ fn add_foreign(sum: &mut ForeignCharges, account: &str, entry: &LostEntry) {
 }
 
 fn describe(
-    (channel, entry): (u16, &LostEntry),
+    channel: u16,
+    entry: &LostEntry,
     order: Option<Order>,
     adopted: bool,
 ) -> UnclaimedCharge {

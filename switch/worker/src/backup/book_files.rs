@@ -46,7 +46,7 @@ pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Res
                 {
                     known.clone()
                 }
-                known => copy_file(repository, (&name, &path), version, known)?,
+                known => copy_file(repository, &name, &path, version, known)?,
             };
             files.insert(name, file);
         }
@@ -80,7 +80,8 @@ fn entries(dir: &Path) -> Result<Vec<String>, Error> {
 
 fn copy_file(
     repository: &Repository,
-    (name, path): (&str, &Path),
+    name: &str,
+    path: &Path,
     version: (u64, i64, i64),
     known: Option<&BookFile>,
 ) -> Result<BookFile, Error> {

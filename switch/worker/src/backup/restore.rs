@@ -154,7 +154,7 @@ impl Backup {
         for (shard_id, shard) in (0..).zip(&self.manifest.shards) {
             let engine = self.checkpoint(config.engine(shard_id), shard)?;
             allow_formats(&disk, &engine);
-            rows::load(&self.repository, (shard_id, shard), &disk)?;
+            rows::load(&self.repository, shard_id, shard, &disk)?;
             let mut replay = Replay { engine, position: shard.base, history: disk.clone() };
             self.replay(shard, &mut replay)?;
             self.check_rows(&replay)?;

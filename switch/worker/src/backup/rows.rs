@@ -104,7 +104,8 @@ fn fingerprint(sequence: u64, state: &[u8]) -> Fingerprint {
 /// Writes a shard's rows to a history.
 pub(super) fn load(
     repository: &Repository,
-    (shard_id, shard): (u16, &Shard),
+    shard_id: u16,
+    shard: &Shard,
     disk: &Arc<DiskHistory>,
 ) -> Result<(), Error> {
     let history: Arc<dyn History> = disk.clone();

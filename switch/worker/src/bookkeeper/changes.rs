@@ -37,7 +37,8 @@ impl Change {
     /// engine must not have applied that record yet.
     pub(super) fn of(
         engine: &Engine,
-        (block, index): (u64, usize),
+        block: u64,
+        index: usize,
         record: &Record<'_>,
         at_us: u64,
     ) -> Option<Self> {

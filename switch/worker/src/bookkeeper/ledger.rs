@@ -117,13 +117,13 @@ impl Ledger {
                 Record::Suspend(suspend) => applied.suspensions.push((*suspend, at_us / 1000)),
                 _ => {}
             }
-            if let Some(change) = Change::of(engine, (index, position), record, at_us) {
+            if let Some(change) = Change::of(engine, index, position, record, at_us) {
                 applied.changes.push(change);
             }
             position += 1;
         };
         let (now, out) = (Now::default(), &mut Outputs::default());
-        self.engine.apply_observed((index, term, bytes), now, out, Some(&mut observe))?;
+        self.engine.apply_observed(index, term, bytes, now, out, Some(&mut observe))?;
         let members = self.base.members.after_block(bytes);
         self.base = Base { index, term, chain, members, received: false };
         self.collect_records(applied);

@@ -69,7 +69,7 @@ impl Watch {
     /// Resumes a shard at this engine's last applied block.
     pub(super) fn load(&self, engine: &Engine, saved: Option<&str>) {
         let mut watcher = self.lock();
-        watcher.load((engine.shard(), engine.applied()), saved, engine.merchants());
+        watcher.load(engine.shard(), engine.applied(), saved, engine.merchants());
         self.report_frozen(&watcher);
     }
 

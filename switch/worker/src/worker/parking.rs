@@ -178,7 +178,7 @@ impl Shard {
         let engine = &self.engine;
         let may_exist = |digest: &[u8; 16]| self.parking.may_be_stored(digest);
         let named = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
-            engine.needed_read(&origin.mch_id, (order, digest), may_exist)
+            engine.needed_read(&origin.mch_id, order, digest, may_exist)
         };
         match item {
             Item::InspectPayment(HistoryKey::Payment(sequence), _) => {

@@ -200,12 +200,12 @@ pub(crate) async fn run(
     let window = if args.quick { QUICK_WINDOW } else { WINDOW };
     let mut restored = RestoreReport::default();
     let not_final = tokio::select! {
-        not_final = recover(&stage, (&shops, &offers), (disaster, window), &mut restored) => not_final,
+        not_final = recover(&stage, &shops, &offers, disaster, window, &mut restored) => not_final,
         () = stop.notified() => Err(stopped()),
     };
     record.0.found.sales.add(outcome.measure.sales());
     record.0.found.restored = Some(restored);
-    let finished = summarize(&stage, (outcome, phase), record, *not_final.as_ref().unwrap_or(&0));
+    let finished = summarize(&stage, outcome, phase, record, *not_final.as_ref().unwrap_or(&0));
     report.add(1, finished.repetition, Some(audit));
     match restored.checks().iter().find(|(_, check)| check.failed > 0) {
         Some((what, _)) => {
@@ -218,8 +218,10 @@ pub(crate) async fn run(
 /// Restores the cluster and checks the outcomes. Returns how many sales still lack one.
 async fn recover(
     stage: &Stage,
-    (shops, lost_offers): (&Shops, &[String]),
-    (Disaster { cut_ms, killed_ms }, window): (Disaster, Duration),
+    shops: &Shops,
+    lost_offers: &[String],
+    Disaster { cut_ms, killed_ms }: Disaster,
+    window: Duration,
     restored: &mut RestoreReport,
 ) -> Result<usize, Failure> {
     let before = Ledgers::read(stage)?;
@@ -249,7 +251,7 @@ async fn recover(
     let (billed, sales) = (Ledgers::read(stage)?, shops.sales());
     let findings = operators::finish(stage, &new, &sales, end_ms).await?;
     for sale in sales.iter().filter(|sale| sale.is_billed()) {
-        restored.check_findings((sale, billed.of(sale)), &findings, (end_ms, cut_ms));
+        restored.check_findings(sale, billed.of(sale), &findings, end_ms, cut_ms);
     }
     shops.follow_up_late();
     let ledgers = await_outcomes(stage, &new, shops).await?;

@@ -89,7 +89,7 @@ fn a_phase_counts_its_own_sales_and_capacity_after_the_learning_time() {
         length: Duration::from_secs(10),
     });
     let phase = Phase { name: "", from_ms: START_MS, cpu_s: Some(0.9), capacity };
-    let day = Day::new((&[phase], &sales), &evidence, None, 0);
+    let day = Day::new(&[phase], &sales, &evidence, None, 0);
     let it = &day.phases[0];
     let busy = it.busy_merchant;
     assert_eq!([busy.offered, busy.completed, busy.failed, it.bystanders.completed], [9, 8, 1, 1]);
@@ -104,7 +104,7 @@ fn a_phase_shows_the_tail_of_its_bystanders_waits() {
         |ms| Sale { responded_ms: Some(START_MS + ms), ..sale(Product::QrOrder, OrderState::Paid) };
     let sales = Vec::from_iter((0..2_000).map(waiting));
     let phase = Phase { name: "", from_ms: START_MS, cpu_s: None, capacity: None };
-    let day = Day::new((&[phase], &sales), &Evidence::new(), None, 0);
+    let day = Day::new(&[phase], &sales, &Evidence::new(), None, 0);
     let it = &day.phases[0];
     let waits = [it.bystanders_p50_ms, it.bystanders_p99_ms, it.bystanders_p999_ms];
     assert_eq!(waits, [1_000, 1_980, 1_998].map(Some));

@@ -50,7 +50,7 @@ impl SaleStream {
     async fn send_once(&self, k: u64, op: Op) {
         let expire_ms = now_ms() + self.shared.lifetime.as_millis() as u64;
         let request = (&self.plan, self.merchant(k));
-        match self.shared.plain_client.send(request, (k, op, k), expire_ms).await {
+        match self.shared.plain_client.send(request, k, op, k, expire_ms).await {
             Some(Ok(response)) => {
                 self.on_response(k, &response, if op == Op::Pay { 0 } else { flag::REQUERY })
             }

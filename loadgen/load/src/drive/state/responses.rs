@@ -53,7 +53,7 @@ impl State {
         let requery = slot.own && slot.op == Op::Query;
         let flags = if requery { flag::REQUERY } else { 0 };
         if self.sites.is_some() {
-            if self.update_routing(link, (index, &slot), response, flags, now_ns) {
+            if self.update_routing(link, index, &slot, response, flags, now_ns) {
                 return;
             }
         } else if slot.link != NO_LINK {

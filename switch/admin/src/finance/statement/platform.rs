@@ -124,7 +124,7 @@ async fn collect(
     }
     let mut counted = Vec::new();
     for (source, sums) in found {
-        counted.extend(without_superseded(site, (source, source == here), sums, &bills).await?);
+        counted.extend(without_superseded(site, source, source == here, sums, &bills).await?);
     }
     let (rows, gaps) = (rows(counted), gaps(&bills));
     let (InCurrency { currency, total, rows }, other_currencies) =
@@ -210,7 +210,8 @@ fn csv_account(holders: &[&HolderPart], provider: &str, name: &str) -> Option<St
 /// another name. Those days would count twice.
 async fn without_superseded(
     site: &Context,
-    (source, is_here): (u16, bool),
+    source: u16,
+    is_here: bool,
     sums: HolderSums,
     bills: &Bills,
 ) -> Result<Option<HolderSums>, BillError> {

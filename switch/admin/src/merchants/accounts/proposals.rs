@@ -280,7 +280,7 @@ pub(crate) async fn of_site(State(site): Site, query: Query) -> ApiResult {
 pub(crate) async fn of_cluster(State(site): Site, query: Query) -> ApiResult {
     let own =
         |shards: BTreeSet<u16>, limit| list(&site, move |_, shard| shards.contains(&shard), limit);
-    Ok(json(&collect(&site, (PART_PATH, None), query.limit()?, own).await?))
+    Ok(json(&collect(&site, PART_PATH, None, query.limit()?, own).await?))
 }
 
 /// The proposals of the wanted owners and shards, newest first.

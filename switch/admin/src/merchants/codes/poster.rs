@@ -11,14 +11,14 @@ pub(super) fn svg(url: &str, name: &str, id: &str, terms: &CodeTerms) -> Option<
     let code = qr::for_print(url)?;
     let amount = terms.fixed_amount().map(|it| terms.currency.display(it).to_string());
     let lines = [
-        line("扫码付款", (60, 40), r##"fill="#fff" font-weight="700""##),
-        line("Scan to pay", (86, 16), r##"fill="#fff""##),
-        line(name, (436, 27), r#"font-weight="700""#),
-        line(&terms.store, (464, 18), r##"fill="#566074""##),
-        line(&amount.unwrap_or_default(), (496, 24), r#"font-weight="700""#),
+        line("扫码付款", 60, 40, r##"fill="#fff" font-weight="700""##),
+        line("Scan to pay", 86, 16, r##"fill="#fff""##),
+        line(name, 436, 27, r#"font-weight="700""#),
+        line(&terms.store, 464, 18, r##"fill="#566074""##),
+        line(&amount.unwrap_or_default(), 496, 24, r#"font-weight="700""#),
         wallet(["微信支付", "WeChat Pay"], 60, "#078a46"),
         wallet(["支付宝", "Alipay"], 215, "#1677ff"),
-        line(id, (578, 10), r##"fill="#566074""##),
+        line(id, 578, 10, r##"fill="#566074""##),
     ];
     let lines = lines.concat();
     Some(format!(
@@ -43,7 +43,7 @@ fn wallet([chinese, english]: [&str; 2], x: usize, colour: &str) -> String {
 }
 
 /// A centred line, whose font shrinks until it fits.
-fn line(text: &str, (y, size): (usize, usize), attributes: &str) -> String {
+fn line(text: &str, y: usize, size: usize, attributes: &str) -> String {
     let tenths_of_em: usize = text.chars().map(|it| if it.is_ascii() { 7 } else { 10 }).sum();
     let size = size.min(LINE_WIDTH * 10 / tenths_of_em.max(1));
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");

@@ -115,7 +115,8 @@ impl Tombstones {
     /// for hours, so they must leave half of the capacity to others.
     fn check_link_space(
         &self,
-        (merchant, digest): (u32, &Digest),
+        merchant: u32,
+        digest: &Digest,
         until_ms: u64,
         now: Now,
     ) -> Result<(), Code> {
@@ -224,10 +225,10 @@ impl Engine {
         }
         if let Some(link) = cancel.origin.checkout.filter(|link| link.time_ms > until_ms) {
             until_ms = link.time_ms.min(until_ms + LINK_LIFE_MAX_MS);
-            self.state.tombstones.check_link_space((merchant, &digest), until_ms, now)?;
+            self.state.tombstones.check_link_space(merchant, &digest, until_ms, now)?;
         }
         if let Some(end_ms) = self.lost_offers_end_ms(merchant).filter(|end_ms| *end_ms > until_ms)
-            && self.state.tombstones.check_link_space((merchant, &digest), end_ms, now).is_ok()
+            && self.state.tombstones.check_link_space(merchant, &digest, end_ms, now).is_ok()
         {
             until_ms = end_ms;
         }

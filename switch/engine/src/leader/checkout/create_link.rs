@@ -67,7 +67,7 @@ impl Engine {
         if self.cancel_before(link, now) != CancelBefore::None {
             return Err(conflict(self.state.tombstones.find(&link.digest, now).is_some()));
         }
-        let sequence = self.record_link((merchant, &link.origin), &marker, now, out)?;
+        let sequence = self.record_link(merchant, &link.origin, &marker, now, out)?;
         self.report_marker(sequence, Requester::Creator { waiter, replayed: false }, out);
         Ok(())
     }
@@ -83,7 +83,8 @@ impl Engine {
     pub(crate) fn create_staff_link(
         &mut self,
         link: &StaffLink,
-        (operator, ticket): (ShortText, u64),
+        operator: ShortText,
+        ticket: u64,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
@@ -100,7 +101,7 @@ impl Engine {
             .ok_or_else(|| RejectKind::Invalid.because("subject, store: at most 128 bytes"))?;
         let marker = NewMarker { id, money: (amount, currency), expire_ms, tags, operator };
         let origin = Origin::of_staff(mch_id);
-        let recorded = self.record_link((merchant, &origin), &marker, now, out);
+        let recorded = self.record_link(merchant, &origin, &marker, now, out);
         self.report_marker(recorded.map_err(|it| explain(&it))?, Requester::Staff(ticket), out);
         Ok(())
     }
@@ -108,7 +109,8 @@ impl Engine {
     /// Proposes a link's marker, unless no payer could meet its terms.
     fn record_link(
         &mut self,
-        (merchant, origin): (u32, &Origin),
+        merchant: u32,
+        origin: &Origin,
         link: &NewMarker<'_>,
         now: Now,
         out: &mut Outputs,
@@ -116,7 +118,7 @@ impl Engine {
         // The HTTP API server has already searched the history for an older try.
         let first_try = [link.id.as_bytes(), b"*1"].concat();
         for id in [link.id.as_bytes(), first_try.as_slice()] {
-            if let Some(sequence) = self.find_in_memory((merchant, &origin.mch_id), id) {
+            if let Some(sequence) = self.find_in_memory(merchant, &origin.mch_id, id) {
                 return Err(conflict(self.state.orders.committed(sequence).is_some()));
             }
         }

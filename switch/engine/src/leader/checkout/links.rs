@@ -194,9 +194,8 @@ impl Engine {
         checkout: &Checkout,
     ) -> Result<(), Code> {
         let [id @ .., b'*', _] = pay.out_trade_no.as_bytes() else { return Ok(()) };
-        let link = self
-            .find_in_memory((merchant, &pay.origin.mch_id), id)
-            .map(|it| &self.state.orders[it]);
+        let link =
+            self.find_in_memory(merchant, &pay.origin.mch_id, id).map(|it| &self.state.orders[it]);
         let valid = link.filter(|it| it.is_link()).is_none_or(|link| {
             link.created_ms == checkout.time_ms
                 && (link.amount, link.currency) == (pay.amount.minor(), pay.currency)
@@ -205,11 +204,7 @@ impl Engine {
         if valid { Ok(()) } else { Err(Code::Expired) }
     }
 
-    pub(crate) fn find_in_memory(
-        &self,
-        (merchant, mch_id): (u32, &MchId),
-        id: &[u8],
-    ) -> Option<u64> {
+    pub(crate) fn find_in_memory(&self, merchant: u32, mch_id: &MchId, id: &[u8]) -> Option<u64> {
         let id = OutTradeNo::parse(id).ok()?;
         self.state.orders.find(&order_digest(mch_id, &id), merchant, &id)
     }
@@ -224,7 +219,7 @@ impl Engine {
     ) -> Result<(), Rejected> {
         let OrderRef::OutTradeNo(id) = close.order else { return Err(Code::OrderNotFound.into()) };
         let owner = (merchant, &close.origin);
-        let sequence = self.propose_link_end(owner, (id, ShortText::EMPTY), now, out)?;
+        let sequence = self.propose_link_end(owner, id, ShortText::EMPTY, now, out)?;
         self.report_marker(sequence, Requester::Other(close.origin.waiter), out);
         Ok(())
     }
@@ -241,7 +236,8 @@ impl Engine {
     /// As [`Self::close_link`]. `found` is whatever has the try's order ID.
     pub(crate) fn staff_close_link(
         &mut self,
-        (merchant, found): (u32, Option<u64>),
+        merchant: u32,
+        found: Option<u64>,
         &PendingAction { request, operator, ticket, .. }: &PendingAction,
         now: Now,
         out: &mut Outputs,
@@ -254,7 +250,7 @@ impl Engine {
             Some(_) => return Err(RejectKind::IdInUse.into()),
             None => {
                 let owner = (merchant, &Origin::of_staff(request.mch_id));
-                self.propose_link_end(owner, (request.out_trade_no, operator), now, out)?
+                self.propose_link_end(owner, request.out_trade_no, operator, now, out)?
             }
         };
         self.report_marker(sequence, Requester::Staff(ticket), out);
@@ -264,7 +260,8 @@ impl Engine {
     fn propose_link_end(
         &mut self,
         owner: (u32, &Origin),
-        (id, operator): (OutTradeNo, ShortText),
+        id: OutTradeNo,
+        operator: ShortText,
         now: Now,
         out: &mut Outputs,
     ) -> Result<u64, Rejected> {

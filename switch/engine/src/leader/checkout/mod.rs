@@ -239,7 +239,8 @@ impl Engine {
     pub(super) fn profile(
         &mut self,
         query: &OrderInput,
-        (checkout, currency): (&Checkout, Currency),
+        checkout: &Checkout,
+        currency: Currency,
         now: Now,
     ) -> Result<Reply, Rejected> {
         let index = self.take_query_rate(&query.origin, query.prepaid, now)?;

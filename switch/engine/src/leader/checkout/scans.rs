@@ -136,7 +136,8 @@ impl Engine {
     #[cold]
     pub(crate) fn retry_after_scans(
         &mut self,
-        (merchant, rejected): (u32, Rejected),
+        merchant: u32,
+        rejected: Rejected,
         pay: &PayInput<'_>,
         now: Now,
         out: &mut Outputs,
@@ -162,7 +163,7 @@ impl Engine {
             && self.pay_rate(merchant, pay, now).is_ok()
             && self.first_choice(merchant, &RoutingInput::of(pay)).has_channel()
         {
-            self.displace_scans(merchant, pay, (free, remainder), now, out);
+            self.displace_scans(merchant, pay, free, remainder, now, out);
         }
         Rejected(if pay.origin.is_payer() { Code::RateLimited } else { rejected.0 }, HELD_RETRY_MS)
     }
@@ -172,7 +173,8 @@ impl Engine {
         &mut self,
         merchant: u32,
         pay: &PayInput<'_>,
-        (free, remainder): (i64, i64),
+        free: i64,
+        remainder: i64,
         now: Now,
         out: &mut Outputs,
     ) {

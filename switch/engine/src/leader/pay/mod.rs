@@ -114,7 +114,7 @@ impl Engine {
         let money = (pay.amount.minor(), pay.currency);
         self.check_merchant(merchant, money, pay.second_signature, now)
             .inspect_err(|rejected| self.note_amount_limit(merchant, rejected.0, now))
-            .map_err(|rejected| self.retry_after_scans((merchant, rejected), pay, now, out))?;
+            .map_err(|rejected| self.retry_after_scans(merchant, rejected, pay, now, out))?;
         if let Some(checkout) = &pay.origin.checkout {
             self.check_terms(merchant, pay, checkout)?;
             self.admit_try(merchant, pay, checkout, now)
@@ -135,8 +135,8 @@ impl Engine {
         };
         self.take_pay_rate(merchant, pay, now)?;
         self.count_admitted(&choice, trial, merchant, &pay.digest);
-        self.site.skips.record((&pay.digest, 1), &choice, channel, now);
-        self.begin((merchant, channel, before), pay, now, out);
+        self.site.skips.record(&pay.digest, 1, &choice, channel, now);
+        self.begin(merchant, channel, before, pay, now, out);
         Ok(())
     }
 
@@ -259,7 +259,9 @@ impl Engine {
     /// Takes the order's slot and proposes its BEGIN record.
     fn begin(
         &mut self,
-        (merchant, channel, before): (u32, u16, CancelBefore),
+        merchant: u32,
+        channel: u16,
+        before: CancelBefore,
         pay: &PayInput<'_>,
         now: Now,
         out: &mut Outputs,

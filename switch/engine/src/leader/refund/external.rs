@@ -56,7 +56,8 @@ impl Engine {
     pub(crate) fn note_refunded_total(
         &mut self,
         sequence: u64,
-        (charge_no, total): (ChannelNo, i64),
+        charge_no: ChannelNo,
+        total: i64,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -123,7 +124,8 @@ impl Engine {
     pub(crate) fn external_refund(
         &mut self,
         request: &ExternalRefundInput,
-        (operator, ticket): (ShortText, u64),
+        operator: ShortText,
+        ticket: u64,
         now: Now,
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {

@@ -234,7 +234,7 @@ impl Engine {
             OutRefundNo::parse(own().as_bytes())
                 .unwrap_or_else(|_| unreachable!("a channel number is a refund number"))
         });
-        let amount = self.check_refund((sequence, kind, attempt, minor), ordinal, out)?;
+        let amount = self.check_refund(sequence, kind, attempt, minor, ordinal, out)?;
         let channel = self.state.orders.purchase(sequence, attempt).map(|_| order.attempt.channel);
         // A reused trace number would look like a repeat. A refund without one goes to operators.
         let channel = channel.filter(|it| kind.origin().is_none() && self.has_trace(*it, now));

@@ -196,9 +196,9 @@ impl Engine {
         let alarm = self.is_alarm_due(open, now);
         let escalate = self.age_us(open, now) >= self.contract(open.channel).manual_after_us;
         match open.subject {
-            Subject::Refund(slot) => self.refund_deadlines(case, slot, (alarm, escalate), now, out),
+            Subject::Refund(slot) => self.refund_deadlines(case, slot, alarm, escalate, now, out),
             Subject::Attempt(sequence) => {
-                self.attempt_deadlines(case, sequence, (alarm, escalate), now, out);
+                self.attempt_deadlines(case, sequence, alarm, escalate, now, out);
             }
         }
         true
@@ -208,7 +208,8 @@ impl Engine {
         &mut self,
         case: u32,
         slot: u32,
-        (alarm, escalate): (bool, bool),
+        alarm: bool,
+        escalate: bool,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -230,7 +231,8 @@ impl Engine {
         &mut self,
         case: u32,
         sequence: u64,
-        (alarm, escalate): (bool, bool),
+        alarm: bool,
+        escalate: bool,
         now: Now,
         out: &mut Outputs,
     ) {

@@ -67,7 +67,8 @@ impl Engine {
     #[inline]
     pub(crate) fn score_callbacks(
         &mut self,
-        (sequence, operation): (u64, Operation),
+        sequence: u64,
+        operation: Operation,
         evidence: &Evidence,
         now: Now,
     ) {

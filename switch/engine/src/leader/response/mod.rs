@@ -80,7 +80,7 @@ impl Engine {
             return;
         }
         if let Evidence::RefundedTotal { charge_no, total } = *evidence {
-            return self.note_refunded_total(operation.sequence, (charge_no, total), now, out);
+            return self.note_refunded_total(operation.sequence, charge_no, total, now, out);
         }
         if operation.operation != Operation::Charge && self.pace(operation, evidence, now, out) {
             return;
@@ -128,7 +128,7 @@ impl Engine {
         let (sequence, ordinal) = (operation.sequence, operation.ordinal);
         let newest = self.state.orders[sequence].attempt.ordinal == ordinal;
         if newest {
-            self.score_callbacks((sequence, operation.operation), evidence, now);
+            self.score_callbacks(sequence, operation.operation, evidence, now);
         }
         // Other leaders may have sent copies of an inherited charge.
         let is_inherited = self.take_inherited(operation);
@@ -575,7 +575,7 @@ impl Engine {
             self.start_next(sequence, channel, now, out);
         }
         if self.mutated(Mutation::ResponseBeforeCommitted) {
-            self.reply_uncommitted(sequence, (order_state, reason), now, out);
+            self.reply_uncommitted(sequence, order_state, reason, now, out);
         }
     }
 

@@ -146,7 +146,8 @@ impl Engine {
     /// Runs the requests that waited, once the adoption's result is committed.
     pub(crate) fn end_adoption(
         &mut self,
-        (sequence, digest): (u64, Digest),
+        sequence: u64,
+        digest: Digest,
         now: Now,
         out: &mut Outputs,
     ) {

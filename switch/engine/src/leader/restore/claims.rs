@@ -35,7 +35,7 @@ impl Engine {
             || view
                 .attempts
                 .iter()
-                .any(|it| self.matches_listed(view.sequence, it, (channel, entry)));
+                .any(|it| self.matches_listed(view.sequence, it, channel, entry));
         // It was adopted without a request or an event. Operators learn of a MANUAL one anyway.
         let order = &self.state.orders[view.sequence];
         let is_silent = self.is_adopted(view.sequence)
@@ -50,7 +50,8 @@ impl Engine {
         &self,
         sequence: u64,
         attempt: &AttemptView,
-        (channel, entry): (u16, &LostEntry),
+        channel: u16,
+        entry: &LostEntry,
     ) -> bool {
         let set = |channel| self.provider(channel).map(|provider| provider.set);
         let is_confirmed = attempt.class == Class::Success && attempt.reason != Reason::Operator;
@@ -100,7 +101,8 @@ impl Engine {
     /// found nothing to adopt.
     pub(crate) fn claim(
         &mut self,
-        (mch_id, id): (MchId, OutTradeNo),
+        mch_id: MchId,
+        id: OutTradeNo,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
@@ -122,7 +124,7 @@ impl Engine {
         if probes.open.values().filter(|it| it.is_claim).count() >= CLAIMS_MAX {
             return Err(RejectKind::Busy.into());
         }
-        let mut probe = Probe::new(merchant, (digest, id), None, now);
+        let mut probe = Probe::new(merchant, digest, id, None, now);
         probe.is_claim = true;
         self.advance_probe(probe, now, out);
         Ok(())

@@ -111,7 +111,8 @@ impl Engine {
     /// Validates the end of a window, and proposes the end of the channel's own hold.
     pub(crate) fn finish_window(
         &mut self,
-        (operator, channel): (ShortText, u16),
+        operator: ShortText,
+        channel: u16,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {

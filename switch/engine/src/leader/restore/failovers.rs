@@ -16,7 +16,7 @@ impl Engine {
             return false;
         }
         let (order, probes) = (&self.state.orders[sequence], &self.leader.probes);
-        let mut probe = Probe::new(order.merchant, (order.digest, order.out_trade_no), None, now);
+        let mut probe = Probe::new(order.merchant, order.digest, order.out_trade_no, None, now);
         probe.failover_of = Some(sequence);
         match self.verdict(&probe, None, now) {
             Verdict::Failover(_, true) => return false,

@@ -219,11 +219,13 @@ impl Engine {
     /// those of one amount.
     pub(super) fn unclaimed_guards(
         &self,
-        (merchant, channel, is_refund): (u32, u16, bool),
+        merchant: u32,
+        channel: u16,
+        is_refund: bool,
         amount: Option<i64>,
     ) -> impl Iterator<Item = &LostEntry> {
         let mch_id = self.state.merchants.at(merchant).merchant.mch_id;
-        self.restore_window().guards((mch_id, channel, is_refund), amount).filter(move |entry| {
+        self.restore_window().guards(mch_id, channel, is_refund, amount).filter(move |entry| {
             let order = entry.order.unwrap_or_default();
             if !is_refund && self.has_several_charges(channel, order) {
                 return true;

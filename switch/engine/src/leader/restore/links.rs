@@ -52,7 +52,7 @@ impl Engine {
             return restored_ms == self.state.restore.since_ms
                 && link.ends_with(restore_stamp(restored_ms).as_bytes());
         }
-        self.find_in_memory((probe.merchant, &origin.mch_id), link).is_some_and(|sequence| {
+        self.find_in_memory(probe.merchant, &origin.mch_id, link).is_some_and(|sequence| {
             let marker = &self.state.orders[sequence];
             marker.is_link()
                 && marker.gateway == Origin::of_staff(origin.mch_id).gateway

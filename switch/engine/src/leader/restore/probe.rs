@@ -80,7 +80,8 @@ pub(super) struct Probe {
 impl Probe {
     pub(super) fn new(
         merchant: u32,
-        (digest, out_trade_no): (Digest, OutTradeNo),
+        digest: Digest,
+        out_trade_no: OutTradeNo,
         known: Option<u64>,
         now: Now,
     ) -> Self {
@@ -210,7 +211,7 @@ impl Engine {
             let is_done = probes.swept.contains(&(*digest, listed))
                 || probes.has_order(digest)
                 || self.state.orders.find(digest, merchant, no).is_some();
-            (!is_done).then(|| Probe::new(merchant, (*digest, *no), None, now))
+            (!is_done).then(|| Probe::new(merchant, *digest, *no, None, now))
         });
         for probe in due.collect::<Vec<_>>() {
             self.advance_probe(probe, now, out);

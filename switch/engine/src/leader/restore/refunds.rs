@@ -80,7 +80,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let account = (order.attempt.channel, &**self.state.accounts.text(order.attempt.account));
         let own = self.restore_window().entries(Some(order.digest)).map(|(_, entry)| entry);
-        let guards = self.unclaimed_guards((order.merchant, order.attempt.channel, true), None);
+        let guards = self.unclaimed_guards(order.merchant, order.attempt.channel, true, None);
         own.chain(self.unassigned_entries(account, now)).chain(guards).filter(move |entry| {
             let is_saved =
                 |it: &FollowUp| !it.is_open() && it.created_ms < self.state.restore.since_ms;

@@ -18,7 +18,7 @@ impl Engine {
             return false;
         }
         let probe =
-            Probe::new(order.merchant, (order.digest, order.out_trade_no), Some(sequence), now);
+            Probe::new(order.merchant, order.digest, order.out_trade_no, Some(sequence), now);
         match self.verdict(&probe, None, now) {
             Verdict::Proceed => return false,
             _ if probes.has_order(&probe.digest) => {}

@@ -87,7 +87,7 @@ impl Engine {
         if self.mutated(Mutation::AbsentIsUnpaid) {
             return false;
         }
-        self.try_screen((input, origin), named, now, out).unwrap_or_else(|rejection| {
+        self.try_screen(input, origin, named, now, out).unwrap_or_else(|rejection| {
             out.replies.push(rejection.reply(origin.waiter));
             true
         })
@@ -95,7 +95,8 @@ impl Engine {
 
     fn try_screen(
         &mut self,
-        (input, origin): (&Input<'_>, &Origin),
+        input: &Input<'_>,
+        origin: &Origin,
         (order, digest): (OrderRef, Digest),
         now: Now,
         out: &mut Outputs,
@@ -124,7 +125,7 @@ impl Engine {
             self.take_query_rate(origin, has_other_rate, now)?;
             return self.wait_for_probe(&digest, input).map(|()| true);
         }
-        let mut probe = Probe::new(merchant, (digest, out_trade_no), known, now);
+        let mut probe = Probe::new(merchant, digest, out_trade_no, known, now);
         match self.verdict(&probe, Some(input), now) {
             Verdict::Proceed => Ok(false),
             Verdict::Reject(rejection) => Err(rejection),

@@ -409,7 +409,7 @@ impl Engine {
                 self.expects_lost_orders(now).then_some(())?;
                 let amount = pay.map(|pay| pay.amount.minor());
                 // A dismissed charge has been dealt with, but a retry would still repeat it.
-                self.unclaimed_guards((probe.merchant, channel, false), amount).find(|it| {
+                self.unclaimed_guards(probe.merchant, channel, false, amount).find(|it| {
                     pay.is_some()
                         || !self.restore_window().dismissed.contains_key(&(channel, it.id))
                 })
@@ -436,7 +436,7 @@ impl Engine {
                     .filter(|(at, it)| *at == channel && !it.is_refund);
                 let is_listed = charges.any(|(_, it)| it.amount == amount)
                     || self
-                        .unclaimed_guards((merchant, channel, false), Some(amount))
+                        .unclaimed_guards(merchant, channel, false, Some(amount))
                         .next()
                         .is_some();
                 self.awaits_list(channel) || is_listed && self.expects_lost_orders(now)

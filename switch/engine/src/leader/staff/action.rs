@@ -133,14 +133,14 @@ impl Engine {
             }
             Action::Finish => self.staff_finish(payment?, pending, now, out),
             Action::Resend { refund, allows_new_id } => {
-                Ok(self.staff_resend(payment?, (refund, allows_new_id), pending, now, out)?)
+                Ok(self.staff_resend(payment?, refund, allows_new_id, pending, now, out)?)
             }
             Action::CheckLink => {
                 self.check_closable_link(found)?;
                 Ok(Step::Respond(String::new()))
             }
             Action::CloseLink => {
-                self.staff_close_link((merchant, found), pending, now, out)?;
+                self.staff_close_link(merchant, found, pending, now, out)?;
                 Ok(Step::Queued)
             }
         }
@@ -246,7 +246,8 @@ impl Engine {
     fn staff_resend(
         &mut self,
         sequence: u64,
-        (refund, allows_new_id): (Option<OutRefundNo>, bool),
+        refund: Option<OutRefundNo>,
+        allows_new_id: bool,
         pending: &PendingAction,
         now: Now,
         out: &mut Outputs,

@@ -128,7 +128,8 @@ impl Engine {
                 let requested = self.unconfirmed_capture(sequence).unwrap_or(order.amount);
                 check_charge_decision(
                     &order.attempt,
-                    (requested, order.currency),
+                    requested,
+                    order.currency,
                     choice,
                     self.state.level,
                 )
@@ -331,7 +332,8 @@ fn refund_preview(follow_up: Option<&FollowUp>, choice: Ruling) -> String {
 
 fn check_charge_decision(
     attempt: &Attempt,
-    (requested, currency): (i64, Currency),
+    requested: i64,
+    currency: Currency,
     choice: Ruling,
     level: Level,
 ) -> Result<Money, Rejection> {

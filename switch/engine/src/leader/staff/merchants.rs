@@ -95,7 +95,8 @@ impl Engine {
     pub(super) fn put_entry(
         &mut self,
         mut put: MerchantPut,
-        (existing, ticket): (Existing, u64),
+        existing: Existing,
+        ticket: u64,
         now: Now,
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {

@@ -39,10 +39,10 @@ impl Engine {
         let record = match admin.command {
             AdminCommand::PutMerchant { merchant, existing } => {
                 let put = MerchantPut { operator, merchant };
-                return self.put_entry(put, (existing, admin.ticket), now, out);
+                return self.put_entry(put, existing, admin.ticket, now, out);
             }
             AdminCommand::EditSettings(edit) => {
-                self.edit_settings(*edit, (operator, admin.ticket), now, out)?;
+                self.edit_settings(*edit, operator, admin.ticket, now, out)?;
                 return Ok(None);
             }
             AdminCommand::SuspendMerchant { mch_id, note, suspended } => {
@@ -130,7 +130,7 @@ impl Engine {
                 }
             }
             AdminCommand::Claim { mch_id, out_trade_no } => {
-                return self.claim((mch_id, out_trade_no), now, out).map(|()| Some(String::new()));
+                return self.claim(mch_id, out_trade_no, now, out).map(|()| Some(String::new()));
             }
             AdminCommand::DismissCharge { channel, id } => {
                 self.state.level.require(10)?;
@@ -164,14 +164,14 @@ impl Engine {
             }
             AdminCommand::FinishRestore { channel } => {
                 self.check_end_of_hold()?;
-                self.finish_window((operator, channel), now, out)?;
+                self.finish_window(operator, channel, now, out)?;
                 Record::Restore(RestoreRecord { operator, channel, step: RestoreStep::Finish })
             }
             AdminCommand::ExternalRefund(request) => {
-                return self.external_refund(&request, (operator, admin.ticket), now, out);
+                return self.external_refund(&request, operator, admin.ticket, now, out);
             }
             AdminCommand::CreateLink(link) => {
-                self.create_staff_link(&link, (operator, admin.ticket), now, out)?;
+                self.create_staff_link(&link, operator, admin.ticket, now, out)?;
                 return Ok(None);
             }
             AdminCommand::Refund(refund) => {

@@ -16,7 +16,8 @@ impl Engine {
     pub(super) fn edit_settings(
         &mut self,
         mut edit: Edit,
-        (operator, ticket): (ShortText, u64),
+        operator: ShortText,
+        ticket: u64,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {

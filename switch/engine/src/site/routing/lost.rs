@@ -94,7 +94,7 @@ impl Engine {
         let input = &RoutingInput { flags: PayFlags::NONE, ..RoutingInput::of(pay) };
         let (_, rule) = self.site.routes.rule(input, &pay.origin.mch_id);
         let payer = PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
-        let wallets = payer.map(|payer| Wallets::of(&payer, (&*self.site.routes, rule), None));
+        let wallets = payer.map(|payer| Wallets::of(&payer, &self.site.routes, rule, None));
         let context =
             RoutingContext { input, merchant, payer, wallets: wallets.unwrap_or_default() };
         // Routes are not in the log. They are trusted only where the alternative is an outage.

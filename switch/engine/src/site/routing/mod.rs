@@ -172,7 +172,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let (merchant, digest, ordinal) = (order.merchant, order.digest, order.attempt.ordinal + 1);
         let channel = same.or_else(|| self.pick_channel(&choice, merchant, &digest))?;
-        self.site.skips.record((&digest, ordinal), &choice, channel, now);
+        self.site.skips.record(&digest, ordinal, &choice, channel, now);
         Some(channel)
     }
 
@@ -185,7 +185,7 @@ impl Engine {
         digest: &[u8; 16],
     ) -> Option<u16> {
         let picked = choice.pick(digest);
-        self.count_charge((merchant, digest), choice, picked);
+        self.count_charge(merchant, digest, choice, picked);
         for candidate in choice.candidates() {
             if let Some(reason) =
                 candidate.skip_reason.filter(|_| picked != Some(candidate.channel))
@@ -221,7 +221,7 @@ impl Engine {
         {
             let used = tried.clone().find_map(|channel| routes.wallet(channel));
             (context.payer, context.wallets) =
-                (Some(payer), Wallets::of(&payer, (routes, rule), used));
+                (Some(payer), Wallets::of(&payer, routes, rule, used));
         }
         let may_sign = self.may_sign_agreement(&context, tried.clone().next());
         let signs =

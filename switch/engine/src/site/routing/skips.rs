@@ -40,7 +40,8 @@ impl RecentSkips {
     #[inline]
     pub(crate) fn record(
         &mut self,
-        (digest, ordinal): (&[u8; 16], u8),
+        digest: &[u8; 16],
+        ordinal: u8,
         choice: &Choice,
         picked: u16,
         now: Now,
@@ -106,7 +107,7 @@ mod tests {
             let choice = Choice::new(None, route);
             for ms in 0..attempts {
                 let now = Now { mono_us: 0, wall_us: ms * 1000 };
-                recent.record((&[7; 16], ordinal), &choice, 4, now);
+                recent.record(&[7; 16], ordinal, &choice, 4, now);
             }
         }
         let count = |ordinal, ms| Some(recent.find(attempt_key(&[7; 16], ordinal, ms))?.len());

@@ -22,7 +22,8 @@ impl<'a> Wallets<'a> {
     /// may have changed since.
     pub(super) fn of(
         payer: &PayerDetails<'a>,
-        (routes, rule): (&'a Routes, &RouteRule),
+        routes: &'a Routes,
+        rule: &RouteRule,
         used: Option<&'a ShortText>,
     ) -> Self {
         let (tag, token) = (payer.encoded_tag(WALLETS_TAG), payer.payer_token);

@@ -111,7 +111,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
-        self.apply_observed((index, term, block), now, out, None)
+        self.apply_observed(index, term, block, now, out, None)
     }
 
     /// As [`Self::apply`]. The observer sees each record and its timestamp before it is applied,
@@ -121,7 +121,9 @@ impl Engine {
     /// Any [`ApplyError`], after which the replica must stop.
     pub fn apply_observed(
         &mut self,
-        (index, term, block): (u64, u64, &[u8]),
+        index: u64,
+        term: u64,
+        block: &[u8],
         now: Now,
         out: &mut Outputs,
         mut observer: Option<Observer<'_>>,

@@ -34,7 +34,7 @@ impl Rig {
     }
 
     /// Stores a version with one changed field, and returns what the link gets for it.
-    fn put(&mut self, (slot, id): (Slot, u64), kek: u8, change: (&str, &str)) -> Keys {
+    fn put(&mut self, slot: Slot, id: u64, kek: u8, change: (&str, &str)) -> Keys {
         let fields = [
             ("certificate", CERTIFICATE),
             ("key", KEY),
@@ -57,15 +57,15 @@ const APPID: (&str, &str) = ("appid", "wx2");
 #[test]
 fn a_site_that_replays_a_rotation_of_the_encryption_key_can_use_the_account() {
     let mut rig = Rig::new();
-    let faults = [2, 1].map(|kek| rig.put((Slot::Current, 7), kek, APPID).adapter.err());
+    let faults = [2, 1].map(|kek| rig.put(Slot::Current, 7, kek, APPID).adapter.err());
     assert_eq!(faults, [Some(Fault::Undecryptable), None]);
 }
 
 #[test]
 fn only_the_proven_provider_key_under_its_own_id_needs_no_new_proof() {
     let mut rig = Rig::new();
-    assert_eq!(rig.put((Slot::Pending, 1), 1, APPID).trust, Trust::None);
-    rig.put((Slot::Current, 1), 1, APPID);
+    assert_eq!(rig.put(Slot::Pending, 1, 1, APPID).trust, Trust::None);
+    rig.put(Slot::Current, 1, 1, APPID);
     let from_notepad = format!("\u{feff}{}", PUBLIC_KEY.replace('\n', "\r\n"));
     let cases = [
         (("api_key", &*"b".repeat(32)), Trust::ProviderKey),
@@ -74,8 +74,8 @@ fn only_the_proven_provider_key_under_its_own_id_needs_no_new_proof() {
         (("public_key_id", "PUB_KEY_ID_2"), Trust::None),
     ];
     for (id, (change, trust)) in (2..).zip(cases) {
-        assert_eq!(rig.put((Slot::Pending, id), 1, change).trust, trust, "{}", change.0);
+        assert_eq!(rig.put(Slot::Pending, id, 1, change).trust, trust, "{}", change.0);
     }
-    rig.put((Slot::Current, 8), 2, APPID);
-    assert_eq!(rig.put((Slot::Pending, 9), 1, APPID).trust, Trust::None);
+    rig.put(Slot::Current, 8, 2, APPID);
+    assert_eq!(rig.put(Slot::Pending, 9, 1, APPID).trust, Trust::None);
 }

@@ -93,7 +93,8 @@ impl Watcher {
     /// was saved at that block, the blocks up to it count as unread.
     pub fn load<'a>(
         &mut self,
-        (shard, read): (u16, u64),
+        shard: u16,
+        read: u64,
         saved: Option<&str>,
         merchants: impl Iterator<Item = &'a Merchant>,
     ) {

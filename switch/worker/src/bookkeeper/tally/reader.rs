@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
                 let mut ledger = view.ledger_of(&mch_id);
                 // Check again under the lock: a tally must not open on a ledger that lacks records.
                 complete_as_of()?;
-                result = self.report(&mut ledger, (gateway, mch_id), query, now);
+                result = self.report(&mut ledger, gateway, mch_id, query, now);
             }
             results.push(result.unwrap_or(TallyResult { state: TallyState::Unknown, tally: None }));
         }
@@ -131,7 +131,8 @@ impl<'a> Reader<'a> {
     fn report(
         &mut self,
         ledger: &mut Ledger,
-        (gateway, mch_id): (&str, MchId),
+        gateway: &str,
+        mch_id: MchId,
         query: &TallyQuery,
         now_ms: u64,
     ) -> Option<TallyResult> {

@@ -168,7 +168,7 @@ impl Reachability {
         self.measure_lags(shards, site, now);
         let mut health =
             if self.is_witness { Health::default() } else { measure_health(shards, capacity) };
-        self.measure_channels((&mut own, &mut health), &first.engine, shared, shares_rows, now_us);
+        self.measure_channels(&mut own, &mut health, &first.engine, shared, shares_rows, now_us);
         health.sees_older_voter = self.rows_of(voters).any(|row| row.health.is_none());
         own.health = Some(health);
         #[cfg(test)]
@@ -270,7 +270,8 @@ impl Reachability {
 
     fn measure_channels(
         &self,
-        (own, health): (&mut Row, &mut Health),
+        own: &mut Row,
+        health: &mut Health,
         engine: &Engine,
         shared: &Shared,
         shares_rows: bool,

@@ -342,7 +342,7 @@ impl Setup {
         self.channels[0] = match self.products[0] {
             None => native,
             Some(cards) if *cards == PURCHASE => {
-                acquirer(&adapter(cards, &native), (self.shards, self.no_manual), random)
+                acquirer(&adapter(cards, &native), self.shards, self.no_manual, random)
             }
             Some(product) => adapter(product, &native),
         };
@@ -375,7 +375,7 @@ impl Setup {
                 let drawn = only.unwrap_or(*random.pick(&drawn_products()));
                 (*channel, *product) = (adapter(drawn, channel), Some(drawn));
                 if *drawn == iso8583::PURCHASE {
-                    *channel = acquirer(channel, (self.shards, self.no_manual), random);
+                    *channel = acquirer(channel, self.shards, self.no_manual, random);
                 }
             }
         }
@@ -594,7 +594,8 @@ fn adapter(product: &Product, native: &ChannelConfig) -> ChannelConfig {
 /// Returns a card channel with a random acquirer contract. Refund requests need operators.
 fn acquirer(
     channel: &ChannelConfig,
-    (shards, no_manual): (u16, bool),
+    shards: u16,
+    no_manual: bool,
     random: &mut Random,
 ) -> ChannelConfig {
     let refunds =

@@ -249,7 +249,7 @@ impl<F: Files> Snapshots<F> {
                     self.receiver.begin(transfer, shard, header, shards, local, io, now_us);
                 }
                 Body::Chunk { seq, bytes } => {
-                    self.receiver.chunk(transfer, shard, (seq, bytes), io, now_us);
+                    self.receiver.chunk(transfer, shard, seq, bytes, io, now_us);
                 }
                 Body::Ack { chunks, since } => self.sender.on_ack(transfer, chunks, since, now_us),
                 Body::Want { gap, from } => {
@@ -263,7 +263,7 @@ impl<F: Files> Snapshots<F> {
                     }
                 }
                 Body::Rows { from, next, chunk } => {
-                    self.repair.on_rows(transfer, (from, next), chunk, io)
+                    self.repair.on_rows(transfer, from, next, chunk, io)
                 }
                 Body::Rejected => self.sender.on_rejected(transfer, shards, io, now_us),
                 // Handled in `receive`.
@@ -287,7 +287,7 @@ impl<F: Files> Snapshots<F> {
             Done::RowsRead { shard, read: Err(error), .. } => repair::log_failure(shard, &error),
             Done::RowsWritten { id, rows } => self.repair.written(id, rows, io, now_us),
             Done::Received { from, engine, bytes } => {
-                return self.receiver.received(from, (engine, bytes), io);
+                return self.receiver.received(from, engine, bytes, io);
             }
         }
         None

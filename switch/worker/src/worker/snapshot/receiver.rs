@@ -177,7 +177,8 @@ impl Receiver {
         &mut self,
         from: TransferId,
         shard: u16,
-        (seq, chunk): (u32, Bytes),
+        seq: u32,
+        chunk: Bytes,
         io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
@@ -228,7 +229,8 @@ impl Receiver {
     pub(super) fn received<F: Files>(
         &mut self,
         from: TransferId,
-        (engine, bytes): (Box<Engine>, u64),
+        engine: Box<Engine>,
+        bytes: u64,
         io: &mut SnapshotIo<F>,
     ) -> Option<Received> {
         self.ended(from);

@@ -106,7 +106,8 @@ impl Repair {
     pub(super) fn on_rows<F: Files>(
         &mut self,
         TransferId { site, id }: TransferId,
-        (from, next): (u64, Option<u64>),
+        from: u64,
+        next: Option<u64>,
         chunk: Bytes,
         io: &mut SnapshotIo<F>,
     ) {

@@ -99,7 +99,7 @@ impl Shops {
         let url = format!("{}/{link}", self.links_url);
         loop {
             let headers = vec![("authorization", self.authorization.clone())];
-            let response = request(&self.post, (method, &url), headers, body.to_owned()).await;
+            let response = request(&self.post, method, &url, headers, body.to_owned()).await;
             if let Some(json) = super::tab::json_of(response)? {
                 return Ok(json);
             }

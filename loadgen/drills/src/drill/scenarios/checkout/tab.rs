@@ -190,7 +190,7 @@ impl<'a> Tab<'a> {
         ];
         let (method, body) =
             if body.is_null() { ("GET", String::new()) } else { ("POST", body.to_string()) };
-        let response = request(&shared.post, (method, &url), headers, body).await;
+        let response = request(&shared.post, method, &url, headers, body).await;
         let set = response.iter().flat_map(|it| it.headers().get_all("set-cookie"));
         let set = set.filter_map(|it| it.to_str().ok()?.split(';').next()?.split_once('='));
         self.cookies.extend(set.map(|(name, value)| (name.to_owned(), value.to_owned())));

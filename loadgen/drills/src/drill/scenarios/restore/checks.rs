@@ -85,9 +85,11 @@ impl RestoreReport {
     /// `cut_ms`.
     pub(super) fn check_findings(
         &mut self,
-        (sale, moved): (&Sale, &[Movement]),
+        sale: &Sale,
+        moved: &[Movement],
         findings: &Findings,
-        (end_ms, cut_ms): (u64, u64),
+        end_ms: u64,
+        cut_ms: u64,
     ) {
         let found = Vec::from_iter(moved.iter().map(|it| (it, findings.get(&it.id))));
         let evidence = &(sale, &found);
@@ -213,7 +215,7 @@ mod tests {
             let findings: Findings =
                 listed.iter().map(|&id| (id.into(), "only_there".into())).collect();
             let mut all = RestoreReport::default();
-            all.check_findings((&sale, &movements(&[1_003, -300])), &findings, (10, 20));
+            all.check_findings(&sale, &movements(&[1_003, -300]), &findings, 10, 20);
             [all.charges_listed, all.refunds_listed, all.others_unlisted].map(|it| it.failed)
         };
         assert_eq!([failed(9, &[]), failed(21, &["1003", "-300"])], [[0; 3]; 2]);

@@ -29,7 +29,7 @@ fn outcome(watcher: &Watcher, merchant: u16) -> Outcome {
 
 fn restarted(before: &Watcher) -> Watcher {
     let mut after = watcher(FREEZING);
-    (0..2).for_each(|shard| after.load((shard, 9), Some(&before.save(shard)), [].iter()));
+    (0..2).for_each(|shard| after.load(shard, 9, Some(&before.save(shard)), [].iter()));
     after
 }
 
@@ -124,8 +124,8 @@ fn new_rules_cancel_a_pending_freeze() {
 fn a_shard_with_unread_blocks_waits_for_a_day() {
     for saved in [None, Some("of another version")] {
         let mut watcher = watcher(FREEZING);
-        watcher.load((0, 0), saved, [].iter());
-        watcher.load((1, 9), saved, [].iter());
+        watcher.load(0, 0, saved, [].iter());
+        watcher.load(1, 9, saved, [].iter());
         assert_eq!(find(&mut watcher, 0, NIGHT), Outcome::Pending, "replayed from block 1");
         assert_eq!(find(&mut watcher, 1, NIGHT), Outcome::Filled);
         watcher.end_recount(1, NIGHT);
@@ -138,7 +138,7 @@ fn a_shard_with_unread_blocks_waits_for_a_day() {
 #[test]
 fn takings_finds_nothing_until_its_means_are_complete() {
     let mut watcher = watcher("takings.days_min = 1");
-    watcher.load((1, 9), None, [].iter());
+    watcher.load(1, 9, None, [].iter());
     watcher.recounted(1, &[at(NOON - DAY_MS, PRICE)], watcher.recount(1).unwrap());
     assert_eq!(pay(&mut watcher, times(20, at(NOON, PRICE))), []);
     watcher.end_recount(1, NOON);
