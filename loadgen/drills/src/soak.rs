@@ -36,7 +36,7 @@ const ABORTED: &str = "aborted: auditing the work done so far";
 #[derive(Args, Clone, Debug)]
 pub struct DemoArgs {
     #[command(flatten)]
-    story: ScenarioArgs,
+    scenario: ScenarioArgs,
     /// Requests per second.
     #[arg(long, default_value_t = DEMO_RATE)]
     rate: f64,
@@ -58,7 +58,7 @@ pub struct DemoArgs {
 #[derive(Args, Clone, Debug)]
 pub struct SoakArgs {
     #[command(flatten)]
-    story: ScenarioArgs,
+    scenario: ScenarioArgs,
     /// Requests per second.
     #[arg(long, default_value_t = 4_000.0)]
     rate: f64,
@@ -94,14 +94,14 @@ pub async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
     };
     let span = Duration::from_secs(args.seconds);
     config.check()?;
-    space::check(args.story.dir.as_deref(), workload(&config, span).bytes())?;
+    space::check(args.scenario.dir.as_deref(), workload(&config, span).bytes())?;
     let sites = match args.sites {
         1 => "One site".to_owned(),
         sites => format!("{sites} sites, each leading its share of the merchants"),
     };
     println!("1. {sites}, one simulated provider in its own process, {MERCHANTS} merchants.");
     println!("   Injected provider faults: {}.", faults.join(" ").replace("--", ""));
-    let stage = Stage::build(&args.story, &config).await?;
+    let stage = Stage::build(&args.scenario, &config).await?;
     stage.session.set_follow(Duration::from_secs_f64(FOLLOW_S));
     println!(
         "2. {} requests/s for {} s, with 2 % retries and 1 % conflicting retries; kill -9 of {} \
@@ -113,7 +113,7 @@ pub async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
     let origin = Origin::now().with_version(stage.version());
     let result = match args.sites {
         1 => kill_and_restart(&stage, span, stop).await,
-        _ => drill::run_demo(&stage, args.story.seed, span, stop).await,
+        _ => drill::run_demo(&stage, args.scenario.seed, span, stop).await,
     };
     match result {
         Ok(result) => finish_demo(args, stage, result, origin, stop).await,
@@ -256,9 +256,9 @@ pub async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
         extras: Extras::default(),
     };
     config.check()?;
-    space::check(args.story.dir.as_deref(), workload(&config, ROUND * args.kills).bytes())?;
-    let stage = Stage::build(&args.story, &config).await?;
-    let kill_times = Stream::new(args.story.seed, 200);
+    space::check(args.scenario.dir.as_deref(), workload(&config, ROUND * args.kills).bytes())?;
+    let stage = Stage::build(&args.scenario, &config).await?;
+    let kill_times = Stream::new(args.scenario.seed, 200);
     let mut slowest = Duration::ZERO;
     for index in 1..=args.kills {
         let at = Duration::from_millis(300 + kill_times.below(index.into(), 2_500));

@@ -28,7 +28,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Args, Clone, Debug)]
 pub struct SustainArgs {
     #[command(flatten)]
-    story: ScenarioArgs,
+    scenario: ScenarioArgs,
     /// Payments per second.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
@@ -112,7 +112,7 @@ impl SustainArgs {
             format!("--rate={}", self.rate),
             format!("--duration={}", self.duration),
             format!("--tick-us={}", self.tick_us),
-            format!("--seed={}", self.story.seed),
+            format!("--seed={}", self.scenario.seed),
             format!("--warmup={}", self.warmup),
             format!("--follow={}", self.follow),
             format!("--label={}", self.label()),
@@ -137,13 +137,17 @@ pub async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
         return Err(Failure::usage("--warmup: must be less than --duration"));
     }
     let payments = f64::from(args.rate) * f64::from(args.duration);
-    space::check(args.story.dir.as_deref(), space::for_payments(payments, args.sites))?;
+    space::check(args.scenario.dir.as_deref(), space::for_payments(payments, args.sites))?;
     if args.wallets {
         return wallets::run(args).await;
     }
     let deployment = Deployment::init(Setup {
-        payswitch: args.story.payswitch.clone().map_or_else(loadgen_audit::payswitch_beside, Ok)?,
-        dir: args.story.dir.clone(),
+        payswitch: args
+            .scenario
+            .payswitch
+            .clone()
+            .map_or_else(loadgen_audit::payswitch_beside, Ok)?,
+        dir: args.scenario.dir.clone(),
         port_base: args.port_base,
         merchants: MERCHANTS,
         founders: args.sites,

@@ -39,9 +39,9 @@ pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     if args.hlog.is_some() {
         return Err(Failure::usage("--hlog needs a single drill, not `all`"));
     }
-    if args.story.dir.is_some() {
+    if args.scenario.dir.is_some() {
         // With `--dir` all files are kept. Otherwise space is checked before each drill.
-        space::check(args.story.dir.as_deref(), bytes(args)?)?;
+        space::check(args.scenario.dir.as_deref(), bytes(args)?)?;
     }
     let started = Instant::now();
     // The running drill consumes a signal, but this loop must see it too.
@@ -84,7 +84,7 @@ fn bytes(args: &DrillArgs) -> Result<f64, Failure> {
 /// One drill's arguments.
 fn args_for(args: &DrillArgs, entry: &Drill) -> DrillArgs {
     let mut own_args = args.clone();
-    own_args.story.dir = args.story.dir.as_ref().map(|dir| dir.join(&entry.name));
+    own_args.scenario.dir = args.scenario.dir.as_ref().map(|dir| dir.join(&entry.name));
     if entry.sequence.runs_once() {
         own_args.repeat = 1;
     }
@@ -94,7 +94,7 @@ fn args_for(args: &DrillArgs, entry: &Drill) -> DrillArgs {
 /// Fails unless this machine can run a drill now.
 fn check_runnable(setting: &DrillRun<'_>) -> Result<(), Failure> {
     setting.drill.needs.check()?;
-    match setting.args.story.dir {
+    match setting.args.scenario.dir {
         // `run` has checked the space for all drills together.
         Some(_) => Ok(()),
         None => space::check(None, estimate(setting)?.bytes()),

@@ -182,7 +182,7 @@ impl Report {
             drill: drill.name.clone(),
             about: drill.about.clone(),
             version: env!("CARGO_PKG_VERSION"),
-            seed: args.story.seed,
+            seed: args.scenario.seed,
             sites,
             rate,
             load_rate: rate * drill.share,

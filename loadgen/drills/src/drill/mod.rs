@@ -74,7 +74,7 @@ pub struct DrillArgs {
     #[arg(long)]
     plan: Option<PathBuf>,
     #[command(flatten)]
-    story: ScenarioArgs,
+    scenario: ScenarioArgs,
     /// Number of sites.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=i64::from(SITES_MAX)))]
     sites: u8,
@@ -243,7 +243,7 @@ pub async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
 /// Runs one drill and writes the requested result files.
 async fn run_single(job: &DrillRun<'_>, stop: &Stop) -> Result<(), Failure> {
     let args = job.args;
-    space::check(args.story.dir.as_deref(), estimate(job)?.bytes())?;
+    space::check(args.scenario.dir.as_deref(), estimate(job)?.bytes())?;
     let (report, ended) = run_drill(job, stop).await;
     // A failure to write one file does not stop the others.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
@@ -270,7 +270,7 @@ async fn run_drill(job: &DrillRun<'_>, stop: &Stop) -> (Report, Result<(), Failu
     let load_rate = rate * drill.share;
     println!(
         "{}: {}\n{sites} sites, {load_rate:.0} requests/s, repetitions {}, seed {}",
-        drill.name, drill.about, args.repeat, args.story.seed
+        drill.name, drill.about, args.repeat, args.scenario.seed
     );
     let mut report = Report::new(drill, args, sites, rate);
     let ended = deploy_and_run(job, &mut report, stop).await;
@@ -364,7 +364,7 @@ async fn deploy_and_run(
     let (relay, rate, mix, expire) = (needs.relay, rate * drill.share, drill.mix, drill.expire);
     let cast = StageConfig { sites, relay, rate, mix, expire, faults: &faults, extras: gear };
     let stage = tokio::select! {
-        stage = Stage::build(&args.story, &cast) => stage?,
+        stage = Stage::build(&args.scenario, &cast) => stage?,
         () = stop.notified() => return Err(stopped()),
     };
     report.set_version(stage.version());
@@ -465,7 +465,7 @@ async fn repeat(
     let duration = Duration::from_secs_f64(args.duration);
     let mut audited = 0;
     for number in 1..=args.repeat {
-        let script = Script::new(stage, args.story.seed, (number - 1).into(), duration);
+        let script = Script::new(stage, args.scenario.seed, (number - 1).into(), duration);
         let load = (report.load_rate(), Progress::Terminal);
         let finished = run_repetition(stage, drill, script, load, stop).await?;
         let due = finished.not_final > 0 || audit_is_due(number, audited, args.repeat);

@@ -68,7 +68,7 @@ const RESUME_NOTE: &str =
 #[derive(Args, Clone, Debug)]
 pub struct SandboxArgs {
     #[command(flatten)]
-    story: ScenarioArgs,
+    scenario: ScenarioArgs,
     /// The first of the 100 ports to use, or 0 for any free range. Default: 7400 if those are free.
     #[arg(long)]
     port_base: Option<u16>,
@@ -109,7 +109,7 @@ pub async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
 
 impl Sandbox {
     async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
-        let saved = SavedState::next(args.story.dir.as_deref(), args.port_base).await?;
+        let saved = SavedState::next(args.scenario.dir.as_deref(), args.port_base).await?;
         let resumes = saved.run > 0;
         if resumes {
             println!("Resuming with the same ports, credentials and payments. {RESUME_NOTE}");
@@ -143,8 +143,8 @@ impl Sandbox {
             extras: gear,
         };
         // The seed decides the gateway's order IDs and the payers' barcodes.
-        let seed = args.story.seed ^ (u64::from(saved.run) << 32);
-        let stage = Stage::build(&ScenarioArgs { seed, ..args.story.clone() }, &cast).await?;
+        let seed = args.scenario.seed ^ (u64::from(saved.run) << 32);
+        let stage = Stage::build(&ScenarioArgs { seed, ..args.scenario.clone() }, &cast).await?;
         let opened = Self::open(stage, saved, has_yesterday, args);
         Watch::new().unless_interrupted("start-up", opened).await
     }
@@ -168,7 +168,7 @@ impl Sandbox {
             saved.set_webhook(deployment, shops::APPLICATION, url).await?;
             saved.webhook = Some(url.clone());
         }
-        let shops = Rc::new(Shops::new(deployment, args.story.seed, saved.run.into())?);
+        let shops = Rc::new(Shops::new(deployment, args.scenario.seed, saved.run.into())?);
         let mut api_server = deployment.start_api_server().await?;
         if has_yesterday {
             println!("Creating sample sales for yesterday ...");

@@ -24,11 +24,11 @@ pub(super) async fn run(args: &SustainArgs) -> Result<(), Failure> {
     let (sites, rate) = (args.sites, args.rate.into());
     let config =
         StageConfig { sites, relay: false, rate, mix: MIX, expire: None, faults: &[], extras };
-    let stage = Stage::build(&args.story, &config).await?;
+    let stage = Stage::build(&args.scenario, &config).await?;
     let (day, sustained) = Watch::new().unless_interrupted("the load", sell(args, &stage)).await?;
     println!("{day}");
     sustained.print();
-    let kept = args.story.dir.as_ref().map(|dir| dir.join("result.json"));
+    let kept = args.scenario.dir.as_ref().map(|dir| dir.join("result.json"));
     let (audit, ended) = stage.finish().await;
     let audit = audit?;
     audit.print();

@@ -182,7 +182,7 @@ pub(crate) async fn run(
     let _remote = stage.deployment.prepare_shipping().await?;
     let server = stage.deployment.start_api_server().await?;
     let shops = Shops::open(&stage).await?;
-    let script = Script::new(&stage, args.story.seed, 0, Duration::from_secs_f64(args.duration));
+    let script = Script::new(&stage, args.scenario.seed, 0, Duration::from_secs_f64(args.duration));
     let load = (report.load_rate(), Progress::Terminal);
     let ScriptedLoad { outcome, phase, record } =
         drive(&stage, &Sequence::Restore, script, load, stop).await?;

@@ -4,9 +4,9 @@
 //! account covers the merchants that have none of that kind in any set. An attempt keeps the account
 //! that was current when it started, and every later request about it goes there.
 //!
-//! The log holds the payer details only for people and risk rules. The leader that accepted the
-//! payment keeps them in memory until the payment ends, and sends them to a provider once. Another
-//! leader can query or reverse a charge at that provider, but starts none there.
+//! The leader keeps the payer details in memory until the payment ends. Followers keep them too, for
+//! a later attempt or a charge that the leader fails to send, unless the payment begins at a card
+//! channel or the log omits its token.
 
 use crate::config::{ChannelConfig, ProviderConfig};
 use crate::input::{Now, Operation, PayInput};
