@@ -1,4 +1,4 @@
-//! Payments through the example service of docs/providers/own-service.md.
+//! Payments through the example provider of docs/providers/own-service.md.
 
 use std::fs::{self};
 use std::path::Path;

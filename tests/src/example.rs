@@ -1,4 +1,4 @@
-//! The example service of docs/providers/own-service.md as a process, also with changes to its
+//! The example provider of docs/providers/own-service.md as a process, also with changes to its
 //! text.
 
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ impl Example {
         let mut command = Command::new("python3");
         command.args(["service.py", &self.ports.base.to_string(), "token", "book.db"]);
         command.current_dir(&self.folder).env("no_proxy", "127.0.0.1");
-        let mut process = Process::start("the example service", command, &output);
+        let mut process = Process::start("the example provider", command, &output);
         process.wait_ready(|process| process.printed().contains("listening"));
         self.process = Some(process);
     }

@@ -47,10 +47,10 @@ pub struct Comparison {
     /// When the first and the last lost payment were acknowledged, by the ack log's clock.
     #[serde(skip)]
     pub lost_between_us: Option<(u64, u64)>,
-    /// For each payment, when its own response said PAID.
+    /// For each payment, when its own response reported PAID.
     #[serde(skip)]
     pub paid_at_us: Vec<Option<u64>>,
-    /// Payments whose response did not say PAID, by what it said instead.
+    /// Payments whose response did not report PAID, by what it reported instead.
     pub failed: BTreeMap<&'static str, u64>,
     /// Payments counted in `failed` that were paid nevertheless.
     pub paid_late: u64,

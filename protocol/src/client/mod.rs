@@ -16,7 +16,7 @@
 //! let client = Client::connect(config).await?;
 //! match client.pay(&pay, &signer, Duration::from_secs(10)).await {
 //!     Ok(reply) => println!("{} {}", reply.code.name(), reply.state.name()),
-//!     // Keep the number; ask by query, or send the same content again.
+//!     // Keep the order ID: query it, or send the same request again.
 //!     Err(error) if error.may_have_acted() => println!("unknown: {error}"),
 //!     Err(error) => println!("not paid: {error}"),
 //! }

@@ -8,13 +8,13 @@ use crate::message::{DecodeError, ErrorFrame, OrderReply, Parts, Pong, RefundRep
 ///
 /// ```
 /// # use protocol::{client::WithParts, message::{FieldAtFault, Offer, OrderReply}};
-/// fn explain(told: &WithParts<OrderReply>) -> String {
-///     if let Some(offer) = Offer::of(told.parts()) {
+/// fn explain(response: &WithParts<OrderReply>) -> String {
+///     if let Some(offer) = Offer::of(response.parts()) {
 ///         return format!("show the payer this {}: {}", offer.kind.name(), offer.text);
 ///     }
-///     match FieldAtFault::of(told.parts()) {
-///         Some(FieldAtFault(name)) => format!("{}: {name}", told.reply.code.name()),
-///         None => told.reply.code.name().to_owned(),
+///     match FieldAtFault::of(response.parts()) {
+///         Some(FieldAtFault(name)) => format!("{}: {name}", response.reply.code.name()),
+///         None => response.reply.code.name().to_owned(),
 ///     }
 /// }
 /// ```

@@ -61,7 +61,7 @@ pub struct ErrorBody {
 pub struct ErrorDetail {
     /// Code in snake_case.
     pub code: String,
-    /// With the code `not_leader`: the site to ask.
+    /// With the code `not_leader`: the site to send the request to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u16>,
     /// Why a command was rejected, such as `already_paid`. Later versions may add reasons.

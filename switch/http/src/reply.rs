@@ -42,7 +42,7 @@ object! {
         /// Minor units of the currency; 0 without a `transaction_id`. After a capture, the captured
         /// amount.
         amount: i64,
-        /// What the payer paid after discounts, minor units. Absent: unknown.
+        /// What the payer paid after discounts, minor units. Absent if unknown.
         #[serde(skip_serializing_if = "Option::is_none")]
         payer_amount: Option<i64>,
         /// The wallet that took a paid payment, such as `wechatpay` or `alipay`.
@@ -66,7 +66,7 @@ object! {
         /// When the state became final, Unix milliseconds.
         #[serde(skip_serializing_if = "Option::is_none")]
         finished_at: Option<u64>,
-        /// Number of the payment service.
+        /// The channel ID.
         #[serde(skip_serializing_if = "Option::is_none")]
         channel: Option<u16>,
         /// The provider's transaction ID, or its response code if the payment is not paid.

@@ -18,7 +18,7 @@ pub struct Positions {
     /// The cluster's ID.
     #[cfg_attr(test, schemars(schema_with = "crate::openapi::shapes::unsigned"))]
     pub cluster: u64,
-    /// The first ID after the newest restore or forced quorum; 0: there was none.
+    /// The first ID after the newest restore or forced quorum, or 0 if there was none.
     pub newest_restore: u64,
     /// Identifies the key-encryption key; `None` if it does not decrypt the merchants' keys.
     pub kek_check: Option<String>,
@@ -36,7 +36,7 @@ pub struct ShardPosition {
     /// The last block applied here.
     #[cfg_attr(test, schemars(with = "crate::openapi::shapes::LogPosition"))]
     pub applied: Position,
-    /// The leading site; 0: unknown.
+    /// The leading site, or 0 if unknown.
     pub leader: u16,
     /// The last committed block. Only a leader with a lease knows it for certain, and reports it.
     pub committed: Option<u64>,

@@ -12,7 +12,7 @@ pub struct KekUsage {
     pub secrets: usize,
     /// Open offers that contain a seller's token.
     pub offers: usize,
-    /// When the last of them expires, Unix milliseconds; 0: there is none.
+    /// When the last of them expires, Unix milliseconds, or 0 if there is none.
     pub offers_until_ms: u64,
 }
 

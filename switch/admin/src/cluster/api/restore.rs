@@ -87,7 +87,7 @@ pub struct RowProblem {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestorePlan {
-    /// The time of the restore, Unix milliseconds; 0: there was none.
+    /// The time of the restore, Unix milliseconds, or 0 if there was none.
     pub since_ms: u64,
     /// When every lost offer has expired by `engine.expire_max_h`, Unix milliseconds.
     pub offers_end_ms: u64,

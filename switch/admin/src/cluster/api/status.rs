@@ -192,7 +192,7 @@ pub struct ShardStatus {
     pub shard: u16,
     /// `leader`, `follower`, `candidate`, `learner`, or `none` if this site is not a member.
     pub role: String,
-    /// Leading site; 0: none known.
+    /// Leading site, or 0 if none is known.
     pub leader: u16,
     /// Sites that vote.
     #[serde(default)]
@@ -215,7 +215,7 @@ pub struct ShardStatus {
     pub commit: u64,
     /// Highest applied index.
     pub applied: u64,
-    /// Last block in its newest checkpoint; 0: none.
+    /// Last block in its newest checkpoint, or 0 if there is none.
     #[serde(default)]
     pub checkpoint: u64,
     /// Payments in memory.
@@ -282,7 +282,7 @@ pub struct ChannelStatus {
     /// Whether no route has it, so that it gets no new payments.
     #[serde(default)]
     pub unrouted: bool,
-    /// The highest failure rate of its accounts and merchants; 0: it is healthy.
+    /// The highest failure rate of its accounts and merchants, or 0 if it is healthy.
     #[serde(default)]
     pub failing_percent: u8,
     /// Its open breakers. Absent in older versions.
@@ -385,7 +385,7 @@ pub struct AccountQuota {
 pub struct MerchantLoad {
     /// Merchant ID.
     pub mch: String,
-    /// New payments per second that ask for the channel.
+    /// New payments per second that request the channel.
     pub requested: u32,
     /// Those of them that it takes.
     pub admitted: u32,

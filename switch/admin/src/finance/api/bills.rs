@@ -140,7 +140,7 @@ pub struct ReconcileRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReconcileRun {
-    /// When it began, Unix milliseconds; 0: there was none.
+    /// When it began, Unix milliseconds, or 0 if there was none.
     pub started_ms: u64,
     /// The number of bills.
     pub total: usize,

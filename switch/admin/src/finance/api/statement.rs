@@ -273,7 +273,7 @@ pub struct HolderPart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HolderDay {
-    /// When it was last reconciled, Unix milliseconds; 0: never.
+    /// When it was last reconciled, Unix milliseconds, or 0 if it never was.
     pub compared_ms: u64,
     /// The merchant's share, if any.
     pub sums: Option<ExactSums>,

@@ -71,7 +71,7 @@ pub struct DayUse {
     pub currency: String,
     /// The sum of today's payments, except those that ended unpaid.
     pub used: i64,
-    /// 0: no cap.
+    /// The cap, or 0 if there is none.
     pub daily_cap: i64,
 }
 
@@ -219,7 +219,7 @@ pub struct SuspendRequest {
 pub struct LimitRequest {
     /// Merchant.
     pub mch: String,
-    /// When to restore the previous limits, Unix milliseconds; 0: never.
+    /// When to restore the previous limits, Unix milliseconds, or 0 for never.
     #[serde(default)]
     pub until_ms: u64,
     /// Instead of `until_ms`: how long the new limits apply, in milliseconds.
@@ -289,7 +289,7 @@ impl LimitRequest {
         ))
     }
 
-    /// When to restore the previous limits, Unix milliseconds; 0: never.
+    /// When to restore the previous limits, Unix milliseconds, or 0 for never.
     pub fn end_ms(&self, now_ms: u64) -> u64 {
         self.for_ms.map_or(self.until_ms, |for_ms| now_ms.saturating_add(for_ms))
     }

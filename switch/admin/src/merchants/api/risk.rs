@@ -55,7 +55,7 @@ impl From<Finding> for RiskFinding {
 pub struct RiskStatus {
     /// 8 hex digits that are the same for the same rules.
     pub digest: String,
-    /// The sites that may lead, and have other rules or none. `GET /status` asks no other site.
+    /// The sites that may lead, and have other rules or none. `GET /status` queries no other site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs_at: Vec<u16>,
 }

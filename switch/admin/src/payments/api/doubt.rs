@@ -109,8 +109,8 @@ pub struct LatestEvidence {
 }
 
 /// `POST /v1/decide`. The first operator's request is a proposal (status 202);
-/// it is carried out when another operator sends the same decision.
-/// `POST /v1/decide/check` only tells whether it would be accepted.
+/// it is executed when another operator sends the same decision.
+/// `POST /v1/decide/check` only reports whether it would be accepted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]

@@ -17,7 +17,7 @@ pub struct Story {
     pub scene: String,
     /// When it was accepted, Unix milliseconds.
     pub created_at_ms: u64,
-    /// When it became final, Unix milliseconds; 0: it is not.
+    /// When it became final, Unix milliseconds, or 0 if it is not final.
     pub finished_at_ms: u64,
     /// When it expires, Unix milliseconds.
     pub expires_at_ms: u64,
@@ -162,7 +162,7 @@ pub struct StoryRefund {
     pub receiver: Option<String>,
     /// When it was accepted, Unix milliseconds.
     pub created_at_ms: u64,
-    /// When it became final, Unix milliseconds; 0: it is not.
+    /// When it became final, Unix milliseconds, or 0 if it is not final.
     pub finished_at_ms: u64,
     /// State and reason in a sentence.
     pub sentence: String,
