@@ -94,7 +94,7 @@ pub use state::namespace::{Namespace, parse_digest};
 pub use state::orders::context::CHECKOUT_TAGS;
 pub use state::orders::order;
 pub use state::outbox::GIVEN_UP_MAX;
-pub use state::restore::{LostEntry, RestoreWindow, are_twins, for_accounts};
+pub use state::restore::{ChargeSource, LostEntry, RestoreWindow, are_twins, for_accounts};
 pub use state::settings;
 pub use state::traces::{TRACE_MAX, TraceUsage};
 pub use switch_contract::payer;
@@ -211,7 +211,7 @@ impl Engine {
                 self.on_evidence(operation, evidence, now, out);
             }
             Input::Forwarded { operation, ref evidence, is_only_copy } => {
-                self.forwarded(operation, (evidence, is_only_copy), now, out);
+                self.forwarded(operation, evidence, is_only_copy, now, out);
             }
             Input::LinkLost { channel } => self.link_lost(channel, now, out),
             Input::ChannelUp { channel, up } => self.channel_up(channel, up, now, out),

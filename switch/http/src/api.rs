@@ -63,10 +63,13 @@ impl App for Arc<Api> {
         let trace = Trace::of(&request);
         let result = async {
             check_head(&request)?;
-            let Some(ids) = fast_path_ids(&request).filter(|_| !server.is_stopping()) else {
+            let Some((mch_id, out_trade_no)) =
+                fast_path_ids(&request).filter(|_| !server.is_stopping())
+            else {
                 return Ok(self.route(request, &peer).await);
             };
-            let call = PaymentCall::new(server, ids, Some(&*peer), request.headers())?;
+            let call =
+                PaymentCall::new(server, mch_id, out_trade_no, Some(&*peer), request.headers())?;
             let (headers, body) = {
                 let (parts, body) = request.into_parts();
                 (parts.headers, Body::new(body))

@@ -111,7 +111,9 @@ impl StateReply for RefundReply {
 /// server stops. Returns the newest known state, even if a poll fails.
 pub(super) async fn await_final<T: StateReply, F: Future<Output = Result<T, ClientError>>>(
     server: &ApiServer,
-    (mch_id, until, hangup): (MchId, Instant, &Hangup),
+    mch_id: MchId,
+    until: Instant,
+    hangup: &Hangup,
     mut latest: T,
     watch: impl Fn(Arc<Client>, LongPoll) -> F,
 ) -> T {
@@ -152,7 +154,9 @@ pub(super) async fn await_final<T: StateReply, F: Future<Output = Result<T, Clie
 /// As [`await_final`], but only until the payer must act.
 pub(super) async fn await_offer<F>(
     server: &ApiServer,
-    held: (MchId, Instant, &Hangup),
+    mch_id: MchId,
+    until: Instant,
+    hangup: &Hangup,
     latest: WithParts<OrderReply>,
     watch: impl Fn(Arc<Client>, LongPoll) -> F,
 ) -> WithParts<OrderReply>
@@ -163,7 +167,7 @@ where
         let next = watch(client, poll);
         async move { next.await.map(ForOffer) }
     };
-    await_final(server, held, ForOffer(latest), watch).await.0
+    await_final(server, mch_id, until, hangup, ForOffer(latest), watch).await.0
 }
 
 /// Limits concurrent requests, overall and per merchant.

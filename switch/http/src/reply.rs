@@ -195,29 +195,32 @@ fn text(text: ShortText) -> Option<AsText<ShortText>> {
 
 /// Converts a site's reply about a payment into an HTTP response.
 pub(super) fn payment(
-    ids: (&MchId, &OutTradeNo),
+    mch_id: &MchId,
+    out_trade_no: &OutTradeNo,
     reply: &OrderReply,
     parts: Parts<'_>,
 ) -> Result<Response, Problem> {
-    payment_with_warning(None, ids, reply, parts)
+    payment_with_warning(None, mch_id, out_trade_no, reply, parts)
 }
 
 /// As [`payment`], for a close or reversal. Those conflict only with a payment link, and a restore
 /// may have lost its terms.
 pub(super) fn cancellation(
-    ids: (&MchId, &OutTradeNo),
+    mch_id: &MchId,
+    out_trade_no: &OutTradeNo,
     reply: &OrderReply,
     parts: Parts<'_>,
 ) -> Result<Response, Problem> {
     match reply.code {
-        Code::IdempotencyConflict => Err(Problem::link_conflict(ids.0, ids.1)),
-        _ => payment(ids, reply, parts),
+        Code::IdempotencyConflict => Err(Problem::link_conflict(mch_id, out_trade_no)),
+        _ => payment(mch_id, out_trade_no, reply, parts),
     }
 }
 
 pub(super) fn payment_with_warning(
     warning: Option<&'static str>,
-    (mch_id, out_trade_no): (&MchId, &OutTradeNo),
+    mch_id: &MchId,
+    out_trade_no: &OutTradeNo,
     reply: &OrderReply,
     parts: Parts<'_>,
 ) -> Result<Response, Problem> {
@@ -306,7 +309,8 @@ const BAD_REASON: &str = "contains a card number, or is too long for a switch be
 
 /// Converts a site's reply about a refund into an HTTP response.
 pub(super) fn refund(
-    (mch_id, out_trade_no): (&MchId, &OutTradeNo),
+    mch_id: &MchId,
+    out_trade_no: &OutTradeNo,
     out_refund_no: &OutRefundNo,
     reply: &RefundReply,
 ) -> Result<Response, Problem> {

@@ -176,13 +176,17 @@ impl PathParams {
 impl PaymentCall {
     async fn read(parts: &mut Parts, server: &ApiServer) -> Result<(Self, PathParams), Problem> {
         let params = PathParams::read(parts, server).await?;
-        let ids = (params.mch_id()?, params.out_trade_no()?);
-        Ok((Self::new(server, ids, parts.extensions.get(), &parts.headers)?, params))
+        let (mch_id, out_trade_no) = (params.mch_id()?, params.out_trade_no()?);
+        Ok((
+            Self::new(server, mch_id, out_trade_no, parts.extensions.get(), &parts.headers)?,
+            params,
+        ))
     }
 
     pub(super) fn new(
         server: &ApiServer,
-        (mch_id, out_trade_no): (MchId, OutTradeNo),
+        mch_id: MchId,
+        out_trade_no: OutTradeNo,
         peer: Option<&Peer>,
         headers: &HeaderMap,
     ) -> Result<Self, Problem> {
@@ -250,8 +254,7 @@ impl PaymentCall {
     /// query, because the client drops the optional parts of their responses.
     async fn rule_out_link(&self, server: &ApiServer, code: Code) -> Result<(), Problem> {
         if code == Code::IdempotencyConflict
-            && let Ok(Some(_)) =
-                Box::pin(terms::find(server, (self.mch_id, self.out_trade_no))).await
+            && let Ok(Some(_)) = Box::pin(terms::find(server, self.mch_id, self.out_trade_no)).await
         {
             return Err(Problem::link_conflict(&self.mch_id, &self.out_trade_no));
         }
@@ -260,10 +263,6 @@ impl PaymentCall {
 
     fn order(&self) -> OrderRef {
         OrderRef::OutTradeNo(self.out_trade_no)
-    }
-
-    fn ids(&self) -> (&MchId, &OutTradeNo) {
-        (&self.mch_id, &self.out_trade_no)
     }
 }
 
@@ -377,18 +376,26 @@ pub(super) async fn put_payment(
             CaptureMode::Manual => sender.authorise(pay, signer, within).await,
         }
     };
-    let held = (call.mch_id, hold::until(call.wait), &call.hangup);
+    let until = hold::until(call.wait);
     let client = server.client.acquire().await?;
     let mut response = send(call.guarded(&client)).await?;
     if call.for_offer {
         // Waiting uses retries, because a merchant's signature of a payment covers no query.
         let (replayed, retry) =
             (response.reply.replayed, |it: Arc<Client>, _| send(call.guarded(&it)));
-        response = Box::pin(hold::await_offer(server, held, response, retry)).await;
+        response =
+            Box::pin(hold::await_offer(server, call.mch_id, until, &call.hangup, response, retry))
+                .await;
         response.reply.replayed = replayed;
     }
     let warning = body.notify.as_ref().and_then(Notify::warning);
-    call.finish(reply::payment_with_warning(warning, call.ids(), &response.reply, response.parts()))
+    call.finish(reply::payment_with_warning(
+        warning,
+        &call.mch_id,
+        &call.out_trade_no,
+        &response.reply,
+        response.parts(),
+    ))
 }
 
 async fn query(
@@ -396,7 +403,7 @@ async fn query(
     call: PaymentCall,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    let (held, signer) = ((call.mch_id, hold::until(call.wait), &call.hangup), call.signer());
+    let (until, signer) = (hold::until(call.wait), call.signer());
     let request = &OrderRequest { wait_ms: hold::ROUND_MS, ..order_request(&call, refresh(&uri)?) };
     let (server, call, within) = (&*server, &call, server.deadline);
     let fetch = || async move {
@@ -408,14 +415,15 @@ async fn query(
         |client: Arc<Client>, poll| async move { client.long_poll(request, poll, signer).await };
     let (first, first_ms) = (fetch().await?, now_ms());
     let mut response = match call.for_offer {
-        true => hold::await_offer(server, held, first, watch).await,
-        false => hold::await_final(server, held, first, watch).await,
+        true => hold::await_offer(server, call.mch_id, until, &call.hangup, first, watch).await,
+        false => hold::await_final(server, call.mch_id, until, &call.hangup, first, watch).await,
     };
     // The offer may have expired since the newest response.
     if Offer::of(response.parts()).is_some_and(|it| (first_ms..now_ms()).contains(&it.until_ms)) {
         response = fetch().await?;
     }
-    let payment = reply::payment(call.ids(), &response.reply, response.parts());
+    let payment =
+        reply::payment(&call.mch_id, &call.out_trade_no, &response.reply, response.parts());
     call.finish(payment).map_err(Problem::for_read)
 }
 
@@ -430,7 +438,7 @@ async fn capture(
     let capture = Capture { mch_id, order, amount, currency, wait_ms, auth: Auth::NONE };
     let client = server.client.acquire().await?;
     let response = call.guarded(&client).capture(&capture, call.signer(), server.deadline).await?;
-    call.finish(reply::payment(call.ids(), &response.reply, response.parts()))
+    call.finish(reply::payment(&call.mch_id, &call.out_trade_no, &response.reply, response.parts()))
 }
 
 async fn close(
@@ -445,7 +453,12 @@ async fn close(
     let client = server.client.acquire().await?;
     let response =
         call.guarded(&client).close_with_parts(&request, call.signer(), server.deadline).await?;
-    call.finish(reply::cancellation(call.ids(), &response.reply, response.parts()))
+    call.finish(reply::cancellation(
+        &call.mch_id,
+        &call.out_trade_no,
+        &response.reply,
+        response.parts(),
+    ))
 }
 
 async fn reverse(
@@ -460,7 +473,12 @@ async fn reverse(
     let client = server.client.acquire().await?;
     let response =
         call.guarded(&client).reverse_with_parts(&request, call.signer(), server.deadline).await?;
-    call.finish(reply::cancellation(call.ids(), &response.reply, response.parts()))
+    call.finish(reply::cancellation(
+        &call.mch_id,
+        &call.out_trade_no,
+        &response.reply,
+        response.parts(),
+    ))
 }
 
 fn order_request(call: &PaymentCall, refresh: bool) -> OrderRequest<'static> {
@@ -498,7 +516,7 @@ async fn refund(
     let client = server.client.acquire().await?;
     let response = call.guarded(&client).refund(&refund, call.signer(), server.deadline).await?;
     call.rule_out_link(&server, response.code).await?;
-    call.finish(reply::refund(call.ids(), &out_refund_no, &response))
+    call.finish(reply::refund(&call.mch_id, &call.out_trade_no, &out_refund_no, &response))
 }
 
 async fn query_refund(
@@ -507,17 +525,17 @@ async fn query_refund(
 ) -> Result<Response, Problem> {
     let (mch_id, order, auth) = (call.mch_id, call.order(), Auth::NONE);
     let query = &QueryRefund { mch_id, order, out_refund_no, auth };
-    let (held, signer, within) =
-        ((mch_id, hold::until(call.wait), &call.hangup), call.signer(), server.deadline);
+    let (until, signer, within) = (hold::until(call.wait), call.signer(), server.deadline);
     let first =
         call.guarded(&*server.client.acquire().await?).query_refund(query, signer, within).await;
     let first = first.map_err(|error| Problem::from(error).for_read())?;
     let watch = |client: Arc<Client>, poll| async move {
         client.long_poll_refund(query, poll, signer).await
     };
-    let response = hold::await_final(&server, held, first, watch).await;
+    let response = hold::await_final(&server, mch_id, until, &call.hangup, first, watch).await;
     call.rule_out_link(&server, response.code).await?;
-    call.finish(reply::refund(call.ids(), &out_refund_no, &response)).map_err(Problem::for_read)
+    call.finish(reply::refund(&call.mch_id, &call.out_trade_no, &out_refund_no, &response))
+        .map_err(Problem::for_read)
 }
 
 async fn ready(State(server): State<Arc<ApiServer>>) -> (StatusCode, &'static str) {

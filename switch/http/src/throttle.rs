@@ -43,11 +43,12 @@ impl Throttle {
     pub(super) fn admit(
         self: &Arc<Self>,
         address: IpAddr,
-        credentials: (&MchId, &ApiToken),
+        mch_id: &MchId,
+        token: &ApiToken,
         now_ms: u64,
     ) -> Result<TokenCheck, Problem> {
         let address_slot = self.hasher.hash_one(network(address)) as usize % ADDRESS_SLOTS;
-        let fingerprint = self.hasher.hash_one(credentials);
+        let fingerprint = self.hasher.hash_one((mch_id, token));
         if count(self.wrong[address_slot].load(Relaxed), now_ms) >= WRONG_PER_SECOND
             && self.token_slot(fingerprint).load(Relaxed) != fingerprint
         {
@@ -111,7 +112,7 @@ mod tests {
         let [valid, wrong] = [(); 2].map(|()| ApiToken::generate().unwrap());
         let status = |address: &str, token: &ApiToken, code: Code, now_ms: u64| {
             let verdict = if code == Code::Ok { Ok(()) } else { Err(Problem::of(code)) };
-            let attempt = throttle.admit(address.parse().unwrap(), (&mch_id, token), now_ms);
+            let attempt = throttle.admit(address.parse().unwrap(), &mch_id, token, now_ms);
             let result = attempt.and_then(|attempt| attempt.finish(verdict, now_ms));
             axum::response::IntoResponse::into_response(result).status().as_u16()
         };

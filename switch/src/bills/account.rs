@@ -47,20 +47,23 @@ pub(super) enum Channel {
 }
 
 impl Channel {
-    /// Downloads a day's bill. `signer` is the account and a seller's token, which may be empty.
+    /// Downloads a day's bill. `signer` is the account, and `grant` a seller's token or empty.
     pub(super) fn download(
         &self,
-        signer: (&str, &str),
+        signer: &str,
+        grant: &str,
         day: Day,
         file: &mut File,
     ) -> fetch::Outcome {
         match self {
             Self::Local(section, adapter) => {
                 let client = Client::of(section, bill::TIMEOUT).map_err(NoBill::Rejected)?;
-                bill::download(&client, section, &**adapter, signer, day, file)
+                bill::download(&client, section, &**adapter, signer, grant, day, file)
             }
-            Self::AtSite(config, channel) => fetch::request(config, *channel, signer, day, file)
-                .map_err(|it| NoBill::Rejected(format!("the site cannot download it: {it}")))?,
+            Self::AtSite(config, channel) => {
+                fetch::request(config, *channel, signer, grant, day, file)
+                    .map_err(|it| NoBill::Rejected(format!("the site cannot download it: {it}")))?
+            }
         }
     }
 }
@@ -115,7 +118,7 @@ impl Account {
     /// Writes a day's bill into a file, and returns the SHA-1 that it must have when unpacked.
     pub(super) fn download(&self, day: Day, file: &mut File) -> Result<Option<Vec<u8>>, NoBill> {
         if let Some(Source { channel, signer, .. }) = &self.source {
-            return channel.download((signer, ""), day, file);
+            return channel.download(signer, "", day, file);
         }
         let mut result = Err(NoBill::Rejected("no channel has keys for this account".to_owned()));
         let Some(partners) = &self.partners else { return result };

@@ -26,7 +26,8 @@ pub(super) type Outcome = Result<Option<Vec<u8>>, NoBill>;
 pub(super) fn request(
     config: &Config,
     channel: u16,
-    (account, token): (&str, &str),
+    account: &str,
+    token: &str,
     day: Day,
     out: &mut File,
 ) -> io::Result<Outcome> {
@@ -60,8 +61,8 @@ pub(crate) fn serve(
     let (mut bill, outcome) = (open(&request.bill_file)?, open(&request.outcome_file)?);
     let download = move || {
         storage::disk::become_background();
-        let signer = (&*request.account, &*request.app_auth_token);
-        let result = Channel::Local(Box::new(section), adapter).download(signer, day, &mut bill);
+        let local = Channel::Local(Box::new(section), adapter);
+        let result = local.download(&request.account, &request.app_auth_token, day, &mut bill);
         // The command reports a missing outcome.
         drop(serde_json::to_writer(outcome, &result));
     };

@@ -176,9 +176,8 @@ impl Partners {
             rejected(format!("merchant {mch} has no app_auth_token for this account"))
         })?;
         let wrapped = crate::hex::decode(&grant.wrapped).unwrap_or_default();
-        let download = |token: &str| channel.download((account, token), day, file);
-        with_token(&kek, (&mch_id, account), &wrapped, download)
-            .ok_or_else(|| rejected(WRONG_KEK))?
+        let download = |token: &str| channel.download(account, token, day, file);
+        with_token(&kek, &mch_id, account, &wrapped, download).ok_or_else(|| rejected(WRONG_KEK))?
     }
 }
 

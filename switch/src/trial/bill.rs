@@ -59,7 +59,7 @@ fn read(
     day: Day,
 ) -> Result<(), NoBill> {
     let fetch = |sink: &mut dyn Write| {
-        download(&provider.client, channel, &*provider.adapter, (signer, grant), day, sink)
+        download(&provider.client, channel, &*provider.adapter, signer, grant, day, sink)
     };
     let Some(layout) = layout else { return fetch(&mut std::io::sink()).map(drop) };
     let io_error = |error: std::io::Error| NoBill::Rejected(format!("temporary file: {error}"));

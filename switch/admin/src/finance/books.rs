@@ -162,9 +162,11 @@ pub(crate) async fn refunds<W: QueryScope>(
     request: BooksRequest<W>,
 ) -> ApiResult {
     let (querier, mut params) = (request.querier, ParamReader::new(request.parameters));
-    let (payment, from) = (params.payment(querier)?, params.time("from")?);
+    let ((mch_id, out_trade_no), from) = (params.payment(querier)?, params.time("from")?);
     params.finish()?;
-    Ok(json(&with_timeout(site.books.runner()?.refunds(querier, payment, from)).await?))
+    Ok(json(
+        &with_timeout(site.books.runner()?.refunds(querier, mch_id, out_trade_no, from)).await?,
+    ))
 }
 
 pub(crate) async fn receipt<W: QueryScope>(

@@ -6,6 +6,13 @@ use flate2::read::MultiGzDecoder;
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Cursor, Read, SeekFrom};
 
+/// A line's length and number, before more lines were appended to it.
+#[derive(Clone, Copy)]
+pub(super) struct Mark {
+    length: usize,
+    number: u32,
+}
+
 /// The maximum length of a line, in bytes.
 pub(crate) const LINE_MAX: usize = 64 << 10;
 /// The limit on the unpacked size: a multiple of the file's size, plus a number of bytes. Bills
@@ -160,12 +167,12 @@ impl<'a> Lines<'a> {
     }
 
     /// Returns the current line's length and number, for [`Self::rewind`].
-    pub(super) fn mark(&self) -> (usize, u32) {
-        (self.line.len(), self.number)
+    pub(super) fn mark(&self) -> Mark {
+        Mark { length: self.line.len(), number: self.number }
     }
 
     /// Puts back the lines that were appended since a mark.
-    pub(super) fn rewind(&mut self, (length, number): (usize, u32)) {
+    pub(super) fn rewind(&mut self, Mark { length, number }: Mark) {
         self.line.drain(length..).rev().for_each(|byte| self.ahead.push_front(byte));
         self.number = number;
     }

@@ -63,8 +63,8 @@ impl Ca {
         let signer = self.signer_of(message, now).map_err(|_| Unverified::UnknownKey)?;
         let covers = |digest: String| signer.key.verifies(digest.as_bytes(), signature);
         // Clients disagree on whether UnionPay signs blanks, which no reading depends on.
-        let is_signed = covers(fields::digest(message.signed().filter_map(fields::trimmed)))
-            || covers(fields::digest(message.signed()));
+        let trimmed = message.signed().filter_map(|(name, value)| fields::trimmed(name, value));
+        let is_signed = covers(fields::digest(trimmed)) || covers(fields::digest(message.signed()));
         if is_signed { Ok(()) } else { Err(Unverified::Forged) }
     }
 

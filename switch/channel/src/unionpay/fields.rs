@@ -84,7 +84,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Returns a field as it is signed: trimmed, or `None` if it is blank.
-pub(super) fn trimmed<'a>((name, value): (&'a str, &'a str)) -> Option<(&'a str, &'a str)> {
+pub(super) fn trimmed<'a>(name: &'a str, value: &'a str) -> Option<(&'a str, &'a str)> {
     Some((name, value.trim_ascii())).filter(|(_, value)| !value.is_empty())
 }
 

@@ -245,7 +245,8 @@ pub(super) fn signed(
         ("txnSubType", sub_type),
         ("bizType", business),
     ];
-    let all = common.iter().chain(more).copied().filter_map(fields::trimmed);
+    let all =
+        common.iter().chain(more).copied().filter_map(|(name, value)| fields::trimmed(name, value));
     let mut all: Signed = all.map(|(name, value)| (name.into(), value.into())).collect();
     let signature = account.key.sign(fields::digest(pairs(&all)).as_bytes());
     all.insert("signature".into(), signature);

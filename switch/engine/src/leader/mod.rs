@@ -23,7 +23,7 @@ pub(crate) mod staff;
 mod waiter;
 
 pub(crate) use postponed::Postponed;
-pub(crate) use response::transitions::{AttemptOp, Facts, Step};
+pub(crate) use response::transitions::{AttemptOp, Facts, Step, Transition};
 pub(crate) use response::{Statement, decline_reason, is_response};
 pub(crate) use restore::screen::named_order;
 pub(crate) use waiter::Owner;
@@ -49,6 +49,9 @@ use restore::probe::Probes;
 use staff::merchants::ProposedEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use waiter::Waiters;
+
+/// An attempt's key in maps and timers: its payment's sequence, and its ordinal.
+pub(crate) type AttemptKey = (u64, u8);
 
 /// The leader's volatile state. A step-down replaces it whole, so that no field is forgotten.
 #[derive(Default)]

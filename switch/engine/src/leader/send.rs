@@ -2,6 +2,7 @@
 
 use crate::Engine;
 use crate::input::{Operation, OperationId, Phase};
+use crate::leader::AttemptKey;
 use crate::output::{Outputs, Priority, Send};
 use protocol::channel::{ChannelRequest, kind};
 use protocol::money::Amount;
@@ -30,7 +31,7 @@ impl Engine {
         &self,
         phase: Phase,
         channel: u16,
-        (sequence, ordinal): (u64, u8),
+        (sequence, ordinal): AttemptKey,
         operation: Operation,
         out: &mut Outputs,
     ) {

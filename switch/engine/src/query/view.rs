@@ -313,7 +313,8 @@ impl Engine {
     pub(crate) fn rejection_reply(
         &self,
         origin: &Origin,
-        (order, digest): (&OrderRef, &[u8; 16]),
+        order: &OrderRef,
+        digest: &[u8; 16],
         rejection: Rejected,
     ) -> Reply {
         let Rejected(code, retry_ms) = rejection;

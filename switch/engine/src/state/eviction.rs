@@ -122,7 +122,7 @@ impl Engine {
     ) -> Option<HistoryKey> {
         match order {
             OrderRef::TransactionId(id) => self.needed_payment_read(self.sequence_of(*id)?),
-            OrderRef::OutTradeNo(no) => self.needed_order_read(mch_id, (no, digest), may_contain),
+            OrderRef::OutTradeNo(no) => self.needed_order_read(mch_id, no, digest, may_contain),
         }
     }
 
@@ -131,7 +131,8 @@ impl Engine {
     pub fn needed_order_read(
         &self,
         mch_id: &MchId,
-        (out_trade_no, digest): (&OutTradeNo, &[u8; 16]),
+        out_trade_no: &OutTradeNo,
+        digest: &[u8; 16],
         may_contain: impl FnOnce(&[u8; 16]) -> bool,
     ) -> Option<HistoryKey> {
         if !self.state.level.evicts() || !may_contain(digest) {

@@ -72,15 +72,24 @@ impl LostEntry {
             && are_twins(self.id.as_str(), self.source(), other.source())
     }
 
-    pub(crate) fn source(&self) -> (&str, &str) {
-        (&self.account, self.reference.as_str())
+    pub(crate) fn source(&self) -> ChargeSource<'_> {
+        ChargeSource { account: &self.account, reference: self.reference.as_str() }
     }
 }
 
-/// Whether two reports of a charge ID are about different charges: each account can have one. A
-/// report has an account prefix and a reference, and either may be empty.
-pub fn are_twins(id: &str, one: (&str, &str), other: (&str, &str)) -> bool {
-    let ((account, reference), (other_account, other_reference)) = (one, other);
+/// What a report knows of a charge besides its ID.
+#[derive(Clone, Copy, Debug)]
+pub struct ChargeSource<'a> {
+    /// A prefix of the account; may be empty.
+    pub account: &'a str,
+    /// The provider's transaction ID; may be empty.
+    pub reference: &'a str,
+}
+
+/// Whether two reports of a charge ID are about different charges: each account can have one.
+pub fn are_twins(id: &str, one: ChargeSource<'_>, other: ChargeSource<'_>) -> bool {
+    let ChargeSource { account, reference } = one;
+    let ChargeSource { account: other_account, reference: other_reference } = other;
     let differ = match reference.is_empty() || other_reference.is_empty() {
         true => !account.starts_with(other_account) && !other_account.starts_with(account),
         false => reference != other_reference && (account.is_empty() || account != other_account),

@@ -209,14 +209,15 @@ impl Store {
             Input::QueryRefund(of) => needed(&of.origin, &of.order, &of.digest),
             Input::Admin(AdminInput { command: AdminCommand::Act(of), .. }) => {
                 let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_contain)
+                engine.needed_order_read(&of.mch_id, &of.out_trade_no, &digest, may_contain)
             }
             Input::Admin(AdminInput {
                 command: AdminCommand::Claim { mch_id, out_trade_no },
                 ..
             }) => engine.needed_order_read(
                 mch_id,
-                (out_trade_no, &order_digest(mch_id, out_trade_no)),
+                out_trade_no,
+                &order_digest(mch_id, out_trade_no),
                 may_contain,
             ),
             Input::Evidence { operation, .. } => engine.needed_payment_read(operation.sequence),

@@ -217,12 +217,12 @@ impl LinkCall {
         &self,
         currency: Option<Currency>,
     ) -> Result<(Profile, Option<LinkTerms>), Problem> {
-        terms::read(&self.server, (self.mch_id, self.marker_id()?), &self.signer(0, currency)).await
+        terms::read(&self.server, self.mch_id, self.marker_id()?, &self.signer(0, currency)).await
     }
 
     /// Closes an unrecorded link until its expiry, and a recorded one permanently.
     async fn close_either(&self, expire_ms: u64) -> Result<Position, Problem> {
-        let recorded = terms::find(&self.server, (self.mch_id, self.marker_id()?)).await?;
+        let recorded = terms::find(&self.server, self.mch_id, self.marker_id()?).await?;
         self.close(recorded.map_or(expire_ms, |_| Checkout::FOREVER)).await
     }
 

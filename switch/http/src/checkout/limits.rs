@@ -95,21 +95,22 @@ impl Limits {
     /// Applies the limits to a scan of a collection code that is not cached.
     pub(super) fn admit_lookup(
         &self,
-        code: (MchId, [u8; 16]),
+        mch_id: MchId,
+        code: [u8; 16],
         from: IpAddr,
     ) -> Result<(), Rejection> {
-        let hash = self.hasher.hash_one(code);
+        let hash = self.hasher.hash_one((mch_id, code));
         if self.valid_codes[hash as usize % CODE_SLOTS].load(Relaxed) == hash {
-            return self.queries.take(Party::Codes(code.0), 1);
+            return self.queries.take(Party::Codes(mch_id), 1);
         }
         self.lookups_per_address.take(network(from))?;
-        self.lookups_per_merchant.take(code.0)?;
+        self.lookups_per_merchant.take(mch_id)?;
         self.queries.take(Party::Unverified, 1)
     }
 
     /// Marks a code as valid and credits its lookup, so that only wrong codes use up the limit.
-    pub(super) fn remember_valid(&self, code: (MchId, [u8; 16]), from: IpAddr) {
-        let hash = self.hasher.hash_one(code);
+    pub(super) fn remember_valid(&self, mch_id: MchId, code: [u8; 16], from: IpAddr) {
+        let hash = self.hasher.hash_one((mch_id, code));
         if self.valid_codes[hash as usize % CODE_SLOTS].swap(hash, Relaxed) != hash {
             self.lookups_per_address.credit(network(from));
         }
@@ -237,11 +238,11 @@ mod tests {
             look_up().unwrap();
             limits.signed_in(&format!("payer-{at}"), from);
             look_up().unwrap();
-            limits.remember_valid((mch_id, [at; 16]), from);
+            limits.remember_valid(mch_id, [at; 16], from);
         }
         assert!((0..1_000).any(|_| {
             limits.signed_in("payer-0", from);
-            limits.remember_valid((mch_id, [0; 16]), from);
+            limits.remember_valid(mch_id, [0; 16], from);
             look_up().is_err()
         }));
     }
@@ -249,9 +250,9 @@ mod tests {
     #[test]
     fn invented_codes_do_not_block_one_that_was_valid() {
         let (limits, mch_id, from) = defaults();
-        limits.remember_valid((mch_id, [0; 16]), from);
-        assert!((1..=255).any(|byte| limits.admit_lookup((mch_id, [byte; 16]), from).is_err()));
-        assert_eq!(limits.admit_lookup((mch_id, [0; 16]), from), Ok(()));
+        limits.remember_valid(mch_id, [0; 16], from);
+        assert!((1..=255).any(|byte| limits.admit_lookup(mch_id, [byte; 16], from).is_err()));
+        assert_eq!(limits.admit_lookup(mch_id, [0; 16], from), Ok(()));
     }
 
     #[test]

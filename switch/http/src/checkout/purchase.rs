@@ -89,13 +89,13 @@ pub(super) async fn scan(
     code: [u8; 16],
 ) -> Result<String, Rejection> {
     let (public, limits) = (&browser.public, &browser.public.checkout.limits);
-    let admit = || limits.admit_lookup((mch_id, code), browser.address);
+    let admit = || limits.admit_lookup(mch_id, code, browser.address);
     let (profile, issued_ms) =
         (public.profile(ProfileKey::Code(mch_id, code), admit).await?, now_ms());
     let restored_ms = profile.as_ref().map_or(0, |it| it.restored_ms);
     let terms = profile.and_then(|it| it.code.clone()).filter(|it| !it.has_ended(issued_ms));
     let terms = terms.ok_or(Rejection::Revoked)?;
-    limits.remember_valid((mch_id, code), browser.address);
+    limits.remember_valid(mch_id, code, browser.address);
     let link = CheckoutLink {
         mch_id,
         id: link_id(restored_ms)?,

@@ -29,7 +29,8 @@ pub(super) fn payer_signer(profile: Option<Currency>) -> Signer {
 /// Reads the merchant's profile and this link's terms. `signer` must request the profile.
 pub(super) async fn read(
     server: &ApiServer,
-    (mch_id, id): (MchId, OutTradeNo),
+    mch_id: MchId,
+    id: OutTradeNo,
     signer: &Signer,
 ) -> Result<(Profile, Option<LinkTerms>), Problem> {
     let order = OrderRef::OutTradeNo(id);
@@ -52,9 +53,10 @@ pub(super) async fn read(
 /// Reads this link's terms. Reveal them only to a caller whom a site has authenticated.
 pub(crate) async fn find(
     server: &ApiServer,
-    link: (MchId, OutTradeNo),
+    mch_id: MchId,
+    id: OutTradeNo,
 ) -> Result<Option<LinkTerms>, Problem> {
-    Ok(read(server, link, &payer_signer(any_currency())).await?.1)
+    Ok(read(server, mch_id, id, &payer_signer(any_currency())).await?.1)
 }
 
 pub(super) fn merchant_tags(terms: &LinkTerms) -> LinkTags {
@@ -72,7 +74,7 @@ impl Visit {
         }
         self.limits().queries.take(link.party(), 1)?;
         let id = OutTradeNo::parse(link.id.as_bytes()).map_err(|_| Rejection::NotFound)?;
-        match (find(&self.browser.public.server, (link.mch_id, id)).await?, &link.recorded) {
+        match (find(&self.browser.public.server, link.mch_id, id).await?, &link.recorded) {
             (None, None) => Ok(LinkTags::new()),
             (Some(terms), Some(_)) if terms.created_ms == link.issued_ms => {
                 Ok(merchant_tags(&terms))

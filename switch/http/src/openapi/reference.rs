@@ -44,7 +44,12 @@ fn render(document: &Value) -> String {
         .replace("@authentication", &described("securitySchemes"))
         .replace("@headers", &described("headers"))
         .replace("@errors", &described("responses"))
-        .replace("@schemas", &String::from_iter(members(&components["schemas"]).map(definition)))
+        .replace(
+            "@schemas",
+            &String::from_iter(
+                members(&components["schemas"]).map(|(name, it)| definition(name, it)),
+            ),
+        )
         .replace("@menu", &menu)
         .replace("@operations", &main)
 }
@@ -78,7 +83,7 @@ fn operation(document: &Value, item: &Value, operation: &Value) -> String {
     html += &table("Body", fields("", body));
     // The errors are references, and the same for all operations.
     let own = members(&operation["responses"]).filter(|(_, it)| it.get("$ref").is_none());
-    html + &table("Responses", own.map(response))
+    html + &table("Responses", own.map(|(status, it)| response(status, it)))
 }
 
 fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
@@ -93,7 +98,7 @@ fn parameter(parameter: &Value) -> String {
     row(parameter["name"].as_str().unwrap_or_default(), &kind, &about)
 }
 
-fn response((status, response): (&String, &Value)) -> String {
+fn response(status: &str, response: &Value) -> String {
     let kinds = members(&response["content"]).map(|(media, content)| {
         let schema = &content["schema"];
         referenced(schema).map_or_else(|| escape(media), |_| type_name(schema))
@@ -101,7 +106,7 @@ fn response((status, response): (&String, &Value)) -> String {
     row(status, &Vec::from_iter(kinds).join(", "), &text(&response["description"]))
 }
 
-fn definition((name, schema): (&String, &Value)) -> String {
+fn definition(name: &str, schema: &Value) -> String {
     let (about, fields) = (text(&schema["description"]), table("Fields", fields("", schema)));
     format!("<section id='schema-{name}'><h3>{name}</h3><p>{about}</p>{fields}</section>\n")
 }

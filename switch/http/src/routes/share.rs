@@ -151,7 +151,7 @@ pub(super) async fn query(
 ) -> Result<Response, Problem> {
     let (mch_id, signer, within) = (call.mch_id, call.signer(), server.deadline);
     let query = &QueryRefund { mch_id, order: call.order(), out_refund_no: id, auth: Auth::NONE };
-    let held = (mch_id, hold::until(call.wait), &call.hangup);
+    let until = hold::until(call.wait);
     let first = call
         .guarded(&*server.client.acquire().await?)
         .query_share(query, None, signer, within)
@@ -160,7 +160,7 @@ pub(super) async fn query(
     let watch = |client: Arc<Client>, poll| async move {
         client.long_poll_share(query, poll, signer).await
     };
-    let response = hold::await_final(&server, held, first, watch).await;
+    let response = hold::await_final(&server, mch_id, until, &call.hangup, first, watch).await;
     call.rule_out_link(&server, response.code).await?;
     // A query needs a provider only after a restore.
     if response.code == Code::ChannelUnavailable {

@@ -6,7 +6,7 @@ use super::sides::Billed;
 use super::{Comparison, Kind, Scope};
 use crate::channel::bill::{CURRENCY, UTC_OFFSET_MIN};
 use crate::channel::order_id_in;
-use crate::engine::are_twins;
+use crate::engine::{ChargeSource, are_twins};
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -24,7 +24,10 @@ impl ListedRows {
     /// Returns `false` if the row repeats an earlier one.
     pub fn insert(&mut self, id: &str, account: &str, reference: &str) -> bool {
         let earlier = self.0.entry(id.to_owned()).or_default();
-        let is_new = earlier.iter().all(|it| are_twins(id, (&it.0, &it.1), (account, reference)));
+        let source = ChargeSource { account, reference };
+        let is_new = earlier
+            .iter()
+            .all(|(account, reference)| are_twins(id, ChargeSource { account, reference }, source));
         earlier.extend(is_new.then(|| (account.to_owned(), reference.to_owned())));
         is_new
     }

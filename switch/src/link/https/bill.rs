@@ -24,7 +24,8 @@ pub fn download(
     client: &Client,
     channel: &ChannelSection,
     adapter: &dyn Adapter,
-    (signer, grant): (&str, &str),
+    signer: &str,
+    grant: &str,
     day: Day,
     sink: &mut dyn Write,
 ) -> Result<Option<Vec<u8>>, NoBill> {

@@ -13,7 +13,8 @@ pub(crate) const WRONG_KEK: &str = "keys.kek cannot decrypt the seller's token";
 /// account that the token was verified for.
 pub(crate) fn with_token<T>(
     kek: &Kek,
-    (mch_id, account): (&MchId, &str),
+    mch_id: &MchId,
+    account: &str,
     wrapped: &[u8],
     work: impl FnOnce(&str) -> T,
 ) -> Option<T> {
@@ -30,11 +31,11 @@ pub(super) fn sign(
     wrapped: &[u8],
     nonce: &[u8; 16],
 ) -> Result<Call, Unsent> {
-    let owner = (&call.mch_id, call.account);
-    let signed = with_token(kek, owner, wrapped, |grant| {
+    let (mch_id, account) = (&call.mch_id, call.account);
+    let signed = with_token(kek, mch_id, account, wrapped, |grant| {
         let mut signed = adapter.request(&ProviderCall { grant, ..call }, host_time(), nonce);
         if let Ok(Call::Reply(ProviderReply { offer: Some(offer), .. })) = &mut signed {
-            offer_token::conceal(offer, owner, wrapped, grant);
+            offer_token::conceal(offer, mch_id, account, wrapped, grant);
         }
         signed
     });

@@ -20,9 +20,15 @@ const MARK: &str = "\0";
 
 /// Replaces the token with `MARK`. It appears verbatim: the admin API accepts none that needs
 /// escaping.
-pub(super) fn conceal(offer: &mut Offer, owner: (&MchId, &str), wrapped: &[u8], token: &str) {
+pub(super) fn conceal(
+    offer: &mut Offer,
+    mch_id: &MchId,
+    account: &str,
+    wrapped: &[u8],
+    token: &str,
+) {
     let (wrapped, text) = (hex::encode(wrapped), offer.text.replace(token, MARK));
-    offer.text = ["", owner.0.as_str(), owner.1, wrapped.as_str(), text.as_str()].join(MARK);
+    offer.text = ["", mch_id.as_str(), account, wrapped.as_str(), text.as_str()].join(MARK);
 }
 
 /// Restores the token in a response's offer. If that fails, the response has no offer.
@@ -48,7 +54,7 @@ pub(crate) fn original(kek: &Kek, stored: &str) -> Option<String> {
     let mut fields = stored.splitn(5, MARK).skip(1);
     let (mch_id, account) = (MchId::parse(fields.next()?.as_bytes()).ok()?, fields.next()?);
     let (wrapped, text) = (hex::decode(fields.next()?)?, fields.next()?);
-    with_token(kek, (&mch_id, account), &wrapped, |token| text.replace(MARK, token))
+    with_token(kek, &mch_id, account, &wrapped, |token| text.replace(MARK, token))
         .filter(|text| text.len() <= Offer::TEXT_MAX)
 }
 
@@ -66,7 +72,7 @@ mod tests {
             kek.wrap_setting(&mch_id, Kind::AlipayToken, "1/2", &Secret::new(token.into()));
         let text = format!("subject={token}&app_auth_token={token}&sign=a");
         let mut offer = Offer { kind: OfferKind::Link, until_ms: 1, text: text.clone() };
-        conceal(&mut offer, (&mch_id, "1/2"), &wrapped.unwrap(), token);
+        conceal(&mut offer, &mch_id, "1/2", &wrapped.unwrap(), token);
         assert!(!offer.text.contains(token));
         assert_eq!(original(&kek, &offer.text), Some(text));
         assert_eq!(original(&Kek::new(&[2; 32]), &offer.text), None);

@@ -58,8 +58,10 @@ pub(super) struct Settings {
     pub(super) reply_timeout: Duration,
     pub(super) write_timeout: Duration,
     message_life: Duration,
-    /// This site's ID, counted from 1, and the number of sites.
-    site_slot: (u32, u32),
+    /// This site's ID, counted from 1.
+    site: u32,
+    /// The number of sites.
+    sites: u32,
     state: Arc<ProviderState>,
     cluster_view: Arc<ClusterView>,
 }
@@ -68,7 +70,8 @@ impl Settings {
     pub(super) fn new(
         channel: &ChannelSection,
         cards: &CardSection,
-        site_slot: (u32, u32),
+        site: u32,
+        sites: u32,
         state: Arc<ProviderState>,
         cluster_view: Arc<ClusterView>,
     ) -> Self {
@@ -85,7 +88,8 @@ impl Settings {
             reply_timeout: Duration::from_millis(channel.reply_timeout_ms),
             write_timeout: Duration::from_millis(channel.link_idle_ms()),
             message_life: Duration::from_millis(channel.max_msg_life_ms),
-            site_slot,
+            site,
+            sites,
             state,
             cluster_view,
         }
@@ -175,7 +179,7 @@ impl HostLink {
             network_messages: Cell::new(
                 clock::now().wall_us / 1_000 / acquirer.profile.echo_after_ms,
             ),
-            sites: Cell::new(settings.site_slot.1),
+            sites: Cell::new(settings.sites),
             settings,
             acquirer,
             tls: tls.into(),
@@ -434,7 +438,7 @@ impl HostLink {
     /// Returns the trace number of the next network message or fresh reversal. Sites share the
     /// range above the engines' trace numbers, and wrap around at its end.
     pub(super) fn network_trace(&self) -> u32 {
-        let (site, sites) = (self.settings.site_slot.0, self.sites.get());
+        let (site, sites) = (self.settings.site, self.sites.get());
         let count = self.network_messages.replace(self.network_messages.get() + 1);
         let Range { start, end } = self.settings.network_traces;
         start + site - 1 + (count % u64::from((end - start) / sites)) as u32 * sites

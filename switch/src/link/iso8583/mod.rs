@@ -87,8 +87,8 @@ impl CardLink {
         let state = metrics.channel(channel.id).map(|it| Arc::clone(&it.provider));
         let state = state.unwrap_or_default();
         state.trace_overlap.set(warnings::has_trace_overlap(config, (channel, cards)).into());
-        let site_slot = (config.site.into(), config.sites.len() as u32);
-        let settings = Settings::new(channel, cards, site_slot, Arc::clone(&state), cluster_view);
+        let (site, sites) = (config.site.into(), config.sites.len() as u32);
+        let settings = Settings::new(channel, cards, site, sites, Arc::clone(&state), cluster_view);
         let (events, receiver) = mpsc::unbounded_channel();
         let commands = forbid_core_dumps()
             .and_then(|()| host::start(settings, acquirer, tls, events))

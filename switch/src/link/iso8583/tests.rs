@@ -62,7 +62,7 @@ impl Rig {
             view.publish_lease(shard, u64::MAX);
         }
         let mut settings =
-            Settings::new(&channel, cards, (2, 3), Arc::clone(&state), Arc::clone(&view));
+            Settings::new(&channel, cards, 2, 3, Arc::clone(&state), Arc::clone(&view));
         change(&mut settings);
         let (tls, (sender, events)) =
             (CardTls::read(&channel, cards).unwrap(), mpsc::unbounded_channel());

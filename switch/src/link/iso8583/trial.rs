@@ -29,9 +29,10 @@ impl CardTrial {
         cards: &CardSection,
     ) -> Result<Self, FileError> {
         files::check(channel, cards)?;
-        let site_slot = (config.site.into(), config.sites.len() as u32);
+        let (site, sites) = (config.site.into(), config.sites.len() as u32);
         let without_shards = Arc::new(ClusterView::new(1, 1, 0));
-        let mut settings = Settings::new(channel, cards, site_slot, Arc::default(), without_shards);
+        let mut settings =
+            Settings::new(channel, cards, site, sites, Arc::default(), without_shards);
         settings.is_trial = true;
         let (acquirer, tls) = (files::acquirer(channel, cards)?, CardTls::read(channel, cards)?);
         let link = Rc::new(HostLink::new(settings, acquirer, tls, unbounded_channel().0));

@@ -79,9 +79,9 @@ impl Inquirer {
         let mut inquiry = Inquiry::new(attempt.charge_no, scene, *cancels);
         inquiry.is_paid = attempt.is_paid;
         if let Some(wrapped) = &attempt.grant {
-            let owner = (mch_id, &*attempt.account);
-            inquiry.token = grants::with_token(&self.kek, owner, wrapped, str::to_owned)
-                .ok_or_else(|| Failure::Unavailable(grants::WRONG_KEK.to_owned()))?;
+            inquiry.token =
+                grants::with_token(&self.kek, mch_id, &attempt.account, wrapped, str::to_owned)
+                    .ok_or_else(|| Failure::Unavailable(grants::WRONG_KEK.to_owned()))?;
         }
         loop {
             let content = self.send(&attempt.account, &inquiry).await?;

@@ -29,7 +29,8 @@ pub(super) enum Start {
 /// unchanged. Returns where to look for the blocks after the targets.
 pub(super) fn copy(
     store: &dyn Store,
-    (log, start): (&mut WholeLog, Start),
+    log: &mut WholeLog,
+    start: Start,
     targets: &[Position],
     manifest: &mut Manifest,
 ) -> Result<Option<Bookmark>, Error> {

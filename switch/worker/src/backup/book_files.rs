@@ -11,7 +11,7 @@ use std::path::{Component, Path};
 
 use storage::disk::make_dir;
 
-use super::manifest::BookFile;
+use super::manifest::{BookFile, FileVersion};
 use super::repository::{OBJECT_BYTES, Repository, Store};
 use super::{Error, crash_point, growing, names, sync};
 
@@ -64,7 +64,7 @@ pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Res
     Ok(files)
 }
 
-fn version(file: &std::fs::Metadata) -> (u64, i64, i64) {
+fn version(file: &std::fs::Metadata) -> FileVersion {
     (file.len(), file.mtime(), file.mtime_nsec())
 }
 
@@ -82,7 +82,7 @@ fn copy_file(
     repository: &Repository,
     name: &str,
     path: &Path,
-    version: (u64, i64, i64),
+    version: FileVersion,
     known: Option<&BookFile>,
 ) -> Result<BookFile, Error> {
     if let Some(file) = repository.writes_format_2().then(|| growing::read(name, path)).flatten() {

@@ -155,8 +155,13 @@ impl Job<'_> {
             self.check_origin(manifest, &snapshot)?;
             let likely = manifest.segment.max(first_segment);
             for segment in [likely, likely, first_segment] {
-                let log = (&mut self.log, blocks::Start::Segment(segment));
-                blocks::copy(&self.repository, log, &snapshot.positions, manifest)?;
+                blocks::copy(
+                    &self.repository,
+                    &mut self.log,
+                    blocks::Start::Segment(segment),
+                    &snapshot.positions,
+                    manifest,
+                )?;
                 if has_reached(manifest, &snapshot) {
                     (manifest.time_ms, manifest.kek_check) = (snapshot.time_ms, snapshot.kek_check);
                     return Ok(());

@@ -105,7 +105,7 @@ fn copy(
         [(WRITE_DELAY, likely), (RETRY_PAUSE, likely), (RETRY_PAUSE, Start::Segment(first))]
     {
         std::thread::sleep(pause);
-        match blocks::copy(tail, (&mut log, start), &snapshot.positions, manifest) {
+        match blocks::copy(tail, &mut log, start, &snapshot.positions, manifest) {
             Ok(bookmark) if has_reached(manifest, snapshot) => return Ok(bookmark),
             Ok(_) => {}
             Err(Error::Unavailable(error)) => why = error,

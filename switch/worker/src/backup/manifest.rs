@@ -10,6 +10,9 @@ use storage::CHAIN_START;
 use crate::hex;
 use crate::replica::Base;
 
+/// A file's length and modification time (seconds, nanoseconds). Manifests store it as an array.
+pub(super) type FileVersion = (u64, i64, i64);
+
 /// The newest backup format. Tails, and backups below format level 10, use format 1.
 const FORMAT: u32 = 2;
 const PREFIX: &str = "{\"sha256\":\"";
@@ -114,8 +117,8 @@ pub(super) struct Shard {
 /// A file of the books.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BookFile {
-    /// The file's length and modification time (seconds, nanoseconds) before it was read.
-    pub(super) version: (u64, i64, i64),
+    /// The file's version before it was read.
+    pub(super) version: FileVersion,
     pub(super) parts: Vec<Object>,
     /// Set if each part is a file with some of the records, instead of a range of bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

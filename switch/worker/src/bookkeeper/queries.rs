@@ -190,7 +190,8 @@ impl QueryRunner {
     pub async fn refunds(
         &self,
         caller: Querier,
-        (mch_id, out_trade_no): (MchId, OutTradeNo),
+        mch_id: MchId,
+        out_trade_no: OutTradeNo,
         from: Option<u64>,
     ) -> Reply<Page> {
         let (mch, out_trade_no, kind) = (Some(mch_id), Some(out_trade_no), Some(Kind::Refund));

@@ -77,11 +77,11 @@ impl<D: Disk> Worker<D> {
         }
         feed.due_us = now.mono_us + DELIVERY_EVERY_US;
         let (current, shards) = (feed.horizon.update(&self.shards, now), &mut self.shards);
-        let progress = (current, self.watermark.ms(shards, current));
+        let watermark_ms = self.watermark.ms(shards, current);
         let dropped = match feed.queue.try_lock_for(bytes) {
-            Some(mut queue) => {
-                queue.deliver(|it| fill_delivery(it, shards, &self.log.stats(), now, progress))
-            }
+            Some(mut queue) => queue.deliver(|it| {
+                fill_delivery(it, shards, &self.log.stats(), now, current, watermark_ms)
+            }),
             None if bytes > BYTES_MAX => {
                 shards.iter_mut().for_each(|shard| shard.for_books = Some(Blocks::default()));
                 1
@@ -95,10 +95,10 @@ impl<D: Disk> Worker<D> {
     pub(super) fn deliver_last_blocks(&mut self, now: Now) {
         let Some(feed) = &mut self.books else { return };
         let current = feed.horizon.update(&self.shards, now);
-        let progress = (current, self.watermark.ms(&self.shards, current));
-        feed.queue
-            .lock()
-            .deliver(|it| fill_delivery(it, &mut self.shards, &self.log.stats(), now, progress));
+        let watermark_ms = self.watermark.ms(&self.shards, current);
+        feed.queue.lock().deliver(|it| {
+            fill_delivery(it, &mut self.shards, &self.log.stats(), now, current, watermark_ms)
+        });
     }
 }
 
@@ -107,7 +107,8 @@ fn fill_delivery(
     shards: &mut [Shard],
     log: &LogStats,
     now: Now,
-    (current, watermark_ms): (Option<Now>, u64),
+    current: Option<Now>,
+    watermark_ms: u64,
 ) {
     let Delivery { mark, blocks } = into;
     (mark.now, mark.current, mark.watermark_ms) = (now, current, watermark_ms);

@@ -39,7 +39,7 @@ pub(super) struct CommonTick {
 impl CommonTick {
     /// Updates the state, once a turn. `bytes` is the size of the open blocks, `delay` the shortest
     /// of their delays, and `next_us` the next common tick.
-    pub(super) fn update(&mut self, (bytes, delay): (usize, Delay), now_us: u64, next_us: u64) {
+    pub(super) fn update(&mut self, bytes: usize, delay: Delay, now_us: u64, next_us: u64) {
         let is_tick = std::mem::replace(&mut self.next_us, next_us) <= now_us;
         let since_us = if let State::Waiting { since_us } = self.state { since_us } else { now_us };
         self.state = match self.state {
@@ -78,7 +78,8 @@ mod tests {
     fn due(open: impl Fn(u64) -> (usize, Delay)) -> (u64, bool) {
         let mut tick = CommonTick { next_us: 15_000, ..CommonTick::default() };
         let ms = (1..).find(|ms| {
-            tick.update(open(*ms), ms * 1_000, (ms / 15 + 1) * 15_000);
+            let (bytes, delay) = open(*ms);
+            tick.update(bytes, delay, ms * 1_000, (ms / 15 + 1) * 15_000);
             tick.awaited_us().is_none()
         });
         tick.proposed(0);
@@ -98,12 +99,12 @@ mod tests {
     #[test]
     fn blocks_that_miss_their_tick_stay_due() {
         let mut tick = CommonTick::default();
-        tick.update((100, Delay::Short), 0, 15_000);
-        tick.update((200, Delay::Short), 2_000, 15_000);
+        tick.update(100, Delay::Short, 0, 15_000);
+        tick.update(200, Delay::Short, 2_000, 15_000);
         assert_eq!(tick.awaited_us(), None);
         for (left, awaited_us) in [(100, None), (0, Some(15_000))] {
             tick.proposed(left);
-            tick.update((100, Delay::Short), 3_000, 15_000);
+            tick.update(100, Delay::Short, 3_000, 15_000);
             assert_eq!(tick.awaited_us(), awaited_us);
         }
     }

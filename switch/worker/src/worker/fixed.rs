@@ -136,7 +136,9 @@ pub(super) fn check_shards<'e>(
 
 /// Checks the founders. `met` has a bit for each site whose log this site remembers.
 pub(super) fn check_founders<'r>(
-    (site, voters, met): (u64, u64, u64),
+    site: u64,
+    voters: u64,
+    met: u64,
     replicas: impl Iterator<Item = &'r replica::Recovering> + Clone,
     holds_blocks: bool,
 ) -> Result<(), LogMismatch> {

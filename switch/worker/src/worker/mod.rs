@@ -553,10 +553,10 @@ impl<D: Disk> Worker<D> {
         let written = self.write(now)?;
         self.report_drains(now);
         self.release(now);
-        let log = (self.writer.appended_bytes(), self.log.space());
+        let (appended, space) = (self.writer.appended_bytes(), self.log.space());
         let shards = &mut self.shards;
         if let Some(checkpoints) = &mut self.checkpoints {
-            checkpoints.run(shards, log, now);
+            checkpoints.run(shards, appended, space, now);
         }
         let mut more_to_evict = false;
         for shard in &mut self.shards {

@@ -148,8 +148,8 @@ impl<D: Disk> Worker<D> {
         }
         let Shared { leave, stop, .. } = &*self.shared;
         let drains = self.rising || leave.load(Ordering::Relaxed) || stop.load(Ordering::Relaxed);
-        let open = (bytes, if drains { Delay::None } else { delay });
-        self.common_tick.update(open, now.mono_us, self.ticks.next_common_us(now));
+        let delay = if drains { Delay::None } else { delay };
+        self.common_tick.update(bytes, delay, now.mono_us, self.ticks.next_common_us(now));
         if self.common_tick.awaited_us().is_some() { 0 } else { bytes }
     }
 

@@ -189,10 +189,12 @@ impl Shard {
             }
             // On a follower the engine rejects or ignores all other items.
             _ if !self.replica.leads() => None,
-            Item::Pay(pay, _) => {
-                let order_id = (&pay.out_trade_no, &pay.digest);
-                engine.needed_order_read(&pay.origin.mch_id, order_id, may_exist)
-            }
+            Item::Pay(pay, _) => engine.needed_order_read(
+                &pay.origin.mch_id,
+                &pay.out_trade_no,
+                &pay.digest,
+                may_exist,
+            ),
             Item::Input(Input::Query(of) | Input::Close(of) | Input::Reverse(of)) => {
                 named(&of.origin, &of.order, &of.digest)
             }
@@ -208,19 +210,19 @@ impl Shard {
                 | AdminCommand::Claim { mch_id, out_trade_no }
                 | AdminCommand::Decide { mch_id, out_trade_no, .. } => {
                     let digest = order_digest(mch_id, out_trade_no);
-                    engine.needed_order_read(mch_id, (out_trade_no, &digest), may_exist)
+                    engine.needed_order_read(mch_id, out_trade_no, &digest, may_exist)
                 }
                 AdminCommand::ExternalRefund(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_exist)
+                    engine.needed_order_read(&of.mch_id, &of.out_trade_no, &digest, may_exist)
                 }
                 AdminCommand::Act(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_exist)
+                    engine.needed_order_read(&of.mch_id, &of.out_trade_no, &digest, may_exist)
                 }
                 AdminCommand::Refund(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_exist)
+                    engine.needed_order_read(&of.mch_id, &of.out_trade_no, &digest, may_exist)
                 }
                 _ => None,
             },

@@ -7,6 +7,9 @@ use protocol::message::{Offer, OfferKind};
 use std::collections::BTreeMap;
 use switch_contract::testing::content;
 
+/// The method and scene, which select a flow.
+type PayKind = (Method, Scene);
+
 /// The fields of a form whose signature is the application's.
 pub(super) struct Signed(BTreeMap<String, String>);
 
@@ -44,7 +47,7 @@ fn build(product: &'static Product, call: &ProviderCall<'_>) -> Result<Call, Uns
 /// Builds a charge whose payer has `left_ms` to pay.
 fn charge(
     keys: &str,
-    (method, scene): (Method, Scene),
+    (method, scene): PayKind,
     tags: &[(&str, &str)],
     left_ms: u64,
 ) -> Result<Call, Unsent> {
@@ -56,10 +59,10 @@ fn charge(
     adapter(if is_code { &BARCODE } else { &ORDER }, keys).request(&call, NOW, &[0; 16])
 }
 
-const TILL: (Method, Scene) = (Method::Micropay, Scene::Pos);
-const QR: (Method, Scene) = (Method::QrCode, Scene::Web);
-const APP: (Method, Scene) = (Method::Wallet, Scene::App);
-const PAGE: (Method, Scene) = (Method::Wallet, Scene::Web);
+const TILL: PayKind = (Method::Micropay, Scene::Pos);
+const QR: PayKind = (Method::QrCode, Scene::Web);
+const APP: PayKind = (Method::Wallet, Scene::App);
+const PAGE: PayKind = (Method::Wallet, Scene::Web);
 const HALF_AN_HOUR_MS: u64 = 1_800_000;
 
 fn offer(call: Call) -> Offer {

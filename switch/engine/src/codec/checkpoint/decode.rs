@@ -569,9 +569,9 @@ fn read_event(
         nth => Some(*refunds.get(usize::from(nth) - 1)?),
     };
     let (state, refund_state) = (OrderState::from_wire(b.u8()?)?, RefundState::from_wire(b.u8()?)?);
-    let (key, outcome) = ((payment, number), (state, reason));
+    let key = (payment, number);
     let mut event =
-        UndeliveredEvent::new(key, order.merchant, outcome, refund, refund_state, since_ms);
+        UndeliveredEvent::new(key, order.merchant, state, reason, refund, refund_state, since_ms);
     event.is_checkout = order.flags.has(PayFlags::CHECKOUT);
     if level.survives_restores() {
         event.alias = b.u64().filter(|alias| *alias < IDS_END)?;

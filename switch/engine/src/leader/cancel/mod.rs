@@ -9,6 +9,7 @@ pub(crate) mod tombstones;
 use super::{CANNOT_WAIT, Owner, Postponed, Rejected};
 use crate::collections::NIL;
 use crate::input::{Now, OrderInput};
+use crate::leader::refund::NewFollowUp;
 use crate::order::{AttemptState, CancelCause, FollowUpKind};
 use crate::output::{Outputs, Reply};
 use crate::record::{CancelStart, Record};
@@ -22,7 +23,8 @@ impl Engine {
         if let Err(rejected) = self.try_cancel(input, now, out) {
             out.replies.push(self.rejection_reply(
                 &input.origin,
-                (&input.order, &input.digest),
+                &input.order,
+                &input.digest,
                 rejected,
             ));
         }
@@ -205,8 +207,8 @@ impl Engine {
         if input.is_some() {
             self.take_refund_rate(merchant, now)?;
         }
-        let spec = (sequence, FollowUpKind::Reversal, attempt, amount);
-        let slot = self.propose_refund((None, ""), spec, None, input.is_some(), now, out)?;
+        let spec = NewFollowUp::new(sequence, FollowUpKind::Reversal, attempt, amount);
+        let slot = self.propose_refund(None, spec, None, input.is_some(), now, out)?;
         if let Some(input) = input {
             let origin = &input.origin;
             self.attach(Owner::Refund(slot), origin.waiter, origin.wait_us, false, now);

@@ -209,7 +209,7 @@ impl Engine {
         let known_ms = self.cancel_signed_ms(&digest, now);
         if self.is_redundant(cancel, now) {
             let caller = Caller::of_cancel(cancel, true);
-            return self.reply_already_closed((&digest, &out_trade_no), caller, now, out);
+            return self.reply_already_closed(&digest, &out_trade_no, caller, now, out);
         }
         let waiting =
             self.leader.tombstones.get(&digest).map_or(0, |proposed| proposed.callers.len());
@@ -268,7 +268,8 @@ impl Engine {
     /// Responds that an order ID is closed, once any proposed records about it are applied.
     pub(crate) fn reply_already_closed(
         &mut self,
-        (digest, out_trade_no): (&Digest, &OutTradeNo),
+        digest: &Digest,
+        out_trade_no: &OutTradeNo,
         caller: Caller,
         now: Now,
         out: &mut Outputs,

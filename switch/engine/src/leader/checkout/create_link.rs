@@ -130,8 +130,8 @@ impl Engine {
         if life_ms > LINK_LIFE_MAX_MS + SKEW_MS {
             return Err(PayError::invalid("time_expire"));
         }
-        let money = (link.money.0.minor(), link.money.1);
-        if money.1.exponent().is_none() {
+        let (amount, currency) = (link.money.0.minor(), link.money.1);
+        if currency.exponent().is_none() {
             return Err(PayError::invalid("currency"));
         }
         // Payers sign only in apps and mini programs, never on the checkout's page.
@@ -140,14 +140,14 @@ impl Engine {
             return Err(PayError::invalid("tags").because(why));
         }
         // The daily cap may allow the amount by the time that somebody pays.
-        if let Err(rejected) = self.check_merchant(merchant, money, false, now)
+        if let Err(rejected) = self.check_merchant(merchant, amount, currency, false, now)
             && rejected.0 != Code::DailyCapExceeded
         {
             return Err(rejected.into());
         }
-        self.unfit_wallets(merchant, money, link.tags)?;
+        self.unfit_wallets(merchant, amount, currency, link.tags)?;
         self.take_link_rate(merchant, now)?;
-        Ok(self.propose_marker((merchant, origin), link, now, out))
+        Ok(self.propose_marker(merchant, origin, link, now, out))
     }
 
     fn take_link_rate(&mut self, merchant: u32, now: Now) -> Result<(), PayError> {
@@ -165,12 +165,13 @@ impl Engine {
     pub(super) fn unfit_wallets(
         &self,
         merchant: u32,
-        money: (i64, Currency),
+        amount: i64,
+        currency: Currency,
         tags: Tags<'_>,
     ) -> Result<Vec<ShortText>, PayError> {
         let (mut fit, mut unfit, mut rejection) = (Vec::new(), Vec::new(), None);
-        for route in self.wallet_routes(merchant, money.1) {
-            match self.route_rejection(merchant, route, money, tags) {
+        for route in self.wallet_routes(merchant, currency) {
+            match self.route_rejection(merchant, route, amount, currency, tags) {
                 Some(it) if it.0.0 == Code::NoRoute || it.1 == Some("tags") => {
                     unfit.push(route.wallet);
                     rejection =
@@ -194,7 +195,8 @@ impl Engine {
         &self,
         merchant: u32,
         route: WalletRoute,
-        (amount, currency): (i64, Currency),
+        amount: i64,
+        currency: Currency,
         tags: Tags<'_>,
     ) -> Option<PayError> {
         const SOME_ADDRESS: [u8; 16] = [1; 16];

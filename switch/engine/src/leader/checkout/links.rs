@@ -133,8 +133,8 @@ impl Engine {
                     fields.replayed = replayed;
                 }
                 let mut terms = self.link_terms(sequence);
-                let money = (terms.amount, terms.currency);
-                let unfit = self.unfit_wallets(marker.merchant, money, terms.tags());
+                let unfit =
+                    self.unfit_wallets(marker.merchant, terms.amount, terms.currency, terms.tags());
                 terms.unfit_wallets = unfit.unwrap_or_default();
                 (reply, Marker::Link(terms))
             }
@@ -218,8 +218,8 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), Rejected> {
         let OrderRef::OutTradeNo(id) = close.order else { return Err(Code::OrderNotFound.into()) };
-        let owner = (merchant, &close.origin);
-        let sequence = self.propose_link_end(owner, id, ShortText::EMPTY, now, out)?;
+        let sequence =
+            self.propose_link_end(merchant, &close.origin, id, ShortText::EMPTY, now, out)?;
         self.report_marker(sequence, Requester::Other(close.origin.waiter), out);
         Ok(())
     }
@@ -248,10 +248,14 @@ impl Engine {
                 return Err(RejectKind::TryExists.into());
             }
             Some(_) => return Err(RejectKind::IdInUse.into()),
-            None => {
-                let owner = (merchant, &Origin::of_staff(request.mch_id));
-                self.propose_link_end(owner, request.out_trade_no, operator, now, out)?
-            }
+            None => self.propose_link_end(
+                merchant,
+                &Origin::of_staff(request.mch_id),
+                request.out_trade_no,
+                operator,
+                now,
+                out,
+            )?,
         };
         self.report_marker(sequence, Requester::Staff(ticket), out);
         Ok(())
@@ -259,7 +263,8 @@ impl Engine {
 
     fn propose_link_end(
         &mut self,
-        owner: (u32, &Origin),
+        merchant: u32,
+        origin: &Origin,
         id: OutTradeNo,
         operator: ShortText,
         now: Now,
@@ -272,7 +277,7 @@ impl Engine {
         self.check_marker_space()?;
         let money = Amount::new(1).zip(Currency::new(*b"XXX")).ok_or(Code::Internal)?;
         let marker = NewMarker { id, money, expire_ms: 0, tags: Tags::default(), operator };
-        Ok(self.propose_marker(owner, &marker, now, out))
+        Ok(self.propose_marker(merchant, origin, &marker, now, out))
     }
 
     pub(super) fn check_marker_space(&self) -> Result<(), Code> {
@@ -287,7 +292,8 @@ impl Engine {
 
     pub(super) fn propose_marker(
         &mut self,
-        (merchant, origin): (u32, &Origin),
+        merchant: u32,
+        origin: &Origin,
         marker: &NewMarker<'_>,
         now: Now,
         out: &mut Outputs,

@@ -163,7 +163,7 @@ impl Engine {
         }
         let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
-        entry.admitted.daily.add(now.wall_us, (pay.amount.minor(), pay.currency), limits);
+        entry.admitted.daily.add(now.wall_us, pay.amount.minor(), pay.currency, limits);
         Ok(())
     }
 
@@ -279,9 +279,8 @@ impl Engine {
         let (mut routes, mut buffer) = (self.wallet_routes(merchant, currency), Vec::new());
         let tags = Tags::from_texts(&Vec::from_iter(code.tags.pairs()), &mut buffer);
         let Some(tags) = tags.filter(|tags| tags.count > 0) else { return routes };
-        let unfit = |amount, tags| {
-            self.unfit_wallets(merchant, (amount, currency), tags).unwrap_or_default()
-        };
+        let unfit =
+            |amount, tags| self.unfit_wallets(merchant, amount, currency, tags).unwrap_or_default();
         for amount in [min, max] {
             // A wallet that only rejects this amount may take another.
             let (tagged, plain) = (unfit(amount, tags), unfit(amount, Tags::default()));

@@ -66,7 +66,8 @@ impl Engine {
     pub(crate) fn resend_events(
         &mut self,
         which: GivenUpEvents,
-        (operator, ticket): (ShortText, u64),
+        operator: ShortText,
+        ticket: u64,
         now: Now,
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {

@@ -384,8 +384,13 @@ impl Engine {
         }
         let parts = self.event_parts(&event, self.audience(event.merchant));
         out.events.push((subscription.waiter, self.event_of(&event), parts));
-        let to = (gateway, subscription.serial);
-        self.state.mark_offered(slot, to, self.delivery.epoch, now.mono_us);
+        self.state.mark_offered(
+            slot,
+            gateway,
+            subscription.serial,
+            self.delivery.epoch,
+            now.mono_us,
+        );
         self.schedule_retry(slot, age_ms, now);
     }
 

@@ -86,8 +86,13 @@ impl Engine {
         }
         let before = self.cancel_before(pay, now);
         if before == CancelBefore::OfThis {
-            let order = (&pay.digest, &pay.out_trade_no);
-            return Ok(self.reply_already_closed(order, Caller::of_pay(pay), now, out)?);
+            return Ok(self.reply_already_closed(
+                &pay.digest,
+                &pay.out_trade_no,
+                Caller::of_pay(pay),
+                now,
+                out,
+            )?);
         }
         // These follow the duplicate check, so an accepted payment stays accepted on a retry.
         if pay.forbidden_token {
@@ -111,8 +116,7 @@ impl Engine {
         if pay.currency.exponent().is_none() {
             return Err(PayError::invalid("currency"));
         }
-        let money = (pay.amount.minor(), pay.currency);
-        self.check_merchant(merchant, money, pay.second_signature, now)
+        self.check_merchant(merchant, pay.amount.minor(), pay.currency, pay.second_signature, now)
             .inspect_err(|rejected| self.note_amount_limit(merchant, rejected.0, now))
             .map_err(|rejected| self.retry_after_scans(merchant, rejected, pay, now, out))?;
         if let Some(checkout) = &pay.origin.checkout {
@@ -225,7 +229,8 @@ impl Engine {
     pub(super) fn check_merchant(
         &mut self,
         merchant: u32,
-        (amount, currency): (i64, Currency),
+        amount: i64,
+        currency: Currency,
         has_second_signature: bool,
         now: Now,
     ) -> Result<(), Rejected> {
@@ -247,8 +252,7 @@ impl Engine {
         if tier > 0 && amount >= tier && !has_second_signature {
             return Err(Code::SecondSignatureRequired.into());
         }
-        let money = (amount, currency);
-        if !entry.admitted.daily.fits(now.wall_us, money, bounds.daily_cap, limits) {
+        if !entry.admitted.daily.fits(now.wall_us, amount, currency, bounds.daily_cap, limits) {
             let wait_ms = until_tomorrow_ms(now.wall_us, limits);
             let retry_ms = entry.merchant.retry_ms(wait_ms, now.wall_us / 1000);
             return Err(Rejected(Code::DailyCapExceeded, retry_ms));

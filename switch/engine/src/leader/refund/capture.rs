@@ -4,6 +4,7 @@
 //! refund. A capture and a void exclude each other: the first proposal wins.
 
 use crate::input::{CaptureInput, Now};
+use crate::leader::refund::NewFollowUp;
 use crate::leader::{CANNOT_WAIT, Owner, Postponed, Rejected};
 use crate::merchant::MerchantStatus;
 use crate::order::{AttemptState, CancelCause, FollowUp, FollowUpKind};
@@ -15,7 +16,7 @@ impl Engine {
     pub(crate) fn capture(&mut self, input: &CaptureInput, now: Now, out: &mut Outputs) {
         if let Err(rejected) = self.try_capture(input, now, out) {
             let mut reply =
-                self.rejection_reply(&input.origin, (&input.order, &input.digest), rejected);
+                self.rejection_reply(&input.origin, &input.order, &input.digest, rejected);
             if rejected.0 == Code::InvalidField {
                 reply.body.field_at_fault = Some("capture");
             }
@@ -61,8 +62,9 @@ impl Engine {
         self.check_capturable(sequence, input, now)?;
         self.check_refund_channel(sequence, now)?;
         let attempt = self.state.orders[sequence].attempt.ordinal;
-        let capture = (sequence, FollowUpKind::Capture, attempt, input.amount.minor());
-        let slot = self.propose_refund((by, ""), capture, None, false, now, out)?;
+        let capture =
+            NewFollowUp::new(sequence, FollowUpKind::Capture, attempt, input.amount.minor());
+        let slot = self.propose_refund(by, capture, None, false, now, out)?;
         // Closing the attempt's case stops its timers, so that it cannot expire.
         self.close_case(self.state.orders[sequence].live.case);
         Ok(slot)

@@ -5,6 +5,7 @@
 //! only the increase is recorded, so they may repeat and overtake each other.
 
 use crate::leader::Postponed;
+use crate::leader::refund::NewFollowUp;
 use crate::order::{FollowUpKind, REVERSAL_ORDINAL};
 use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{Confirmation, RefundedBy};
@@ -259,8 +260,8 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), RejectKind> {
         let attempt = self.state.orders[plan.sequence].attempt.ordinal;
-        let spec = (plan.sequence, plan.kind, attempt, plan.amount);
-        let slot = self.propose_refund((by, ""), spec, Some((plan.id, "")), false, now, out);
+        let spec = NewFollowUp::new(plan.sequence, plan.kind, attempt, plan.amount);
+        let slot = self.propose_refund(by, spec, Some((plan.id, "")), false, now, out);
         let slot = slot.map_err(|_| RejectKind::Internal)?;
         // Later follow-ups must wait: their record's copy of the payment would erase this one.
         self.mark_ending(slot, None);

@@ -24,14 +24,31 @@ use protocol::money::Amount;
 use protocol::text;
 use std::borrow::Cow;
 
+/// A follow-up to propose.
+#[derive(Clone, Copy)]
+pub(super) struct NewFollowUp<'a> {
+    sequence: u64,
+    kind: FollowUpKind,
+    attempt: u8,
+    minor: i64,
+    /// A share's receiver; otherwise empty.
+    receiver: &'a str,
+}
+
+impl NewFollowUp<'_> {
+    pub(super) fn new(sequence: u64, kind: FollowUpKind, attempt: u8, minor: i64) -> Self {
+        Self { sequence, kind, attempt, minor, receiver: "" }
+    }
+}
+
 /// Retry delay when another site or an operator has to step in, milliseconds.
 const LONG_RETRY_MS: u32 = 5_000;
 
 impl Engine {
     pub(crate) fn refund(&mut self, refund: &RefundInput, now: Now, out: &mut Outputs) {
         if let Err(rejected) = self.try_refund(refund, now, out) {
-            let named = (&refund.order, &refund.digest);
-            let mut reply = self.rejection_reply(&refund.origin, named, rejected);
+            let mut reply =
+                self.rejection_reply(&refund.origin, &refund.order, &refund.digest, rejected);
             if rejected.0 == Code::InvalidField {
                 reply.body.field_at_fault = Some("reason");
             }
@@ -67,9 +84,10 @@ impl Engine {
         checked?;
         self.take_refund_rate(merchant, now)?;
         let attempt = self.state.orders[sequence].attempt.ordinal;
-        let spec = (sequence, FollowUpKind::Merchant, attempt, input.amount.minor());
+        let spec =
+            NewFollowUp::new(sequence, FollowUpKind::Merchant, attempt, input.amount.minor());
         let named = Some((input.out_refund_no, &*reason));
-        let slot = self.propose_refund((None, ""), spec, named, true, now, out)?;
+        let slot = self.propose_refund(None, spec, named, true, now, out)?;
         let origin = &input.origin;
         self.attach(Owner::Refund(slot), origin.waiter, origin.wait_us, false, now);
         Ok(())
@@ -215,8 +233,8 @@ impl Engine {
     /// itself has neither, and goes by the ID that is sent to the channel.
     pub(super) fn propose_refund(
         &mut self,
-        (by, receiver): (Option<RefundedBy<'_>>, &str),
-        (sequence, kind, attempt, minor): (u64, FollowUpKind, u8, i64),
+        by: Option<RefundedBy<'_>>,
+        NewFollowUp { sequence, kind, attempt, minor, receiver }: NewFollowUp<'_>,
         id_and_reason: Option<(OutRefundNo, &str)>,
         counted: bool,
         now: Now,
@@ -272,8 +290,8 @@ impl Engine {
     ) {
         // A rejection has already raised an alarm.
         let _ = self.propose_refund(
-            (None, ""),
-            (sequence, kind, attempt, amount),
+            None,
+            NewFollowUp::new(sequence, kind, attempt, amount),
             None,
             false,
             now,
@@ -311,8 +329,12 @@ impl Engine {
                 out.replies.push(reply);
             }
             Err(rejected) if rejected.0 == Code::RefundNotFound => {
-                let named = (&query.order, &query.digest);
-                out.replies.push(self.rejection_reply(&query.origin, named, rejected));
+                out.replies.push(self.rejection_reply(
+                    &query.origin,
+                    &query.order,
+                    &query.digest,
+                    rejected,
+                ));
             }
             Err(rejected) => out.replies.push(rejected.reply(waiter)),
         }

@@ -7,6 +7,7 @@
 use crate::config::{FINISHES_MIN, REFUNDS_MAX_WITH_SHARING, SHARES_MAX};
 use crate::input::{Now, ShareInput};
 use crate::leader::pay::PayError;
+use crate::leader::refund::NewFollowUp;
 use crate::leader::{Owner, Postponed, Rejected};
 use crate::merchant::MerchantStatus;
 use crate::order::{AttemptState, FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
@@ -94,7 +95,7 @@ impl Engine {
     pub(crate) fn share(&mut self, input: &ShareInput, now: Now, out: &mut Outputs) {
         if let Err(PayError(rejected, field, _)) = self.try_share(input, now, out) {
             let mut reply =
-                self.rejection_reply(&input.origin, (&input.order, &input.digest), rejected);
+                self.rejection_reply(&input.origin, &input.order, &input.digest, rejected);
             if rejected.0 == Code::InvalidField {
                 reply.body.field_at_fault = field.or(Some(Share::TAG.0));
             }
@@ -152,10 +153,10 @@ impl Engine {
         // Record F needs an amount. Only the provider knows how much a finish unfreezes.
         let payout = input.payout.as_ref().map(|(amount, _, to)| (amount.minor(), &**to));
         let (minor, receiver) = payout.unwrap_or((order.effective_amount(), ""));
-        let spec = (sequence, input.kind(), order.attempt.ordinal, minor);
+        let spec = NewFollowUp::new(sequence, input.kind(), order.attempt.ordinal, minor);
         let description = text::decode(input.description.as_bytes());
         let named = Some((input.out_share_no, &*description));
-        self.propose_refund((by, receiver), spec, named, true, now, out)
+        self.propose_refund(by, NewFollowUp { receiver, ..spec }, named, true, now, out)
     }
 
     pub(crate) fn check_sharing(&self, sequence: u64, input: &ShareInput) -> Result<(), Code> {

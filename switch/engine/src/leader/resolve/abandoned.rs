@@ -9,6 +9,7 @@
 use crate::Engine;
 use crate::collections::Heap;
 use crate::input::{Now, Operation, Phase};
+use crate::leader::AttemptKey;
 use crate::leader::Statement;
 use crate::order::{Attempt, Class};
 use crate::output::{AlarmKind, Outputs, Priority, raise};
@@ -20,13 +21,10 @@ use std::collections::BTreeMap;
 const PAUSE_MIN_US: u64 = 5_000_000;
 const PAUSE_MAX_US: u64 = 60_000_000;
 
-/// A payment and the ordinal of its attempt.
-type Key = (u64, u8);
-
 #[derive(Default)]
 pub(crate) struct Abandoned {
-    trades: BTreeMap<Key, Trade>,
-    due: Heap<Key>,
+    trades: BTreeMap<AttemptKey, Trade>,
+    due: Heap<AttemptKey>,
 }
 
 struct Trade {
@@ -39,13 +37,13 @@ struct Trade {
 }
 
 impl Abandoned {
-    pub(crate) fn add(&mut self, key: Key, now: Now) {
+    pub(crate) fn add(&mut self, key: AttemptKey, now: Now) {
         let since_us = now.mono_us;
         self.trades.insert(key, Trade { since_us, doubt_from_us: since_us, is_ending: false });
         self.due.push(since_us + PAUSE_MIN_US, key);
     }
 
-    pub(crate) fn remove(&mut self, key: Key) {
+    pub(crate) fn remove(&mut self, key: AttemptKey) {
         self.trades.remove(&key);
     }
 
@@ -112,7 +110,7 @@ impl Engine {
         }
     }
 
-    fn send_round(&self, key: Key, channel: u16, age_us: u64, now: Now, out: &mut Outputs) {
+    fn send_round(&self, key: AttemptKey, channel: u16, age_us: u64, now: Now, out: &mut Outputs) {
         let phase = match age_us > self.contract(channel).max_msg_life_us {
             true if self.trade_has_expired(key, now) => Phase::Ended,
             true => Phase::Quiet,
@@ -125,7 +123,7 @@ impl Engine {
     }
 
     /// Whether the payer's deadline has passed, with the margin of [`Self::payable_until_us`].
-    fn trade_has_expired(&self, (sequence, ordinal): Key, now: Now) -> bool {
+    fn trade_has_expired(&self, (sequence, ordinal): AttemptKey, now: Now) -> bool {
         let channel = self.state.orders.attempt(sequence, ordinal).map_or(0, |it| it.channel);
         let margin_us = 2 * self.contract(channel).max_msg_life_us;
         self.state.orders[sequence].expired(now.wall_us.saturating_sub(margin_us))
@@ -134,7 +132,7 @@ impl Engine {
     /// Ends the rounds if a response about the already ended attempt shows the trade is over.
     pub(crate) fn end_trade_if_over(
         &mut self,
-        key: Key,
+        key: AttemptKey,
         statement: &Statement,
         now: Now,
         out: &mut Outputs,
@@ -153,7 +151,7 @@ impl Engine {
         }
     }
 
-    fn end_trade(&mut self, key @ (sequence, attempt): Key, now: Now, out: &mut Outputs) {
+    fn end_trade(&mut self, key @ (sequence, attempt): AttemptKey, now: Now, out: &mut Outputs) {
         let Some(trade) = self.leader.abandoned.trades.get_mut(&key) else { return };
         if !self.state.orders.attempt(sequence, attempt).is_some_and(Attempt::is_abandoned) {
             // The format level was too low to log the trade as abandoned.

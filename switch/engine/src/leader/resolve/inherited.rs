@@ -290,7 +290,8 @@ impl Engine {
     pub(crate) fn forwarded(
         &mut self,
         id: OperationId,
-        (evidence, is_only_copy): (&Evidence, bool),
+        evidence: &Evidence,
+        is_only_copy: bool,
         now: Now,
         out: &mut Outputs,
     ) {

@@ -5,7 +5,7 @@
 
 use super::{Case, Subject};
 use crate::input::{Now, Operation};
-use crate::leader::{AttemptOp, Facts, Statement, Step};
+use crate::leader::{AttemptOp, Statement, Step, Transition};
 use crate::order::{AttemptState, Class, FollowUp, FollowUpKind};
 use crate::{Engine, Outputs};
 use protocol::code::{Reason, RefundState};
@@ -158,9 +158,9 @@ impl Engine {
     pub(crate) fn handle_stalled_reversal(
         &mut self,
         sequence: u64,
-        (request, statement): (AttemptOp, &Statement),
-        step: Step,
-        facts: &Facts,
+        request: AttemptOp,
+        statement: &Statement,
+        Transition { step, facts }: Transition<'_>,
         now: Now,
         out: &mut Outputs,
     ) -> bool {

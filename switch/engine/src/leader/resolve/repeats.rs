@@ -6,7 +6,7 @@
 use super::Subject;
 use crate::Engine;
 use crate::config::CardRefunds;
-use crate::leader::{AttemptOp, Statement};
+use crate::leader::{AttemptKey, AttemptOp, Statement};
 use crate::order::{Class, FollowUpKind};
 
 impl Engine {
@@ -46,7 +46,7 @@ impl Engine {
     /// Whether a response is a partial approval, which is not final but has moved money.
     pub(crate) fn is_partial_approval(
         &self,
-        (sequence, ordinal): (u64, u8),
+        (sequence, ordinal): AttemptKey,
         request: AttemptOp,
         statement: &Statement,
     ) -> bool {

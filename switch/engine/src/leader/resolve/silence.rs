@@ -2,7 +2,7 @@
 
 use super::{Case, Recovery, Subject};
 use crate::collections::NIL;
-use crate::leader::{AttemptOp, Statement};
+use crate::leader::{AttemptKey, AttemptOp, Statement};
 use crate::order::{AttemptState, Class};
 use crate::{Engine, LinkHealth, Mutation, Now, Outputs};
 use protocol::code::Reason;
@@ -32,7 +32,7 @@ impl Engine {
     fn on_overdue(
         &mut self,
         index: usize,
-        charge @ (sequence, _): (u64, u8),
+        charge @ (sequence, _): AttemptKey,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -56,7 +56,7 @@ impl Engine {
     fn time_out(
         &mut self,
         index: usize,
-        (sequence, ordinal): (u64, u8),
+        (sequence, ordinal): AttemptKey,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -107,7 +107,7 @@ impl Engine {
 
     /// Whether an entry of a channel's `replies` is that of an outstanding send.
     #[inline]
-    pub(super) fn is_live_timeout(&self, due_us: u64, (sequence, ordinal): (u64, u8)) -> bool {
+    pub(super) fn is_live_timeout(&self, due_us: u64, (sequence, ordinal): AttemptKey) -> bool {
         self.waits_for_reply(sequence, ordinal) && !self.leader.retries.supersedes(sequence, due_us)
     }
 

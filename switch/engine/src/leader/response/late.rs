@@ -11,6 +11,7 @@ use super::Statement;
 use super::transitions::{AttemptOp, Facts, Step, step};
 use crate::collections::Heap;
 use crate::input::{Now, Operation, Phase};
+use crate::leader::AttemptKey;
 use crate::leader::Postponed;
 use crate::order::{AttemptState, Class, FollowUpKind};
 use crate::output::{AlarmKind, Outputs, raise};
@@ -18,15 +19,12 @@ use crate::record::{Outcome, Record};
 use crate::{Engine, Mutation};
 use std::collections::BTreeMap;
 
-/// A payment's sequence and the ordinal of its attempt.
-type Key = (u64, u8);
-
 /// The contradicted attempts that this leader is tracking.
 #[derive(Default)]
 pub(crate) struct Contradictions {
-    known: BTreeMap<Key, Contradiction>,
+    known: BTreeMap<AttemptKey, Contradiction>,
     /// When to query each attempt again.
-    due: Heap<Key>,
+    due: Heap<AttemptKey>,
 }
 
 struct Contradiction {
@@ -53,7 +51,7 @@ impl Contradictions {
     }
 
     /// Starts to track a contradicted attempt. Returns `false` if it is already tracked.
-    fn track(&mut self, key: Key, trusted_us: u64, out: &mut Outputs) -> bool {
+    fn track(&mut self, key: AttemptKey, trusted_us: u64, out: &mut Outputs) -> bool {
         if self.known.contains_key(&key) {
             return false;
         }
@@ -73,26 +71,26 @@ impl Contradictions {
         known.any(|(_, contradiction)| !contradiction.resolved)
     }
 
-    fn resolve(&mut self, key: Key) {
+    fn resolve(&mut self, key: AttemptKey) {
         if let Some(known) = self.known.get_mut(&key) {
             known.resolved = true;
         }
     }
 
-    fn forget_resolved(&mut self, key: Key) {
+    fn forget_resolved(&mut self, key: AttemptKey) {
         if self.known.get(&key).is_some_and(|known| known.resolved) {
             self.known.remove(&key);
         }
     }
 
-    fn is_trusted(&self, key: Key, now: Now) -> bool {
+    fn is_trusted(&self, key: AttemptKey, now: Now) -> bool {
         self.known.get(&key).is_some_and(|known| now.mono_us >= known.trusted_us)
     }
 }
 
 impl Contradiction {
     /// Raises an alarm for operators, unless the contradiction is resolved.
-    fn give_up(&self, (sequence, ordinal): Key, out: &mut Outputs) {
+    fn give_up(&self, (sequence, ordinal): AttemptKey, out: &mut Outputs) {
         if !self.resolved {
             raise(out, AlarmKind::Unverified, sequence, ordinal);
         }
@@ -103,7 +101,7 @@ impl Engine {
     /// Handles a response about an attempt that is already final.
     pub(super) fn on_late_response(
         &mut self,
-        (sequence, ordinal): Key,
+        (sequence, ordinal): AttemptKey,
         request: AttemptOp,
         statement: &Statement,
         now: Now,
@@ -171,7 +169,7 @@ impl Engine {
     /// the attempt ended shows that the charge remains. Any other starts such a query.
     fn verify_reversal(
         &mut self,
-        key: Key,
+        key: AttemptKey,
         request: AttemptOp,
         statement: &Statement,
         now: Now,
@@ -203,7 +201,7 @@ impl Engine {
 
     /// Watches an ended attempt that the payer can still pay. Until the order expires, every
     /// "pending" response to these queries renews their budget.
-    fn watch(&mut self, key: Key, phase: Phase, now: Now, out: &mut Outputs) {
+    fn watch(&mut self, key: AttemptKey, phase: Phase, now: Now, out: &mut Outputs) {
         let Some(stale_us) = self.stale_period_us(key) else { return };
         if self.leader.contradictions.track(key, now.mono_us.saturating_add(stale_us), out) {
             self.leader.contradictions.due.push(now.mono_us.saturating_add(PAUSE_US), key);
@@ -217,7 +215,7 @@ impl Engine {
 
     /// Stops querying if a query sent after the attempt ended finds no charge. A stale success that
     /// arrives afterwards starts no refund.
-    fn resolve_if_unpaid(&mut self, key: Key, class: Class, now: Now) {
+    fn resolve_if_unpaid(&mut self, key: AttemptKey, class: Class, now: Now) {
         let is_sound = !self.mutated(Mutation::StaleQueryShowsCharge);
         // One of the provider's servers may not know of the charge yet.
         let is_absent = class == Class::NotFound && self.leader.contradictions.is_trusted(key, now);
@@ -233,7 +231,7 @@ impl Engine {
 
     /// Returns for how long a response may be stale, or `None` if the channel cannot be queried.
     /// That is one message lifetime for the reversal, and one for the response.
-    fn stale_period_us(&self, (sequence, ordinal): Key) -> Option<u64> {
+    fn stale_period_us(&self, (sequence, ordinal): AttemptKey) -> Option<u64> {
         let attempt = self.state.orders.attempt(sequence, ordinal)?;
         let channel = self.channel(attempt.channel).filter(|channel| channel.queryable)?;
         // The reply timeout is the minimum, in case the channel guarantees no message lifetime.
@@ -241,7 +239,13 @@ impl Engine {
     }
 
     /// Logs a contradiction and raises its alarm, once per attempt.
-    fn record_conflict(&mut self, key: Key, statement: &Statement, now: Now, out: &mut Outputs) {
+    fn record_conflict(
+        &mut self,
+        key: AttemptKey,
+        statement: &Statement,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         let (sequence, ordinal) = key;
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         let (attempt_state, on_record) = (attempt.state, attempt.noted);
@@ -270,7 +274,7 @@ impl Engine {
         self.propose(now, &Record::Outcome(outcome), out);
     }
 
-    pub(crate) fn query_final_attempt(&self, (sequence, ordinal): Key, out: &mut Outputs) {
+    pub(crate) fn query_final_attempt(&self, (sequence, ordinal): AttemptKey, out: &mut Outputs) {
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         if self.channel(attempt.channel).is_some_and(|channel| channel.queryable) {
             self.send_in_phase(
@@ -328,17 +332,22 @@ impl Engine {
         }
     }
 
-    fn has_refund(&self, (sequence, ordinal): Key) -> bool {
+    fn has_refund(&self, (sequence, ordinal): AttemptKey) -> bool {
         self.refunds_of(sequence).any(|(_, it)| it.kind.is_refund() && it.attempt == ordinal)
     }
 
-    pub(crate) fn has_orphan_refund(&self, (sequence, ordinal): Key) -> bool {
+    pub(crate) fn has_orphan_refund(&self, (sequence, ordinal): AttemptKey) -> bool {
         let mut refunds = self.refunds_of(sequence);
         refunds.any(|(_, refund)| refund.kind == FollowUpKind::Orphan && refund.attempt == ordinal)
     }
 
     /// Refunds an orphan charge, once per attempt.
-    pub(crate) fn refund_orphan(&mut self, (sequence, ordinal): Key, now: Now, out: &mut Outputs) {
+    pub(crate) fn refund_orphan(
+        &mut self,
+        (sequence, ordinal): AttemptKey,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         if self.has_orphan_refund((sequence, ordinal)) {
             return;
         }

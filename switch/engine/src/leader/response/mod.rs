@@ -18,7 +18,7 @@ use protocol::code::{OrderState, Reason};
 use protocol::id::ShortText;
 use protocol::message::Offer;
 use std::sync::Arc;
-use transitions::{AttemptOp, Facts, Step, step};
+use transitions::{AttemptOp, Facts, Step, Transition, step};
 
 /// A provider's response, classified by comparison with its request.
 pub(crate) struct Statement {
@@ -377,8 +377,9 @@ impl Engine {
             }
             step => step,
         };
+        let transition = Transition { step: next, facts: &facts };
         if facts.reversal_started
-            && self.handle_stalled_reversal(sequence, (request, statement), next, &facts, now, out)
+            && self.handle_stalled_reversal(sequence, request, statement, transition, now, out)
         {
             return;
         }

@@ -6,6 +6,13 @@
 
 use crate::order::{AttemptState, Class};
 
+/// The step that the table has chosen for a response, and the facts that it used.
+#[derive(Clone, Copy)]
+pub(crate) struct Transition<'a> {
+    pub(crate) step: Step,
+    pub(crate) facts: &'a Facts,
+}
+
 /// The kind of request that the provider has responded to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AttemptOp {

@@ -53,7 +53,7 @@ impl Engine {
         }
         let entry = self.state.admission(probe.merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
-        entry.admitted.daily.add(now.wall_us, (begin.amount.minor(), begin.currency), limits);
+        entry.admitted.daily.add(now.wall_us, begin.amount.minor(), begin.currency, limits);
         self.propose_begin(begin, now, out);
         probe.adopted = Some(found);
         self.leader.probes.open.insert(probe.digest, probe);

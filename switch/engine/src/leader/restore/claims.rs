@@ -4,7 +4,7 @@
 use super::probe::Probe;
 use crate::order::{AttemptState, Class, FollowUpKind};
 use crate::query::view::AttemptView;
-use crate::state::restore::{Digest, are_twins};
+use crate::state::restore::{ChargeSource, Digest, are_twins};
 use crate::{Engine, LostEntry, Now, Outputs, RejectKind, Rejection, RestoreStep};
 use protocol::channel::order_digest;
 use protocol::code::{OrderState, Reason};
@@ -69,7 +69,11 @@ impl Engine {
         entry.id == attempt.charge_no.into()
             && self.provider_of(attempt.channel) == self.provider_of(channel)
             && (is_same
-                || !are_twins(entry.id.as_str(), entry.source(), (&attempt.account, reference)))
+                || !are_twins(
+                    entry.id.as_str(),
+                    entry.source(),
+                    ChargeSource { account: &attempt.account, reference },
+                ))
             && (is_returned
                 || !matches!(attempt.state, AttemptState::Declined | AttemptState::Void))
     }

@@ -45,7 +45,7 @@ impl Engine {
             // After a release, the list may never come.
             let is_released = self.restore_window().is_open(channel) && !self.awaits_list(channel);
             self.is_unqueryable(channel) && is_released
-                || accounts.any(|it| self.unassigned_entries((channel, it), now).next().is_some())
+                || accounts.any(|it| self.unassigned_entries(channel, it, now).next().is_some())
         };
         let is_listed = self.restore_window().charges(order.digest).any(|(channel, it)| {
             self.provider_of(channel) != self.provider_of(order.attempt.channel)
@@ -56,7 +56,7 @@ impl Engine {
         }
         let ordinals = (order.attempt.ordinal + 1..=ATTEMPTS_MAX).take(untried.len());
         let queries = untried.iter().filter(|it| !self.is_unqueryable(**it)).flat_map(|&channel| {
-            ordinals.clone().flat_map(move |it| self.account_queries(order.merchant, (channel, it)))
+            ordinals.clone().flat_map(move |it| self.account_queries(order.merchant, channel, it))
         });
         let results = probe.results(&queries.collect::<Vec<_>>())?;
         if results.iter().any(|it| it.state > State::Closed) {

@@ -115,7 +115,8 @@ impl Engine {
     /// The entries that name no order, and could be this account's. A refund request never expires.
     fn unassigned_entries<'a>(
         &'a self,
-        (channel, account): (u16, &'a str),
+        channel: u16,
+        account: &'a str,
         now: Now,
     ) -> impl Iterator<Item = &'a LostEntry> {
         let (counts, is_recent) = (self.is_unqueryable(channel), self.expects_lost_orders(now));

@@ -273,7 +273,8 @@ impl Engine {
     pub(super) fn account_queries(
         &self,
         merchant: u32,
-        (channel, ordinal): (u16, u8),
+        channel: u16,
+        ordinal: u8,
     ) -> impl Iterator<Item = ProbeQuery> {
         let indexes = (0..=u16::MAX).take(self.possible_accounts(merchant, channel).count().max(1));
         indexes.map(move |account| ProbeQuery { channel, account, ordinal, topic: Topic::Charge })

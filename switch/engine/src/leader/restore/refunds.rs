@@ -78,10 +78,11 @@ impl Engine {
     /// The listed refunds that could be the payment's, except those that the backup has completed.
     fn lost_refunds(&self, sequence: u64, now: Now) -> impl Iterator<Item = &LostEntry> {
         let order = &self.state.orders[sequence];
-        let account = (order.attempt.channel, &**self.state.accounts.text(order.attempt.account));
         let own = self.restore_window().entries(Some(order.digest)).map(|(_, entry)| entry);
         let guards = self.unclaimed_guards(order.merchant, order.attempt.channel, true, None);
-        own.chain(self.unassigned_entries(account, now)).chain(guards).filter(move |entry| {
+        let account = self.state.accounts.text(order.attempt.account);
+        let unassigned = self.unassigned_entries(order.attempt.channel, account, now);
+        own.chain(unassigned).chain(guards).filter(move |entry| {
             let is_saved =
                 |it: &FollowUp| !it.is_open() && it.created_ms < self.state.restore.since_ms;
             entry.is_refund && !self.refund_with_id(sequence, entry).is_some_and(is_saved)

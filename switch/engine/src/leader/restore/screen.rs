@@ -83,11 +83,13 @@ impl Engine {
             }
             return true;
         }
-        let Some((origin, named)) = input.origin().zip(named_order(input)) else { return false };
+        let Some((origin, (order, digest))) = input.origin().zip(named_order(input)) else {
+            return false;
+        };
         if self.mutated(Mutation::AbsentIsUnpaid) {
             return false;
         }
-        self.try_screen(input, origin, named, now, out).unwrap_or_else(|rejection| {
+        self.try_screen(input, origin, order, digest, now, out).unwrap_or_else(|rejection| {
             out.replies.push(rejection.reply(origin.waiter));
             true
         })
@@ -97,7 +99,8 @@ impl Engine {
         &mut self,
         input: &Input<'_>,
         origin: &Origin,
-        (order, digest): (OrderRef, Digest),
+        order: OrderRef,
+        digest: Digest,
         now: Now,
         out: &mut Outputs,
     ) -> Result<bool, Rejected> {

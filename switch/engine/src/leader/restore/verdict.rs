@@ -212,11 +212,12 @@ impl Engine {
     fn listed_charge(
         &self,
         merchant: u32,
-        (channel, entry): (u16, &LostEntry),
+        channel: u16,
+        entry: &LostEntry,
         misses: &[Found],
     ) -> Found {
         let ordinal = ordinal_of(entry.id.as_bytes()).unwrap_or(1);
-        let at = self.account_queries(merchant, (channel, ordinal)).min_by_key(|at| {
+        let at = self.account_queries(merchant, channel, ordinal).min_by_key(|at| {
             let account = self.probed_account(merchant, *at);
             let is_named = account.is_some_and(|it| it.starts_with(&*entry.account));
             let miss = misses.iter().find(|it| it.at == *at);
@@ -241,7 +242,10 @@ impl Engine {
         let listed = self.listed_charges(probe.merchant, probe.digest);
         attempts.extend(listed.map(|(at, it)| (at, ordinal_of(it.id.as_bytes()).unwrap_or(1))));
         attempts.retain(|(channel, _)| !self.is_unqueryable(*channel));
-        attempts.into_iter().flat_map(|it| self.account_queries(probe.merchant, it)).collect()
+        attempts
+            .into_iter()
+            .flat_map(|(channel, ordinal)| self.account_queries(probe.merchant, channel, ordinal))
+            .collect()
     }
 
     /// An order's listed charges. A wallet's list is imported into the channels of all its account
@@ -284,7 +288,7 @@ impl Engine {
             return Err(UNKNOWN);
         }
         let listed = self.listed_charges(probe.merchant, probe.digest).filter_map(|(at, entry)| {
-            let found = self.listed_charge(probe.merchant, (at, entry), &others);
+            let found = self.listed_charge(probe.merchant, at, entry, &others);
             let counts = match entry.is_imported {
                 true => {
                     is_missing(&found)
@@ -401,7 +405,7 @@ impl Engine {
                 return Err(UNKNOWN);
             }
             let accounts = self.possible_accounts(probe.merchant, channel);
-            let entries = accounts.flat_map(|it| self.unassigned_entries((channel, it), now));
+            let entries = accounts.flat_map(|it| self.unassigned_entries(channel, it, now));
             let mut charges = entries.filter(|it| !it.is_refund);
             // Only the amount counts, because people type the currency too.
             let fits = |it: &&LostEntry| pay.is_none_or(|pay| pay.amount.minor() == it.amount);
@@ -417,7 +421,7 @@ impl Engine {
             if let Some(entry) = charges.find(fits).or_else(guard) {
                 let Some(pay) = pay else { return Err(UNKNOWN) };
                 let money = Some((pay.amount, pay.currency));
-                let listed = self.listed_charge(probe.merchant, (channel, entry), &[]);
+                let listed = self.listed_charge(probe.merchant, channel, entry, &[]);
                 return Err(Verdict::Adopt(Found { money, ..listed }));
             }
         }
@@ -452,7 +456,7 @@ impl Engine {
         let queries: Vec<_> =
             queries.iter().map(|it| ProbeQuery { topic: Topic::NextTry(next), ..*it }).collect();
         let listed = later.iter().flat_map(|digest| self.listed_charges(probe.merchant, *digest));
-        let listed = listed.map(|it| self.listed_charge(probe.merchant, it, &[]));
+        let listed = listed.map(|(at, entry)| self.listed_charge(probe.merchant, at, entry, &[]));
         match probe.results(&queries)?.into_iter().chain(listed).max_by_key(|it| it.state) {
             None | Some(Found { state: State::Absent, .. }) => Ok(None),
             Some(Found { state: State::Unknown, .. }) => Err(UNKNOWN),

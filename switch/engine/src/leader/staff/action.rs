@@ -254,8 +254,13 @@ impl Engine {
     ) -> Result<Step, Rejection> {
         let event = self.past_event(sequence, refund)?;
         if let Some(id) = self.held_event_id(sequence, event.number) {
-            let sender = (pending.operator, pending.ticket);
-            let done = self.resend_events(GivenUpEvents::One(id), sender, now, out)?;
+            let done = self.resend_events(
+                GivenUpEvents::One(id),
+                pending.operator,
+                pending.ticket,
+                now,
+                out,
+            )?;
             return Ok(done.map_or(Step::Queued, Step::Respond));
         }
         if self.state.ids.has_lost_log() && !allows_new_id {

@@ -38,7 +38,9 @@ impl Engine {
     /// is held or always rejected.
     pub(crate) fn find_undecided(
         &self,
-        (mch_id, out_trade_no, out_refund_no): (&MchId, &OutTradeNo, Option<&OutRefundNo>),
+        mch_id: &MchId,
+        out_trade_no: &OutTradeNo,
+        out_refund_no: Option<&OutRefundNo>,
     ) -> Result<Subject, Rejection> {
         let merchant = self.state.merchants.find(mch_id).ok_or(RejectKind::NoMerchant)?;
         let digest = protocol::channel::order_digest(mch_id, out_trade_no);

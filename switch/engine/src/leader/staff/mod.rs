@@ -96,7 +96,7 @@ impl Engine {
                 Record::SiteMember(SiteMember { operator, site, member })
             }
             AdminCommand::ResendEvents(which) => {
-                return self.resend_events(which, (operator, admin.ticket), now, out);
+                return self.resend_events(which, operator, admin.ticket, now, out);
             }
             AdminCommand::QueryChannel { channel } => {
                 let count = self.query_all_cases(channel, Recovery::Declared, now);
@@ -202,8 +202,8 @@ impl Engine {
                 note,
             } => {
                 self.state.level.check_note(&note)?;
-                let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
-                let subject = self.find_undecided(about)?;
+                let subject =
+                    self.find_undecided(&mch_id, &out_trade_no, out_refund_no.as_ref())?;
                 let money = self.check_decision(subject, choice, out)?;
                 return Ok(Some(self.preview_decision(subject, choice, money)));
             }
@@ -216,8 +216,8 @@ impl Engine {
                 notes,
             } => {
                 notes.iter().try_for_each(|note| self.state.level.check_note(note))?;
-                let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
-                let subject = self.find_undecided(about)?;
+                let subject =
+                    self.find_undecided(&mch_id, &out_trade_no, out_refund_no.as_ref())?;
                 // "Not moved" is a decision about money too: it frees a reservation, or reports
                 // FAILED to a merchant who then pays under another order ID.
                 if second.is_empty() || second == operator {

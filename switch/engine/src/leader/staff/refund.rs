@@ -2,6 +2,7 @@
 //! merchant's refund, and are then treated as one.
 
 use crate::input::{Now, Origin, RefundInput};
+use crate::leader::refund::NewFollowUp;
 use crate::leader::{Postponed, Rejected};
 use crate::order::{FollowUp, FollowUpKind};
 use crate::record::RefundedBy;
@@ -102,10 +103,11 @@ impl Engine {
             confirmation: None,
         };
         let attempt = self.state.orders[sequence].attempt.ordinal;
-        let what = (sequence, FollowUpKind::Merchant, attempt, refund.amount.minor());
+        let what =
+            NewFollowUp::new(sequence, FollowUpKind::Merchant, attempt, refund.amount.minor());
         let reason = text::decode(refund.reason.as_bytes());
         let named = Some((refund.out_refund_no, &*reason));
-        self.propose_refund((Some(by), ""), what, named, true, now, out).map_err(rejection)?;
+        self.propose_refund(Some(by), what, named, true, now, out).map_err(rejection)?;
         request.has_proposed = true;
         Ok(None)
     }

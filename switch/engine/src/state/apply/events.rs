@@ -17,16 +17,25 @@ impl Engine {
         }
         order.events += 1;
         let (ordinal, refunded) = (order.events, order.refunded);
-        self.add_event((sequence, ordinal), refund, refunded, at_ms);
+        self.add_event(sequence, ordinal, refund, refunded, at_ms);
     }
 
     #[inline]
-    fn add_event(&mut self, id: (u64, u32), refund: Option<u32>, refunded: i64, at_ms: u64) {
+    fn add_event(
+        &mut self,
+        sequence: u64,
+        ordinal: u32,
+        refund: Option<u32>,
+        refunded: i64,
+        at_ms: u64,
+    ) {
         let follow_up = refund.and_then(|slot| self.state.inner.orders.refunds.get(slot));
-        let order = &self.state.inner.orders[id.0];
-        let status = (order.state, follow_up.map_or(order.reason, |refund| refund.reason));
+        let order = &self.state.inner.orders[sequence];
+        let reason = follow_up.map_or(order.reason, |refund| refund.reason);
         let refund_state = follow_up.map_or(RefundState::None, |refund| refund.state);
-        let event = UndeliveredEvent::new(id, order.merchant, status, refund, refund_state, at_ms);
+        let (id, state) = ((sequence, ordinal), order.state);
+        let event =
+            UndeliveredEvent::new(id, order.merchant, state, reason, refund, refund_state, at_ms);
         let slot = self.state.inner.outbox.add(UndeliveredEvent {
             alias: self.state.inner.ids.take_alias(),
             refunded: self.state.level.keeps_context().then_some(refunded),
@@ -52,11 +61,10 @@ impl Engine {
         match event {
             Some((slot, event)) if event.stage == Stage::GivenUp => {
                 outbox.remove(slot);
-                let status = (event.state, event.reason);
-                let (refund, refund_state) = (event.refund, event.refund_state);
+                let UndeliveredEvent { merchant, state, reason, refund, refund_state, .. } = event;
                 let id = (event.payment, event.ordinal);
                 let resent =
-                    UndeliveredEvent::new(id, event.merchant, status, refund, refund_state, at_ms);
+                    UndeliveredEvent::new(id, merchant, state, reason, refund, refund_state, at_ms);
                 let UndeliveredEvent { alias, refunded, is_checkout, .. } = event;
                 let slot = outbox.add(UndeliveredEvent { alias, refunded, is_checkout, ..resent });
                 if leads {
@@ -94,7 +102,7 @@ impl Engine {
                 0 => None,
                 ordinal => Some(self.state.committed_refund(sequence, ordinal)?),
             };
-            self.add_event((sequence, event.number), refund, event.refunded, at.us / 1000);
+            self.add_event(sequence, event.number, refund, event.refunded, at.us / 1000);
         }
         self.complete_ticket(at.leads, out, || "the event is queued for delivery".into());
         Ok(())

@@ -134,14 +134,18 @@ impl Engine {
         let leads = self.term == Some(term);
         let has_led = self.term.is_none() && self.site.last_term == Some(term);
         let (mut far, mut near) = (Sequences::new(block), Sequences::new(block));
-        far.by_ref().take(PREFETCH_FAR).for_each(|next| self.prefetch_record(next, leads));
+        for (sequence, digest) in far.by_ref().take(PREFETCH_FAR) {
+            self.prefetch_record(sequence, digest, leads);
+        }
         near.by_ref().take(PREFETCH_NEAR).for_each(drop);
         let mut records = Records::new(block)?;
         while let Some(raw) = records.next_raw()? {
             // Borrow the record, because it is too large to move cheaply.
             let Some(record) = &raw.record() else { return Err(raw.error().into()) };
             // Overlap later records' cache misses with this work: first orders, then waiters.
-            far.next().into_iter().for_each(|next| self.prefetch_record(next, leads));
+            if let Some((sequence, digest)) = far.next() {
+                self.prefetch_record(sequence, digest, leads);
+            }
             if leads && let Some((sequence, _)) = near.next() {
                 self.prefetch_waiter(sequence);
             }
@@ -164,7 +168,7 @@ impl Engine {
 
     /// A leader indexed a new payment when proposing it; a follower is about to look it up.
     #[inline]
-    fn prefetch_record(&mut self, (sequence, digest): (u64, Option<&[u8; 16]>), leads: bool) {
+    fn prefetch_record(&mut self, sequence: u64, digest: Option<&[u8; 16]>, leads: bool) {
         match digest {
             Some(digest) if !leads => self.state.inner.orders.prefetch_new(sequence, digest),
             _ => self.state.inner.orders.prefetch(sequence),

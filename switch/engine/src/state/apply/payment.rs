@@ -86,10 +86,10 @@ impl Engine {
         let entry = self.state.inner.merchants.at_mut(merchant);
         if counts {
             let limits = entry.merchant.limits_at(at.us / 1000);
-            let money = (begin.amount.minor(), begin.currency);
+            let (amount, currency) = (begin.amount.minor(), begin.currency);
             match begin.flags.has(PayFlags::CHECKOUT) {
-                true => entry.applied.daily.add(at.us, money, limits),
-                false => entry.applied.take_pay(at.us, money, limits),
+                true => entry.applied.daily.add(at.us, amount, currency, limits),
+                false => entry.applied.take_pay(at.us, amount, currency, limits),
             }
         }
         self.remember_payer(begin, merchant);
@@ -377,11 +377,11 @@ impl Replicated {
     /// Releases an unpaid payment's amount from the daily cap of the day it was accepted.
     fn release_cap(&mut self, sequence: u64, at: Stamp) {
         let order = &self.orders[sequence];
-        let (created_ms, money) = (order.created_ms, (order.amount, order.currency));
+        let (created_ms, amount, currency) = (order.created_ms, order.amount, order.currency);
         let entry = self.merchants.at_mut(order.merchant);
-        entry.applied.daily.release(created_ms, money, self.level);
+        entry.applied.daily.release(created_ms, amount, currency, self.level);
         if at.leads {
-            entry.admitted.daily.release(created_ms, money, self.level);
+            entry.admitted.daily.release(created_ms, amount, currency, self.level);
         }
     }
 

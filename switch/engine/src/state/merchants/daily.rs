@@ -48,7 +48,8 @@ impl DailyTotals {
     pub(crate) fn fits(
         &mut self,
         wall_us: u64,
-        (amount, currency): (i64, Currency),
+        amount: i64,
+        currency: Currency,
         cap: i64,
         limits: &Limits,
     ) -> bool {
@@ -86,20 +87,28 @@ impl DailyTotals {
     }
 
     /// Adds an accepted payment.
-    pub(crate) fn add(&mut self, wall_us: u64, money: (i64, Currency), limits: &Limits) {
+    pub(crate) fn add(&mut self, wall_us: u64, amount: i64, currency: Currency, limits: &Limits) {
         match self {
-            Self::Combined(sum) => sum.add(wall_us, money.0),
-            Self::ByCurrency(sums) => sums.add(wall_us / 1000, money, limits.utc_offset_min),
+            Self::Combined(sum) => sum.add(wall_us, amount),
+            Self::ByCurrency(sums) => {
+                sums.add(wall_us / 1000, amount, currency, limits.utc_offset_min)
+            }
         }
     }
 
     /// Subtracts a payment that was accepted at `created_ms` and ended unpaid.
-    pub(crate) fn release(&mut self, created_ms: u64, money: (i64, Currency), level: Level) {
+    pub(crate) fn release(
+        &mut self,
+        created_ms: u64,
+        amount: i64,
+        currency: Currency,
+        level: Level,
+    ) {
         let Self::ByCurrency(sums) = self else { return };
         if level.frees_caps_where_counted() {
-            sums.release(created_ms, money);
+            sums.release(created_ms, amount, currency);
         } else {
-            sums.release_by_stamp(created_ms, money);
+            sums.release_by_stamp(created_ms, amount, currency);
         }
     }
 
@@ -186,7 +195,7 @@ impl Sums {
         today
     }
 
-    fn add(&mut self, at_ms: u64, (amount, currency): (i64, Currency), utc_offset_min: i16) {
+    fn add(&mut self, at_ms: u64, amount: i64, currency: Currency, utc_offset_min: i16) {
         let today = self.realign(at_ms, utc_offset_min);
         let matches =
             |sum: &&mut Sum| (sum.stamped, sum.day, sum.currency) == (today, today, Some(currency));
@@ -210,7 +219,7 @@ impl Sums {
     /// that time did not count it, unless its clock was wrong. The oldest of the others counts for
     /// the same day as the payment's own sum, because [`Self::realign`] moved them together. Within
     /// that day only the total matters.
-    fn release(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
+    fn release(&mut self, created_ms: u64, amount: i64, currency: Currency) {
         let spanning = self.0.iter().filter(|sum| sum.covers(currency) && sum.spans(created_ms));
         let oldest = spanning.min_by_key(|sum| sum.is_over(created_ms));
         let Some(day) = oldest.map(|sum| sum.day) else { return };
@@ -219,7 +228,7 @@ impl Sums {
     }
 
     /// The rule before level 5: subtracts from the oldest sum that spans the timestamp.
-    fn release_by_stamp(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
+    fn release_by_stamp(&mut self, created_ms: u64, amount: i64, currency: Currency) {
         self.subtract(amount, currency, |sum| sum.spans(created_ms));
     }
 

@@ -87,9 +87,15 @@ impl Usage {
     }
 
     /// Counts one accepted payment.
-    pub(crate) fn take_pay(&mut self, wall_us: u64, money: (i64, Currency), limits: &Limits) {
+    pub(crate) fn take_pay(
+        &mut self,
+        wall_us: u64,
+        amount: i64,
+        currency: Currency,
+        limits: &Limits,
+    ) {
         self.pay.take(wall_us, limits.pay_per_minute, limits.burst);
-        self.daily.add(wall_us, money, limits);
+        self.daily.add(wall_us, amount, currency, limits);
     }
 }
 

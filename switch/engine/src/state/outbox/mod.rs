@@ -14,6 +14,9 @@ use schedule::BACKOFF_STEPS;
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 
+/// An event's key: its payment's sequence, and its ordinal.
+type EventKey = (u64, u32);
+
 /// An event's delivery stage. Only `GivenUp` is replicated; the other stages are local to the
 /// leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,9 +70,10 @@ pub(crate) struct UndeliveredEvent {
 impl UndeliveredEvent {
     /// A new idle event, identified by its payment and its ordinal within that payment.
     pub(crate) fn new(
-        (payment, ordinal): (u64, u32),
+        (payment, ordinal): EventKey,
         merchant: u32,
-        (state, reason): (OrderState, Reason),
+        state: OrderState,
+        reason: Reason,
         refund: Option<u32>,
         refund_state: RefundState,
         since_ms: u64,

@@ -161,8 +161,8 @@ mod tests {
     use protocol::code::{OrderState, Reason, RefundState};
 
     fn event(merchant: u32) -> UndeliveredEvent {
-        let status = (OrderState::Paid, Reason::None);
-        UndeliveredEvent::new((1, 1), merchant, status, None, RefundState::None, 0)
+        let (state, reason) = (OrderState::Paid, Reason::None);
+        UndeliveredEvent::new((1, 1), merchant, state, reason, None, RefundState::None, 0)
     }
 
     proptest! {

@@ -13,10 +13,17 @@ impl State {
     }
 
     /// Notes that an event was offered to this gateway and subscription.
-    pub(crate) fn mark_offered(&mut self, slot: u32, to: (u16, u32), epoch: u32, now_us: u64) {
+    pub(crate) fn mark_offered(
+        &mut self,
+        slot: u32,
+        gateway: u16,
+        subscription: u32,
+        epoch: u32,
+        now_us: u64,
+    ) {
         let Some(event) = self.inner.outbox.events.get_mut(slot) else { return };
         event.offers = event.offers.saturating_add(1);
-        (event.gateway, event.subscription) = to;
+        (event.gateway, event.subscription) = (gateway, subscription);
         (event.offer_epoch, event.offered_us) = (epoch, now_us);
     }
 

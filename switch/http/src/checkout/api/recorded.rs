@@ -283,7 +283,7 @@ impl LinkCall {
             return Ok(());
         }
         // A copy of this request may have created the link meanwhile.
-        terms::find(&self.server, (self.mch_id, self.marker_id()?))
+        terms::find(&self.server, self.mch_id, self.marker_id()?)
             .await?
             .map(drop)
             .ok_or_else(id_conflict)

@@ -3,6 +3,9 @@ use crate::channel::wechatpay::BARCODE;
 use crate::engine::keys::Version;
 use std::io::Write;
 
+/// The name and value of a field of an account's keys.
+type Field<'a> = (&'a str, &'a str);
+
 const MCHID: &str = "1900000109";
 const CERTIFICATE: &str =
     include_str!("../../../../channel/src/wechatpay/vectors/wx_merchant_cert.pem");
@@ -34,7 +37,7 @@ impl Rig {
     }
 
     /// Stores a version with one changed field, and returns what the link gets for it.
-    fn put(&mut self, slot: Slot, id: u64, kek: u8, change: (&str, &str)) -> Keys {
+    fn put(&mut self, slot: Slot, id: u64, kek: u8, change: Field<'_>) -> Keys {
         let fields = [
             ("certificate", CERTIFICATE),
             ("key", KEY),
@@ -52,7 +55,7 @@ impl Rig {
     }
 }
 
-const APPID: (&str, &str) = ("appid", "wx2");
+const APPID: Field<'_> = ("appid", "wx2");
 
 #[test]
 fn a_site_that_replays_a_rotation_of_the_encryption_key_can_use_the_account() {

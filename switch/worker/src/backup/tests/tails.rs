@@ -225,7 +225,7 @@ fn a_bookmark_precedes_the_uncommitted_blocks_of_every_shard() {
     let mut manifest = Manifest { shards: vec![Shard::default(); 2], ..Manifest::default() };
     let (store, mut start) = (Repository::writer(dir.path()).unwrap(), Start::Segment(1));
     for goals in [[none, one], [one, one]] {
-        let bookmark = blocks::copy(&store, (&mut whole, start), &goals, &mut manifest);
+        let bookmark = blocks::copy(&store, &mut whole, start, &goals, &mut manifest);
         start = Start::Bookmark(bookmark.unwrap().unwrap());
     }
     assert_eq!(manifest.progress(), 2);

@@ -119,7 +119,7 @@ async fn a_merchant_gets_no_report_from_a_site_that_is_behind() {
         assert_eq!(errors.map(|it| it.map(Some).map(is_behind)), [expected.then_some(true); 3]);
     }
     let (mch_id, out_trade_no) = (MchId::parse(b"M1").unwrap(), OutTradeNo::parse(b"a").unwrap());
-    assert!(is_behind(runner.refunds(caller, (mch_id, out_trade_no), None).await.err()));
+    assert!(is_behind(runner.refunds(caller, mch_id, out_trade_no, None).await.err()));
     let wanted = ReceiptQuery { mch_id, out_trade_no, out_refund_no: None, at: None };
     assert!(is_behind(runner.receipt(caller, wanted).await.err()));
 }

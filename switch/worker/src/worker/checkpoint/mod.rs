@@ -306,8 +306,7 @@ impl<D: Disk> Checkpointer<D> {
     }
 
     /// Does one turn's work.
-    pub(super) fn run(&mut self, shards: &mut [Shard], log: (u64, Space), now: Now) {
-        let (appended, space) = log;
+    pub(super) fn run(&mut self, shards: &mut [Shard], appended: u64, space: Space, now: Now) {
         while let Some(done) = self.jobs.take() {
             match done {
                 Done::Checkpoint(ended) => self.handle_result(ended, shards, now),

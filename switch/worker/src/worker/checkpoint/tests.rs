@@ -55,7 +55,7 @@ impl Fixture {
     fn run_until(&mut self, what: &str, is_true: impl Fn(&Metrics) -> bool) {
         eventually(what, || {
             self.now.mono_us += STEP_US;
-            self.checkpointer.run(&mut self.shards, (0, Space::Ok), self.now);
+            self.checkpointer.run(&mut self.shards, 0, Space::Ok, self.now);
             is_true(&self.metrics)
         });
     }
@@ -67,9 +67,9 @@ fn shards_are_written_one_after_the_other_the_most_grown_first() {
     fixture.run_until("nothing is due", |_| true);
     assert!(fixture.checkpointer.active.is_none());
     (fixture.shards[1].log_bytes, fixture.shards[2].log_bytes) = (1 << 20, 2 << 20);
-    fixture.checkpointer.run(&mut fixture.shards, (0, Space::Reserve), fixture.now);
+    fixture.checkpointer.run(&mut fixture.shards, 0, Space::Reserve, fixture.now);
     assert!(fixture.checkpointer.active.is_none(), "not while the disk is full");
-    fixture.checkpointer.run(&mut fixture.shards, (0, Space::Ok), fixture.now);
+    fixture.checkpointer.run(&mut fixture.shards, 0, Space::Ok, fixture.now);
     assert_eq!(fixture.checkpointer.active.as_ref().map(|active| active.shard_index), Some(2));
     fixture.run_until("both are written", |metrics| metrics.checkpoints.value() == 2);
     assert_eq!(fixture.shards.iter().map(|shard| shard.log_bytes).sum::<u64>(), 0);
@@ -86,7 +86,7 @@ fn of_the_shards_that_compaction_waits_for_the_longest_waiting_goes_first() {
     fixture.checkpointer.appended = vec![100, 200];
     fixture.shards.iter_mut().for_each(Shard::request_checkpoint);
     fixture.shards[1].log_bytes += 5_000;
-    fixture.checkpointer.run(&mut fixture.shards, (300, Space::Ok), fixture.now);
+    fixture.checkpointer.run(&mut fixture.shards, 300, Space::Ok, fixture.now);
     assert_eq!(fixture.checkpointer.active.as_ref().map(|active| active.shard_index), Some(0));
 }
 
@@ -109,7 +109,7 @@ fn slices_leave_time_for_payments() {
     fixture.checkpointer.active = Some(active);
     let mut run = |mono_us, appended| {
         let now = Now { mono_us, ..fixture.now };
-        fixture.checkpointer.run(&mut fixture.shards, (appended, Space::Ok), now);
+        fixture.checkpointer.run(&mut fixture.shards, appended, Space::Ok, now);
         (fixture.metrics.checkpoint_slice.count(), fixture.checkpointer.due_us())
     };
     assert_eq!(run(5_000, 0), (1, Some(8_000)));
@@ -137,7 +137,7 @@ fn a_checkpoint_that_delays_a_snapshot_is_not_throttled() {
     fixture.checkpointer.active = Some(active());
     let is_hurried = |fixture: &mut Fixture, held: Option<usize>| {
         fixture.checkpointer.hold(held.into_iter());
-        fixture.checkpointer.run(&mut fixture.shards, (0, Space::Ok), fixture.now);
+        fixture.checkpointer.run(&mut fixture.shards, 0, Space::Ok, fixture.now);
         fixture.checkpointer.hurry.is_some()
     };
     assert!(is_hurried(&mut fixture, Some(0)), "the shard is being sent");
@@ -189,7 +189,7 @@ fn a_quiet_shard_is_written_when_the_others_have_grown() {
     let mut fixture = Fixture::new(2);
     fixture.shards[1].log_bytes = 1;
     let run = |fixture: &mut Fixture, appended| {
-        fixture.checkpointer.run(&mut fixture.shards, (appended, Space::Ok), fixture.now);
+        fixture.checkpointer.run(&mut fixture.shards, appended, Space::Ok, fixture.now);
         fixture.checkpointer.active.as_ref().map(|active| active.shard_index)
     };
     assert_eq!(run(&mut fixture, 1 << 20), None);
@@ -231,7 +231,7 @@ fn a_release_that_failed_is_tried_again() {
     checkpointer.release(release.unwrap().expect("something to release"));
     let mut turn = |mono_us| {
         let now = Now { mono_us, ..Now::default() };
-        checkpointer.run(&mut [], (0, Space::Ok), now);
+        checkpointer.run(&mut [], 0, Space::Ok, now);
         let works = checkpointer.jobs().work();
         (works, checkpointer.may_release())
     };

@@ -348,15 +348,18 @@ impl Reachability {
             let (mut better, mut worse) = (0, 0);
             for (other, peer) in (1_u8..).zip(&mut peers).filter(|(other, _)| *other != site) {
                 let rows = self.table.row(site).zip(self.table.row(other));
-                let order = rows.map_or(Ordering::Equal, |it| self.compare(engine, it, eligible));
+                let order = rows.map_or(Ordering::Equal, |(own, theirs)| {
+                    self.compare(engine, own, theirs, eligible)
+                });
                 let ranking = &mut peer.rankings[at];
                 ranking.update(
                     order,
                     rows.is_some_and(|(own, theirs)| !theirs.covers(own)),
                     now_us,
                 );
-                let may_be_common = rows.is_some_and(|it| {
-                    self.may_be_common(it, now_us) || self.providers.explain(engine, it)
+                let may_be_common = rows.is_some_and(|(own, theirs)| {
+                    self.may_be_common(own, theirs, now_us)
+                        || self.providers.explain(engine, own, theirs)
                 });
                 better |= u64::from(ranking.is_worth_a_move(may_be_common, now_us)) << other;
                 worse |= u64::from(ranking.is_worse(now_us)) << other;
@@ -380,13 +383,13 @@ impl Reachability {
     }
 
     /// Whether a recent fault of the provider can explain why another site seems better.
-    fn may_be_common(&self, (own, theirs): (&Row, &Row), now_us: u64) -> bool {
+    fn may_be_common(&self, own: &Row, theirs: &Row, now_us: u64) -> bool {
         let healths = own.health.as_ref().zip(theirs.health.as_ref());
         now_us < self.common_fault_until_us
             && healths.is_some_and(|(own, theirs)| ranking::differ_in_rates_only(own, theirs))
     }
 
-    fn compare(&self, engine: &Engine, (own, theirs): (&Row, &Row), eligible: u64) -> Ordering {
+    fn compare(&self, engine: &Engine, own: &Row, theirs: &Row, eligible: u64) -> Ordering {
         match own.health.as_ref().zip(theirs.health.as_ref()).filter(|_| self.ranks_by_demand) {
             Some((own, theirs)) if own == theirs => Ordering::Equal,
             Some((own, theirs)) => {
@@ -453,7 +456,7 @@ mod tests {
         for (rate, now_us, expected) in
             [(50, last_us, true), (50, last_us + 1, false), (ALL_FAIL, 1, false)]
         {
-            assert_eq!(reach.may_be_common((&failing(1, rate), &theirs), now_us), expected);
+            assert_eq!(reach.may_be_common(&failing(1, rate), &theirs, now_us), expected);
         }
     }
 }

@@ -55,7 +55,7 @@ impl ProviderFaults {
     }
 
     /// Whether these faults explain every advantage that another site has for a shard.
-    pub(super) fn explain(&self, engine: &Engine, (own, theirs): (&Row, &Row)) -> bool {
+    pub(super) fn explain(&self, engine: &Engine, own: &Row, theirs: &Row) -> bool {
         let healths = own.health.as_ref().zip(theirs.health.as_ref());
         let Some((own, theirs)) = healths.filter(|(own, theirs)| own != theirs) else {
             return false;

@@ -25,9 +25,12 @@ use crate::replica;
 pub struct Recovering {
     shards: Vec<RecoveringShard>,
     surplus: ExtraShards,
-    /// This site's ID, a bitmask of the cluster's configured founding sites, and a bitmask of the
-    /// sites whose logs this site remembers.
-    sites: (u64, u64, u64),
+    /// This site's ID.
+    site: u64,
+    /// A bitmask of the cluster's configured founding sites.
+    founders: u64,
+    /// A bitmask of the sites whose logs this site remembers.
+    met: u64,
 }
 
 struct RecoveringShard {
@@ -62,15 +65,15 @@ impl Recovering {
             None => RecoveringShard::empty(settings, config),
         });
         let founders = voters.iter().fold(0, |set, site| set | 1 << site);
-        let sites = (settings.site, founders, u64::MAX);
-        Ok(Self { shards: shards.collect(), surplus: ExtraShards::default(), sites })
+        let (site, met) = (settings.site, u64::MAX);
+        Ok(Self { shards: shards.collect(), surplus: ExtraShards::default(), site, founders, met })
     }
 
     /// Sets the sites whose logs this site remembers, as a bitmask. Without this call, recovery
     /// assumes that it has met every site.
     #[must_use]
     pub fn with_known_sites(mut self, sites: u64) -> Self {
-        self.sites.2 = sites;
+        self.met = sites;
         self
     }
 
@@ -129,7 +132,7 @@ impl Recovering {
 
     /// Whether the log knows no other member than this site.
     pub fn is_alone(&self) -> bool {
-        self.shards.iter().all(|shard| shard.replica.members().is_only_member(self.sites.0))
+        self.shards.iter().all(|shard| shard.replica.members().is_only_member(self.site))
     }
 
     #[cfg(test)]
@@ -149,7 +152,7 @@ impl Recovering {
     pub fn check(&mut self, ends: &[ShardEnd]) -> Result<(), WorkerError> {
         fixed::check_shards(self.engines(), ends, &self.surplus)?;
         let replicas = self.shards.iter().map(|shard| &shard.replica);
-        fixed::check_founders(self.sites, replicas, !ends.is_empty())?;
+        fixed::check_founders(self.site, self.founders, self.met, replicas, !ends.is_empty())?;
         for (shard, recovering) in (0..).zip(&mut self.shards) {
             let end = ends.iter().find(|end| end.shard == shard);
             recovering.replica.check(end.map(|end| end.index))?;

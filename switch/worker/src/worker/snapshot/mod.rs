@@ -42,7 +42,7 @@ use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Exchange;
 use packet::{Body, SnapshotPacket, Unreadable};
 pub(super) use packet::{Capabilities, is_snapshot};
-use receiver::{Received, Receiver};
+use receiver::{Header, Received, Receiver};
 use repair::{Repair, can_fill};
 use runner::{Done, Job, SnapshotJobs, TransferId};
 use sender::Sender;
@@ -245,8 +245,8 @@ impl<F: Files> Snapshots<F> {
                     let index = checkpoints.last(at).index;
                     let since =
                         shards.get(at).map_or(0, |it| self.repair.complete_until(it, index));
-                    let (header, local) = ((term, base, bytes), (space == Space::Ok, since));
-                    self.receiver.begin(transfer, shard, header, shards, local, io, now_us);
+                    let header = Header { from: transfer, shard, term, base, bytes };
+                    self.receiver.begin(header, shards, space == Space::Ok, since, io, now_us);
                 }
                 Body::Chunk { seq, bytes } => {
                     self.receiver.chunk(transfer, shard, seq, bytes, io, now_us);

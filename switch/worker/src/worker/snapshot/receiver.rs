@@ -17,6 +17,15 @@ use crate::replica::Base;
 use crate::worker::rows::is_rows;
 use crate::worker::shard::Shard;
 
+/// The announcement of a snapshot.
+pub(super) struct Header {
+    pub(super) from: TransferId,
+    pub(super) shard: u16,
+    pub(super) term: u64,
+    pub(super) base: Base,
+    pub(super) bytes: u64,
+}
+
 /// The size of the largest accepted snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// A transfer is dropped after this long without a packet.
@@ -114,14 +123,12 @@ impl Receiver {
     }
 
     /// Handles the announcement of a snapshot. The local history is complete up to block `since`.
-    #[expect(clippy::too_many_arguments, reason = "an announcement, and who judges it")]
     pub(super) fn begin<F: Files>(
         &mut self,
-        from: TransferId,
-        shard: u16,
-        (term, base, bytes): (u64, Base, u64),
+        Header { from, shard, term, base, bytes }: Header,
         shards: &mut [Shard],
-        (has_space, since): (bool, u64),
+        has_space: bool,
+        since: u64,
         io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {

@@ -248,10 +248,10 @@ fn a_snapshot_soon_gets_a_second_checkpoint_and_its_loss_fails_the_start() {
     let Base { index, term, chain, .. } = base;
     scene.log.append(&Frame { kind, shard: 0, index, term, chain, payload }).unwrap();
     let (shards, now) = (&mut scene.shards, scene.now);
-    scene.checkpoints.run(shards, (0, Space::Ok), now);
+    scene.checkpoints.run(shards, 0, Space::Ok, now);
     assert!(!scene.checkpoints.jobs().has_waiting(), "nothing new is in it");
     shards[0].log_bytes = 1;
-    scene.checkpoints.run(shards, (0, Space::Ok), now);
+    scene.checkpoints.run(shards, 0, Space::Ok, now);
     assert!(scene.checkpoints.jobs().has_waiting(), "a second is written, off as checkpoints are");
 
     let Scenario { disk, log, engine, .. } = scene;

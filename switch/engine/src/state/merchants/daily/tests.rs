@@ -30,9 +30,9 @@ fn at_level_1_a_clock_set_back_over_midnight_resets_no_cap() {
 fn a_clock_that_falls_back_over_midnight_and_recovers_gives_no_second_cap() {
     let (mut sums, cny) = (Sums::default(), currency(b"CNY"));
     let (past, before) = (MIDNIGHT_MS + 30 * MINUTE_MS, MIDNIGHT_MS - 90 * MINUTE_MS);
-    sums.add(past, (70, cny), 0);
+    sums.add(past, 70, cny, 0);
     assert_eq!(used(&mut sums, before, b"CNY", 0), 70, "it counts while the clock is behind");
-    sums.add(before, (20, cny), 0);
+    sums.add(before, 20, cny, 0);
     assert_eq!(used(&mut sums, past + MINUTE_MS, b"CNY", 0), 70, "and when it is right again");
     assert_eq!(used(&mut sums, before, b"CNY", 0), 90);
     assert_eq!(used(&mut sums, past + DAY_MS, b"CNY", 0), 0);
@@ -46,7 +46,7 @@ fn the_day_begins_at_the_merchants_midnight() {
     assert_eq!(until_tomorrow_ms(noon_us, &beijing), 4 * HOUR_MS as u32);
     assert_eq!(until_tomorrow_ms(noon_us + 1, &beijing), 4 * HOUR_MS as u32, "never too short");
     let (mut sums, midnight) = (Sums::default(), MIDNIGHT_MS + 16 * HOUR_MS);
-    sums.add(midnight - 1, (70, currency(b"CNY")), BEIJING_MIN);
+    sums.add(midnight - 1, 70, currency(b"CNY"), BEIJING_MIN);
     assert_eq!(used(&mut sums, midnight - 1, b"CNY", BEIJING_MIN), 70);
     assert_eq!(used(&mut sums, midnight, b"CNY", BEIJING_MIN), 0);
     assert_eq!(used(&mut sums, midnight - 1, b"CNY", BEIJING_MIN), 70, "back by a millisecond");
@@ -55,9 +55,9 @@ fn the_day_begins_at_the_merchants_midnight() {
 #[test]
 fn a_changed_utc_offset_keeps_the_amount_spent() {
     let (mut sums, five) = (Sums::default(), MIDNIGHT_MS + 17 * HOUR_MS);
-    sums.add(five - HOUR_MS, (70, currency(b"CNY")), 0);
+    sums.add(five - HOUR_MS, 70, currency(b"CNY"), 0);
     assert_eq!(used(&mut sums, five, b"CNY", BEIJING_MIN), 70);
-    sums.release(five - HOUR_MS, (70, currency(b"CNY")));
+    sums.release(five - HOUR_MS, 70, currency(b"CNY"));
     assert_eq!(used(&mut sums, five, b"CNY", BEIJING_MIN), 0);
 }
 
@@ -66,12 +66,12 @@ fn a_level_1_sum_counts_for_each_currency() {
     let mut daily = DailyTotals::Combined(DailySum { day: MIDNIGHT_MS / DAY_MS, sum: 50 });
     daily.split();
     let DailyTotals::ByCurrency(mut sums) = daily else { panic!("{daily:?}") };
-    sums.add(MIDNIGHT_MS, (10, currency(b"CNY")), 0);
+    sums.add(MIDNIGHT_MS, 10, currency(b"CNY"), 0);
     let both =
         |sums: &mut Sums| [b"CNY", b"KWD"].map(|code| used(sums, MIDNIGHT_MS + MINUTE_MS, code, 0));
     assert_eq!(both(&mut sums), [60, 50]);
     // 30 of the 50 were yuan. Freeing them must not free the part that dinars may have used.
-    sums.release(MIDNIGHT_MS, (30, currency(b"CNY")));
+    sums.release(MIDNIGHT_MS, 30, currency(b"CNY"));
     assert_eq!(both(&mut sums), [30, 30]);
     assert_eq!(used(&mut sums, MIDNIGHT_MS + DAY_MS, b"CNY", 0), 0);
 }
@@ -103,13 +103,13 @@ proptest! {
             now += passed;
             let (at, code) = (now - behind, if yuan { b"CNY" } else { b"KWD" });
             prop_assert_eq!(used(&mut sums, at, code, offset), reference_sum(&paid, at, code, offset));
-            sums.add(at, (amount, currency(code)), offset);
+            sums.add(at, amount, currency(code), offset);
             paid.push((at, code, amount, true));
             if ends == 0 {
                 let which = which.index(paid.len());
                 let (at, code, amount, counts) = &mut paid[which];
                 if std::mem::take(counts) {
-                    sums.release(*at, (*amount, currency(code)));
+                    sums.release(*at, *amount, currency(code));
                 }
             }
             prop_assert!(sums.0.len() <= 2 * SUMS_MAX);
@@ -129,15 +129,15 @@ proptest! {
         let (mut now, mut offset, mut unpaid) = (MIDNIGHT_MS, offsets[0], Vec::new());
         for (at, (passed, amount, is_paid)) in steps.into_iter().enumerate() {
             (now, offset) = (now + passed, offsets[usize::from(at >= change_at)]);
-            sums.add(now, (amount, cny), offset);
-            without.add(now, (if is_paid { amount } else { 0 }, cny), offset);
+            sums.add(now, amount, cny, offset);
+            without.add(now, if is_paid { amount } else { 0 }, cny, offset);
             unpaid.extend((!is_paid).then_some((now, amount)));
         }
         if newest_first {
             unpaid.reverse();
         }
         for (at, amount) in unpaid {
-            sums.release(at, (amount, cny));
+            sums.release(at, amount, cny);
         }
         let [left, expected] = [sums, without].map(|mut sums| used(&mut sums, now, b"CNY", offset));
         prop_assert_eq!(left, expected);
@@ -153,15 +153,15 @@ proptest! {
         let (mut sums, cny) = (Sums::default(), currency(b"CNY"));
         let now = MIDNIGHT_MS + hour * HOUR_MS;
         let wrong = now + ahead_h * HOUR_MS;
-        sums.add(now, (5, cny), 0);
-        sums.add(wrong, (60, cny), 0);
+        sums.add(now, 5, cny, 0);
+        sums.add(wrong, 60, cny, 0);
         let begins = day_start(wrong, 0);
         // Near midnight such a skew is tolerated, and the sum counts for tomorrow.
         let tomorrows = begins > now && begins - now <= HOUR_MS;
         let counted = if tomorrows { 5 } else { 65 };
         prop_assert_eq!(used(&mut sums, now, b"CNY", 0), counted);
         if ends {
-            sums.release(wrong, (60, cny));
+            sums.release(wrong, 60, cny);
             prop_assert_eq!(used(&mut sums, now, b"CNY", 0), 5);
         }
         let later = MIDNIGHT_MS + days * DAY_MS + hour * HOUR_MS;

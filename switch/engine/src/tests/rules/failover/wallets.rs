@@ -78,16 +78,22 @@ impl MockWallet {
 }
 
 /// Runs a payment to its end. Returns whether it reached the request at which the leader crashes.
-fn run_payment(is_order: bool, pays_after_s: u64, crash: (u32, CrashPoint)) -> bool {
+fn run_payment(
+    is_order: bool,
+    pays_after_s: u64,
+    crash_step: u32,
+    crash_point: CrashPoint,
+) -> bool {
     let mut world = world_with(vec![if is_order { orders(1) } else { provider(1) }]);
     let (mut mock, mut step) = (MockWallet { is_order, ..MockWallet::default() }, 0);
-    let case = format!("order: {is_order}, pays after {pays_after_s} s, {crash:?}");
+    let case =
+        format!("order: {is_order}, pays after {pays_after_s} s, ({crash_step}, {crash_point:?})");
     world.pay("a", 100);
     world.run_until_idle();
     for second in 0..7_200 {
         while !world.out.sends.is_empty() {
             let send = world.out.sends.remove(0);
-            let point = Some(crash.1).filter(|_| step == crash.0);
+            let point = Some(crash_point).filter(|_| step == crash_step);
             step += 1;
             let evidence = (point != Some(CrashPoint::Unsent)).then(|| mock.respond(&send));
             if let Some(evidence) = evidence.filter(|_| point != Some(CrashPoint::InFlight)) {
@@ -112,10 +118,10 @@ fn run_payment(is_order: bool, pays_after_s: u64, crash: (u32, CrashPoint)) -> b
             let is_paid = view.state == OrderState::Paid;
             assert_eq!(mock.charge == Charge::Paid, is_paid, "{case}");
             assert_eq!([mock.refunded, view.refunded], [40 * i64::from(is_paid); 2], "{case}");
-            let was_offered = crash.0 > 0 || crash.1 == CrashPoint::Recorded;
+            let was_offered = crash_step > 0 || crash_point == CrashPoint::Recorded;
             assert!(is_paid || pays_after_s > 40 || !was_offered, "paid in time: {case}");
             world.assert_follower_agrees();
-            return step > crash.0;
+            return step > crash_step;
         }
         world.advance(SECOND);
     }
@@ -130,7 +136,7 @@ fn after_any_crash_the_payer_is_charged_once_and_only_if_paid() {
         for pays_after_s in [0, 30, u64::MAX] {
             for point in points {
                 let steps =
-                    (0..).take_while(|step| run_payment(is_order, pays_after_s, (*step, point)));
+                    (0..).take_while(|step| run_payment(is_order, pays_after_s, *step, point));
                 assert!(steps.count() >= 4, "charge, question, and the money's way back");
             }
         }

@@ -15,6 +15,9 @@ use protocol::channel::order_digest;
 use protocol::code::OrderState;
 use protocol::id::MchId;
 
+/// A channel's status and detail.
+type Response = (ChannelStatus, u16);
+
 fn site(channels: Vec<ChannelConfig>) -> World {
     let mut world = world_with(channels);
     world.engine.swap_capacity(&mut Capacity::new(2));
@@ -54,15 +57,15 @@ fn charge_of(world: &mut World, shop: u64, signer: u64) -> Send {
     world.sent(Operation::Charge)
 }
 
-const PAID: (ChannelStatus, u16) = (Success, 0);
-const ERROR: (ChannelStatus, u16) = (Unavailable, Evidence::PROVIDER_ERROR);
-const BLOCKED: (ChannelStatus, u16) = (Declined, Evidence::ACCOUNT_BLAMED);
-const NO_MONEY: (ChannelStatus, u16) = (Declined, 0);
-const THROTTLED: (ChannelStatus, u16) = (Unavailable, Evidence::THROTTLED);
+const PAID: Response = (Success, 0);
+const ERROR: Response = (Unavailable, Evidence::PROVIDER_ERROR);
+const BLOCKED: Response = (Declined, Evidence::ACCOUNT_BLAMED);
+const NO_MONEY: Response = (Declined, 0);
+const THROTTLED: Response = (Unavailable, Evidence::THROTTLED);
 
 /// Makes `count` payments at the shops in turn, with ten shops per signer. Returns how many charges
 /// went to channel 1, which responds with `first`.
-fn pay(world: &mut World, shops: &[u64], count: usize, first: (ChannelStatus, u16)) -> usize {
+fn pay(world: &mut World, shops: &[u64], count: usize, first: Response) -> usize {
     let is_at_first = |shop: &u64| {
         world.out.sends.clear();
         let charge = charge_of(world, *shop, shop / 10);

@@ -204,7 +204,7 @@ fn a_new_leader_waits_for_the_former_leaders_reversal_before_it_accepts_moved() 
 #[test]
 fn a_retried_reversal_with_an_unknown_result_voids_the_first_operators_decision() {
     let outlook = |world: &World| {
-        let subject = world.engine.find_undecided((&mch(), &no("a"), None)).unwrap();
+        let subject = world.engine.find_undecided(&mch(), &no("a"), None).unwrap();
         world.engine.preview_decision(subject, crate::input::Ruling::Moved(None), None)
     };
     let mut world = reversed_in_vain(ChannelStatus::Unavailable);

@@ -283,8 +283,7 @@ impl Run {
         world.engine.expect_responses(in_flight.iter().map(|it| it.operation));
         world.lead();
         for it in in_flight {
-            let lost = (&Evidence::Lost, true);
-            world.engine.forwarded(it.operation, lost, world.now, &mut world.out);
+            world.engine.forwarded(it.operation, &Evidence::Lost, true, world.now, &mut world.out);
         }
         world.run_until_idle();
     }
@@ -292,7 +291,7 @@ impl Run {
     fn accepts_a_decision(&self) -> bool {
         let engine = &self.world.engine;
         let id = engine.refunds_of(1).find(|it| it.1.is_open()).map(|it| it.1.out_refund_no);
-        engine.find_undecided((&mch(), &no("a"), id.as_ref())).is_ok_and(|subject| {
+        engine.find_undecided(&mch(), &no("a"), id.as_ref()).is_ok_and(|subject| {
             let is_accepted = |decision| {
                 engine.check_decision(subject, decision, &mut Default::default()).is_ok()
             };

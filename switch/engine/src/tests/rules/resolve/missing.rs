@@ -92,7 +92,7 @@ fn of_a_retry_and_a_decision_the_first_proposal_wins() {
 fn a_retry_voids_the_first_operators_decision_even_after_a_failover() {
     let outlook = |world: &World| {
         let id = world.view("a").refunds[0].out_refund_no;
-        let subject = world.engine.find_undecided((&mch(), &no("a"), Some(&id))).unwrap();
+        let subject = world.engine.find_undecided(&mch(), &no("a"), Some(&id)).unwrap();
         world.engine.preview_decision(subject, Ruling::NotMoved, None)
     };
     let world = &mut manual_refund();

@@ -87,13 +87,15 @@ impl Cluster {
     pub(super) fn open_accounts(&mut self) -> bool {
         let mut lacking = self.accounts();
         lacking.retain(|account| !self.checker.accounts.contains(account));
-        lacking.iter().for_each(|account| self.put_account(*account, "first"));
+        lacking.iter().for_each(|&(shard, kind)| self.put_account(shard, kind, "first"));
         !lacking.is_empty()
     }
 
     /// Replaces all accounts. Charges that have begun must stay with their old account.
     pub(super) fn change_accounts(&mut self) {
-        self.accounts().into_iter().for_each(|account| self.put_account(account, "second"));
+        self.accounts()
+            .into_iter()
+            .for_each(|(shard, kind)| self.put_account(shard, kind, "second"));
     }
 
     /// Returns every pair of a shard and a provider kind.
@@ -102,7 +104,7 @@ impl Cluster {
         self.setup.kinds().into_iter().flat_map(of_kind).collect()
     }
 
-    fn put_account(&mut self, (shard, kind): (u16, ShortText), name: &str) {
+    fn put_account(&mut self, shard: u16, kind: ShortText, name: &str) {
         for site in 1..=self.setup.sites {
             let (whose, account) = (AccountOf::Others(shard), name.into());
             self.command(site, shard, AdminCommand::PutAccount { owner: whose, kind, account });

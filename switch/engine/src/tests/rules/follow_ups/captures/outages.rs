@@ -106,7 +106,7 @@ fn a_reopening_voids_the_first_operators_decision_and_does_not_recur_for_ever() 
     let world = &mut manual_capture();
     let mut shown = std::collections::BTreeSet::new();
     for _ in 0..6 {
-        let subject = world.engine.find_undecided((&mch(), &no("a"), None)).unwrap();
+        let subject = world.engine.find_undecided(&mch(), &no("a"), None).unwrap();
         shown.insert(world.engine.preview_decision(subject, Ruling::NotMoved, None));
         sign_on(world);
         outage(world);

@@ -167,7 +167,7 @@ impl Run {
     }
 }
 
-fn score(incident: Incident, (gap_us, sales): (u64, u64), merchants: u64, signers: u64) -> u64 {
+fn score(incident: Incident, gap_us: u64, sales: u64, merchants: u64, signers: u64) -> u64 {
     let mut random = Random(gap_us + 1_000 * merchants + signers);
     let mut run = Run::new(signers);
     let (start_us, mut scored, mut fixed) = (run.world.now.mono_us, Vec::new(), [0, 0]);
@@ -200,10 +200,10 @@ fn check_scores(one_in: usize) {
     let all = SIGNERS.map(|signers| MERCHANTS.map(|merchants| (merchants, signers))).concat();
     let (mut first, mut misses) = (0, Vec::new());
     for incident in INCIDENTS {
-        let worst = RATES.map(|rate| {
+        let worst = RATES.map(|(gap_us, sales)| {
             first = (first + 5) % one_in;
             let chosen = all.iter().skip(first).step_by(one_in);
-            chosen.map(|it| score(incident, rate, it.0, it.1)).min().unwrap()
+            chosen.map(|it| score(incident, gap_us, sales, it.0, it.1)).min().unwrap()
         });
         println!("{:26} {:5}  {worst:?}", incident.name, incident.score_min);
         misses.extend(worst.iter().any(|it| *it < incident.score_min).then_some(incident.name));
