@@ -14,7 +14,7 @@ from .pages import PAGES, Block, blocks
 from .sandbox import Sandbox
 
 # Later pages continue the examples of these.
-FIRST = [PAGES / f"{name}.md" for name in ("testing", "payments", "refunds")]
+FIRST = [PAGES / f"{name}.md" for name in ("testing", "payments")]
 
 
 @contextmanager
