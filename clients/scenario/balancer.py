@@ -18,6 +18,7 @@ from network import Network
 SETTING = "proxy_next_upstream off;"
 SHIPPED, DEFAULT = 93, 94  # the ports with and without it
 FROZEN = 95  # that of a copy with short timeouts, whose first server never responds
+CHECKOUT = 96  # stands in for the checkout, to which these tests send nothing
 
 
 class Balancer:
@@ -37,6 +38,7 @@ class Balancer:
             relay = await self.network.relay_http(cluster.port(HTTP, site))
             text = text.replace(f"10.0.0.{site}:7406", relay.removeprefix("http://"))
             text = text.replace(f"10.0.0.{site}:7480", cluster.address(CALLBACKS, site))
+            text = text.replace(f"10.0.0.{site}:7405", cluster.address(CHECKOUT))
         assert "10.0.0." not in text
         kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
         folders = "".join(f"{kind}_temp_path nginx;" for kind in kinds)

@@ -36,6 +36,11 @@ systemctl() {
 }
 "#;
 
+/// The guide from step 2 on. Step 1 builds and installs packages, which a test must not do.
+fn guide() -> String {
+    page("docs/operate/deploy.md").split_once("\n## 2.").unwrap().1.to_owned()
+}
+
 struct World {
     sites: Vec<Process>,
     /// In the order of `WALLETS`.
@@ -56,9 +61,11 @@ impl World {
                 fs::create_dir_all(world.path(machine, dir)).unwrap();
             }
         }
+        let alice = world.deployment.file("Alice's computer");
+        fs::create_dir_all(&alice).unwrap();
         for file in fs::read_dir(world.deployment.file("channels")).unwrap().flatten() {
             let name = file.file_name().into_string().unwrap().replace("apiclient_apiv3", "apiv3");
-            fs::copy(file.path(), world.path(1, &name)).unwrap();
+            fs::copy(file.path(), alice.join(name)).unwrap();
         }
         world
     }
@@ -74,7 +81,7 @@ impl World {
 
     /// The first value of a key in a simulator's own keys file.
     fn credential(&self, file: &str, key: &str) -> String {
-        let keys = fs::read_to_string(self.path(1, &format!("{file}.toml"))).unwrap();
+        let keys = self.deployment.read(&format!("channels/{file}.toml"));
         keys.split_once(&format!("{key} = \"")).unwrap().1.split('"').next().unwrap().to_owned()
     }
 
@@ -104,6 +111,8 @@ impl World {
             .replace("https://pay.example.com/", &format!("http://{}/", self.address(2, 7_406)))
             .replace("https://pay.example.com", &format!("http://{}", self.address(2, 7_480)))
             .replace("1900000109", &self.credential("wechat", "mchid"))
+            .replace("wx8888888888888888", &self.credential("wechat", "appid"))
+            .replace("PUB_KEY_ID_0123456789", &self.credential("wechat", "{ id"))
             .replace("2021013962408547", &self.credential("alipay", "app_id"));
         let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("bash");
@@ -120,14 +129,9 @@ impl World {
     }
 
     fn fill_in(&self) {
-        let keys = [&["appid", "mchid", "{ id"][..], &["app_id"]];
-        for ((kind, file), keys) in WALLETS.into_iter().zip(keys) {
-            let fill =
-                |text: String, key: &&str| text.replacen("FILL_IN", &self.credential(file, key), 1);
-            let name = format!("etc/payswitch/channels/{kind}.toml");
-            self.edit(1, &name, |text| keys.iter().fold(text, fill));
+        for (kind, file) in WALLETS {
             let ca = self.path(1, &format!("etc/payswitch/channels/{kind}-ca.pem"));
-            fs::copy(self.path(1, &format!("{file}-ca.pem")), ca).unwrap();
+            fs::copy(self.deployment.file(&format!("channels/{file}-ca.pem")), ca).unwrap();
         }
         self.edit(1, SITE, |text| text.lines().map(|line| self.adapted(line) + "\n").collect());
     }
@@ -202,9 +206,8 @@ impl World {
 #[test]
 #[ignore = "needs curl, openssl and rclone: .ci/run tests"]
 fn the_guide_leads_to_three_sites_that_take_payments_and_raise_no_alarm() {
-    let (guide, mut world) = (page("docs/operate/deploy.md"), World::new());
-    let scripts = blocks(&guide).into_iter().filter(|(kind, _)| *kind != "mermaid");
-    let mut steps = scripts.map(|(_, commands)| commands);
+    let (guide, mut world) = (guide(), World::new());
+    let mut steps = blocks(&guide).into_iter().map(|(_, commands)| commands);
     world.run(steps.next().unwrap());
     staff::issue_an_unlisted_certificate(&world);
     world.fill_in();

@@ -14,6 +14,7 @@ use crate::reload::{admin_works, certificate, paid, reload, served};
 pub(crate) const RELOADED: &str = "reload: new connections";
 
 const PAGE: &str = "docs/operate/keys.md";
+const ROTATE: &str = "Rotate the key-encryption key";
 
 /// Runs commands in the deployment's directory. The caller does their reloads.
 pub(crate) fn shell(deployment: &Deployment, commands: &str) -> Output {
@@ -96,7 +97,7 @@ fn the_key_encryption_key_is_rotated_under_payments_and_each_backup_restores() {
     // A shard has more than one batch of merchants.
     let (mut cluster, _channel) = Cluster::serving(3, 1_600);
     let [add, show, activate, rewrap, remove]: [String; 5] =
-        steps(PAGE, "Rotate").try_into().unwrap();
+        steps(PAGE, ROTATE).try_into().unwrap();
     let run = |cluster: &Cluster, commands: &str| done(&shell(&cluster.deployment, commands));
     cluster.admin(1, &["merchant", "webhook", "set", "M000002", "http://127.0.0.1:1/"]);
     run(&cluster, &format!("payswitch backup before; cp kek.key old.key\n{add}"));
@@ -130,7 +131,7 @@ fn the_key_encryption_key_is_rotated_under_payments_and_each_backup_restores() {
 /// This also holds after a second rotation. The restored site gets only the keys that it needs.
 fn the_saved_directory_restores_each_backup(deployment: &Deployment) {
     let id = deployment.config()["cluster"].as_str().unwrap().to_owned();
-    let [add, _, activate, _, remove]: [String; 5] = steps(PAGE, "Rotate").try_into().unwrap();
+    let [add, _, activate, _, remove]: [String; 5] = steps(PAGE, ROTATE).try_into().unwrap();
     done(&shell(deployment, &format!("{add}\n{activate}\n{remove}")));
     for (backup, keys) in [("before", 2), ("during", 3)] {
         let commands = format!(

@@ -22,7 +22,7 @@ const CONTROL: u16 = 7_491;
 
 /// Follows the guide up to its first merchant. Returns the relay between the cities.
 fn deploy(world: &mut World) -> Process {
-    let guide = page("docs/operate/deploy.md");
+    let guide = super::guide();
     let scripts = blocks(guide.split_once("\n## 6.").unwrap().0);
     let mut steps = scripts.into_iter().filter(|(kind, _)| *kind == "sh").map(|(_, it)| it);
     world.run(steps.next().unwrap());
@@ -62,7 +62,9 @@ impl Nginx {
         let mut shipped = page("packaging/nginx.conf")
             .replace("443 ssl", &address)
             .replace("/etc/nginx/payswitch/proxy", &world.deployment.path("certs/site-1"));
-        for (machine, port) in MACHINES.into_iter().flat_map(|it| [(it, 7_406), (it, 7_480)]) {
+        for (machine, port) in
+            MACHINES.into_iter().flat_map(|it| [(it, 7_405), (it, 7_406), (it, 7_480)])
+        {
             shipped =
                 shipped.replace(&format!("10.0.0.{machine}:{port}"), &world.address(machine, port));
         }
