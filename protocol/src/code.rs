@@ -181,7 +181,7 @@ impl Code {
 }
 
 wire_enum! {
-    /// A payment's state as the merchant sees it; `docs/concepts/states.md`.
+    /// A payment's state as the merchant sees it; `docs/concepts/payment-flow.md#payment-and-refund-states`.
     OrderState: u8 {
         /// No order: the request was rejected before one existed.
         None = 0,

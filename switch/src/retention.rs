@@ -1,4 +1,4 @@
-//! Deletes log archives and providers' bills by age (docs/operate/personal-data.md).
+//! Deletes log archives and providers' bills by age (docs/operate/storage.md#personal-data).
 
 use std::path::Path;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! `payswitch try`: tests an account at its provider (docs/providers/go-live.md).
+//! `payswitch try`: tests an account at its provider (docs/providers/setup.md#test-an-account-before-going-live).
 
 mod api_client;
 mod cards;

@@ -21,7 +21,7 @@ fn cluster(sites: u8) -> Cluster {
     );
     deployment.write("simulator.toml", &simulator);
     // The manual's entries, with this test's addresses and files.
-    let page = crate::documents::page("docs/operate/live-drill.md");
+    let page = crate::documents::page("docs/loadgen/live-drill.md");
     let blocks = crate::documents::blocks(&page);
     let (_, channel) = blocks.iter().find(|(_, it)| it.starts_with("[[channels]]")).unwrap();
     for site in cluster.sites() {
@@ -95,7 +95,7 @@ fn reload(cluster: &mut Cluster, site: u8) {
 #[test]
 fn the_manual_creates_a_merchant_for_every_shard() {
     let (cluster, _provider) = Cluster::serving(3, 1);
-    let steps = crate::documents::steps("docs/operate/live-drill.md", "Set up once");
+    let steps = crate::documents::steps("docs/loadgen/live-drill.md", "Set up once");
     let script = steps.iter().find(|it| it.starts_with("MERCHANTS=")).unwrap();
     let payswitch = tests::binaries().join("payswitch");
     let mut bash = std::process::Command::new("bash");

@@ -1,5 +1,5 @@
 //! Reads the provider-neutral CSV bill, into which users convert the file of an acquirer or of
-//! their own provider (docs/back-office/csv-bills.md).
+//! their own provider (docs/reference/csv-bills.md).
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,5 @@
 //! The shopkeeper's page, which polls a store's *tally*: its recent payments and their total
-//! (docs/integrate/stores.md). The polls do not count against the payers' rate limits.
+//! (docs/integrate/codes.md#the-shopkeepers-page). The polls do not count against the payers' rate limits.
 
 mod batch;
 
