@@ -20,7 +20,7 @@ class Part:
 
 # Only process tests reach `cli` and `serve`.
 CHANGES = Part(3, """./{admin,base,channel,engine,http,replica,worker}
-    src/{bills,cluster,gateway,inspect,link,notices}""", only_changes=True)  # fmt: skip
+    src/{bills,cluster,gateway,inspect,link,callbacks}""", only_changes=True)  # fmt: skip
 
 SAMPLES = {
     "core": [
@@ -30,7 +30,7 @@ SAMPLES = {
         Part(9, """engine/src/site/{capacity} base/src/queues/{overload}
             worker/src/worker/{channel_rates} src/link/https/{meter,priority_queues,queue}"""),
         Part(7, """replica/src/{force,members,membership,offline}
-            worker/src/worker/{standing} src/{cluster/peer/forced_out}"""),
+            worker/src/worker/{membership} src/{cluster/peer/forced_out}"""),
     ],
     "release": [
         Part(3, "channel/src/{alipay,http,iso8583,unionpay,wechatpay}"),
