@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use switch::engine::config::{ChannelConfig, EngineConfig, Rules};
 use switch::engine::input::{AdminCommand, AdminInput, Evidence, Origin, PayInput, Waiter};
 use switch::engine::merchant::{Limits, Merchant, MerchantStatus};
-use switch::engine::{CheckpointProgress, Engine, Existing, Input, Now, Outputs};
+use switch::engine::{CheckpointProgress, Engine, IfExists, Input, Now, Outputs};
 
 /// Payments per block, as a busy worker batches them.
 const BATCH: u64 = 64;
@@ -25,7 +25,7 @@ fn config() -> EngineConfig {
         sync_wait_us: 5 * SECOND,
         orders_max: u64::MAX,
         history_cache_us: 10_000_000,
-        compares_rows: false,
+        verifies_copies: false,
         waiters_per_order_max: 4,
         refunds_per_order_max: 50,
         refund_window_us: 365 * 86_400 * SECOND,
@@ -66,7 +66,7 @@ fn config() -> EngineConfig {
             refund_plan_us: Vec::new(),
             rules: Rules::NATIVE,
             provider: None,
-            details: false,
+            takes_payer_details: false,
         }],
         routes: Vec::new(),
         default_route: vec![1],
@@ -228,7 +228,7 @@ fn put_merchant(mch_id: MchId) -> AdminInput {
                 suspended: None,
                 settings: Default::default(),
             },
-            existing: Existing::Replaced,
+            existing: IfExists::Replaced,
         },
     }
 }

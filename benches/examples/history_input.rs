@@ -149,7 +149,7 @@ impl Shard {
     fn store(&mut self, history: &DiskHistory) -> Result<()> {
         let index = self.engine.begin_checkpoint(&mut |_| {});
         while self.engine.checkpoint_slice(SLICE, &mut |_| {}) != CheckpointProgress::None {}
-        let packed = self.engine.checkpoint_rows();
+        let packed = self.engine.take_checkpoint_rows();
         let row = |(sequence, state): (u64, &[u8])| Row {
             sequence,
             digest: digest_of(state).expect("a payment"),
@@ -158,7 +158,7 @@ impl Shard {
         // The rows are collected first, so that the store knows their count.
         let all: Vec<_> = rows(&packed).collect();
         history.put(self.checkpoint.shard, index, &mut all.into_iter().map(row))?;
-        self.engine.checkpoint_is_durable(Now::default());
+        self.engine.on_checkpoint_durable(Now::default());
         self.engine.evict(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
         Ok(())
     }
@@ -211,7 +211,7 @@ fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
     let outcome = Outcome {
         sequence,
         attempt: 1,
-        cancel_result: false,
+        is_reversal: false,
         class: Class::Success,
         attempt_state: AttemptState::Succeeded,
         order_state: OrderState::Paid,

@@ -105,8 +105,9 @@ impl Fold {
 
     pub(crate) fn write(&self, dir: &Path) -> Result<Run, HistoryError> {
         // The seed depends on the content, so blocks of another part, fold or site fail their
-        // checksums. A repeated step writes the same file, which a failed commit may have listed.
-        let sums = self.sources.iter().map(|run| run.meta.sum.to_le_bytes());
+        // checksums. It is not random: a failed commit may already have listed the file, so a
+        // repeated step must write identical bytes.
+        let sums = self.sources.iter().map(|run| run.meta.checksum.to_le_bytes());
         let seed = sums.fold(self.index as u64, |seed, sum| xxh3_64_with_seed(&sum, seed));
         let stride = self.blocks().div_ceil(FENCES_MAX).max(STRIDE_MIN);
         let part = Part { index: self.index as u8, seed, stride };

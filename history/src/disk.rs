@@ -1,6 +1,6 @@
 //! The on-disk history: a store in a directory, which reopens itself after a failure.
 //!
-//! `lib.rs` defines the terms: put, epoch, run, generation, fold and volume.
+//! `lib.rs` defines the terms: put, epoch, run, generation, fold, volume and late row.
 
 use std::collections::HashMap;
 use std::fs;
@@ -130,7 +130,7 @@ impl DiskHistory {
     ///
     /// # Errors
     /// [`HistoryError`].
-    pub fn open_alike(&self, dir: &Path) -> Result<DiskHistory, HistoryError> {
+    pub fn open_with_same_settings(&self, dir: &Path) -> Result<DiskHistory, HistoryError> {
         let mut other = DiskHistory::open_with(dir, self.cluster, self.sizes)?;
         *other.allows_generations.get_mut() |= self.generations.sealed_keys().is_some();
         *other.allows_folding.get_mut() |= self.may_fold();
@@ -189,9 +189,10 @@ impl DiskHistory {
         })
     }
 
-    /// Checks that the newest rows have their keys, which every put writes first. This finds a torn
-    /// copy even if its recorded progress is outdated too, or was never written. `digest_of` reads
-    /// the digest from a state. Unreadable rows are left to lookups and the scrub.
+    /// Checks that the newest rows have their keys, which every put writes first. This finds a
+    /// *torn* copy (one taken while the store was being written) even if its recorded progress is
+    /// outdated too, or was never written. `digest_of` reads the digest from a state. Unreadable
+    /// rows are left to lookups and the scrub.
     ///
     /// # Errors
     /// [`Damage::Torn`].
@@ -204,8 +205,8 @@ impl DiskHistory {
             let mut borders = store.border_rows().flatten().filter_map(digest);
             let is_lost =
                 |digest: [u8; 16]| matches!(store.find(&digest, &self.generations), Ok(None));
-            // There may be many late rows, so a filter match is enough. Recorded dependencies were
-            // checked already.
+            // Late rows need this check only if neither the recorded progress nor their
+            // dependencies vouch for them. There may be many, so a filter match counts as found.
             let is_unchecked =
                 self.has_unrecorded_rows && store.states(StateKind::Late).deps().is_none();
             let keys = self.generations.index(Kind::Keys);
@@ -234,7 +235,7 @@ impl DiskHistory {
             Some(sealed) if retired.keys != Some(sealed) => {
                 let is_converted = generations.index(Kind::Keys).view().is_converted();
                 let tables = self.with_store(|store| {
-                    Ok(crate::tables::hold(&store.epochs(Kind::Keys).keyspace))
+                    Ok(crate::tables::hold_open(&store.epochs(Kind::Keys).keyspace))
                 })?;
                 self.with_store(|store| store.retire(sealed, is_converted))?;
                 tables.into_iter().for_each(storage::disk::LargeFile::free_if_deleted);
@@ -251,7 +252,7 @@ impl DiskHistory {
         self.allows_folding.load(Ordering::Relaxed)
     }
 
-    /// Writes the next file, or returns `false` if none is due. Folds may take hours, so go last.
+    /// Writes the next file, or returns `false` if none is due. Folds go last: they may take hours.
     fn write_file(&self, retired: &mut Retired) -> Result<bool, HistoryError> {
         if self.write_run()? {
             return Ok(true);
@@ -406,8 +407,8 @@ impl DiskHistory {
         self.damaged.fetch_or(error.is_damage(), Ordering::Relaxed);
     }
 
-    /// Takes the writer's lock. A checkpoint may pause while holding it, so it is hurried: a
-    /// snapshot must not wait for that pause.
+    /// Takes the writer's lock. A checkpoint may hold it while pausing to limit its disk load, so
+    /// those pauses are suspended meanwhile: a snapshot must not wait for them.
     fn lock_writes(&self) -> MutexGuard<'_, bool> {
         let _hurry = Job::Checkpoint.hurry();
         self.healthy.lock().unwrap_or_else(PoisonError::into_inner)
@@ -430,7 +431,8 @@ impl DiskHistory {
         // A leftover probe file is harmless.
         let _ = fs::remove_file(&probe);
         space?;
-        // A merge may pause with the read lock, and lookups queue behind a waiting writer.
+        // Suspend the merge's pauses: it may hold the read lock, and while this thread waits for
+        // the write lock, all lookups wait too.
         let _hurry = Job::Merge.hurry();
         let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
         self.note_failed_merge(&store);

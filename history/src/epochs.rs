@@ -5,8 +5,8 @@
 //! Each put (a batch write) ends with an *end row*, which sorts after all other rows of the epoch
 //! and holds the shard's totals. It becomes durable with the put's rows. It also makes any two
 //! tables of an epoch overlap: fjall never merges tables that do not overlap, so many small puts
-//! would leave as many files. A large put gets its own epoch for the same reason: its table is
-//! worth a file, and is not rewritten until it is packed into a volume.
+//! would leave as many files. Conversely, a large put gets its own epoch, so that its table
+//! overlaps no other and is not rewritten until it is packed into a volume.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -29,7 +29,7 @@ const EPOCH_BYTES: usize = 4;
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ShardTotals {
     /// The highest sequence written, if the writer of this keyspace tracks it.
-    pub(crate) last: u64,
+    pub(crate) last_sequence: u64,
     /// The number of payments whose first row is in this keyspace, across all epochs.
     pub(crate) payments: u64,
     /// The newest log block of any row in this epoch or an earlier one.
@@ -41,7 +41,7 @@ pub(crate) struct ShardTotals {
 impl ShardTotals {
     pub(crate) fn encode(self) -> [u8; 32] {
         let mut bytes = [0; 32];
-        let numbers = [self.last, self.payments, self.block, self.bytes];
+        let numbers = [self.last_sequence, self.payments, self.block, self.bytes];
         let slots = bytes.as_chunks_mut::<8>().0.iter_mut();
         slots.zip(numbers).for_each(|(slot, number)| *slot = number.to_le_bytes());
         bytes
@@ -49,13 +49,13 @@ impl ShardTotals {
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<ShardTotals> {
         let numbers = [take(rest)?, take(rest)?, take(rest)?, take(rest)?];
-        let [last, payments, block, bytes] = numbers.map(u64::from_le_bytes);
-        Some(ShardTotals { last, payments, block, bytes })
+        let [last_sequence, payments, block, bytes] = numbers.map(u64::from_le_bytes);
+        Some(ShardTotals { last_sequence, payments, block, bytes })
     }
 }
 
-/// What a keyspace's rows rely on elsewhere in the store. It follows the totals in the end rows of a
-/// store that may fold, so no copy can separate it from those rows. Neither field ever decreases.
+/// What a keyspace's rows rely on elsewhere in the store. Once folding is allowed, this is written
+/// into the end rows, so any copy of the rows includes it. Neither field ever decreases.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Dependencies {
     /// The write position that the keyspace `keys` must have reached.
@@ -101,7 +101,7 @@ impl EpochState {
         self.volumes.last().map_or(0, |(end, _)| *end)
     }
 
-    fn add_volume(&mut self, VolumeMeta { epochs, ends, volume }: VolumeMeta) {
+    fn add_volume(&mut self, VolumeMeta { epochs, shard_totals: ends, volume }: VolumeMeta) {
         for (shard, end) in ends {
             let ends = self.shards.entry(shard).or_default();
             let replaced = within(ends, &epochs);
@@ -113,7 +113,7 @@ impl EpochState {
     /// The totals of the epochs in which a shard's highest sequence is at least this one.
     fn reaching(&self, shard: u16, sequence: u64) -> &[(u32, ShardTotals)] {
         let ends = self.shards.get(&shard).map_or(&[][..], Vec::as_slice);
-        &ends[ends.partition_point(|(_, end)| end.last < sequence)..]
+        &ends[ends.partition_point(|(_, end)| end.last_sequence < sequence)..]
     }
 
     fn add(&mut self, shard: u16, epoch: u32, end: ShardTotals) {
@@ -361,7 +361,7 @@ pub(crate) fn sink(keyspace: &Keyspace) -> Sink<'_> {
         (Some((key, value)), started) => {
             let started = started.map_or_else(|| keyspace.start_ingestion(), Ok)?;
             ingestion.insert(started).write(key, value)?;
-            Ok(sync.wrote(keyspace, key.len() + value.len())?)
+            Ok(sync.on_write(keyspace, key.len() + value.len())?)
         }
         (None, Some(started)) => started.finish(),
         (None, None) => Ok(()),

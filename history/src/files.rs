@@ -30,7 +30,7 @@ pub(crate) struct Table {
     dir: PathBuf,
     name: String,
     /// The checksum of the whole file.
-    pub(crate) sum: u128,
+    pub(crate) checksum: u128,
 }
 
 impl Table {
@@ -126,7 +126,9 @@ pub(crate) fn read_error(file: &Path, error: io::Error) -> HistoryError {
 /// The runs in the directory of the generations.
 pub(crate) fn runs(dir: &Path) -> Result<Vec<Table>, HistoryError> {
     let runs = Manifest::read(dir)?.into_iter().flat_map(|manifest| manifest.runs);
-    Ok(runs.map(|run| Table { dir: dir.to_owned(), name: run.name(), sum: run.sum }).collect())
+    Ok(runs
+        .map(|run| Table { dir: dir.to_owned(), name: run.name(), checksum: run.checksum })
+        .collect())
 }
 
 /// The volumes in a directory.
@@ -134,7 +136,7 @@ pub(crate) fn volumes(dir: &Path) -> Result<Vec<Table>, HistoryError> {
     let table = |it: VolumeMeta| Table {
         dir: dir.to_owned(),
         name: packing::name(&it.epochs),
-        sum: it.volume.sum,
+        checksum: it.volume.checksum,
     };
     Ok(packing::list(dir)?.into_iter().map(table).collect())
 }
@@ -176,7 +178,11 @@ fn decode_list(keyspace: &Path, list: &[u8]) -> Option<Vec<Table>> {
                 let _sum_kind: [u8; 1] = take(rest)?;
                 let sum = u128::from_le_bytes(take(rest)?);
                 let _sequence: [u8; 8] = take(rest)?;
-                tables.push(Table { dir: keyspace.to_owned(), name: format!("tables/{id}"), sum });
+                tables.push(Table {
+                    dir: keyspace.to_owned(),
+                    name: format!("tables/{id}"),
+                    checksum: sum,
+                });
             }
         }
     }

@@ -131,8 +131,8 @@ impl Generations {
         Ok(this)
     }
 
-    /// Whether some epochs are in neither the tables nor a run. The note on deleted keys cannot
-    /// reveal this if it is as outdated as the runs.
+    /// Whether some epochs are in neither the tables nor a run. The stored count of deleted epochs
+    /// misses this if it comes from the same outdated copy as the runs.
     fn lacks_epochs(&self, store: &Store) -> bool {
         let (keys, sealed) = (store.epochs(Kind::Keys), |kind| self.index(kind).view().sealed());
         (sealed(Kind::Keys)..keys.count()).any(|epoch| keys.bytes(epoch) == 0)
@@ -208,7 +208,8 @@ impl Generations {
         if view.sealed() < newest {
             return Some(Step::Seal(kind, view.sealed()));
         }
-        // Allow 10 % of slack, because epochs differ a little in size.
+        // Merge from the first run that is no larger than all newer ones together. Allow 10 % of
+        // slack, because epochs differ a little in size.
         let is_matched = |at: &usize| 9 * open[*at].meta.keys <= 10 * keys(&open[at + 1..]);
         let first = (0..open.len().saturating_sub(1)).find(is_matched)?;
         Some(Step::Merge(open[first..].to_vec()))

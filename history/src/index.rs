@@ -29,7 +29,8 @@ pub(crate) struct View {
     pub(crate) cold: ColdRun,
     /// The runs (sorted key files), oldest first.
     pub(crate) runs: Vec<Arc<Run>>,
-    /// How many epochs have no filter of their own, or `None` for all: there are no generations.
+    /// The number of *legacy* epochs, which predate generations and have no filter of their own, or
+    /// `None` if the store has no generations yet, so that all epochs are legacy.
     pub(crate) legacy_epochs: Option<u32>,
     /// The common filter of those epochs, until all of them are in runs. `late` has none.
     pub(crate) legacy: Option<Arc<Filter>>,

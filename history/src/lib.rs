@@ -7,7 +7,8 @@
 //! Rows are first written to fjall, an LSM tree, in size-limited *epochs*. A finished epoch's keys
 //! are *sealed* into a *run*, a sorted file with a Bloom filter. Runs merge into full-size
 //! *generations*, and the oldest are *folded* into the *cold run*, which has no filter. The states
-//! of old epochs are *packed* into immutable files called *volumes*.
+//! of old epochs are *packed* into immutable files called *volumes*. A *late row* is the state of a
+//! payment that changed, or became final, after later payments were stored.
 
 mod bloom;
 mod cold;

@@ -24,7 +24,7 @@ const COLD: u8 = 0x80;
 pub(crate) enum Kind {
     /// An entry maps a payment's digest to its sequence. The run replaces its epochs.
     Keys,
-    /// An entry maps a hash of shard and sequence to the epoch of the newest late row.
+    /// An entry maps a hash of shard and sequence to the epoch of its newest row in `late`.
     Late,
 }
 
@@ -67,9 +67,9 @@ pub(crate) struct RunMeta {
     pub(crate) keys: u64,
     pub(crate) blocks: u64,
     /// The checksum of fences and filter.
-    pub(crate) tail_sum: u128,
+    pub(crate) tail_checksum: u128,
     /// The checksum of the whole file.
-    pub(crate) sum: u128,
+    pub(crate) checksum: u128,
     pub(crate) part: Option<Part>,
 }
 
@@ -86,7 +86,7 @@ impl RunMeta {
         bytes.push(self.kind as u8 | self.part.map_or(0, |_| COLD));
         bytes.extend([self.epochs.start, self.epochs.end].map(u32::to_le_bytes).as_flattened());
         bytes.extend([self.keys, self.blocks].map(u64::to_le_bytes).as_flattened());
-        bytes.extend([self.tail_sum, self.sum].map(u128::to_le_bytes).as_flattened());
+        bytes.extend([self.tail_checksum, self.checksum].map(u128::to_le_bytes).as_flattened());
         if let Some(part) = self.part {
             bytes.push(part.index);
             bytes.extend([part.seed, part.stride].map(u64::to_le_bytes).as_flattened());
@@ -100,8 +100,8 @@ impl RunMeta {
             epochs: u32::from_le_bytes(take(rest)?)..u32::from_le_bytes(take(rest)?),
             keys: u64::from_le_bytes(take(rest)?),
             blocks: u64::from_le_bytes(take(rest)?),
-            tail_sum: u128::from_le_bytes(take(rest)?),
-            sum: u128::from_le_bytes(take(rest)?),
+            tail_checksum: u128::from_le_bytes(take(rest)?),
+            checksum: u128::from_le_bytes(take(rest)?),
             part: if kind & COLD == 0 { None } else { Some(Part::decode(rest)?) },
         })
     }

@@ -16,7 +16,7 @@ pub(crate) struct Output {
     path: PathBuf,
     file: File,
     buffer: Vec<u8>,
-    sum: Xxh3Default,
+    hasher: Xxh3Default,
 }
 
 impl Output {
@@ -27,7 +27,12 @@ impl Output {
             return Err(HistoryError::Full);
         }
         let path = dir.join(name);
-        Ok(Output { file: File::create(&path)?, path, buffer: Vec::new(), sum: Xxh3Default::new() })
+        Ok(Output {
+            file: File::create(&path)?,
+            path,
+            buffer: Vec::new(),
+            hasher: Xxh3Default::new(),
+        })
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -38,12 +43,12 @@ impl Output {
     /// Returns the checksum of all bytes so far.
     pub(crate) fn sync(&mut self) -> io::Result<u128> {
         crash_point();
-        self.sum.update(&self.buffer);
+        self.hasher.update(&self.buffer);
         self.file.write_all(&self.buffer)?;
         self.file.sync_data()?;
         storage::pace::transferred(self.buffer.len());
         self.buffer.clear();
-        Ok(self.sum.digest128())
+        Ok(self.hasher.digest128())
     }
 
     /// Gives the synced file its final name, durably.

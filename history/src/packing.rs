@@ -46,7 +46,7 @@ impl StateKind {
 pub(crate) struct VolumeMeta {
     pub(crate) epochs: Range<u32>,
     /// The totals of each shard that has rows in the volume.
-    pub(crate) ends: Vec<(u16, ShardTotals)>,
+    pub(crate) shard_totals: Vec<(u16, ShardTotals)>,
     pub(crate) volume: Volume,
 }
 
@@ -56,23 +56,23 @@ pub(crate) fn name(epochs: &Range<u32>) -> String {
 
 impl VolumeMeta {
     fn encode(&self, bytes: &mut Vec<u8>) {
-        let numbers = [self.epochs.start, self.epochs.end, self.ends.len() as u32];
+        let numbers = [self.epochs.start, self.epochs.end, self.shard_totals.len() as u32];
         bytes.extend(numbers.map(u32::to_le_bytes).as_flattened());
-        for (shard, end) in &self.ends {
+        for (shard, end) in &self.shard_totals {
             bytes.extend(shard.to_le_bytes());
             bytes.extend(end.encode());
         }
         self.volume.root.encode(bytes);
-        bytes.extend(self.volume.sum.to_le_bytes());
+        bytes.extend(self.volume.checksum.to_le_bytes());
     }
 
     fn decode(dir: &Path, rest: &mut &[u8]) -> Option<VolumeMeta> {
         let [start, end, shards] = [take(rest)?, take(rest)?, take(rest)?].map(u32::from_le_bytes);
         let of_shard = |_| Some((u16::from_le_bytes(take(rest)?), ShardTotals::decode(rest)?));
-        let ends = (0..shards).map(of_shard).collect::<Option<_>>()?;
-        let (root, sum) = (NodeRef::decode(rest)?, u128::from_le_bytes(take(rest)?));
-        let volume = Volume { path: dir.join(name(&(start..end))), root, sum };
-        Some(VolumeMeta { epochs: start..end, ends, volume })
+        let shard_totals = (0..shards).map(of_shard).collect::<Option<_>>()?;
+        let (root, checksum) = (NodeRef::decode(rest)?, u128::from_le_bytes(take(rest)?));
+        let volume = Volume { path: dir.join(name(&(start..end))), root, checksum };
+        Some(VolumeMeta { epochs: start..end, shard_totals, volume })
     }
 
     /// Adds the volume to its directory's list. This can be repeated after a failure.
@@ -133,8 +133,8 @@ fn create(dir: &Path) -> io::Result<()> {
 pub(crate) struct Packing {
     states: StateKind,
     epochs: Range<u32>,
-    ends: Vec<(u16, ShardTotals)>,
-    /// The next row: an index into `ends`, and a sequence.
+    shard_totals: Vec<(u16, ShardTotals)>,
+    /// The next row: an index into `shard_totals`, and a sequence.
     next: (usize, u64),
     /// Payments that have their first row in these epochs, less the rows copied so far.
     missing: u64,
@@ -158,7 +158,7 @@ impl Packing {
         let writer = VolumeWriter::new(dir, 2 * source.table_bytes_before(epochs.end))?;
         Ok(Packing {
             states,
-            ends: source.totals_in(&epochs),
+            shard_totals: source.totals_in(&epochs),
             epochs,
             next: (0, 0),
             missing,
@@ -169,7 +169,7 @@ impl Packing {
     /// Copies the next slice of rows. Returns `false` if none were left.
     pub(crate) fn copy_slice(&mut self, store: &Store) -> Result<bool, HistoryError> {
         let (at, from) = self.next;
-        let Some(&(shard, _)) = self.ends.get(at) else { return Ok(false) };
+        let Some(&(shard, _)) = self.shard_totals.get(at) else { return Ok(false) };
         self.next = (at + 1, 0);
         let rows = store.rows_in(self.states, shard, self.epochs.clone(), from);
         for (count, row) in storage::pace::pausing(rows).enumerate() {
@@ -189,6 +189,6 @@ impl Packing {
             return Err(Damage::Row.into());
         }
         let volume = self.writer.finish(&name(&self.epochs))?;
-        Ok(VolumeMeta { epochs: self.epochs, ends: self.ends, volume })
+        Ok(VolumeMeta { epochs: self.epochs, shard_totals: self.shard_totals, volume })
     }
 }

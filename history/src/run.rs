@@ -100,7 +100,7 @@ impl Run {
             read(&mut saved)?;
             chunk.restore(&saved);
         }
-        if sum.digest128() != meta.tail_sum {
+        if sum.digest128() != meta.tail_checksum {
             return Err(Damage::Checksum(path).into());
         }
         Ok(Run { meta: meta.clone(), filter, fences, path, file })
@@ -330,15 +330,16 @@ impl RunWriter {
         let RunWriter { mut output, keys, part, filter, fences, blocks, .. } = self;
         // A filter's size is derived from the key count in the manifest, so keep the estimate.
         let keys = if filter.is_some() { keys } else { written };
-        let mut tail_sum = Xxh3Default::new();
+        let mut tail_checksum = Xxh3Default::new();
         let mut write = |bytes: &[u8]| {
-            tail_sum.update(bytes);
+            tail_checksum.update(bytes);
             output.write(bytes)
         };
         write(fences.as_flattened())?;
         filter.iter().flat_map(Bloom::chunks).try_for_each(|chunk| write(&chunk.save()))?;
-        let (tail_sum, sum) = (tail_sum.digest128(), output.sync()?);
-        let meta = RunMeta { kind, epochs, keys, blocks: blocks as u64, tail_sum, sum, part };
+        let (tail_checksum, checksum) = (tail_checksum.digest128(), output.sync()?);
+        let meta =
+            RunMeta { kind, epochs, keys, blocks: blocks as u64, tail_checksum, checksum, part };
         let path = output.rename(&meta.name())?;
         Ok(Run { meta, filter, fences, file: File::open(&path)?, path })
     }

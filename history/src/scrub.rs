@@ -31,7 +31,7 @@ pub struct Scrub {
 struct FileScan {
     file: File,
     offset: u64,
-    sum: Xxh3Default,
+    hasher: Xxh3Default,
 }
 
 impl Scrub {
@@ -60,7 +60,8 @@ impl Scrub {
             self.current = table.open(|path| FileScan::open(path, self.from_disk))?;
         }
         let read = self.current.as_mut().map_or(Ok(0), |reading| reading.step(table));
-        // A reopened store may have given a deleted table's ID to a new one.
+        // Ignore a read error if the table is no longer listed: a reopened store may have given its
+        // ID to a new table.
         let bytes = table.open(|_| read)?.unwrap_or(0);
         if bytes == 0 {
             self.current = None;
@@ -77,7 +78,7 @@ impl FileScan {
             // Best effort: some file systems have no cache to evict.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
-        Ok(FileScan { file, offset: 0, sum: Xxh3Default::new() })
+        Ok(FileScan { file, offset: 0, hasher: Xxh3Default::new() })
     }
 
     /// Returns the number of bytes read, or 0 at the end of an intact table.
@@ -85,9 +86,9 @@ impl FileScan {
         let mut buffer = vec![0; STEP_BYTES];
         let read = self.file.read_at(&mut buffer, self.offset);
         let bytes = read.map_err(|error| files::read_error(&table.path(), error))?;
-        self.sum.update(&buffer[..bytes]);
+        self.hasher.update(&buffer[..bytes]);
         self.offset += bytes as u64;
-        if bytes == 0 && self.sum.digest128() != table.sum {
+        if bytes == 0 && self.hasher.digest128() != table.checksum {
             return Err(Damage::Checksum(table.path()).into());
         }
         Ok(bytes)

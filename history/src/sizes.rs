@@ -39,7 +39,8 @@ impl Sizes {
         }
     }
 
-    /// Shortens the epochs by up to a quarter. Unlike a delay, that keeps long merges apart too.
+    /// Shortens the epochs by up to a quarter, depending on the site, so that sites merge at
+    /// different times. A mere delay would still let long merges overlap.
     pub(crate) fn at_site(self, site: u64) -> Sizes {
         let rows_max = EPOCH_ROWS_MAX - storage::pace::stagger(site, 0, EPOCH_ROWS_MAX / 4);
         Sizes { epoch_rows: self.epoch_rows.min(rows_max), ..self }

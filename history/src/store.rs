@@ -59,7 +59,7 @@ const L0_TABLES_MAX: usize = 160;
 const LARGE_ROWS: usize = if cfg!(test) { 150 } else { 1 << 15 };
 /// Legacy epochs of late rows are this many times larger, because every state lookup searches them.
 const LATE_FACTOR: u64 = 2;
-/// Epochs of keys by which a large saved filter may lag. Start-up adds their keys.
+/// The most epochs of `keys` that a large saved filter may lack. Start-up inserts their keys.
 const UNSAVED_MAX: u64 = 2;
 
 const ALL_EPOCHS: Range<u32> = 0..u32::MAX;
@@ -88,7 +88,7 @@ fn options() -> KeyspaceCreateOptions {
         .data_block_compression_policy(CompressionPolicy::disabled())
 }
 
-/// Each saved filter is large, and keeps its space until it is merged with the next.
+/// Merges early, because an outdated saved filter is large and keeps its space until a merge.
 fn saved_options() -> KeyspaceCreateOptions {
     options().compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(2)))
 }
@@ -225,7 +225,7 @@ impl Store {
 
     /// Whether late rows lie above a border. They would override the newer states in future pages.
     pub(crate) fn late_is_ahead(&self) -> bool {
-        let last = |epochs: &Epochs, shard| epochs.totals(shard).map(|end| end.last);
+        let last = |epochs: &Epochs, shard| epochs.totals(shard).map(|end| end.last_sequence);
         self.late
             .shards()
             .into_iter()
@@ -284,7 +284,9 @@ impl Store {
 
     /// The row that each shard's pages end with.
     pub(crate) fn border_rows(&self) -> impl Iterator<Item = RowResult> {
-        let row = |shard| self.paged_rows(shard, ALL_EPOCHS, self.pages.totals(shard)?.last).next();
+        let row = |shard| {
+            self.paged_rows(shard, ALL_EPOCHS, self.pages.totals(shard)?.last_sequence).next()
+        };
         self.pages.shards().into_iter().filter_map(row)
     }
 
@@ -383,10 +385,10 @@ impl Store {
         block: u64,
         rows: &mut dyn Iterator<Item = Row>,
         generations: &Generations,
-        folds: bool,
+        may_fold: bool,
     ) -> Result<(), HistoryError> {
         self.wait_for_merges()?;
-        let border = self.pages.totals(shard).map(|end| end.last);
+        let border = self.pages.totals(shard).map(|end| end.last_sequence);
         let is_large = rows.size_hint().0 >= LARGE_ROWS;
         let mut pages = PageWriter::new(self.pages.writer(shard, block, is_large), shard, border);
         let mut late = self.late.writer(shard, block, false);
@@ -402,7 +404,7 @@ impl Store {
                 continue;
             }
             late.totals.payments += u64::from(self.is_new(shard, &row, generations)?);
-            late.totals.last = late.totals.last.max(row.sequence);
+            late.totals.last_sequence = late.totals.last_sequence.max(row.sequence);
             let key = state_key(shard, row.sequence);
             add_to_filter(late.epoch, &late_digest(&key));
             late.write(&key, &row.state)?;
@@ -411,7 +413,7 @@ impl Store {
         let legacy = index.view().legacy.clone().filter(|_| generations.sealed_keys().is_none());
         legacy.iter().for_each(|filter| filter.reserve(keys.len() as u64));
         self.put_keys(shard, keys, index)?;
-        let needed = folds.then(|| self.keys.position());
+        let needed = may_fold.then(|| self.keys.position());
         late.finish(needed)?;
         pages.finish(needed)?;
         legacy.map_or(Ok(()), |filter| self.save_filter(&filter))
@@ -473,7 +475,7 @@ impl Store {
         Ok(rows(None)?)
     }
 
-    /// Returns how many epochs of `keys` may be deleted, or `None` if no run is relied on.
+    /// Returns how many epochs of `keys` were replaced by runs, or `None` before the conversion.
     pub(crate) fn retired(&self) -> Result<Option<u32>, HistoryError> {
         Ok(Note::read(&self.saved)?.retired)
     }
@@ -526,7 +528,7 @@ impl Store {
         since: u64,
         from: u64,
     ) -> impl Iterator<Item = RowResult> {
-        let old_pages_end = self.pages.last_up_to(shard, since).map(|(_, end)| end.last);
+        let old_pages_end = self.pages.last_up_to(shard, since).map(|(_, end)| end.last_sequence);
         let new_epoch = self.late.last_up_to(shard, since).map_or(0, |(epoch, _)| epoch + 1);
         let changed = old_pages_end.filter(|end| from <= *end);
         let changed =
@@ -618,7 +620,7 @@ impl<'a> PageWriter<'a> {
                 self.writer.get(&state_key(self.shard, index))?.unwrap_or_default().to_vec();
         }
         page::push(&mut self.page, sequence, state);
-        self.writer.totals.last = sequence;
+        self.writer.totals.last_sequence = sequence;
         self.writer.totals.payments += 1;
         Ok(())
     }

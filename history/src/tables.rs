@@ -19,7 +19,7 @@ fn list(keyspace: &Keyspace) -> impl Iterator<Item = (u64, PathBuf)> {
 }
 
 /// Opens tables so that their space can be freed gradually after fjall has deleted them.
-pub(crate) fn hold(keyspace: &Keyspace) -> Vec<LargeFile> {
+pub(crate) fn hold_open(keyspace: &Keyspace) -> Vec<LargeFile> {
     list(keyspace).filter_map(|(_, path)| LargeFile::hold(&path)).take(HELD_MAX).collect()
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct EarlySync {
 }
 
 impl EarlySync {
-    pub(crate) fn wrote(&mut self, keyspace: &Keyspace, bytes: usize) -> io::Result<()> {
+    pub(crate) fn on_write(&mut self, keyspace: &Keyspace, bytes: usize) -> io::Result<()> {
         self.unsynced += bytes;
         if self.unsynced < SYNC_BYTES {
             return Ok(());

@@ -38,7 +38,7 @@ pub(crate) struct NodeRef {
     height: u8,
     offset: u64,
     bytes: u32,
-    sum: u64,
+    checksum: u64,
 }
 
 impl NodeRef {
@@ -48,7 +48,7 @@ impl NodeRef {
         bytes.push(self.height);
         bytes.extend(self.offset.to_le_bytes());
         bytes.extend(self.bytes.to_le_bytes());
-        bytes.extend(self.sum.to_le_bytes());
+        bytes.extend(self.checksum.to_le_bytes());
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<NodeRef> {
@@ -57,7 +57,7 @@ impl NodeRef {
             height: u8::from_le_bytes(take(rest)?),
             offset: u64::from_le_bytes(take(rest)?),
             bytes: u32::from_le_bytes(take(rest)?),
-            sum: u64::from_le_bytes(take(rest)?),
+            checksum: u64::from_le_bytes(take(rest)?),
         })
     }
 }
@@ -67,7 +67,7 @@ pub(crate) struct Volume {
     pub(crate) path: PathBuf,
     pub(crate) root: NodeRef,
     /// The checksum of the whole file.
-    pub(crate) sum: u128,
+    pub(crate) checksum: u128,
 }
 
 impl Volume {
@@ -146,7 +146,7 @@ impl Volume {
         let mut node = vec![0; child.bytes as usize];
         let read = file.read_exact_at(&mut node, child.offset);
         read.map_err(|error| files::read_error(&self.path, error))?;
-        if xxh3_64(&node) != child.sum {
+        if xxh3_64(&node) != child.checksum {
             return Err(Damage::Checksum(self.path.clone()).into());
         }
         Ok(node)
@@ -205,7 +205,7 @@ impl VolumeWriter {
             height: height as u8,
             offset: self.offset,
             bytes: node.len() as u32,
-            sum: xxh3_64(&node),
+            checksum: xxh3_64(&node),
         };
         self.output.write(&node)?;
         self.offset += node.len() as u64;
@@ -220,7 +220,7 @@ impl VolumeWriter {
         for height in 0..top {
             self.end_node(height)?;
         }
-        let (root, sum) = (self.end_node(top)?, self.output.sync()?);
-        Ok(Volume { path: self.output.rename(name)?, root, sum })
+        let (root, checksum) = (self.end_node(top)?, self.output.sync()?);
+        Ok(Volume { path: self.output.rename(name)?, root, checksum })
     }
 }

@@ -72,7 +72,7 @@ fn memory_is_bounded() {
         for code in [b"CNY", b"USD", b"EUR", b"JPY", b"GBP"] {
             let currency = Currency::new(*code).unwrap();
             for (shard, payment) in &all {
-                watcher.paid(*shard, &Payment { currency, ..*payment });
+                watcher.count_paid(*shard, &Payment { currency, ..*payment });
             }
         }
     });
@@ -82,7 +82,7 @@ fn memory_is_bounded() {
     watcher.set_rules(rules("night.mode = 'off'"));
     let pay = |watcher: &mut Watcher, merchant: usize, device, network| {
         let (shard, payment) = all[merchant];
-        watcher.paid(
+        watcher.count_paid(
             shard,
             &Payment {
                 source: Source { device: Some(device), network, card_payer: None },

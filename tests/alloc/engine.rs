@@ -12,7 +12,7 @@ use switch::engine::input::{
     Waiter,
 };
 use switch::engine::merchant::{Limits, Merchant, MerchantStatus};
-use switch::engine::{Engine, Existing, Input, Level, Namespace, Now, Outputs};
+use switch::engine::{Engine, IfExists, Input, Level, Namespace, Now, Outputs};
 
 const BATCH: u64 = 64;
 const WARM_UP: u64 = 1_000;
@@ -45,7 +45,7 @@ fn config() -> EngineConfig {
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,
         provider: None,
-        details: false,
+        takes_payer_details: false,
     };
     EngineConfig {
         shard: 0,
@@ -53,7 +53,7 @@ fn config() -> EngineConfig {
         sync_wait_us: 5_000_000,
         orders_max: 1_000_000,
         history_cache_us: 10_000_000,
-        compares_rows: false,
+        verifies_copies: false,
         waiters_per_order_max: 4,
         refunds_per_order_max: 50,
         refund_window_us: u64::MAX / 4,
@@ -251,7 +251,7 @@ pub(super) fn check() {
         next: 0,
     };
     let command =
-        AdminCommand::PutMerchant { merchant: merchant(mch_id), existing: Existing::Replaced };
+        AdminCommand::PutMerchant { merchant: merchant(mch_id), existing: IfExists::Replaced };
     let admin = AdminInput { ticket: 1, operator: ShortText::EMPTY, command };
     let mut handle = |input: Input<'_>| {
         bench.engine.handle(input, bench.now, &mut bench.out).expect("no block");

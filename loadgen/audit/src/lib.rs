@@ -316,9 +316,10 @@ pub fn audit(evidence: &Evidence, state: AuditConditions) -> Result<Audit, Failu
         several => read_several(several, state, &mut auditor, watch)?,
     }
     read_ledger(&evidence.ledger, &mut auditor)?;
-    acquirer::ledger::read(&evidence.ledger, |entry| auditor.host_entry(&entry))?;
-    ledger::shares(&evidence.ledger, |charge, share| auditor.share_entry(charge, share))?;
-    // After a restore, probes query every account for every possible ID.
+    acquirer::ledger::read(&evidence.ledger, |entry| auditor.check_host_entry(&entry))?;
+    ledger::shares(&evidence.ledger, |charge, share| auditor.check_share_entry(charge, share))?;
+    // After a restore, the switch looks for lost payments by querying every account for every
+    // possible ID. Queries that found nothing then do not indicate a wrong account.
     let with_misses = auditor.restored.since_ms.is_none();
     ledger::requested_ids(&evidence.ledger, with_misses, |id, account| {
         auditor.check_account(id, account)
@@ -340,7 +341,7 @@ fn read_ledger(dir: &Path, auditor: &mut Auditor) -> Result<(), Failure> {
     let read = |push: &mut dyn FnMut(Entry)| ledger::read(dir, |entry| push(*entry)).map(drop);
     read_ahead(read, |entries| {
         entries.iter().for_each(|entry| auditor.prefetch(&entry.charge.digest));
-        entries.iter().for_each(|entry| auditor.provider_entry(entry));
+        entries.iter().for_each(|entry| auditor.check_provider_entry(entry));
     })
 }
 
@@ -364,7 +365,7 @@ fn read_records(
         watch.check(AUDIT)?;
         let line = log::parse(text).map_err(|error| unreadable(number, &error))?;
         if wanted(&line) {
-            auditor.record(&line);
+            auditor.check_record(&line);
         }
         Ok(())
     })
@@ -398,7 +399,7 @@ fn read_frames(source: &Source, watch: Watch) -> Result<SiteLog, Failure> {
     let mut site = SiteLog::default();
     source.read_frames(&mut |number, text| {
         watch.check(AUDIT)?;
-        site.frame(text).map_err(|error| unreadable(number, &error))
+        site.add_frame(text).map_err(|error| unreadable(number, &error))
     })?;
     Ok(site)
 }

@@ -28,7 +28,7 @@ struct Sale {
     contradiction: Option<(State, u64)>,
     /// The response to its last query.
     queried: Option<Ack>,
-    not_found: u8,
+    not_found_count: u8,
     /// A bit for each attempt that has an active charge in the ledger.
     charges: u16,
     /// The amount of the last charge.
@@ -108,7 +108,8 @@ fn is_not_found(ack: &Ack) -> bool {
     ack.code == Code::OrderNotFound.wire()
 }
 
-/// A restored cluster can find a lost payment at the provider, but gives it a new transaction ID.
+/// Whether a later response contradicts an earlier one. A changed transaction ID counts, because it
+/// shows that a restore lost the payment and imported it again from the provider.
 fn contradicts(earlier: &Ack, later: &Ack) -> bool {
     let is_decided = is_final(later) || later.state == OrderState::Manual.wire();
     let has_changed = is_final(earlier) && is_decided && later.state != earlier.state;
@@ -137,7 +138,7 @@ impl Sale {
             self.contradiction.get_or_insert((final_state(&ack), ack.transaction));
         }
         if ack.flags & flag::REQUERY != 0 {
-            self.not_found = self.not_found.saturating_add(is_not_found(&ack).into());
+            self.not_found_count = self.not_found_count.saturating_add(is_not_found(&ack).into());
             self.queried = self.queried.filter(is_final).or(Some(ack));
             return;
         }
@@ -169,11 +170,12 @@ impl Sale {
         match self.queried {
             None => self.response.is_some() || self.charges != 0,
             Some(ack) if ack.is_ok() => !is_final(&ack),
-            // The request may have arrived only after the first query.
+            // A charged order is queried twice, as the first query may have overtaken its request.
             Some(ack) if is_not_found(&ack) => {
-                !is_acknowledged && self.charges != 0 && self.not_found < 2
+                !is_acknowledged && self.charges != 0 && self.not_found_count < 2
             }
-            // A restored cluster cannot say yet whether an order that it never saw is unpaid.
+            // A restored cluster may reject queries for unknown orders for a while. So an error
+            // needs another query only if the order was acknowledged or charged.
             Some(_) => is_acknowledged || self.charges != 0,
         }
     }

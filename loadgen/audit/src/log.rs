@@ -65,7 +65,8 @@ pub(crate) enum Fact<'a> {
         /// The attempt that was imported from the provider after a restore, if any.
         adopted: Option<u8>,
     },
-    /// A payment link's terms or, without an expiry, the ID at which one is closed.
+    /// A payment link's terms. If `expire_ms` is 0, the record closes a link instead, by blocking
+    /// the order ID `id`.
     Marker { mch_id: &'a str, id: &'a str, amount: i64, currency: &'a str, expire_ms: u64 },
     /// An order ID was cancelled before its payment arrived.
     Tombstone {
@@ -129,7 +130,7 @@ pub(crate) enum Fact<'a> {
         out_refund_no: &'a str,
         refund_no: &'a str,
     },
-    /// A share or finish was accepted. It ends like a refund.
+    /// A share was accepted, or a *finish*, which unfreezes the rest. Both end with `RefundEnd`.
     Share {
         ordinal: u8,
         amount: i64,
@@ -202,8 +203,8 @@ pub(crate) struct DumpLine<'a> {
     /// The record's content.
     pub(crate) fact: Fact<'a>,
     /// Whether a text in the record looks like a card number.
-    pub(crate) card: bool,
-    /// The account that an attempt charges; empty if the line names none.
+    pub(crate) has_card_number: bool,
+    /// The account that receives an attempt's money, or empty if the line names none.
     pub(crate) account: &'a str,
     /// The trace number of an attempt or refund at a card channel; 0 elsewhere.
     pub(crate) trace: u32,
@@ -426,9 +427,20 @@ pub(crate) fn parse(line: &str) -> Result<DumpLine<'_>, String> {
     // Check only free text. One in ten order IDs and providers' IDs would look like a card number
     // by chance.
     let texts = [&raw.operator, &raw.second, &raw.note, &raw.second_note];
-    let card = texts.into_iter().any(|text| looks_like_card(text));
+    let has_card_number = texts.into_iter().any(|text| looks_like_card(text));
     let Raw { shard, index, term, record, at_us, sequence, account, trace, .. } = raw;
-    Ok(DumpLine { shard, index, term, record, at_us, sequence, fact, card, account, trace })
+    Ok(DumpLine {
+        shard,
+        index,
+        term,
+        record,
+        at_us,
+        sequence,
+        fact,
+        has_card_number,
+        account,
+        trace,
+    })
 }
 
 fn parse_state(name: &str) -> State {
@@ -670,7 +682,7 @@ mod tests {
             let line = format!(
                 r#"{{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"decided","sequence":2,"ordinal":1,"refund":false,"success":true,"operator":"a","second":"b","note":"{note}"}}"#
             );
-            parse(&line).unwrap().card
+            parse(&line).unwrap().has_card_number
         };
         for card in ["4111111111111111", "card 4111 1111 1111 1111.", "4111-1111-1111-1111"] {
             assert!(note(card), "{card}");

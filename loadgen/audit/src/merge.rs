@@ -78,7 +78,7 @@ pub(super) struct SiteLog {
 
 impl SiteLog {
     /// Adds one line of the site's frame dump. Fails if it is unreadable or blocks are missing.
-    pub(super) fn frame(&mut self, line: &str) -> Result<(), String> {
+    pub(super) fn add_frame(&mut self, line: &str) -> Result<(), String> {
         let frame: FrameLine<'_> = serde_json::from_str(line).map_err(|error| error.to_string())?;
         let view = self.shards.entry(frame.shard).or_default();
         match frame.kind {
@@ -170,11 +170,11 @@ fn choose(sites: &[SiteLog], shard: u16) -> Choice {
         let mut holders: Vec<(usize, Block)> = Vec::new();
         let found = sites.iter().enumerate();
         holders.extend(found.filter_map(|(at, site)| Some((at, site.block(shard, index)?))));
-        let covered = sites.len() - holders.len();
-        let covered = covered - lasts.iter().filter(|last| **last < index).count();
+        let in_checkpoint = sites.len() - holders.len();
+        let in_checkpoint = in_checkpoint - lasts.iter().filter(|last| **last < index).count();
         for (_, block) in &holders {
             let same = holders.iter().filter(|(_, other)| other == block);
-            if same.clone().count() + covered < majority {
+            if same.clone().count() + in_checkpoint < majority {
                 continue;
             }
             let base = |at: usize| sites[at].view(shard).map_or(u64::MAX, |view| view.base);
@@ -280,11 +280,11 @@ mod tests {
             let line = format!(
                 r#"{{"segment":1,"offset":0,"batch":1,"shard":4,"kind":"block","term":{term},"index":{index},"chain":"{chain}","bytes":0}}"#
             );
-            log.frame(&line).unwrap();
+            log.add_frame(&line).unwrap();
         }
         let state =
             format!(r#"{{"shard":4,"kind":"hard_state","term":9,"vote":1,"commit":{commit}}}"#);
-        log.frame(&state).unwrap();
+        log.add_frame(&state).unwrap();
         log
     }
 
@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn a_site_that_began_from_a_checkpoint_holds_what_was_in_it() {
         let mut young = SiteLog::default();
-        young.frame(r#"{"shard":4,"kind":"Base","index":2}"#).unwrap();
+        young.add_frame(r#"{"shard":4,"kind":"Base","index":2}"#).unwrap();
         let long = [(1, 1, 1), (2, 1, 2), (3, 1, 3)];
         let sites = [log(&long, 3), young, log(&[], 0)];
         assert_eq!(merged(&sites).0, Choice { site: 0, committed: 2 });
@@ -396,9 +396,11 @@ mod tests {
             format!(r#"{{"shard":4,"kind":"block","term":1,"index":{index},"chain":"{chain}"}}"#)
         };
         let valid = "ab".repeat(32);
-        assert!(log.frame(&line(3, &valid)).is_err() && log.frame(&line(0, &valid)).is_err());
-        assert!(log.frame(&line(2, "ab")).is_err() && log.frame("{").is_err());
-        assert!(log.frame(r#"{"shard":4,"kind":"Note","index":0}"#).is_ok());
-        assert!(log.frame(&line(2, &valid)).is_ok());
+        assert!(
+            log.add_frame(&line(3, &valid)).is_err() && log.add_frame(&line(0, &valid)).is_err()
+        );
+        assert!(log.add_frame(&line(2, "ab")).is_err() && log.add_frame("{").is_err());
+        assert!(log.add_frame(r#"{"shard":4,"kind":"Note","index":0}"#).is_ok());
+        assert!(log.add_frame(&line(2, &valid)).is_ok());
     }
 }

@@ -99,7 +99,7 @@ impl Payment {
     /// Whether the payment has expired at this log timestamp.
     pub(super) fn expired(&self, at_us: u64) -> bool {
         let at_ms = at_us / 1_000;
-        self.expires_in != u32::MAX && at_ms >= self.begun_ms + u64::from(self.expires_in)
+        self.expires_in_ms != u32::MAX && at_ms >= self.begun_ms + u64::from(self.expires_in_ms)
     }
 }
 
@@ -126,7 +126,7 @@ pub(super) struct Payment {
     /// The time at which the payment began, in Unix milliseconds.
     pub(super) begun_ms: u64,
     /// The milliseconds from `begun_ms` to expiry (days at most), or `u32::MAX` for never.
-    pub(super) expires_in: u32,
+    pub(super) expires_in_ms: u32,
     pub(super) shard: u16,
     pub(super) currency: [u8; 3],
     /// The first attempts in the log; [`Table::attempts`] returns all of them.

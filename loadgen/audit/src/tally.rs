@@ -1,8 +1,9 @@
 //! A quick check after a load of only payments, in one bit of memory for each.
 //!
 //! The payments acknowledged as paid must be exactly the provider's charges, and each site's books
-//! must have their count and sum. This check does not read the log, and a difference proves
-//! nothing: a response may have timed out. The full audit decides then.
+//! must have their count and sum. This check does not read the log, and a difference is not yet a
+//! violation, because a charged payment's response may have timed out. The full audit must then
+//! decide.
 
 use super::auditor::responses::final_state;
 use super::log::{self, Source};

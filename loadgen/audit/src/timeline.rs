@@ -28,7 +28,7 @@ pub(super) fn print(evidence: &Evidence, auditor: &Auditor, max: usize) -> Resul
     if wanted.is_empty() {
         return Ok(());
     }
-    from_logs(evidence, &mut wanted)?;
+    add_log_records(evidence, &mut wanted)?;
     ledger::read(&evidence.ledger, |entry| {
         if let Some(lines) = wanted.get_mut(&auditor.unmasked(entry.charge.digest)) {
             lines.push((entry.at_ms * 1_000, format!("channel  {entry:?}")));
@@ -41,7 +41,7 @@ pub(super) fn print(evidence: &Evidence, auditor: &Auditor, max: usize) -> Resul
             lines.push((at_ms * 1_000, format!("host     {action:?} {terms:?}")));
         }
     })?;
-    from_acks(evidence, &mut wanted)?;
+    add_acks(evidence, &mut wanted)?;
     for (digest, lines) in &mut wanted {
         lines.sort();
         let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -52,7 +52,7 @@ pub(super) fn print(evidence: &Evidence, auditor: &Auditor, max: usize) -> Resul
     Ok(())
 }
 
-fn from_logs(
+fn add_log_records(
     evidence: &Evidence,
     wanted: &mut BTreeMap<Digest, Vec<(u64, String)>>,
 ) -> Result<(), Failure> {
@@ -83,7 +83,7 @@ fn from_logs(
 }
 
 /// Adds the acknowledgements. Their times are relative to the run's start, so that is added.
-fn from_acks(
+fn add_acks(
     evidence: &Evidence,
     wanted: &mut BTreeMap<Digest, Vec<(u64, String)>>,
 ) -> Result<(), Failure> {

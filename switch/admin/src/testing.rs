@@ -10,7 +10,7 @@ use crate::control::{Control, ControlError, PendingReply};
 use crate::engine::input::{AdminCommand, Ruling};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
-use crate::engine::{LostEntry, Rejection, SetAccount};
+use crate::engine::{AccountInSet, LostEntry, Rejection};
 use crate::finance::FinanceControl;
 use crate::init::{InitOptions, init};
 use crate::merchants::agreements::{AgreementRequest, AgreementResult};
@@ -160,9 +160,14 @@ impl MerchantControl for StubNode {
         resolved(Ok(String::new()))
     }
 
-    fn accounts_after(&self, _: Owner, set: ShortText, new: &str) -> PendingReply<Vec<SetAccount>> {
+    fn accounts_after(
+        &self,
+        _: Owner,
+        set: ShortText,
+        new: &str,
+    ) -> PendingReply<Vec<AccountInSet>> {
         let account = (!new.is_empty()).then(|| new.into());
-        resolved(Ok(vec![SetAccount { set, account, ..SetAccount::default() }]))
+        resolved(Ok(vec![AccountInSet { set, account, ..AccountInSet::default() }]))
     }
 
     fn assigned_accounts(&self) -> PendingReply<Vec<Arc<str>>> {

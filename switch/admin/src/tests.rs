@@ -4,7 +4,7 @@ use crate::config::merchants::{KeySpec, KindSpec, LimitsSpec, MerchantSpec, Stat
 use crate::console;
 use crate::engine::input::{AdminCommand, Ruling};
 use crate::engine::merchant::LimitsChange;
-use crate::engine::{Existing, GivenUpEvents};
+use crate::engine::{GivenUpEvents, IfExists};
 use crate::init::{InitOptions, init};
 use crate::secret::Kek;
 use crate::testing::{site, start};
@@ -180,7 +180,7 @@ fn operators_change_merchants_and_limits() {
     let _: Done = operator.post("/v1/limit", &request).unwrap();
 
     let commands = site.control.commands.lock().unwrap();
-    let (name, AdminCommand::PutMerchant { merchant, existing: Existing::Replaced }) = &commands[0]
+    let (name, AdminCommand::PutMerchant { merchant, existing: IfExists::Replaced }) = &commands[0]
     else {
         panic!("{:?}", commands[0])
     };
@@ -230,8 +230,8 @@ fn operators_put_many_merchants_at_once() {
         _ => panic!("{:?}", commands[at]),
     };
     assert_eq!(commands.len(), 299);
-    assert!(matches!(existing(6), Existing::Guarded { has_limits: true, .. }));
-    assert!(matches!(existing(7), Existing::Guarded { has_limits: false, .. }));
+    assert!(matches!(existing(6), IfExists::Guarded { has_limits: true, .. }));
+    assert!(matches!(existing(7), IfExists::Guarded { has_limits: false, .. }));
 }
 
 #[test]

@@ -15,12 +15,13 @@ use switch_contract::payer::PayerDetails;
 pub enum Call {
     /// A request to send.
     Send(HttpRequest),
-    /// A request whose connection must present the account's certificate, and serve nobody else.
+    /// A request whose connection presents the account's certificate and serves no other account.
     SendAs(HttpRequest, ClientCertificate),
     /// A reply that needs no request: an offer that the adapter signs by itself.
     Reply(ProviderReply),
     /// A refund lacks the provider's ID of its charge. The link queries the charge and calls again
-    /// with that ID. It sends this request only if the provider responds without one.
+    /// with that ID. The enclosed request is the fallback, sent only if the query's response has no
+    /// such ID.
     QueryFirst(HttpRequest),
 }
 

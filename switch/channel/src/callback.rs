@@ -18,7 +18,7 @@ pub fn decode_operation(encoded: &str) -> Option<OperationId> {
 }
 
 /// Returns the word in a provider's text that is most likely an order ID: the longest with a digit,
-/// or else the last. Only the charge's ID can confirm it.
+/// or else the last. This is a guess, which must be checked against the charge ID.
 pub fn order_id_in(text: &[u8]) -> Option<OutTradeNo> {
     let words = text.split(|it| !it.is_ascii_alphanumeric() && !b"_-|*".contains(it));
     words.filter_map(|word| OutTradeNo::parse(word).ok()).max_by_key(|id| {

@@ -12,7 +12,7 @@ const KEYS_REJECTED: &str = "the provider rejects this site's keys: install the 
 impl ProviderCall<'_> {
     /// Whether this call queries an order that a restore may have lost. The engine then knows
     /// neither its expiry nor its amount, and needs the total even after a refund.
-    pub(crate) fn is_probe(&self) -> bool {
+    pub(crate) fn is_restore_query(&self) -> bool {
         self.request.kind == kind::QUERY && self.request.time_expire_ms == 0
     }
 }
@@ -68,7 +68,7 @@ impl ProviderReply {
             self.unprocessed || self.throttled && self.status == ChannelStatus::Unavailable;
         let executes =
             matches!(call.request.kind, kind::REFUND | kind::CAPTURE | kind::SHARE | kind::FINISH);
-        // During a key change the same request succeeds a moment later.
+        // Keys may be rejected during a key rotation, and the same request succeeds afterwards.
         let is_rejection = self.detail != 0 || self.unknown_code;
         if executes && self.keys_rejected && is_rejection {
             return Some(Evidence::RetryLater { advice: Some(KEYS_REJECTED) });

@@ -15,7 +15,7 @@ pub(crate) struct Forwarded {
 }
 
 impl Forwarded {
-    /// Also rejects unknown names with the prefix: a misspelt restriction must not be ignored.
+    /// Validates the tags with the prefix. Unknown ones fail, so a misspelt one is not ignored.
     pub(crate) fn check(&self, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
         let mut own = payer.tags.pairs().filter(|it| it.0.starts_with(self.prefix.as_bytes()));
         own.try_for_each(|(name, value)| {
@@ -26,7 +26,7 @@ impl Forwarded {
     }
 }
 
-/// Signed forms have no escaping, so a URL with `&` could pass for further signed fields.
+/// Whether this is a safe return URL. Signed text is unescaped, so a `&` could forge more fields.
 pub(crate) fn is_return_url(wire: &[u8]) -> bool {
     let rest = wire.strip_prefix(b"https://").or(wire.strip_prefix(b"http://"));
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~:/?#%,".contains(byte);

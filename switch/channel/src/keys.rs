@@ -171,7 +171,7 @@ impl SigningKey {
 
     /// Whether the certificate belongs to this key.
     pub fn matches(&self, certificate: &Certificate) -> bool {
-        self.0.public_key().as_ref() == certificate.modulus
+        self.0.public_key().as_ref() == certificate.pkcs1_key
     }
 }
 
@@ -252,7 +252,7 @@ pub struct Certificate {
     /// The public key.
     pub key: VerifyingKey,
     /// The public key in PKCS#1 encoding.
-    modulus: Vec<u8>,
+    pkcs1_key: Vec<u8>,
 }
 
 impl Certificate {
@@ -274,7 +274,7 @@ impl Certificate {
             not_before_s: certificate.validity().not_before.timestamp(),
             expiry_s: certificate.validity().not_after.timestamp(),
             key: VerifyingKey::from_der(key.raw)?,
-            modulus: key.subject_public_key.data.to_vec(),
+            pkcs1_key: key.subject_public_key.data.to_vec(),
         })
     }
 

@@ -4,7 +4,7 @@
 //! random source, and see only the current request of a payment. Each provider has a folder, tested
 //! against vectors from third-party programs.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
-// A running site's logging must never block on a reader: see `messages`.
+// Printing blocks if nobody reads the output, so a running site logs through `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod account_call;

@@ -69,12 +69,13 @@ impl ProviderCall<'_> {
     }
 
     /// Whether the charge must be queried first. Profit sharing names a payment only by the
-    /// provider's transaction ID, which an operators' decision does not record.
+    /// provider's transaction ID, which is missing if an operator marked the payment as paid.
     pub fn lacks_channel_ref(&self) -> bool {
         self.is_sharing() && self.channel_ref.is_empty()
     }
 
-    /// Whether this charge is a try of a payment link. The tag alone may be a merchant's own.
+    /// Whether the hosted checkout started this charge. A merchant may set the `checkout` tag too,
+    /// so the order ID's suffix is also checked.
     pub(crate) fn is_checkout_try(&self) -> bool {
         matches!(self.out_trade_no.as_str().as_bytes(), [.., b'*', b'1'..=b'9'])
             && self.payer.as_ref().is_some_and(|payer| payer.encoded_tag("checkout").is_some())
@@ -188,10 +189,10 @@ pub struct ProviderReply {
     /// The provider failed: a server error under any HTTP status, or an unreadable or unverified
     /// response. This counts against its address.
     pub failed: bool,
-    /// The provider rejects the account's keys. That may be unsigned, so the link only checks the
-    /// keys again.
+    /// The provider rejects the account's keys. The rejection may be unsigned, so it only makes the
+    /// link test the keys again.
     pub keys_rejected: bool,
-    /// The provider rejects one seller's authorisation. That may be unsigned.
+    /// The provider rejects one seller's authorisation. The rejection may be unsigned.
     pub grant_rejected: bool,
     /// With a decline: the provider asks for a reversal of the failed charge.
     pub needs_reversal: bool,

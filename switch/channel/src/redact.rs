@@ -25,7 +25,7 @@ const PUBLIC_RECEIVED: [&str; 9] = [
 
 /// Any run of this many characters of a secret is removed.
 const PIECE_LEN: usize = 8;
-/// Shorter values are flags and amounts, which look like providers' codes.
+/// A secret's minimum length. Shorter values are flags and amounts, and may match error codes.
 const SECRET_MIN: usize = 4;
 const NAME_MAX: usize = 48;
 const FIELDS_MAX: usize = 48;
@@ -51,7 +51,8 @@ impl Redactor {
             if PUBLIC_HEADERS.iter().any(|public| public.eq_ignore_ascii_case(name)) {
                 continue;
             }
-            // The names of quoted parameters are ordinary words, such as `signature`.
+            // Only the quoted values are secret. Their names are ordinary words, such as
+            // `signature`.
             match value.contains('"') && !value.starts_with("Bearer ") {
                 true => value.split('"').skip(1).step_by(2).for_each(|it| self.add(it)),
                 false => self.add(value),

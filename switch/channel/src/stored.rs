@@ -223,7 +223,7 @@ impl Bundle {
     }
 }
 
-/// Staff see settings, so none may be able to hold a key that was pasted into the wrong field.
+/// Validates a setting. Staff can read settings, so a key pasted here by mistake must not pass.
 fn check_setting(name: &str, text: &str) -> Result<(), &'static str> {
     let is_plain = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let is_appid = |it: &str| (1..32).contains(&it.len()) && is_plain(it);

@@ -1,6 +1,6 @@
 //! The types that the engine and the provider adapters share, so that neither depends on the other.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
-// A running site's logging must never block on a reader: see `messages`.
+// Printing blocks if nobody reads the output, so a running site logs through `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod code;

@@ -23,8 +23,8 @@ pub struct OperationId {
     pub phase: Phase,
 }
 
-/// The stage of an attempt in which a query or reversal was sent. A response is only as recent as
-/// its request, however late it arrives.
+/// The stage of an attempt in which a query or reversal was sent. However late a response arrives,
+/// it may describe the charge as it was when the request was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The charge could still reach the channel. All other operations have this phase, too.
@@ -150,8 +150,8 @@ pub enum Evidence {
         /// The provider's ID of the refund.
         channel_ref: ShortText,
     },
-    /// The sum of a charge's refunds, whoever made them. It is no operation's result: it comes in a
-    /// callback, or ahead of a refund's result.
+    /// The sum of a charge's refunds, whoever made them. This is not the result of an operation. It
+    /// arrives in a callback, or ahead of a refund's result.
     RefundedTotal {
         /// The charge ID.
         charge_no: ChannelNo,
@@ -210,8 +210,9 @@ impl Evidence {
     pub const REVOKED: u16 = u16::MAX - 4;
     /// The `detail` of a response to a reversal, if the provider asks for no retry.
     pub const NO_RECALL: u16 = u16::MAX - 5;
-    /// The `detail` of a response to a charge, if the provider rejects the merchant's account.
-    /// `u16::MAX - 6` is for a native channel's unknown reasons. Both mean a plain decline.
+    /// The `detail` of a response to a charge, if the provider rejects the merchant's account. The
+    /// skipped value, `u16::MAX - 6`, marks a native channel's unknown reasons. Both values count
+    /// as a plain decline.
     pub const ACCOUNT_BLAMED: u16 = u16::MAX - 7;
 
     /// Whether this proves that one copy of a request was never executed.

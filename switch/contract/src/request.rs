@@ -77,7 +77,7 @@ pub struct ProviderRequest {
     /// The order ID.
     pub out_trade_no: OutTradeNo,
     /// Whether the request may have been sent before.
-    pub again: bool,
+    pub may_be_retry: bool,
     /// Method, scene and payer details; set only for a charge.
     pub payer: Option<(Method, Scene, Arc<Payer>)>,
     /// The card data, which is set only at a card channel.

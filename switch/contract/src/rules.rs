@@ -50,8 +50,8 @@ pub struct Rules {
     /// Whether a query may miss a paid share. Its retry may also be rejected just because the first
     /// request was paid.
     pub may_miss_shares: bool,
-    /// Whether no response proves that a reversal was rejected. A charge that outlasts its
-    /// reversals then stays MANUAL.
+    /// Whether the provider's responses can never prove that a reversal was rejected. A charge that
+    /// is still paid after its reversals then stays MANUAL.
     pub hides_rejected_reversals: bool,
     /// Whether the first query about a charge waits even if the channel has responded "busy".
     pub first_query_waits: bool,
@@ -68,10 +68,11 @@ pub struct Rules {
     /// Whether the channel gets no charges or refunds after a restore until an operator releases
     /// it, because the provider cannot recognise the retry of a lost one (C18).
     pub held_after_restore: bool,
-    /// Whether the default account is forbidden, as one merchant could charge another's payers.
+    /// Whether each merchant needs its own account. With the shared default account, one merchant
+    /// could charge another's payers.
     pub needs_own_account: bool,
-    /// Whether responses state if a reversal needs a retry (WeChat Pay's `recall`). Only a reversal
-    /// that needs none counts as tried, and the others back off.
+    /// Whether responses state if a reversal needs a retry (WeChat Pay's `recall`). A reversal that
+    /// needs a retry does not count as tried, and is resent with backoff.
     pub recalls_reversals: bool,
 }
 

@@ -7,8 +7,8 @@ use protocol::id::ShortText;
 
 /// WeChat Pay's limit on the profit shares of one payment, not counting failed ones.
 pub const SHARES_MAX: u8 = 20;
-/// The ordinals reserved for a payment's finishes, which end its profit sharing. A further finish
-/// is needed only after a failure.
+/// How many of a payment's follow-up numbers (ordinals) are reserved for finishes: the requests
+/// that end its profit sharing. A further finish is needed only after one has failed.
 pub const FINISHES_MIN: u8 = 5;
 /// The most refunds per payment that still leave ordinals for all shares and finishes.
 pub const REFUNDS_MAX_WITH_SHARING: u8 =
@@ -30,7 +30,7 @@ pub struct EngineConfig {
     pub history_cache_us: u64,
     /// Whether to assert that the copy of a payment in a record equals the replica's own. For tests
     /// only, because the two may differ after a forced quorum.
-    pub compares_rows: bool,
+    pub verifies_copies: bool,
     /// The maximum number of requests that wait for one order.
     pub waiters_per_order_max: u8,
     /// The maximum number of refunds per payment.
@@ -128,7 +128,7 @@ pub struct ChannelConfig {
     /// The provider's settings, or `None` for a native channel.
     pub provider: Option<ProviderConfig>,
     /// Whether this native channel receives payer details.
-    pub details: bool,
+    pub takes_payer_details: bool,
 }
 
 impl ChannelConfig {
@@ -182,11 +182,11 @@ impl ChannelConfig {
 
     /// Whether this channel's charges carry payer details.
     pub fn needs_payer(&self) -> bool {
-        self.details || self.provider.is_some()
+        self.takes_payer_details || self.provider.is_some()
     }
 }
 
-/// A provider's account settings. Unlike a native channel, it charges a merchant's own account.
+/// A provider's account settings. Unlike at a native channel, money goes to merchants' accounts.
 #[derive(Clone, Debug)]
 pub struct ProviderConfig {
     /// The kind of provider.
@@ -210,20 +210,20 @@ pub struct CardConfig {
     pub range: TraceRange,
     /// How the acquirer's host accepts refunds.
     pub refunds: CardRefunds,
-    /// Patterns that [match](covers) the channel's terminals.
+    /// [Patterns](matches_pattern) for the channel's terminals.
     pub terminals: Vec<String>,
 }
 
 impl CardConfig {
     /// Whether an account, `MERCHANT/TERMINAL/CATEGORY`, is at one of the channel's terminals.
-    pub fn charges(&self, account: &str) -> bool {
+    pub fn serves_account(&self, account: &str) -> bool {
         let terminal = account.rsplit_once('/').map_or(account, |(terminal, _)| terminal);
-        self.terminals.iter().any(|pattern| covers(pattern, terminal))
+        self.terminals.iter().any(|pattern| matches_pattern(pattern, terminal))
     }
 }
 
 /// Whether a text matches a pattern, in which a trailing `*` matches any suffix.
-pub fn covers(pattern: &str, text: &str) -> bool {
+pub fn matches_pattern(pattern: &str, text: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == text, |start| text.starts_with(start))
 }
 

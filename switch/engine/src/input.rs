@@ -111,10 +111,11 @@ pub struct OrderInput {
     pub refresh: bool,
     /// Whether a query may wait for an open payment to change.
     pub watch: bool,
-    /// Makes the watch a [long poll](protocol::message::LongPoll) that lasts for `origin.wait_us`.
+    /// The state that the caller last saw. It makes the watch a [long
+    /// poll](protocol::message::LongPoll) that lasts for `origin.wait_us`.
     pub known_state: Option<u8>,
-    /// Whether [`super::Engine::prepay_query`] has counted this query towards the rate limit.
-    pub prepaid: bool,
+    /// Whether [`super::Engine::admit_query`] has counted this query towards the rate limit.
+    pub rate_counted: bool,
     /// As [`PayInput::signed_ms`].
     pub signed_ms: u64,
     /// Whether a signed cancel also blocks pays signed later. No signature covers this flag.
@@ -185,11 +186,11 @@ pub struct QueryRefundInput {
     pub digest: [u8; 16],
     /// Which refund.
     pub out_refund_no: OutRefundNo,
-    /// As [`OrderInput::prepaid`].
-    pub prepaid: bool,
+    /// As [`OrderInput::rate_counted`].
+    pub rate_counted: bool,
     /// Whether the query may wait for an open refund to change.
     pub watch: bool,
-    /// Makes the watch a [long poll](protocol::message::LongPoll) that lasts for `origin.wait_us`.
+    /// As [`OrderInput::known_state`].
     pub known_state: Option<u8>,
 }
 
@@ -212,7 +213,7 @@ pub enum AdminCommand {
         /// The merchant's new entry.
         merchant: crate::merchant::Merchant,
         /// How to treat an existing entry.
-        existing: crate::Existing,
+        existing: crate::IfExists,
     },
     /// Change settings and accounts, or create a merchant with them.
     EditSettings(Box<crate::settings::Edit>),
@@ -233,7 +234,7 @@ pub enum AdminCommand {
         /// The rule and its measured value.
         note: Note,
         /// The index of the last log block that the sender has read.
-        read: u64,
+        read_index: u64,
     },
     /// Set a merchant's account at a provider.
     PutAccount {
@@ -334,7 +335,7 @@ pub enum AdminCommand {
         /// At most [`super::IMPORT_BATCH_MAX`].
         entries: Vec<crate::LostEntry>,
         /// Pairs of charge ID and order ID, for the charges that name their order.
-        names: Vec<(ShortText, OutTradeNo)>,
+        order_ids: Vec<(ShortText, OutTradeNo)>,
         /// The periods that the whole list covers.
         periods: Vec<crate::ListPeriod>,
         /// The accounts that need a list, from [`crate::Engine::list_accounts`] of all shards.
@@ -347,7 +348,7 @@ pub enum AdminCommand {
         /// The channel's ID.
         channel: u16,
     },
-    /// Probe an order whose charge is listed as lost. The site sends this by itself.
+    /// Query the provider about an order whose charge is listed as lost. Sites send this.
     Claim {
         /// The merchant.
         mch_id: MchId,

@@ -63,10 +63,10 @@ pub use leader::restore::coverage::{ListPeriod, exact_account};
 pub use leader::restore::import::{IMPORT_BATCH_MAX, LOST_MAX};
 pub use leader::restore::links::restore_stamp;
 pub use leader::staff::action::{Action, StaffAction};
-pub use leader::staff::merchants::{Effect, Existing};
+pub use leader::staff::merchants::{Effect, IfExists};
 pub use leader::staff::refund::StaffRefund;
 pub use output::{AdminError, AdminResult, Outputs};
-pub use query::accounts::SetAccount;
+pub use query::accounts::AccountInSet;
 pub use query::agreements::AgreementAttempt;
 pub use query::books::Ended;
 pub use query::events::{EventView, HeldEvent};
@@ -119,7 +119,7 @@ pub struct Engine {
     /// The time of the last input, for routing.
     now: Now,
     mutation: Option<Mutation>,
-    salt: std::cell::Cell<u8>,
+    mutation_salt: std::cell::Cell<u8>,
 }
 
 impl Engine {
@@ -138,7 +138,7 @@ impl Engine {
             term: None,
             now: Now::default(),
             mutation: None,
-            salt: std::cell::Cell::new(0),
+            mutation_salt: std::cell::Cell::new(0),
             config,
         }
     }
@@ -156,7 +156,7 @@ impl Engine {
     ) -> Result<(), ApplyError> {
         let (before, replied) = (out.sends.len(), out.replies.len());
         self.now = now;
-        if !self.leader.untouched.is_empty() {
+        if !self.leader.to_resume.is_empty() {
             self.take_over_named(&input, now, out);
         }
         let is_screened =
@@ -211,13 +211,13 @@ impl Engine {
                 self.on_evidence(operation, evidence, now, out);
             }
             Input::Forwarded { operation, ref evidence, is_only_copy } => {
-                self.forwarded(operation, evidence, is_only_copy, now, out);
+                self.on_forwarded(operation, evidence, is_only_copy, now, out);
             }
             Input::LinkLost { channel } => self.link_lost(channel, now, out),
-            Input::ChannelUp { channel, up } => self.channel_up(channel, up, now, out),
+            Input::ChannelUp { channel, up } => self.set_channel_up(channel, up, now, out),
             Input::ChannelReached { channel, reached } => {
                 if let Some(channel) = self.live_channel(channel) {
-                    channel.reached = reached;
+                    channel.is_reachable = reached;
                 }
             }
             Input::ChannelHealth { channel, health } => self.set_health(channel, health, now),

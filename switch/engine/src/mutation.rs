@@ -71,7 +71,7 @@ impl Engine {
 
     /// Returns an unused ordinal, for the mutation that gives each refund retry a new ID.
     pub(super) fn next_salt(&self) -> u8 {
-        self.salt.set(self.salt.get().wrapping_add(1));
-        64 | (self.salt.get() & 63)
+        self.mutation_salt.set(self.mutation_salt.get().wrapping_add(1));
+        64 | (self.mutation_salt.get() & 63)
     }
 }

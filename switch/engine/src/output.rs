@@ -307,7 +307,7 @@ impl ReplyBody {
     }
 
     /// Sets the retry delay in milliseconds, or 0 if it is unknown or a retry does not help.
-    pub fn retry_after(&mut self, ms: u32) {
+    pub fn set_retry_after(&mut self, ms: u32) {
         match &mut self.fields {
             Fields::Order(fields) => fields.retry_after_ms = ms,
             Fields::Refund(fields) => fields.retry_after_ms = ms,

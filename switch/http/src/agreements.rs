@@ -37,7 +37,8 @@ async fn relay(mut call: MerchantCall, cancel: bool) -> Result<Buffered, Problem
         let why = "is required, as the only query parameter";
         return Err(Problem::of(Code::InvalidField).field("sign_scene", why));
     };
-    // This query passes the read barrier, and finds a payment that a restore has lost.
+    // Query the payment first, because a query passes the leader's read barrier (so it sees no
+    // stale state), and finds a payment that a restore has lost.
     call.payment_finished(id).await?;
     let scene = text::decode(scene.as_bytes());
     let fields = json!({ "out_trade_no": id.as_str(), "sign_scene": scene, "cancel": cancel });

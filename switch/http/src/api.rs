@@ -82,8 +82,9 @@ impl App for Arc<Api> {
     }
 }
 
-/// Returns the IDs of a payment's PUT, which skips the router. IDs contain neither `/` nor `%`, so
-/// other spellings of the path reach the same handler through the router.
+/// Returns the IDs if the request is a payment's PUT, which skips the router for speed. A path with
+/// a trailing slash or percent-encoding does not parse here, and takes the router to the same
+/// handler.
 fn fast_path_ids(request: &Request) -> Option<(MchId, OutTradeNo)> {
     let path = (request.method() == Method::PUT).then(|| request.uri().path())?;
     let (mch_id, order) = path.strip_prefix("/v1/payments/")?.split_once('/')?;

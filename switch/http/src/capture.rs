@@ -36,8 +36,8 @@ impl WireEnum for CaptureMode {
     }
 }
 
-/// A payment's state in responses. The wire's states are fixed, so `AUTHORISED` arrives in an
-/// optional part of the reply.
+/// A payment's state in responses. The protocol's `OrderState` cannot gain values, so `AUTHORISED`
+/// is derived from an optional part of the site's reply.
 #[derive(Clone, Copy, Serialize)]
 pub(super) struct PaymentState(&'static str);
 

@@ -75,8 +75,9 @@ pub(crate) struct Keys {
     sealer: seal::Sealer,
     oauth: Option<oauth::OAuth>,
     verification: verification::Files,
-    /// The merchants of `[[webhooks]]`. The sites know those with stored webhooks.
-    notified: Vec<Merchants>,
+    /// The merchants that have a webhook in `[[webhooks]]`. Webhooks stored at the sites are not
+    /// listed.
+    webhook_merchants: Vec<Merchants>,
 }
 
 impl Keys {
@@ -87,7 +88,7 @@ impl Keys {
             sealer: seal::Sealer::load(&section.link_key)?,
             oauth: oauth::OAuth::load(section)?,
             verification: verification::Files::load(&section.verification_files)?,
-            notified: config.webhooks.iter().map(|it| it.merchants.clone()).collect(),
+            webhook_merchants: config.webhooks.iter().map(|it| it.merchants.clone()).collect(),
         }))
     }
 }
@@ -176,7 +177,8 @@ pub(crate) fn connections_max(config: &HttpConfig) -> usize {
     payer_connections_max(config) + store_connections_max(config)
 }
 
-/// Shopkeepers get only what callers and payers leave, and share that with webhooks.
+/// Returns the connection limit for shopkeepers' pages: at most three quarters of the file
+/// descriptors that API callers and payers leave. Webhooks need the rest.
 fn store_connections_max(config: &HttpConfig) -> usize {
     let others = config.http.connections_max + payer_connections_max(config);
     let left = open_files::for_callers(config.site_connections).saturating_sub(others);

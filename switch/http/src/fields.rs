@@ -305,7 +305,8 @@ fn truncate(text: &str, max: usize) -> &str {
     }) else {
         return text;
     };
-    // The sites would not recognise a part of a card number, and would store it.
+    // Do not cut inside a long run of digits. If it is a card number, the sites would no longer
+    // recognise it as one, and would store what is left.
     let head = text[..end].trim_end_matches(|it: char| it.is_numeric() || it == ' ' || it == '-');
     let digits = text[head.len()..end].matches(char::is_numeric).count();
     if digits > PREFIX_DIGITS { head } else { &text[..end] }

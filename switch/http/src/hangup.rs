@@ -62,7 +62,8 @@ impl Hangup {
         std::future::pending().await
     }
 
-    /// A second descriptor has its own readiness, so clearing that hides no data from hyper.
+    /// Duplicates the socket. The copy has its own readiness, which can be cleared without hiding
+    /// data from hyper.
     fn duplicate(&self) -> Option<TcpStream> {
         let shared = self.0.upgrade()?;
         let socket = shared.read.lock().ok()?.as_ref().as_fd().try_clone_to_owned().ok()?;

@@ -1,8 +1,8 @@
 //! `Prefer: wait` (RFC 7240), and the GETs that are held until their payment or refund is final.
 //!
-//! A held GET is one ordinary query and one long poll, which the leader holds until the state
-//! changes. It is repeated only if a site responds early. No events are involved, so none can be
-//! missed: every response is the current state.
+//! A held GET sends one ordinary query, and then a long poll, which the leader holds until the
+//! state changes. The poll is repeated if it returns before the state is final. Every response
+//! carries the current state, so no change can be missed.
 
 mod round;
 
@@ -49,7 +49,7 @@ fn preferred(headers: &HeaderMap, wanted: &str) -> Option<Duration> {
 }
 
 /// Returns the time until which a GET that begins now may be held.
-pub(super) fn until(wait: Option<Duration>) -> Instant {
+pub(super) fn deadline(wait: Option<Duration>) -> Instant {
     Instant::now() + wait.unwrap_or_default().min(HOLD_MAX)
 }
 
@@ -71,7 +71,7 @@ impl StateReply for WithParts<OrderReply> {
     }
 
     fn is_final(&self) -> bool {
-        // An authorisation changes only at the caller's own request, or when it expires.
+        // Do not wait on an authorised payment: only the caller's own request or expiry changes it.
         self.reply.state.is_final() || Authorised::of(self.parts()).is_some()
     }
 }
@@ -246,7 +246,7 @@ mod tests {
             headers.insert("prefer", text.parse().unwrap());
             assert_eq!(preferred_wait(&headers), seconds.map(Duration::from_secs), "{text}");
         }
-        assert!(until(Some(Duration::MAX)) <= Instant::now() + Duration::from_secs(30));
+        assert!(deadline(Some(Duration::MAX)) <= Instant::now() + Duration::from_secs(30));
     }
 
     #[test]

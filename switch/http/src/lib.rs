@@ -65,8 +65,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 use webhooks::{Budget, Sender, Targets};
 
-/// How long a connection may be idle. Load balancers keep one for 60 s. They must be the first to
-/// close it, or a request can cross the close.
+/// How long a connection may be idle. This exceeds load balancers' 60 s, so that they close first
+/// and never send a request on a connection that this server is closing.
 const IDLE_MAX: Duration = Duration::from_secs(75);
 /// How long the first callers may wait for sites that have just started.
 const STARTUP_MAX: Duration = Duration::from_secs(10);

@@ -235,7 +235,7 @@ impl Operation {
         if self.is_about_link() {
             described["security"] = json!([{ "token": [] }, { "certificate": [] }]);
         }
-        // As a parameter, it would change the signatures of generated methods.
+        // The header is only described: declaring it would change generated methods' signatures.
         if matches!(self.path, CLOSE | REVERSE) {
             described["description"] = json!(
                 "With a merchant signature, add the header `Payswitch-Block-Order: true`. An order \

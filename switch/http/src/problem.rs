@@ -331,7 +331,7 @@ impl Problem {
         self
     }
 
-    /// Adjusts the problem of a later step, when an earlier one may have changed something.
+    /// Turns "nothing was sent" into "outcome unknown", for a call whose earlier steps were sent.
     pub(super) fn after_sending(self) -> Self {
         if self.code == NO_SITE.code { OUTCOME_UNKNOWN.into() } else { self }
     }

@@ -22,7 +22,7 @@ pub fn caller(proxies: &[AddressRange], peer: Option<&Peer>, headers: &HeaderMap
     let Some(mut sender) = peer.map(|peer| peer.address.ip()) else { return UNKNOWN };
     while is_proxy(sender) {
         let Some(entry) = entries.next() else { break };
-        // Never fall back to the proxy: a merchant may allow its address.
+        // Never fall back to the proxy's address: it may be on a merchant's allowlist.
         let Some(client) = address(entry) else { return UNKNOWN };
         sender = client;
     }
@@ -30,7 +30,7 @@ pub fn caller(proxies: &[AddressRange], peer: Option<&Peer>, headers: &HeaderMap
 }
 
 /// Returns advice if the checkout cannot distinguish the clients of this request's proxy.
-pub(super) fn fault(
+pub(super) fn misconfiguration(
     proxies: &[AddressRange],
     peer: Option<&Peer>,
     headers: &HeaderMap,
@@ -42,7 +42,8 @@ pub(super) fn fault(
         return is_silent
             .then(|| format!("make {sender} append its client's address to X-Forwarded-For"));
     }
-    // A stranger must not be able to suggest trusting their address.
+    // Advise only for internal addresses, or an outsider could make the log recommend trusting
+    // them.
     let is_internal = match sender {
         IpAddr::V4(v4) => v4.is_loopback() || v4.is_private(),
         IpAddr::V6(v6) => v6.is_loopback() || v6.is_unique_local(),
@@ -131,7 +132,7 @@ mod tests {
         ] {
             let (proxies, peer, headers) = request(from, lines);
             assert_eq!(
-                fault(&proxies, Some(&peer), &headers).is_some(),
+                misconfiguration(&proxies, Some(&peer), &headers).is_some(),
                 is_fault,
                 "{from} {lines:?}"
             );

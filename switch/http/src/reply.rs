@@ -161,7 +161,8 @@ impl Payment {
             wallet: OfferWallet::of(parts).map(|OfferWallet(name)| name.to_string()),
         });
         // An order ID that was closed before its payment arrived has no amount or currency. The
-        // site echoes those of a late payment request, but no other route could report them.
+        // site echoes those of a late payment request, but they are dropped so that PUT and GET
+        // agree.
         let exists = reply.transaction_id.is_some();
         let has_ended = (reply.state, reply.reason) == (OrderState::WaitPayer, Reason::Expired);
         Self {
@@ -203,8 +204,8 @@ pub(super) fn payment(
     payment_with_warning(None, mch_id, out_trade_no, reply, parts)
 }
 
-/// As [`payment`], for a close or reversal. Those conflict only with a payment link, and a restore
-/// may have lost its terms.
+/// As [`payment`], for a close or reversal. A conflict here always means that the ID is a payment
+/// link's, even if the reply lacks the link's terms because a restore has lost them.
 pub(super) fn cancellation(
     mch_id: &MchId,
     out_trade_no: &OutTradeNo,
@@ -265,7 +266,7 @@ pub(super) fn with_detail(problem: Problem, parts: Parts<'_>) -> Problem {
     }
 }
 
-/// Merchants share channels, so these texts contain no figures or names.
+/// Explains why a channel is unavailable, without figures or names, as merchants share channels.
 fn unavailable(cause: Unavailable) -> Option<&'static str> {
     Some(match cause {
         Unavailable::Down => "the channel is down",

@@ -5,13 +5,15 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often a stopping server checks for open requests. A signal would cost each one a lock.
+/// How often a stopping server checks for open requests. Notifying it would cost every request a
+/// lock.
 const IDLE_POLL: Duration = Duration::from_millis(2);
 
 /// The upper bounds of the latency buckets.
 const BOUNDS_MS: [u64; 18] =
     [1, 2, 3, 5, 10, 20, 30, 50, 100, 200, 300, 500, 1_000, 2_000, 3_000, 5_000, 10_000, 30_000];
-/// The statuses that are reported from zero, because `increase` misses a series' first value.
+/// The statuses reported even at zero, because Prometheus's `increase` misses a series' first
+/// value.
 const ALWAYS_REPORTED: [u16; 4] = [200, 500, 503, 504];
 
 /// A class of requests whose latencies are comparable.

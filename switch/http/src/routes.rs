@@ -212,7 +212,7 @@ impl PaymentCall {
 
     /// Returns a client that stops retrying once the caller has disconnected, because the caller
     /// may have collected the money by other means.
-    fn guarded(&self, client: &Client) -> Client {
+    fn until_hangup(&self, client: &Client) -> Client {
         let caller = self.hangup.enable_probe();
         client.retrying_while(move || !caller.has_left())
     }
@@ -250,8 +250,8 @@ impl PaymentCall {
         })
     }
 
-    /// Fails if a refund or share conflicts because its order ID is a payment link's. That needs a
-    /// query, because the client drops the optional parts of their responses.
+    /// Fails if a refund or share conflicts because its order ID is a payment link's. This takes an
+    /// extra query, because the QUIC client drops the link's terms from such replies.
     async fn rule_out_link(&self, server: &ApiServer, code: Code) -> Result<(), Problem> {
         if code == Code::IdempotencyConflict
             && let Ok(Some(_)) = Box::pin(terms::find(server, self.mch_id, self.out_trade_no)).await
@@ -376,13 +376,13 @@ pub(super) async fn put_payment(
             CaptureMode::Manual => sender.authorise(pay, signer, within).await,
         }
     };
-    let until = hold::until(call.wait);
+    let until = hold::deadline(call.wait);
     let client = server.client.acquire().await?;
-    let mut response = send(call.guarded(&client)).await?;
+    let mut response = send(call.until_hangup(&client)).await?;
     if call.for_offer {
-        // Waiting uses retries, because a merchant's signature of a payment covers no query.
+        // Poll by repeating the idempotent payment, because its signature is not valid for a query.
         let (replayed, retry) =
-            (response.reply.replayed, |it: Arc<Client>, _| send(call.guarded(&it)));
+            (response.reply.replayed, |it: Arc<Client>, _| send(call.until_hangup(&it)));
         response =
             Box::pin(hold::await_offer(server, call.mch_id, until, &call.hangup, response, retry))
                 .await;
@@ -403,12 +403,12 @@ async fn query(
     call: PaymentCall,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    let (until, signer) = (hold::until(call.wait), call.signer());
+    let (until, signer) = (hold::deadline(call.wait), call.signer());
     let request = &OrderRequest { wait_ms: hold::ROUND_MS, ..order_request(&call, refresh(&uri)?) };
     let (server, call, within) = (&*server, &call, server.deadline);
     let fetch = || async move {
         let client = server.client.acquire().await?;
-        let response = call.guarded(&client).query_with_parts(request, signer, within).await;
+        let response = call.until_hangup(&client).query_with_parts(request, signer, within).await;
         response.map_err(|error| Problem::from(error).for_read())
     };
     let watch =
@@ -437,7 +437,8 @@ async fn capture(
     let (mch_id, order, wait_ms) = (call.mch_id, call.order(), call.wait_ms());
     let capture = Capture { mch_id, order, amount, currency, wait_ms, auth: Auth::NONE };
     let client = server.client.acquire().await?;
-    let response = call.guarded(&client).capture(&capture, call.signer(), server.deadline).await?;
+    let response =
+        call.until_hangup(&client).capture(&capture, call.signer(), server.deadline).await?;
     call.finish(reply::payment(&call.mch_id, &call.out_trade_no, &response.reply, response.parts()))
 }
 
@@ -451,8 +452,10 @@ async fn close(
     let call = call.for_cancel(&headers)?;
     let request = order_request(&call, false);
     let client = server.client.acquire().await?;
-    let response =
-        call.guarded(&client).close_with_parts(&request, call.signer(), server.deadline).await?;
+    let response = call
+        .until_hangup(&client)
+        .close_with_parts(&request, call.signer(), server.deadline)
+        .await?;
     call.finish(reply::cancellation(
         &call.mch_id,
         &call.out_trade_no,
@@ -471,8 +474,10 @@ async fn reverse(
     let call = call.for_cancel(&headers)?;
     let request = order_request(&call, false);
     let client = server.client.acquire().await?;
-    let response =
-        call.guarded(&client).reverse_with_parts(&request, call.signer(), server.deadline).await?;
+    let response = call
+        .until_hangup(&client)
+        .reverse_with_parts(&request, call.signer(), server.deadline)
+        .await?;
     call.finish(reply::cancellation(
         &call.mch_id,
         &call.out_trade_no,
@@ -514,7 +519,8 @@ async fn refund(
         auth: Auth::NONE,
     };
     let client = server.client.acquire().await?;
-    let response = call.guarded(&client).refund(&refund, call.signer(), server.deadline).await?;
+    let response =
+        call.until_hangup(&client).refund(&refund, call.signer(), server.deadline).await?;
     call.rule_out_link(&server, response.code).await?;
     call.finish(reply::refund(&call.mch_id, &call.out_trade_no, &out_refund_no, &response))
 }
@@ -525,9 +531,11 @@ async fn query_refund(
 ) -> Result<Response, Problem> {
     let (mch_id, order, auth) = (call.mch_id, call.order(), Auth::NONE);
     let query = &QueryRefund { mch_id, order, out_refund_no, auth };
-    let (until, signer, within) = (hold::until(call.wait), call.signer(), server.deadline);
-    let first =
-        call.guarded(&*server.client.acquire().await?).query_refund(query, signer, within).await;
+    let (until, signer, within) = (hold::deadline(call.wait), call.signer(), server.deadline);
+    let first = call
+        .until_hangup(&*server.client.acquire().await?)
+        .query_refund(query, signer, within)
+        .await;
     let first = first.map_err(|error| Problem::from(error).for_read())?;
     let watch = |client: Arc<Client>, poll| async move {
         client.long_poll_refund(query, poll, signer).await

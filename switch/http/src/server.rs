@@ -22,7 +22,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use long_lived::Pool;
+use long_lived::LongLivedPool;
 use rustls::ServerConfig;
 use std::convert::Infallible;
 use std::io;
@@ -66,7 +66,7 @@ pub struct WarningLimiter(Option<Instant>);
 
 impl WarningLimiter {
     /// Whether to warn now. If so, the next pause begins.
-    pub fn is_due(&mut self) -> bool {
+    pub fn try_acquire(&mut self) -> bool {
         let is_due = self.0.is_none_or(|at| at.elapsed() >= WARNING_PAUSE);
         if is_due {
             self.0 = Some(Instant::now());
@@ -141,7 +141,7 @@ pub struct Port {
     full_warning: WarningLimiter,
     /// The connection limit for each address or IPv6 /64, if any.
     per_address: Option<Quota>,
-    long_lived: Option<Arc<Pool>>,
+    long_lived: Option<Arc<LongLivedPool>>,
 }
 
 /// A port's capacity for connections.
@@ -174,7 +174,8 @@ impl Port {
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let total = bounds.connections_max;
-        // Peers that overflow the usual backlog of 128 try again only after a second.
+        // Enlarge the usual backlog of 128, because a client that finds it full waits a second to
+        // retry.
         rustix::net::listen(&listener, total.max(128).try_into().unwrap_or(i32::MAX))?;
         let slots =
             Arc::new(Slots { total, free: Arc::new(Semaphore::new(total)), rejected: 0.into() });
@@ -207,13 +208,13 @@ impl Port {
 
     /// Adds this many slots for [`LongLived`] connections.
     pub(super) fn with_long_lived(self, connections: usize) -> Self {
-        Self { long_lived: Some(Arc::new(Pool::new(connections))), ..self }
+        Self { long_lived: Some(Arc::new(LongLivedPool::new(connections))), ..self }
     }
 
     fn admits(&mut self, peer: SocketAddr) -> bool {
         let Some(peers) = &self.peers else { return true };
         let is_listed = peers.iter().any(|range| contains(range, &mapped(peer.ip())));
-        if !is_listed && self.unlisted_warning.is_due() {
+        if !is_listed && self.unlisted_warning.try_acquire() {
             warn!("closed a connection from {}, which is not in plain_from", peer.ip());
         }
         is_listed
@@ -283,7 +284,7 @@ impl Port {
 
     fn reject(&mut self, peer: SocketAddr, is_over_quota: bool) {
         let rejected = self.slots.rejected.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.full_warning.is_due()
+        if self.full_warning.try_acquire()
             && let Ok(local) = self.listener.local_addr()
         {
             let (from, open) = (peer.ip(), self.slots.in_use());

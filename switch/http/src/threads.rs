@@ -10,7 +10,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// The most threads for blocking DNS lookups. Dead webhooks' lookups must not use them all.
+/// The most threads for blocking DNS lookups: enough that hanging webhook lookups cannot use them
+/// all.
 const LOOKUPS_MAX: usize = 4_096;
 
 thread_local! {
@@ -63,7 +64,8 @@ impl Thread {
     pub fn named(name: &str, index: usize) -> io::Result<Self> {
         let name = if index == 0 { name.to_owned() } else { format!("{name}-{index}") };
         let ((stop, stopped), (sender, receiver)) = (oneshot::channel(), mpsc::channel());
-        // The caller may be on a runtime, where another one must not be dropped.
+        // The runtime is built and dropped on the new thread, because tokio forbids dropping it
+        // inside another runtime, where the caller may be.
         let thread = thread::Builder::new().name(name).spawn(move || {
             INDEX.set(index);
             match Builder::new_current_thread()

@@ -49,7 +49,8 @@ impl Trace {
 
 #[derive(Default)]
 pub(super) struct Tracer {
-    /// IDs are keyed hashes of a counter, which would itself reveal the platform's volume.
+    /// The key that hashes a counter into request IDs. A plain counter would reveal the traffic
+    /// volume.
     key: RandomState,
     created: AtomicU64,
     /// The log's rate limit for each error code.

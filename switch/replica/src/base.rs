@@ -32,7 +32,7 @@ impl Base {
     }
 
     /// Decodes a checkpoint's base, or returns `None` if its note is invalid. A file without a note
-    /// predates any membership change, so its members are `first`.
+    /// predates any membership change, so its members are the founding voters, `first`.
     pub fn of(of: Checkpoint, note: Option<CheckpointNote>, first: &[u64]) -> Option<Self> {
         let Checkpoint { index, term, chain, .. } = of;
         let base = Self { index, term, chain, members: Members::new(first), received: false };

@@ -46,7 +46,7 @@ pub struct ReplicaConfig {
     pub voters: Vec<u64>,
     /// Sites that vote and never lead.
     pub witnesses: Vec<u64>,
-    /// The order in which sites should lead the shard, while the members are the first ones.
+    /// The order in which sites should lead the shard, while its voters are the founding ones.
     pub preference: Vec<u64>,
     pub seed: u64,
     /// Applied entries kept for followers, bytes.
@@ -147,15 +147,15 @@ pub struct Replica {
     /// Followers that lacked nothing at their last heartbeat response, or have acknowledged entries
     /// since, a bit each.
     progressing: u64,
-    /// Bytes of the blocks in `tickets`.
-    pub(super) undurable: usize,
-    pub(super) durable: u64,
+    /// The size of the blocks in `tickets`, which wait for the disk.
+    pub(super) undurable_bytes: usize,
+    pub(super) durable_lsn: u64,
     /// Messages that are ready to be sent.
     pub(super) released: Vec<Message>,
     pub(super) applied: u64,
     pub(super) applied_term: u64,
     /// The term in which the engine got `Step::Lead`.
-    pub(super) leading: Option<u64>,
+    pub(super) leading_term: Option<u64>,
     pub(super) saved_commit: u64,
     /// The highest commit index that a leader has named. This log may not reach it yet.
     leader_commit: u64,
@@ -175,25 +175,25 @@ pub struct Replica {
     /// Until this tick the leader counts as dead, and a failed election is repeated without waiting
     /// for the time-out.
     pub(super) eager_until: u64,
-    spare: Vec<Vec<u8>>,
+    spare_buffers: Vec<Vec<u8>>,
     /// A base that must be appended to the log before any other frame.
     pub(super) pending_base: Option<Base>,
     /// See [`Self::lost_index`].
     lost_index: Option<u64>,
     pub(super) stall: Stall,
-    /// Transfers that need no haste wait until they are [started](Self::start_planned_transfer).
+    /// Whether leadership transfers that are not urgent wait for [`Self::start_planned_transfer`].
     pub(super) plans_transfers: bool,
     /// The term and the target of the planned transfer.
-    pub(super) planned: Option<(u64, u64)>,
+    pub(super) planned_transfer: Option<(u64, u64)>,
     pub(super) fitness: Fitness,
     /// See [`Self::set_reach`].
     pub(super) reach_better: u64,
     pub(super) reach_worse: u64,
     pub(super) has_demand: bool,
-    /// Until this tick, the shard does not move to a site that would serve more.
-    pub(super) keeps_until: u64,
-    /// Until this tick, a drained leader transfers only to a willing site. The response that shows
-    /// one may be in transit, and an unwilling site may reject payments.
+    /// Until this tick, leadership does not move to a site that could serve more payments.
+    pub(super) keeps_lead_until: u64,
+    /// Until this tick, a drained leader transfers only to a site that has reported itself willing
+    /// to lead. Such a report may still be in transit, and an unwilling site may reject payments.
     pub(super) awaits_willing_until: u64,
     /// See [`Self::set_hung_disks`].
     pub(super) hung_disks: u64,
@@ -205,7 +205,7 @@ pub struct Replica {
     pub(super) wrong_clocks: u64,
     pub(super) is_clock_compared: bool,
     /// Makes the simulation lead before earlier terms are applied. No effect in a release build.
-    pub early: bool,
+    pub lead_early: bool,
 }
 
 impl Replica {
@@ -250,12 +250,12 @@ impl Replica {
             reach_better: 0,
             reach_worse: 0,
             has_demand: false,
-            keeps_until: 0,
+            keeps_lead_until: 0,
             awaits_willing_until: 0,
             hung_disks: 0,
             is_full: false,
             plans_transfers: false,
-            planned: None,
+            planned_transfer: None,
             lease: Lease::new(config.timing.lease_us()),
             election_clock: ElectionClock::new(config.timing.election_us()),
             in_transit_max: 0,
@@ -269,12 +269,12 @@ impl Replica {
             tickets: VecDeque::new(),
             probed: 0,
             progressing: 0,
-            undurable: 0,
-            durable: 0,
+            undurable_bytes: 0,
+            durable_lsn: 0,
             released: Vec::new(),
             applied,
             applied_term,
-            leading: None,
+            leading_term: None,
             saved_commit,
             leader_commit: 0,
             promised,
@@ -282,16 +282,16 @@ impl Replica {
             counters: Counters::default(),
             was_candidate: false,
             eager_until: 0,
-            spare: Vec::new(),
+            spare_buffers: Vec::new(),
             pending_base,
             lost_index: None,
             incomplete: false,
             wrong_clocks: 0,
             is_clock_compared: true,
-            early: false,
+            lead_early: false,
         };
         replica.after_input();
-        if replica.members.is_alone(replica.config.site) {
+        if replica.members.is_sole_voter(replica.config.site) {
             replica.campaign();
         }
         replica
@@ -299,7 +299,7 @@ impl Replica {
 
     /// Whether a test makes this replica lead before it has applied earlier leaders' blocks.
     pub(super) fn leads_early(&self) -> bool {
-        cfg!(debug_assertions) && self.early
+        cfg!(debug_assertions) && self.lead_early
     }
 
     pub fn shard(&self) -> u16 {
@@ -316,7 +316,7 @@ impl Replica {
 
     /// Whether this replica is the Raft leader and its engine has started leading.
     pub fn leads(&self) -> bool {
-        self.leading == Some(self.node.raft.term) && self.is_leader()
+        self.leading_term == Some(self.node.raft.term) && self.is_leader()
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -441,12 +441,12 @@ impl Replica {
     /// Handles a message. The caller has checked that it comes from the site that it names.
     pub fn receive(&mut self, message: Message) {
         if message.to != self.config.site
-            || !self.accepts(&message)
+            || !self.screen_message(&message)
             || self.detect_lost_log(&message)
         {
             return;
         }
-        self.health.seen(message.from, self.tick);
+        self.health.note_seen(message.from, self.tick);
         if self.is_stale_rejection(&message) {
             return;
         }
@@ -455,16 +455,16 @@ impl Replica {
         }
         if message.get_msg_type() == MessageType::MsgAppend
             && !message.entries.is_empty()
-            && (self.undurable > UNDURABLE_MAX || self.is_full)
+            && (self.undurable_bytes > UNDURABLE_MAX || self.is_full)
         {
             return;
         }
         if message.get_msg_type() == MessageType::MsgTimeoutNow
             && members::has(self.reach_better, message.from)
         {
-            // A better site hands over during `admin switch`, whose next step must find the shard
-            // here.
-            self.keeps_until = self.tick + placement::HOLD_TICKS;
+            // The old leader serves more payments, but hands over, as `admin switch` makes it do.
+            // The command's next step needs this site to lead, so the shard must not return yet.
+            self.keeps_lead_until = self.tick + placement::HOLD_TICKS;
         }
         let head = MessageHead::of(&message);
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
@@ -485,7 +485,7 @@ impl Replica {
             }
         }
         let raft = &self.node.raft;
-        self.lease.received(&head, self.config.site, raft.leader_id, raft.term);
+        self.lease.on_message(&head, self.config.site, raft.leader_id, raft.term);
         self.after_input();
     }
 
@@ -517,7 +517,7 @@ impl Replica {
         let repeats =
             |one: &mut Message| one.to == from && one.get_msg_type() == MessageType::MsgAppend;
         let messages = &mut self.node.raft.msgs;
-        // The library would add entries to a message left with it.
+        // Takes the probes out of the library's queue, where its batching would refill them.
         for mut message in messages.extract_if(before.min(messages.len()).., repeats) {
             message.clear_entries();
             self.released.push(message);
@@ -525,8 +525,9 @@ impl Replica {
         }
     }
 
-    /// After a heartbeat response, the library sends an empty append to find lost entries. That can
-    /// wait until the follower's acknowledgements stop. `before`: messages queued earlier.
+    /// Drops the empty append that the library sends after a heartbeat response to detect lost
+    /// entries, as long as the follower keeps acknowledging. `before` is the number of messages
+    /// that were queued before that response.
     fn skip_loss_check(&mut self, from: u64, before: usize) {
         let raft = &mut self.node.raft;
         let is_streaming = members::has(self.progressing, from)
@@ -539,8 +540,10 @@ impl Replica {
         }
     }
 
-    /// A response may move a follower's next index. The library would add the entries from there to
-    /// an empty message that names the old one, and the follower would reject the whole packet.
+    /// Takes a follower's empty appends out of the library's queue before its response is handled.
+    /// The response may move the follower's next index. The library would then batch entries from
+    /// the new index into an append that names the old one, and the follower would reject the whole
+    /// packet.
     fn release_empty_appends(&mut self, to: u64) {
         let is_empty = |one: &mut Message| is_empty_append(one, to);
         self.released.extend(self.node.raft.msgs.extract_if(.., is_empty));
@@ -561,9 +564,10 @@ impl Replica {
         }
     }
 
-    /// Whether a leader counts on more than this log holds. A leader never sends a commit index
-    /// beyond the one that the follower confirmed as durable in the same term. So the disk was
-    /// rolled back, and this log may have lost votes too.
+    /// Detects that this log has lost durable entries, and returns whether it ever has. A
+    /// heartbeat's commit index never exceeds what the follower confirmed as durable in the same
+    /// term. So if it is beyond the log's end, the disk was rolled back, and may have lost votes
+    /// too.
     fn detect_lost_log(&mut self, message: &Message) -> bool {
         let raft = &self.node.raft;
         if message.get_msg_type() == MessageType::MsgHeartbeat
@@ -613,8 +617,9 @@ impl Replica {
         self.retire();
     }
 
-    /// The library counts a leader's heartbeats from its election, so each shard would send its
-    /// own packets. Ours follow the site's ticks, and those of all shards share one.
+    /// Ticks the library, but replaces its heartbeats. It times them from each leader's election,
+    /// so every shard would send its own packets. Timed by the site's ticks, the heartbeats of all
+    /// shards share one packet.
     fn tick_node(&mut self) {
         let (led, waiting) = (self.is_leader(), self.node.raft.msgs.len());
         if self.election_clock.tick() {
@@ -639,8 +644,8 @@ impl Replica {
             // The progress of a site that has not responded in this term is unknown.
             let behind =
                 progress.matched > 0 && progress.matched + self.distances.lag_max(*id) < last;
-            // A window that holds more than the new bound would pass nothing until it is empty. If
-            // all its messages were lost, that takes a heartbeat for each.
+            // The window shrinks only once its messages fit the new bound. Otherwise the library
+            // would send nothing until it is empty, which takes one heartbeat per lost message.
             if *id != site && (!behind || progress.ins.count() <= LAGGARD_WINDOW) {
                 progress.ins.set_cap(if behind { LAGGARD_WINDOW } else { WINDOW });
             }
@@ -648,7 +653,7 @@ impl Replica {
     }
 
     /// Reports that messages to a site were lost.
-    pub fn unreachable(&mut self, site: u64) {
+    pub fn report_unreachable(&mut self, site: u64) {
         if self.is_leader() {
             self.node.report_unreachable(site);
         }
@@ -731,16 +736,16 @@ impl Replica {
     pub fn trim(&mut self) {
         // Entries must be durable before only the log holds them.
         let durable = self.node.raft.raft_log.persisted.min(self.applied);
-        self.node.mut_store().trim(durable, self.config.tail_bytes_max, &mut self.spare);
+        self.node.mut_store().trim(durable, self.config.tail_bytes_max, &mut self.spare_buffers);
     }
 
-    pub fn spare(&mut self) -> Vec<u8> {
-        self.spare.pop().unwrap_or_default()
+    pub fn take_spare(&mut self) -> Vec<u8> {
+        self.spare_buffers.pop().unwrap_or_default()
     }
 
     pub fn recycle(&mut self, mut buffer: Vec<u8>) {
         buffer.clear();
-        self.spare.push(buffer);
+        self.spare_buffers.push(buffer);
     }
 }
 

@@ -11,8 +11,9 @@ use super::members::{Members, sites};
 use super::placement::LAG_ENTRIES_MAX;
 use super::timing::Timing;
 
-/// A busy leader has one unconfirmed entry for this much of the round trip. It proposes a block
-/// about every 450 microseconds, and behind a full window a block takes two round trips.
+/// A busy leader has one unconfirmed entry per this many microseconds of round trip. It proposes a
+/// block about every 450 microseconds, and a block that must wait for space in the window takes two
+/// round trips.
 const ROUND_TRIP_PER_ENTRY_US: u64 = 200;
 
 /// The round trips from this site to the sites that currently respond, in microseconds.
@@ -80,14 +81,15 @@ impl ElectionClock {
 }
 
 impl Replica {
-    /// Adapts the timeouts, and with `extends_lease` the lease. That is safe only if every possible
-    /// successor allows for [`Timing::lease_max_us`].
+    /// Extends the timeouts to fit the round trips. `extends_lease` extends the lease too, which is
+    /// safe only if every possible successor allows for [`Timing::lease_max_us`].
     pub fn set_distances(&mut self, distances: &Distances, extends_lease: bool) {
         let timing = self.config.timing;
         let majority_us = distances.to_majority(self.config.site, &self.members).unwrap_or(0);
-        let awaited_us = distances.to(self.awaited()).unwrap_or(0);
-        self.election_clock.extended_us = timing.at(majority_us.max(awaited_us)).election_us();
-        let lease_us = timing.at(if extends_lease { majority_us } else { 0 }).lease_us();
+        let awaited_us = distances.to(self.awaited_site()).unwrap_or(0);
+        self.election_clock.extended_us =
+            timing.extended_for(majority_us.max(awaited_us)).election_us();
+        let lease_us = timing.extended_for(if extends_lease { majority_us } else { 0 }).lease_us();
         self.lease.set_length(lease_us);
         self.too_far_for_lease = u64::from(majority_us) >= lease_us;
         let farthest_us = sites(self.candidates()).filter_map(|site| distances.to(site)).max();
@@ -101,7 +103,7 @@ impl Replica {
     }
 
     /// The site whose silence would end in a timeout here. It may be farther than the majority.
-    fn awaited(&self) -> u64 {
+    fn awaited_site(&self) -> u64 {
         let raft = &self.node.raft;
         let followed = if raft.leader_id == INVALID_ID { raft.vote } else { raft.leader_id };
         raft.lead_transferee.unwrap_or(followed)
@@ -130,7 +132,7 @@ mod tests {
     fn links_within_the_configuration_change_no_timeout() {
         for round_trip_ms in 1..=200 {
             let timing = Timing::of_round_trip(round_trip_ms * 1_000);
-            assert_eq!(timing.at(timing.round_trip_max_us() as u32), timing);
+            assert_eq!(timing.extended_for(timing.round_trip_max_us() as u32), timing);
         }
     }
 
@@ -140,7 +142,10 @@ mod tests {
         let all = all.map(|election_ms| Timing::of_election(election_ms * 1_000));
         for (old, new) in all.iter().flat_map(|old| all.iter().map(move |new| (old, new))) {
             if Timing::are_compatible(old.election_us(), new.election_us()) {
-                assert!(old.at(u32::MAX).lease_us() <= new.lease_max_us(), "{old:?} {new:?}");
+                assert!(
+                    old.extended_for(u32::MAX).lease_us() <= new.lease_max_us(),
+                    "{old:?} {new:?}"
+                );
             }
         }
         assert_eq!(Timing::default().lease_max_us(), 1_440_000, "fixed by format level 8");

@@ -22,8 +22,9 @@ pub enum ForceError {
 }
 
 impl Recovering {
-    /// The frames that make this replica the only member. They must be durable before the replica
-    /// starts again. `blocks` come first, so no crash leaves it alone without them.
+    /// Returns the frames that make this replica the only member. They must be durable before it
+    /// starts again. `blocks` precede the change, so that a crash cannot leave the change without
+    /// them.
     pub fn force_alone(
         mut self,
         at_us: u64,
@@ -34,11 +35,12 @@ impl Recovering {
             return Err(ForceError::Witness);
         }
         let (last, last_term) = self.last();
-        // A restart uses the committed members. Later blocks may be from an interrupted attempt.
+        // The uncommitted blocks may be from an interrupted attempt, and a restart ignores them. So
+        // the site qualifies if it is a member either before or after them.
         let committed = self.members;
         self.state.commit = last;
         while self.next_committed().is_some() {}
-        // A member without a vote has at least the log up to the change that made it one.
+        // A learner qualifies too: it has at least the log up to the change that added it.
         if !committed.contains(site) && !self.members.contains(site) {
             return Err(ForceError::NotMember(shard));
         }

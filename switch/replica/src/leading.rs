@@ -1,4 +1,6 @@
-//! Elections, and leadership transfers: to the preferred site, and away from a disk that hangs.
+//! Runs elections, and transfers leadership to the preferred site or away from a disk that hangs. A
+//! follower is *willing* to lead unless its heartbeat responses say otherwise, as they do while it
+//! is drained, stopping or not fully fit, and for a while after its disk hung.
 
 use raft::{INVALID_ID, StateRole};
 
@@ -8,7 +10,7 @@ use super::placement::{self, Fitness, Priorities};
 
 /// For how many ticks after a leader's exit elections are retried without a time-out.
 const EAGER_TICKS: u64 = 20;
-const EAGER_EVERY: u64 = 3;
+const EAGER_INTERVAL_TICKS: u64 = 3;
 /// The longest wait for a willing successor. A stopping site has three seconds for its transfers.
 const WILLING_WAIT_MAX_US: u64 = 1_000_000;
 
@@ -50,8 +52,9 @@ impl Replica {
         self.placement.set_witnesses(self.witnesses());
     }
 
-    /// Sites with a `wrong` clock, a bit each, are witnesses while there is another candidate. Until
-    /// this site's clock `is_compared` with a majority's, it may be elected but does not act on that.
+    /// Sets the bit set of sites whose clocks are `wrong`. They do not lead while another site can.
+    /// `is_compared` says whether this site has compared its clock with a majority's. Until then it
+    /// may win an election, but its engine does not start leading.
     pub fn set_clocks(&mut self, wrong: u64, is_compared: bool) {
         (self.wrong_clocks, self.is_clock_compared) = (wrong, is_compared);
     }
@@ -60,12 +63,15 @@ impl Replica {
         members::has(self.wrong_clocks & !self.candidates(), self.config.site)
     }
 
-    /// One step of a leader whose clock is ahead would expire open payments for good.
+    /// Whether this site's clock is safe to lead with. A leader whose clock is ahead would expire
+    /// open payments at once, which cannot be undone.
     pub(super) fn trusts_clock(&self) -> bool {
-        self.is_clock_compared && !self.has_wrong_clock() || self.members.is_alone(self.config.site)
+        self.is_clock_compared && !self.has_wrong_clock()
+            || self.members.is_sole_voter(self.config.site)
     }
 
-    /// From now on a leader that can still commit only plans its transfers.
+    /// Makes later transfers wait for [`Self::start_planned_transfer`], as long as the leader can
+    /// still commit.
     pub fn plan_transfers(&mut self) {
         self.plans_transfers = true;
     }
@@ -73,7 +79,7 @@ impl Replica {
     /// Starts or [plans](Self::plan_transfers) a leadership transfer, if the site may lead.
     pub fn transfer(&mut self, site: u64) -> bool {
         if self.plans_transfers && self.may_propose() && self.may_transfer(site) {
-            self.planned = Some((self.term(), site));
+            self.planned_transfer = Some((self.term(), site));
             return true;
         }
         self.start_transfer(site)
@@ -106,7 +112,7 @@ impl Replica {
     }
 
     pub fn planned_target(&self) -> Option<u64> {
-        self.planned.filter(|(term, _)| *term == self.term()).map(|(_, site)| site)
+        self.planned_transfer.filter(|(term, _)| *term == self.term()).map(|(_, site)| site)
     }
 
     fn may_transfer(&self, site: u64) -> bool {
@@ -117,7 +123,7 @@ impl Replica {
     }
 
     fn start_transfer(&mut self, site: u64) -> bool {
-        self.planned = None;
+        self.planned_transfer = None;
         let possible = self.may_transfer(site);
         if possible {
             self.node.transfer_leader(site);
@@ -129,7 +135,7 @@ impl Replica {
     /// Reports that a peer's process seems to have ended. This only starts a pre-vote sooner: a
     /// wrong hint costs an election, and the old leader's lease may overlap with the next term.
     pub fn peer_gone(&mut self, site: u64) {
-        self.health.lost(site);
+        self.health.note_gone(site);
         if self.is_leader() || self.node.raft.leader_id != site {
             return;
         }
@@ -144,7 +150,7 @@ impl Replica {
 
     /// Retries an election early, because followers detect a leader's exit at different times.
     pub(super) fn retry_campaign(&mut self) {
-        let is_due = self.tick < self.eager_until && self.tick.is_multiple_of(EAGER_EVERY);
+        let is_due = self.tick < self.eager_until && self.tick.is_multiple_of(EAGER_INTERVAL_TICKS);
         // A new campaign would void the votes of one that runs.
         let is_voting = self.node.raft.state == StateRole::Candidate;
         if is_due && !is_voting && !self.is_leader() && self.node.raft.leader_id == INVALID_ID {
@@ -195,14 +201,14 @@ impl Replica {
             self.awaits_willing_until = self.tick + wait_us / timing.tick_us;
         }
         let stall = u64::from(self.config.timing.stall_ticks);
-        let waits = self.disk_wait_ticks();
-        // This holds for an elected leader that does not lead yet, since its disk may hang on its
-        // first entry, and for an idle one, since its next write would wait.
-        let stuck = self.is_leader() && (waits > stall || self.stall.hangs());
-        // A leader that must not lead has nothing to wait for.
+        let disk_wait_ticks = self.disk_wait_ticks();
+        // This includes a newly elected leader whose engine has not started, since the disk may
+        // hang on its first entry. It also includes an idle one, whose next write would hang.
+        let stuck = self.is_leader() && (disk_wait_ticks > stall || self.stall.hangs());
+        // A site that was elected but must not lead hands over without waiting for its engine.
         let is_barred = self.is_leader() && !self.may_lead(self.config.site);
         let may_move = stuck || self.leads() || is_barred;
-        // The preferred site may be about to lose its vote.
+        // A pending membership change delays the transfer, as it may take the target's vote.
         let awaits_members = !stuck && !is_barred && self.node.raft.has_pending_conf();
         if !may_move || awaits_members || self.node.raft.lead_transferee.is_some() {
             self.placement.restart_wait();
@@ -214,7 +220,10 @@ impl Replica {
             } else {
                 self.transfer(site);
             }
-        } else if stuck && waits > 4 * stall && !self.members.is_alone(self.config.site) {
+        } else if stuck
+            && disk_wait_ticks > 4 * stall
+            && !self.members.is_sole_voter(self.config.site)
+        {
             // No site has caught up: let the others elect one.
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, INVALID_ID);
@@ -239,12 +248,13 @@ impl Replica {
         let partial = |site: u64| has_caught_up(site) && health.is_partial(site);
         let able = |site: u64| willing(site) || partial(site);
         let better = |site: u64| able(site) && members::has(self.reach_better, site);
-        if tick >= self.keeps_until
+        if tick >= self.keeps_lead_until
             && let Some(best) = placement.urgent_target(site, tick, better)
         {
             return Some(best);
         }
-        // A site that lacks a channel is only the last resort of a leader that has to go.
+        // A site that serves fewer payments is chosen only if this leader must step down and no
+        // other site is willing.
         let is_worse = |site: u64| members::has(self.reach_worse, site);
         let has_to_go = stuck || placement.must_hand_over(site) || self.fitness == Fitness::Unfit;
         let takes_worse =
@@ -257,7 +267,10 @@ impl Replica {
         let best = placement.target(site, tick, willing);
         let has_choice = (candidates & !members::bit(site)).count_ones() > 1;
         match placement.must_hand_over(site) {
-            true if has_choice && self.leading.is_some() && tick < self.awaits_willing_until => {
+            true if has_choice
+                && self.leading_term.is_some()
+                && tick < self.awaits_willing_until =>
+            {
                 best
             }
             true => best

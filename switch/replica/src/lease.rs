@@ -9,10 +9,11 @@
 //! echo. Clocks of different sites are never compared. Nothing else relies on leases: reads have
 //! their barrier, and votes alone decide who leads.
 //!
-//! Followers promise nothing about their votes: a transfer or a crash hint can elect a successor
-//! while the lease runs. But a majority echoed the stamp before that election, so the lease ends at
-//! most its length after it. The promise is the successor's: it adds the longest possible lease to
-//! the lifetime of every request. That is a constant, so no restart can forget it.
+//! Unlike in the usual scheme, followers do not promise to withhold their votes, so a transfer or a
+//! report of a crash can elect a successor while the lease runs. But a majority echoed the stamp
+//! before that election, so the lease ends at most one lease length after it. The successor allows
+//! for that: it adds the longest possible lease to the time for which an earlier request may still
+//! reach its provider. That length is a constant, so no restart can forget it.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -39,7 +40,7 @@ impl Lease {
     }
 
     /// Notes a received message. `leader` and `term` are the replica's values after it.
-    pub(super) fn received(&mut self, head: &MessageHead, site: u64, leader: u64, term: u64) {
+    pub(super) fn on_message(&mut self, head: &MessageHead, site: u64, leader: u64, term: u64) {
         if head.term != term {
             return;
         }
@@ -120,7 +121,7 @@ impl MessageHead {
             kind: message.get_msg_type(),
             from: message.from,
             term: message.term,
-            // A field that the library reads in votes only.
+            // The stamp travels in this field, which the library reads only in vote messages.
             stamp: message.deprecated_priority,
         }
     }
@@ -156,10 +157,10 @@ mod tests {
         let mut follower = Lease::new(100);
         let mut request = message(MessageType::MsgHeartbeat, 1, peer, term);
         leader.stamp(&mut request, sent_us);
-        follower.received(&MessageHead::of(&request), peer, 1, term);
+        follower.on_message(&MessageHead::of(&request), peer, 1, term);
         let mut response = message(MessageType::MsgHeartbeatResponse, peer, 1, term);
         follower.stamp(&mut response, 77);
-        leader.received(&MessageHead::of(&response), 1, 1, term);
+        leader.on_message(&MessageHead::of(&response), 1, 1, term);
     }
 
     #[test]
@@ -203,14 +204,14 @@ mod tests {
         round(&mut lease, 2, 4, 1_000);
         let mut late = message(MessageType::MsgAppendResponse, 2, 1, 4);
         late.deprecated_priority = u64::MAX;
-        lease.received(&MessageHead::of(&late), 1, 1, 4);
+        lease.on_message(&MessageHead::of(&late), 1, 1, 4);
         assert_eq!(lease.until(1, 4, &three), 1_100, "no younger than what was given out");
-        lease.received(&MessageHead::of(&late), 1, 1, 5);
+        lease.on_message(&MessageHead::of(&late), 1, 1, 5);
         assert_eq!(lease.until(1, 5, &three), 0);
         let mut follower = Lease::new(100);
         let mut request = message(MessageType::MsgAppend, 1, 2, 4);
         lease.stamp(&mut request, 1_200);
-        follower.received(&MessageHead::of(&request), 2, 1, 4);
+        follower.on_message(&MessageHead::of(&request), 2, 1, 4);
         let mut response = message(MessageType::MsgAppendResponse, 2, 3, 5);
         follower.stamp(&mut response, 9);
         assert_eq!(response.deprecated_priority, 0, "an answer to another leader carries nothing");

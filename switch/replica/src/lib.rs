@@ -22,8 +22,8 @@
 //! | `message` | messages between sites, as bytes |
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 #![allow(missing_docs)]
-// Reason: public only for the crates of this workspace.
-// A running site's logging must never block on a reader: see `messages`.
+// Docs are optional because the items are public only for this workspace. Printing is linted
+// because a running site must never block on the reader of its output: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod base;

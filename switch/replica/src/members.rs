@@ -54,7 +54,7 @@ impl Members {
         has(self.all(), site)
     }
 
-    pub fn is_alone(&self, site: u64) -> bool {
+    pub fn is_sole_voter(&self, site: u64) -> bool {
         self.voters == bit(site) && self.outgoing == 0
     }
 

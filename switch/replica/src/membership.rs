@@ -189,8 +189,9 @@ impl Replica {
         Ok(Stage::Changing)
     }
 
-    /// The members to which `admin switch` would not hand this leader's shard, a bit each. A
-    /// missing channel costs an idle shard nothing, and a learner is unwilling only until it votes.
+    /// Returns the bit set of members to which `admin switch` would not hand this shard. A site
+    /// that reaches fewer channels counts only if the shard has recent payments. A learner's
+    /// unwillingness is ignored, because it ends when the learner becomes a voter.
     pub fn unfit_successors(&self) -> u64 {
         let worse = if self.has_demand { self.reach_worse } else { 0 };
         let unwilling = sites(self.members.voters).filter(|site| self.health.is_unwilling(*site));
@@ -277,11 +278,11 @@ impl Replica {
         debug_assert_eq!(self.members, before.after(&change), "recovery comes to the same");
         self.placement.set_members(&self.config, &self.members);
         let log = &self.node.raft.raft_log;
-        let writes = log.persisted < log.last_index();
-        if writes && self.is_leader() && !self.members.contains(self.config.site) {
-            // This site was elected during the change, and the others committed its first entry
-            // sooner. The library panics when a leader's own entry becomes durable and the leader
-            // is no member.
+        let has_undurable = log.persisted < log.last_index();
+        if has_undurable && self.is_leader() && !self.members.contains(self.config.site) {
+            // This site was elected during the change that removes it, and the others committed its
+            // first entry before its own disk wrote it. It steps down, because the library panics
+            // when an entry becomes durable at a leader that is not a member.
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, INVALID_ID);
         }
@@ -314,9 +315,9 @@ impl Replica {
         }
     }
 
-    /// Whether to process a message. Removed sites are ignored, except a leader that is still
-    /// handing over.
-    pub(super) fn accepts(&mut self, message: &Message) -> bool {
+    /// Returns whether to process a message. Removed sites are ignored, except a leader that is
+    /// still handing over. A removed site's pre-vote makes the leader inform it of its removal.
+    pub(super) fn screen_message(&mut self, message: &Message) -> bool {
         let raft = &self.node.raft;
         let leads = message.from == raft.leader_id && message.term == raft.term;
         if !has(self.members.removed, message.from) || leads {

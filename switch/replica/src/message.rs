@@ -113,7 +113,7 @@ pub fn decode(packet: &mut Bytes) -> Result<Option<(u16, Message)>, MessageError
         list.push(decode_entry(&mut rest)?);
     }
     if message.term == 0 {
-        // The library would take it for a message of this site, and skip its checks.
+        // The library treats a message with term 0 as local, and skips its checks.
         return Err(MessageError::Field("term"));
     }
     check_order(&message, &list)?;

@@ -11,7 +11,7 @@ use super::timing::Timing;
 
 /// Longest election time-out, as a multiple of the shortest.
 pub(super) const TIMEOUT_SPREAD: u32 = 4;
-/// A site at most this many entries behind is caught up: under load as many are in flight.
+/// A site at most this many entries behind is caught up: under load, that many are in flight.
 pub(super) const LAG_ENTRIES_MAX: u64 = 256;
 /// A preferred site must have caught up for this long before it takes over.
 pub(super) const HOLD_TICKS: u64 = 200;
@@ -46,8 +46,9 @@ impl Priorities {
 
     /// The order in which these voters should lead a shard. Witnesses come last.
     ///
-    /// The order of two sites depends only on their own priorities. They may disagree about that of
-    /// a third site that is down, and would then pass the shard back and forth.
+    /// The relative order of two sites depends only on their own priorities. Otherwise two sites
+    /// that disagree about the priority of a third, which is down, could each prefer the other and
+    /// pass the shard back and forth.
     pub fn preference(&self, shard: u16, voters: &[u64], witnesses: &[u64]) -> Vec<u64> {
         let mut order: Vec<u64> =
             voters.iter().filter(|site| !witnesses.contains(site)).copied().collect();
@@ -94,7 +95,7 @@ pub(super) struct Placement {
     seed: u64,
     election_ticks: u32,
     better_since: Option<(u64, u64)>,
-    next_try: u64,
+    next_try_tick: u64,
 }
 
 impl Placement {
@@ -109,7 +110,7 @@ impl Placement {
             seed: mix(config.seed, u64::from(config.shard)),
             election_ticks: config.timing.election_ticks,
             better_since: None,
-            next_try: 0,
+            next_try_tick: 0,
         }
     }
 
@@ -226,9 +227,9 @@ impl Placement {
     }
 
     fn try_now(&mut self, tick: u64) -> bool {
-        let now = tick >= self.next_try;
+        let now = tick >= self.next_try_tick;
         if now {
-            self.next_try = tick + RETRY_TICKS;
+            self.next_try_tick = tick + RETRY_TICKS;
         }
         now
     }
@@ -292,14 +293,14 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn seen(&mut self, site: u64, tick: u64) {
+    pub(super) fn note_seen(&mut self, site: u64, tick: u64) {
         match self.last_seen.iter_mut().find(|(known, _)| *known == site) {
             Some((_, last)) => *last = tick,
             None => self.last_seen.push((site, tick)),
         }
     }
 
-    pub(super) fn lost(&mut self, site: u64) {
+    pub(super) fn note_gone(&mut self, site: u64) {
         self.last_seen.retain(|(known, _)| *known != site);
     }
 

@@ -17,7 +17,7 @@ pub(super) struct Ticket {
     pub(super) bytes: usize,
     pub(super) since_tick: u64,
     /// Whether it holds a new term or vote. No message may mention those before they are durable.
-    pub(super) promises: bool,
+    pub(super) has_term_or_vote: bool,
     /// Whether it makes the commit of a membership change durable.
     pub(super) commits_change: bool,
 }
@@ -29,28 +29,27 @@ impl Replica {
         {
             found.lsn = Some(lsn);
         }
-        if lsn <= self.durable {
-            // A ticket without frames may follow a write that is done. Nothing else would release
-            // it.
+        if lsn <= self.durable_lsn {
+            // A ticket without frames may be durable already, so no later write would release it.
             self.release();
         }
     }
 
-    pub fn durable(&mut self, lsn: u64) {
-        self.durable = self.durable.max(lsn);
+    pub fn on_durable(&mut self, lsn: u64) {
+        self.durable_lsn = self.durable_lsn.max(lsn);
         self.release();
     }
 
     fn release(&mut self) {
         let mut reached = None;
         while let Some(ticket) = self.tickets.front() {
-            if ticket.lsn.is_none_or(|last| last > self.durable) {
+            if ticket.lsn.is_none_or(|last| last > self.durable_lsn) {
                 break;
             }
             if let Some(mut ticket) = self.tickets.pop_front() {
                 reached = Some(ticket.number);
                 self.undurable_changes -= u32::from(ticket.commits_change);
-                self.undurable -= ticket.bytes;
+                self.undurable_bytes -= ticket.bytes;
                 self.released.append(&mut ticket.messages);
             }
         }
@@ -105,7 +104,7 @@ impl Replica {
     /// Collects the outputs. Frames must reach the log in order.
     pub fn advance(&mut self, out: &mut Outputs) {
         if self.stepped_down() {
-            self.leading = None;
+            self.leading_term = None;
             out.steps.push(Step::Follow);
         }
         self.take_outputs(out);
@@ -128,11 +127,11 @@ impl Replica {
         while self.node.has_ready() {
             self.take_ready(out);
         }
-        // A witness transfers leadership without ever leading for the engine.
+        // An elected witness only hands over, so its engine never gets `Step::Lead`.
         let applied = self.applied_term == self.node.raft.term || self.leads_early();
         let is_ready = applied && !self.is_witness() && self.trusts_clock();
-        if self.leading.is_none() && self.is_leader() && is_ready {
-            self.leading = Some(self.node.raft.term);
+        if self.leading_term.is_none() && self.is_leader() && is_ready {
+            self.leading_term = Some(self.node.raft.term);
             self.counters.elections += 1;
             self.health.forget_willing();
             out.steps.push(Step::Lead { term: self.node.raft.term });
@@ -140,7 +139,7 @@ impl Replica {
     }
 
     fn stepped_down(&self) -> bool {
-        self.leading.is_some_and(|term| term != self.node.raft.term || !self.is_leader())
+        self.leading_term.is_some_and(|term| term != self.node.raft.term || !self.is_leader())
     }
 
     fn take_ready(&mut self, out: &mut Outputs) {
@@ -163,10 +162,10 @@ impl Replica {
         }
         let writes = !entries.is_empty() || state.is_some() || installed.is_some();
         let elects = |state: &RaftHardState| (state.term, state.vote) != self.promised;
-        let promises = state.as_ref().is_some_and(elects) || installed.is_some();
+        let has_term_or_vote = state.as_ref().is_some_and(elects) || installed.is_some();
         out.urgent |= state.as_ref().is_some_and(elects) || entries.iter().any(is_first);
-        // Entries come first: after a crash in between, a commit index before them could refer to
-        // the entries that they replace.
+        // Entries are written before the hard state. In the other order, a crash in between could
+        // leave a commit index that covers the stale entries which these were to replace.
         let mut bytes = 0;
         for entry in entries {
             bytes += entry.data.len();
@@ -192,16 +191,23 @@ impl Replica {
             self.node.advance_apply_to(base.index);
         }
         if writes || !self.tickets.is_empty() {
-            if !promises && !self.tickets.iter().any(|ticket| ticket.promises) {
+            if !has_term_or_vote && !self.tickets.iter().any(|ticket| ticket.has_term_or_vote) {
                 out.messages.extend(messages.extract_if(.., |one| promises_nothing(one)));
             }
             out.appends.push_back(Append::Ticket(number));
             let since_tick = self.tick;
             let (lsn, commits_change) = (None, false);
-            let ticket =
-                Ticket { number, lsn, messages, bytes, since_tick, promises, commits_change };
+            let ticket = Ticket {
+                number,
+                lsn,
+                messages,
+                bytes,
+                since_tick,
+                has_term_or_vote,
+                commits_change,
+            };
             self.tickets.push_back(ticket);
-            self.undurable += bytes;
+            self.undurable_bytes += bytes;
         } else {
             self.node.on_persist_ready(number);
             out.messages.append(&mut messages);
@@ -223,8 +229,9 @@ impl Replica {
         out.appends.push_back(Append::HardState(state));
         out.appends.push_back(Append::Ticket(number));
         let (lsn, messages, bytes, since_tick) = (None, Vec::new(), 0, self.tick);
-        let (promises, commits_change) = (false, true);
-        let ticket = Ticket { number, lsn, messages, bytes, since_tick, promises, commits_change };
+        let (has_term_or_vote, commits_change) = (false, true);
+        let ticket =
+            Ticket { number, lsn, messages, bytes, since_tick, has_term_or_vote, commits_change };
         self.tickets.push_back(ticket);
         self.undurable_changes += 1;
     }
@@ -252,8 +259,9 @@ impl Replica {
     }
 }
 
-/// Whether a message confirms no entries and gives no vote. The library holds it back until earlier
-/// entries are durable, so a slow disk would look like a dead site.
+/// Whether a message confirms no entries and gives no vote, so that it need not wait for the disk.
+/// The library would hold it until earlier entries are durable, which makes a slow disk look like a
+/// dead site.
 fn promises_nothing(message: &Message) -> bool {
     matches!(
         message.get_msg_type(),

@@ -3,8 +3,9 @@
 //! Blocks known to be committed are returned at once, so that memory never holds a long history.
 //! The others wait for a leader.
 //!
-//! Replay can start from a checkpoint ([`Recovering::from_base`]), which the log must lead up to.
-//! Of older blocks, including a stale suffix that was replaced later, only the terms are kept.
+//! Replay can start from a checkpoint ([`Recovering::from_base`]). Its position is the *base*,
+//! which the log must reach. Of older blocks only the terms are kept. The log is append-only, so it
+//! also holds *stale* blocks: uncommitted ones that a later frame with the same index replaces.
 
 use bytes::Bytes;
 use storage::{CHAIN_START, chain_next};
@@ -26,20 +27,20 @@ pub struct Recovering {
     pub(super) members: Members,
     base: Base,
     /// The last block found in the log.
-    seen: Option<u64>,
+    last_index: Option<u64>,
     /// The log holds a block at or below the base.
-    has_early_block: bool,
+    has_block_to_base: bool,
     /// Whether the log and the checkpoint agree about the block at the base. A stale block may
     /// disagree until it is replaced.
     matches_base: bool,
     /// Whether the block after the base continues its hash chain. A stale one need not.
-    follows: bool,
+    continues_base: bool,
     /// The log does not lead up to the base, and restarts after it.
     restarts: bool,
     /// Sites that this one has voted for, a bit each.
-    voted: u64,
+    voted_for: u64,
     /// Whether this site has followed a term in which it did not vote for itself.
-    followed: bool,
+    has_followed: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -68,13 +69,13 @@ impl Recovering {
             members: base.members,
             config,
             base,
-            seen: None,
-            has_early_block: false,
+            last_index: None,
+            has_block_to_base: false,
             matches_base: true,
-            follows: true,
+            continues_base: true,
             restarts: false,
-            voted: 0,
-            followed: false,
+            voted_for: 0,
+            has_followed: false,
         }
     }
 
@@ -82,20 +83,20 @@ impl Recovering {
         self.members
     }
 
-    /// Sites that took part in elections although this site is alone and none of them ever was a
-    /// member. A bit each; `Some(0)`: the log does not name them. A lone site votes for itself in
-    /// every term, so a term without that vote was begun by others.
-    pub fn rivals(&self) -> Option<u64> {
+    /// Detects that this site, now the sole voter, took part in elections with sites that were
+    /// never members. Returns their bit set, or `Some(0)` if the log does not name them. A sole
+    /// voter votes for itself in every term, so a term without that vote was begun by another site.
+    pub fn foreign_voters(&self) -> Option<u64> {
         let known = self.members.past_and_present();
-        let named = self.voted & !known;
+        let named = self.voted_for & !known;
         let had_nobody = known == members::bit(self.config.site);
-        (self.alone() && (named != 0 || had_nobody && self.followed)).then_some(named)
+        (self.alone() && (named != 0 || had_nobody && self.has_followed)).then_some(named)
     }
 
     /// Sites that the log mentions, a bit each, regardless of the configuration.
     pub fn mentioned_sites(&self) -> u64 {
         let noted = if self.base.index > 0 { self.base.members.past_and_present() } else { 0 };
-        self.voted | noted
+        self.voted_for | noted
     }
 
     pub fn last(&self) -> (u64, u64) {
@@ -113,7 +114,7 @@ impl Recovering {
     }
 
     fn alone(&self) -> bool {
-        self.members.is_alone(self.config.site)
+        self.members.is_sole_voter(self.config.site)
     }
 
     /// Whether every durable block is committed. This does not hold after the checkpoint of a site
@@ -126,7 +127,7 @@ impl Recovering {
 
     /// Replays a block. Returns `true` if it must be applied at once, because this site commits
     /// alone. Otherwise, call [`Self::next_committed`].
-    pub fn block(
+    pub fn replay_block(
         &mut self,
         index: u64,
         term: u64,
@@ -134,34 +135,34 @@ impl Recovering {
         payload: &[u8],
     ) -> Result<bool, ReplayError> {
         let (shard, base) = (self.config.shard, self.base);
-        let last = self.seen.unwrap_or(base.index);
-        if index > last + 1 && self.seen.is_none() {
+        let last = self.last_index.unwrap_or(base.index);
+        if index > last + 1 && self.last_index.is_none() {
             return Err(ReplayError::Missing { shard, base: base.index, found: index });
         }
         let is_below = index <= base.index && self.applied == base.index;
         if index == 0 || index > last + 1 || !is_below && index <= self.applied {
             return Err(ReplayError::Gap { shard, last, found: index });
         }
-        let first = self.seen.is_none();
+        let first = self.last_index.is_none();
         let follows = index != base.index + 1
             || term >= base.term && chain_next(&base.chain, payload) == chain;
         let before = self.store.term_of(index - 1);
-        // While the log has shown no block before the base, this one may be stale and older than
-        // the base until it is replaced.
-        let is_unproven = index == base.index + 1 && !self.has_early_block;
+        // If the log begins right after the base, this block may be a stale one that a later frame
+        // replaces. Its term may then be lower than the base's.
+        let is_unproven = index == base.index + 1 && !self.has_block_to_base;
         if term < before && !is_unproven {
             return Err(ReplayError::TermBackwards { shard, index, last: before, found: term });
         }
-        self.seen = Some(index);
+        self.last_index = Some(index);
         if is_below {
-            self.has_early_block = true;
-            self.store.note_below(index, term, first);
+            self.has_block_to_base = true;
+            self.store.note_below_base(index, term, first);
             self.matches_base = index < base.index || (term, chain) == (base.term, base.chain);
-            self.follows = true;
+            self.continues_base = true;
             return Ok(false);
         }
         if index == base.index + 1 {
-            self.follows = follows;
+            self.continues_base = follows;
         }
         if self.commits_alone()
             && self.store.is_tail_empty()
@@ -180,11 +181,11 @@ impl Recovering {
     }
 
     /// Replays a hard state, which may commit blocks for [`Self::next_committed`].
-    pub fn hard_state(&mut self, bytes: &[u8]) -> Result<(), ReplayError> {
+    pub fn replay_hard_state(&mut self, bytes: &[u8]) -> Result<(), ReplayError> {
         let state =
             HardState::decode(bytes).ok_or(ReplayError::HardState { shard: self.config.shard })?;
-        self.voted |= members::bit(state.vote);
-        self.followed |= state.term > 0 && state.vote != self.config.site;
+        self.voted_for |= members::bit(state.vote);
+        self.has_followed |= state.term > 0 && state.vote != self.config.site;
         if state.term >= self.state.term {
             self.state.vote = state.vote;
             self.state.term = state.term;
@@ -209,24 +210,29 @@ impl Recovering {
     }
 
     /// Replays the log's restart after an installed snapshot. The checkpoint must not be older.
-    pub fn rebased(&mut self, index: u64, term: u64, chain: [u8; 32]) -> Result<(), ReplayError> {
+    pub fn replay_base(
+        &mut self,
+        index: u64,
+        term: u64,
+        chain: [u8; 32],
+    ) -> Result<(), ReplayError> {
         let (shard, base) = (self.config.shard, self.base);
         if index > base.index || self.applied > base.index {
             return Err(ReplayError::Missing { shard, base: base.index, found: index + 1 });
         }
-        self.store.note_below(index, term, true);
-        (self.seen, self.has_early_block) = (Some(index), true);
+        self.store.note_below_base(index, term, true);
+        (self.last_index, self.has_block_to_base) = (Some(index), true);
         self.matches_base = index < base.index || (term, chain) == (base.term, base.chain);
-        self.follows = true;
+        self.continues_base = true;
         Ok(())
     }
 
     /// Checks that the log leads up to the base and continues from it. If the base is a received
-    /// snapshot that the log does not reach, the log restarts: the process ended between the two
-    /// writes. `end` is the last index that the log reports.
+    /// snapshot that the log does not reach, the log restarts: the process ended after storing the
+    /// snapshot, but before logging its base. `end` is the last index that the log reports.
     pub fn check(&mut self, end: Option<u64>) -> Result<(), ReplayError> {
         let (shard, base) = (self.config.shard, self.base.index);
-        let last = self.seen.or(end).unwrap_or(0);
+        let last = self.last_index.or(end).unwrap_or(0);
         let reaches_base = last >= base && self.matches_base;
         if self.base.received && !reaches_base && self.applied == base {
             // The blocks after the base were never committed, or are older.
@@ -237,10 +243,10 @@ impl Recovering {
         if last < base {
             return Err(ReplayError::EndsBefore { shard, base, last });
         }
-        if self.seen.is_none() && last > base {
+        if self.last_index.is_none() && last > base {
             return Err(ReplayError::Missing { shard, base, found: last + 1 });
         }
-        if !(self.matches_base && self.follows) {
+        if !(self.matches_base && self.continues_base) {
             return Err(ReplayError::OtherHistory { shard, base });
         }
         Ok(())
@@ -256,8 +262,8 @@ impl Recovering {
         let last = self.store.last();
         let last_term = self.store.term_of(last);
         if last_term > self.state.term {
-            // A vote is durable before anything is promised in its term, so nothing was promised in
-            // this one.
+            // The log has a block of this term, but no hard state. A vote is sent only once it is
+            // durable, so this site has given none in the term.
             (self.state.term, self.state.vote) = (last_term, 0);
         }
         if self.alone() {
@@ -270,7 +276,7 @@ impl Recovering {
         self.store.set_hard_state(state);
         self.store.set_members(self.members.conf_state());
         if self.base.index > 0 {
-            self.store.offer(self.base);
+            self.store.offer_snapshot(self.base);
         }
         let base = self.pending_base();
         Replica::new(self.config, self.store, self.members, self.applied, base)

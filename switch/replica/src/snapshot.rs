@@ -23,18 +23,18 @@ pub struct SnapshotSend {
 
 impl Replica {
     /// Registers the newest durable checkpoint as the snapshot for followers.
-    pub fn offer(&mut self, base: Base) {
-        self.node.mut_store().offer(base);
+    pub fn offer_snapshot(&mut self, base: Base) {
+        self.node.mut_store().offer_snapshot(base);
     }
 
     /// Withdraws a checkpoint that cannot be read, so that another one is sent.
     pub fn withdraw(&mut self, send: &SnapshotSend) {
-        self.node.mut_store().withdraw(send.base.index);
+        self.node.mut_store().withdraw_snapshot(send.base.index);
     }
 
     /// Whether a follower needs a newer checkpoint, for example one that knows it as a member.
     pub fn wants_checkpoint(&self) -> bool {
-        self.is_leader() && self.node.store().wants_offer()
+        self.is_leader() && self.node.store().wants_snapshot()
     }
 
     pub fn awaits_snapshot(&self, send: &SnapshotSend) -> bool {
@@ -121,7 +121,7 @@ impl Replica {
     pub(super) fn restart_log(&mut self, snapshot: &Snapshot, out: &mut Outputs) -> Option<Base> {
         let base = Base { received: true, ..Base::of_snapshot(snapshot)? };
         self.node.mut_store().rebase(&base);
-        self.node.mut_store().offer(base);
+        self.node.mut_store().offer_snapshot(base);
         (self.applied, self.applied_term) = (base.index, base.term);
         self.members = base.members;
         self.placement.set_members(&self.config, &self.members);

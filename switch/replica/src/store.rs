@@ -42,12 +42,12 @@ pub struct Store {
     /// The entries from `first` on, each with the hash chain's value after it.
     tail: VecDeque<(Entry, [u8; 32])>,
     first: u64,
-    /// Chain value before `first`.
+    /// The hash chain's value before the entry `first`.
     chain: [u8; 32],
     /// Index, term and chain value of an entry that is about to be appended. Index and term identify
     /// an entry and all before it, so the value cannot go stale.
     pub(super) next_chain: Option<(u64, u64, [u8; 32])>,
-    /// First index and term of each run, ascending. They cover the log from `known_from` on.
+    /// The first index and the term of each run of entries with one term, from `known_from` on.
     terms: Vec<(u64, u64)>,
     /// The first index whose term is known, or 0 if the log is complete. Later entries can be
     /// served.
@@ -59,8 +59,8 @@ pub struct Store {
     /// First indexes of entries that are being read back.
     reading: RefCell<Vec<u64>>,
     fetched: RefCell<Vec<Fetched>>,
-    offer: Option<Base>,
-    wants_offer: Cell<bool>,
+    offered_snapshot: Option<Base>,
+    wants_snapshot: Cell<bool>,
 }
 
 impl Store {
@@ -80,8 +80,8 @@ impl Store {
             wanted: RefCell::new(Vec::new()),
             reading: RefCell::new(Vec::new()),
             fetched: RefCell::new(Vec::new()),
-            offer: None,
-            wants_offer: Cell::new(false),
+            offered_snapshot: None,
+            wants_snapshot: Cell::new(false),
         }
     }
 
@@ -104,32 +104,31 @@ impl Store {
         self.fetched.get_mut().clear();
     }
 
-    pub fn offer(&mut self, base: Base) {
-        if self.offer.is_none_or(|offer| offer.index < base.index) {
-            self.offer = Some(base);
-            self.wants_offer.set(false);
+    pub fn offer_snapshot(&mut self, base: Base) {
+        if self.offered_snapshot.is_none_or(|offer| offer.index < base.index) {
+            self.offered_snapshot = Some(base);
+            self.wants_snapshot.set(false);
         }
     }
 
-    pub fn withdraw(&mut self, index: u64) {
-        if self.offer.is_some_and(|offer| offer.index == index) {
-            self.offer = None;
-            self.wants_offer.set(true);
+    pub fn withdraw_snapshot(&mut self, index: u64) {
+        if self.offered_snapshot.is_some_and(|offer| offer.index == index) {
+            self.offered_snapshot = None;
+            self.wants_snapshot.set(true);
         }
     }
 
-    pub fn wants_offer(&self) -> bool {
-        self.wants_offer.get()
+    pub fn wants_snapshot(&self) -> bool {
+        self.wants_snapshot.get()
     }
 
-    /// Notes the term of an entry at or below the base. The checkpoint holds its contents, but
-    /// followers may need it. It replaces the entries from its index on. `first`: the log begins
-    /// with it.
-    pub fn note_below(&mut self, index: u64, term: u64, first: bool) {
+    /// Records the term of an entry that the snapshot already includes, as followers may still need
+    /// the entry. Later entries are dropped. `first` is set if the log begins with it.
+    pub fn note_below_base(&mut self, index: u64, term: u64, first: bool) {
         debug_assert!(index < self.first, "at or below the base");
         self.truncate_tail(self.first);
         if first || index <= self.known_from {
-            // Of earlier entries nothing is known, unless there are none.
+            // Earlier terms are unknown. At index 1 there are none, so the log is complete.
             self.known_from = if index == 1 { 0 } else { index };
             self.terms.clear();
         }
@@ -279,7 +278,7 @@ impl Store {
         fetched.push(Fetched { first, entries });
     }
 
-    fn fetched(&self, low: u64) -> Option<Vec<Entry>> {
+    fn take_fetched(&self, low: u64) -> Option<Vec<Entry>> {
         let mut fetched = self.fetched.borrow_mut();
         let at = fetched.iter().position(|found| found.first == low)?;
         Some(fetched.remove(at).entries)
@@ -341,7 +340,7 @@ impl Storage for Store {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         if low < self.first {
-            if let Some(found) = self.fetched(low) {
+            if let Some(found) = self.take_fetched(low) {
                 return Ok(within(found.iter(), high, max));
             }
             if !context.can_async() {
@@ -390,10 +389,10 @@ impl Storage for Store {
         let fits = |base: &&Base| {
             base.index >= request_index && base.index >= self.known_from && base.is_for(to)
         };
-        match self.offer.as_ref().filter(fits) {
+        match self.offered_snapshot.as_ref().filter(fits) {
             Some(base) => Ok(base.snapshot()),
             None => {
-                self.wants_offer.set(true);
+                self.wants_snapshot.set(true);
                 Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }
@@ -509,14 +508,14 @@ mod tests {
             members: Members::new(voters),
             received: false,
         };
-        assert!(store.snapshot(0, 2).is_err() && store.wants_offer());
-        store.offer(base(2, &[1, 2, 3]));
-        assert!(!store.wants_offer());
+        assert!(store.snapshot(0, 2).is_err() && store.wants_snapshot());
+        store.offer_snapshot(base(2, &[1, 2, 3]));
+        assert!(!store.wants_snapshot());
         assert_eq!(store.snapshot(0, 2).unwrap().get_metadata().index, 2);
         assert!(store.snapshot(3, 2).is_err(), "asked for a newer one");
-        store.offer(base(1, &[1, 2, 3, 4]));
-        assert!(store.snapshot(0, 4).is_err() && store.wants_offer(), "an old one is not taken");
-        store.offer(base(3, &[1, 2, 3, 4]));
+        store.offer_snapshot(base(1, &[1, 2, 3, 4]));
+        assert!(store.snapshot(0, 4).is_err() && store.wants_snapshot(), "an old one is not taken");
+        store.offer_snapshot(base(3, &[1, 2, 3, 4]));
         assert_eq!(store.snapshot(0, 4).unwrap().get_metadata().index, 3);
     }
 

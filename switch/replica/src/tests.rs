@@ -68,12 +68,12 @@ fn replay(
     for frame in log {
         match frame {
             Append::Block(entry, chain) => {
-                if recovering.block(entry.index, entry.term, *chain, &entry.data)? {
+                if recovering.replay_block(entry.index, entry.term, *chain, &entry.data)? {
                     applied.push((entry.index, entry.term, entry.data.to_vec()));
                 }
             }
-            Append::HardState(state) => recovering.hard_state(&state.encode())?,
-            Append::Base(at) => recovering.rebased(at.index, at.term, at.chain)?,
+            Append::HardState(state) => recovering.replay_hard_state(&state.encode())?,
+            Append::Base(at) => recovering.replay_base(at.index, at.term, at.chain)?,
             Append::Ticket(_) => unreachable!("not a frame"),
         }
         while let Some(found) = recovering.next_committed() {
@@ -140,7 +140,7 @@ impl Site {
         let messages = std::mem::take(&mut self.out.messages);
         if !self.stuck {
             self.durable = self.log.len();
-            self.replica.durable(self.lsn);
+            self.replica.on_durable(self.lsn);
         }
         messages
     }
@@ -345,7 +345,7 @@ fn a_ticket_after_a_finished_write_is_released() {
     replica.advance(&mut out);
     let [again] = tickets(&mut out)[..] else { panic!("it stays behind the vote") };
     assert!(out.messages.is_empty());
-    replica.durable(7);
+    replica.on_durable(7);
     replica.advance(&mut out);
     assert_eq!(out.messages.len(), 1);
     replica.appended(again, 7);

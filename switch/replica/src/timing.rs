@@ -17,9 +17,9 @@ impl Timing {
     /// The longest round trip to which timeouts and leases adapt.
     pub const ROUND_TRIP_CAP_US: u64 = EXTENDED_MAX_US / ROUND_TRIPS_EXTENDED;
 
-    /// Only the length of a tick changes, so that relations between tick counts hold at every
-    /// distance. The time that a disk may hang does not depend on distance. A tick is rounded up,
-    /// so that whole milliseconds come out as they were given.
+    /// Derives the timing from an election timeout. Only the tick's length changes, so the ratios
+    /// between intervals hold, except that the limit for a hung disk stays a fixed time. The tick
+    /// is rounded up, so that the timeout keeps its whole milliseconds.
     pub fn of_election(election_us: u64) -> Self {
         let tick_us = election_us.div_ceil(u64::from(ELECTION_TICKS)).max(1);
         let stall_ticks = (STALL_US / tick_us).clamp(STALL_TICKS_MIN, STALL_US) as u32;
@@ -31,15 +31,15 @@ impl Timing {
         Self::of_election((round_trip_us * ROUND_TRIPS).max(ELECTION_MIN_US))
     }
 
-    /// The timing at a measured round trip: this one, unless the link is too slow for it.
-    pub fn at(&self, round_trip_us: u32) -> Self {
+    /// Returns this timing, or an *extended* one if the measured round trip is too long for it.
+    pub fn extended_for(&self, round_trip_us: u32) -> Self {
         let needed_us = (u64::from(round_trip_us) * ROUND_TRIPS_EXTENDED).min(EXTENDED_MAX_US);
         if needed_us > self.election_us() { Self::of_election(needed_us) } else { *self }
     }
 
     /// The longest lease that any site of the cluster can hold.
     pub fn lease_max_us(&self) -> u64 {
-        self.at(u32::MAX).lease_us()
+        self.extended_for(u32::MAX).lease_us()
     }
 
     /// Whether sites with these election timeouts can work together: neither times out between
@@ -86,9 +86,8 @@ const ELECTION_MIN_US: u64 = 80_000;
 /// Round trips in an election time-out: by default, and at least.
 const ROUND_TRIPS: u64 = 8;
 const ROUND_TRIPS_MIN: u64 = 6;
-/// The same in an extended timeout. It is lower, so that links within the configuration extend
-/// nothing.
+/// Round trips in an extended timeout. Fewer, so that the configured round trip never extends it.
 const ROUND_TRIPS_EXTENDED: u64 = 4;
-/// The longest extended election timeout. Successors rely on the lease that follows from it, so
-/// raising it needs a new format level.
+/// The longest extended election timeout. A new leader assumes that the old one's lease was derived
+/// from at most this value, so raising it needs a new format level.
 const EXTENDED_MAX_US: u64 = 1_600_000;

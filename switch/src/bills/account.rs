@@ -1,5 +1,6 @@
 //! The accounts that have bills (*holders*), and the channel that downloads each one's bills. A
-//! *service provider* is an Alipay partner that acts for *sellers* with their tokens.
+//! *service provider*, or *partner*, acts at Alipay for *sellers*, with a token (*grant*) from
+//! each. A *signer* is an account whose keys sign requests.
 
 use super::compare::{CsvScope, Scope};
 use super::fetch;
@@ -91,8 +92,7 @@ impl Account {
             && self.partners.as_ref().is_some_and(|it| !it.channels.is_empty())
     }
 
-    /// Queries the site for a seller's tokens, because its files name them only after its first
-    /// bill.
+    /// Queries the site for a seller's tokens, which local files name only after its first bill.
     ///
     /// # Errors
     /// The site does not respond.
@@ -265,7 +265,7 @@ impl Accounts {
         self.known.values()
     }
 
-    /// The holders of the accounts that a restore needs lists for.
+    /// Returns the holders of the accounts whose transactions must be listed after a restore.
     ///
     /// # Errors
     /// An account name is invalid.

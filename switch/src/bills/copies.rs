@@ -57,8 +57,8 @@ impl Copies {
             let read = || Ok(serde_json::from_slice(&fs::read(&path)?)?);
             self.unpack(name, &read().map_err(with_path(&path))?)?;
         }
-        // Files are renamed into their folder, which changes its time. That time is coarse, so each
-        // hour checks the files regardless.
+        // A new file changes its folder's modification time. That time is coarse, so the hash also
+        // includes the hour, which forces an hourly check of the files.
         let (holders, mut folders) = (self.holders()?, now_ms / 3_600_000);
         for holder in &holders {
             folders = folders.wrapping_add(version(&SumsFolder::new(&self.bills, holder).0)?);
@@ -141,7 +141,8 @@ impl Copies {
             return Err(io::Error::other("invalid account"));
         }
         let (sums, own) = (SumsFolder::new(&self.bills, holder), self.bills.join(holder));
-        // Most files are unchanged, and the lock would block an acceptance.
+        // Check before locking: most files are unchanged, and the lock keeps staff from accepting a
+        // day.
         if sums.merged(file, theirs)?.is_none() {
             return Ok(());
         }

@@ -1,9 +1,10 @@
 //! A site downloads a bill for `payswitch reconcile`, which cannot read stored keys.
 //!
-//! The command has a viewer's certificate, and viewers may not read bills. So it creates two files
-//! in the data directory, which only the site's user can do. The site opens and unlinks them,
-//! writes the bill into one, and keeps the other locked until it holds the outcome. A crash of
-//! either side leaves no bill behind, and no request lasts as long as the download.
+//! The command has a viewer's certificate, and viewers may not read bills. So it proves its right
+//! by creating two files in the data directory, which only the site's OS user can do. The site
+//! opens and unlinks them, writes the bill into one, and keeps the other locked until it holds the
+//! outcome. A crash of either side leaves no bill behind, and no request lasts as long as the
+//! download.
 
 use super::account::Channel;
 use super::files::{self, DRAFT};

@@ -48,7 +48,7 @@ pub struct Results {
 pub enum StoredKeys {
     /// The cluster has the keys, whether or not they work.
     Present,
-    /// No daily bills are expected. If the keys return, so do the days that were skipped.
+    /// No daily bills are expected. If the keys return, the skipped days are expected again.
     Removed,
 }
 
@@ -151,7 +151,7 @@ impl Results {
     }
 
     /// Adds the days of another account. Of two outcomes, keeps the one that needs more work.
-    pub(super) fn adopt(&mut self, other: Self) {
+    pub(super) fn merge(&mut self, other: Self) {
         self.expected_from = self.expected_from.into_iter().chain(other.expected_from).min();
         let work = |it: &Outcome| (it.differs(), it.is_overdue(u64::MAX), it.unfinished);
         for (day, outcome) in other.days {
@@ -217,7 +217,7 @@ impl Results {
     }
 
     /// The days that the timer reconciles, oldest first.
-    pub(super) fn pending(&self, now_ms: u64) -> Vec<Day> {
+    pub(super) fn days_to_reconcile(&self, now_ms: u64) -> Vec<Day> {
         let again = self.days.iter().filter(|(_, it)| it.unfinished || it.differs());
         let last = last_due(now_ms);
         let mut pending: Vec<_> =

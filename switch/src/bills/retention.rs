@@ -34,14 +34,14 @@ fn delete_of_account(bills: &Path, name: &str, first_kept: Day, now_ms: u64) -> 
     }
     let Some(_lock) = files::try_lock(&folder)? else { return Ok(0) };
     let results = if_exists(Results::read(&Results::path(bills, name)))?.unwrap_or_default();
-    let open = results.pending(now_ms).into_iter().chain(results.differing());
+    let open = results.days_to_reconcile(now_ms).into_iter().chain(results.differing());
     let mut open = Vec::from_iter(open.chain(results.overdue(now_ms)));
     let sums = SumsFolder::new(bills, name);
     for day in old.iter().filter_map(|file| day_of(file)) {
         open.extend(sums.lacks_discounts(day)?.then_some(day));
     }
-    // Matching reads the adjacent days' bills, and those within the clearing delay. The CSV bills
-    // that are not due yet will too.
+    // Keep the bills that an open day's comparison reads: those of adjacent days and within the
+    // clearing delay. A CSV bill that is not due yet counts as an open day.
     let margin = 1 + results.delay_days();
     open.extend(results.clearing_days.map(|_| super::last_due(now_ms).plus(1 - margin)));
     let needed = open.iter().flat_map(|it| super::days(it.plus(-margin), it.plus(margin)));

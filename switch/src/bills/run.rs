@@ -123,22 +123,22 @@ impl Reconciler {
         }
         let mut reconciler =
             Self { account, bills: bills.to_owned(), folder, results, results_path, now_ms, _lock };
-        reconciler.adopt_results(bills)?;
+        reconciler.merge_former_results(bills)?;
         let holder = reconciler.with_sums(SumsFolder::holder)?;
         reconciler.account.add_grants(&holder.grants);
         Ok(reconciler)
     }
 
     /// Takes over the results of accounts that held their own bills until they got a `seller_id`.
-    /// No command reaches those under the old name, so their alarms would never end.
-    fn adopt_results(&mut self, bills: &Path) -> Result<(), ReconcileError> {
+    /// No command can update results under the old name, so their alarms would never end.
+    fn merge_former_results(&mut self, bills: &Path) -> Result<(), ReconcileError> {
         let Scope { layout, name, signers, .. } = self.scope().clone();
         for signer in signers.iter().filter(|signer| **signer != name) {
             let path = Results::path(bills, &file_name(layout, signer));
             let failed = |error| ReconcileError::of_file(&path, &error);
             match Results::read(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                read => self.results.adopt(read.map_err(failed)?),
+                read => self.results.merge(read.map_err(failed)?),
             }
             self.save()?;
             fs::remove_file(&path).map_err(failed)?;
@@ -151,7 +151,8 @@ impl Reconciler {
         &self.account.scope
     }
 
-    /// Keeps the first [`Self::pending`] from expecting a bill that is older than the cluster.
+    /// Keeps the first [`Self::days_to_reconcile`] from expecting a bill that is older than the
+    /// cluster.
     pub fn skip_days_before(&mut self, start_ms: u64) {
         if !self.account.is_seller() {
             let first = self.scope().day_of(start_ms.min(self.now_ms));
@@ -190,7 +191,7 @@ impl Reconciler {
     ///
     /// # Errors
     /// The results cannot be written.
-    pub fn pending(&mut self) -> Result<Vec<Day>, ReconcileError> {
+    pub fn days_to_reconcile(&mut self) -> Result<Vec<Day>, ReconcileError> {
         let before = self.results.clone();
         if !self.account.is_seller() {
             self.results.expected_from.get_or_insert(last_due(self.now_ms));
@@ -201,7 +202,7 @@ impl Reconciler {
             self.update_holder(|_| {})?;
             self.save()?;
         }
-        let mut days = self.results.pending(self.now_ms);
+        let mut days = self.results.days_to_reconcile(self.now_ms);
         days.retain(|day| !self.results.keys_removed() || self.store().stored_path(*day).is_some());
         Ok(days)
     }
@@ -357,7 +358,7 @@ impl Reconciler {
         self.save()?;
         let mut report = result?;
         for other in stale {
-            self.resume(other, ledger)?;
+            self.compare_stored(other, ledger)?;
             let remark = format!("{other} was reconciled again, and has differences.");
             report.totals.remarks.extend(self.results.days[&other].differs().then_some(remark));
         }
@@ -412,10 +413,10 @@ impl Reconciler {
         let (store, mut comparison) = (self.store(), Comparison::new(self.scope().clone(), day));
         let bill = match named {
             Some(path) => Some(store.read_named(path, day, &mut |it| comparison.add(it))?),
-            None if !self.account.can_download() => return self.resume(day, ledger),
+            None if !self.account.can_download() => return self.compare_stored(day, ledger),
             None => match store.download(day, &mut |it| comparison.add(it)) {
                 Ok(None) | Err(ReconcileError::NotReady(_)) if store.stored_path(day).is_some() => {
-                    let mut report = self.resume(day, ledger)?;
+                    let mut report = self.compare_stored(day, ledger)?;
                     report
                         .totals
                         .remarks
@@ -432,10 +433,14 @@ impl Reconciler {
     ///
     /// # Errors
     /// [`ReconcileError`]: nothing is recorded.
-    pub fn resume(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<Report, ReconcileError> {
+    pub fn compare_stored(
+        &mut self,
+        day: Day,
+        ledger: &mut dyn Ledger,
+    ) -> Result<Report, ReconcileError> {
         self.check_csv(day, ledger)?;
         let mut scope = self.scope().clone();
-        // Other rules would change the findings, and so end their acceptance.
+        // An accepted day keeps its last run's rules: new findings would void the acceptance.
         if let (Some(csv), Some(last)) = (&mut scope.csv, self.results.days.get(&day)) {
             csv.checks_all_rows = last.checks_all_rows || last.accepted.is_none();
         }
@@ -455,7 +460,7 @@ impl Reconciler {
         let report = self.conclude(comparison, day, bill, ledger)?;
         let is_outdated = self.scope().csv.is_some() && !report.comparison.checks_all_rows();
         if is_outdated && report.is_over && report.accepted.is_none() {
-            return self.resume(day, ledger);
+            return self.compare_stored(day, ledger);
         }
         Ok(report)
     }
@@ -512,7 +517,7 @@ impl Reconciler {
                 checks_all_rows: comparison.checks_all_rows(),
                 has_unbilled: comparison.has_unbilled(),
             };
-            // The sums go first: the timer does not repeat a day whose results are clean.
+            // Save the sums first: after a crash, a day with clean results is not repeated.
             let mut results = self.results.clone();
             if results.record(day, outcome).accepted.is_none() && (differences > 0 || is_overdue) {
                 let logged = ledger.acceptances(day).map_err(ReconcileError::NotReady)?;
@@ -555,8 +560,8 @@ impl Reconciler {
         self.results.days.get(&day).map_or("", |outcome| outcome.fingerprint.as_str())
     }
 
-    /// When a day that needs the `missing` bill becomes overdue. Unless this run has already tried
-    /// to get that bill, the timer has as long as for any other.
+    /// Returns when a day that needs the `missing` bill becomes overdue: at once if that bill is
+    /// already due, and otherwise when the bill itself becomes overdue.
     fn overdue_from(&self, missing: Day) -> u64 {
         let missing = missing.plus(self.results.delay_days());
         match due_ms(missing) {
@@ -639,7 +644,8 @@ impl Reconciler {
     }
 }
 
-/// Why a day keeps statements incomplete. No acceptance replaces a bill that may have had records.
+/// Why a day keeps statements incomplete. A missing bill that may have had rows does so even if
+/// staff have accepted the day.
 pub(super) fn gap(outcome: &Outcome, has_bill: bool) -> Option<GapCause> {
     if !has_bill && (outcome.differences > 0 || outcome.overdue_from.is_some()) {
         Some(GapCause::Missing)

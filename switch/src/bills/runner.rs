@@ -23,7 +23,7 @@ const STDIN: &str = "/dev/stdin";
 
 enum Task {
     Reconcile,
-    /// The file has no name, because its unread columns may have card numbers.
+    /// The file is unlinked, because columns that payswitch ignores may hold card numbers.
     Upload {
         file: File,
         by: String,
@@ -162,7 +162,7 @@ impl Runner {
         }
     }
 
-    /// A run may store the file and then fail, which is an upload too.
+    /// Runs an upload, and records it if the run succeeded or stored the file before it failed.
     fn record_upload(
         &self,
         id: &BillId,
@@ -233,7 +233,7 @@ fn validate(bill: &mut BillId, now_ms: u64) -> Result<(), String> {
     if layout.end_ms(day) <= now_ms { Ok(()) } else { Err(format!("day: {day} is not over")) }
 }
 
-/// Before the day has ended at the provider, the command would record nothing.
+/// Rejects an upload for an unknown bill, or for a day that has not ended at the provider.
 fn validate_upload(expected: &[BillSection], id: &BillId, now_ms: u64) -> Result<(), String> {
     if id.provider != csv::KIND {
         return Err("service: only csv bills can be uploaded".to_owned());

@@ -25,7 +25,7 @@ use std::rc::Rc;
 /// The suffix of the charge ID of a payment's first attempt.
 const FIRST_ATTEMPT: &str = "P01";
 
-/// Where a seller's token is stored.
+/// Identifies a seller's token by the account and the merchant under which it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Grant {
     pub(super) account: String,
@@ -75,7 +75,8 @@ pub(super) fn active(
 }
 
 /// The merchants whose orders failed over, each with the earliest day concerned. A record names
-/// only the last attempt's account, so an earlier one may have used the merchant's seller.
+/// only the last attempt's account, so it hides an earlier attempt at the merchant's seller
+/// account.
 fn failovers(
     layout: &Layout,
     day: Day,

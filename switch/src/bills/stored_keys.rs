@@ -1,6 +1,7 @@
-//! An empty file tells `payswitch reconcile` that a site which does not respond has had stored keys.
+//! A marker file which shows that this site has had stored keys. `payswitch reconcile` checks it
+//! when the site does not respond.
 //!
-//! It is never removed: a site that is still replaying its log also has no keys.
+//! The file is never removed, because keys also seem absent while the site replays its log.
 
 use super::files;
 use crate::engine::keys::KeyStore;

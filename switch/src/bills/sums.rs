@@ -136,8 +136,9 @@ impl SumsFolder {
 
     /// Accepts a day's findings. A missing bill stays missing.
     ///
-    /// A copy is of another run, whose findings nobody has seen here. It is accepted only once it
-    /// `is_too_old` to be reconciled again, or losing the findings would block its month for ever.
+    /// Sums copied from another site or a backup come from a run whose findings nobody has seen
+    /// here. They are accepted only once the day `is_too_old` to be reconciled again, because its
+    /// month's statement would otherwise stay incomplete for ever.
     pub(super) fn accept_day(&self, drafts: &Path, day: Day, is_too_old: bool) -> io::Result<()> {
         let Some(text) = if_exists(fs::read_to_string(self.day_path(day)))? else { return Ok(()) };
         let (mut header, rows) = Header::split(&text)?;
@@ -259,7 +260,7 @@ pub(super) fn is_holder(name: &str) -> bool {
     name.split_once('-').is_some_and(|(provider, account)| is_plain(provider) && is_plain(account))
 }
 
-/// The days in an account's [`ACCEPTANCES`]. Version 0.4.0 recorded them nowhere else for long.
+/// The days in an account's [`ACCEPTANCES`]. Version 0.4.0 kept no other lasting record.
 pub(super) fn logged_acceptances(bills: &Path, name: &str) -> io::Result<Vec<Day>> {
     #[derive(Deserialize)]
     struct Entry {

@@ -95,7 +95,10 @@ fn an_acceptance_holds_only_for_the_differences_that_were_seen() {
     assert_eq!(fixture.compare(now).unwrap().accepted.unwrap().note, "T-7");
     assert_eq!(fixture.alarms(now), ["", ""]);
     fixture.book_a_wrong_amount();
-    assert_eq!(fixture.reconciler(now).resume(DAY, &mut fixture.books).unwrap().accepted, None);
+    assert_eq!(
+        fixture.reconciler(now).compare_stored(DAY, &mut fixture.books).unwrap().accepted,
+        None
+    );
     assert_eq!(fixture.alarms(now), ["alipay S 2026-12-17", ""]);
     assert_eq!(fixture.stored_files(), ["2026-12-17.zip", "accepted.jsonl"]);
 }
@@ -105,11 +108,11 @@ fn bills_are_not_expected_while_the_stored_keys_are_removed() {
     let (mut fixture, now) = (Fixture::new(), hours(120));
     fixture.book_the_last_payment();
     fixture.compare(hours(36)).unwrap();
-    fixture.reconciler(hours(36)).pending().unwrap();
+    fixture.reconciler(hours(36)).days_to_reconcile().unwrap();
     let run = |accounts: &Accounts| {
         let mut reconciler = fixture.reconciler(now);
         let skipped = reconciler.sync_stored_keys(accounts).unwrap();
-        (skipped, reconciler.pending().unwrap().len(), !fixture.alarms(now)[1].is_empty())
+        (skipped, reconciler.days_to_reconcile().unwrap().len(), !fixture.alarms(now)[1].is_empty())
     };
     let [none, mut stored, mut unknown] = [(); 3].map(|()| Accounts::default());
     stored.stored.insert(("alipay", SELLER.into()));
@@ -128,12 +131,15 @@ fn bills_become_overdue_when_the_timer_stops() {
     fixture.book_the_last_payment();
     fixture.compare(hours(36)).unwrap();
     assert_eq!(fixture.alarms(hours(500))[1], "", "a run by hand promises no further ones");
-    assert_eq!(fixture.reconciler(hours(36)).pending(), Ok(vec![DAY]));
+    assert_eq!(fixture.reconciler(hours(36)).days_to_reconcile(), Ok(vec![DAY]));
     assert_eq!(fixture.alarms(hours(72) - 1)[1], "");
     assert_eq!(fixture.alarms(hours(72))[1], "alipay S 2026-12-18");
     assert_eq!(fixture.alarms(hours(120))[1], "alipay S 2026-12-18, and 2 more");
-    assert_eq!(fixture.reconciler(hours(82) - 1).pending(), Ok(vec![DAY, DAY.plus(1)]));
-    assert_eq!(fixture.reconciler(hours(82)).pending(), Ok(vec![DAY, DAY.plus(1), DAY.plus(2)]));
+    assert_eq!(fixture.reconciler(hours(82) - 1).days_to_reconcile(), Ok(vec![DAY, DAY.plus(1)]));
+    assert_eq!(
+        fixture.reconciler(hours(82)).days_to_reconcile(),
+        Ok(vec![DAY, DAY.plus(1), DAY.plus(2)])
+    );
     assert_eq!(
         fixture.reconciler(hours(82)).accept(DAY.plus(1), "anna".into(), "closed".into()),
         Ok(0)
@@ -141,7 +147,7 @@ fn bills_become_overdue_when_the_timer_stops() {
     assert_eq!(fixture.alarms(hours(82))[1], "");
     // Alarms do not expire.
     let late = hours(200 * 24);
-    assert_eq!(fixture.reconciler(late).pending().unwrap().len(), LOOKBACK_DAYS as usize);
+    assert_eq!(fixture.reconciler(late).days_to_reconcile().unwrap().len(), LOOKBACK_DAYS as usize);
     assert_eq!(fixture.alarms(late), ["alipay S 2026-12-17", "alipay S 2026-12-19, and 196 more"]);
 }
 
@@ -150,7 +156,7 @@ fn the_timer_expects_no_bill_from_before_the_cluster() {
     let fixture = Fixture::new();
     let mut reconciler = fixture.reconciler(hours(36));
     reconciler.skip_days_before(hours(30));
-    assert_eq!(reconciler.pending(), Ok(Vec::new()));
+    assert_eq!(reconciler.days_to_reconcile(), Ok(Vec::new()));
     assert_eq!(fixture.alarms(hours(72))[1], "alipay S 2026-12-18");
 }
 
@@ -200,7 +206,7 @@ fn an_application_that_gets_a_seller_hands_its_days_over() {
     let (bills, file) = (folder(fixture.dir.path()), fixture.dir.path().join("bill.zip"));
     let mut account = Accounts::default().named(Layout::of("alipay").unwrap(), "2021").unwrap();
     let mut reconciler = Reconciler::open(&bills, account.clone(), hours(36)).unwrap();
-    reconciler.pending().unwrap();
+    reconciler.days_to_reconcile().unwrap();
     reconciler.compare(DAY, Some(&file), &mut fixture.books).unwrap();
     drop(reconciler);
 
@@ -238,7 +244,7 @@ fn a_day_that_needs_a_bill_which_never_came_is_overdue_until_it_is_accepted() {
 #[test]
 fn an_acceptance_closes_the_gap_of_differences_but_not_of_a_missing_bill() {
     let mut fixture = Fixture::new();
-    fixture.reconciler(hours(36)).pending().unwrap();
+    fixture.reconciler(hours(36)).days_to_reconcile().unwrap();
     fixture.compare(hours(36)).unwrap();
     assert_eq!(fixture.gaps(false), [GapCause::Differs, GapCause::Missing]);
     for day in [DAY, DAY.plus(1)] {

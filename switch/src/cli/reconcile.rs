@@ -322,7 +322,7 @@ impl Job<'_> {
                         reconciler.scope().name
                     ));
                 }
-                Ok((reconciler.pending()?, reconciler))
+                Ok((reconciler.days_to_reconcile()?, reconciler))
             });
             let Ok((days, mut reconciler)) =
                 pending.map_err(|it| exits.push(report_error(it.into())))
@@ -341,7 +341,7 @@ impl Job<'_> {
                     }
                     continue;
                 }
-                let exit = match reconciler.resume(day, &mut **ledger) {
+                let exit = match reconciler.compare_stored(day, &mut **ledger) {
                     Ok(report) => self.show(out, &reconciler, report)?,
                     Err(error) => Some(report_day_error(reconciler.scope(), day, error.into())),
                 };

@@ -290,10 +290,10 @@ fn apply_frame(shards: &mut [Recovering], frame: &Frame<'_>) -> Result<(), Strin
         .ok_or("the shard is not configured at this site")?;
     let taken = match frame.kind {
         FrameKind::Block => {
-            shard.block(frame.index, frame.term, frame.chain, frame.payload).map(drop)
+            shard.replay_block(frame.index, frame.term, frame.chain, frame.payload).map(drop)
         }
-        FrameKind::HardState => shard.hard_state(frame.payload),
-        FrameKind::Base => shard.rebased(frame.index, frame.term, frame.chain),
+        FrameKind::HardState => shard.replay_hard_state(frame.payload),
+        FrameKind::Base => shard.replay_base(frame.index, frame.term, frame.chain),
         other => return Err(format!("unexpected frame kind {other:?}")),
     };
     taken.map_err(|error| error.to_string())?;
@@ -522,7 +522,7 @@ mod tests {
         let line = "shard 5: last block 3 of term 4, 2 known committed, 1 beyond; voters 1 2 3";
         assert!(text.contains(line), "{text}");
         let (log, _, shards) = open(&config);
-        assert!(!shards[5].members().is_alone(1));
+        assert!(!shards[5].members().is_sole_voter(1));
         log.close().unwrap();
 
         let phrase = format!("lose acknowledged payments of {:016x}\n", config.cluster);
@@ -533,7 +533,7 @@ mod tests {
         assert!(preview.contains("--hold is recommended") && outcome.contains("again with --hold"));
         let (log, _, shards) = open(&config);
         for shard in &shards {
-            assert!(shard.members().is_alone(1));
+            assert!(shard.members().is_sole_voter(1));
             assert_eq!(shard.committed(), shard.last().0, "what it has counts");
         }
         assert_eq!(shards[5].last(), (7, 5), "level, ids and members");

@@ -2,8 +2,8 @@
 //! the host's clock only gradually) and with other sites' clocks, and logs offsets.
 //!
 //! A clock offset alone does not stop the site from serving: an operator may just have corrected
-//! the clock. The site is not ready only while it serves no request and rejects some solely because
-//! of its clocks, that is, requests that another clock it knows of would accept.
+//! the clock. The site reports that it is not ready only if it has rejected a request that another
+//! known clock would have accepted, and no request has succeeded since.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::queues::cluster_view::ClusterView;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The smallest offset that is reported. It allows for delays between sites.
 const SKEW_MS: u64 = 5_000;
-/// How long a rejection counts. It expires because no request may come to clear it.
+/// How long a rejection keeps the site unready, since a successful request may never come.
 const REJECTION_US: u64 = 60_000_000;
 
 /// A request that was rejected solely because of a clock.

@@ -1,6 +1,6 @@
 //! Measures how far a subscriber is behind on its stream, so that unread events are not retried.
 //!
-//! An engine cannot tell: its events may be queued behind those of other shards.
+//! A shard's engine cannot measure this: its events may be queued behind other shards' events.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ pub struct EventLag {
 }
 
 impl EventLag {
-    pub fn sent(&mut self, event_id: u64, now_us: u64) {
+    pub fn on_sent(&mut self, event_id: u64, now_us: u64) {
         if self.sent.len() == EVENTS_MAX {
             self.sent.pop_front();
         }
@@ -26,7 +26,7 @@ impl EventLag {
     }
 
     /// Returns how long the event waited, if it is sampled and the lag is worth reporting.
-    pub fn acknowledged(&mut self, event_id: u64, now_us: u64) -> Option<u64> {
+    pub fn on_acknowledged(&mut self, event_id: u64, now_us: u64) -> Option<u64> {
         if now_us < self.next_sample_us {
             return None;
         }
@@ -47,17 +47,17 @@ mod tests {
     fn only_late_progress_is_reported_and_at_most_once_a_second() {
         let mut lag = EventLag::default();
         for (id, at_s) in [(1, 0), (2, 0), (3, 0), (2, 15)] {
-            lag.sent(id, at_s * SECOND);
+            lag.on_sent(id, at_s * SECOND);
         }
         let acks = [(1, 0), (2, 20), (3, 20), (9, 21), (2, 22), (2, 23)];
-        let lags = acks.map(|(id, at_s)| lag.acknowledged(id, at_s * SECOND));
+        let lags = acks.map(|(id, at_s)| lag.on_acknowledged(id, at_s * SECOND));
         assert_eq!(lags, [None, Some(20 * SECOND), None, None, Some(7 * SECOND), None]);
     }
 
     #[test]
     fn a_silent_subscriber_takes_bounded_memory() {
         let mut lag = EventLag::default();
-        (0..=EVENTS_MAX).for_each(|id| lag.sent(id as u64, 0));
+        (0..=EVENTS_MAX).for_each(|id| lag.on_sent(id as u64, 0));
         assert_eq!(lag.sent.len(), EVENTS_MAX);
     }
 }

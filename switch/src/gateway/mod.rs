@@ -59,8 +59,8 @@ const DRAIN_GRACE_MIN: Duration = Duration::from_secs(2);
 const UNREAD_MAX: usize = 1 << 20;
 /// The most bytes of unwritten events on a stream before its subscription is paused.
 const EVENTS_PAUSE: usize = 256 << 10;
-/// The limit in bytes for events that the engines send before they see the pause. Beyond it, an
-/// event waits for its next retry.
+/// The hard limit on a stream's unwritten events, in bytes: engines go on sending until they see
+/// the pause. An event beyond it is dropped, and sent again at its next retry.
 const EVENTS_MAX: usize = 8 << 20;
 
 /// A gateway's connection.
@@ -132,9 +132,10 @@ impl Connection {
         if unwritten > EVENTS_MAX {
             return false;
         }
-        // An HTTP API server queues by webhook, so one's backlog must not delay another's retries.
+        // Lag postpones all of a stream's retries. An HTTP API server has a queue per webhook, so
+        // its lag is not measured: one slow webhook would delay the others' retries.
         if !self.peer.is_api_server {
-            stream.lag.borrow_mut().sent(event.event_id, clock::now().mono_us);
+            stream.lag.borrow_mut().on_sent(event.event_id, clock::now().mono_us);
         }
         encode_event(waiter.correlation, event, parts, &mut stream.buffer.borrow_mut());
         stream.event_bytes.update(|bytes| bytes + stream.buffer.borrow().len() - unwritten);
@@ -238,7 +239,7 @@ fn encode_event(
 pub struct GatewayServer {
     /// Hashes requests in batches. `None` on CPUs where that is no faster.
     pub prehasher: RefCell<Option<prehash::Prehasher>>,
-    /// The configuration.
+    /// The site's configuration.
     pub config: Rc<Config>,
     /// The open connections.
     pub connections: Rc<Connections>,
@@ -326,7 +327,7 @@ impl GatewayServer {
         while let Ok((send, recv)) = quic.accept_bi().await {
             self.open_stream(&connection, send, recv);
         }
-        // Streams that arrived with the close are accepted before it: their readers may start late.
+        // Readers of the last streams may start only after this, and then ignore their frames.
         self.forget(&connection);
         connection.streams.each(|stream| {
             stream.closed.set(true);
@@ -551,7 +552,7 @@ impl GatewayServer {
                 now,
             );
         })?;
-        // The worker's responses are bounded as they arrive. This bounds the server's own.
+        // `mark_dirty` limits the worker's unread responses. This limits those written here.
         if wrote {
             connection.bound_unread(stream);
             stream.wake.notify_one();
@@ -563,19 +564,21 @@ impl GatewayServer {
         Ok(())
     }
 
-    /// In overload, sends every connection a limit on its outstanding requests. A connection that
-    /// got less than the mean may grow to it, so a busy connection cannot starve the others.
+    /// In overload, sends every connection a limit on its outstanding requests. A connection with
+    /// fewer accepted requests than the mean is limited as if it had the mean, so a busy connection
+    /// cannot starve the others.
     fn throttle(&self, span: Span) {
         let connections = self.connections.all();
-        let taken = connections.iter().map(|connection| connection.accepted.get());
-        let mean = taken.clone().sum::<u64>() / taken.filter(|n| *n > 0).count().max(1) as u64;
+        let accepted = connections.iter().map(|connection| connection.accepted.get());
+        let mean =
+            accepted.clone().sum::<u64>() / accepted.filter(|n| *n > 0).count().max(1) as u64;
         self.metrics.throttles.add(span.is_overload.into());
         for connection in connections {
-            let taken = connection.accepted.take().max(mean);
-            // An HTTP API server would reject all of its merchants alike.
+            let accepted = connection.accepted.take().max(mean);
+            // A throttled HTTP API server would reject all its merchants, not just the busy ones.
             if span.is_overload && !connection.peer.is_api_server {
                 let round_trip_us = connection.quic.min_rtt().as_micros() as u64;
-                let throttle = span.throttle(connection.in_flight.get(), taken, round_trip_us);
+                let throttle = span.throttle(connection.in_flight.get(), accepted, round_trip_us);
                 connection.throttle.set(Some(throttle));
                 connection.control.notify_one();
             }

@@ -1,7 +1,7 @@
 //! Hashes the payments of one received packet together, on CPUs where that is faster.
 //!
-//! This only computes: `request` still makes every check, and hashes what it does not find here.
-//! No request waits for another, because they arrived together.
+//! `request` still makes every check, and computes any hash that is missing here. No request waits
+//! for another, because they arrived together.
 
 use hashing::{Batch, Message};
 use protocol::frame::Splitter;

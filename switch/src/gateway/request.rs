@@ -75,7 +75,7 @@ struct Authorised<'a> {
     /// The result of [`Directory::authorise`](crate::merchants::directory::Directory::authorise).
     auth_hash: u64,
     /// Whether a second signature was verified.
-    second: bool,
+    second_signed: bool,
 }
 
 /// Handles one frame. Returns whether a response was put into the stream's buffer. Frames of a
@@ -161,7 +161,7 @@ impl Context<'_> {
     fn pay(&self, body: &[u8], prehashed: Option<&Prehashed<'_>>) -> Result<(), Rejection> {
         let (pay, parts) = Pay::decode_with_parts(body)?;
         let shard = self.shard(&pay.mch_id)?;
-        let (auth_hash, second) = CANONICAL.with_borrow_mut(|canonical| {
+        let (auth_hash, second_signed) = CANONICAL.with_borrow_mut(|canonical| {
             let signed = match prehashed.and_then(|it| it.signed) {
                 Some(signed) => signed,
                 None => {
@@ -180,7 +180,7 @@ impl Context<'_> {
                 directory.verify_second(&pay.mch_id, &pay.auth, &pay.second, signed.canonical);
             result.map(|()| (auth_hash, true)).map_err(|code| self.to_rejection(&pay.mch_id, code))
         })?;
-        let by = Authorised { mch_id: &pay.mch_id, auth_hash, second };
+        let by = Authorised { mch_id: &pay.mch_id, auth_hash, second_signed };
         if let Some(to) = self.dispatch(shard, &by, pay.wait_ms, body)? {
             self.server.clocks.record_expiry(pay.time_expire_ms, self.now.wall_us / 1000);
             let digests = prehashed.map_or_else(|| PayDigests::of(&pay), |it| it.digests);
@@ -196,7 +196,7 @@ impl Context<'_> {
         let auth_hash = self.authorise_with(&request.mch_id, &request.auth, parts, |out| {
             request.canonical(self.waiter.kind, out);
         })?;
-        let by = Authorised { mch_id: &request.mch_id, auth_hash, second: false };
+        let by = Authorised { mch_id: &request.mch_id, auth_hash, second_signed: false };
         if let Some(to) =
             self.dispatch(shard, &by, self.hold_ms(parts).unwrap_or(request.wait_ms), body)?
         {
@@ -211,7 +211,7 @@ impl Context<'_> {
         let shard = self.shard_of_order(&capture.mch_id, &capture.order)?;
         let auth_hash = self
             .authorise_with(&capture.mch_id, &capture.auth, parts, |out| capture.canonical(out))?;
-        let by = Authorised { mch_id: &capture.mch_id, auth_hash, second: false };
+        let by = Authorised { mch_id: &capture.mch_id, auth_hash, second_signed: false };
         if let Some(to) = self.dispatch(shard, &by, capture.wait_ms, body)? {
             self.server.requests.capture(shard, &capture, &to);
         }
@@ -224,7 +224,7 @@ impl Context<'_> {
         let shard = self.shard_of_order(&refund.mch_id, &refund.order)?;
         let auth_hash =
             self.authorise_with(&refund.mch_id, &refund.auth, parts, |out| refund.canonical(out))?;
-        let by = Authorised { mch_id: &refund.mch_id, auth_hash, second: false };
+        let by = Authorised { mch_id: &refund.mch_id, auth_hash, second_signed: false };
         if let Some(to) = self.dispatch(shard, &by, refund.wait_ms, body)? {
             self.server.requests.refund(shard, &refund, &to);
         }
@@ -237,7 +237,7 @@ impl Context<'_> {
         let shard = self.shard_of_order(&share.mch_id, &share.order)?;
         let auth_hash =
             self.authorise_with(&share.mch_id, &share.auth, parts, |out| share.canonical(out))?;
-        let by = Authorised { mch_id: &share.mch_id, auth_hash, second: false };
+        let by = Authorised { mch_id: &share.mch_id, auth_hash, second_signed: false };
         if let Some(to) = self.dispatch(shard, &by, share.wait_ms, body)? {
             self.server.requests.share(shard, &share, &to);
         }
@@ -253,7 +253,7 @@ impl Context<'_> {
                 kind::QUERY_SHARE => query.canonical_for_share(out),
                 _ => query.canonical(out),
             })?;
-        let by = Authorised { mch_id: &query.mch_id, auth_hash, second: false };
+        let by = Authorised { mch_id: &query.mch_id, auth_hash, second_signed: false };
         if let Some(to) = self.dispatch(shard, &by, self.hold_ms(parts).unwrap_or(0), body)? {
             self.server.requests.query_refund(shard, &query, parts, &to);
         }
@@ -283,8 +283,8 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// How long to hold a long poll. Forwarding shortens that to a payment's wait, so that only the
-    /// leader holds it for long.
+    /// Returns how long to hold a long poll. If it is forwarded, the forwarder caps this at a
+    /// payment's wait, so only a poll sent directly to the leader is held for long.
     fn hold_ms(&self, parts: Parts<'_>) -> Option<u32> {
         let poll = LongPoll::of(parts).filter(|_| kind::is_query(self.waiter.kind))?;
         // A connection that is full of long polls would carry no payment until they end.
@@ -304,16 +304,16 @@ impl Context<'_> {
         body: &[u8],
     ) -> Result<Option<RequestContext>, Code> {
         let (waiter, gateway) = (self.waiter, self.connection.gateway);
-        let &Authorised { mch_id: &mch_id, auth_hash, second } = by;
+        let &Authorised { mch_id: &mch_id, auth_hash, second_signed } = by;
         let here = |waiter| RequestContext {
             waiter,
             gateway,
             wait_us: u64::from(wait_ms) * 1000,
-            second_signed: second,
+            second_signed,
             term: 0,
         };
         let Some(forward) = &self.server.forward else { return Ok(Some(here(waiter))) };
-        let incoming = Incoming { waiter, mch_id, auth_hash, gateway, shard, second };
+        let incoming = Incoming { waiter, mch_id, auth_hash, gateway, shard, second_signed };
         Ok(match forward.submit(incoming, &self.caller, wait_ms, body)? {
             Dispatch::Local(waiter) => Some(here(waiter)),
             Dispatch::Elsewhere => None,
@@ -337,7 +337,8 @@ impl Context<'_> {
         }
     }
 
-    /// Only a subscribed stream may report, because only those get backpressure.
+    /// Passes a delivery report to the engine, but only from a subscribed stream, because other
+    /// streams have no backpressure.
     fn webhook_attempt(&self, attempt: DeliveryAttempt, cause: Option<DeliveryCause>) {
         let shard = self.server.config.cell.event_shard(attempt.event_id);
         if self.connection.peer.is_api_server
@@ -395,8 +396,11 @@ impl Context<'_> {
                         shard,
                         Item::Input(Input::EventAck { event_id: ack.event_id, waiter }),
                     );
-                    let lag =
-                        self.stream.lag.borrow_mut().acknowledged(ack.event_id, self.now.mono_us);
+                    let lag = self
+                        .stream
+                        .lag
+                        .borrow_mut()
+                        .on_acknowledged(ack.event_id, self.now.mono_us);
                     if let Some(lag_us) = lag {
                         self.server
                             .inbox

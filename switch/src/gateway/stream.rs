@@ -164,9 +164,9 @@ pub fn stream_id(slot: u32, opened: u32) -> u32 {
 /// How long ago a stamp was made, microseconds.
 pub fn stamp_age_us(stamped: u32, now_us: u64) -> u64 {
     let mask = (1_u32 << (32 - STREAM_BITS)) - 1;
-    let then = stamped >> STREAM_BITS;
+    let stamp = stamped >> STREAM_BITS;
     let now = (now_us / STAMP_UNIT_US) as u32 & mask;
-    u64::from(now.wrapping_sub(then) & mask) * STAMP_UNIT_US
+    u64::from(now.wrapping_sub(stamp) & mask) * STAMP_UNIT_US
 }
 
 #[cfg(test)]

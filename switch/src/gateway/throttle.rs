@@ -1,11 +1,13 @@
 //! Tells gateways to send less when the network thread stays behind.
 //!
-//! A rejection costs that thread up to a fifth of a payment, so rejections alone cannot protect it.
-//! Also, a gateway with a full window queues requests where no site sees their age. So the site
-//! announces how many outstanding requests it can use, and the gateway rejects the rest itself.
+//! Rejecting a payment costs that thread up to a fifth as much as serving it, so rejections alone
+//! cannot protect it. Also, a gateway with a full window queues requests where no site sees their
+//! age. So the site announces how many outstanding requests it can use, and the gateway rejects the
+//! rest itself.
 //!
-//! The first throttle allows as long a queue as the site itself would accept. The queue shrinks
-//! only while requests wait too long, and the throttle ends when it has grown back.
+//! A throttle leaves a queue, measured in waiting time. It starts near the longest wait that the
+//! site accepts, and shrinks while requests wait too long. The throttle ends when the allowed queue
+//! has grown back and requests no longer wait.
 //!
 //! The module does no I/O: the caller supplies times and counts.
 
@@ -16,7 +18,8 @@ const SPAN_US: u64 = 100_000;
 /// This many spans with a queue mean overload. A busy host is slow for a second or two and then
 /// catches up: a throttle would turn that delay into rejections.
 const OVERLOAD_SPANS: u8 = 50;
-/// The weight of a span with a queue at over 1.5 times the usual rate: then load is the cause.
+/// A span with a queue counts this many times if the request rate is over 1.5 times the usual one,
+/// because load is then the cause, not a slow host.
 const SURGE_WEIGHT: u8 = 10;
 /// The usual rate is averaged over this time, microseconds.
 const USUAL_US: u64 = 50 * SPAN_US;
@@ -24,26 +27,28 @@ const USUAL_US: u64 = 50 * SPAN_US;
 const DURATION_US: u64 = 3 * SPAN_US;
 /// A mean wait above the longest accepted wait divided by this counts as a queue.
 const QUEUE_DIVISOR: u64 = 50;
-/// The divisor for a mean wait that is too long. In overload a response takes about four times that
-/// mean, because log and channel work in larger batches. The slowest take twice as long again.
+/// A mean wait above the longest accepted wait divided by this shrinks the allowed queue. In
+/// overload a response takes about four times that mean, because log and channel work in larger
+/// batches. The slowest take twice as long again.
 const TOO_LONG_DIVISOR: u64 = 12;
-/// The divisor for the shortest queue. A shorter one makes batches small, which costs throughput.
+/// The allowed queue is at least the longest accepted wait divided by this. A shorter queue makes
+/// batches small, which costs throughput.
 const SHORTEST_DIVISOR: u64 = 8;
 
 /// How long requests wait for the network thread.
 #[derive(Debug, Default)]
 pub struct Backlog {
     /// The longest accepted wait (`worker.queue_delay_max_ms`), microseconds.
-    wait_us: u64,
-    from_us: u64,
+    wait_max_us: u64,
+    span_start_us: u64,
     /// The frames in the current span, and the sum of their waits.
     frames: u64,
-    waited_us: u64,
+    wait_sum_us: u64,
     /// Frames in a second, on average.
     usual_rate: u64,
     /// Counts spans with a queue; one without halves it. In overload it stays at its maximum.
     spans: u8,
-    /// The queue that a throttle leaves, microseconds.
+    /// The waiting time that a throttle still allows, in microseconds.
     queue_us: u64,
 }
 
@@ -56,31 +61,34 @@ pub(super) struct Span {
 }
 
 impl Backlog {
-    /// `wait_us` is the longest wait that the site accepts for a request.
-    pub fn new(wait_us: u64) -> Self {
-        Self { wait_us, queue_us: wait_us * 3 / 4, ..Self::default() }
+    /// `wait_max_us` is the longest wait that the site accepts for a request.
+    pub fn new(wait_max_us: u64) -> Self {
+        Self { wait_max_us, queue_us: wait_max_us * 3 / 4, ..Self::default() }
     }
 
     /// Records `frames` that waited `waited_us`. Returns a finished span if queues are building.
     pub(super) fn record(&mut self, frames: u64, waited_us: u64, now_us: u64) -> Option<Span> {
-        let length_us = now_us.saturating_sub(self.from_us);
+        let length_us = now_us.saturating_sub(self.span_start_us);
         let ended = (length_us >= SPAN_US).then(|| self.end_span(length_us)).flatten();
         self.frames += frames;
-        self.waited_us += frames * waited_us;
+        self.wait_sum_us += frames * waited_us;
         ended
     }
 
     fn end_span(&mut self, length_us: u64) -> Option<Span> {
-        let mean_us = self.waited_us / self.frames.max(1);
+        let mean_us = self.wait_sum_us / self.frames.max(1);
         let (rate, weight) = (self.frames * 1_000_000 / length_us, length_us.min(USUAL_US));
         let usual_rate = (self.usual_rate * (USUAL_US - weight) + rate * weight) / USUAL_US;
-        let calm =
-            Self { from_us: self.from_us + length_us, usual_rate, ..Self::new(self.wait_us) };
-        let queue_us = match mean_us > self.wait_us / TOO_LONG_DIVISOR {
-            true => (self.queue_us * 3 / 5).max(self.wait_us / SHORTEST_DIVISOR),
+        let calm = Self {
+            span_start_us: self.span_start_us + length_us,
+            usual_rate,
+            ..Self::new(self.wait_max_us)
+        };
+        let queue_us = match mean_us > self.wait_max_us / TOO_LONG_DIVISOR {
+            true => (self.queue_us * 3 / 5).max(self.wait_max_us / SHORTEST_DIVISOR),
             false => (self.queue_us * 9 / 8).min(calm.queue_us),
         };
-        let spans = match mean_us > self.wait_us / QUEUE_DIVISOR {
+        let spans = match mean_us > self.wait_max_us / QUEUE_DIVISOR {
             // The gateways have paused, or this host has.
             _ if length_us > DURATION_US => 0,
             true if rate > usual_rate * 3 / 2 => OVERLOAD_SPANS.min(self.spans + SURGE_WEIGHT),
@@ -96,12 +104,12 @@ impl Backlog {
 }
 
 impl Span {
-    /// The throttle for a connection with `in_work` requests in progress and `taken` requests in
-    /// this span. It allows those in progress plus the queue before them (Little's law), so a slow
-    /// provider or a long round trip to the gateway does not reduce its throughput.
-    pub(super) fn throttle(self, in_work: u32, taken: u64, round_trip_us: u64) -> Throttle {
-        let queued = (taken * (self.queue_us + round_trip_us)).div_ceil(self.length_us).max(1);
-        let in_flight_max = in_work.saturating_add(queued.try_into().unwrap_or(u32::MAX));
+    /// The throttle for a connection with `in_flight` requests in progress and `accepted` requests
+    /// in this span. It allows those in progress plus the queue before them (Little's law), so a
+    /// slow provider or a long round trip to the gateway does not reduce its throughput.
+    pub(super) fn throttle(self, in_flight: u32, accepted: u64, round_trip_us: u64) -> Throttle {
+        let queued = (accepted * (self.queue_us + round_trip_us)).div_ceil(self.length_us).max(1);
+        let in_flight_max = in_flight.saturating_add(queued.try_into().unwrap_or(u32::MAX));
         Throttle { in_flight_max, duration_ms: (DURATION_US / 1_000) as u32 }
     }
 }

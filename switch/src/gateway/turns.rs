@@ -24,9 +24,10 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Waits for a stream's turn and returns how many of `bytes` it may process. Late requests are
-    /// only rejected, so they use none of the budget. In overload most requests that waited are
-    /// late, and they would otherwise leave little for the others.
+    /// Waits for a stream's turn and returns how many of `bytes` it may process. Requests that have
+    /// waited too long (*late* ones) will only be rejected, so they use none of the budget. In
+    /// overload most requests that waited are late, and they would otherwise leave little for the
+    /// others.
     pub(super) async fn share(&self, bytes: usize, is_late: impl Fn() -> bool) -> usize {
         if is_late() {
             return bytes;

@@ -410,7 +410,7 @@ impl Narrator {
         let charged = self.money(it.money.map_or(self.order.amount, |money| money.moved));
         let follow_up = self.order.refunds.iter().find(|known| known.ordinal == it.ordinal);
         let noun = follow_up.map_or("refund", |known| known.kind.label());
-        let what = match (it.refund, it.success) {
+        let what = match (it.is_refund, it.success) {
             (true, true) => format!("the {noun} succeeded"),
             (true, false) => format!("the {noun} failed"),
             (false, false) => "nothing was charged".to_owned(),

@@ -90,9 +90,10 @@ impl Links {
         })
     }
 
-    /// Returns why no channel of the account set `set` can charge an account, or `None` if one can
-    /// or an unnamed set has no channel yet. `sets` holds each channel's account set.
-    pub fn cannot_charge(&self, sets: &[String], set: &str, account: &str) -> Option<String> {
+    /// Returns why no channel of the account set `set` can take payments for an account. Returns
+    /// `None` if one can, or if `set` is a provider's default set and has no channel yet. `sets`
+    /// holds each channel's account set.
+    pub fn account_problem(&self, sets: &[String], set: &str, account: &str) -> Option<String> {
         let (kind, is_configured) = (kind_of_set(set), sets.iter().any(|it| it == set));
         let mut why = (kind != set).then(|| format!("no channel has the account set {set}"));
         for (link, own) in self.links.iter().zip(sets) {
@@ -103,10 +104,13 @@ impl Links {
                         "{fault}: first store its keys, or add them at every site and reload"
                     ));
                 }
-                AnyLink::Cards(link) if own == set => why = Some(link.can_charge(account).err()?),
+                AnyLink::Cards(link) if own == set => {
+                    why = Some(link.check_account(account).err()?)
+                }
                 AnyLink::Cards(link) if kind_of_set(own) == kind => {
-                    match link.can_charge(account) {
-                        // Accounts are assigned before their channel moves into a new set.
+                    match link.check_account(account) {
+                        // Allow this, as an operator fills a new set before moving the channel into
+                        // it.
                         Ok(()) if own == kind && !is_configured => return None,
                         Ok(()) => {
                             return Some(format!("this terminal's channel uses the set {own}"));
@@ -149,7 +153,7 @@ impl Links {
         if gate.is_empty() {
             return;
         }
-        gate.release(&self.cluster_view, clock::mono_us(), |send, fate| match fate {
+        gate.release(&self.cluster_view, clock::mono_us(), |send, decision| match decision {
             GateDecision::Pass => self.send(send),
             GateDecision::TooLate | GateDecision::StaleTerm => {
                 self.report_unsent(send, Obstacle::Lease)

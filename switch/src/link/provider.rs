@@ -34,7 +34,8 @@ use crate::tls;
 /// How long a request may wait before it is written.
 pub(super) struct SendTimeouts {
     other: Duration,
-    /// The limit for charges. "Not sent" is conclusive only before the engine's timeout.
+    /// The limit for charges. It ends before the engine's timeout, because a report of "not sent"
+    /// is conclusive only until then.
     charge: Duration,
 }
 
@@ -121,7 +122,7 @@ impl ProviderLink {
             up: Cell::new(false),
             attempted: Notify::new(),
         });
-        tokio::task::spawn_local(Rc::clone(&link).listen(
+        tokio::task::spawn_local(Rc::clone(&link).forward_events(
             Rc::clone(inbox),
             Arc::clone(metrics),
             events,
@@ -195,7 +196,7 @@ impl ProviderLink {
             .unwrap_or_else(|| format!("{} has no account {signer}", self.keys_file.display())))
     }
 
-    async fn listen(
+    async fn forward_events(
         self: Rc<Self>,
         inbox: Rc<Inbox>,
         metrics: Arc<Metrics>,

@@ -23,9 +23,9 @@ use testing::mono_us;
 pub struct SendBy(u64);
 
 impl SendBy {
-    /// Returns the deadline that is `hold` after the engine released the request.
-    pub fn of(send: &Send, hold: Duration) -> Self {
-        Self(send.since_us) + hold
+    /// Returns the deadline that is `wait` after the engine released the request.
+    pub fn of(send: &Send, wait: Duration) -> Self {
+        Self(send.since_us) + wait
     }
 
     /// Returns the deadline that is `time` from now.

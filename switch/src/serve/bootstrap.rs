@@ -14,7 +14,7 @@ use crate::config::{Config, merchants};
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
-use crate::engine::{AdminError, Existing};
+use crate::engine::{AdminError, IfExists};
 use crate::merchants::Merchants;
 use crate::merchants::directory::Directory;
 use crate::queues::exchange::Item;
@@ -95,7 +95,7 @@ impl Proposer {
         let operator = ShortText::new(b"bootstrap").unwrap_or_default();
         let (ticket, response) = self.control.ticket();
         let command =
-            AdminCommand::PutMerchant { merchant: merchant.clone(), existing: Existing::Kept };
+            AdminCommand::PutMerchant { merchant: merchant.clone(), existing: IfExists::Kept };
         let shard = self.control.shard(&merchant.mch_id);
         self.inbox.push(shard, Item::Input(Input::Admin(AdminInput { ticket, operator, command })));
         response

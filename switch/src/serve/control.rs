@@ -56,7 +56,7 @@ use crate::engine::input::{AccountOf, AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
 use crate::engine::{
-    AdminResult, Engine, GivenUpEvents, LostEntry, RejectKind, Rejection, SetAccount,
+    AccountInSet, AdminResult, Engine, GivenUpEvents, LostEntry, RejectKind, Rejection,
 };
 use crate::inspect::bill_files::BillFiles;
 use crate::inspect::engines::Engines;
@@ -440,7 +440,7 @@ pub async fn run_commands(batch: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeC
 /// Why charges with the account that a command names would fail here.
 fn cannot_charge(links: &Links, sets: &[String], command: &AdminCommand) -> Option<String> {
     let check = |kind: &ShortText, account: &str| {
-        (!account.is_empty()).then(|| links.cannot_charge(sets, kind.as_str(), account))?
+        (!account.is_empty()).then(|| links.account_problem(sets, kind.as_str(), account))?
     };
     match command {
         AdminCommand::PutAccount { kind, account, .. } => check(kind, account),
@@ -601,7 +601,7 @@ impl MerchantControl for NodeControl {
         owner: Owner,
         set: ShortText,
         new: &str,
-    ) -> PendingReply<Vec<SetAccount>> {
+    ) -> PendingReply<Vec<AccountInSet>> {
         let new = new.to_owned();
         self.inspect_owner(owner, move |engine| Some(engine.accounts_after(owner, set, &new)))
     }

@@ -243,7 +243,7 @@ impl Peering {
             is_empty,
             // If the receiver is gone, the site is stopping anyway.
             on_data_lost: Box::new(move |by| drop(events.send(Event::LogReplaced(by)))),
-            forced_out: Box::new(move |by| drop(stop.send(Event::ForcedOut(by)))),
+            on_forced_out: Box::new(move |by| drop(stop.send(Event::ForcedOut(by)))),
         };
         let peers = Peers::start(config, keys, tls, shared, log)?;
         Ok(Some(Self { peers: Arc::new(peers), peer_inbox }))

@@ -43,7 +43,7 @@ fn run(control: &NodeControl, books: &View, reloads: &Receiver<Rules>) {
         }
         // Books that have not caught up since their start do not know the last hour's freezes.
         let leads = |shard| books.as_of().is_some() && control.leads(shard);
-        for freeze in books.watch().due(clock::now().wall_us / 1000, leads) {
+        for freeze in books.watch().poll_freezes(clock::now().wall_us / 1000, leads) {
             if let Some(why) =
                 propose(control, freeze).filter(|why| last_warning.as_ref() != Some(why))
             {
@@ -64,7 +64,7 @@ fn use_rules(books: &View, rules: Rules) {
 /// Proposes a freeze, and returns the reason of a lasting rejection. The watcher always retries.
 fn propose(control: &NodeControl, Freeze { mch_id, note, read }: Freeze) -> Option<String> {
     let operator = ShortText::new(OPERATOR.as_bytes()).expect("short, and ASCII");
-    let command = AdminCommand::FreezeMerchant { mch_id, note, read };
+    let command = AdminCommand::FreezeMerchant { mch_id, note, read_index: read };
     match control.command_and_wait(control.shard(&mch_id), operator, command)? {
         Ok(done) => {
             warn!(mch_id = mch_id.as_str(), "risk: {note}: {done}");

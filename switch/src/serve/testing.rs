@@ -73,7 +73,7 @@ impl Node {
             id: u64::from(config.site),
             is_empty: Arc::default(),
             on_data_lost: disowned,
-            forced_out,
+            on_forced_out: forced_out,
         }
     }
 

@@ -13,12 +13,12 @@ impl Auditor {
         }
     }
 
-    /// Whether the attempt was an order whose offer never reached a payer. The simulated provider
-    /// cannot know that, so its payers may still pay it.
+    /// Whether the attempt's offer (such as a QR code) never reached a payer. The simulated
+    /// provider cannot know that, so its payers may still pay it.
     pub(super) fn is_unseen_offer(&self, row: u32, attempt: u8) -> bool {
         self.accounts.contains_key(&(row, attempt))
             && self.table.attempt(row, attempt) == Attempt::Void
-            && !self.was_awaited_by(row, attempt)
+            && !self.needed_payer_up_to(row, attempt)
             && !self.is_by_card(row, attempt)
     }
 
@@ -33,7 +33,7 @@ impl Auditor {
         if logged.is_empty() && self.is_lost_attempt(row, attempt) {
             return;
         }
-        // The log also names the merchant's own application.
+        // The logged account may have a third part, the merchant's app ID, which is ignored.
         if !logged.split('/').take(2).eq(account.split('/')) {
             let detail = format!(
                 "attempt {attempt} was sent to account {account}, but the log has {logged:?}"

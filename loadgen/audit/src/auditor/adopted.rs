@@ -42,8 +42,10 @@ impl Auditor {
         }
     }
 
-    /// Whether a ledger entry dates from the lost log. An adopted attempt itself is never sent.
-    pub(super) fn precedes_adoption(&mut self, row: u32, entry: &Entry) -> bool {
+    /// Returns whether a ledger entry dates from the part of the log that the restore lost, and if
+    /// so marks its unlogged attempt as declined. Reports an adopted attempt that is first charged
+    /// after the import, because the switch must never send it.
+    pub(super) fn check_against_adoption(&mut self, row: u32, entry: &Entry) -> bool {
         let Some(&adopted) = self.restored.adopted.get(&row) else { return false };
         let attempt = entry.charge.ordinal;
         if entry.at_ms > self.table.get(row).begun_ms + CLOCK_SLACK_MS {
@@ -56,7 +58,7 @@ impl Auditor {
             }
             return false;
         }
-        // As for the earlier attempts, a charge that remains then counts as an orphan charge.
+        // Marking the attempt as declined makes any charge that remains an orphan charge.
         if (1..=ATTEMPTS_MAX).contains(&attempt)
             && self.table.attempt(row, attempt) == Attempt::None
         {

@@ -19,10 +19,10 @@ impl Auditor {
     /// Checks an entry of the provider's ledger.
     pub(crate) fn check_entry(&mut self, entry: &Entry) {
         self.checked.ledger_entries += 1;
-        self.late.advance(entry.at_ms);
+        self.slow.advance(entry.at_ms);
         let digest = entry.charge.digest;
         let Some(row) = self.table.find(&digest) else {
-            // A lost order that has moved no money needs no adoption.
+            // A restore may have lost this order. It must be imported only if it moved money.
             if self.restored.since_ms.is_some() && entry.status != ChannelStatus::Success {
                 return;
             }
@@ -33,7 +33,7 @@ impl Auditor {
             return self.violation(Rule::LoggedFirst, Some(digest), detail);
         };
         let ordinal = entry.charge.ordinal;
-        let is_lost = self.precedes_adoption(row, entry);
+        let is_lost = self.check_against_adoption(row, entry);
         if self.table.attempt(row, ordinal) == Attempt::None {
             let detail = format!(
                 "the provider recorded {}, but the log has no such attempt",
@@ -42,7 +42,8 @@ impl Auditor {
             return self.report(Rule::LoggedFirst, row, detail);
         }
         let payment = self.table.get(row);
-        let later = if ordinal > 1 { self.retry_ms.get(&(row, ordinal)).copied() } else { None };
+        let later =
+            if ordinal > 1 { self.retry_begun_ms.get(&(row, ordinal)).copied() } else { None };
         let begun_ms = later.unwrap_or(payment.begun_ms);
         // Closing an order whose offer never reached a payer is not a cancel.
         let is_cancel = entry.operation == kind::REVERSE && !self.is_unseen_offer(row, ordinal);
@@ -56,13 +57,13 @@ impl Auditor {
         if !is_lost {
             self.check_time(row, entry, begun_ms);
         }
-        if self.authorisation_entry(row, entry) {
+        if self.check_authorisation_entry(row, entry) {
             return;
         }
         match entry.refund {
-            Some(refund) if refund.kind == EXTERNAL => self.external_entry(row, entry),
-            Some(refund) => self.channel_refund(row, entry, refund),
-            None => self.channel_charge(row, entry),
+            Some(refund) if refund.kind == EXTERNAL => self.note_external_entry(row, entry),
+            Some(refund) => self.check_refund_entry(row, entry, refund),
+            None => self.check_charge_entry(row, entry),
         }
     }
 
@@ -78,7 +79,7 @@ impl Auditor {
         }
     }
 
-    fn channel_charge(&mut self, row: u32, entry: &Entry) {
+    fn check_charge_entry(&mut self, row: u32, entry: &Entry) {
         let (payment, attempt) = (self.table.get(row), entry.charge.ordinal);
         let (amount, currency) = (self.amount_due(row, attempt), payment.currency);
         let was = self.table.charge(row, attempt);
@@ -110,7 +111,7 @@ impl Auditor {
         self.table.set_charge(row, attempt, now);
     }
 
-    fn channel_refund(&mut self, row: u32, entry: &Entry, refund: OutboundId) {
+    fn check_refund_entry(&mut self, row: u32, entry: &Entry, refund: OutboundId) {
         let known = self.refund_ordinal(row, &refund);
         let found = known.and_then(|it| Some((it, self.refunds.get_mut(&(row, it))?)));
         let Some((ordinal, logged)) = found else {
@@ -141,7 +142,7 @@ impl Auditor {
             self.report(Rule::RefundOnce, row, detail);
         }
         if ordinal > ORPHAN_ORDINAL {
-            self.orphan_refund(row, attempt, entry.amount);
+            self.check_orphan_refund(row, attempt, entry.amount);
         } else {
             let totals = self.totals.entry(row).or_default();
             totals.channel_refunded += entry.amount;
@@ -157,7 +158,7 @@ impl Auditor {
     }
 
     /// Checks an orphan charge's refund. Only a full refund undoes the charge.
-    fn orphan_refund(&mut self, row: u32, attempt: u8, amount: i64) {
+    fn check_orphan_refund(&mut self, row: u32, attempt: u8, amount: i64) {
         let charged = match self.table.charge(row, attempt) {
             Charge::Active => self.amount_due(row, attempt),
             _ => 0,

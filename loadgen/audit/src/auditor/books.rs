@@ -124,7 +124,7 @@ impl BooksCheck {
 
 impl ExpectedBooks {
     /// Notes that a log block may have finished a payment or refund.
-    pub(super) fn may_end(&mut self, shard: u16, block: u64) {
+    pub(super) fn note_possible_end(&mut self, shard: u16, block: u64) {
         self.last_end.insert(shard, block);
     }
 

@@ -23,7 +23,7 @@ pub(super) enum Capture {
 
 impl Auditor {
     /// Checks a record about an authorisation. Returns whether no other rule applies to it.
-    pub(super) fn authorisation_record(&mut self, row: u32, line: &DumpLine<'_>) -> bool {
+    pub(super) fn check_authorisation_record(&mut self, row: u32, line: &DumpLine<'_>) -> bool {
         let Some(&capture) = self.captures.get(&row) else { return false };
         match (&line.fact, capture) {
             (Fact::Refund { ordinal: CAPTURE_ORDINAL, amount, .. }, _) => {
@@ -51,7 +51,7 @@ impl Auditor {
 
     fn begin_capture(&mut self, row: u32, earlier: Capture, amount: i64) {
         let payment = *self.table.get(row);
-        let reserved = if self.was_awaited(row) { payment.amount } else { 0 };
+        let reserved = if self.needed_payer(row) { payment.amount } else { 0 };
         if earlier != Capture::None || !(1..=reserved).contains(&amount) {
             let detail = format!(
                 "invalid capture of {amount} from {reserved} authorised; previous capture: \
@@ -70,22 +70,22 @@ impl Auditor {
             Ending::Succeeded => {
                 self.checked.captures += 1;
                 self.captures.insert(row, Capture::Succeeded(amount));
-                self.captured(row, amount);
+                self.mark_captured(row, amount);
             }
             _ => {
                 self.captures.insert(row, Capture::Failed);
-                // The void has no record of its own.
+                // A failed capture voids the authorisation, and the log has no record for that.
                 self.cancel(row, Cancel::GaveUp);
             }
         }
     }
 
     /// Checks a provider's booking. Returns whether no other rule applies to it.
-    pub(super) fn authorisation_entry(&mut self, row: u32, entry: &Entry) -> bool {
+    pub(super) fn check_authorisation_entry(&mut self, row: u32, entry: &Entry) -> bool {
         let capture = self.captures.get(&row).copied();
         match (entry.operation, capture) {
             (kind::CAPTURE, _) => {
-                self.capture_entry(row, entry, capture.unwrap_or(Capture::None));
+                self.check_capture_entry(row, entry, capture.unwrap_or(Capture::None));
                 return true;
             }
             (kind::CHARGE, Some(_)) | (kind::AUTHORISE, None) => {
@@ -101,7 +101,7 @@ impl Auditor {
         false
     }
 
-    fn capture_entry(&mut self, row: u32, entry: &Entry, logged: Capture) {
+    fn check_capture_entry(&mut self, row: u32, entry: &Entry, logged: Capture) {
         if entry.status != ChannelStatus::Success && logged != Capture::None {
             return;
         }

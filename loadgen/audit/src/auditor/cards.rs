@@ -97,7 +97,7 @@ impl Cards {
 
 impl Auditor {
     /// Checks an entry of the host's ledger.
-    pub(crate) fn host_entry(&mut self, entry: &Entry) {
+    pub(crate) fn check_host_entry(&mut self, entry: &Entry) {
         let (at_ms, action, terms) = match entry {
             Entry::Booking { at_ms, did: action, terms } => (*at_ms, *action, terms),
             Entry::Breach { sender, breach, .. } => {
@@ -105,8 +105,8 @@ impl Auditor {
                 return self.report_log(Rule::Cards, detail);
             }
         };
-        match self.traced(terms, at_ms) {
-            Some(traced) => self.host_booking(traced, at_ms, action, terms),
+        match self.find_traced(terms, at_ms) {
+            Some(traced) => self.check_host_booking(traced, at_ms, action, terms),
             None if self.may_be_lost(terms, at_ms) => self.cards.note_lost(at_ms, action, terms),
             None => self.report_log(
                 Rule::LoggedFirst,
@@ -115,9 +115,15 @@ impl Auditor {
         }
     }
 
-    fn host_booking(&mut self, traced: Traced, at_ms: u64, action: BookingKind, terms: &Terms) {
+    fn check_host_booking(
+        &mut self,
+        traced: Traced,
+        at_ms: u64,
+        action: BookingKind,
+        terms: &Terms,
+    ) {
         if traced.refund.is_none() {
-            self.host_purchase(traced, action, &terms.sender);
+            self.note_purchase(traced, action, &terms.sender);
         }
         let request = match traced.refund {
             _ if terms.is_capture => kind::CAPTURE,
@@ -135,7 +141,8 @@ impl Auditor {
             }
             BookingKind::Declined => (request, ChannelStatus::Declined),
             BookingKind::Reversed => (kind::REVERSE, ChannelStatus::Reversed),
-            // This undoes nothing, even if the purchase is booked under another time.
+            // A reversal that matched no purchase undoes nothing, even if the host has booked that
+            // purchase with a different time.
             BookingKind::Unmatched => return,
         };
         let (charge, refund) = self.ids_of(traced);
@@ -158,11 +165,11 @@ impl Auditor {
 
     /// The digest of the payment that a booking concerns.
     pub(crate) fn digest_of(&self, terms: &Terms, at_ms: u64) -> Option<[u8; 16]> {
-        self.traced(terms, at_ms).map(|traced| self.table.get(traced.row).digest)
+        self.find_traced(terms, at_ms).map(|traced| self.table.get(traced.row).digest)
     }
 
     /// Finds the purchase or refund that had a booking's trace number and terminal at that time.
-    fn traced(&self, terms: &Terms, at_ms: u64) -> Option<Traced> {
+    fn find_traced(&self, terms: &Terms, at_ms: u64) -> Option<Traced> {
         let fits = |it: &&Traced| {
             it.begun_ms <= at_ms + CLOCK_SLACK_MS && self.has_terminal(it.row, it.attempt, terms)
         };
@@ -189,7 +196,7 @@ impl Auditor {
         (OutboundId::new(digest, b'P', traced.attempt), refund)
     }
 
-    fn host_purchase(
+    fn note_purchase(
         &mut self,
         Traced { row, attempt, .. }: Traced,
         action: BookingKind,

@@ -16,11 +16,11 @@ impl Auditor {
         for row in 0..self.table.len() as u32 {
             self.finish_payment(row, drained, &mut sums);
         }
-        let mut open = Vec::new();
+        let mut violations = Vec::new();
         for ((row, ordinal), refund) in &self.refunds {
             let ended = matches!(refund.state, RefundState::Success | RefundState::Failed);
             if drained && !ended && !self.is_refund_pending(*row, *ordinal) {
-                open.push((
+                violations.push((
                     Rule::RefundEnds,
                     *row,
                     format!("refund {ordinal} is still {:?}", refund.state),
@@ -33,18 +33,18 @@ impl Auditor {
                     "refund {ordinal} is {:?} in the log but {channel:?} at the provider",
                     refund.state
                 );
-                open.push((Rule::RefundOnce, *row, detail));
+                violations.push((Rule::RefundOnce, *row, detail));
             }
         }
         if drained {
-            self.finish_late();
+            self.finish_slow();
         }
         self.finish_cards();
         self.finish_authorisations();
         self.finish_shares(drained);
         self.finish_events(events);
-        open.sort();
-        for (invariant, row, detail) in open {
+        violations.sort();
+        for (invariant, row, detail) in violations {
             self.report(invariant, row, detail);
         }
         sums
@@ -56,7 +56,8 @@ impl Auditor {
         refund.is_some_and(|it| matches!(it.state, RefundState::Processing | RefundState::Manual))
     }
 
-    /// Whether no real payer could have made this charge, and the switch does not know of it yet.
+    /// Whether a simulated payer paid an offer that was never shown, as no real payer could, and
+    /// the switch has not begun to refund that charge.
     fn is_phantom_charge(&self, row: u32, attempt: u8) -> bool {
         self.is_unseen_offer(row, attempt)
             && !self.is_direct[row as usize]
@@ -92,7 +93,7 @@ impl Auditor {
             }
         }
         broken.into_iter().for_each(|(invariant, detail)| self.report(invariant, row, detail));
-        if drained && !payment.state.is_final() && !self.may_wait(row) {
+        if drained && !payment.state.is_final() && !self.may_stay_open(row) {
             self.report(
                 Rule::PaymentEnds,
                 row,

@@ -138,7 +138,8 @@ impl Auditor {
                 let detail = format!("event {before} of the payment has two ids");
                 self.report(Rule::Events, event.row, detail);
             } else if due != EventsDue::None {
-                let missing = |sequence: &u16| !self.given_up.contains(&(event.row, *sequence));
+                let missing =
+                    |sequence: &u16| !self.abandoned_events.contains(&(event.row, *sequence));
                 if let Some(sequence) = (before + 1..event.sequence).find(missing) {
                     let detail =
                         format!("event {} arrived, but event {sequence} did not", event.sequence);
@@ -176,7 +177,7 @@ impl Auditor {
             let payment = self.table.get(row);
             let in_time = due == EventsDue::All || payment.acked_in_run;
             // A payment's own event is its first.
-            let excused = has_event || self.given_up.contains(&(row, 1));
+            let excused = has_event || self.abandoned_events.contains(&(row, 1));
             if payment.event_wanted && payment.state.is_final() && in_time && !excused {
                 let state = payment.state;
                 let detail = format!("no event reported that the payment is {state:?}");
@@ -209,7 +210,7 @@ impl Auditor {
         let received: BTreeSet<_> =
             events.iter().map(|event| (event.row, event.sequence)).collect();
         let mut excused: Vec<u32> = self
-            .given_up
+            .abandoned_events
             .difference(&received)
             .filter(|(_, sequence)| *sequence > 1)
             .map(|of| of.0)

@@ -8,7 +8,7 @@ use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 
 impl Auditor {
-    pub(super) fn external_record(&mut self, row: u32, fact: &Fact<'_>) {
+    pub(super) fn check_external_record(&mut self, row: u32, fact: &Fact<'_>) {
         let Fact::External { origin, ordinal, attempt, amount, out_refund_no, refund_no } = *fact
         else {
             return;
@@ -25,8 +25,8 @@ impl Auditor {
             booked: is_external.then_some(ChannelStatus::Success),
             is_external,
         };
-        self.refund(row, ordinal, refund, out_refund_no);
-        self.refund_end(row, ordinal, Ending::Succeeded);
+        self.begin_refund(row, ordinal, refund, out_refund_no);
+        self.end_refund(row, ordinal, Ending::Succeeded);
         let totals = self.totals.entry(row).or_default();
         match origin {
             "PROVIDER" => totals.unbooked += amount,
@@ -36,7 +36,7 @@ impl Auditor {
         }
     }
 
-    pub(super) fn external_entry(&mut self, row: u32, entry: &Entry) {
+    pub(super) fn note_external_entry(&mut self, row: u32, entry: &Entry) {
         let totals = self.totals.entry(row).or_default();
         totals.unbooked -= entry.amount;
         totals.channel_refunded += entry.amount;

@@ -1,8 +1,8 @@
 //! Checks that at most one try (payment) of a payment link is payable or paid, on the link's terms.
 //!
 //! Invariants 3 and 24 check against the wallets' ledgers that a FAILED or CLOSED payment is
-//! neither. So it suffices that each try begins after its predecessor has ended in one of those
-//! states.
+//! neither payable nor paid. So it suffices that each try begins after its predecessor has ended in
+//! one of those states. A *marker* is a log record that holds a link's terms or closes the link.
 
 use super::Auditor;
 use crate::log::{DumpLine, Fact};
@@ -125,7 +125,7 @@ mod tests {
             for (name, value) in [("shard", 0), ("index", index), ("record", 0), ("at_us", 1)] {
                 record[name] = value.into();
             }
-            auditor.record(&crate::log::parse(&record.to_string()).unwrap());
+            auditor.check_record(&crate::log::parse(&record.to_string()).unwrap());
         }
         auditor.violations().1.iter().map(|it| it.invariant).collect()
     }

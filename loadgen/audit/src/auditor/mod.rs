@@ -15,11 +15,11 @@ mod closing;
 mod events;
 mod external;
 mod ids;
-mod late;
 mod links;
 mod namespace;
 pub(super) mod responses;
 mod shares;
+mod slow;
 mod tombstones;
 
 use super::limits::{Edit, Merchants, Pay};
@@ -32,12 +32,12 @@ use captures::Capture;
 use cards::{Cards, Purchases};
 use events::SeenEvent;
 use ids::IdState;
-use late::SlowOperations;
 use loadgen_common::outbound_id::REVERSAL_ORDINAL;
 use protocol::channel::{ChannelStatus, charge_number, order_digest};
 use protocol::code::RefundState;
 use protocol::id::{MchId, OutTradeNo};
 use shares::Share;
+use slow::SlowOperations;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tombstones::Tombstones;
 
@@ -131,7 +131,7 @@ pub(super) struct RefundTotals {
     /// The amount of logged refunds made at the provider, minus those found in its ledger.
     pub(super) unbooked: i64,
     /// Whether the merchant requested a refund.
-    requested: bool,
+    has_merchant_refund: bool,
 }
 
 /// The effect of an attempt's end on its payment.
@@ -139,8 +139,8 @@ pub(super) struct RefundTotals {
 struct Effect {
     /// Another attempt follows.
     retries: bool,
-    /// A charge of a cancelled payment will be undone.
-    undone: bool,
+    /// Whether a successful charge is refunded if the payment was cancelled.
+    undoes_charge: bool,
     /// The payment has expired: if it was never charged, it is closed.
     expired: bool,
     /// The payment's new state according to the record.
@@ -149,7 +149,7 @@ struct Effect {
 
 /// The effect of an operator's decision.
 const DECISION: Effect =
-    Effect { retries: false, undone: true, expired: false, logged: State::None };
+    Effect { retries: false, undoes_charge: true, expired: false, logged: State::None };
 
 /// The position reached in a shard's log.
 #[derive(Clone, Copy, Default)]
@@ -168,16 +168,16 @@ pub(crate) struct Auditor {
     refund_requests: HashMap<Vec<u8>, (u32, u8)>,
     totals: HashMap<u32, RefundTotals>,
     /// Amounts that operators or captures decided; they may differ from the requested ones.
-    decided: HashMap<u32, (u8, i64)>,
+    decided_amounts: HashMap<u32, (u8, i64)>,
     /// Events that gateways got.
     events: Vec<SeenEvent>,
     /// Events whose delivery the switch abandoned, as payment row and event sequence.
-    given_up: BTreeSet<(u32, u16)>,
+    abandoned_events: BTreeSet<(u32, u16)>,
     pub(super) merchants: Merchants,
     positions: HashMap<u16, LogPosition>,
     /// The start of each attempt after the first, in Unix milliseconds.
-    retry_ms: HashMap<(u32, u8), u64>,
-    /// The account that each attempt charges, if the log names one.
+    retry_begun_ms: HashMap<(u32, u8), u64>,
+    /// The account that receives each attempt's money, if the log names one.
     accounts: HashMap<(u32, u8), Box<str>>,
     /// For each payment, whether it is charged without an offer.
     is_direct: Vec<bool>,
@@ -186,7 +186,7 @@ pub(crate) struct Auditor {
     /// The shares of every payment that is frozen for profit sharing.
     shares: BTreeMap<u32, Vec<Share>>,
     pub(super) cards: Cards,
-    pub(super) late: SlowOperations,
+    pub(super) slow: SlowOperations,
     markers: links::Markers,
     pub(super) ids: IdState,
     tombstones: Tombstones,
@@ -220,12 +220,12 @@ impl Auditor {
 
     /// A payment's effective amount: the one that operators decided, or else the requested one.
     pub(super) fn amount_of(&self, row: u32) -> i64 {
-        self.decided.get(&row).map_or(self.table.get(row).amount, |(_, amount)| *amount)
+        self.decided_amounts.get(&row).map_or(self.table.get(row).amount, |(_, amount)| *amount)
     }
 
     /// The amount that an attempt should charge.
     pub(super) fn amount_due(&self, row: u32, attempt: u8) -> i64 {
-        let decided = self.decided.get(&row).filter(|(of, _)| *of == attempt);
+        let decided = self.decided_amounts.get(&row).filter(|(of, _)| *of == attempt);
         decided.map_or(self.table.get(row).amount, |(_, amount)| *amount)
     }
 
@@ -251,7 +251,7 @@ impl Auditor {
     }
 
     /// Checks a log record. A record already seen from another replica is skipped.
-    pub(crate) fn record(&mut self, line: &DumpLine<'_>) {
+    pub(crate) fn check_record(&mut self, line: &DumpLine<'_>) {
         let last = self.positions.entry(line.shard).or_default();
         if (line.index, line.record) <= (last.index, last.record) && last.index > 0 {
             if line.term > last.term {
@@ -267,7 +267,7 @@ impl Auditor {
         let before = last.term;
         *last = LogPosition { index: line.index, record: line.record, term: line.term.max(before) };
         self.checked.records += 1;
-        self.late.advance(line.at_us / 1_000);
+        self.slow.advance(line.at_us / 1_000);
         let (shard, index) = (line.shard, line.index);
         if line.term < before {
             let term = line.term;
@@ -276,13 +276,13 @@ impl Auditor {
             );
             self.violation(Rule::TermOrder, None, detail);
         }
-        if line.card {
+        if line.has_card_number {
             let detail =
                 format!("shard {shard} block {index}: contains what looks like a card number");
             self.violation(Rule::LogIntact, None, detail);
         }
         match line.fact {
-            Fact::Begin { .. } => return self.begin(line),
+            Fact::Begin { .. } => return self.begin_payment(line),
             Fact::Marker { .. } => return self.check_marker(line),
             Fact::Tombstone { .. } => return self.add_tombstone(line),
             Fact::Restored => return self.restored.note_restore(line.at_us),
@@ -300,39 +300,46 @@ impl Auditor {
             return self.violation(Rule::LoggedFirst, None, detail);
         };
         if !matches!(line.fact, Fact::Other | Fact::EventGivenUp(_)) {
-            self.books.may_end(shard, index);
+            self.books.note_possible_end(shard, index);
         }
-        if self.authorisation_record(row, line) || self.sharing_record(row, line) {
+        if self.check_authorisation_record(row, line) || self.check_sharing_record(row, line) {
             return;
         }
         match line.fact {
             Fact::Attempt(attempt) => {
-                self.attempt(row, attempt, line.at_us / 1_000);
+                self.begin_attempt(row, attempt, line.at_us / 1_000);
                 self.note_account(row, attempt, line.account);
                 self.cards.note(line.trace, line.at_us, row, attempt, None);
             }
             Fact::End { attempt, ending, retries, logged } => {
-                let (undone, expired) =
+                let (undoes_charge, expired) =
                     (logged == State::Processing, self.table.get(row).expired(line.at_us));
-                // A declined capture fails the payment, however late its void ends.
+                // After a declined capture the payment is FAILED, not CLOSED, even if it expires
+                // before its authorisation is voided.
                 let expired = expired && self.captures.get(&row) != Some(&Capture::Failed);
-                self.end(row, attempt, ending, Effect { retries, undone, expired, logged });
+                self.end_attempt(
+                    row,
+                    attempt,
+                    ending,
+                    Effect { retries, undoes_charge, expired, logged },
+                );
             }
-            // A charge on a cancelled payment is refunded, even if operators decided it. If no
-            // money moved, the payment fails whether or not it has expired.
+            // A charge on a cancelled payment is refunded, even if it is known only from an
+            // operator's decision. If no money moved, the payment fails whether or not it has
+            // expired.
             Fact::Decided { attempt, moved, amount, refunds } => {
                 let ending = if moved { Ending::Succeeded } else { Ending::Void };
                 if moved && amount > 0 {
-                    self.decided.insert(row, (attempt, amount));
+                    self.decided_amounts.insert(row, (attempt, amount));
                 }
                 if refunds {
                     self.cancel(row, Cancel::Operators);
                 }
-                let undone = !self.had_only_expired(row, attempt);
-                self.end(row, attempt, ending, Effect { undone, ..DECISION });
+                let undoes_charge = !self.is_payable_by_decision(row, attempt);
+                self.end_attempt(row, attempt, ending, Effect { undoes_charge, ..DECISION });
             }
             Fact::RouteEnd { logged } => self.route_end(row, line.at_us, logged),
-            Fact::Awaiting => self.note_awaiting(row),
+            Fact::Awaiting => self.note_payer_needed(row),
             Fact::Offered => self.note_offer(row),
             Fact::Cancel(cause) => self.cancel(row, cause),
             Fact::Refund { ordinal, attempt, amount, out_refund_no, refund_no } => {
@@ -346,13 +353,13 @@ impl Auditor {
                     booked: None,
                     is_external: false,
                 };
-                self.refund(row, ordinal, line, out_refund_no);
+                self.begin_refund(row, ordinal, line, out_refund_no);
             }
-            Fact::External { .. } => self.external_record(row, &line.fact),
-            Fact::RefundEnd { ordinal, ending } => self.refund_end(row, ordinal, ending),
+            Fact::External { .. } => self.check_external_record(row, &line.fact),
+            Fact::RefundEnd { ordinal, ending } => self.end_refund(row, ordinal, ending),
             Fact::EventGivenUp(sequence) => {
                 self.checked.events_given_up += 1;
-                self.given_up.insert((row, sequence));
+                self.abandoned_events.insert((row, sequence));
             }
             _ => {}
         }
@@ -388,7 +395,7 @@ impl Auditor {
         self.merchants.set_limits(line.shard, mch_id, edit, until_ms, line.at_us);
     }
 
-    fn begin(&mut self, line: &DumpLine<'_>) {
+    fn begin_payment(&mut self, line: &DumpLine<'_>) {
         let Fact::Begin {
             mch_id,
             out_trade_no,
@@ -435,7 +442,7 @@ impl Auditor {
         }
         let DumpLine { shard, sequence, at_us, .. } = *line;
         let pay = Pay { shard, sequence, mch_id, amount, currency, at_us, is_try };
-        if is_new && let Some(detail) = self.merchants.pay(pay) {
+        if is_new && let Some(detail) = self.merchants.check_payment(pay) {
             self.violation(Rule::Limits, Some(digest), detail);
         }
         let mut letters = [0; 3];
@@ -448,7 +455,7 @@ impl Auditor {
             amount,
             sequence: line.sequence,
             begun_ms,
-            expires_in,
+            expires_in_ms: expires_in,
             shard: line.shard,
             currency: letters,
             state: State::Processing,
@@ -476,7 +483,7 @@ impl Auditor {
         }
     }
 
-    fn attempt(&mut self, row: u32, attempt: u8, at_ms: u64) {
+    fn begin_attempt(&mut self, row: u32, attempt: u8, at_ms: u64) {
         if !(2..=ATTEMPTS_MAX).contains(&attempt) {
             let detail = format!("attempt {attempt} is out of range");
             return self.report(Rule::AttemptOrder, row, detail);
@@ -495,11 +502,11 @@ impl Auditor {
             self.report(Rule::StaysFinal, row, detail);
         }
         self.table.set_attempt(row, attempt, Attempt::Open);
-        self.retry_ms.insert((row, attempt), at_ms);
+        self.retry_begun_ms.insert((row, attempt), at_ms);
         self.table.get_mut(row).retries = false;
     }
 
-    fn end(&mut self, row: u32, attempt: u8, ending: Ending, effect: Effect) {
+    fn end_attempt(&mut self, row: u32, attempt: u8, ending: Ending, effect: Effect) {
         let was = self.table.attempt(row, attempt);
         if ending == Ending::Manual && effect.logged == State::Processing && was == Attempt::Manual
         {
@@ -529,7 +536,7 @@ impl Auditor {
         let payment = self.table.get_mut(row);
         payment.retries = effect.retries && now.is_unpaid();
         let state = match now {
-            Attempt::Succeeded if effect.undone && payment.cancelled() => State::Processing,
+            Attempt::Succeeded if effect.undoes_charge && payment.cancelled() => State::Processing,
             Attempt::Succeeded => State::Paid,
             Attempt::Manual => State::Manual,
             _ if payment.cancelled() => State::Closed,
@@ -578,14 +585,14 @@ impl Auditor {
         let payment = self.table.get_mut(row);
         payment.state = state;
         if state.is_final() {
-            self.merchants.ended(payment.shard, payment.sequence, state == State::Paid);
+            self.merchants.note_end(payment.shard, payment.sequence, state == State::Paid);
         }
     }
 
     /// Marks an authorisation as paid by a capture of this amount.
-    pub(super) fn captured(&mut self, row: u32, amount: i64) {
-        self.decided.insert(row, (1, amount));
-        self.end(row, 1, Ending::Succeeded, DECISION);
+    pub(super) fn mark_captured(&mut self, row: u32, amount: i64) {
+        self.decided_amounts.insert(row, (1, amount));
+        self.end_attempt(row, 1, Ending::Succeeded, DECISION);
     }
 
     pub(super) fn cancel(&mut self, row: u32, cause: Cancel) {
@@ -608,7 +615,7 @@ impl Auditor {
         }
     }
 
-    pub(super) fn refund(&mut self, row: u32, ordinal: u8, refund: LoggedRefund, id: &str) {
+    pub(super) fn begin_refund(&mut self, row: u32, ordinal: u8, refund: LoggedRefund, id: &str) {
         self.checked.refunds += 1;
         let (amount, attempt) = (refund.amount, refund.attempt);
         if self.refunds.insert((row, ordinal), refund).is_some() {
@@ -620,24 +627,25 @@ impl Auditor {
                 self.report(Rule::RefundOnce, row, format!("refund ID {id} was used twice"));
             }
         }
-        let of = self.table.attempt(row, attempt);
+        let attempt_state = self.table.attempt(row, attempt);
         if amount <= 0 {
             let detail = format!("refund {ordinal} has the invalid amount {amount}");
             self.report(Rule::RefundTotal, row, detail);
         }
         if ordinal > ORPHAN_ORDINAL {
-            if !of.is_unpaid() {
-                let detail =
-                    format!("attempt {attempt} was refunded as abandoned, but it is {of:?}");
+            if !attempt_state.is_unpaid() {
+                let detail = format!(
+                    "attempt {attempt} was refunded as abandoned, but it is {attempt_state:?}"
+                );
                 self.report(Rule::RefundTotal, row, detail);
             }
             return;
         }
         let payment = self.table.get(row);
         let undoes = ordinal == REVERSAL_ORDINAL && payment.cancelled();
-        if (payment.state != State::Paid && !undoes) || of != Attempt::Succeeded {
+        if (payment.state != State::Paid && !undoes) || attempt_state != Attempt::Succeeded {
             let detail = format!(
-                "refund {ordinal} of attempt {attempt} ({of:?}) began while the payment was \
+                "refund {ordinal} of attempt {attempt} ({attempt_state:?}) began while the payment was \
                      {:?}",
                 payment.state
             );
@@ -653,12 +661,12 @@ impl Auditor {
             self.report(Rule::RefundOrReversal, row, detail);
         }
         let totals = self.totals.entry(row).or_default();
-        if ordinal == REVERSAL_ORDINAL && totals.requested {
+        if ordinal == REVERSAL_ORDINAL && totals.has_merchant_refund {
             let detail = "the payment was reversed after a refund".to_owned();
             self.report(Rule::RefundOrReversal, row, detail);
         }
         let totals = self.totals.entry(row).or_default();
-        totals.requested |= ordinal < REVERSAL_ORDINAL;
+        totals.has_merchant_refund |= ordinal < REVERSAL_ORDINAL;
         totals.reserved += amount;
         let taken = totals.reserved + totals.refunded;
         let paid = self.amount_of(row);
@@ -669,7 +677,7 @@ impl Auditor {
         }
     }
 
-    pub(super) fn refund_end(&mut self, row: u32, ordinal: u8, ending: Ending) {
+    pub(super) fn end_refund(&mut self, row: u32, ordinal: u8, ending: Ending) {
         let Some(refund) = self.refunds.get_mut(&(row, ordinal)) else {
             let detail = format!("refund {ordinal} ended but never began");
             return self.report(Rule::RefundOnce, row, detail);

@@ -37,8 +37,8 @@ impl Auditor {
     }
 
     /// Unmasks the IDs of a ledger entry, and checks the entry.
-    pub(crate) fn provider_entry(&mut self, entry: &Entry) {
-        // A trial order's ID has no namespace.
+    pub(crate) fn check_provider_entry(&mut self, entry: &Entry) {
+        // The test order of `payswitch try` has no namespace in its ID.
         if is_unpaid_trial(entry) {
             return;
         }

@@ -1,4 +1,5 @@
-//! Checks the responses that gateways received against the log and the provider's ledger.
+//! Checks the responses that gateways received (*acknowledgements*) against the log and the
+//! provider's ledger.
 //!
 //! Requests are not stored. Each is regenerated from the load's plan, where `k` indexes a payment.
 
@@ -140,8 +141,8 @@ impl Auditor {
         }
         self.note_cancel_ack(row, op, ack, outcome);
         match op {
-            Op::Refund => self.ack_refund(row, run, ack),
-            _ => self.ack_order(row, run, k, ack),
+            Op::Refund => self.check_refund_ack(row, run, ack),
+            _ => self.check_order_ack(row, run, k, ack),
         }
     }
 
@@ -157,7 +158,7 @@ impl Auditor {
         self.books.check_tags(row, run.plan.tag(k));
     }
 
-    fn ack_order(&mut self, row: u32, run: &Run, k: u64, ack: &Ack) {
+    fn check_order_ack(&mut self, row: u32, run: &Run, k: u64, ack: &Ack) {
         let acked = final_state(ack);
         if acked == State::None {
             // A state that is not final may still become anything.
@@ -186,7 +187,7 @@ impl Auditor {
         payment.acked_in_run |= ack.flags & flag::REQUERY == 0;
     }
 
-    /// Checks that the log covers the acknowledged refunded amount.
+    /// Checks that a response reports no more refunded than the log has.
     fn check_refunded(&mut self, row: u32, ack: &Ack) {
         if ack.refunded == 0 {
             return;
@@ -201,7 +202,7 @@ impl Auditor {
         }
     }
 
-    fn ack_refund(&mut self, row: u32, run: &Run, ack: &Ack) {
+    fn check_refund_ack(&mut self, row: u32, run: &Run, ack: &Ack) {
         let id = run.plan.out_refund_no(ack.n);
         let key = refund_key(&self.table.get(row).digest, id.as_bytes());
         let refund = self.refund_requests.get(&key).and_then(|it| self.refunds.get(it));

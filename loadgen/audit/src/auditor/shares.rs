@@ -32,7 +32,8 @@ impl Share {
         self.receiver.is_empty()
     }
 
-    /// Each repeat of a finish at Alipay changes the last five of its ID's 32 characters.
+    /// Whether the provider's `id` refers to this share. A finish is matched by the first 27 of its
+    /// 32 characters, because each retry at Alipay changes the last five.
     fn has_id(&self, id: &str) -> bool {
         self.id == id
             || self.is_finish()
@@ -47,7 +48,7 @@ impl Auditor {
     }
 
     /// Checks a record against the payment's shares. Returns whether no other rule applies to it.
-    pub(super) fn sharing_record(&mut self, row: u32, line: &DumpLine<'_>) -> bool {
+    pub(super) fn check_sharing_record(&mut self, row: u32, line: &DumpLine<'_>) -> bool {
         match line.fact {
             Fact::Share { ordinal, amount, out_share_no, share_no, receiver } => {
                 let share = Share {
@@ -120,7 +121,7 @@ impl Auditor {
     }
 
     /// Checks a share of this charge in the provider's ledger.
-    pub(crate) fn share_entry(&mut self, charge: OutboundId, booked: &book::Share) {
+    pub(crate) fn check_share_entry(&mut self, charge: OutboundId, booked: &book::Share) {
         self.checked.ledger_entries += 1;
         let charge = OutboundId { digest: self.unmasked(charge.digest), ..charge };
         let all = self.table.find(&charge.digest).and_then(|row| self.shares.get_mut(&row));
@@ -142,7 +143,7 @@ impl Auditor {
     pub(super) fn finish_shares(&mut self, drained: bool) {
         let mut broken = Vec::new();
         for (row, all) in &self.shares {
-            // A finish leaves no entry if refunds and shares have left nothing but the fee.
+            // The provider books no finish if only its fee is left after refunds and shares.
             let refunded = self.totals.get(row).map_or(0, |totals| totals.channel_refunded);
             let shared: i64 = all.iter().map(|it| it.amount * i64::from(it.payouts)).sum();
             let is_empty = self.amount_of(*row) - refunded - shared <= fee(self.amount_of(*row));

@@ -189,8 +189,8 @@ impl Merchants {
         self.known.insert((shard, mch_id), merchant);
     }
 
-    /// Operators suspended or resumed a merchant. A ban in the merchant's own entry is lifted only
-    /// by a separate resume.
+    /// Applies an operator's suspension or resumption. Resuming a merchant that is not suspended
+    /// clears `Status::Blocked` instead, so one that is both must be resumed twice.
     pub(super) fn suspend(&mut self, shard: u16, mch_id: MchId, suspended: bool, at_us: u64) {
         let Some(merchant) = self.known.get_mut(&(shard, mch_id)) else { return };
         let was = std::mem::replace(&mut merchant.suspended, suspended);
@@ -226,7 +226,7 @@ impl Merchants {
     }
 
     /// Checks an accepted payment and returns the violation, if any.
-    pub(super) fn pay(&mut self, pay: Pay<'_>) -> Option<String> {
+    pub(super) fn check_payment(&mut self, pay: Pay<'_>) -> Option<String> {
         let Pay { shard, mch_id, amount, at_us, .. } = pay;
         let by_currency = self.note_time(shard, at_us) >= 2;
         // A log without merchant records says nothing about limits.
@@ -277,7 +277,7 @@ impl Merchants {
     }
 
     /// Notes the end of a payment, and frees its part of the daily cap if it was not paid.
-    pub(super) fn ended(&mut self, shard: u16, sequence: u64, paid: bool) {
+    pub(super) fn note_end(&mut self, shard: u16, sequence: u64, paid: bool) {
         let Some(counted) = self.open.remove(&(shard, sequence)).filter(|_| !paid) else { return };
         if let Some(merchant) = self.known.get_mut(&(shard, counted.mch_id)) {
             merchant.days.release(counted.day, counted.currency, counted.amount);
@@ -398,7 +398,7 @@ mod tests {
             at_us,
             is_try: false,
         };
-        merchants.pay(pay)
+        merchants.check_payment(pay)
     }
 
     #[test]
@@ -470,7 +470,7 @@ mod tests {
             at_us: NOON_US,
             is_try: false,
         };
-        assert_eq!(others.pay(of_another), None, "another shard's log says nothing");
+        assert_eq!(others.check_payment(of_another), None, "another shard's log says nothing");
     }
 
     #[test]
@@ -499,7 +499,15 @@ mod tests {
     fn pay_in(merchants: &mut Merchants, sequence: u64, currency: &str, amount: i64) -> bool {
         let at_us = NOON_US + sequence * 60 * SECOND_US;
         merchants
-            .pay(Pay { shard: 3, sequence, mch_id: id(), amount, currency, at_us, is_try: false })
+            .check_payment(Pay {
+                shard: 3,
+                sequence,
+                mch_id: id(),
+                amount,
+                currency,
+                at_us,
+                is_try: false,
+            })
             .is_some()
     }
 
@@ -511,8 +519,8 @@ mod tests {
             merchants.set_level(3, level);
             assert!(!pay_in(&mut merchants, 1, "CNY", 100));
             assert_eq!(pay_in(&mut merchants, 2, "KWD", 100), level == 1);
-            merchants.ended(3, 1, false);
-            merchants.ended(3, 2, true);
+            merchants.note_end(3, 1, false);
+            merchants.note_end(3, 2, true);
             assert_eq!(pay_in(&mut merchants, 3, "CNY", 100), level == 1, "given back");
             assert!(pay_in(&mut merchants, 4, "KWD", 1), "paid is paid");
             assert!(pay_in(&mut merchants, 5, "CNY", 1), "given back once");

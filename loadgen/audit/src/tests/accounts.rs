@@ -134,7 +134,7 @@ fn exactly_the_attempts_with_an_account_have_the_namespace() {
             currency: *b"CNY",
             at_ms: AT_US / 1_000,
         };
-        test.auditor.provider_entry(&entry);
+        test.auditor.check_provider_entry(&entry);
         assert_eq!(test.broken().is_empty(), is_clean, "{account:?} {mask}");
     }
 }
@@ -154,7 +154,7 @@ fn a_charge_that_needs_no_offer_never_counts_as_unseen() {
             "amount": test.amount(), "currency": "CNY",
         });
         test.records += 1;
-        test.auditor.record(&crate::log::parse(&begin.to_string()).unwrap());
+        test.auditor.check_record(&crate::log::parse(&begin.to_string()).unwrap());
         test.end(1, Ending::Void, true);
         test.record(Fact::Attempt(2));
         test.end(2, Ending::Succeeded, false);

@@ -33,7 +33,7 @@ impl Scenario {
             reference: String::new(),
         };
         change(&mut terms);
-        self.auditor.host_entry(&Entry::Booking { at_ms: AT_US / 1_000, did: action, terms });
+        self.auditor.check_host_entry(&Entry::Booking { at_ms: AT_US / 1_000, did: action, terms });
     }
 }
 
@@ -79,7 +79,7 @@ fn a_booking_needs_its_trace_number_and_its_terminal_in_the_log() {
 #[test]
 fn a_breach_of_the_protocol_is_a_violation() {
     let (mut test, sender, breach) = (Scenario::paid(), String::new(), String::new());
-    test.auditor.host_entry(&Entry::Breach { at_ms: 0, sender, breach });
+    test.auditor.check_host_entry(&Entry::Breach { at_ms: 0, sender, breach });
     assert_eq!(test.broken(), [26]);
 }
 

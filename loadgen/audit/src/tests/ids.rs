@@ -122,7 +122,7 @@ fn external_refunds_must_add_up_to_the_ledgers_and_are_never_sent() {
 fn only_an_unpaid_trial_order_may_be_missing_from_the_log() {
     let broken = |digest, operation, status, amount| {
         let mut test = Scenario::paid();
-        test.auditor.provider_entry(&Entry {
+        test.auditor.check_provider_entry(&Entry {
             operation,
             charge: OutboundId::new(digest, b'P', 1),
             refund: None,

@@ -138,7 +138,7 @@ fn rule_16_a_payment_may_wait_for_its_payer_until_it_expires_or_is_cancelled() {
             test.confirmed(Op::Close, OrderState::WaitPayer);
         }
         // Advances the audit's time, as another payment's refund in the ledger would.
-        test.auditor.late.advance(at_ms);
+        test.auditor.slow.advance(at_ms);
         test.broken()
     };
     assert_eq!(waits(EXPIRE_MS - 1, false), CLEAN);

@@ -54,7 +54,7 @@ impl Scenario {
             end: (0, entry::State::Success),
         };
         let charge = OutboundId::new(self.digest(), b'P', 1);
-        self.auditor.share_entry(charge, &share);
+        self.auditor.check_share_entry(charge, &share);
     }
 }
 

@@ -89,11 +89,11 @@ impl Scenario {
             at_us,
             sequence: 1,
             fact,
-            card: false,
+            has_card_number: false,
             account: "",
             trace: 0,
         };
-        self.auditor.record(&line);
+        self.auditor.check_record(&line);
     }
 
     fn begin(&mut self) {
@@ -129,11 +129,11 @@ impl Scenario {
             at_us,
             sequence,
             fact,
-            card: false,
+            has_card_number: false,
             account: "",
             trace: 0,
         };
-        self.auditor.record(&line);
+        self.auditor.check_record(&line);
     }
 
     fn digest(&self) -> [u8; 16] {
@@ -654,7 +654,7 @@ fn rule_12_a_term_never_falls() {
             at_us: AT_US,
             sequence: 0,
             fact,
-            card: false,
+            has_card_number: false,
             account: "",
             trace: 0,
         }
@@ -662,11 +662,11 @@ fn rule_12_a_term_never_falls() {
     let mut test = Scenario::new();
     test.records = 3;
     for (index, term) in [(1, 1), (2, 3), (3, 3)] {
-        test.auditor.record(&line(index, term));
+        test.auditor.check_record(&line(index, term));
     }
     assert_eq!(test.auditor.violations().0, 0);
-    test.auditor.record(&line(4, 2));
-    test.auditor.record(&line(5, 3));
+    test.auditor.check_record(&line(4, 2));
+    test.auditor.check_record(&line(5, 3));
     assert_eq!(test.auditor.violations().0, 1);
     assert_eq!(test.broken(), [12]);
 }
@@ -687,11 +687,11 @@ fn rule_13_a_blocked_merchant_gets_no_payments() {
             at_us,
             sequence: 0,
             fact,
-            card: false,
+            has_card_number: false,
             account: "",
             trace: 0,
         };
-        test.auditor.record(&record);
+        test.auditor.check_record(&record);
         test.records = 1;
         test.begin();
         test.end(1, Ending::Declined, false);
@@ -712,11 +712,11 @@ fn rule_15_no_card_number_in_a_text() {
         at_us: AT_US,
         sequence: 1,
         fact,
-        card: true,
+        has_card_number: true,
         account: "",
         trace: 0,
     };
-    test.auditor.record(&line);
+    test.auditor.check_record(&line);
     assert_eq!(test.broken(), [15]);
 }
 

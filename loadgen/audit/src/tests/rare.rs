@@ -11,7 +11,7 @@ impl Scenario {
         let text = format!(
             r#"{{"shard":2,"index":{index},"term":1,"record":0,"at_us":{at_us},"sequence":1,{rest}}}"#
         );
-        self.auditor.record(&log::parse(&text).unwrap());
+        self.auditor.check_record(&log::parse(&text).unwrap());
     }
 
     /// Begins the attempts up to `last`. Log and ledger show all earlier ones as declined.
@@ -209,7 +209,7 @@ impl Expiring {
         let text = format!(
             r#"{{"shard":2,"index":{records},"term":1,"record":0,"at_us":{at_us},"sequence":1,{rest}}}"#
         );
-        auditor.record(&log::parse(&text).unwrap());
+        auditor.check_record(&log::parse(&text).unwrap());
     }
 
     /// Acknowledges this state, and returns the rules that are broken.

@@ -20,11 +20,11 @@ impl Scenario {
             at_us,
             sequence: 0,
             fact,
-            card: false,
+            has_card_number: false,
             account: "",
             trace: 0,
         };
-        self.auditor.record(&line);
+        self.auditor.check_record(&line);
     }
 
     /// Acknowledges the order as closed, although no payment exists.
@@ -60,11 +60,11 @@ impl Scenario {
             at_us,
             sequence: 1,
             fact,
-            card: false,
+            has_card_number: false,
             account: "",
             trace: 0,
         };
-        self.auditor.record(&line);
+        self.auditor.check_record(&line);
         self.end(1, Ending::Declined, false);
     }
 }

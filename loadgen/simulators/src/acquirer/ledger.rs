@@ -50,6 +50,7 @@ pub struct Terms {
 #[serde(rename_all = "snake_case")]
 pub enum BookingKind {
     /// A purchase was received. Injected faults may still drop or delay it.
+    #[serde(rename = "heard")]
     Received,
     /// The whole amount was approved.
     Approved,

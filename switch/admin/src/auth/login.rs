@@ -97,7 +97,7 @@ impl Logins {
         verify: impl FnOnce() -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         if !lock(&self.attempts).allows(from, Instant::now()) {
-            if lock(&self.warning_pause).is_due() {
+            if lock(&self.warning_pause).try_acquire() {
                 tracing::warn!("console: rejected a login from {from}: too many failed attempts");
             }
             let message = "too many failed logins from this address: retry in a second";

@@ -143,8 +143,14 @@ pub(crate) async fn import(
         to_ms: it.to_ms,
     });
     let periods = periods.collect();
-    let import =
-        AdminCommand::ImportLost { channel, entries, names, periods, accounts, is_complete };
+    let import = AdminCommand::ImportLost {
+        channel,
+        entries,
+        order_ids: names,
+        periods,
+        accounts,
+        is_complete,
+    };
     command(&site, operator, import).await
 }
 

@@ -25,7 +25,7 @@ use crate::api::{FoundStore, MerchantInUse, MerchantPage};
 use crate::channel::AccountCall;
 use crate::config::merchants::StatusSpec;
 use crate::control::PendingReply;
-use crate::engine::SetAccount;
+use crate::engine::AccountInSet;
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
 use agreements::{AgreementRequest, AgreementResult};
@@ -58,7 +58,7 @@ pub trait MerchantControl {
         owner: Owner,
         set: ShortText,
         new: &str,
-    ) -> PendingReply<Vec<SetAccount>>;
+    ) -> PendingReply<Vec<AccountInSet>>;
 
     /// The current accounts of all merchants, and the defaults.
     fn assigned_accounts(&self) -> PendingReply<Vec<std::sync::Arc<str>>>;

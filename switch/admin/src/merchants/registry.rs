@@ -10,7 +10,7 @@ use crate::auth::access::Caller;
 use crate::clock;
 use crate::config::merchants::MerchantSpec;
 use crate::control::{Control, ControlError, PendingReply};
-use crate::engine::Existing;
+use crate::engine::IfExists;
 use crate::engine::input::AdminCommand;
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::Owner;
@@ -41,11 +41,11 @@ impl PutMode {
         Ok(Self { keep, replace: query.flag("replace")?.unwrap_or(true) })
     }
 
-    fn for_spec(self, spec: &MerchantSpec) -> Existing {
+    fn for_spec(self, spec: &MerchantSpec) -> IfExists {
         match self {
-            Self { keep: true, .. } => Existing::Kept,
-            Self { replace: true, .. } => Existing::Replaced,
-            _ => Existing::Guarded {
+            Self { keep: true, .. } => IfExists::Kept,
+            Self { replace: true, .. } => IfExists::Replaced,
+            _ => IfExists::Guarded {
                 has_limits: spec.limits.is_some(),
                 has_cap: spec.limits.as_ref().is_some_and(|it| it.daily_cap.is_some()),
                 has_max: spec.limits.as_ref().is_some_and(|it| it.single_max.is_some()),

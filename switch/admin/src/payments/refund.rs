@@ -51,7 +51,7 @@ fn parse(request: &RefundRequest) -> Result<StaffRefund, ApiError> {
         currency: currency(&request.currency)?,
         reason,
         card_like_reason: contains_card_number(reason.as_bytes(), request.out_trade_no.as_bytes()),
-        seen: seen.ok_or_else(|| range("seen_refunded: expected 0"))?,
+        seen_refunded: seen.ok_or_else(|| range("seen_refunded: expected 0"))?,
     })
 }
 
@@ -59,7 +59,7 @@ fn parse(request: &RefundRequest) -> Result<StaffRefund, ApiError> {
 /// currency.
 fn check_limit(refund: &StaffRefund, limits: &RefundLimits) -> Result<(), ApiError> {
     let limit = limits.get(refund.currency.as_str()).copied().unwrap_or(0);
-    if refund.amount.minor() <= limit - refund.seen {
+    if refund.amount.minor() <= limit - refund.seen_refunded {
         return Ok(());
     }
     let limit = refund.currency.display(limit);

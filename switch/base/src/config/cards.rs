@@ -6,7 +6,7 @@
 use super::{AccessUrl, ChannelSection, Config, Problem};
 use crate::channel::iso8583;
 use crate::engine::TRACE_MAX;
-use crate::engine::config::{CardConfig, CardRefunds, TracePeriod, TraceRange, covers};
+use crate::engine::config::{CardConfig, CardRefunds, TracePeriod, TraceRange, matches_pattern};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
@@ -73,8 +73,9 @@ impl CardSection {
 
     /// An entry of `terminals` that names a terminal of the other channel.
     pub fn shared_with(&self, other: &Self) -> Option<&str> {
-        let is_shared =
-            |own: &&str| other.terminals.iter().any(|it| covers(own, it) || covers(it, own));
+        let is_shared = |own: &&str| {
+            other.terminals.iter().any(|it| matches_pattern(own, it) || matches_pattern(it, own))
+        };
         self.terminals.iter().map(String::as_str).find(is_shared)
     }
 

@@ -56,7 +56,7 @@ impl Config {
             sync_wait_us: engine.sync_wait_ms * MS,
             orders_max: engine.orders_max_per_shard,
             history_cache_us: HISTORY_CACHE_US,
-            compares_rows: false,
+            verifies_copies: false,
             waiters_per_order_max: engine.waiters_per_order_max,
             refunds_per_order_max: engine.refunds_per_order_max,
             refund_window_us: engine.refund_window_h * HOUR,
@@ -100,7 +100,7 @@ impl Config {
             name: section.logged_name(),
             // A repeated charge could not carry the payer's details.
             idempotent_pay: section.idempotent_pay && !section.details,
-            details: section.details,
+            takes_payer_details: section.details,
             queryable: section.queryable,
             reversible: section.reversible,
             fence_on_cancel: section.fence_on_cancel,

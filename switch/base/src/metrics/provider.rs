@@ -39,7 +39,7 @@ pub struct ProviderState {
     pub awaiting_signature: Gauge,
     /// See [`LinkSigning::per_second`]. Only HTTPS links set it.
     pub signing_speed: OnceLock<Arc<Gauge>>,
-    /// See [`LinkSigning::overdue_us`].
+    /// See [`LinkSigning::last_overdue_us`].
     pub overdue_us: Gauge,
     /// Verified responses with a code that the adapter or the card profile does not list.
     pub unknown_codes: Counter,
@@ -123,7 +123,7 @@ impl ProviderState {
             per_second: self.signing_speed.get()?.value() as u32,
             charges: self.charges.value() as u32,
             waiting: self.awaiting_signature.value() as u32,
-            overdue_us: self.overdue_us.value(),
+            last_overdue_us: self.overdue_us.value(),
         })
     }
 

@@ -182,7 +182,7 @@ impl Requests {
             refresh: request.refresh,
             watch: Watch::of(parts).is_some(),
             known_state: LongPoll::of(parts).map(|poll| poll.known_state),
-            prepaid: false,
+            rate_counted: false,
             signed_ms: signed_ms(&request.auth),
             blocks_order: parts.find(part::BLOCK_ORDER).is_some(),
         };
@@ -252,7 +252,7 @@ impl Requests {
             out_refund_no: query.out_refund_no,
             watch: Watch::of(parts).is_some(),
             known_state: LongPoll::of(parts).map(|poll| poll.known_state),
-            prepaid: false,
+            rate_counted: false,
         };
         self.inbox.push(shard, Item::Input(Input::QueryRefund(input)));
     }

@@ -130,7 +130,7 @@ impl Inquiry {
     ) -> Result<String, String> {
         let keys = adapter.downcast::<Alipay>().and_then(|it| it.account(account).ok());
         let envelope = Envelope::parse(response.body).filter(|it| it.is_for(self.method()));
-        // This may be a proxy's error page, and an error would wrongly put the keys in doubt.
+        // The body may be a proxy's error page. Returning `Err` would wrongly blame the keys.
         let Some((keys, Envelope { content, sign, serial, .. })) = keys.zip(envelope) else {
             return Ok(String::new());
         };
@@ -153,7 +153,8 @@ impl Inquiry {
         }
         let code = text("code").ok_or_else(unreadable)?;
         if code != codes::DONE {
-            return self.rejected(code, codes::unprefixed(text("sub_code").unwrap_or_default()));
+            return self
+                .handle_rejection(code, codes::unprefixed(text("sub_code").unwrap_or_default()));
         }
         let state = match (&self.step, text("status")) {
             (Step::FindPayer, _) => {
@@ -181,7 +182,11 @@ impl Inquiry {
         Ok(Some(Agreement { state, agreement_no: self.is_paid.then_some(number), next_date }))
     }
 
-    fn rejected(&mut self, code: &str, sub_code: &str) -> Result<Option<Agreement>, Failure> {
+    fn handle_rejection(
+        &mut self,
+        code: &str,
+        sub_code: &str,
+    ) -> Result<Option<Agreement>, Failure> {
         let state = match (&self.step, sub_code) {
             (Step::Query, "INVALID_PARAMETER") => {
                 self.step = Step::FindPayer;
@@ -189,7 +194,7 @@ impl Inquiry {
             }
             (Step::FindPayer, "TRADE_NOT_EXIST") if !self.is_paid => State::Absent,
             (Step::Query | Step::QueryByPayer(..), "USER_AGREEMENT_NOT_EXIST") => State::Absent,
-            // Alipay ends only an agreement that is in force, which this one may yet become.
+            // Alipay cannot end an inactive agreement, which may still become active later.
             (
                 Step::Cancel(_),
                 "USER_AGREEMENT_STATUS_NOT_NORMAL" | "USER_AGREEMENT_STATUS_IS_NOT_NORMAL",

@@ -43,8 +43,9 @@ pub(super) fn read(
 ) -> Result<Callback, Unverified> {
     let fields = Fields::parse(body).ok_or(Unverified::Unreadable)?;
     let app_id = fields.text("app_id");
-    // A seller's callback may name the seller's own application, so `seller_id` decides. Only a
-    // service provider's keys vouch for sellers: the others come from individual merchants.
+    // A seller's callback may name the seller's own application, so `seller_id` decides. That field
+    // is trusted only if a service provider's keys verify the callback. Other keys are supplied by
+    // merchants, who could otherwise forge a callback for any seller.
     let account =
         match accounts.values().any(|it| it.is_service_provider && fields.verify(it).is_ok()) {
             true => format!("{app_id}/{}", fields.text("seller_id")),
@@ -98,7 +99,7 @@ impl Fields {
     fn callback(&self, product: &Product, account: String) -> Option<Callback> {
         let id = |name| ChannelNo::parse(self.text(name).as_bytes()).ok();
         let currency = Currency::new(CURRENCY.as_bytes().try_into().ok()?)?;
-        // No agreement is stored, so its callback reports nothing and needs no valid charge ID.
+        // The switch stores no agreements, so a callback about one gets a dummy ID and no outcome.
         if self.text("notify_type").starts_with("dut_user_") {
             let (charge_no, reply) = (ChannelNo::parse(b"0").ok()?, ProviderReply::empty(currency));
             let (refund_no, begun_s, order) = (None, None, None);
@@ -129,7 +130,8 @@ impl Fields {
                     (None, with_discount(trade(product, currency, state, total)?, paid, received))
                 }
             };
-        // Only a payment link's try has its order ID in `body`. The default subject always has it.
+        // `body` has the order ID only if the checkout started the payment. The default subject
+        // always has it.
         let order = |name: &str| order_id_in(self.0.get(name)?);
         Some(Callback {
             account,

@@ -1,7 +1,8 @@
 //! Downloads a new Alipay certificate, and decides whether to trust it.
 //!
-//! Only the new key signs the download, so the trust comes from the certificate's chain. Merchants'
-//! certificates have the same root, so it must also have the common name of a configured one.
+//! The download is signed only by the new key, so trust must come from the certificate's chain.
+//! Merchants' certificates chain to the same root, so the new certificate must also have the common
+//! name of a configured Alipay certificate.
 
 use super::account::{Account, AlipayKey};
 use super::envelope::Envelope;

@@ -29,7 +29,7 @@ pub(super) enum Meaning {
     /// Alipay has frozen the trade.
     Frozen,
     /// The payment cannot be shared yet. Other payments need not slow down.
-    Early,
+    TooSoonToShare,
     /// A share's ID is in use, so an earlier copy may have been paid.
     Duplicate,
     /// The payment's sharing is already finished.
@@ -43,8 +43,8 @@ pub(super) enum Meaning {
 }
 
 use Meaning::{
-    Absent, Declined, Doubt, Duplicate, Early, Finished, Frozen, SystemError, Throttled, TopUp,
-    Unknown,
+    Absent, Declined, Doubt, Duplicate, Finished, Frozen, SystemError, Throttled, TooSoonToShare,
+    TopUp, Unknown,
 };
 use Reason::{ChannelDeclined, ChannelRisk, InsufficientFunds, PayerInvalid};
 
@@ -58,7 +58,7 @@ const CHARGE: Table = &[
     ("AGREEMENT_NOT_EXIST", Declined(PayerInvalid)),
     ("AGREEMENT_STATUS_NOT_NORMAL", Declined(PayerInvalid)),
     ("AMOUNT_OR_CURRENCY_ERROR", Declined(ChannelDeclined)),
-    // An earlier copy has got a QR code, which can still be paid.
+    // An earlier copy of the request has received a QR code, which can still be paid.
     ("APPLY_PC_MERCHANT_CODE_ERROR", Doubt),
     ("AUTH_TOKEN_IS_NOT_EXIST", Declined(PayerInvalid)),
     ("BEYOND_PAY_RESTRICTION", Declined(ChannelDeclined)),
@@ -192,12 +192,12 @@ const SHARE: Table = &[
     ("ACCESS_FORBIDDEN", Declined(ChannelDeclined)),
     ("ALLOC_AMOUNT_VALIDATE_ERROR", Declined(ChannelDeclined)),
     ("ALLOC_REFUSE_AFTER_REFUND", Declined(ChannelDeclined)),
-    ("ALLOC_REFUSE_BEFORE_SETTLE", Early),
+    ("ALLOC_REFUSE_BEFORE_SETTLE", TooSoonToShare),
     ("ALREADY_FINISH_ALLOC", Declined(ChannelDeclined)),
     ("CUSTOMER_VALIDATE_ERROR", Declined(ChannelDeclined)),
     ("DISCORDANT_REPEAT_REQUEST", Duplicate),
     ("DUP_OUT_REQUEST_NO", Duplicate),
-    ("FREQUENCY_LIMITED", Early),
+    ("FREQUENCY_LIMITED", TooSoonToShare),
     ("ILLEGAL_REQUEST", Declined(ChannelDeclined)),
     ("ILLEGAL_SETTLE_STATE", Declined(ChannelDeclined)),
     ("INVALID_PARAMETER", Declined(ChannelDeclined)),
@@ -242,7 +242,7 @@ pub(super) fn meaning(op: u8, code: &str, sub_code: &str) -> Meaning {
         ("40004", "ALREADY_FINISH_ALLOC") if op == kind::FINISH => Finished,
         ("40004", name) if moves_money => listed(table, name).unwrap_or(Unknown),
         ("40004", name) => {
-            // A query or a cancel may fail for any other request's reasons.
+            // A query or a cancel may also return the codes of a charge or refund.
             let elsewhere = || listed(CHARGE, name).or(listed(REFUND, name)).map(|_| Doubt);
             listed(table, name).or_else(elsewhere).unwrap_or(Unknown)
         }
@@ -255,8 +255,9 @@ pub(super) fn meaning(op: u8, code: &str, sub_code: &str) -> Meaning {
     }
 }
 
-/// Alipay documents no response for an unknown share, so any code may be that response. Even
-/// `SYSTEM_ERROR` must therefore not count against the address.
+/// Interprets an error of a share query. Alipay does not document its response for an unknown
+/// share, so any code, even `SYSTEM_ERROR`, may only mean "not found" and must not count as a
+/// failure of the provider's address.
 fn of_share_query(code: &str) -> Meaning {
     match code {
         "20000" => SystemError,
@@ -287,7 +288,7 @@ pub(super) fn unprefixed(sub_code: &str) -> &str {
 
 /// Whether a decline says that the merchant is blocked, unknown or lacks a contract.
 pub(super) fn blames_account(code: &str) -> bool {
-    // A reply holds only the first 32 characters of the last code.
+    // A reply truncates codes to 32 characters, so the last code is matched by its prefix.
     matches!(
         code,
         "ACCESS_FORBIDDEN"

@@ -1,4 +1,4 @@
-//! Alipay's keys file: the applications that this site charges for, and their keys.
+//! Alipay's keys file: the applications through which this site takes payments, and their keys.
 
 use super::account::{Account, AlipayKey};
 use super::certificate::{self, Trust};

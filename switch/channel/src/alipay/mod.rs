@@ -41,7 +41,8 @@ use switch_contract::payer::PayerDetails;
 
 const NAME: [&str; 2] = ["Alipay", "支付宝"];
 
-/// Alipay. An account is the `app_id` of a merchant's own application, or see [`sellers`].
+/// Alipay. An account is the `app_id` of a merchant's own application, or `APP_ID/SELLER_ID` (see
+/// [`sellers`]).
 pub static PROVIDER: Provider = Provider {
     kind: "alipay",
     brand: Some(Brand {
@@ -72,7 +73,7 @@ pub static BARCODE: Product = Product {
     kind: "alipay",
     name: "code",
     contract: Contract {
-        // A repeated charge could not carry the payer's details.
+        // Only the first request has the payer's details, so a charge cannot be resent.
         idempotent: false,
         queryable: true,
         reversible: true,

@@ -117,7 +117,8 @@ pub(super) fn method(product: &Product, op: u8) -> &'static str {
         (kind::CHARGE, true) => "alipay.trade.precreate",
         (kind::QUERY, _) => QUERY,
         (kind::REVERSE, false) => "alipay.trade.cancel",
-        // A delayed cancel would refund a payment that the switch has reported as PAID.
+        // Close the order instead of cancelling it. A cancel refunds a paid order, so a delayed one
+        // could refund a payment that the switch has since reported as PAID.
         (kind::REVERSE, true) => "alipay.trade.close",
         (kind::REFUND, _) => "alipay.trade.refund",
         (kind::SHARE | kind::FINISH, _) => "alipay.trade.order.settle",
@@ -182,7 +183,8 @@ impl Draft<'_> {
         }
         content["subject"] = self.subject(payer).into();
         parameters::add(&mut content, self.shop, payer);
-        // The merchant did not start this payment, so the wallet's records name its link.
+        // The checkout chose this order ID, so send it: the merchant can then match Alipay's
+        // records to the payment link.
         if self.call.is_checkout_try() {
             content["body"] = self.call.out_trade_no.as_str().into();
         }
@@ -264,7 +266,7 @@ impl Draft<'_> {
     }
 
     fn mobile_page(&self, mut content: Value) -> Result<Call, Unsent> {
-        // Alipay uses `return_url` only after a payment.
+        // Alipay uses `return_url` only after a payment. A payer who gives up goes to `quit_url`.
         if let Some(url) = self.checkout_url() {
             content["quit_url"] = url.into();
         }
@@ -309,8 +311,8 @@ impl Draft<'_> {
         format!("{}/{}", self.shop.callbacks, encode_operation(self.call.id))
     }
 
-    /// Returns how long the payer has left. The engine relies on an offer expiring within two
-    /// minutes of its payment, so an expired payment must not get one.
+    /// Returns how long the payer has left. The engine relies on an offer expiring at most two
+    /// minutes after its payment expires, so an expired payment must not get one.
     fn time_left_ms(&self) -> Result<u64, Unsent> {
         match self.call.request.time_expire_ms.saturating_sub(self.now.0) {
             0 => Err(Unsent::Unsupported("the payment has expired")),

@@ -71,12 +71,15 @@ struct Content {
 }
 
 impl Content {
-    /// Adds whether a closed trade had been paid, and for a restore's probe the total.
-    fn for_query(&self, reply: ProviderReply, is_probe: bool) -> ProviderReply {
+    /// Adds whether a closed trade had been paid. A query for an order that a restore may have lost
+    /// also gets the trade's amount, which the engine does not know.
+    fn for_query(&self, reply: ProviderReply, is_restore_query: bool) -> ProviderReply {
         let was_paid = reply.status == ChannelStatus::Reversed
             && self.send_pay_date.as_ref().is_some_and(|it| !it.is_empty());
         ProviderReply {
-            amount: yuan::parse(&self.total_amount).filter(|_| is_probe).unwrap_or(reply.amount),
+            amount: yuan::parse(&self.total_amount)
+                .filter(|_| is_restore_query)
+                .unwrap_or(reply.amount),
             detail: if was_paid { Evidence::WAS_PAID } else { reply.detail },
             ..reply
         }
@@ -123,11 +126,13 @@ impl SentRequest<'_> {
         };
         let read =
             verified.and_then(|()| self.read(&content, meaning).ok_or(Unverified::Unreadable));
-        // `throttled` and `keys_rejected` count even if unverified, because they only cost time.
-        // But the engine forgets that it sent a throttled share, so that needs proof.
-        let may_pause = !matches!(request.kind, kind::SHARE | kind::FINISH);
+        // `throttled` and `keys_rejected` count even if unverified, because a forged one only costs
+        // time. Shares and finishes are the exception: the engine treats a throttled one as never
+        // sent, so their throttling must be signed.
+        let trusts_unsigned = !matches!(request.kind, kind::SHARE | kind::FINISH);
         let reply = read.unwrap_or_else(|why| ProviderReply {
-            throttled: may_pause && (meaning == Meaning::Throttled || response.status == TOO_MANY),
+            throttled: trusts_unsigned
+                && (meaning == Meaning::Throttled || response.status == TOO_MANY),
             ..ProviderReply::unverified(request.currency, why)
         });
         ProviderReply {
@@ -156,7 +161,8 @@ impl SentRequest<'_> {
             codes::DONE if is_sharing => return self.read_share(content),
             codes::DONE => self.read_success(content)?,
             codes::PAYER_CONFIRMS => self.reply(ChannelStatus::Unavailable),
-            // The engine then resends the share under its ID, and treats nothing as proven.
+            // Any error of a share query becomes `NotFound`. That proves nothing to the engine,
+            // which only resends the share under the same ID.
             _ if is_sharing && !self.executes_follow_up() => {
                 let status = ChannelStatus::NotFound;
                 return Some(ProviderReply { status, ..self.rejected(content, meaning) });
@@ -175,7 +181,8 @@ impl SentRequest<'_> {
         matches!(self.call.request.kind, kind::REFUND | kind::SHARE | kind::FINISH)
     }
 
-    /// The response to a share names only the trade, and that to its query only the share.
+    /// Interprets the response to a share or its query. The former is identified only by
+    /// `trade_no`, and the latter only by `out_request_no`.
     fn read_share(&self, content: &Content) -> Option<ProviderReply> {
         if self.executes_follow_up() {
             let done = self.success(self.call.request.amount.minor());
@@ -204,7 +211,7 @@ impl SentRequest<'_> {
             kind::QUERY => {
                 let reply = trade(self.product, request.currency, trade_status, total_amount)?;
                 let reply = content.with_discount(reply);
-                Some(content.for_query(reply, self.call.is_probe()))
+                Some(content.for_query(reply, self.call.is_restore_query()))
             }
             kind::REVERSE => {
                 let is_undone = match offers {
@@ -220,9 +227,9 @@ impl SentRequest<'_> {
             kind::REFUND => {
                 let amount = request.amount.minor();
                 let total = yuan::parse(&content.refund_fee);
-                let is_covered = total.is_some_and(|sum| sum >= amount);
+                let includes_refund = total.is_some_and(|sum| sum >= amount);
                 // Without a change of funds the money has moved earlier, or not at all.
-                Some(match content.fund_change == "Y" && is_covered {
+                Some(match content.fund_change == "Y" && includes_refund {
                     true => ProviderReply {
                         refunded_total: total.filter(|sum| *sum > amount),
                         ..self.success(amount)
@@ -234,8 +241,9 @@ impl SentRequest<'_> {
         }
     }
 
-    /// The refund's data without a status is a success by Alipay's older documents, and a failure by
-    /// its current ones. Only the time of the success decides between them.
+    /// Interprets a refund query. A refund without `refund_status` has succeeded according to
+    /// Alipay's older documents, and failed according to its current ones. So it counts as a
+    /// success only if `gmt_refund_pay` is set.
     fn refund_state(&self, content: &Content) -> Option<ProviderReply> {
         let amount = yuan::parse(&content.refund_amount);
         match &*content.refund_status {
@@ -258,7 +266,8 @@ impl SentRequest<'_> {
     }
 
     fn qr_offer(&self, text: &str) -> Option<ProviderReply> {
-        // The QR code's two hours began between the attempt's start and this response.
+        // A QR code lives two hours from its creation, which was no earlier than the attempt's
+        // start.
         let begun_ms = self.call.begun_ms.min(self.now.0);
         let until_ms = self.call.request.time_expire_ms.min(begun_ms + QR_LIFE_MS);
         let offer = Some(Offer { kind: OfferKind::QrCode, until_ms, text: text.to_owned() });
@@ -282,7 +291,7 @@ impl SentRequest<'_> {
                 ProviderReply { detail: Reason::ChannelDeclined.wire(), ..nothing }
             }
             (Meaning::Finished, _) => return self.success(request.amount.minor()),
-            (Meaning::Early, _) => ProviderReply { unprocessed, ..nothing },
+            (Meaning::TooSoonToShare, _) => ProviderReply { unprocessed, ..nothing },
             (Meaning::Absent, _) => self.reply(ChannelStatus::NotFound),
             (Meaning::Throttled, _) => ProviderReply { throttled: true, unprocessed, ..nothing },
             (Meaning::TopUp, kind::REFUND) if self.call.freezes => {

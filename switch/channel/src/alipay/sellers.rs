@@ -86,8 +86,9 @@ pub(crate) fn exchange(
     form.map(request::post).map_err(|why| why.to_string())
 }
 
-/// Returns the token in the response to [`exchange`]. Only [`confirm`] makes it trustworthy:
-/// checking this signature too would waste the code whenever Alipay has a new certificate.
+/// Returns the token in the response to [`exchange`]. The token is untrusted until [`confirm`]
+/// accepts it. This response's signature is not checked: after Alipay changes its certificate the
+/// check would fail, and the single-use code would already be spent.
 pub(crate) fn exchanged_token(response: &HttpMessage<'_>) -> Result<String, String> {
     let envelope = Envelope::parse(response.body).filter(|it| it.is_for(EXCHANGE));
     let text = crate::bill::decode(envelope.ok_or("Alipay's response is unreadable")?.content);

@@ -1,7 +1,8 @@
 //! Builds and interprets the calls for shares, and for the finish that releases the remainder.
 //!
-//! These calls name the payment only by `trade_no`. A query has no "not found", so ours means only
-//! that the request should be resent (`Rules::may_miss_shares`).
+//! These calls name the payment only by `trade_no`. Alipay's query has no "not found" response, so
+//! this adapter's `NotFound` means only that the request should be resent
+//! (`Rules::may_miss_shares`).
 
 use super::yuan;
 use crate::{HostTime, ProviderCall, ProviderReply, Unsent};
@@ -16,8 +17,8 @@ pub(super) fn user_id(receiver: &str) -> Option<&str> {
 pub(super) fn content(call: &ProviderCall<'_>, now: HostTime) -> Result<Value, Unsent> {
     let id = call.request.refund_no.ok_or(Unsent::Unsupported("the share has no ID"))?;
     let id = match call.request.kind {
-        // A second finish does no harm. Under its old ID it may be rejected as a duplicate, and a
-        // query may miss the first.
+        // A retried finish gets a new ID, as finishing twice is harmless. Under the old ID it could
+        // be rejected as a duplicate, while queries fail to find the first request.
         kind::FINISH if call.is_repeat => format!("{:.27}{:05X}", id.as_str(), now.0 & 0xf_ffff),
         _ => id.to_string(),
     };
@@ -58,7 +59,7 @@ pub(super) struct Detail {
 
 impl Detail {
     fn fen(&self) -> Option<i64> {
-        // A number of up to 15 digits is printed with the value that it was written with.
+        // A JSON number of up to 15 digits converts back to text without a rounding error.
         yuan::parse(self.amount.to_string().trim_matches('"'))
     }
 }

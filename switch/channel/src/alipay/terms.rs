@@ -29,7 +29,7 @@ pub fn rule(tag: &str) -> Option<&'static str> {
 /// Describes what [`is_scene`] accepts.
 pub const SCENE_RULE: &str = "expected the contract's scene, such as INDUSTRY|DIGITAL_MEDIA";
 
-/// Whether this is a valid scene. Alipay forbids its default for an agreement with an ID of ours.
+/// Whether this is a valid scene. Alipay forbids the default with an `external_agreement_no`.
 pub fn is_scene(text: &str) -> bool {
     let is_name =
         |it: &str| !it.is_empty() && it.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');

@@ -78,7 +78,8 @@ pub fn copy_known_columns(
     })
 }
 
-/// Times are expanded, so that an earlier release can read the file after a rollback.
+/// Returns a cell as it is stored. Compact times get separators, so that an earlier release can
+/// read the file after a rollback.
 fn stored_cell<'a>(row: &Row<'a>, column: Column) -> Cow<'a, [u8]> {
     let cell = row.cell(column);
     let cell = if column.name == "time" { expand_time(cell) } else { cell.into() };
@@ -134,7 +135,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// Finds the header. Skips titles, but not rows, which sorting can move above the header.
+    /// Finds the header, skipping titles. A data row above it, as sorting can cause, is an error.
     fn find(lines: &mut Lines<'_>, currency: Currency) -> Result<Self, InvalidBill> {
         let mut first_wide = None;
         while lines.advance()? && lines.number() <= PREFACE_MAX {

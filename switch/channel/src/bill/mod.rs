@@ -113,8 +113,8 @@ pub struct Expected<'a> {
     pub account: &'a str,
     /// The bill's day.
     pub day: Day,
-    /// Whether the provider delivered the file for this account and day. Only then is an empty bill
-    /// accepted if it identifies neither.
+    /// Whether the provider delivered the file for this account and day. If not, an empty bill that
+    /// names neither its account nor its day is rejected.
     pub is_delivered: bool,
 }
 

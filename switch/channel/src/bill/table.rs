@@ -113,8 +113,9 @@ impl Header {
         Ok(Row { line, cells, separator, number, width, shifts: [(0, 0); 3] })
     }
 
-    /// Continues a line that has all its cells but ends inside quotes, if they close before
-    /// anything that could be a row. Otherwise the quote is stray, and must not hide payments.
+    /// Handles a line that has all its cells but ends inside quotes. Later lines are joined to it
+    /// if the quotes close before any line that could be a row. Otherwise the quote is stray, and
+    /// joining would hide payments.
     fn join_remark(
         &self,
         lines: &mut Lines<'_>,

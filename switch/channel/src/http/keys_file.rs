@@ -77,7 +77,7 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
                     continue;
                 }
             };
-        // Only the token tells the provider whose account is charged.
+        // Only the token tells the provider which account receives the money.
         if let Some((other, _)) = tokens.iter().find(|(_, known)| known.matches(&token)) {
             return Err(file.invalid(format_args!("{other:?} and {id:?} have the same token")));
         }

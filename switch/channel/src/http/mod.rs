@@ -61,7 +61,7 @@ pub static ORDER: Product = Product {
     kind: "http",
     name: "order",
     contract: Contract {
-        // A repeated charge could not carry the payer's details.
+        // Only the first request has the payer's details, so a charge cannot be resent.
         idempotent: false,
         queryable: true,
         reversible: true,

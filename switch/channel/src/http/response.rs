@@ -66,7 +66,7 @@ pub(super) fn read(
             reply.unwrap_or_else(|field| ProviderReply { bad_field: Some(field), ..unreadable })
         }
         TOO_MANY => ProviderReply { throttled: true, ..empty },
-        // One account's bad token does not count against the address.
+        // One account's bad token does not count as a failure of the provider's address.
         UNAUTHORIZED | FORBIDDEN => ProviderReply { keys_rejected: true, ..empty },
         _ => ProviderReply { failed: true, ..empty },
     }
@@ -111,7 +111,7 @@ pub(super) fn check_probe(message: &HttpMessage<'_>, now: HostTime) -> Result<()
     }
 }
 
-/// A provider whose clock is behind would start a charge that the switch has given up.
+/// Checks the provider's clock. A slow one could start a charge that the switch has given up.
 fn check_clock(message: &HttpMessage<'_>, now: HostTime) -> Result<(), ProbeError> {
     let date = message.header("date").and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok());
     match date.map(|date| date.unix_timestamp().abs_diff(now.seconds() as i64)) {
@@ -163,8 +163,9 @@ impl Response {
             _ if state.authorised => return Err("status"),
             (_, ChannelStatus::Reversed) if is_follow_up => return Err("status"),
             _ if is_follow_up => state,
-            // A provider may use SUCCESS to mean "the reversal has succeeded", so queries decide.
-            // For `charge` it counts as a rejected reversal; after three, a success is final.
+            // SUCCESS should mean "the charge is still paid", but a provider may use it for "the
+            // reversal has succeeded", so queries decide. For the product `charge` it counts as a
+            // rejected reversal; after three rejections, a paid charge is final.
             (kind::REVERSE, ChannelStatus::Success) => {
                 let status = if offers { ChannelStatus::Pending } else { ChannelStatus::Declined };
                 ProviderReply { status, ..empty }

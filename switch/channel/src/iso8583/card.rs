@@ -29,7 +29,8 @@ impl From<String> for SecretText {
 }
 
 impl Card {
-    /// Builds the request for a call's card. Older vaults may reject the `details`.
+    /// Builds the request for a call's card. `details` adds order data, which older vaults may
+    /// reject.
     pub fn request(call: &Call<'_>, details: bool) -> HttpRequest {
         let purpose = match call.purpose {
             Purpose::Charge => "charge",

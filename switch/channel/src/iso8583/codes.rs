@@ -78,7 +78,8 @@ pub(super) struct Codes {
 }
 
 impl Codes {
-    /// The edition does not decide this: some hosts use three digits with the types of 1987.
+    /// Returns the standard codes of this profile's width. The edition does not determine it: some
+    /// hosts use three digits with the message types of 1987.
     pub(super) fn standard(&self) -> &'static Standard {
         if self.approves(THREE_DIGITS.approved) { &THREE_DIGITS } else { &TWO_CHARACTERS }
     }

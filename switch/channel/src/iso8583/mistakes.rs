@@ -29,7 +29,7 @@ impl Mistake {
             Self::CurrencyNumber(currency, ..) => {
                 call.purpose == Purpose::Charge && call.currency == currency
             }
-            // The host may derive it from the terminal.
+            // The host may derive the currency from the terminal ID.
             Self::NoCurrency(_) => false,
             Self::RefundCharges(_) => call.purpose == Purpose::Refund,
         }
@@ -54,7 +54,7 @@ impl Acquirer {
 
     fn lacks_currency(&self, call: &Call<'_>) -> bool {
         if self.sent_field(call, 49).is_none() {
-            // A reversal refers to its purchase.
+            // A reversal needs no currency, because it refers to its purchase.
             let is_needed = self.currencies.len() > 1 && call.purpose != Purpose::Reverse;
             let field = self.layout(call).and_then(|(_, it)| it.field_of(Value::Currency));
             return is_needed && field.and_then(|it| self.sent_field(call, it)).is_none();

@@ -178,7 +178,8 @@ impl Profile {
         }
     }
 
-    /// Fresh trace numbers wrap around, so they identify neither the purchase nor the reversal.
+    /// Validates a reversal or void that has its own trace number (`{fresh_trace}`). Such numbers
+    /// wrap around, so other fields must identify both the purchase and the reversal.
     fn check_fresh_trace(&self, name: &str, layout: &Layout) -> Result<(), String> {
         use Value::{Original, OriginalRrn, OriginalTrace, Rrn, Trace};
         let names_purchase =

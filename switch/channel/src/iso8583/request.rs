@@ -329,7 +329,7 @@ impl<'a> Call<'a> {
                 _ => return None,
             },
             authorised: card.authorised,
-            is_repeat: provider.again,
+            is_repeat: provider.may_be_retry,
             token: &card.token,
             mch_id: provider.mch_id.as_str(),
             amount: send.request.amount.minor(),
@@ -343,8 +343,8 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Returns a sample call for validating a profile. Only the order ID is beyond the acquirer's
-    /// control, so only it has a worst-case value.
+    /// Returns a sample call for validating a profile. The order ID has its maximum length, because
+    /// it is the only value that the acquirer does not control.
     fn sample(purpose: Purpose, scene: Scene, currency: &'a str) -> Self {
         let stamp = Stamp { trace: 1, unix_ms: 0 };
         Self {

@@ -67,7 +67,8 @@ impl Acquirer {
             (text == standard.duplicate, standard.partial.contains(&text));
         let confirms_unmatched = codes.confirms_unmatched_reversals == Some(true);
         let (status, amount) = match call.purpose {
-            // Such a host also confirms the void of an authorisation that a capture has consumed.
+            // A host that confirms unmatched reversals also confirms the void of an authorisation
+            // that is already captured, so its confirmation does not prove a void.
             Reverse
                 if confirms_unmatched && call.authorised.is_some() && codes.ends_reversal(text) =>
             {

@@ -28,7 +28,7 @@ pub fn acquirer(profile: &str) -> Acquirer {
     load(profile, CardRefunds::Advice).unwrap()
 }
 
-/// Builds a request for the purchase with this trace number. A refund has the next, 3 s later.
+/// Builds a request for the purchase with this trace number. A refund uses `trace + 1`, 3 s later.
 pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
     let (amount, is_refund) = (Amount::new(1_250).unwrap(), operation == Operation::Refund);
     let card = CardRequest {
@@ -49,7 +49,7 @@ pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
         reason: None,
         mch_id: MchId::parse(b"M1").unwrap(),
         out_trade_no: OutTradeNo::parse(b"order-1").unwrap(),
-        again,
+        may_be_retry: again,
         method: Method::Card,
         scene: Scene::Web,
         payer: None,

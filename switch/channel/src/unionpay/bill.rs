@@ -129,10 +129,11 @@ fn read_text(
     sums: &mut Sums,
 ) -> Result<(), InvalidBill> {
     let (dates, before) = (Dates::around(bill.day), tally.totals.lines);
-    // A line has the time of its order, so only the file's name proves the day. Without the name,
-    // older lines are accepted only along with a line of that day, and newer ones never.
-    let is_named = FileName::parse(lines.name).is_some();
-    let (mut has_day, mut older) = (is_named, None);
+    // A line has the time of its order, which may be on an earlier day, so only the file's name
+    // proves the bill's day. If the file was renamed, lines from earlier days are accepted only if
+    // another line is from the expected day, and lines from later days never are.
+    let has_original_name = FileName::parse(lines.name).is_some();
+    let (mut has_day, mut older) = (has_original_name, None);
     while lines.advance()? {
         let (line, reject) = (lines.line(), |cause: String| lines.reject(cause));
         let parsed = parse_line(line, lines.number(), bill, &dates).map_err(reject)?;
@@ -142,7 +143,7 @@ fn read_text(
         };
         match parsed.since_s {
             since if since < -SLACK_S => older = older.or_else(|| Some(outside())),
-            since if since >= DAY_S + SLACK_S && !is_named => return Err(outside()),
+            since if since >= DAY_S + SLACK_S && !has_original_name => return Err(outside()),
             since => has_day |= since >= SLACK_S,
         }
         sums.add(&parsed);

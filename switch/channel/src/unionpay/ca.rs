@@ -62,7 +62,8 @@ impl Ca {
         let signature = message.get("signature").ok_or(Unverified::Unsigned)?;
         let signer = self.signer_of(message, now).map_err(|_| Unverified::UnknownKey)?;
         let covers = |digest: String| signer.key.verifies(digest.as_bytes(), signature);
-        // Clients disagree on whether UnionPay signs blanks, which no reading depends on.
+        // Other clients disagree on whether UnionPay trims values before signing. Accepting both is
+        // safe, because values are always trimmed when they are read.
         let trimmed = message.signed().filter_map(|(name, value)| fields::trimmed(name, value));
         let is_signed = covers(fields::digest(trimmed)) || covers(fields::digest(message.signed()));
         if is_signed { Ok(()) } else { Err(Unverified::Forged) }

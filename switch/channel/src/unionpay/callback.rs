@@ -33,7 +33,8 @@ pub(super) fn read(
 fn interpret(fields: &Fields<'_>) -> Option<Callback> {
     let currency = Currency::new(CURRENCY.as_bytes().try_into().ok()?)?;
     let id = ChannelNo::parse(fields.text("orderId").as_bytes()).ok()?;
-    // Responses to charges and queries are signed alike, and say 00 even if no money moved.
+    // Responses are signed with the same key as callbacks, so one could be replayed as a callback.
+    // Its code is 00 even if no money moved, so it must not count as a payment.
     let is_response = fields.get("settleAmt").is_none() || fields.get("origRespCode").is_some();
     let outcome = match codes::meaning(fields.text("respCode")) {
         Meaning::Done if !is_response => response::success(fields, currency)?,

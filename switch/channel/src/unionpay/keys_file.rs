@@ -1,4 +1,4 @@
-//! UnionPay's keys file: its CA certificates, and the merchants that this site charges for.
+//! UnionPay's keys file: its CA certificates, and the merchants' accounts with their keys.
 
 use super::ca::{Ca, ChainCertificate};
 use super::{Account, UnionPay, Urls, is_id, is_mer_id};

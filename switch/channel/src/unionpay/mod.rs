@@ -63,7 +63,7 @@ pub static BARCODE: Product = Product {
     kind: "unionpay",
     name: "code",
     contract: Contract {
-        // A repeated charge could not carry the payer's details.
+        // Only the first request has the payer's details, so a charge cannot be resent.
         idempotent: false,
         queryable: true,
         reversible: true,
@@ -90,7 +90,8 @@ pub static BARCODE: Product = Product {
             refund_spacing_us: 0,
             share_spacing_us: 0,
             hashed_refund_ids: true,
-            // An ID that a restore lost is resent with another `txnTime`, so it moves money again.
+            // UnionPay identifies a transaction by ID and `txnTime`. The retry of one that a
+            // restore has lost gets a new `txnTime`, so it would move money again.
             held_after_restore: true,
             needs_own_account: false,
             recalls_reversals: false,

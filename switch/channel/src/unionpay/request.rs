@@ -136,7 +136,8 @@ impl RequestBuilder<'_> {
         let (end, subject) = (time(until_ms), subject(payer));
         let (end, subject) = (("payTimeout", &*end), ("orderDesc", &*subject));
         let barcode = [("qrNo", payer.payer_token), ("termId", &self.account.term_id)];
-        // The merchant did not start this payment, so the wallet's records show its payment link.
+        // The checkout chose this order ID, so send it: the merchant can then match UnionPay's
+        // records to the payment link.
         let checkout_try = [end, subject, ("reqReserved", self.call.out_trade_no.as_str())];
         let return_url = payer.tag(RETURN_URL).unwrap_or(self.urls.return_url.as_str().into());
         let (path, sub_type, more): (_, _, &[_]) = match flow {
@@ -170,7 +171,8 @@ impl RequestBuilder<'_> {
         let begun = time(*charge_begun_ms);
         let refund =
             |of: &[(&str, &str)]| post(BACK_PATH, &self.transaction(flow, ["04", "00"], of));
-        // An orphan has its decline code instead of a `queryId`; operators' decisions have neither.
+        // `channel_ref` is not always a `queryId`: an orphan charge has its decline code there, and
+        // it is empty if an operator marked the charge as paid.
         if channel_ref.as_str().len() > codes::LEN {
             return Ok(Call::Send(refund(&[("origQryId", channel_ref.as_str())])));
         }
@@ -190,7 +192,8 @@ impl RequestBuilder<'_> {
             Flow::App => ("000201", "08"),
             Flow::Page => ("000201", "07"),
         };
-        // A refund needs a callback URL too, and only a charge's URL acknowledges callbacks.
+        // UnionPay requires a callback URL for refunds too. The switch acknowledges callbacks only
+        // at a charge's URL, so a refund gets a URL of that kind.
         let addressed = OperationId { operation: Operation::Charge, ..self.call.id };
         let back_url = format!("{}/{}", self.urls.callbacks, encode_operation(addressed));
         let (begun, fen) = (time(self.call.begun_ms), self.call.request.amount.minor().to_string());

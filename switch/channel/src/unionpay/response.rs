@@ -143,8 +143,8 @@ impl SentRequest<'_> {
         })
     }
 
-    /// Interprets "not found". UnionPay may miss a barcode payment that it has charged, and any
-    /// queried one may have been accepted. A missing refund is retried with the same ID and time.
+    /// Interprets "not found". For a barcode payment it proves nothing, because UnionPay's query
+    /// may miss one that it has charged. A missing refund is retried with the same ID and time.
     fn not_found(&self) -> ProviderReply {
         match self.call.request.kind == kind::QUERY && !self.product.contract.rules.offers {
             true => self.empty(),

@@ -1,5 +1,5 @@
 //! Reads WeChat Pay's trade bill of the type `ALL`: a header, lines, and a summary under a header
-//! of its own. Some merchants still get an early layout with other column names.
+//! of its own. Some merchants still get a legacy layout with other column names.
 
 use crate::bill::table::{Column, Header, PREFACE_MAX, Row};
 use crate::bill::unpack::{Lines, each_text, only_file};
@@ -68,7 +68,7 @@ fn read_text(
         if !lines.advance()? {
             return Err(lines.reject("the file is truncated: its summary is missing"));
         }
-        // An entry has digits, whatever its product is called.
+        // The summary's header has no digits, unlike an entry whose product name contains `COUNT`.
         if !lines.line().iter().any(u8::is_ascii_digit) && decode(lines.line()).contains(COUNT) {
             break;
         }
@@ -81,7 +81,7 @@ fn read_text(
         });
         added.map_err(|cause| InvalidBill::at(row.number, cause))?;
     }
-    check_summary(lines, columns.is_early, tally.totals.lines, &sums)?;
+    check_summary(lines, columns.is_legacy, tally.totals.lines, &sums)?;
     if tally.totals.lines == 0 && !bill.is_delivered {
         return Err(InvalidBill::of_file(
             "the bill has no records, so its account and day cannot be verified",
@@ -108,7 +108,7 @@ fn find_header(lines: &mut Lines<'_>) -> Result<Header, InvalidBill> {
 }
 
 struct Columns {
-    is_early: bool,
+    is_legacy: bool,
     time: Column,
     account: Column,
     sub_merchant: Column,
@@ -122,7 +122,7 @@ struct Columns {
     paid: Column,
     refunded: Column,
     fee: Column,
-    /// The amount without coupons, on which the fee is charged. The early layout lacks it.
+    /// The amount without coupons, on which the fee is charged. The legacy layout lacks it.
     settlement: Option<Column>,
     /// A refund without its share of the merchant's coupons.
     refund_settlement: Option<Column>,
@@ -140,11 +140,11 @@ impl Columns {
         if let Some(other) = other {
             return Err(format!("this is {other}: use the trade bill of type ALL"));
         }
-        let is_early = header.has("总金额");
+        let is_legacy = header.has("总金额");
         let sub_merchant =
             if header.has("子商户号") { "子商户号" } else { "特约商户号" };
         Ok(Self {
-            is_early,
+            is_legacy,
             time: header.column("交易时间")?,
             account: header.column("商户号")?,
             sub_merchant: header.column(sub_merchant)?,
@@ -154,8 +154,8 @@ impl Columns {
             state: header.column("交易状态")?,
             refund_state: header.column("退款状态")?,
             currency: header.column("货币种类")?,
-            paid: header.column(if is_early { "总金额" } else { "订单金额" })?,
-            refunded: header.column(if is_early {
+            paid: header.column(if is_legacy { "总金额" } else { "订单金额" })?,
+            refunded: header.column(if is_legacy {
                 "退款金额"
             } else {
                 "申请退款金额"
@@ -226,7 +226,7 @@ impl Columns {
 /// Checks the summary, whose header is the current line, against the totals of the entries.
 fn check_summary(
     lines: &mut Lines<'_>,
-    is_early: bool,
+    is_legacy: bool,
     count: u64,
     sums: &[Sum],
 ) -> Result<(), InvalidBill> {
@@ -243,7 +243,7 @@ fn check_summary(
             false => Err(row.error(column, format_args!("but the lines above add up to {found}"))),
         }
     };
-    let required = if is_early {
+    let required = if is_legacy {
         ["总交易额", "总退款金额"]
     } else {
         ["订单总金额", "申请退款总金额"]

@@ -1,4 +1,4 @@
-//! WeChat Pay's keys file: the accounts that this site charges, and their keys.
+//! WeChat Pay's keys file: the accounts that receive this site's payments, and their keys.
 
 use super::apps::{AppIds, Apps};
 use super::oauth::{API, ServiceAccount};

@@ -101,7 +101,7 @@ pub static ORDER: Product = Product {
     kind: "wechatpay",
     name: "order",
     contract: Contract {
-        // A repeated charge could not carry the payer's details.
+        // Only the first request has the payer's details, so a charge cannot be resent.
         idempotent: false,
         queryable: true,
         reversible: true,
@@ -170,7 +170,7 @@ pub struct Account {
     serial: String,
     key: Arc<SigningKey>,
     seal: Arc<SealingKey>,
-    /// WeChat Pay's keys, which verify responses. Requests ask for the first one.
+    /// WeChat Pay's keys, which verify responses. Requests ask it to sign with the first one.
     platform: Vec<PlatformKey>,
     /// The appids that the account's payments may use.
     apps: Apps,
@@ -209,8 +209,8 @@ impl Account {
         })
     }
 
-    /// Adds downloaded certificates. Requests ask for a public key, or else for the certificate
-    /// that expires last.
+    /// Adds downloaded certificates, and sorts the preferred signing key first: a public key, or
+    /// else the certificate that expires last.
     fn add_certificates(&mut self, fetched: Vec<PlatformKey>, now: HostTime) {
         self.platform.retain(|key| {
             key.expiry_s.is_none_or(|expiry| expiry > now.seconds() as i64)
@@ -453,8 +453,9 @@ impl Adapter for WechatPay {
         Ok(request::signed(account, request::probe(&account.mchid), now, nonce))
     }
 
-    /// WeChat Pay checks a request's signature first, so any other signed rejection proves the
-    /// keys. A direct merchant gets "no such order", and a partner an error about the path.
+    /// WeChat Pay checks a request's signature first, so a signed rejection for any other reason
+    /// proves the keys. A direct merchant gets "no such order", and a partner an error about the
+    /// path.
     fn check_probe(
         &self,
         account: &str,

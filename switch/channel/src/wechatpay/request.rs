@@ -360,7 +360,7 @@ fn store_id(shop: &Shop, payer: &PayerDetails<'_>) -> String {
     let is_id = |it: &&str| {
         (1..=STORE_MAX).contains(&it.len()) && it.bytes().all(|it| it.is_ascii_alphanumeric())
     };
-    // The default is the operators' choice, and any substitute could be another store's ID.
+    // The configured default is sent even if invalid: a made-up ID could be another store's.
     sanitise(payer.tag("store").as_deref().filter(is_id).unwrap_or(&shop.store), STORE_MAX)
 }
 

@@ -151,20 +151,21 @@ impl SentRequest<'_> {
         let request = &self.call.request;
         let is_order = request.kind == kind::CHARGE && self.product.contract.rules.offers;
         if is_order && rejection.code.replace('_', "") == "ORDERPAID" {
-            // The order is from a lost part of the log. Its amount is unknown, so a query decides.
+            // The order was paid, but the log has lost that record. This response has no amount, so
+            // a query must decide.
             return Ok(ProviderReply {
                 status: ChannelStatus::Success,
                 ..ProviderReply::empty(request.currency)
             });
         }
         if request.kind == kind::FINISH && rejection.code.replace('_', "") == "NOTENOUGH" {
-            // Nothing is frozen any more.
+            // No frozen money is left, so the finish has nothing to do and counts as a success.
             let (status, amount) = (ChannelStatus::Success, request.amount.minor());
             return Ok(ProviderReply { status, amount, ..ProviderReply::empty(request.currency) });
         }
         let reply = rejected(self.call, response.status, &rejection.code);
-        // The code for a payment that is still processing is unconfirmed, and may also mean a final
-        // decline.
+        // Only the message shows that the payment is still being processed. The error code for this
+        // case is not known for certain, and may be that of a final decline.
         if matches!(request.kind, kind::SHARE | kind::FINISH)
             && reply.detail != 0
             && remark(response).message.contains(STILL_PROCESSING)
@@ -189,7 +190,7 @@ impl SentRequest<'_> {
                 let outcome = paid
                     .outcome(self.product)
                     .filter(|_| ours && paid.of.matches(&self.merchant))?;
-                let total = paid.amount.filter(|_| self.call.is_probe());
+                let total = paid.amount.filter(|_| self.call.is_restore_query());
                 Some(ProviderReply {
                     amount: total.map_or(outcome.amount, |it| it.total),
                     ..outcome

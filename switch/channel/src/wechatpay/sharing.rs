@@ -54,8 +54,8 @@ pub(super) fn paid_receiver<'a>(call: &ProviderCall<'a>) -> &'a str {
     call.receiver.filter(|_| call.request.kind == kind::SHARE).unwrap_or_default()
 }
 
-/// Rejects a share as WeChat Pay would. An earlier copy may have been sent with another keys file,
-/// so only a query can decide a retry.
+/// Declines a share that lacks the sub-merchant's appid, as WeChat Pay would. A retry stays in
+/// doubt, because an earlier copy may have been sent with a keys file that had the appid.
 pub(super) fn without_sub_appid(call: &ProviderCall<'_>) -> ProviderReply {
     let declined = ProviderReply::declined(call.request.currency, Reason::ChannelDeclined);
     let status = if call.is_repeat { ChannelStatus::Unavailable } else { declined.status };

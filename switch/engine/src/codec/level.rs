@@ -1,4 +1,5 @@
-//! Format levels: which records a shard's log may hold, and the rules for applying them.
+//! Format levels: which records a shard's log may hold, and the rules for applying them. Comments
+//! name records by their letter (`record/mod.rs`).
 //!
 //! A level is a number in the replicated state. A `V` record raises it. Every replica applies the
 //! records after it by the rules of that level, whichever program version reads the log. So sites
@@ -8,7 +9,8 @@
 //! previous level cannot hold that state, and a replica restored from one must not differ from a
 //! replica that replayed the log.
 //!
-//! Rules that only the leader applies (rejections, the timing of queries) need no level.
+//! Rules that only the leader applies (rejections, the timing of queries) need no level. The
+//! features named below are specified in docs/internals/state-machine.md.
 
 use crate::text::Note;
 use crate::{RejectKind, Rejection};
@@ -22,7 +24,7 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// The first level that [survives restores](Self::survives_restores).
     pub const RESTORES: Self = Self(5);
-    /// Sites that can read this level respond to probes.
+    /// Sites that can read this level respond to other sites' probes.
     pub const PROBES: Self = Self(8);
     /// Sites that can read this level hand over their requests in flight, and report their health.
     pub const HANDOVERS: Self = Self(9);
@@ -31,7 +33,8 @@ impl Level {
     /// The first level with restore windows, in which providers may know more than the log.
     pub const WINDOWS: Self = Self(9);
     /// The first level that [remembers forced removals](Self::remembers_forced_removals). Moving
-    /// the votes to another city needs it too, to rule out a downgrade.
+    /// the votes to another city needs this level too, because a site that was downgraded to an
+    /// earlier version could not finish the move.
     pub const FORCED_REMOVALS: Self = Self(10);
     /// The first level that stores provider accounts' keys.
     pub const PROVIDER_KEYS: Self = Self(12);
@@ -66,12 +69,12 @@ impl Level {
 
     /// An attempt or refund that is MANUAL for lack of a response reopens when the channel responds
     /// again.
-    pub(crate) fn reopens(self) -> bool {
+    pub(crate) fn reopens_manual(self) -> bool {
         self.0 >= 2
     }
 
-    /// Every site allows for the longest lease of any other. Leaders may therefore extend theirs on
-    /// slow networks, and the sites' timeouts may differ.
+    /// Every site allows for the longest lease that any other may hold. Leaders may therefore
+    /// extend their leases on slow networks, and the sites' timeouts may differ.
     pub fn extends_leases(self) -> bool {
         self.0 >= 8
     }
@@ -112,7 +115,7 @@ impl Level {
         self.0 >= 2
     }
 
-    /// Merchants have accounts at providers, and each attempt stores the account it charges.
+    /// Merchants have accounts at providers, and each attempt stores its receiving account.
     pub(crate) fn has_accounts(self) -> bool {
         self.0 >= 3
     }
@@ -148,7 +151,8 @@ impl Level {
         self.0 >= 8
     }
 
-    /// The operators' decision "moved" makes an expired order PAID, like a provider's success.
+    /// If operators decide that an expired order with an offer was charged, the order becomes PAID
+    /// instead of being refunded.
     pub(crate) fn pays_expired_orders(self) -> bool {
         self.0 >= 5
     }
@@ -159,7 +163,7 @@ impl Level {
         self.0 >= 5
     }
 
-    /// A new log may have a namespace, and checkpoints store it.
+    /// A new log may have a namespace: a mask for the IDs sent to providers.
     pub fn has_namespace(self) -> bool {
         self.0 >= 9
     }
@@ -203,7 +207,8 @@ impl Level {
         self.0 >= 8
     }
 
-    /// A new period of trace numbers keeps the count of the nearest period, not of the last used.
+    /// When a new period of trace numbers begins, the one other period whose count is kept is the
+    /// nearest in time, not the last used. The two differ after a leader with a slow clock.
     pub(crate) fn keeps_nearest_trace_period(self) -> bool {
         self.0 >= 8
     }
@@ -271,7 +276,8 @@ impl Level {
         self.0 >= 9
     }
 
-    /// An order whose offer was lost with its leader is retried, which a restore must allow for.
+    /// If a first attempt's offer is lost, its channel is tried once more. After a restore, the
+    /// lost log may therefore have had a second attempt at the same channel.
     pub(crate) fn retries_lost_offers(self) -> bool {
         self.0 >= 9
     }
@@ -287,12 +293,13 @@ impl Level {
     }
 
     /// A restore records the period that each account's list of lost charges covers, and which card
-    /// orders it has adopted.
+    /// orders it has adopted (recreated from that list).
     pub(crate) fn tracks_lists(self) -> bool {
         self.0 >= 10
     }
 
-    /// A recovery without a hold records its lost period, for a later restore window to cover.
+    /// A recovery that does not put traffic on hold records when its lost period began, so that a
+    /// later restore window includes that period.
     pub fn dates_unlisted_losses(self) -> bool {
         self.0 >= 11
     }
@@ -302,25 +309,26 @@ impl Level {
         self >= Self::FORCED_REMOVALS
     }
 
-    /// The list of lost charges keeps order IDs and dismissals. An adopted try reserves its payment
-    /// link's ID, and is cancelled if that ID is cancelled.
+    /// The list of lost charges keeps order IDs and dismissals. A lost try that is adopted
+    /// (recreated) reserves its payment link's ID, and is cancelled if that ID is cancelled.
     pub(crate) fn claims_lost_charges(self) -> bool {
         self.0 >= 10
     }
 
-    /// Checks that every site knows named sets of accounts. An earlier version would pay their
-    /// holders' money into the default account.
+    /// Checks that every site knows named sets of accounts. An earlier version would pay the money
+    /// of merchants in such a set into the default account.
     pub(crate) fn check_account_sets(self) -> Result<(), Rejection> {
         self.require(11)
     }
 
-    /// Channels have maintenance windows, and an operator's drain outlasts a hold.
+    /// Channels have maintenance windows, and an operator's drain of a channel stays in force when
+    /// a recovery's hold on it ends.
     pub fn separates_drains(self) -> bool {
         self.0 >= 11
     }
 
-    /// A restored shard remembers former accounts, and its list can have one charge ID at several
-    /// accounts.
+    /// A restored shard remembers the accounts that merchants have replaced, and its list of lost
+    /// charges can have one charge ID at several accounts.
     pub(crate) fn keeps_former_accounts(self) -> bool {
         self.0 >= 12
     }
@@ -335,7 +343,8 @@ impl Level {
         self.require(12)
     }
 
-    /// A G record can park a card refund. Earlier versions would send it without unparking it.
+    /// A G record can park a card refund: the refund is not sent until another G record unparks it.
+    /// Earlier versions would send it without that record.
     pub(crate) fn parks_refunds(self) -> bool {
         self.0 >= 12
     }
@@ -345,7 +354,7 @@ impl Level {
         self.0 >= 12
     }
 
-    /// A payment stays open until its abandoned trades have ended.
+    /// A payment stays open while a provider's order whose offer was never shown can be paid.
     pub(crate) fn keeps_abandoned_trades(self) -> bool {
         self.0 >= 12
     }
@@ -360,7 +369,7 @@ impl Level {
         self.0 >= 13
     }
 
-    /// Record F parks a share or finish, and so can a G record.
+    /// A share or finish starts [parked](Self::parks_refunds), and a G record can park it again.
     pub(crate) fn parks_shares(self) -> bool {
         self.0 >= 13
     }

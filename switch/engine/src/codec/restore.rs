@@ -1,5 +1,6 @@
 //! Encodes the steps of a restore (record Q), and the restore window in checkpoints. During that
-//! window providers may know more than the log, and operators import a list of the lost charges.
+//! window providers may know more than the log, and operators import a list of the lost charges. A
+//! list "covers" the period for which it is complete.
 
 use super::checkpoint::{Chunks, Kind, Sink};
 use super::record::{Body, put_text, put_u16, put_u64};
@@ -44,7 +45,7 @@ pub enum RestoreStep {
         /// Whether the log predates hashed refund IDs.
         has_sequential_refunds: bool,
     },
-    /// Ends the hold.
+    /// Ends the hold on traffic.
     Resume,
     /// Ends the hold, and also allows what is safe only with a complete list of lost charges.
     Release,
@@ -59,16 +60,16 @@ pub enum RestoreStep {
     },
     /// Ends a window.
     Finish,
-    /// Precedes [`Self::Imported`] if the list names accounts. From level 10 on.
+    /// Records one account's progress, before [`Self::Imported`]. From level 10 on.
     Covered {
-        /// An account that needs a list.
+        /// An account whose lost charges must be imported.
         account: Box<str>,
         /// The time up to which the account's imports have no gap, in Unix milliseconds.
         covered_ms: u64,
     },
-    /// Adds a candidate for the ID of the order with this digest.
+    /// Adds a possible order ID for a lost order, of which the list has only this digest.
     Named([u8; 16], OutTradeNo),
-    /// Stops reporting the charge with this ID as unclaimed.
+    /// Stops reporting that no payment has claimed the lost charge with this ID.
     Dismissed(ShortText),
     /// Records losses since this Unix time in ms, without opening a window. From level 11 on.
     Unlisted(u64),
@@ -164,11 +165,11 @@ impl LostEntry {
     }
 }
 
-/// The part of the restore window that a checkpoint has yet to write, in several steps.
+/// A snapshot of the restore window's remaining items, which a checkpoint writes in steps.
 pub(crate) struct FrozenWindow {
     lost: Pages<LostKey, LostEntry>,
-    names: Pages<([u8; 16], ShortText), ()>,
-    /// The items that follow the list.
+    order_ids: Pages<([u8; 16], ShortText), ()>,
+    /// The encoded items that follow the list of lost charges.
     rest: Vec<Vec<u8>>,
 }
 
@@ -188,7 +189,7 @@ impl FrozenWindow {
             count = count.saturating_sub(page.len() as u64);
         }
         while count > 0
-            && let Some(page) = self.names.pop_page()
+            && let Some(page) = self.order_ids.pop_page()
         {
             for (digest, name) in page.keys() {
                 chunks.item(Kind::Window, out, |b| {
@@ -199,7 +200,7 @@ impl FrozenWindow {
             }
             count = count.saturating_sub(page.len() as u64);
         }
-        let is_complete = self.lost.is_empty() && self.names.is_empty();
+        let is_complete = self.lost.is_empty() && self.order_ids.is_empty();
         if is_complete {
             self.rest.drain(..).for_each(|it| chunks.item(Kind::Window, out, |b| b.extend(it)));
         }
@@ -217,7 +218,11 @@ impl Replicated {
             write(&mut item);
             rest.push(item);
         });
-        FrozenWindow { lost: self.restore.lost.clone(), names: self.restore.names.clone(), rest }
+        FrozenWindow {
+            lost: self.restore.lost.clone(),
+            order_ids: self.restore.order_id_candidates.clone(),
+            rest,
+        }
     }
 
     /// Emits the items that precede the list. A log that was never restored has none.
@@ -228,7 +233,7 @@ impl Replicated {
             b.extend([HEAD, u8::from(window.is_held)]);
             put_u64(b, since_ms);
             b.push(u8::from(window.follows_unlisted));
-            put_u64(b, window.listed_ms);
+            put_u64(b, window.listed_at_ms);
             b.push(u8::from(window.has_sequential_refunds));
         });
         for (channel, it) in &window.channels {
@@ -303,7 +308,7 @@ impl Replicated {
         match b.u8()? {
             HEAD => {
                 (window.is_held, window.since_ms) = (b.flag()?, b.u64()?);
-                (window.follows_unlisted, window.listed_ms) = (b.flag()?, b.u64()?);
+                (window.follows_unlisted, window.listed_at_ms) = (b.flag()?, b.u64()?);
                 window.has_sequential_refunds = b.flag()?;
             }
             CHANNEL => {
@@ -326,7 +331,7 @@ impl Replicated {
                 let (digest, id) = (b.array()?, OutTradeNo::parse(b.text()?).ok()?);
                 self.tombstones.since_restore.insert(digest, id);
             }
-            NAME => window.names.insert((b.array()?, b.short()?), ()),
+            NAME => window.order_id_candidates.insert((b.array()?, b.short()?), ()),
             DISMISSED => window.dismissed.insert((b.u16()?, b.short()?), ()),
             LOST_LINK => _ = self.tombstones.lost_links.insert(b.array()?),
             _ => return None,

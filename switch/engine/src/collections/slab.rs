@@ -14,7 +14,7 @@ const CHUNK: usize = 1 << CHUNK_BITS;
 pub(crate) struct Chunked<T> {
     /// The index of the first record ever pushed.
     first: u64,
-    /// A freed chunk is empty.
+    /// The chunks, in which a freed one stays as an empty `Vec`.
     chunks: Vec<Vec<T>>,
     /// The index of the next record to be pushed.
     len: u64,

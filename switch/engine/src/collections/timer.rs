@@ -92,19 +92,20 @@ pub(crate) struct Budget {
     per_second: u32,
     /// Credit in millionths of a token.
     credit: u64,
-    at_us: u64,
+    refilled_at_us: u64,
 }
 
 impl Budget {
     pub(crate) fn new(per_second: u32) -> Self {
-        Self { per_second, credit: u64::from(per_second.max(1)) * 1_000_000, at_us: 0 }
+        Self { per_second, credit: u64::from(per_second.max(1)) * 1_000_000, refilled_at_us: 0 }
     }
 
     pub(crate) fn take(&mut self, now_us: u64) -> bool {
         let full = u64::from(self.per_second.max(1)) * 1_000_000;
-        let gained = now_us.saturating_sub(self.at_us).saturating_mul(u64::from(self.per_second));
+        let gained =
+            now_us.saturating_sub(self.refilled_at_us).saturating_mul(u64::from(self.per_second));
         self.credit = self.credit.saturating_add(gained).min(full);
-        self.at_us = self.at_us.max(now_us);
+        self.refilled_at_us = self.refilled_at_us.max(now_us);
         let enough = self.credit >= 1_000_000;
         if enough {
             self.credit -= 1_000_000;
@@ -120,7 +121,7 @@ impl Budget {
     /// Returns the time at which the next token is available, in microseconds.
     pub(crate) fn ready_at(&self) -> u64 {
         let missing = 1_000_000_u64.saturating_sub(self.credit);
-        self.at_us + missing.div_ceil(u64::from(self.per_second.max(1)))
+        self.refilled_at_us + missing.div_ceil(u64::from(self.per_second.max(1)))
     }
 }
 

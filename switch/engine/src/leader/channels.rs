@@ -1,5 +1,5 @@
 //! Validates and proposes changes to channels: names, drains, maintenance windows, and their
-//! release after a restore.
+//! release after a restore. A hold is a drain that a recovery has set, and a release ends it.
 
 use crate::record::{ChannelDrain, ChannelMaintenance, ChannelNamed, Record};
 use crate::{ChannelName, Engine, Now, Outputs, RECOVERY, RESTORE, RejectKind, Rejection};
@@ -14,32 +14,32 @@ const DAY_MS: u64 = 86_400_000;
 impl Engine {
     /// As [`Self::recheck_channels`]. The leader also proposes the names that the log lacks, ahead
     /// of any record that depends on them.
-    pub(crate) fn compare_channels(&mut self, now: Now, out: &mut Outputs) {
+    pub(crate) fn propose_channel_names(&mut self, now: Now, out: &mut Outputs) {
         self.recheck_channels();
         if self.term.is_none() || !self.state.level.names_channels() {
             return;
         }
-        for at in 0..self.site.channels.len() {
-            if !self.site.channels[at].name_proposed {
-                self.name_channel(at, now, out);
+        for index in 0..self.site.channels.len() {
+            if !self.site.channels[index].name_proposed {
+                self.name_channel(index, now, out);
             }
         }
     }
 
     /// Proposes the name of a channel that is new to the log, or was renamed in shard 0.
-    fn name_channel(&mut self, at: usize, now: Now, out: &mut Outputs) {
-        let channel = &self.config.channels[at];
+    fn name_channel(&mut self, index: usize, now: Now, out: &mut Outputs) {
+        let channel = &self.config.channels[index];
         let shard0 = self.site.shard0.names.of(channel.id).copied();
-        let name = match self.state.names.of(channel.id) {
+        let name = match self.state.channel_names.of(channel.id) {
             Some(known) => shard0.filter(|shard0| shard0.renames > known.renames),
-            None if !self.site.channels[at].name_ok => None,
+            None if !self.site.channels[index].name_ok => None,
             None => shard0.or_else(|| {
                 let name = ShortText::new(channel.name.as_bytes())?;
                 Some(ChannelName { channel: channel.id, name, renames: 0 })
             }),
         };
         if let Some(name) = name {
-            self.site.channels[at].name_proposed = true;
+            self.site.channels[index].name_proposed = true;
             let operator = ShortText::EMPTY;
             self.propose(now, &Record::ChannelNamed(ChannelNamed { operator, name }), out);
         }
@@ -56,14 +56,14 @@ impl Engine {
         if name.as_str().splitn(2, ':').any(|part| part.is_empty() || !part.bytes().all(legal)) {
             return Err(RejectKind::Invalid.because("a channel's name: 1 to 32 of a-z, 0-9 and -"));
         }
-        let Some(known) = self.state.names.of(id) else {
+        let Some(known) = self.state.channel_names.of(id) else {
             return Err(RejectKind::NoChannel.because(format!("there is no channel {id}")));
         };
         let ((name, set), (_, mut suffixes)) =
             (ChannelName::split(name.as_str()), ChannelName::split(known.name.as_str()));
         if !set.is_empty() && set != suffixes {
             self.check_move(id, suffixes)?;
-            // No configuration could match it, and a channel moves only once.
+            // No configuration could have a longer name, and the set cannot be changed again.
             if set.trim_start_matches(':').len() > 16 {
                 return Err(RejectKind::Invalid.because("an account_set has at most 16 characters"));
             }
@@ -74,7 +74,7 @@ impl Engine {
             return Err(RejectKind::Invalid
                 .because(format!("this channel's name: at most {max} characters")));
         };
-        if let Some(other) = self.state.names.iter().find(|other| other.name == name) {
+        if let Some(other) = self.state.channel_names.iter().find(|other| other.name == name) {
             return match other.channel == id {
                 true => {
                     Err(RejectKind::ChannelName
@@ -96,7 +96,7 @@ impl Engine {
     }
 
     /// Checks that a channel may move into a named set of accounts. A restore can lose the move,
-    /// and then only a card channel's terminals still show which accounts it has charged.
+    /// and then only a card channel's terminals still show which accounts received its payments.
     fn check_move(&self, id: u16, old_suffixes: &str) -> Result<(), Rejection> {
         self.state.level.check_account_sets()?;
         let mut channels = self.config.channels.iter();
@@ -113,8 +113,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Rejects the end of a hold while an uncommitted command may be ending it too. The second end
-    /// would lift the operator's drain that replaces the hold.
+    /// Rejects a command that ends a hold while another command is uncommitted, which may end it
+    /// too. The first would replace the hold by an operator's drain, and the second would lift that
+    /// drain.
     pub(super) fn check_end_of_hold(&self) -> Result<(), Rejection> {
         if self.state.drains.has_drain_under_hold() && !self.leader.tickets.is_empty() {
             return Err(RejectKind::Busy.because("another command is being committed; retry"));

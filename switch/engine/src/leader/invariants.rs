@@ -88,7 +88,8 @@ impl Engine {
         if holds || self.is_mutated() { Ok(()) } else { Err(violated(sequence, ordinal, out)) }
     }
 
-    /// Whether a test has injected a bug. It must pass here, to test the model's own checks.
+    /// Whether a test has injected a bug. The bug must get past these checks, so that the test can
+    /// show that the model detects it.
     pub(crate) fn is_mutated(&self) -> bool {
         self.mutation.is_some_and(|rule| self.mutated(rule))
     }

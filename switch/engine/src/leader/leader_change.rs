@@ -12,9 +12,10 @@ use protocol::code::Code;
 
 impl Engine {
     pub(super) fn begin_resuming(&mut self, now: Now, out: &mut Outputs) {
-        self.leader.untouched = self.state.orders.busy.snapshot();
+        self.leader.to_resume = self.state.orders.busy.snapshot();
         self.continue_resuming(now, out);
-        // Inherited requests count as in flight from the start.
+        // Resume at once the payments whose responses a former leader will forward, so that their
+        // requests count as in flight.
         for id in Vec::from_iter(self.leader.inherited.iter().copied()) {
             self.ensure_resumed(OperationId::unpack(id).sequence, now, out);
         }
@@ -22,7 +23,7 @@ impl Engine {
 
     pub(super) fn continue_resuming(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..self.config.leader_change_batch {
-            let Some(sequence) = self.leader.untouched.pop_first() else { return };
+            let Some(sequence) = self.leader.to_resume.pop_first() else { return };
             self.take_over(sequence, now, out);
         }
     }
@@ -30,11 +31,11 @@ impl Engine {
     /// Whether payments are still being resumed after an election, or cleared after a step-down.
     #[inline]
     pub(crate) fn is_changing_role(&self) -> bool {
-        !(self.leader.untouched.is_empty() && self.state.is_cleared())
+        !(self.leader.to_resume.is_empty() && self.state.is_cleared())
     }
 
     fn ensure_resumed(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        if self.leader.untouched.remove(sequence) {
+        if self.leader.to_resume.remove(sequence) {
             self.take_over(sequence, now, out);
         }
     }
@@ -73,6 +74,6 @@ impl Engine {
     /// wait for the scan. Sites and clients retry `NOT_LEADER` by themselves.
     pub(super) fn require_counts(&self, pay: &PayInput<'_>) -> Result<(), Code> {
         let is_counted = pay.flags.has(PayFlags::AUTHORISE) || pay.flags.has(PayFlags::CODE);
-        if is_counted && !self.leader.untouched.is_empty() { Err(Code::NotLeader) } else { Ok(()) }
+        if is_counted && !self.leader.to_resume.is_empty() { Err(Code::NotLeader) } else { Ok(()) }
     }
 }

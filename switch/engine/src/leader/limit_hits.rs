@@ -9,7 +9,7 @@ use protocol::id::MchId;
 const PERIOD_MS: u64 = 5_000;
 /// How long a rejection is remembered.
 const WINDOW_MS: u64 = u64::BITS as u64 * PERIOD_MS;
-/// The periods with rejections before a merchant is reported. A single burst can span two.
+/// How many periods must have rejections before a merchant is reported. One burst can span two.
 const PERIODS_MIN: u32 = 3;
 
 /// The periods in which a limit has rejected a merchant's requests.

@@ -2,7 +2,8 @@
 //!
 //! Handlers read the committed state and the leader's own proposals. They change [`Leader`], the
 //! site's counters and the outputs. To change the state they propose a record; `state/apply/` calls
-//! them again once it commits.
+//! them again once it commits. A follow-up is a refund, capture or share, and a case is the
+//! leader's work to resolve one open attempt or follow-up.
 
 mod cancel;
 mod channels;
@@ -60,15 +61,15 @@ pub(super) struct Leader {
     pub(super) resolver: Resolver,
     pub(super) probes: Probes,
     /// The open payments that this leader has yet to take over.
-    pub(super) untouched: Snapshot,
+    pub(super) to_resume: Snapshot,
     /// The packed IDs of requests whose response a former leader will forward.
     pub(super) inherited: BTreeSet<u64>,
-    /// Whether a former leader may yet list its card purchases. All started ones count as
-    /// inherited.
+    /// Whether a former leader may yet send the list of its card purchases in flight. Until then,
+    /// every STARTED purchase counts as `inherited`.
     awaits_list: bool,
     /// The responses to card purchases whose outcome is only proposed, by payment.
     uncommitted: BTreeMap<u64, Evidence>,
-    /// Payments whose offer is lost, or was expected by a former leader and has not arrived.
+    /// Payments whose offer is lost, or was requested by a former leader and has not arrived.
     pub(super) interrupted: BTreeSet<u64>,
     pub(super) retries: Retries,
     /// Authorisations that are not final, including proposed ones.
@@ -95,7 +96,8 @@ pub(super) struct Leader {
     pub(super) deferred: Vec<Deferred>,
     /// Work that waits for the commit of an outcome that may make its payment final.
     pub(super) postponed: Vec<Postponed>,
-    /// The providers' refund totals that wait for an open refund, by payment.
+    /// The refund totals that providers reported, by payment. Each is recorded only when its
+    /// payment has no open refund.
     pub(super) refunded_totals: BTreeMap<u64, i64>,
     pub(super) contradictions: Contradictions,
     pub(super) abandoned: Abandoned,
@@ -103,7 +105,8 @@ pub(super) struct Leader {
     pub(super) traces: Traces,
     /// The payments that have recently taken a trace number, oldest first.
     pub(super) at_acquirer: VecDeque<u64>,
-    /// Whether a handover to a site of an earlier version is planned.
+    /// Whether new card requests are stopped for a handover to a site of an earlier version, which
+    /// accepts no forwarded responses.
     pub(super) winds_down: bool,
     /// Whether the leader lacks its lease, and so can send nothing to providers.
     lacks_lease: bool,
@@ -153,7 +156,7 @@ impl Engine {
         self.site.late_successes.clear();
         self.state.reset_admission();
         self.leader.traces = self.state.traces.clone();
-        self.compare_channels(now, out);
+        self.propose_channel_names(now, out);
         self.begin_resuming(now, out);
         // A new leader does not know who has which event: all of them are offered.
         self.rescan_events();
@@ -181,10 +184,10 @@ impl Engine {
         for (channel, config) in self.site.channels.iter_mut().zip(&self.config.channels) {
             channel.backlog = Backlog::new(config);
             (channel.in_flight, channel.charges) = (0, 0);
-            channel.silent_us = None;
+            channel.silent_since_us = None;
             channel.name_proposed = false;
-            channel.replies.clear();
-            channel.slow_replies.clear();
+            channel.reply_deadlines.clear();
+            channel.grace_deadlines.clear();
             channel.ready.clear();
         }
         self.reset_delivery();
@@ -195,7 +198,8 @@ impl Engine {
 
     /// The merchant's index in the directory. Fails unless this replica leads in the request's term.
     pub(super) fn merchant_of(&self, origin: &Origin) -> Result<u32, Rejected> {
-        // The leader of a term in between may have rejected another copy of the request.
+        // A forwarded request executes only in its own term. A leader since then may have rejected
+        // another copy of it, and so told the caller that no money moved.
         let is_stale = origin.term != 0 && self.term != Some(origin.term);
         if self.term.is_none() || is_stale && !self.mutated(Mutation::StaleForwardExecutes) {
             return Err(Code::NotLeader.into());
@@ -240,7 +244,7 @@ impl Engine {
             .site
             .channels
             .iter()
-            .flat_map(|it| [it.replies.first(), it.slow_replies.first()])
+            .flat_map(|it| [it.reply_deadlines.first(), it.grace_deadlines.first()])
             .flatten();
         // A full channel needs no timer, because its next response frees capacity.
         let ready =
@@ -269,7 +273,7 @@ impl Engine {
         }
         self.continue_resuming(now, out);
         self.expire_waits(now, out);
-        self.reply_timeouts(now, out);
+        self.run_reply_timeouts(now, out);
         self.send_due_retries(now, out);
         // This comes first, because a backlog of polls would leave it no budget.
         self.close_abandoned(now, out);

@@ -1,6 +1,7 @@
-//! Requests that wait for a commit. A refund's record carries a copy of its payment if that can be
-//! evicted, so the refund waits while a proposed outcome may make it evictable. A permanent
-//! rejection waits while the refund that causes it can still be lost.
+//! Requests that wait for a commit, for one of two reasons. First, replicas may evict a final
+//! payment from memory, so a refund's record must carry a copy of it. While a proposed outcome may
+//! make the payment final, that copy cannot be made yet. Second, a permanent rejection must not
+//! rest on another refund that is only proposed, and that a crash could still lose.
 //!
 //! The list is volatile state of the leader.
 
@@ -31,7 +32,8 @@ pub(crate) enum Postponed {
     Orphan((u64, u8)),
     /// A payment, and the sum of its refunds according to the provider.
     RefundedTotal(u64, i64),
-    /// The requests that wait for a lost payment's adoption: its sequence and digest.
+    /// The requests that wait while a payment that a restore lost is recreated (adopted): its
+    /// sequence and digest.
     Adopted(u64, [u8; 16]),
 }
 
@@ -93,12 +95,13 @@ impl Engine {
                 Postponed::Share(share) => share.origin.waiter,
                 Postponed::Reverse(reverse) => reverse.origin.waiter,
                 Postponed::WaitingReverse(_, wait) => wait.waiter,
-                // The provider retries its callback, and the bill has the refund too.
+                // Dropping the total is safe: the provider retries its callback, and the bill has
+                // it too.
                 Postponed::RefundedTotal(..) => continue,
                 // The adoption's probe holds the waiting requests.
                 Postponed::Adopted(..) => continue,
                 Postponed::Marker(_, requester) => {
-                    requester.redirect(out);
+                    requester.reject_not_leader(out);
                     continue;
                 }
                 Postponed::StaffRefund(PendingRefund { ticket, .. })

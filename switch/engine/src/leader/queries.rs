@@ -74,7 +74,8 @@ impl Engine {
                 && self.attach(owner, origin.waiter, origin.wait_us, false, now);
         }
         if !self.may_watch(owner) {
-            // The engine does not learn when a caller leaves, and the oldest most likely has.
+            // Make space. The engine does not learn when a caller stops waiting, and the oldest
+            // watch's caller most likely has.
             self.end_oldest_watch(owner, out);
         }
         let hold_us = match self.reported_state(owner) == known_state {
@@ -104,7 +105,7 @@ impl Engine {
             return out.replies.push(reply.unwrap_or_else(|rejected| rejected.reply(waiter)));
         }
         let found = self
-            .take_query_rate(&query.origin, query.prepaid, now)
+            .take_query_rate(&query.origin, query.rate_counted, now)
             .and_then(|merchant| self.find_order(merchant, &query.order, &query.digest))
             .and_then(|sequence| self.require_try(&query.origin, sequence));
         if let (Err(Rejected(Code::OrderNotFound, _)), OrderRef::OutTradeNo(no)) =
@@ -136,7 +137,7 @@ impl Engine {
 
     /// Applies the rate limit to a query before it waits for the history, so that the limit also
     /// bounds disk reads. Returns `false` if the query was rejected.
-    pub fn prepay_query(&mut self, origin: &Origin, now: Now, out: &mut Outputs) -> bool {
+    pub fn admit_query(&mut self, origin: &Origin, now: Now, out: &mut Outputs) -> bool {
         let taken = self.take_query_rate(origin, false, now);
         taken.map_err(|rejected| out.replies.push(rejected.reply(origin.waiter))).is_ok()
     }
@@ -144,12 +145,12 @@ impl Engine {
     pub(super) fn take_query_rate(
         &mut self,
         origin: &Origin,
-        prepaid: bool,
+        rate_counted: bool,
         now: Now,
     ) -> Result<u32, Rejected> {
         let merchant = self.merchant_of(origin)?;
         // The HTTP API servers limit payers' queries.
-        if prepaid || origin.is_payer() {
+        if rate_counted || origin.is_payer() {
             return Ok(merchant);
         }
         let entry = self.state.admission(merchant);

@@ -1,6 +1,7 @@
 //! Requests that wait for an outcome: bounded per payment, each with a deadline.
 //!
-//! A waiter's *owner* is the payment or refund that it waits for.
+//! A waiter's *owner* is the payment or refund that it waits for. A *watch* is a long-polling
+//! query.
 
 use crate::Engine;
 use crate::collections::{Fifo, Heap, NIL, Slab};
@@ -39,9 +40,9 @@ impl Wait {
 pub(crate) struct Waiters {
     waits: Slab<Wait>,
     /// Deadlines of the waits that last the full `sync_wait_us`.
-    ends: Fifo<(u32, u32)>,
+    deadlines: Fifo<(u32, u32)>,
     /// Deadlines of shorter waits, and of long polls.
-    other_ends: Heap<(u32, u32)>,
+    other_deadlines: Heap<(u32, u32)>,
 }
 
 impl Waiters {
@@ -50,8 +51,8 @@ impl Waiters {
     }
 
     pub(crate) fn next_due(&self) -> Option<u64> {
-        let ends = self.ends.first().map(|(due, _)| due);
-        ends.into_iter().chain(self.other_ends.first().map(|(due, _)| due)).min()
+        let ends = self.deadlines.first().map(|(due, _)| due);
+        ends.into_iter().chain(self.other_deadlines.first().map(|(due, _)| due)).min()
     }
 
     /// Removes every waiter, and passes it to `each`.
@@ -62,16 +63,16 @@ impl Waiters {
                 each(wait.waiter);
             }
         }
-        self.ends.clear();
-        self.other_ends.clear();
+        self.deadlines.clear();
+        self.other_deadlines.clear();
     }
 
     /// Removes ended waits from the head of the queue, so that it starts at the oldest live one.
     pub(crate) fn trim(&mut self) {
-        while let Some((_, (index, generation))) = self.ends.first()
+        while let Some((_, (index, generation))) = self.deadlines.first()
             && self.waits.live(index, generation).is_none()
         {
-            self.ends.pop();
+            self.deadlines.pop();
         }
     }
 
@@ -131,9 +132,9 @@ impl Engine {
         let Some(entry) = self.link_waiter(owner, waiter, replayed) else { return false };
         let bound = self.config.sync_wait_us;
         if wait_us == 0 || wait_us >= bound {
-            self.leader.waiters.ends.push(now.mono_us + bound, entry);
+            self.leader.waiters.deadlines.push(now.mono_us + bound, entry);
         } else {
-            self.leader.waiters.other_ends.push(now.mono_us + wait_us, entry);
+            self.leader.waiters.other_deadlines.push(now.mono_us + wait_us, entry);
         }
         true
     }
@@ -141,7 +142,7 @@ impl Engine {
     /// As [`Self::attach`], without the engine's bound on the wait.
     pub(super) fn attach_until(&mut self, owner: Owner, waiter: Waiter, due_us: u64) -> bool {
         let Some(entry) = self.link_waiter(owner, waiter, false) else { return false };
-        let Waiters { waits, other_ends, .. } = &mut self.leader.waiters;
+        let Waiters { waits, other_deadlines: other_ends, .. } = &mut self.leader.waiters;
         // Waits that end early leave their deadlines behind.
         if other_ends.len() > 2 * waits.used() as usize {
             other_ends.retain(|_, (index, generation)| waits.live(index, generation).is_some());
@@ -228,7 +229,7 @@ impl Engine {
         if let Owner::Order(sequence) = owner
             && let Some((live, _)) = self.state.find_live_mut(sequence)
         {
-            live.overdue = true;
+            live.reply_overdue = true;
         }
     }
 
@@ -243,13 +244,13 @@ impl Engine {
 
     /// Responds to the requests that waited only for the owner to become durable.
     pub(crate) fn reply_overdue(&mut self, owner: Owner, out: &mut Outputs) {
-        let is_volatile = match owner {
+        let cancel_uncommitted = match owner {
             Owner::Order(sequence) => !self.cancel_is_durable(sequence),
             Owner::Refund(_) => false,
         };
         let mut list = self.take_waiters(owner);
-        while let Some(wait) =
-            self.next_waiter(&mut list, |wait| !wait.overdue || is_volatile && wait.is_cancel())
+        while let Some(wait) = self
+            .next_waiter(&mut list, |wait| !wait.overdue || cancel_uncommitted && wait.is_cancel())
         {
             let body = self.current_reply(&wait);
             out.replies.push(Reply { waiter: wait.waiter, body });
@@ -329,18 +330,18 @@ impl Engine {
         loop {
             let waiters = &mut self.leader.waiters;
             let Some((index, generation)) = waiters
-                .ends
+                .deadlines
                 .pop_due(now.mono_us)
-                .or_else(|| waiters.other_ends.pop_due(now.mono_us))
+                .or_else(|| waiters.other_deadlines.pop_due(now.mono_us))
             else {
                 return;
             };
             let Some(wait) = waiters.waits.live(index, generation).copied() else { continue };
-            let is_volatile = match wait.owner {
+            let cancel_uncommitted = match wait.owner {
                 Owner::Order(sequence) => wait.is_cancel() && !self.cancel_is_durable(sequence),
                 Owner::Refund(_) => false,
             };
-            if is_volatile || !self.is_durable(wait.owner) {
+            if cancel_uncommitted || !self.is_durable(wait.owner) {
                 self.set_overdue(index, wait.owner);
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Which accounts would be charged after a change, and who shares them.
+//! Previews a change of accounts: which ones would receive the money, and who else uses them.
 
 use crate::keys::KeyStore;
 use crate::settings::Owner;
@@ -11,25 +11,26 @@ use std::sync::Arc;
 
 /// The account of an owner (a merchant, or the default) in one set of a provider's accounts.
 #[derive(Clone, Debug, Default)]
-pub struct SetAccount {
-    /// `KIND` or `KIND:SET`.
+pub struct AccountInSet {
+    /// The set's name: `KIND` or `KIND:SET`, where `KIND` is the kind of provider.
     pub set: ShortText,
     /// The owner's own account, or else the default that serves it.
     pub account: Option<Arc<str>>,
-    /// The owner is a merchant, and shares the account with all that have none of their own.
+    /// Whether a merchant's money would go to the default account, which other merchants share.
     pub is_default: bool,
     /// Whether a channel uses the set.
     pub is_used: bool,
-    /// Whether the owner uses profit sharing, and its receivers were added to other accounts.
+    /// Whether the owner's profit-sharing receivers must be added again at this account.
     pub needs_receivers: bool,
-    /// The former accounts whose queries must succeed while a restore window is open.
+    /// The owner's former accounts that are still queried for orders that a restore may have lost.
+    /// While such a query fails, the owner's new payments are rejected.
     pub still_queried: BTreeSet<String>,
 }
 
 impl Engine {
-    /// The effect of assigning an account, or removing it if empty: first in its set, then in the
-    /// other used sets of its kind. An unknown merchant counts as new.
-    pub fn accounts_after(&self, owner: Owner, set: ShortText, account: &str) -> Vec<SetAccount> {
+    /// Returns the owner's accounts as they would be after assigning `account` (empty removes it):
+    /// first in `set`, then in the provider's other sets in use. An unknown merchant counts as new.
+    pub fn accounts_after(&self, owner: Owner, set: ShortText, account: &str) -> Vec<AccountInSet> {
         let mut own = self.owned_by(owner).map(|(_, own)| own.clone()).unwrap_or_default();
         own.put(set, account);
         let none = Accounts::default();
@@ -42,12 +43,14 @@ impl Engine {
             let is_used = used.contains(set);
             let mut channels = channels.clone().filter(|(it, _)| it == set);
             let account = match is_used {
-                true => channels.find_map(|(_, at)| self.account_among(&own, defaults, at)),
+                true => {
+                    channels.find_map(|(_, channel)| self.account_among(&own, defaults, channel))
+                }
                 false => own.of(set),
             };
             let is_default = account.is_some_and(|it| defaults.has_payee(payee(set, it)));
             let needs_receivers = account.is_some_and(|it| self.needs_receivers(owner, set, it));
-            SetAccount {
+            AccountInSet {
                 set: *set,
                 account: account.cloned(),
                 is_default,
@@ -59,7 +62,7 @@ impl Engine {
         [&set].into_iter().chain(used.iter().filter(|it| **it != set)).map(in_set).collect()
     }
 
-    /// A wallet keeps receivers by account, so they do not follow their merchant to a new one.
+    /// Whether profit-sharing receivers must be added again. A wallet stores them by account.
     fn needs_receivers(&self, owner: Owner, set: &ShortText, new: &Arc<str>) -> bool {
         let Some((settings, own)) = self.owned_by(owner) else { return false };
         let mut channels = self
@@ -88,13 +91,14 @@ impl Engine {
         let own = self.state.merchants.entries().iter().flat_map(|it| it.accounts.iter());
         let mut assigned = own.chain(self.state.default_accounts.iter());
         let mut open = self.open_attempts().filter(|it| is_of_kind(it.channel));
-        // The records that a restore lost may have charged any account.
+        // The records that a restore lost may have used any account.
         self.restore_window().channels.keys().any(|it| is_of_kind(*it))
             || assigned.any(|(set, it)| kind_of_set(set.as_str()) == kind && signer(it) == id)
             || open.any(|it| signer(self.state.accounts.text(it.account)) == id)
     }
 
-    /// Up to `limit` merchants that have an account of their own with the same payee.
+    /// Returns up to `limit` merchants whose own account is the same card terminal or wallet
+    /// seller.
     pub fn account_holders(&self, set: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
         let payee = payee(set, account);
         let found = self.state.merchants.by_payee(payee).filter(|it| it.accounts.has_payee(payee));

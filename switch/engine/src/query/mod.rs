@@ -42,7 +42,7 @@ impl Engine {
 
     /// The sites that must not lead any shard, as one bit per site ID. Only shard 0 has them.
     pub fn drained(&self) -> u64 {
-        self.state.drained
+        self.state.drained_sites
     }
 
     /// Sites whose last membership change was a forced removal, as one bit per site ID.
@@ -63,7 +63,7 @@ impl Engine {
     /// Whether the state has no merchants, settings or drains yet, and therefore no payments.
     pub fn is_blank(&self) -> bool {
         self.state.merchants.entries().is_empty()
-            && self.state.drained == 0
+            && self.state.drained_sites == 0
             && self.state.settings.is_empty()
             && *self.state.drains == Drains::default()
     }

@@ -14,12 +14,12 @@ use protocol::money::Currency;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A merchant with its accounts and what it has taken today.
+/// A merchant with its accounts and today's usage of its daily caps.
 #[derive(Clone, Debug)]
 pub struct MerchantUse {
     /// The merchant's keys, limits and settings.
     pub merchant: Merchant,
-    /// The accounts that its payments are charged to.
+    /// The accounts that receive its payments.
     pub accounts: Vec<AccountUse>,
     /// Today's sums, by currency.
     pub today: Vec<DailyUse>,
@@ -65,8 +65,8 @@ impl Engine {
         self.view(self.committed_by_digest(digest)?.0)
     }
 
-    /// As [`Self::view_by_digest`], if one of its attempts has `sent` in its IDs. Another
-    /// deployment's ID for the same order does not name it.
+    /// As [`Self::view_by_digest`], but only if an attempt's charge ID contains the digest `sent`.
+    /// This excludes another deployment's charge for the same order ID.
     pub fn view_sent_as(&self, digest: &[u8; 16], sent: &[u8; 16]) -> Option<OrderView> {
         self.view_by_digest(digest).filter(|view| {
             let mut attempts = view.attempts.iter();
@@ -171,7 +171,7 @@ impl Engine {
         found.map(|entry| entry.merchant.mch_id).collect()
     }
 
-    /// The defaults, and the accounts of all merchants. It copies only a pointer for each.
+    /// Returns the default accounts and those of all merchants.
     pub fn assigned_accounts(&self) -> Vec<Arc<str>> {
         let own = self.state.merchants.entries().iter().flat_map(|it| it.accounts.iter());
         own.chain(self.state.default_accounts.iter()).map(|(_, it)| Arc::clone(it)).collect()

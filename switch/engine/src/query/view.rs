@@ -27,7 +27,7 @@ pub struct Stats {
     pub open: u64,
     /// Attempts and refunds in doubt, being undone or waiting for the payer.
     pub in_doubt: u64,
-    /// The part of `in_doubt` whose payer has an offer, and still has time.
+    /// The part of `in_doubt` that waits for a payer whose offer has not expired.
     pub unpaid: u64,
     /// MANUAL attempts and refunds.
     pub manual: u64,
@@ -77,7 +77,7 @@ pub struct ChannelStats {
     pub charges: u32,
     /// Whether this leader has an open payment or refund there.
     pub has_work: bool,
-    /// Whether its restore window makes this leader reject payments after the resume.
+    /// Whether the channel's restore window still blocks payments, although they were resumed.
     pub is_blocking: bool,
     /// The mismatch with the log's channel names, if any. This site then sends nothing over it.
     pub mismatch: Option<ChannelMismatch>,
@@ -160,7 +160,7 @@ pub enum Progress {
     Accepted,
     /// The provider has temporarily rejected the refund, which waits for its retry.
     AwaitingRetry,
-    /// The refund cannot go on until a person does this.
+    /// The refund cannot go on without a person. The text says what they must do.
     Stuck(&'static str),
 }
 
@@ -171,7 +171,7 @@ pub struct AttemptView {
     pub ordinal: u8,
     /// The channel ID.
     pub channel: u16,
-    /// The account that is charged; empty at native channels.
+    /// The account that receives the money; empty at native channels.
     pub account: Arc<str>,
     /// The charge ID that is sent to the provider.
     pub charge_no: ChannelNo,
@@ -196,7 +196,7 @@ pub struct AttemptView {
 pub struct ChargeView {
     /// The channel ID.
     pub channel: u16,
-    /// The account that is charged; empty at native channels.
+    /// The account that receives the money; empty at native channels.
     pub account: Arc<str>,
     /// The charge ID that is sent to the provider.
     pub charge_no: ChannelNo,
@@ -332,7 +332,7 @@ impl Engine {
         match &mut reply.body.fields {
             Fields::Order(_) => {
                 reply.body = self.order_body(sequence, code, false);
-                reply.body.retry_after(retry_ms);
+                reply.body.set_retry_after(retry_ms);
             }
             // There is no refund to report, so report the payment's sums.
             Fields::Refund(fields) => {

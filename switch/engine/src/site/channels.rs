@@ -58,20 +58,20 @@ pub(crate) fn fallback_contract() -> ChannelConfig {
         refund_plan_us: Vec::new(),
         rules: crate::config::Rules::NATIVE,
         provider: None,
-        details: false,
+        takes_payer_details: false,
     }
 }
 
 impl Engine {
     /// The names of the channels, as this shard's log has them.
     pub fn channel_names(&self) -> &Arc<ChannelNames> {
-        &self.state.names
+        &self.state.channel_names
     }
 
     /// The name of a channel in the log, or else in this site's configuration.
     pub fn channel_name(&self, id: u16) -> String {
         let configured = self.config.channels.iter().find(|channel| channel.id == id);
-        let name = match self.state.names.of(id).or_else(|| self.site.shard0.names.of(id)) {
+        let name = match self.state.channel_names.of(id).or_else(|| self.site.shard0.names.of(id)) {
             Some(known) => known.name.as_str(),
             None => configured.map_or("", |channel| &channel.name),
         };
@@ -81,10 +81,13 @@ impl Engine {
     /// The mismatch, if any, between a channel of this site's configuration and the log.
     pub fn name_mismatch(&self, channel: &ChannelConfig) -> Option<ChannelMismatch> {
         let (id, name) = (channel.id, channel.name.as_str());
-        if self.state.names.of(id).is_some() {
-            return self.state.names.mismatch(id, name);
+        if self.state.channel_names.of(id).is_some() {
+            return self.state.channel_names.mismatch(id, name);
         }
-        self.state.names.mismatch(id, name).or_else(|| self.site.shard0.names.mismatch(id, name))
+        self.state
+            .channel_names
+            .mismatch(id, name)
+            .or_else(|| self.site.shard0.names.mismatch(id, name))
     }
 
     /// Whether every channel of this site's configuration matches its name in the log.
@@ -96,7 +99,7 @@ impl Engine {
     /// all open payments.
     pub fn channel_uses(&self) -> Vec<ChannelUse> {
         let mut open: BTreeMap<u16, u64> =
-            self.state.names.iter().map(|known| (known.channel, 0)).collect();
+            self.state.channel_names.iter().map(|known| (known.channel, 0)).collect();
         for sequence in self.state.orders.busy.ones() {
             let order = &self.state.orders[sequence];
             if !order.state.is_final() {
@@ -114,8 +117,11 @@ impl Engine {
         }
         open.into_iter()
             .map(|(channel, open)| {
-                let name =
-                    self.state.names.of(channel).map_or(ShortText::EMPTY, |known| known.name);
+                let name = self
+                    .state
+                    .channel_names
+                    .of(channel)
+                    .map_or(ShortText::EMPTY, |known| known.name);
                 ChannelUse { channel, name, open }
             })
             .collect()

@@ -1,5 +1,6 @@
-//! The channels and keys that a shard's recent requests needed, which decide where it is led. This
-//! is not in the log, because rejected requests count too.
+//! The channels and keys that a shard's recent requests needed, which decide which site should lead
+//! it. Each target's *weight* is a decaying count of its requests. This is not in the log, because
+//! rejected requests count too.
 
 use super::routing::Choice;
 use crate::Engine;
@@ -35,7 +36,7 @@ impl Demand {
         self.weights.entry(if fits { target } else { (target.0, ShortText::EMPTY) }).or_default()
     }
 
-    fn is_retry(&mut self, &[a, b, c, d, ..]: &[u8; 16]) -> bool {
+    fn check_and_mark_counted(&mut self, &[a, b, c, d, ..]: &[u8; 16]) -> bool {
         self.counted.resize(RETRY_SLOTS, 0);
         let slot = &mut self.counted[usize::from(u16::from_le_bytes([a, b])) % RETRY_SLOTS];
         let fingerprint = u16::from_le_bytes([c, d]) | 1;
@@ -90,7 +91,7 @@ impl Engine {
         choice: &Choice,
         picked: Option<u16>,
     ) {
-        if picked.is_none() && self.site.demand.is_retry(digest) {
+        if picked.is_none() && self.site.demand.check_and_mark_counted(digest) {
             return;
         }
         for channel in choice.preferred(picked) {
@@ -105,13 +106,13 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let account = || Some(&**self.state.accounts.text(order.attempt.account));
         if let Some(target) = self.target(order.attempt.channel, account)
-            && !self.site.demand.is_retry(&order.digest)
+            && !self.site.demand.check_and_mark_counted(&order.digest)
         {
             *self.site.demand.weight(target) += 1.0;
         }
     }
 
-    /// Keeps the target of an operation in doubt in demand. Its many queries add no weight.
+    /// Keeps a weight of at least 1 on an in-doubt operation's target. Its queries add no more.
     pub(crate) fn count_doubt(&mut self, subject: Subject) {
         let attempt = match subject {
             Subject::Attempt(sequence) => Some(&self.state.orders[sequence].attempt),

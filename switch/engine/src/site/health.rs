@@ -69,12 +69,12 @@ impl Capacity {
         self.breakers.iter_mut().zip(channels).map(move |(breakers, (id, channel))| {
             breakers.sync_drain(engine.is_drained(id), channel.undrains);
             let is_out = channel.health != LinkHealth::default();
-            breakers.age(is_out || !channel.up || !channel.reached, now.mono_us);
+            breakers.age(is_out || !channel.up || !channel.is_reachable, now.mono_us);
             if is_out { ALL_FAIL } else { breakers.reports().map(|it| it.1).max().unwrap_or(0) }
         })
     }
 
-    /// The failure rates that another leader might improve on, in percent.
+    /// The failure rates that routing could not avoid, but another leader might, in percent.
     pub fn unavoided_failures(&self) -> impl Iterator<Item = (Target, u8)> {
         (1..).zip(&self.breakers).flat_map(|(channel, breakers)| {
             breakers.reports().filter_map(move |(signer, percent, costs_sales)| {

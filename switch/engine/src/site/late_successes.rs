@@ -1,7 +1,7 @@
 //! Successes that reach a site which no longer leads (docs/internals/state-machine.md, C8).
 //!
-//! The next leader queries what is open, but not what has ended unpaid. So a success for the latter
-//! raises an alarm.
+//! The next leader queries open operations, so it learns of their success itself. It never queries
+//! one that has ended unpaid, so a success for such an operation raises an alarm.
 
 use crate::Engine;
 use crate::input::{Evidence, Operation, OperationId, Phase};
@@ -51,7 +51,7 @@ impl Engine {
     /// Raises the alarm if the log contradicts a success. Returns whether the operation is open.
     fn check_late_success(&self, id: OperationId, out: &mut Outputs) -> bool {
         let (sequence, ordinal) = (id.sequence, id.ordinal);
-        let (is_open, is_denied) = match id.operation {
+        let (is_open, is_contradicted) = match id.operation {
             Operation::Refund | Operation::QueryRefund => {
                 let mut refunds = self.refunds_of(sequence).map(|(_, refund)| refund);
                 let Some(refund) = refunds.find(|it| it.ordinal == ordinal) else { return false };
@@ -67,7 +67,7 @@ impl Engine {
                 (!attempt.state.is_definitive(), is_unpaid && !is_known)
             }
         };
-        if is_denied {
+        if is_contradicted {
             raise(out, AlarmKind::Unverified, sequence, ordinal);
         }
         is_open

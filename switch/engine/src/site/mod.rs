@@ -56,9 +56,9 @@ pub(crate) struct Site {
     /// How far the site clock is known to be behind.
     clock_lag_us: u64,
     /// When this site's last stall ended, in monotonic microseconds.
-    resumed_us: Option<u64>,
+    resumed_at_us: Option<u64>,
     /// Until when a cluster member was unreachable, or `u64::MAX` while one is.
-    pub(crate) lacked_member_us: u64,
+    pub(crate) member_missing_until_us: u64,
 }
 
 /// What shard 0 has applied at this site.
@@ -75,7 +75,7 @@ pub(crate) struct Shard0 {
 impl Site {
     pub(crate) fn new(config: &EngineConfig) -> Self {
         let channels = config.channels.iter().map(|channel| Channel {
-            reached: true,
+            is_reachable: true,
             name_ok: true,
             backlog: Backlog::new(channel),
             budget: Budget::new(channel.resolver_per_second),
@@ -96,15 +96,15 @@ impl Site {
             unsent: Vec::new(),
             unmatched: 0,
             clock_lag_us: 0,
-            resumed_us: None,
-            lacked_member_us: 0,
+            resumed_at_us: None,
+            member_missing_until_us: 0,
         }
     }
 
     /// Takes over from an engine that a checkpoint replaces.
     pub(crate) fn inherit(&mut self, from: &mut Self) {
         for (channel, old) in self.channels.iter_mut().zip(&mut from.channels) {
-            (channel.up, channel.reached) = (old.up, old.reached);
+            (channel.up, channel.is_reachable) = (old.up, old.is_reachable);
             (channel.outage, channel.excused) = (old.outage.clone(), old.excused.clone());
             (channel.health, channel.undrains) = (old.health, old.undrains);
             channel.signers.inherit(&mut old.signers);
@@ -125,15 +125,15 @@ pub(crate) struct Channel {
     /// fault.
     excused: Range<u64>,
     /// Whether the provider responds, as far as the channel's link can tell.
-    pub(crate) reached: bool,
+    pub(crate) is_reachable: bool,
     pub(crate) health: LinkHealth,
     /// The undrains that this site has applied. Each closes the breakers.
     pub(crate) undrains: u64,
     pub(crate) signers: Signers,
     /// Since when the channel has not responded, in monotonic microseconds.
-    pub(crate) silent_us: Option<u64>,
+    pub(crate) silent_since_us: Option<u64>,
     /// When it last responded, monotonic microseconds.
-    pub(crate) responded_us: u64,
+    pub(crate) responded_at_us: u64,
     /// Whether the configured channel matches its name in the log.
     pub(crate) name_ok: bool,
     /// Whether this leader has proposed the channel's name.
@@ -145,9 +145,9 @@ pub(crate) struct Channel {
     /// Attempts after a payment's first that the site's capacity has not counted yet.
     pub(crate) later_attempts: u32,
     /// Time-outs of first sends.
-    pub(crate) replies: Fifo<(u64, u8)>,
+    pub(crate) reply_deadlines: Fifo<(u64, u8)>,
     /// The ends of overdue charges' grace periods.
-    pub(crate) slow_replies: Fifo<(u64, u8)>,
+    pub(crate) grace_deadlines: Fifo<(u64, u8)>,
     pub(crate) retry_budget: RetryBudget,
     /// The open operations that are due to send a request, longest in doubt first.
     pub(crate) ready: Heap<(u32, u32)>,

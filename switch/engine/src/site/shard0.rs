@@ -8,7 +8,7 @@ impl Engine {
     /// Adopts the channel names of shard 0 as the reference.
     pub fn sync_channel_names(&mut self, names: &Arc<ChannelNames>, now: Now, out: &mut Outputs) {
         self.site.shard0.names = Arc::clone(names);
-        self.compare_channels(now, out);
+        self.propose_channel_names(now, out);
     }
 
     /// Adopts the drains and the restore window of shard 0.

@@ -49,9 +49,10 @@ impl std::fmt::Debug for KeyVerdicts {
 /// The interval between checks of whether missing keys are still needed.
 const RECHECK_US: u64 = 1_000_000;
 /// The interval for rejected or unchecked keys, which may stay so for days.
-const RECHECK_AWAITED_US: u64 = 10_000_000;
-/// How long keys count as needed after a refund was rejected for lack of them. The merchant
-/// retries: if no site has the keys, leadership goes round the sites once in this time.
+const RECHECK_UNCONFIRMED_US: u64 = 10_000_000;
+/// How long keys count as needed after a refund was rejected for lack of them, so that another site
+/// leads when the merchant retries. If no site has the keys, each gives up the leadership only once
+/// in this time.
 const REFUND_NEED_US: u64 = 3_600_000_000;
 
 /// The signer whose keys an account uses: the part of its name before the first `/`.
@@ -68,21 +69,21 @@ pub(crate) struct Signers {
     /// A signer that the shard needs and the site has no keys for.
     missing: Option<ShortText>,
     /// Whether the shard needs a signer whose keys the provider has not accepted.
-    awaited: bool,
+    needs_unconfirmed: bool,
     /// The rejected signers of merchants that may take payments.
     blocking: BTreeSet<ShortText>,
     /// When to recompute the three fields above, in monotonic microseconds.
-    recheck_us: Option<u64>,
+    recheck_at_us: Option<u64>,
 }
 
 impl Signers {
     pub(crate) fn set_verdicts(&mut self, verdicts: Arc<KeyVerdicts>) {
-        (self.verdicts, self.recheck_us) = (Some(verdicts), Some(0));
+        (self.verdicts, self.recheck_at_us) = (Some(verdicts), Some(0));
     }
 
     /// Takes over from a replaced engine, and checks again: the new state may need other accounts.
     pub(crate) fn inherit(&mut self, from: &mut Self) {
-        *self = Self { recheck_us: Some(0), ..std::mem::take(from) };
+        *self = Self { recheck_at_us: Some(0), ..std::mem::take(from) };
     }
 
     pub(crate) fn has_keys(&self) -> bool {
@@ -113,10 +114,10 @@ impl Signers {
 
     /// Whether the site has no keys for the account, or the provider rejects them.
     pub(crate) fn lacks(&self, account: &str) -> bool {
-        self.is_unconfirmed(account) && !self.is_awaited(account)
+        self.is_unconfirmed(account) && !self.is_unchecked(account)
     }
 
-    fn is_awaited(&self, account: &str) -> bool {
+    fn is_unchecked(&self, account: &str) -> bool {
         self.verdicts.as_ref().is_some_and(|it| it.unchecked.contains(&signer(account)))
     }
 
@@ -135,19 +136,19 @@ impl Signers {
     }
 
     pub(crate) fn has_all(&self) -> bool {
-        self.missing.is_none() && !self.awaited
+        self.missing.is_none() && !self.needs_unconfirmed
     }
 
     pub(crate) fn mark_needed(&mut self, account: &str) {
-        if self.lacks(account) || !self.awaited && self.is_awaited(account) {
-            self.recheck_us.get_or_insert(0);
+        if self.lacks(account) || !self.needs_unconfirmed && self.is_unchecked(account) {
+            self.recheck_at_us.get_or_insert(0);
         }
     }
 
     /// Notes that a refund was rejected for lack of this account's keys.
     pub(crate) fn note_rejected_refund(&mut self, account: &str, now: Now) {
         if self.is_absent(account) {
-            (self.missing, self.recheck_us) =
+            (self.missing, self.recheck_at_us) =
                 (Some(signer(account)), Some(now.mono_us + REFUND_NEED_US));
         }
     }
@@ -155,33 +156,34 @@ impl Signers {
 
 impl Engine {
     /// Channels whose keys file lacks an account that this shard needs, each with such an account.
-    /// Walks over all merchants when keys have changed, or while some are missing or awaited.
+    /// Walks over all merchants when keys have changed, or while some are missing or unconfirmed.
     pub fn missing_keys(&mut self, now: Now) -> impl Iterator<Item = (u16, ShortText)> {
         for at in 0..self.site.channels.len() {
-            if self.site.channels[at].signers.recheck_us.is_some_and(|due| due <= now.mono_us) {
+            if self.site.channels[at].signers.recheck_at_us.is_some_and(|due| due <= now.mono_us) {
                 let missing = self.find_needed(at, Signers::is_absent);
-                let awaited = self
-                    .find_needed(at, |it, id| it.is_awaited(id) || it.is_rejected(id))
+                let unconfirmed = self
+                    .find_needed(at, |it, id| it.is_unchecked(id) || it.is_rejected(id))
                     .is_some();
-                let blocking = if awaited { self.find_blocking(at) } else { BTreeSet::new() };
+                let blocking = if unconfirmed { self.find_blocking(at) } else { BTreeSet::new() };
                 let signers = &mut self.site.channels[at].signers;
-                (signers.missing, signers.awaited, signers.blocking) = (missing, awaited, blocking);
+                (signers.missing, signers.needs_unconfirmed, signers.blocking) =
+                    (missing, unconfirmed, blocking);
                 let pause_us =
-                    missing.map(|_| RECHECK_US).or(awaited.then_some(RECHECK_AWAITED_US));
-                signers.recheck_us = pause_us.map(|pause_us| now.mono_us + pause_us);
+                    missing.map(|_| RECHECK_US).or(unconfirmed.then_some(RECHECK_UNCONFIRMED_US));
+                signers.recheck_at_us = pause_us.map(|pause_us| now.mono_us + pause_us);
             }
         }
         let channels = (1..).zip(&self.site.channels);
         channels.filter_map(|(channel_id, channel)| Some((channel_id, channel.signers.missing?)))
     }
 
-    /// The signers whose rejected keys block merchants at the channel with index `at`.
-    fn find_blocking(&self, at: usize) -> BTreeSet<ShortText> {
+    /// The signers whose rejected keys block merchants at the channel with this index.
+    fn find_blocking(&self, index: usize) -> BTreeSet<ShortText> {
         let active = (0..).zip(self.state.merchants.entries()).filter(|(_, entry)| {
             matches!(entry.merchant.status_now(), MerchantStatus::Active | MerchantStatus::Limited)
         });
-        let accounts = active.filter_map(|(merchant, _)| self.account(merchant, at as u16 + 1));
-        let signers = &self.site.channels[at].signers;
+        let accounts = active.filter_map(|(merchant, _)| self.account(merchant, index as u16 + 1));
+        let signers = &self.site.channels[index].signers;
         accounts.filter(|it| signers.is_rejected(it)).map(|it| signer(it)).collect()
     }
 
@@ -195,7 +197,7 @@ impl Engine {
         shards.clone().find(|it| !blocking(it).is_empty())?;
         let (mut excess, mut example) = (0.0, None);
         for engine in shards {
-            for ((_, signer), weight) in engine.demand().filter(|((at, _), _)| *at == channel) {
+            for ((_, signer), weight) in engine.demand().filter(|((id, _), _)| *id == channel) {
                 match blocking(engine).contains(&signer) {
                     true => (excess, example) = (excess + weight, Some(signer)),
                     false => excess -= weight,
@@ -244,8 +246,8 @@ impl Engine {
     }
 
     /// Finds a signer that passes `test`, among the accounts of open and of future payments.
-    fn find_needed(&self, at: usize, test: fn(&Signers, &str) -> bool) -> Option<ShortText> {
-        let channel_id = self.config.channels[at].id;
+    fn find_needed(&self, index: usize, test: fn(&Signers, &str) -> bool) -> Option<ShortText> {
+        let channel_id = self.config.channels[index].id;
         self.provider(channel_id)?;
         let attempts = self.open_attempts();
         let open = attempts.filter(|attempt| attempt.channel == channel_id);
@@ -253,7 +255,7 @@ impl Engine {
         let merchants = 0..self.state.merchants.entries().len() as u32;
         let mut needed =
             open.chain(merchants.filter_map(|merchant| self.account(merchant, channel_id)));
-        let signers = &self.site.channels[at].signers;
+        let signers = &self.site.channels[index].signers;
         needed
             .find(|account| !account.is_empty() && test(signers, account))
             .map(|account| signer(account))

@@ -1,9 +1,9 @@
 //! Keeps a stall of this site from counting against channels (docs/internals/state-machine.md, C3).
 //!
-//! A *stall* is a time in which the process did not run. One of half the timeout of a channel's
-//! link can end its connection and time out its requests. Until the link has had time to reconnect,
-//! the channel is *excused*: missing responses do not count against it, and it takes requests
-//! without a connection. None of this proves anything about a charge.
+//! A *stall* is a time in which the process did not run. If it lasts half the timeout of a
+//! channel's link, it can end the link's connection and time out its requests. Until the link has
+//! had time to reconnect, the channel is *excused*: missing responses do not count against it, and
+//! it takes requests without a connection. None of this proves anything about a charge.
 
 use crate::{Engine, Now};
 use std::ops::Range;
@@ -19,7 +19,7 @@ impl Engine {
     #[cold]
     pub fn note_stall(&mut self, stall: Range<u64>) {
         let length_us = stall.end - stall.start;
-        self.site.resumed_us = Some(stall.end);
+        self.site.resumed_at_us = Some(stall.end);
         self.leader.retries.extend_waits(length_us);
         for (channel, config) in self.site.channels.iter_mut().zip(&self.config.channels) {
             let timeout_us = config.reply_timeout_us.min(IDLE_MAX_US);
@@ -34,13 +34,13 @@ impl Engine {
 
     /// The time from which a new wait counts. `now` is stale if a stall came after it was read.
     pub(crate) fn latest_us(&self, now: Now) -> u64 {
-        now.mono_us.max(self.site.resumed_us.unwrap_or(0))
+        now.mono_us.max(self.site.resumed_at_us.unwrap_or(0))
     }
 
-    /// Even a short stall can leave a timely response unread until its timeout.
+    /// Whether a stall can explain a timeout. Even a short one can leave a timely response unread.
     pub(crate) fn is_timeout_excused(&self, channel_id: u16) -> bool {
         self.is_excused(channel_id)
-            || self.site.resumed_us.is_some_and(|it| self.now.mono_us < it + READ_US)
+            || self.site.resumed_at_us.is_some_and(|it| self.now.mono_us < it + READ_US)
     }
 
     /// Whether a recent stall can explain a request without a response.

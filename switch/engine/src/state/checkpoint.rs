@@ -122,7 +122,7 @@ impl Engine {
     }
 
     /// Writes the next `items` merchants or payments of the checkpoint in progress.
-    /// [`Self::checkpoint_rows`] then returns the rows for the history.
+    /// [`Self::take_checkpoint_rows`] then returns the rows for the history.
     pub fn checkpoint_slice(
         &mut self,
         items: u64,
@@ -254,7 +254,7 @@ impl Replicated {
         if merchants.remaining() == 0 {
             for (digest, tombstone) in std::mem::take(&mut freeze.tombstones) {
                 freeze.chunks.item(Kind::Tombstones, out, |bytes| {
-                    encode::tombstone(bytes, &digest, &tombstone)
+                    encode::tombstone_item(bytes, &digest, &tombstone)
                 });
             }
         }

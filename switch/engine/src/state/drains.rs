@@ -3,8 +3,9 @@
 //! A *hold* is a drain in the name of `payswitch recover`. It stops refunds too, at a channel that
 //! cannot recognise what a lost part of the log has sent (docs/internals/state-machine.md, C18).
 //!
-//! `payswitch restore` also drains every other channel. No channel is used while one of those drains
-//! remains: a retried payment would be routed to another provider, and be charged twice.
+//! `payswitch restore` also drains every other channel. No channel is used while one of those
+//! drains remains: the retry of a payment that the restore has lost would be routed around the
+//! drained channel, and its payer be charged twice.
 //!
 //! The records are in shard 0, whose state applies to all shards of a site. Needs format level 6.
 
@@ -25,7 +26,8 @@ impl ChannelDrain {
         Self { operator, channel, drained: true }
     }
 
-    /// The records that hold a channel. The first displaces an operator's drain.
+    /// The records that hold a channel: an undrain that displaces any operator's drain, then the
+    /// hold.
     pub fn hold(channel: u16) -> [Self; 2] {
         let operator = ShortText::new(RECOVERY.as_bytes()).unwrap_or_default();
         [false, true].map(|drained| Self { operator, channel, drained })

@@ -52,7 +52,8 @@ impl Stored {
         Self { before: 1, missing, next: None, eviction_queue, version: 0 }
     }
 
-    /// The state after a restore: the store has all payments before `before`, except `missing`.
+    /// The state after loading a checkpoint: the store has all payments before `before`, except
+    /// `missing`.
     pub(crate) fn all_but(missing: BTreeSet<u64>, before: u64) -> Self {
         Self { before, missing, ..Self::empty() }
     }
@@ -185,13 +186,13 @@ impl Engine {
 
     /// Takes the new rows of evictable payments, as [`rows`] reads them. They must be durable in
     /// the store before the checkpoint is valid.
-    pub fn checkpoint_rows(&mut self) -> Vec<u8> {
+    pub fn take_checkpoint_rows(&mut self) -> Vec<u8> {
         let next = self.state.stored.next.as_mut();
         next.map(|next| std::mem::take(&mut next.rows)).unwrap_or_default()
     }
 
     /// Notes that the last completed checkpoint and its rows are durable.
-    pub fn checkpoint_is_durable(&mut self, now: Now) {
+    pub fn on_checkpoint_durable(&mut self, now: Now) {
         let Some(next) = self.state.stored.next.take() else { return };
         self.state.stored.version += 1;
         self.state.stored.before = next.before;
@@ -222,7 +223,7 @@ impl Engine {
             missing,
             rows: Vec::new(),
         });
-        self.checkpoint_is_durable(Now::default());
+        self.on_checkpoint_durable(Now::default());
         while self.evict(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() }) {}
     }
 
@@ -300,7 +301,7 @@ impl Engine {
     }
 
     /// Whether this leader still has work or waiters on an evictable payment. Deferred provider
-    /// reports and postponed work wait for a proposal about their payment.
+    /// reports and postponed work need no check, as they wait for a proposal about their payment.
     fn is_used(&self, sequence: u64) -> bool {
         let orders = &self.state.orders;
         let Some(Order { live, digest, .. }) = orders.get(sequence) else { return false };
@@ -332,7 +333,7 @@ impl Engine {
     /// the lost log, which a replica that has read the surviving log lacks.
     fn replace_payment(&mut self, sequence: u64, state: &[u8]) -> bool {
         let own = self.copy_for_record(sequence);
-        if self.config.compares_rows && !self.mutated(Mutation::RowAheadOfLog) {
+        if self.config.verifies_copies && !self.mutated(Mutation::RowAheadOfLog) {
             debug_assert_eq!(own, state, "payment {sequence}");
         }
         // The leader keeps its own copy, because its proposal and waiters refer to it.

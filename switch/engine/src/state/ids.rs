@@ -19,7 +19,7 @@ const IDS_PER_MS: u64 = 16;
 const HEADROOM: u64 = 1 << 38;
 
 /// Returns the first ID of a log that resumes at `now_ms` (Unix time), or `None` if the clock is
-/// wrong. Only the clock distinguishes two restores of one backup.
+/// wrong. The ID comes from the clock so that two restores of one backup issue different IDs.
 pub fn first_id(now_ms: u64) -> Option<u64> {
     let first = now_ms.checked_sub(EPOCH_MS)?.checked_mul(IDS_PER_MS)?;
     (1..IDS_END - HEADROOM).contains(&first).then_some(first)

@@ -59,7 +59,7 @@ pub(crate) struct State {
     stored: Stored,
     /// The checkpoint being written.
     freeze: Option<Box<Freeze>>,
-    /// The payments that still hold the fields of this replica's last leadership.
+    /// The payments whose `live` fields are left over from this replica's last leadership.
     uncleared: Snapshot,
 }
 
@@ -72,13 +72,13 @@ pub(crate) struct Replicated {
     pub(crate) counters: Counters,
     pub(crate) ids: Ids,
     /// A bitmask of the site IDs that must not lead. Kept in shard 0.
-    pub(crate) drained: u64,
+    pub(crate) drained_sites: u64,
     /// A bitmask of the site IDs whose last membership change was a forced removal.
     pub(crate) forced_out: u64,
     /// The format level, which decides how records are applied.
     pub(crate) level: Level,
     /// The provider that each channel ID stands for.
-    pub(crate) names: Arc<ChannelNames>,
+    pub(crate) channel_names: Arc<ChannelNames>,
     /// Channels that get no new charges; kept in shard 0.
     pub(crate) drains: Arc<Drains>,
     pub(crate) restore: Arc<RestoreWindow>,
@@ -146,10 +146,10 @@ impl Replicated {
             outbox: Outbox::new(config.cell.event_prefix(config.shard), config.outbox_max),
             counters: Counters::default(),
             ids: Ids::default(),
-            drained: 0,
+            drained_sites: 0,
             forced_out: 0,
             level: Level::FIRST,
-            names: Arc::default(),
+            channel_names: Arc::default(),
             drains: Arc::default(),
             restore: Arc::default(),
             accounts: AccountNames::new(),

@@ -2,8 +2,8 @@
 //!
 //! They derive from the order's digest. Two deployments that share a provider account would
 //! therefore act on each other's payments, unless each masks the digest with a random value of its
-//! own. Unlike a salted hash, XOR is reversible, so an ID yields the key of the index and the
-//! history.
+//! own. Unlike a salted hash, XOR is reversible, so the digest, by which the index and the history
+//! find a payment, can be recovered from an ID.
 
 use super::orders::Orders;
 use crate::Engine;

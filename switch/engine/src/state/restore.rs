@@ -2,7 +2,10 @@
 //! (docs/internals/state-machine.md, C23). From format level 9 on.
 //!
 //! Every shard records the window's opening. Shard 0 records all later steps and *the list* of
-//! charges and refunds that the log may lack. Its state applies to all shards of a site.
+//! charges and refunds that the log may lack. Its state applies to all shards of a site. To *adopt*
+//! a lost payment is to recreate it in the log. A period is *covered* if the log or an imported
+//! list has all of its transactions. *Twins* are different charges with one ID, at different
+//! accounts.
 
 use crate::collections::Pages;
 use crate::leader::restore::commands::ordinal_of;
@@ -38,7 +41,7 @@ pub struct LostEntry {
     pub amount: i64,
     /// Currency.
     pub currency: Currency,
-    /// Without `order`, the prefix of the accounts concerned. With it, see [`Self::guard`].
+    /// Without `order`, the prefix of the accounts concerned. With it, see [`Self::make_guard`].
     pub account: Box<str>,
     /// The provider's transaction ID, which may be empty.
     pub reference: ShortText,
@@ -47,9 +50,10 @@ pub struct LostEntry {
 }
 
 impl LostEntry {
-    /// Makes the entry match the merchant's other payments or refunds too, until its order claims
-    /// it. People type a card entry's order ID, so it may be wrong.
-    pub fn guard(&mut self, mch_id: &MchId) {
+    /// Makes the entry a *guard*, which also matches the merchant's other payments or refunds until
+    /// its own order claims it. This is needed because people type a card entry's order ID, so it
+    /// may be wrong.
+    pub fn make_guard(&mut self, mch_id: &MchId) {
         self.account = format!("{GUARD}{mch_id}").into();
     }
 
@@ -86,7 +90,8 @@ pub struct ChargeSource<'a> {
     pub reference: &'a str,
 }
 
-/// Whether two reports of a charge ID are about different charges: each account can have one.
+/// Whether two reports with one charge ID are about different charges. A provider keeps IDs unique
+/// only within an account.
 pub fn are_twins(id: &str, one: ChargeSource<'_>, other: ChargeSource<'_>) -> bool {
     let ChargeSource { account, reference } = one;
     let ChargeSource { account: other_account, reference: other_reference } = other;
@@ -115,19 +120,19 @@ pub struct RestoreWindow {
     pub(crate) earliest_ms: u64,
     pub(crate) is_held: bool,
     /// When operators last imported or finished, Unix milliseconds.
-    pub(crate) listed_ms: u64,
+    pub(crate) listed_at_ms: u64,
     /// Whether an earlier restore had no window, so that no list has its losses.
     pub(crate) follows_unlisted: bool,
-    /// When the earliest of those losses began, in Unix milliseconds, or 0 if unknown. A checkpoint
-    /// has it in its head, because it precedes any window.
+    /// When the earliest loss of a restore without a window began, in Unix milliseconds, or 0 if
+    /// unknown. It is stored in a checkpoint's head, because it can exist without any window.
     pub(crate) unlisted_from_ms: u64,
     /// Whether any lost log may have sent sequential refund IDs for a payment that is adopted.
     pub(crate) has_sequential_refunds: bool,
     pub(crate) channels: BTreeMap<u16, ChannelWindow>,
     /// As [`ChannelWindow::covered_ms`], for the accounts of a channel. From level 10 on.
     pub(crate) accounts: BTreeMap<u16, Arc<BTreeMap<Box<str>, u64>>>,
-    /// The list. It outlasts the windows: an unclaimed charge must not become absent again. Each
-    /// change copies the window for the other shards, and must not copy the whole list.
+    /// The list. It outlasts the windows, so that an unclaimed charge is never taken for absent. It
+    /// is paged because each change clones this struct for the other shards.
     pub(crate) lost: Pages<LostKey, LostEntry>,
     /// Derived: the number of entries at each channel.
     counts: BTreeMap<u16, usize>,
@@ -139,7 +144,7 @@ pub struct RestoreWindow {
     /// that operators have confirmed, or 0. From level 10 on.
     pub(crate) claimed: Pages<Digest, i64>,
     /// What providers give as the order IDs of listed charges. Some are mere product names.
-    pub(crate) names: Pages<(Digest, ShortText), ()>,
+    pub(crate) order_id_candidates: Pages<(Digest, ShortText), ()>,
     /// The listed charges that operators have dealt with, by channel and ID.
     pub(crate) dismissed: Pages<(u16, ShortText), ()>,
 }
@@ -166,7 +171,7 @@ impl RestoreWindow {
     /// Whether an import has added entries to an open channel, but its last batch has not arrived.
     pub fn is_importing(&self, channel: u16) -> bool {
         self.channels.get(&channel).is_some_and(|it| !it.is_imported)
-            && self.listed_ms > self.since_ms
+            && self.listed_at_ms > self.since_ms
             && self.lost.iter().any(|(key, it)| key.1 == channel && it.is_imported)
     }
 
@@ -196,8 +201,9 @@ impl RestoreWindow {
     }
 
     /// The candidates for an order's ID.
-    pub fn names(&self, order: Digest) -> impl Iterator<Item = OutTradeNo> {
-        let own = self.names.iter_from((order, ShortText::EMPTY)).map(|(key, ())| key);
+    pub fn order_id_candidates(&self, order: Digest) -> impl Iterator<Item = OutTradeNo> {
+        let own =
+            self.order_id_candidates.iter_from((order, ShortText::EMPTY)).map(|(key, ())| key);
         own.take_while(move |it| it.0 == order)
             .filter_map(|(_, name)| OutTradeNo::parse(name.as_bytes()).ok())
     }
@@ -260,7 +266,7 @@ impl RestoreWindow {
             .map(|key| key.3)
     }
 
-    /// An import replaces the entries with its ID, and a callback does not.
+    /// Lists an entry. An imported one replaces those with its ID; one from a callback does not.
     pub(super) fn put(&mut self, channel: u16, entry: LostEntry, keeps_twins: bool) {
         if entry.is_imported {
             self.remove((None, channel, entry.is_refund, entry.id, 0));
@@ -307,7 +313,7 @@ impl RestoreWindow {
     }
 
     /// Keeps an earlier restore's card charges from matching new payments again.
-    pub(super) fn expire_amounts(&mut self, includes_guards: bool) {
+    pub(super) fn stop_matching_by_amount(&mut self, includes_guards: bool) {
         let matches = |it: &LostEntry| {
             !it.is_refund
                 && (it.order.is_none() || includes_guards && it.account.starts_with(GUARD))
@@ -354,9 +360,9 @@ impl RestoreWindow {
             .insert(channel, ChannelWindow { is_imported: false, is_released: false, covered_ms });
     }
 
-    /// Only an import's last batch has `covered_ms`. Returns the response.
+    /// Records a batch of an import, and returns the response. Only the last has `covered_ms`.
     pub(super) fn import(&mut self, channel: u16, covered_ms: Option<u64>, at_ms: u64) -> String {
-        self.listed_ms = at_ms;
+        self.listed_at_ms = at_ms;
         if let Some(open) = self.channels.get_mut(&channel) {
             open.is_imported = covered_ms.is_some();
             open.covered_ms = open.covered_ms.max(covered_ms.unwrap_or_default());

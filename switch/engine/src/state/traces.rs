@@ -21,8 +21,9 @@ pub(crate) struct Traces(BTreeMap<u16, Counter>);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counter {
     taken: u64,
-    /// Indexed by [`TracePeriod`], because configuration must not affect how a record is applied.
-    /// The previous period is kept too: the next leader's clock may still be in it.
+    /// The starts of two periods for each [`TracePeriod`]. Both lengths are tracked, as applying a
+    /// record must not depend on the configuration. The previous period is kept because the next
+    /// leader's clock may still be in it.
     starts: [[Start; 2]; 2],
     range: TraceRange,
     /// How many numbers were taken from earlier ranges.
@@ -135,7 +136,8 @@ impl Traces {
         for length in [TracePeriod::Hour, TracePeriod::Day] {
             let (period, starts) = (length.at(wall_us), &mut count.starts[length as usize]);
             if starts.iter().all(|start| start.period != period) {
-                // After a slow clock, the period that was used last is not the period before.
+                // Keep the period nearest to the new one. After a slow clock, that is not the last
+                // one used.
                 let [last, other] = starts.map(|start| start.period.abs_diff(period));
                 let kept = usize::from(level.keeps_nearest_trace_period() && other < last);
                 *starts = [Start { period, taken: count.taken }, starts[kept]];

@@ -10,7 +10,7 @@ use crate::output::{AdminError, Fields, Outputs, ReplyBody, Send};
 use crate::record::{ChannelDrain, Record, split_off};
 use crate::text::{Note, WireReason};
 use crate::{
-    Action, CheckpointProgress, Engine, Existing, HistoryKey, Level, LostEntry, Mutation,
+    Action, CheckpointProgress, Engine, HistoryKey, IfExists, Level, LostEntry, Mutation,
     Namespace, OrderView, RejectKind, RestoreRecord, RestoreStep, StaffAction, digest_of, first_id,
     rows,
 };
@@ -57,7 +57,7 @@ pub fn channel(id: u16) -> ChannelConfig {
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,
         provider: None,
-        details: false,
+        takes_payer_details: false,
     }
 }
 
@@ -68,7 +68,7 @@ pub fn config(channels: Vec<ChannelConfig>) -> EngineConfig {
         sync_wait_us: 10 * SECOND,
         orders_max: 100_000,
         history_cache_us: 200_000,
-        compares_rows: true,
+        verifies_copies: true,
         waiters_per_order_max: 4,
         refunds_per_order_max: 5,
         refund_window_us: 365 * 86_400 * SECOND,
@@ -289,8 +289,8 @@ impl World {
     pub fn evict(&mut self) {
         self.engine.begin_checkpoint(&mut |_| {});
         while self.engine.checkpoint_slice(2, &mut |_| {}) == CheckpointProgress::More {}
-        self.store.put(&self.engine.checkpoint_rows());
-        self.engine.checkpoint_is_durable(self.now);
+        self.store.put(&self.engine.take_checkpoint_rows());
+        self.engine.on_checkpoint_durable(self.now);
         self.engine.evict(0, u32::MAX, self.now);
     }
 
@@ -306,7 +306,7 @@ impl World {
         self.feed(Input::Admin(AdminInput {
             ticket: 1,
             operator: ShortText::new(b"ops").expect("short"),
-            command: AdminCommand::PutMerchant { merchant, existing: Existing::Replaced },
+            command: AdminCommand::PutMerchant { merchant, existing: IfExists::Replaced },
         }));
     }
 
@@ -472,7 +472,7 @@ impl World {
             refresh: false,
             watch: false,
             known_state: None,
-            prepaid: false,
+            rate_counted: false,
             signed_ms: self.signed_ms,
             blocks_order: false,
         }
@@ -545,7 +545,7 @@ impl World {
             out_refund_no: OutRefundNo::parse(refund.as_bytes()).expect("valid"),
             watch: false,
             known_state: None,
-            prepaid: false,
+            rate_counted: false,
         }));
         origin.waiter.correlation
     }
@@ -579,7 +579,7 @@ impl World {
         send
     }
 
-    pub fn nothing_sent(&self) {
+    pub fn assert_nothing_sent(&self) {
         let sent: Vec<_> = self.out.sends.iter().map(|s| s.operation).collect();
         assert!(sent.is_empty(), "unexpected: {sent:?}");
     }
@@ -793,5 +793,12 @@ pub fn full_import(channel: u16, entries: Vec<LostEntry>) -> AdminCommand {
     let (provider, account) = (format!("channel {channel}"), String::new());
     let periods = vec![crate::ListPeriod { provider, account, from_ms: 0, to_ms: u64::MAX }];
     let (names, accounts) = Default::default();
-    AdminCommand::ImportLost { channel, entries, names, periods, accounts, is_complete: true }
+    AdminCommand::ImportLost {
+        channel,
+        entries,
+        order_ids: names,
+        periods,
+        accounts,
+        is_complete: true,
+    }
 }

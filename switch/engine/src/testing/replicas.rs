@@ -1,5 +1,5 @@
-//! Checks that all replicas of a shard have the same state, regardless of their history. The checks
-//! run on every block of some of the model's seeds.
+//! Checks that all replicas of a shard have the same state, however they reached it. The checks run
+//! on every block of some of the model's seeds.
 //!
 //! Besides the leader and a follower, a third engine is restored from a checkpoint now and then and
 //! applies the later blocks. A new leader starts from a checkpoint or the log, or is the deposed
@@ -57,7 +57,7 @@ impl Replicas {
             follower.state_hash(),
             "restored differs at {index}"
         );
-        // Evictable payments have left its memory with their refunds.
+        // The restored engine has no evictable payments in memory, so these two counts differ.
         let stats = |engine: &Engine| Stats { refunds: 0, held: 0, ..engine.stats() };
         assert_eq!(stats(&self.restored), stats(follower));
         if self.random.percent(15) {
@@ -106,8 +106,8 @@ impl Replicas {
         assert_eq!(leader.state_hash(), follower.state_hash(), "leader and follower differ");
         if self.is_complete {
             if self.random.percent(50) {
-                store.put(&leader.checkpoint_rows());
-                leader.checkpoint_is_durable(*now);
+                store.put(&leader.take_checkpoint_rows());
+                leader.on_checkpoint_durable(*now);
                 self.is_complete = false;
             }
         } else if self.slicing.is_none() && self.random.percent(30) {

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The canary, a planted flaw, must be found within this many seeds.
+/// The canary, a deliberately injected bug, must be found within this many seeds.
 const CANARY_SEEDS_MAX: u64 = 1_000;
 
 /// A simulation that reports a violated invariant by a panic.
@@ -23,9 +23,9 @@ pub struct Search {
     pub shape: fn(seed: u64) -> String,
     /// Runs a seed, and returns the number of its payments.
     pub run: fn(seed: u64, trace: bool) -> u64,
-    /// Runs a seed with a planted flaw. A search that cannot find it proves nothing.
+    /// Runs a seed with an injected bug. A search that cannot find this bug proves nothing.
     pub canary: fn(seed: u64),
-    /// A substring of the panic message that the planted flaw causes.
+    /// A substring of the panic message that the injected bug causes.
     pub canary_violates: &'static str,
 }
 

@@ -72,7 +72,7 @@ fn changes() -> impl Strategy<Value = LimitsChange> {
             burst: rates[3],
             amounts,
             currency,
-            forget,
+            clear_overrides: forget,
             utc_offset_min,
         },
     )
@@ -179,7 +179,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                 Record::Outcome(Outcome {
                     sequence,
                     attempt,
-                    cancel_result,
+                    is_reversal: cancel_result,
                     class,
                     attempt_state: a,
                     order_state: o,
@@ -225,7 +225,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     }),
                     currency: super::driver::cny(),
                 }),
-                state: if has_copy { b"a payment" } else { b"" },
+                payment_copy: if has_copy { b"a payment" } else { b"" },
             })
         });
     let refund_outcome = (
@@ -263,7 +263,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
             Record::Decision(Box::new(Decision {
                 sequence,
                 ordinal,
-                refund,
+                is_refund: refund,
                 success,
                 operator,
                 second,
@@ -338,7 +338,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                         refund,
                         refunded,
                     }),
-                    state: &b"row"[..length],
+                    payment_copy: &b"row"[..length],
                 })
             }
         ),

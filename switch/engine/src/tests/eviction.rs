@@ -41,7 +41,7 @@ fn an_evicted_payment_can_be_queried_and_refunded() {
     let again = world.pay("b", 100);
     let reply = world.order_reply(again).expect("known");
     assert_eq!((reply.state, reply.replayed), (OrderState::Paid, true));
-    world.nothing_sent();
+    world.assert_nothing_sent();
     let other = world.pay("b", 101);
     assert_eq!(world.order_reply(other).expect("refused").code, Code::IdempotencyConflict);
 
@@ -97,7 +97,7 @@ fn a_payment_that_is_refunded_during_a_checkpoint_is_stored_as_it_was() {
     world.refund("a", "r", 40);
     world.run_until_idle();
     world.engine.checkpoint_slice(u64::MAX, &mut |_| {});
-    let stored = world.engine.checkpoint_rows();
+    let stored = world.engine.take_checkpoint_rows();
     assert_eq!(Vec::from_iter(rows(&stored)), [(1, &packed[..])]);
 }
 
@@ -147,7 +147,7 @@ fn refunded_twice(rule: Option<Mutation>) -> (World, u64) {
 #[cfg_attr(not(debug_assertions), ignore = "a release build cannot break a rule")]
 fn a_refund_that_does_not_wait_is_lost() {
     let (world, _) = refunded_twice(Some(Mutation::RefundsDoNotWait));
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn records_have_the_same_effect_whether_or_not_their_payment_is_evicted() {
         Record::Outcome(Outcome {
             sequence,
             attempt: 1,
-            cancel_result: false,
+            is_reversal: false,
             class,
             attempt_state: AttemptState::Void,
             order_state: OrderState::Failed,
@@ -195,7 +195,7 @@ fn records_have_the_same_effect_whether_or_not_their_payment_is_evicted() {
     let decision = Decision {
         sequence,
         ordinal: 1,
-        refund: false,
+        is_refund: false,
         success: false,
         operator: channel_ref,
         second: channel_ref,
@@ -219,7 +219,7 @@ fn records_have_the_same_effect_whether_or_not_their_payment_is_evicted() {
     let (mut with, mut without) = (follower(&world), follower(&world));
     without.begin_checkpoint(&mut |_| {});
     without.checkpoint_slice(100, &mut |_| {});
-    without.checkpoint_is_durable(world.now);
+    without.on_checkpoint_durable(world.now);
     // The refund leaves no waiting event: the payment requested none.
     without.evict(0, 100, world.now);
     assert_eq!((with.resident_count(), without.resident_count()), (1, 0));
@@ -241,7 +241,7 @@ fn records_have_the_same_effect_whether_or_not_their_payment_is_evicted() {
         Record::Delivered { event_id: sequence | 1 << 44, acked: true },
         Record::Resent { event_id: sequence | 1 << 44, operator: channel_ref },
         Record::Decision(Box::new(decision)),
-        Record::Decision(Box::new(Decision { refund: true, ..decision })),
+        Record::Decision(Box::new(Decision { is_refund: true, ..decision })),
     ];
     for record in &records {
         let mut block = Vec::new();
@@ -294,7 +294,7 @@ fn the_encoding_of_a_final_payment_is_stable() {
     world.run_until_idle();
     world.engine.begin_checkpoint(&mut |_| {});
     world.engine.checkpoint_slice(100, &mut |_| {});
-    let written = world.engine.checkpoint_rows();
+    let written = world.engine.take_checkpoint_rows();
     let (sequence, state) = rows(&written).next().expect("it is settled");
     let hex: String = state.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!((sequence, hex.as_str()), (1, PACKED));

@@ -11,7 +11,7 @@ use protocol::code::{Code, OrderState, Reason, RefundState};
 fn a_charge_follows_the_begin_record_and_the_response_follows_the_end_record() {
     let mut world = World::new();
     let request = world.pay("a", 500);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.commit();
     let send = world.sent(Operation::Charge);
     assert_eq!(send.request.charge_no, charge_no("a", 1));

@@ -209,7 +209,9 @@ fn a_currencys_limit_overrides_the_general_one() {
     assert_eq!(pay_in(&mut world, "c", 3, b"KWD"), Code::SecondSignatureRequired);
     world.change_limits(kwd(Amounts { second_signature_from: Some(0), ..own }), 0).expect("done");
     assert_eq!(pay_in(&mut world, "c", 3, b"KWD"), Code::Ok);
-    world.change_limits(LimitsChange { forget: true, ..kwd(Amounts::default()) }, 0).expect("done");
+    world
+        .change_limits(LimitsChange { clear_overrides: true, ..kwd(Amounts::default()) }, 0)
+        .expect("done");
     assert_eq!(pay_in(&mut world, "d", 3, b"KWD"), Code::SecondSignatureRequired);
     world.run_until_idle();
     world.assert_follower_agrees();

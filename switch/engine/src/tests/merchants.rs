@@ -3,7 +3,7 @@
 use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input, Operation};
 use crate::merchant::{KeyKind, Limits, Merchant, MerchantKey, MerchantStatus};
-use crate::{AdminError, Effect, Engine, Existing};
+use crate::{AdminError, Effect, Engine, IfExists};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::id::MchId;
@@ -16,8 +16,8 @@ fn run_as(world: &mut World, operator: &str, command: AdminCommand) -> Result<St
     world.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
 }
 
-fn guarded(names_limits: bool) -> Existing {
-    Existing::Guarded { has_limits: names_limits, has_cap: false, has_max: false }
+fn guarded(names_limits: bool) -> IfExists {
+    IfExists::Guarded { has_limits: names_limits, has_cap: false, has_max: false }
 }
 
 fn suspend(world: &mut World, operator: &str, note: &str) -> Result<String, String> {
@@ -131,15 +131,15 @@ fn an_entry_removes_no_setting_that_it_omits() {
     assert!(check(&keyed, false).expect_err("no limits").contains("its limits, which"));
     assert_eq!(check(&keyed, true), Ok(Effect::Replaced));
     assert_eq!(check(&rich, false), Ok(Effect::Replaced), "nothing is lost");
-    assert_eq!(world.engine.check_merchant_entry(&poor, Existing::Replaced), Ok(Effect::Replaced));
-    assert_eq!(world.engine.check_merchant_entry(&poor, Existing::Kept), Ok(Effect::Kept));
+    assert_eq!(world.engine.check_merchant_entry(&poor, IfExists::Replaced), Ok(Effect::Replaced));
+    assert_eq!(world.engine.check_merchant_entry(&poor, IfExists::Kept), Ok(Effect::Kept));
 }
 
 #[test]
 fn an_entry_names_gateways_that_exist() {
     let mut world = World::new();
     let entry = Merchant { gateways: vec![short("gw-1"), short("gw-9")], ..merchant() };
-    let put = |merchant| AdminCommand::PutMerchant { merchant, existing: Existing::Replaced };
+    let put = |merchant| AdminCommand::PutMerchant { merchant, existing: IfExists::Replaced };
     let rejection = run_as(&mut world, "anna", put(entry)).expect_err("no such gateway");
     assert!(rejection.contains("gw-9"), "{rejection}");
     let entry = Merchant { gateways: vec![short("gw-1")], ..merchant() };
@@ -175,7 +175,7 @@ fn the_last_site_that_may_lead_cannot_be_drained() {
 }
 
 /// Puts an entry with this `single_max`, which is also its ticket. Nothing is committed.
-fn put(world: &mut World, mch_id: &str, single_max: u64, existing: Existing) -> MchId {
+fn put(world: &mut World, mch_id: &str, single_max: u64, existing: IfExists) -> MchId {
     let mch_id = MchId::parse(mch_id.as_bytes()).expect("valid");
     let limits = Limits { single_max: single_max as i64, ..limits() };
     let merchant = Merchant { mch_id, limits, ..merchant() };
@@ -188,10 +188,10 @@ fn put(world: &mut World, mch_id: &str, single_max: u64, existing: Existing) -> 
 fn only_if_absent_keeps_a_merchant_that_is_being_created() {
     let mut world = World::new();
     world.out.admin.clear();
-    let new = put(&mut world, "new", 1, Existing::Replaced);
-    put(&mut world, "other", 2, Existing::Kept);
-    put(&mut world, "new", 3, Existing::Kept);
-    put(&mut world, "new", 4, Existing::Kept);
+    let new = put(&mut world, "new", 1, IfExists::Replaced);
+    put(&mut world, "other", 2, IfExists::Kept);
+    put(&mut world, "new", 3, IfExists::Kept);
+    put(&mut world, "new", 4, IfExists::Kept);
     assert_eq!(world.out.admin, [], "nothing is told before it is durable");
     world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
@@ -205,11 +205,11 @@ fn only_if_absent_keeps_a_merchant_that_is_being_created() {
 fn a_merchant_whose_creation_is_lost_is_not_reported_as_kept() {
     let mut world = World::new();
     world.out.admin.clear();
-    put(&mut world, "new", 1, Existing::Replaced);
-    put(&mut world, "new", 2, Existing::Kept);
+    put(&mut world, "new", 1, IfExists::Replaced);
+    put(&mut world, "new", 2, IfExists::Kept);
     world.hand_over(false);
     assert_eq!(world.out.admin, [(1, Err(AdminError::NotLeader)), (2, Err(AdminError::NotLeader))]);
-    let new = put(&mut world, "new", 3, Existing::Kept);
+    let new = put(&mut world, "new", 3, IfExists::Kept);
     world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 3);
 }
@@ -217,7 +217,7 @@ fn a_merchant_whose_creation_is_lost_is_not_reported_as_kept() {
 #[test]
 fn a_merchant_that_is_being_created_does_not_lose_its_limits() {
     let mut world = World::new();
-    let new = put(&mut world, "new", 1, Existing::Replaced);
+    let new = put(&mut world, "new", 1, IfExists::Replaced);
     put(&mut world, "new", 2, guarded(false));
     world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);

@@ -20,7 +20,14 @@ fn send(world: &mut World, command: AdminCommand) {
 
 /// Requests a freeze based on the log up to block `read`. Returns whether it is accepted.
 fn freeze(world: &mut World, read: u64) -> bool {
-    send(world, AdminCommand::FreezeMerchant { mch_id: mch(), note: note("takings 412%"), read });
+    send(
+        world,
+        AdminCommand::FreezeMerchant {
+            mch_id: mch(),
+            note: note("takings 412%"),
+            read_index: read,
+        },
+    );
     !matches!(&world.out.admin[..], [(_, Err(AdminError::Rejected(why)))] if why.kind == RejectKind::UnreadSuspension)
 }
 

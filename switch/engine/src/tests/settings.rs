@@ -6,7 +6,7 @@ use crate::keys::{Slot, Version};
 use crate::merchant::{KeyKind, Merchant, MerchantKey};
 use crate::record::Records;
 use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys, Settings};
-use crate::{Engine, Existing, Level, RejectKind};
+use crate::{Engine, IfExists, Level, RejectKind};
 use protocol::id::MchId;
 
 const CONFLICT: &str = RejectKind::Conflict.message();
@@ -89,7 +89,7 @@ fn a_proposed_creation_is_neither_replaced_nor_reported_as_existing() {
     world.hand_over(false);
     send(&mut world, creation()).unwrap();
     let merchant = creation().entry.unwrap();
-    let command = AdminCommand::PutMerchant { merchant, existing: Existing::Kept };
+    let command = AdminCommand::PutMerchant { merchant, existing: IfExists::Kept };
     world.feed(Input::Admin(AdminInput { ticket: 4, operator: short("ben"), command }));
     world.run_until_idle();
     let (created, kept) = ("merchant new created", "merchant new kept as it is");

@@ -101,8 +101,8 @@ pub(super) fn routes() -> Router<Arc<ApiServer>> {
         .route(KEYS, get(keys))
 }
 
-/// Rejects a list's path that had a trailing slash. It is really the path of a payment or refund
-/// with an empty ID, and its caller would mistake status 200 for an outcome.
+/// Rejects a list's path that had a trailing slash. Its caller meant a payment or refund but left
+/// the ID empty, and would mistake the list's status 200 for a final state.
 pub(super) fn reject_empty_id(trimmed_path: &str) -> Result<(), Problem> {
     let below = trimmed_path.strip_prefix("/v1/payments/").map(|rest| rest.split('/'));
     match below.map(Vec::from_iter).as_deref() {
@@ -148,8 +148,8 @@ impl FromRequestParts<Arc<ApiServer>> for MerchantCall {
     }
 }
 
-/// Verifies an API token by querying an arbitrary order with it. The site that keeps the books
-/// cannot decide: it may lag behind a revocation, while a query passes the leader's read barrier.
+/// Verifies an API token by querying a placeholder order ID at the shard's leader. The site that
+/// serves the books may not know yet that the token is revoked, whereas the leader does.
 async fn verify_at_leader(
     server: &ApiServer,
     mch_id: MchId,
@@ -233,7 +233,7 @@ impl MerchantCall {
             return Err(Problem::of(Code::OrderNotFound).because(why));
         }
         let refunded = if reply.state == OrderState::Paid { reply.refunded } else { 0 };
-        Ok(reply.state.is_final().then_some(Finished { at: reply.finished_at_ms, refunded }))
+        Ok(reply.state.is_final().then_some(Finished { at_ms: reply.finished_at_ms, refunded }))
     }
 
     /// Like [`Self::payment_finished`], for a refund.
@@ -249,12 +249,14 @@ impl MerchantCall {
         let reply = reply.map_err(|error| Problem::from(error).for_read())?;
         require_ok(reply.code, reply.retry_after_ms)?;
         Ok(super::hold::StateReply::is_final(&reply)
-            .then_some(Finished { at: reply.finished_at_ms, refunded: 0 }))
+            .then_some(Finished { at_ms: reply.finished_at_ms, refunded: 0 }))
     }
 
     /// Returns the receipt for these IDs, or 202 until the record is final and in the books.
     async fn receipt(&self, ids: &str, finished: Option<Finished>) -> Result<Response, Problem> {
-        let Some(Finished { at, refunded }) = finished else { return Ok(no_receipt_yet(false)) };
+        let Some(Finished { at_ms: at, refunded }) = finished else {
+            return Ok(no_receipt_yet(false));
+        };
         match self.get("receipt", &format!("{ids}&at={at}")).await {
             Ok(response) => {
                 let receipt = Buffered::read(response, self.server.deadline).await?;
@@ -269,7 +271,7 @@ impl MerchantCall {
 
 /// What the leader knows of a final payment or refund. The books may not have it all yet.
 pub(super) struct Finished {
-    at: u64,
+    at_ms: u64,
     refunded: i64,
 }
 
@@ -303,7 +305,7 @@ async fn refunds(call: MerchantCall) -> Result<Buffered, Problem> {
     // Refunds come after the payment is final, so the search skips earlier days. One extra day
     // allows for clock skew between leaders.
     let finished =
-        call.payment_finished(out_trade_no).await?.map_or_else(routes::now_ms, |it| it.at);
+        call.payment_finished(out_trade_no).await?.map_or_else(routes::now_ms, |it| it.at_ms);
     let from = finished.saturating_sub(86_400_000);
     let query = format!("{}&from={from}", parameter("out_trade_no", out_trade_no));
     call.relay("refunds", &query).await

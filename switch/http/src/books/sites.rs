@@ -62,7 +62,7 @@ impl From<FetchError> for Problem {
     }
 }
 
-/// Why a site is skipped. If all are, the caller gets the reason that is listed last here.
+/// Why a site is skipped. If all sites are, the caller gets the greatest reason, in this order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum SkipReason {
     NoBooks,
@@ -180,7 +180,8 @@ impl Site {
         config.http.books.iter().map(site).collect()
     }
 
-    /// Sends a GET over a new connection. An idle one would use a slot that operators need.
+    /// Sends a GET over a new connection. Connections are not kept, because an idle one would
+    /// occupy a slot of the site's admin API, which operators need.
     async fn fetch(
         &self,
         tls: Arc<ClientConfig>,

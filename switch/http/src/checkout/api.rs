@@ -1,7 +1,8 @@
 //! The routes with which merchants create, read and close payment links.
 //!
-//! This file has what both kinds of link share, and the deprecated `/v1/checkouts`, whose links exist
-//! only in their URLs.
+//! A *recorded* link (`/v1/links`) has its terms in the log, in a record called its *marker*. An
+//! unrecorded link (the deprecated `/v1/checkouts`) exists only in its URL. This file has the
+//! latter, and what both kinds share. A *try* is one payment for a link.
 
 mod recorded;
 
@@ -180,7 +181,7 @@ impl FromRequestParts<Arc<ApiServer>> for LinkCall {
             (params.mch_id()?, String::from_utf8_lossy(params.raw("id")).into_owned());
         let peer = parts.extensions.get();
         let caller = proxies::caller(&server.proxies, peer, &parts.headers);
-        // A merchant's signature covers none of a link's fields.
+        // Signatures are not accepted, because they would cover none of a link's fields.
         let auth = server.callers.authorise_unsigned(&parts.headers, peer, caller, &mch_id)?;
         Ok(Self { server: Arc::clone(server), mch_id, id, auth })
     }
@@ -226,8 +227,9 @@ impl LinkCall {
         self.close(recorded.map_or(expire_ms, |_| Checkout::FOREVER)).await
     }
 
-    /// Closes the tries in order. Continues past a try that is still closing, so that the payer
-    /// cannot start the next even if the merchant never repeats the request.
+    /// Closes the link's tries in order. If a try is still closing, the next order ID is closed
+    /// too. Otherwise the payer could use that ID once the try ends, unless the merchant repeated
+    /// the request.
     async fn close(&self, expire_ms: u64) -> Result<Position, Problem> {
         let (client, signer) = (self.server.client.acquire().await?, self.signer(expire_ms, None));
         let mut result = Position::Closed;

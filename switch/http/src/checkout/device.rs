@@ -42,7 +42,7 @@ impl Device {
             (Self::WeChat, WECHATPAY, Method::Wallet) => app.is_some(),
             _ => false,
         };
-        // The wallet may be up only at an account that cannot identify the payer.
+        // WeChat Pay may be up only for an account whose app cannot get the payer's openid.
         let is_up = self != Self::WeChat || app.is_some_and(|it| it.is_up);
         let routes = shop.wallets.iter().copied().filter(works);
         routes.map(|it| WalletRoute { is_up: it.is_up && is_up, ..it }).collect()

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 const SLOTS: usize = 1 << 16;
 const CODE_SLOTS: usize = 1 << 18;
-/// A merchant gets a quarter of each overall limit: half for its links and half for its codes.
+/// Each [`Party`] may use an eighth of an overall limit. A merchant is two parties: links and
+/// codes.
 const PARTIES: u32 = 8;
 /// Drawing a QR code or exchanging an OAuth code counts as this many queries.
 pub(super) const HEAVY_COST: u32 = 10;
@@ -85,7 +86,8 @@ impl Limits {
         self.payments.take(party, 1)
     }
 
-    /// Credits the address with the lookup that an OAuth exchange cost, if it found a new payer.
+    /// Credits back the lookup that an OAuth exchange cost the IP address, unless this payer keeps
+    /// signing in.
     pub(super) fn signed_in(&self, openid: &str, from: IpAddr) {
         if self.sign_ins_per_payer.take(openid).is_ok() {
             self.lookups_per_address.credit(network(from));
@@ -186,7 +188,8 @@ impl SharedRate {
         self.take_at(party, cost, self.overall.start.elapsed())
     }
 
-    /// Whether polls should wait, so that many open pages do not keep anybody from paying.
+    /// Whether half of the allowance is used. Status polls are then rejected, to leave the rest for
+    /// paying.
     pub(super) fn is_scarce(&self, party: Party) -> bool {
         self.is_scarce_at(party, self.overall.start.elapsed())
     }

@@ -87,7 +87,8 @@ impl CheckoutLink {
         let fields: Fields =
             (id, amount, currency, subject, return_url, issued_ms, expire_ms, code);
         let prefix = format!("/c/{mch_id}");
-        // Earlier versions cannot read the first form, so they start no try without its tags.
+        // Earlier versions cannot decode a recorded link. That is intended, because they would
+        // start its payments without the link's tags.
         let sealed = match &self.recorded {
             Some(recorded) => sealer.seal(&prefix, &(fields, &recorded.unfit_wallets))?,
             None => sealer.seal(&prefix, &fields)?,

@@ -136,7 +136,8 @@ pub(super) async fn finish(browser: Browser, uri: &Uri) -> Result<Response, Reje
     visit.admit(HEAVY_COST)?;
     let app = visit.page_app().ok_or(Rejection::SignIn)?;
     let openid = visit.exchange(app, code).await?.unwrap_or_else(|error| {
-        // The cause names the application, so that one merchant's failures hide no other's.
+        // Warnings are rate-limited by cause, so the appid keeps one merchant from hiding
+        // another's.
         visit.browser.public.warn(&format!("WeChat's OAuth failed for {}", app.appid), &error);
         None
     });

@@ -31,7 +31,8 @@ static STYLE: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The script without comments. It is part of the document, because during an upgrade a second
-/// request could get the script of another version. Wallets inject globals, so it declares none.
+/// request could get the script of another version. A block encloses it, so that its names cannot
+/// clash with the globals that wallet apps inject.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| {
     let is_code =
         |line: &&str| !line.is_empty() && !["//", "/**", "*"].iter().any(|it| line.starts_with(it));

@@ -136,7 +136,8 @@ impl Visit {
         link_tags: &LinkTags,
         buffer: &'a mut Vec<u8>,
     ) -> Result<Tags<'a>, Rejection> {
-        // The nonce makes each request's content unique, so that only one browser's is accepted.
+        // Two browsers may send the same order ID. The nonce makes their requests differ, so the
+        // site rejects the second instead of treating it as a retry.
         let nonce = hex::encode(&random::<8>()?);
         let code = self.link.code.as_ref().map(CodeTerms::id);
         let label = self.link.subject.as_str();
@@ -160,7 +161,8 @@ impl Visit {
     async fn send(&self, new: &NewTry) -> Result<Try, Rejection> {
         let (link, mut buffer) = (&self.link, Vec::new());
         let link_tags = self.link_tags().await?;
-        let has_webhook = self.checkout().keys().notified.iter().any(|it| it.covers(&link.mch_id));
+        let has_webhook =
+            self.checkout().keys().webhook_merchants.iter().any(|it| it.covers(&link.mch_id));
         let pay = Pay {
             mch_id: link.mch_id,
             out_trade_no: tries::order_id(&link.id, new.ordinal)?,
@@ -226,7 +228,7 @@ impl Visit {
             self.browser.public.warn(code.name(), &detail);
         }
         let rejection = Rejection::of_pay(code, sent.reply.retry_after_ms);
-        // The next status then shows what the leader knows, such as a revocation.
+        // Drop the cached profile, so that the next status shows the cause, such as a revoked code.
         if matches!(rejection, Rejection::Expired | Rejection::Suspended | Rejection::WalletDown) {
             self.forget_profile();
         }

@@ -58,9 +58,10 @@ impl Browser {
     pub(super) fn of(parts: &Parts, public: &PublicState) -> Self {
         let (headers, peer) = (parts.headers.clone(), parts.extensions.get());
         let address = proxies::caller(&public.checkout.config.proxies, peer, &headers);
-        // Health checks have no client to report.
+        // Check only payers' paths, because a proxy's health checks carry no client address.
         if ["/c/", "/q/"].iter().any(|start| parts.uri.path().starts_with(start))
-            && let Some(fault) = proxies::fault(&public.checkout.config.proxies, peer, &headers)
+            && let Some(fault) =
+                proxies::misconfiguration(&public.checkout.config.proxies, peer, &headers)
         {
             public.warn(
                 "all payers appear to come from one proxy address, and share its rate limits",
@@ -130,7 +131,8 @@ async fn add_headers(
         checkout.limited.fetch_add(1, Relaxed);
         headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
-    // An idle connection belongs to no merchant, so all of them together get one merchant's part.
+    // Idle connections count against no merchant's limit, so keep-alive ends once a quarter of the
+    // slots (one merchant's part) is in use.
     if checkout.slots.in_use() > checkout.slots.total / 4 {
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -145,7 +147,8 @@ async fn show_link(visit: Result<Visit, Rejection>) -> Result<Response, Rejectio
     let visit = visit?;
     let current = visit.status(&visit.cached_progress().await?);
     match visit.link.code {
-        // Version 0.3.0 redirects scans to such addresses, so a redirect back could loop.
+        // Another browser opened this purchase, so it gets a new one. A redirect to the collection
+        // code could loop, because version 0.3.0 redirects from there to here.
         Some(code) if !current.own => show_form(&visit.browser, visit.link.mch_id, code).await,
         _ => show(&visit, &current),
     }
@@ -204,7 +207,7 @@ async fn link_qr(visit: Visit) -> Result<Response, Rejection> {
 
 async fn offer_qr(visit: Visit) -> Result<Response, Rejection> {
     visit.admit(HEAVY_COST)?;
-    // Another server may have started the try within the last second.
+    // Bypass the cache, because another server may have just started the try.
     match visit.status(&visit.progress().await?).offer {
         Some(Action::Qr(text)) => image(&text),
         _ => Err(Rejection::NotFound),

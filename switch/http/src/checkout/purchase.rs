@@ -73,8 +73,9 @@ pub(super) fn parse_code(path: &str) -> Option<(MchId, [u8; 16])> {
     Some((MchId::parse(mch_id.as_bytes()).ok()?, hex::decode(code)?.try_into().ok()?))
 }
 
-/// Generates a link ID. After a restore, a stamp proves that the ID is new, so that its payments
-/// need not wait for a provider's list.
+/// Generates a link ID. After a restore, any order ID might belong to a lost payment, and must wait
+/// to be checked against the provider's list. A stamp in the ID proves that it is newer than the
+/// restore, which avoids that wait.
 fn link_id(restored_ms: u64) -> Result<String, Rejection> {
     Ok(match restored_ms {
         0 => format!("Q{}", BASE32_NOPAD.encode(&random::<15>()?)),

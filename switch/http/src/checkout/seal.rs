@@ -1,6 +1,7 @@
 //! Encrypts and authenticates the values that browsers hold.
 //!
-//! Strangers can have any number of them sealed, so the cipher must tolerate a repeated nonce.
+//! Anybody can make the server encrypt any number of values, so a random nonce may repeat.
+//! AES-GCM-SIV tolerates that.
 
 use crate::hex;
 use crate::problem::Problem;

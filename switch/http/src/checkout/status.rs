@@ -36,7 +36,8 @@ pub(super) enum State {
 #[derive(Serialize)]
 pub(super) struct Status {
     pub(super) state: State,
-    /// The ordinal of the open or paid try, else of the try before the free one, or 0 if none.
+    /// The ordinal of the open or paid try. If a new try may start, that of the last one;
+    /// otherwise 0.
     r#try: u8,
     /// The amount as a decimal, such as `12.50`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -48,7 +48,7 @@ struct Pages {
     public: PublicState,
     limits: PollLimits,
     /// Limits the polls that occupy payers' connection slots, verified and unverified separately.
-    borrowed: Quota,
+    payer_slots: Quota,
     primary: Batcher,
     /// Queries other sites for tallies that are incomplete at the site that `primary` uses.
     fallback: Batcher,
@@ -59,7 +59,7 @@ pub(super) fn routes(public: &PublicState) -> Router<PublicState> {
     let pages = Pages {
         public: public.clone(),
         limits: PollLimits::new(),
-        borrowed: Quota::new(public.checkout.slots.total / 8),
+        payer_slots: Quota::new(public.checkout.slots.total / 8),
         primary: Batcher::start(Arc::clone(&public.server), None),
         fallback: Batcher::start(Arc::clone(&public.server), Some(TallyState::Incomplete)),
     };
@@ -98,8 +98,8 @@ fn parse(path: &str) -> Option<PageKey> {
 }
 
 impl Pages {
-    /// Limits the waiting polls. Behind a proxy each may have a new connection, so while a site
-    /// hangs they would take all of the payers' slots.
+    /// Limits the polls that wait in payers' connection slots. Behind a proxy, each poll may open a
+    /// new connection, so polls would take all of those slots while a site hangs.
     fn admit_wait(
         &self,
         key: PageKey,
@@ -109,7 +109,7 @@ impl Pages {
         if is_verified && slot.is_some_and(|slot| slot.join_pool(key.0)) {
             return Ok(None);
         }
-        self.borrowed.take(is_verified).map(Some).ok_or(Rejection::Busy)
+        self.payer_slots.take(is_verified).map(Some).ok_or(Rejection::Busy)
     }
 
     async fn fetch(&self, query: TallyQuery) -> Result<Update, Rejection> {

@@ -1,8 +1,9 @@
 //! The *tries* of a payment link: its payments, with the order IDs `ID*1` to `ID*9`
 //! (docs/internals/state-machine.md, C22).
 //!
-//! A try may start only when all earlier ones can never be paid. That condition is permanent, so
-//! all tabs and servers arrive at one order ID, where the site accepts one payment.
+//! A link must be paid at most once. So a try may start only when all earlier ones have ended
+//! unpaid. Those states are final, so all tabs and servers choose the same next order ID, and the
+//! site accepts only one payment for that ID.
 
 use crate::problem::Problem;
 use protocol::client::WithParts;
@@ -49,8 +50,8 @@ impl Try {
             (Code::OrderNotFound, _) => Position::Free(self.ordinal),
             (Code::IdempotencyConflict, _) => Position::Conflict,
             (Code::Ok | Code::OrderPaid, OrderState::Paid) => Position::Paid(self),
-            // A blocked ID reads CLOSED but becomes free again. Skipping it would allow two
-            // payments.
+            // An ID that was closed before any payment arrived may be blocked only for a while. If
+            // the next try started now, this ID could later be paid as well.
             (Code::Ok, _) if self.reply.transaction_id.is_none() => Position::Closed,
             (Code::Ok, OrderState::Failed | OrderState::Closed) => return Ok(None),
             (Code::Ok, _) => Position::Open(self),

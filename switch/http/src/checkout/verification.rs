@@ -47,7 +47,8 @@ pub(super) async fn get(browser: &Browser, path: &str) -> Result<Response, Rejec
     Ok(([(CONTENT_TYPE, "text/plain")], content).into_response())
 }
 
-/// Only a token that an account has is served, or anybody's service account could claim the domain.
+/// Serves an account's verification file. The file only repeats the token in its name, so serving
+/// an unknown token would let anybody's service account claim the domain.
 async fn account_file(browser: &Browser, path: &str) -> Result<Bytes, Rejection> {
     let name = path.strip_prefix("/MP_verify_").and_then(|it| it.strip_suffix(".txt"));
     let text = name.unwrap_or_default().as_bytes();
@@ -58,7 +59,7 @@ async fn account_file(browser: &Browser, path: &str) -> Result<Bytes, Rejection>
     let client = browser.public.server.client.acquire().await?;
     match client.find_domain_token(&token, DEADLINE).await.map(|reply| reply.code) {
         Ok(Code::Ok) => Ok(Bytes::copy_from_slice(text)),
-        // The last two come from clusters whose accounts cannot have a file yet.
+        // `NoRoute` and `UnknownKind` come from clusters that do not support these files yet.
         Ok(Code::OrderNotFound | Code::NoRoute) | Err(ClientError::Refused(Code::UnknownKind)) => {
             Err(Rejection::NotFound)
         }

@@ -116,7 +116,8 @@ impl PublicState {
     }
 }
 
-/// A request about an authentic link. Having a profile proves that all sites support links.
+/// A payer's request whose link has been decrypted. Sites return `profile` only if all of them
+/// support payment links.
 pub(super) struct Visit {
     pub(super) browser: Browser,
     pub(super) path: String,
@@ -200,8 +201,9 @@ impl Visit {
         let query = |ordinal| async move { self.query(ordinal, false).await.inspect(note) };
         let is_restored = self.link.recorded.is_some() && self.profile.restored_ms > 0;
         let position = match tries::locate(query).await {
-            // The leader knows that staff created the link after the restore only while its marker
-            // is in memory. Reading the terms loads it.
+            // After a restore, the leader must know that a link is too new to have lost payments.
+            // For a link that staff created, it knows that only while the link's record is in
+            // memory. Reading the terms loads that record.
             Err(Rejection::Unavailable) if is_restored => {
                 self.link_tags().await?;
                 tries::locate(query).await?

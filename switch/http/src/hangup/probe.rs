@@ -17,11 +17,12 @@ const FIRST_BYTE: &[u8] = b"H";
 /// The delay before the first check. A response that is ready sooner is never split.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
 const CHECK_EVERY: Duration = Duration::from_millis(200);
-/// Up to this size, a copy and `send` are cheaper than `writev`. Hyper's own option for that would
-/// leave each connection with a buffer as large as its largest response.
+/// Writes of up to this many bytes are copied into one buffer, which is cheaper than `writev`.
+/// Hyper can do that too, but would leave each connection with a buffer as large as its largest
+/// response.
 const JOINED_MAX: usize = 1_024;
 
-/// A guard that enables the probe. Its handler must not have responded yet.
+/// A guard that enables the probe while it lives. A handler must drop it before responding.
 pub(crate) struct ProbeGuard(Hangup);
 
 impl Hangup {
@@ -71,7 +72,7 @@ enum State {
     Idle,
     Waiting,
     /// The next response's first byte has been sent.
-    Ahead,
+    FirstByteSent,
 }
 
 impl<S: AsyncWrite + Unpin> Probing<S> {
@@ -79,8 +80,8 @@ impl<S: AsyncWrite + Unpin> Probing<S> {
         Self { stream, hangup, timer: Box::pin(sleep_until(Instant::now())), state: State::Idle }
     }
 
-    fn is_due(&mut self, context: &mut Context<'_>) -> bool {
-        if self.state == State::Ahead || !self.hangup.is_watched() {
+    fn poll_probe_due(&mut self, context: &mut Context<'_>) -> bool {
+        if self.state == State::FirstByteSent || !self.hangup.is_watched() {
             return false;
         }
         if std::mem::replace(&mut self.state, State::Waiting) == State::Idle {
@@ -97,8 +98,8 @@ impl<S: AsyncWrite + Unpin> Probing<S> {
 
     /// Starts a write. Returns whether its first byte has already been sent.
     fn begin_write(&mut self, bytes: &[u8]) -> bool {
-        let skips =
-            !bytes.is_empty() && std::mem::replace(&mut self.state, State::Idle) == State::Ahead;
+        let skips = !bytes.is_empty()
+            && std::mem::replace(&mut self.state, State::Idle) == State::FirstByteSent;
         debug_assert!(!skips || bytes.starts_with(FIRST_BYTE));
         skips
     }
@@ -137,10 +138,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Probing<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.is_due(context)
+        if self.poll_probe_due(context)
             && ready!(Pin::new(&mut self.stream).poll_write(context, FIRST_BYTE))? > 0
         {
-            self.state = State::Ahead;
+            self.state = State::FirstByteSent;
         }
         Pin::new(&mut self.stream).poll_flush(context)
     }

@@ -1,7 +1,7 @@
 //! Counts a long poll against the limits for as long as a site may hold it.
 //!
-//! A query cannot be withdrawn. If those of disconnected callers were not counted, they could fill
-//! the connections to the sites, and payments would be rejected.
+//! A site keeps holding a query after its HTTP caller has disconnected. If such queries were not
+//! counted, they could fill the connections to the sites, and payments would be rejected.
 
 use super::{ROUND_MS, RequestPermit};
 use protocol::client::Client;
@@ -12,7 +12,8 @@ use tokio::runtime::Handle;
 /// One query of a held request.
 pub(super) struct Round {
     pub(super) hold_ms: u32,
-    /// Weak, because the strong count is the client's load, and the query already adds to it.
+    /// The client that carries the query. Its `Arc` count measures its load, and the running query
+    /// already holds one reference, so this one is weak.
     client: Weak<Client>,
     permit: Option<RequestPermit>,
 }

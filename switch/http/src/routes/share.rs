@@ -135,7 +135,7 @@ pub(super) async fn create(
     };
     let client = server.client.acquire().await?;
     let response =
-        call.guarded(&client).share_with_parts(&share, call.signer(), server.deadline).await?;
+        call.until_hangup(&client).share_with_parts(&share, call.signer(), server.deadline).await?;
     call.rule_out_link(&server, response.reply.code).await?;
     call.finish(match FieldAtFault::of(response.parts()) {
         Some(FieldAtFault(name)) if name.as_str() == "receiver" => {
@@ -151,9 +151,9 @@ pub(super) async fn query(
 ) -> Result<Response, Problem> {
     let (mch_id, signer, within) = (call.mch_id, call.signer(), server.deadline);
     let query = &QueryRefund { mch_id, order: call.order(), out_refund_no: id, auth: Auth::NONE };
-    let until = hold::until(call.wait);
+    let until = hold::deadline(call.wait);
     let first = call
-        .guarded(&*server.client.acquire().await?)
+        .until_hangup(&*server.client.acquire().await?)
         .query_share(query, None, signer, within)
         .await;
     let first = first.map_err(|error| Problem::from(error).for_read())?;
@@ -162,7 +162,7 @@ pub(super) async fn query(
     };
     let response = hold::await_final(&server, mch_id, until, &call.hangup, first, watch).await;
     call.rule_out_link(&server, response.code).await?;
-    // A query needs a provider only after a restore.
+    // A query gets this code only if a restore may have lost the share.
     if response.code == Code::ChannelUnavailable {
         return call.finish(Err(Problem::lost_share().retry_in(response.retry_after_ms)));
     }

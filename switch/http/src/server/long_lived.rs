@@ -14,13 +14,13 @@ pub(crate) struct LongLived(pub(crate) MchId);
 /// A connection's permits for the overall limit, and for that of its address or merchant.
 type Permits = (OwnedSemaphorePermit, Option<Permit>);
 
-pub(super) struct Pool {
+pub(super) struct LongLivedPool {
     total: usize,
     free: Arc<Semaphore>,
     per_merchant: Quota,
 }
 
-impl Pool {
+impl LongLivedPool {
     pub(super) fn new(total: usize) -> Self {
         Self { total, free: Arc::new(Semaphore::new(total)), per_merchant: Quota::new(total / 8) }
     }
@@ -43,11 +43,11 @@ impl Pool {
 /// The permits that a connection holds. On a port with a pool, this is a request extension.
 pub(crate) struct Slot {
     permits: Mutex<Permits>,
-    pool: Option<Arc<Pool>>,
+    pool: Option<Arc<LongLivedPool>>,
 }
 
 impl Slot {
-    pub(super) fn new(permits: Permits, pool: Option<Arc<Pool>>) -> Self {
+    pub(super) fn new(permits: Permits, pool: Option<Arc<LongLivedPool>>) -> Self {
         Self { permits: Mutex::new(permits), pool }
     }
 
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn connections_free_their_slots_up_to_their_merchants_share() {
-        let (ordinary, pool) = (Arc::new(Semaphore::new(3)), Arc::new(Pool::new(16)));
+        let (ordinary, pool) = (Arc::new(Semaphore::new(3)), Arc::new(LongLivedPool::new(16)));
         let permit = || Arc::clone(&ordinary).try_acquire_owned().unwrap();
         let slots = [(); 3].map(|()| Slot::new((permit(), None), Some(Arc::clone(&pool))));
         let stays_open = |slot: &Slot| {

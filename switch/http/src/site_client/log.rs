@@ -17,7 +17,7 @@ enum State {
     Connected,
     Unreachable(String),
     ForcedOut,
-    Disputing,
+    ConflictingQuorum,
 }
 
 /// Runs until the server stops.
@@ -43,7 +43,7 @@ impl State {
     /// Returns `None` during the first attempt to connect.
     fn of(status: &SiteStatus, forced_out: &ForcedOut) -> Option<Self> {
         match u8::try_from(status.site.id) {
-            Ok(id) if forced_out.is_disputed_by(id) => Some(Self::Disputing),
+            Ok(id) if forced_out.is_disputed_by(id) => Some(Self::ConflictingQuorum),
             Ok(id) if forced_out.avoids(id) => Some(Self::ForcedOut),
             _ if status.is_up => Some(Self::Connected),
             _ => status.failure.clone().map(Self::Unreachable),
@@ -62,7 +62,7 @@ impl State {
                 peer = site,
                 "the HTTP API server no longer uses {name}: a forced quorum removed it"
             ),
-            Self::Disputing => error!(
+            Self::ConflictingQuorum => error!(
                 peer = site,
                 "two clusters are running: {name} reports a conflicting forced quorum. The HTTP \
                  API server keeps to the one that it saw first, and does not use this site. Stop \

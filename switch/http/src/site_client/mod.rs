@@ -25,8 +25,8 @@ use tracing::warn;
 
 /// How long a request waits for a site while none is connected. Nothing is sent meanwhile.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// How long a request waits while all connected sites are cut off from the leaders. They report
-/// that after two seconds, and a connection to another site may still be opening.
+/// How long a request waits while no connected site reaches a leader. A site reports that only
+/// after two seconds, so this wait is for a connection to another site that may still be opening.
 const CUT_OFF_MAX: Duration = Duration::from_secs(1);
 const CUT_OFF_POLL: Duration = Duration::from_millis(50);
 const DNS_LOOKUP_EVERY: Duration = Duration::from_secs(10);

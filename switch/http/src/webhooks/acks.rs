@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 /// The least time between batches. After a quiet period, nothing waits.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// A batch of this many frames is sent at once. It fits the smallest stream window, which matters
-/// because no events are read while a write waits.
+/// A batch of this many frames is sent at once. It fits the smallest QUIC stream window, so that
+/// the write does not block: the delivery loop reads no events while it writes.
 const FRAMES_MAX: usize = 512;
 /// How long a delivered event is remembered if its acknowledgement could not be sent.
 const RETENTION: Duration = Duration::from_secs(30);
@@ -21,8 +21,8 @@ pub(super) struct Acks<R> {
     reports: Vec<(R, DeliveryAttempt, Option<DeliveryCause>)>,
     /// The event ID and receipt of each acknowledgement.
     acks: Vec<(u64, R)>,
-    /// When each unacknowledged event was delivered. Without it, a reload would deliver the whole
-    /// batch again.
+    /// When each unacknowledged event was delivered. After a reload the sites send these events
+    /// again, and this map keeps them from being delivered twice.
     delivered: HashMap<u64, Instant>,
     flushed_at: Instant,
 }

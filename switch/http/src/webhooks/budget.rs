@@ -22,12 +22,14 @@ impl<'a> Budget<'a> {
         self.config.http.webhook_connections_max.min(self.files)
     }
 
-    /// Returns one stored webhook's request limit, which leaves half of its lane to the others.
+    /// Returns one stored webhook's request limit. Above [`WINDOW`], that is at most half of what
+    /// all stored webhooks may use for parallel requests (`Lane::Further`).
     pub(super) fn per_stored(&self) -> usize {
         self.config.http.webhook_requests_max.min(WINDOW.max(self.stored() / 10))
     }
 
-    /// Returns a file webhook's request limit. Reserved descriptors cover its initial window.
+    /// Returns a file webhook's request limit: its part of the spare descriptors, plus [`WINDOW`]
+    /// reserved ones.
     pub(super) fn for_file(&self, webhook: &WebhookSection) -> usize {
         let share = (self.files - self.stored()) / self.config.webhooks.len().max(1);
         webhook.requests_max.min(share.saturating_add(WINDOW))

@@ -1,5 +1,6 @@
-//! Lets an event bypass a webhook's full window (its limit on concurrent requests), because the
-//! receiver may hang only on some events.
+//! A receiver may hang on only some events. Those then fill its window (its limit on concurrent
+//! requests), and hold up the events that it would accept. This file lets an event bypass a full
+//! window.
 //!
 //! There is one extra request for `payment.paid`, and one for all other types. Each takes the newest
 //! event, which is the least likely to be a retry. Its success widens the window like any other.
@@ -32,8 +33,8 @@ pub(super) struct Bypass {
     is_busy: [bool; 2],
     /// Each class's last failed event time. Only newer events pass, to spare a dead receiver.
     failed_ms: [u64; 2],
-    /// Whether a request has hung since the queue was last empty. If so, its batch is tried from
-    /// both ends.
+    /// Whether a request has hung since the queue was last empty. If so, [`BATCH_MS`] is ignored:
+    /// the newest event may bypass the window even if it is close in time to those in flight.
     pub(super) is_stuck: bool,
 }
 

@@ -48,8 +48,8 @@ impl Targets {
         config.webhooks.iter().map(read).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Across a reload, a name keeps its counters. With the same URL it also keeps its queue, and so
-    /// its pause and its requests in flight.
+    /// Carries state across a reload. A webhook with the same name keeps its counters. If its URL
+    /// is also the same, it keeps its queue, pause and requests in flight.
     pub(super) fn inherit(&mut self, before: &Self) {
         for new in &mut self.0 {
             let Some(old) = before.0.iter().find(|old| old.name == new.name) else { continue };
@@ -115,7 +115,8 @@ pub(super) async fn run(server: Arc<ApiServer>) {
 /// Runs one subscription to its end.
 async fn subscribe(server: &ApiServer, dispatcher: &mut Dispatcher, source: &mut FileSource<'_>) {
     if source.list.0.is_empty() {
-        // A subscription would take turns with the gateways that do want the events.
+        // Do not subscribe: the sites would send here some events that other gateways could
+        // deliver.
         return std::future::pending().await;
     }
     let client = server.client.acquire_now();
@@ -194,7 +195,7 @@ impl Source for FileSource<'_> {
             health.stall().expect_retry(age(&event), now);
             let begins_pause = outcome.pause.is_some() && queues.paused_until(key).is_none();
             health.pauses.add(begins_pause.into());
-            // After a reload the merchant may have another webhook.
+            // Do not retry at this webhook if a reload has moved the merchant to another.
             if self.list.find(&event.mch_id).is_none_or(|it| it.key != key) {
                 job.retries = 0;
             }

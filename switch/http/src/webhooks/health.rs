@@ -37,8 +37,8 @@ pub(super) struct Health {
 
 /// Detects a stall: events are waiting, and none is delivered.
 ///
-/// An undelivered event waits at the sites, and this server is not told if another delivers it or
-/// the sites give up. So it counts as waiting until its next retry is overdue.
+/// An undelivered event waits at the sites, and this server is not told if another server delivers
+/// it or the sites give up. So it counts as waiting until its next retry is overdue.
 #[derive(Default)]
 pub(super) struct Stall {
     /// The time until which events count as waiting, unless one is delivered.

@@ -1,4 +1,5 @@
-//! Distinguishes a fault on our side, such as blocked egress, from one merchant's outage.
+//! Detects a fault on our side, such as blocked egress. Failed deliveries count as a stall only if
+//! they affect several merchants with no success in between.
 
 use super::health::Stall;
 use protocol::id::MchId;

@@ -18,8 +18,9 @@ use tokio::time::Instant;
 
 /// The most events that wait for one file webhook. The sites offer the others again later.
 pub(super) const FILE_EVENTS_MAX: usize = 131_072;
-/// How often a file webhook gets an event again after a pause. Then it is left to the sites, or one
-/// event that always causes a pause would slow down all others for ever.
+/// How many times a file webhook gets an event again after responding to it with a pause. Further
+/// retries are left to the sites, or an event that always causes a pause would delay all others for
+/// ever.
 const FILE_RETRIES: u8 = 3;
 /// The most events that wait for all stored webhooks together.
 pub(super) const EVENTS_MAX: usize = 262_144;
@@ -34,7 +35,8 @@ const STALE_AFTER: Duration = Duration::from_secs(300);
 const SLOW_TTL: Duration = Duration::from_secs(3_600);
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
 
-/// A class of requests, in order of priority. The last two each get at most a quarter.
+/// A class of requests, in order of priority. The last two may each use a quarter of
+/// `requests_max`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
     /// An endpoint's only request in flight.
@@ -181,8 +183,8 @@ impl<R> Queues<R> {
         self.schedule(key);
     }
 
-    /// Drops all waiting events, and the queues that are not kept. If an event in flight to one of
-    /// those is offered again, it does not wait for the end of that request.
+    /// Drops all waiting events, and the queues that are not kept. Events in flight from those
+    /// queues are forgotten, so if the sites send one again, it can go to its new webhook at once.
     pub(super) fn restart(&mut self, is_kept: impl Fn(Key) -> bool) {
         self.by_key.retain(|key, _| is_kept(*key));
         self.by_key.values_mut().for_each(|queue| queue.waiting = VecDeque::new());

@@ -24,9 +24,9 @@ struct StoredSource<'a> {
     outage: Outage,
 }
 
-/// Runs the deliveries. Every reload subscribes again at once, and the sites then retry all waiting
-/// events. Waiting for the replaced client to close, which long polls delay, would cut short the
-/// retry pauses of later events.
+/// Runs the deliveries, and subscribes again at once on every reload. A new subscription makes the
+/// sites retry all waiting events. If it waited for the old client to close, which long polls
+/// delay, it would also cut short the retry pauses of events that failed after the reload.
 pub(super) async fn run(server: Arc<ApiServer>, sender: Sender) {
     let mut dispatcher = Dispatcher::new(sender.limits.requests);
     let health = &server.webhooks.stored;
@@ -81,7 +81,8 @@ impl Source for StoredSource<'_> {
         queues.finish(job, outcome, now)
     }
 
-    /// Other codes come from earlier versions, which have no stored webhooks.
+    /// Logs a missing permission. Any other code means that the site is too old for stored
+    /// webhooks.
     fn on_rejected(code: Code) {
         if code == Code::GatewayNotAllowed {
             info!("stored webhooks need front = true for this server in every site's [[gateways]]");

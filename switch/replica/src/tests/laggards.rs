@@ -96,7 +96,7 @@ fn followers_whose_links_were_lost_get_what_they_missed() {
         cluster.propose(1, 10);
         cluster.cut = cut_off.to_vec();
         for site in cut_off {
-            cluster.site(1).replica.unreachable(*site);
+            cluster.site(1).replica.report_unreachable(*site);
         }
         // The first block after that is lost with the link.
         cluster.propose(2, 10);

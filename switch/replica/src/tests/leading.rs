@@ -356,9 +356,9 @@ fn only_a_transfer_from_a_better_site_delays_the_next_move() {
         let mut cluster = Cluster::with_leader(3);
         cluster.site(3).replica.set_reach(better, 0, true);
         cluster.ticks(20);
-        assert_eq!(cluster.site(3).replica.keeps_until, 0);
+        assert_eq!(cluster.site(3).replica.keeps_lead_until, 0);
         assert!(cluster.site(1).replica.transfer(3));
         cluster.ticks(10);
-        assert_eq!(cluster.site(3).replica.keeps_until > 0, delays);
+        assert_eq!(cluster.site(3).replica.keeps_lead_until > 0, delays);
     }
 }

@@ -486,7 +486,7 @@ fn a_forced_survivor_leads_alone_and_new_sites_derive_the_same_members() {
         cluster.cut = vec![1, 3, 4];
         cluster.ticks(50);
         cluster.site(2).force(config(2, 3));
-        assert!(cluster.members(2).is_alone(2));
+        assert!(cluster.members(2).is_sole_voter(2));
         cluster.run_until_idle();
         assert_eq!(cluster.leader_of(&[2]), Some(2));
         assert_eq!(cluster.blocks(2), [b"acknowledged"]);

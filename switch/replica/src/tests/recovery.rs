@@ -81,21 +81,21 @@ pub(super) fn recovered(
 #[test]
 fn a_gap_and_a_decreasing_term_are_rejected() {
     let mut recovering = Recovering::new(config(1, 3));
-    recovering.block(1, 4, [0; 32], b"").unwrap();
+    recovering.replay_block(1, 4, [0; 32], b"").unwrap();
     assert_eq!(
-        recovering.block(3, 4, [0; 32], b""),
+        recovering.replay_block(3, 4, [0; 32], b""),
         Err(ReplayError::Gap { shard: 0, last: 1, found: 3 })
     );
     assert_eq!(
-        recovering.block(2, 3, [0; 32], b""),
+        recovering.replay_block(2, 3, [0; 32], b""),
         Err(ReplayError::TermBackwards { shard: 0, index: 2, last: 4, found: 3 })
     );
-    assert_eq!(recovering.hard_state(b"x"), Err(ReplayError::HardState { shard: 0 }));
+    assert_eq!(recovering.replay_hard_state(b"x"), Err(ReplayError::HardState { shard: 0 }));
     let committed = HardState { term: 4, vote: 2, commit: 1 };
-    recovering.hard_state(&committed.encode()).unwrap();
+    recovering.replay_hard_state(&committed.encode()).unwrap();
     assert_eq!(recovering.next_committed().map(|found| found.index), Some(1));
     assert_eq!(
-        recovering.block(1, 5, [0; 32], b"other"),
+        recovering.replay_block(1, 5, [0; 32], b"other"),
         Err(ReplayError::Gap { shard: 0, last: 1, found: 1 }),
         "a committed block is never replaced"
     );
@@ -238,13 +238,13 @@ fn rivals(log: &[Step<'_>]) -> Option<u64> {
                 members = members.after(&change);
                 let block = block(&change);
                 (index, chain) = (index + 1, chain_next(&chain, &block));
-                recovering.block(index, state.term, chain, &block).unwrap();
+                recovering.replay_block(index, state.term, chain, &block).unwrap();
             }
         }
-        recovering.hard_state(&state.encode()).unwrap();
+        recovering.replay_hard_state(&state.encode()).unwrap();
         while recovering.next_committed().is_some() {}
     }
-    recovering.rivals()
+    recovering.foreign_voters()
 }
 
 #[test]

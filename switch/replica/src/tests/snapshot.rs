@@ -9,7 +9,7 @@ impl Site {
     /// Takes a checkpoint and offers it to followers.
     fn checkpoint(&mut self) -> Base {
         let base = self.replica.base().expect("a chain value");
-        self.replica.offer(base);
+        self.replica.offer_snapshot(base);
         base
     }
 
@@ -60,7 +60,7 @@ fn a_late_rejection_does_not_make_a_current_follower_wait_for_a_snapshot() {
     let base = leader.checkpoint();
     leader.replica.compacted(base.index);
     assert_eq!(leader.replica.matched(3), Some(base.index));
-    leader.replica.unreachable(3);
+    leader.replica.report_unreachable(3);
     // Sent while the follower still lacked two blocks, and overtaken by their acknowledgement.
     let mut late = message(MessageType::MsgAppendResponse, 3, 1, base.term);
     (late.reject, late.index) = (true, base.index);

@@ -1,7 +1,7 @@
 //! The *bridge*: the adjustments that lead from a bill's totals to the books' totals.
 //!
-//! Every entry and record of the day either has an equal counterpart on that day, or is counted
-//! under a cause. No adjustment is computed as a remainder.
+//! Every bill entry and book record of the day either has an equal counterpart on that day, or is
+//! counted under a cause. No adjustment is computed as a remainder.
 
 use super::finding::own_tail;
 use super::ids::{Digest, Tail};

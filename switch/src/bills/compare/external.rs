@@ -13,7 +13,7 @@ use protocol::message::RefundOrigin;
 use std::collections::HashMap;
 
 impl Payment<'_> {
-    /// The recorded total, up to and including the refund `last`.
+    /// The sum of the external refunds in the books, up to and including the refund `last`.
     pub(super) fn recorded_externally(&self, last: Tail) -> i64 {
         let records = self.booked.iter().filter(|it| it.refund.is_external() && it.refund <= last);
         records.map(|it| it.moved).sum()
@@ -26,7 +26,8 @@ impl Payment<'_> {
             && self.paid_by(entry.charge).is_some()
     }
 
-    /// The day of the charge, if the totals need all bills since then.
+    /// The first day whose bill may have the charge, if either side has an external refund. Running
+    /// totals need every bill from that day on.
     pub(super) fn totals_since(&self) -> Option<Day> {
         let own = self.booked[self.own_record()?];
         let has_any = self.recorded_externally(Tail::NONE) > 0
@@ -34,7 +35,8 @@ impl Payment<'_> {
         has_any.then_some(own.first)
     }
 
-    /// Whether the bills up to its day cover an external refund and those before it.
+    /// Whether the total billed by this external refund's last day reaches the books' running
+    /// total.
     pub(super) fn is_billed(&self, record: &Booked) -> bool {
         let charge = self.paid_by(record.charge).map_or(record, |at| &self.booked[at]);
         let entries = &self.billed[..self.billed.partition_point(|it| it.day <= record.last)];
@@ -42,14 +44,15 @@ impl Payment<'_> {
     }
 }
 
-/// The total that a payment's entries refund of a charge without a refund ID of ours.
+/// Returns how much of `charge` these entries refund without a refund ID of ours.
 pub(super) fn billed_total(entries: &[Billed], charge: &Booked) -> i64 {
     let whole = |any: &Billed| Billed { charge: charge.charge, fen: charge.moved, ..*any };
     entries.first().map_or(0, |any| total_returned(entries, &whole(any)))
 }
 
-/// The merchants and order IDs of the payments that were looked up. `None`: a billed refund may
-/// already count, as a chargeback or as a refund that operators repaid by hand.
+/// The merchants and order IDs of the payments that were looked up. They fill in the suggested
+/// command that records an external refund. `None` suppresses that command, because the books may
+/// already have the refund, as a chargeback or as one that operators repaid by hand.
 #[derive(Default)]
 pub(super) struct Orders(HashMap<Digest, Option<(MchId, OutTradeNo)>>);
 

@@ -32,7 +32,7 @@ pub(super) struct FeeLines {
     pub(super) fee_rows: FeeRows,
     parties: HashMap<Party, u32>,
     /// The lines that belong to no merchant.
-    unmatched: Row,
+    unmatched: MerchantTotals,
     /// Each merchant's payments less refunds of the day, according to the books.
     booked: HashMap<MchId, i64>,
     /// The records of days without a bill: the ID, whether it is a charge, and the amount.
@@ -50,7 +50,7 @@ struct FeeLine {
     step: Option<Step>,
 }
 
-/// What selects a payment's row and rate.
+/// The merchant under which a line is summed, and the account and channel that select its rate.
 #[derive(PartialEq, Eq, Hash)]
 struct Party {
     mch_id: MchId,
@@ -154,7 +154,8 @@ impl FeeLines {
         }
     }
 
-    /// Counts only the fees of releases. Returns the number and the sum of the other voids.
+    /// Marks the voids that only release an authorisation, so that only their fees count. Returns
+    /// the number and the sum of the other voids.
     pub(super) fn resolve_voids(&mut self, is_release: impl Fn(u32) -> bool) -> (u64, i64) {
         let (mut count, mut sum) = (0, 0);
         for void in self.lines.iter_mut().filter(|it| it.step == Some(Step::Void)) {
@@ -167,7 +168,8 @@ impl FeeLines {
         (count, sum)
     }
 
-    /// A charge's fee includes its `other` rows, except what they return beside a refund.
+    /// Adds the fees of a charge's `other` rows to its own fee. If the payment has a refund,
+    /// negative fees stay separate.
     fn merge_fee_rows(&mut self) {
         for lines in self.lines.chunk_by_mut(|a, b| a.payment == b.payment) {
             let [charge @ FeeLine { kind: Kind::Charge, .. }, rest @ ..] = lines else { continue };
@@ -189,7 +191,7 @@ impl FeeLines {
             self.parties.iter().map(|(it, at)| (*at, (it.mch_id, it.rate(rates, scope, day))));
         let parties: HashMap<_, _> = parties.collect();
         let (mut rows, mut wrong) =
-            (HashMap::<MchId, Row>::new(), BTreeMap::<usize, Deviations>::new());
+            (HashMap::<MchId, MerchantTotals>::new(), BTreeMap::<usize, Deviations>::new());
         self.lines.sort_unstable_by_key(|it| it.line);
         let (mut negative, mut unattributed) = (Deviations::default(), Vec::new());
         for line in &self.lines {
@@ -231,7 +233,7 @@ impl FeeLines {
             findings: wrong
                 .iter()
                 .map(|(at, wrong)| wrong.finding(&rates[*at], scope.currency()))
-                .chain(negative.finding_of_sign())
+                .chain(negative.negative_fee_finding())
                 .collect(),
             unchecked,
             unattributed,
@@ -265,20 +267,21 @@ fn exact_fee(rate: &FeeSection, base: i64) -> i128 {
     fee.max(min.unwrap_or(0)).min(max.unwrap_or(i128::MAX))
 }
 
-/// Any rounding stays within a fen. Small amounts hide a wrong rate, unless the line states it.
+/// Whether a fee is off by a fen or more, which rounding cannot explain, or states another rate. On
+/// a small amount, only the stated rate reveals a wrong one.
 fn deviates(fee: Fee, expected: i128, rate: Rate) -> bool {
     (i128::from(fee.parts) * PART - expected).abs() >= FEN
         || fee.rate.is_some_and(|stated| stated.units().abs_diff(rate.units()) >= STATED_STEP)
 }
 
 #[derive(Default)]
-struct Row {
+struct MerchantTotals {
     sums: ExactSums,
     expected: i128,
     discounts: i64,
 }
 
-impl Row {
+impl MerchantTotals {
     fn add(&mut self, kind: Kind, fen: i64, fee: Fee, expected: Option<i128>) {
         let sums = &mut self.sums;
         let discount = fen - rounded_fen(fee.base.into()) as i64;
@@ -297,7 +300,7 @@ impl Row {
             }
         }
         sums.fee_parts = sums.fee_parts.saturating_add(fee.parts);
-        // A refund's fee depends on the contract and on the charge's day, so it counts as billed.
+        // A refund's fee depends on the contract and on the charge's day, so it is not checked.
         self.expected += expected.unwrap_or(i128::from(fee.parts) * PART);
     }
 
@@ -313,7 +316,7 @@ impl Row {
 /// The charges that deviate from one rate, or whose fees are negative.
 #[derive(Default)]
 struct Deviations {
-    total: Row,
+    total: MerchantTotals,
     examples: Vec<String>,
     /// The examples' IDs.
     ids: Vec<String>,
@@ -340,7 +343,7 @@ impl Deviations {
     }
 
     fn finding(&self, rate: &FeeSection, currency: Currency) -> Finding {
-        let Row { sums, expected, .. } = &self.total;
+        let MerchantTotals { sums, expected, .. } = &self.total;
         let [billed, expected] =
             [sums.fee_parts.into(), expected / PART].map(|it| rounded_fen(it) as i64);
         let (count, noun) = (sums.payments, if sums.payments == 1 { "charge" } else { "charges" });
@@ -353,7 +356,7 @@ impl Deviations {
         self.with_examples(format!("{} from {}", rate.account, rate.from), Some(expected), &text)
     }
 
-    fn finding_of_sign(&self) -> Option<Finding> {
+    fn negative_fee_finding(&self) -> Option<Finding> {
         let count = self.total.sums.payments;
         let text = format!(
             "The column fee must be positive if the provider keeps it, but is negative for {count} \

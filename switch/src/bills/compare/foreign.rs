@@ -16,7 +16,8 @@ pub fn sub_merchant(account: &str) -> Option<&str> {
 pub(super) struct ForeignOwners(HashSet<Owner>);
 
 impl ForeignOwners {
-    /// Checks the day's records too, because a restore can leave a gap in the audit trail.
+    /// Finds the sub-merchants that are neither among the accounts in the audit trail nor in the
+    /// day's records. Both are checked, because a restore can leave a gap in the audit trail.
     pub(super) fn find(sides: &Sides, ledger: &mut dyn Ledger) -> Result<Self, String> {
         let mut owners = sides.sub_merchants();
         for record in &sides.booked {
@@ -30,7 +31,7 @@ impl ForeignOwners {
     }
 
     /// Whether all of a payment's rows are of these owners, and no record was found for it.
-    pub(super) fn own(&self, payment: Payment<'_>) -> bool {
+    pub(super) fn owns(&self, payment: Payment<'_>) -> bool {
         payment.booked.is_empty() && payment.billed.iter().all(|it| self.0.contains(&it.owner))
     }
 }

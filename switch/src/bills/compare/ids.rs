@@ -33,7 +33,8 @@ impl Digest {
         (u128::from(self.0[0]) << 64 | u128::from(self.0[1])).to_be_bytes()
     }
 
-    /// Turns a payment's digest at a native channel into the one at an account, and back.
+    /// Converts between the digest sent to native channels and the one sent to providers' accounts,
+    /// which is XORed with the log's namespace. The conversion is its own inverse.
     pub(super) fn masked(self, namespace: Namespace) -> Self {
         let digest = u128::from_be_bytes(namespace.mask(&self.to_bytes()));
         Self([(digest >> 64) as u64, digest as u64])
@@ -54,9 +55,9 @@ pub(super) struct Tail(u32);
 impl Tail {
     /// The absence of an ID of ours.
     pub(super) const NONE: Self = Self(u32::MAX);
-    /// The charge of a reference that no record has.
+    /// Stands in for the charge ID of a CSV row whose reference no record has.
     pub(super) const UNKNOWN: Self = Self(256);
-    /// The charge of a reference that several records have.
+    /// Stands in for the charge ID of a CSV row whose reference several records have.
     pub(super) const AMBIGUOUS: Self = Self(257);
     const KIND_SHIFT: u32 = 26;
     const HASHED: u32 = 1 << 25;

@@ -13,7 +13,7 @@ use std::io::{self, BufWriter, Write};
 use std::ops::Range;
 use std::path::Path;
 
-/// The header before periods named their account.
+/// The CSV header of earlier versions, which had no `account` column.
 const OLD_HEADER: &str = "kind,id,amount,currency,reference,from,to";
 
 /// The accounts and references of a list's rows, by their ID.
@@ -50,7 +50,8 @@ impl LostFile {
         let mut out = BufWriter::new(File::options().create(true).append(true).open(path)?);
         let earlier = fs::read_to_string(path)?;
         let mut lines = earlier.lines();
-        // A period follows its rows, so an interrupted rewrite covers no more than it lists.
+        // Rewrite an old file with the new columns. A `period` row, which declares the list
+        // complete, follows its transactions, so an interrupted rewrite never claims too much.
         if lines.next().is_none_or(|header| header == OLD_HEADER) {
             out.get_ref().set_len(0)?;
             writeln!(out, "{OLD_HEADER},account,out_trade_no")?;
@@ -94,7 +95,7 @@ impl LostFile {
 }
 
 /// Whether the books may have a retry of the charge instead, which went to another account.
-fn is_repeated(issue: Issue) -> bool {
+fn may_be_retried(issue: Issue) -> bool {
     matches!(issue, Issue::FailedInBooks | Issue::Account | Issue::Duplicate)
 }
 
@@ -109,14 +110,14 @@ impl Comparison {
             matches!(it.issue, Issue::ChargeUnknown | Issue::RefundUnknown | Issue::Open | Issue::NeedsBill(_))
                 // The restore may have lost the sub-merchant's onboarding.
                 || it.issue == Issue::Foreign
-                || is_repeated(it.issue)
+                || may_be_retried(it.issue)
         });
         for (issue, at) in unbooked.filter_map(|it| Some((it.issue, it.billed?))) {
             let entry = &self.sides.billed[at as usize];
             let account = self.account(scope, entry);
             let (kind, tail, reference) = match entry.kind {
                 Kind::Charge => ("charge", entry.charge, self.reference(entry)),
-                _ if entry.refund == Tail::NONE || is_repeated(issue) => continue,
+                _ if entry.refund == Tail::NONE || may_be_retried(issue) => continue,
                 _ => ("refund", entry.refund, ""),
             };
             let (id, amount) = (format_id(entry.payment, tail), entry.fen);

@@ -1,7 +1,7 @@
 //! Compares one day's bill with the books, without using files, sockets or the clock.
 //!
-//! That day's bill and records explain nearly every payment, and those payments are dropped. Only
-//! the rest are searched for in the books and bills of other days.
+//! That day's bill and records explain nearly every payment, and those payments are dropped from
+//! memory. Only the rest are searched for in the books and bills of other days.
 
 mod bridge;
 mod external;
@@ -163,8 +163,8 @@ impl Scope {
         self.zone().map_or_else(|| self.layout.day_of(unix_ms), |zone| zone.day_of(unix_ms))
     }
 
-    /// Whether statements take a record from the bills. They take it from the books if its day has
-    /// no bill, in Beijing or at the provider.
+    /// Whether statements take this record's amount from the bills. They use the books instead if
+    /// its day, in either Beijing's or the provider's time zone, has no bill.
     fn is_stated_from_bills(&self, record: &BookRecord) -> bool {
         self.has_bill(self.day_of(record.at)) && self.has_bill(self.layout.day_of(record.at))
     }
@@ -275,7 +275,7 @@ struct Unresolved {
     is_known: bool,
     /// Whether all its charges were undone. Such a payment is the last to be looked up.
     is_undone: bool,
-    /// Whether the bill has none of its charges.
+    /// Whether the bill has none of its charges, so that it was charged on an earlier day.
     is_older: bool,
     /// Whether it seems to be another cell's. Such payments are looked up after all of ours.
     is_foreign: bool,
@@ -464,7 +464,7 @@ impl Comparison {
         for payment in self.sides.payments() {
             verdicts.clear();
             checker.check(payment, &mut verdicts);
-            if self.foreign_owners.own(payment) {
+            if self.foreign_owners.owns(payment) {
                 let listed = verdicts.iter_mut().filter(|it| it.issue != Issue::Unclaimed);
                 listed.for_each(|it| it.issue = Issue::Foreign);
             }
@@ -527,7 +527,7 @@ impl Comparison {
                 let is_known = payment.own_record().is_some();
                 let is_undone = verdicts.iter().all(|it| it.issue == Issue::Unclaimed);
                 let is_older = payment.billed.iter().all(|it| it.kind != Kind::Charge);
-                let (is_foreign, payment) = (foreign.own(payment), payment.digest);
+                let (is_foreign, payment) = (foreign.owns(payment), payment.digest);
                 unresolved.push(Unresolved {
                     payment,
                     tails,

@@ -87,8 +87,8 @@ impl Index {
     }
 
     pub(super) fn add_unreferenced(&mut self, record: &BookRecord) {
-        // A purchase that was reversed after an inconclusive code looks like a decline. Declines
-        // are common, so they must leave space for the timeouts.
+        // A purchase that was reversed after an inconclusive response code looks like a decline, so
+        // declines are kept too. They are common, so half the space is left for timeouts.
         let limit =
             if record.channel_ref.is_some() { UNREFERENCED_MAX / 2 } else { UNREFERENCED_MAX };
         if record.moved > 0 || self.unreferenced.len() < limit {
@@ -166,7 +166,8 @@ impl Comparison {
         self.sides.billed.iter_mut().for_each(|entry| self.sides.index.resolve(entry));
     }
 
-    /// A reversal cancels an earlier bill's charge only if the books of that bill do not count it.
+    /// Loads the records of charges that an earlier bill lists and this bill reverses. The two rows
+    /// cancel out only if the books do not count the charge as paid.
     fn load_reversed_later(
         &mut self,
         ledger: &mut dyn Ledger,
@@ -240,9 +241,9 @@ impl Comparison {
         found.map(|(key, text)| (key, printable(text))).collect()
     }
 
-    /// Fetches the RRNs that we sent in requests without a response; the acquirer bills by them.
-    /// Each costs a request to the site, so a failed record is tried only if its hour has an
-    /// unknown RRN.
+    /// Fetches the retrieval reference numbers (RRNs) that we sent in requests without a response;
+    /// the acquirer bills by them. Each costs a request to the site, so a failed record is tried
+    /// only if an unmatched row's RRN encodes the same hour.
     fn fetch_sent_rrns(
         &mut self,
         ledger: &mut dyn Ledger,

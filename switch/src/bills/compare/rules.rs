@@ -44,7 +44,8 @@ pub(super) enum Issue {
     Open,
     /// Undecided until the bill of this day has been read.
     NeedsBill(Day),
-    /// The charge was undone. That is correct, unless another day's record counts it as paid.
+    /// The bill has a charge and its undoing, and no record was found. That is no difference,
+    /// unless another day's record counts the charge as paid.
     Unclaimed,
     /// The books lack the payment, and this cell never had its sub-merchant.
     Foreign,
@@ -137,7 +138,7 @@ impl Checker<'_> {
     }
 
     fn last_related_day(&self, entry: &Billed) -> Day {
-        let at_ms = self.scope.start_ms(entry.day) + u64::from(entry.second) * 1_000;
+        let at_ms = self.scope.start_ms(entry.day) + u64::from(entry.second_of_day) * 1_000;
         self.scope.day_of(at_ms + MAX_SKEW_MS).plus(self.scope.clearing_days())
     }
 
@@ -201,7 +202,8 @@ impl Checker<'_> {
             .then(|| (self.missing_bill(first, last).unwrap_or(Issue::RefundUnknown), Some(at)))
     }
 
-    /// Staff may be about to repay the charge, so they must learn of its reversal.
+    /// Reports a CSV reversal that was billed too late. Its charge was already reported as a
+    /// difference, so staff may be about to repay it by hand.
     fn reversed_late(&self, payment: Payment<'_>, entry: &Billed) -> Mismatch {
         let is_charge = |it: &&Billed| it.kind == Kind::Charge && it.charge == entry.charge;
         let (charge, own) = (payment.billed.iter().find(is_charge)?, payment.own_record());

@@ -24,7 +24,7 @@ pub(super) struct Billed {
     pub(super) fen: i64,
     pub(super) day: Day,
     pub(super) line: u32,
-    pub(super) second: u32,
+    pub(super) second_of_day: u32,
     pub(super) owner: Owner,
     pub(super) kind: Kind,
     pub(super) step: Option<Step>,
@@ -47,7 +47,7 @@ pub(super) struct Booked {
     pub(super) state: State,
     pub(super) is_in_currency: bool,
     /// Days from becoming final until `last`, or [`NOT_COVERED`]. A `Day` would not fit.
-    days_before: u8,
+    days_before_last: u8,
 }
 
 /// Marks a record that does not belong in this account's bills.
@@ -56,7 +56,8 @@ const NOT_COVERED: u8 = u8::MAX;
 impl Booked {
     /// The day on which the books count the record, or `None` if it is another account's.
     pub(super) fn day(&self) -> Option<Day> {
-        (self.days_before != NOT_COVERED).then(|| self.last.plus(-i32::from(self.days_before)))
+        (self.days_before_last != NOT_COVERED)
+            .then(|| self.last.plus(-i32::from(self.days_before_last)))
     }
 }
 
@@ -111,7 +112,18 @@ impl Sides {
         let &Entry { line, second, step, fen, .. } = entry;
         let (charge, refund) = (tail(charge), tail(refund));
         let owner = self.bill_owner(scope, entry.sub_merchant);
-        Some(Billed { payment, charge, refund, fen, day, line, second, owner, kind, step })
+        Some(Billed {
+            payment,
+            charge,
+            refund,
+            fen,
+            day,
+            line,
+            second_of_day: second,
+            owner,
+            kind,
+            step,
+        })
     }
 
     /// Converts a record, unless it has no ID at a channel or belongs in the bill of shares.
@@ -164,7 +176,7 @@ impl Sides {
             kind: record.kind,
             state: record.state,
             is_in_currency,
-            days_before,
+            days_before_last: days_before,
         };
         if is_covered {
             self.index_record(scope, &booked, record);

@@ -1,8 +1,9 @@
 //! A CSV bill's `void` either cancels a purchase, which returns money, or releases an authorisation.
 //!
 //! Each void enters the comparison as a reversal, so that its record and its charge are searched
-//! for. It stays one if the books or a `charge` row show a purchase, or if it names a capture by
-//! that capture's own reference and amount. The others are dropped before the final verdicts.
+//! for. It remains a reversal if the books or a `charge` row show a purchase, or if it names a
+//! capture by that capture's own reference and amount. The others are dropped before the final
+//! verdicts.
 
 use super::Comparison;
 use super::ids::{Digest, Tail};
@@ -15,7 +16,8 @@ use std::collections::{HashMap, HashSet};
 /// The payments that were authorised and then captured.
 #[derive(Default)]
 pub(super) struct Captures {
-    /// By payment: the amount, if any, whose void would show that it was a purchase after all.
+    /// The captured payments. An amount marks one that may instead be a purchase that operators
+    /// reduced: a void of exactly that amount returns money.
     payments: HashMap<Digest, Option<i64>>,
     /// The keys and amounts of the captures that have a reference of their own.
     own: HashSet<(Digest, i64)>,
@@ -32,7 +34,8 @@ impl Captures {
         }
     }
 
-    /// Makes the void of a capture a plain reversal. The entry must still have its key.
+    /// Makes the void of a capture a plain reversal. Call it before the entry's reference hash is
+    /// replaced by our ID.
     pub(super) fn confirm(&self, entry: &mut Billed) {
         if entry.is_void() && self.own.contains(&(entry.payment, entry.fen)) {
             entry.step = None;

@@ -37,7 +37,7 @@ impl Fixture {
 #[test]
 fn sites_copy_runs_and_acceptances_until_they_agree() {
     let (mut first, mut second) = (Fixture::new(), Fixture::new());
-    first.reconciler(hours(36)).pending().unwrap();
+    first.reconciler(hours(36)).days_to_reconcile().unwrap();
     first.compare(hours(36)).unwrap();
     assert_eq!(second.pull(&first), 2);
     assert_eq!(second.day(DAY), HolderDay { copied: true, ..first.day(DAY) });

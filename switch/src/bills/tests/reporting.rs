@@ -58,7 +58,7 @@ fn a_run_adopts_only_a_logged_acceptance_of_its_own_differences() {
     ] {
         let mut books = Accepting(fixture.books.clone(), logged);
         assert_eq!(
-            fixture.reconciler(now).resume(DAY, &mut books).unwrap().accepted.is_some(),
+            fixture.reconciler(now).compare_stored(DAY, &mut books).unwrap().accepted.is_some(),
             applies
         );
         assert_eq!(fixture.gaps(false).contains(&GapCause::Differs), !applies);
@@ -77,7 +77,7 @@ fn charges_without_a_rate_are_mentioned_only_if_rates_are_configured() {
         let mut account = Accounts::default().named(Layout::of("alipay").unwrap(), SELLER).unwrap();
         account.rates = from.into_iter().map(rate).collect();
         let mut desk = Reconciler::open(&folder(fixture.dir.path()), account, hours(36)).unwrap();
-        let remarks = desk.resume(DAY, &mut fixture.books).unwrap().totals.remarks;
+        let remarks = desk.compare_stored(DAY, &mut fixture.books).unwrap().totals.remarks;
         assert_eq!(remarks.iter().any(|it| it.starts_with("No [[fees]]")), is_mentioned);
     }
 }

@@ -85,8 +85,8 @@ impl Job<'_> {
         if account.is_partner() {
             return list.add_partner(&account.scope, day);
         }
-        let report =
-            Reconciler::open(self.folder, account.clone(), now_ms())?.resume(day, ledger)?;
+        let report = Reconciler::open(self.folder, account.clone(), now_ms())?
+            .compare_stored(day, ledger)?;
         if report.period.is_empty() {
             let why = format!("there is no bill, but it may still come before {}", day.plus(2));
             return Err(ReconcileError::NotReady(why).into());

@@ -54,7 +54,7 @@ fn truncate(old: DiskHistory, dir: &Path, begun: &[u64]) -> Result<(), HistoryEr
     if new_dir.try_exists()? {
         fs::remove_dir_all(&new_dir)?;
     }
-    let new = old.open_alike(&new_dir)?;
+    let new = old.open_with_same_settings(&new_dir)?;
     for (shard, &last) in (0..).zip(begun) {
         let (extent, mut rows) = (old.extent(shard), read(&old, shard, 0, last)?);
         while let Some(next) = rows.last().map(|row| row.sequence + 1) {

@@ -30,7 +30,7 @@ pub(super) fn check(trial: &Trial<'_>, cards: &CardSection, transcript: &mut Tra
 
 fn load(trial: &Trial<'_>, cards: &CardSection) -> Result<CardTrial, String> {
     let link = CardTrial::load(trial.config, &trial.channel, cards).map_err(text)?;
-    if !cards.engine(trial.config.shards).charges(trial.account) {
+    if !cards.engine(trial.config.shards).serves_account(trial.account) {
         return Err(format!("{} is not in the channel's `terminals`", trial.account));
     }
     link.fits_terminal(trial.account).map(|()| link)

@@ -1,8 +1,8 @@
 //! Forwards a provider's callback to the site that leads the payment's shard.
 //!
 //! A callback travels among the forwarded requests, with a kind that no gateway sends. It has no
-//! response: the caller watches the log for the result. Charges at providers exist from format
-//! level 3 on, so every site knows the kind.
+//! response: the caller watches the log for the result. Callbacks occur only from format level 3
+//! on, and every version with that level knows the kind.
 
 use protocol::channel::{ChannelReply, kind};
 use protocol::message::PayerAmount;
@@ -34,8 +34,8 @@ impl Forwarder {
             return;
         };
         let (ticket, body) = (operation.pack(), &body);
-        let (auth_hash, wait_ms, gateway, second) = (0, 0, 0, false);
-        Request { ticket, term: 0, auth_hash, wait_ms, gateway, kind, second, body }
+        let (auth_hash, wait_ms, gateway, second_signed) = (0, 0, 0, false);
+        Request { ticket, term: 0, auth_hash, wait_ms, gateway, kind, second_signed, body }
             .encode(&mut forwards.open);
         forwards.seal_if_full();
         self.packet_started.notify_one();

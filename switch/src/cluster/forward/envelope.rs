@@ -28,7 +28,7 @@ pub struct Request<'a> {
     pub gateway: u16,
     pub kind: u8,
     /// Whether a second signature was verified.
-    pub second: bool,
+    pub second_signed: bool,
     pub body: &'a [u8],
 }
 
@@ -51,8 +51,8 @@ impl<'a> Request<'a> {
         out.extend_from_slice(&self.wait_ms.to_le_bytes());
         out.extend_from_slice(&self.gateway.to_le_bytes());
         out.extend_from_slice(&(self.body.len() as u16).to_le_bytes());
-        let flags =
-            if self.second { FLAG_SECOND } else { 0 } | if self.term != 0 { FLAG_TERM } else { 0 };
+        let flags = if self.second_signed { FLAG_SECOND } else { 0 }
+            | if self.term != 0 { FLAG_TERM } else { 0 };
         out.extend_from_slice(&[self.kind, flags]);
         if self.term != 0 {
             out.extend_from_slice(&self.term.to_le_bytes());
@@ -76,8 +76,8 @@ impl<'a> Request<'a> {
         if flags & !(FLAG_SECOND | FLAG_TERM) != 0 {
             return Err(Malformed);
         }
-        let second = flags & FLAG_SECOND != 0;
-        Ok(Some(Self { ticket, term, auth_hash, wait_ms, gateway, kind, second, body }))
+        let second_signed = flags & FLAG_SECOND != 0;
+        Ok(Some(Self { ticket, term, auth_hash, wait_ms, gateway, kind, second_signed, body }))
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
             for ((ticket, auth_hash, wait_ms, gateway, kind, second), body) in &sent {
                 Request {
                     ticket: *ticket, auth_hash: *auth_hash, wait_ms: *wait_ms, gateway: *gateway, kind: *kind,
-                    second: *second, term, body,
+                    second_signed: *second, term, body,
                 }.encode(&mut packet);
             }
             let mut rest = packet.as_slice();
@@ -152,7 +152,7 @@ mod tests {
                     (got.ticket, got.auth_hash, got.wait_ms, got.gateway, got.kind),
                     (*ticket, *auth_hash, *wait_ms, *gateway, *kind)
                 );
-                prop_assert_eq!((got.second, got.term, got.body), (*second, term, body.as_slice()));
+                prop_assert_eq!((got.second_signed, got.term, got.body), (*second, term, body.as_slice()));
             }
             prop_assert_eq!(Request::decode(&mut rest), Ok(None));
             // A truncated packet yields only whole requests, and the rest is rejected.

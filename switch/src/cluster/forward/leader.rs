@@ -14,7 +14,7 @@ use crate::queues::exchange::Item;
 use crate::queues::requests::{RequestContext, merchant_of};
 
 /// The most response packets queued for a site before its requests are dropped and time out. Even a
-/// rejection takes memory, so a site that sends but does not read gets none.
+/// rejection takes memory, so a site that sends but does not read gets no response.
 pub(super) const BACKLOG_MAX: usize = 64;
 
 impl Forwarder {
@@ -44,7 +44,7 @@ impl Forwarder {
     /// Handles a packet of forwarded requests.
     pub(super) fn on_requests(&self, from: u8, link: u32, packet: &Bytes) {
         let Some(site) = self.site(from) else { return };
-        if !self.is_newest(site, from, link) {
+        if !self.advance_link(site, from, link) {
             return;
         }
         if site.responses.borrow().sealed.len() >= BACKLOG_MAX {
@@ -68,9 +68,9 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Whether `link` is the newest connection of its site, and has not ended. The other site took
-    /// the requests of earlier connections back when it lost them.
-    fn is_newest(&self, site: &Site, from: u8, link: u32) -> bool {
+    /// Whether `link` is the newest connection of its site, and has not ended. A newer one replaces
+    /// the current one. Requests on older ones are ignored: their sender retries them.
+    fn advance_link(&self, site: &Site, from: u8, link: u32) -> bool {
         match link.wrapping_sub(site.link.get()).cast_signed() {
             0 => site.is_open.get(),
             ..0 => false,
@@ -96,15 +96,15 @@ impl Forwarder {
             waiter,
             gateway: request.gateway,
             wait_us: u64::from(request.wait_ms) * 1000,
-            second_signed: request.second,
+            second_signed: request.second_signed,
             term: request.term,
         };
         let ForwardContext { load, merchants, requests, .. } = &self.ctx;
         let now_us = clock::mono_us();
         let caller = load.caller(|| merchant_of(request.kind, request.body), 0, now_us);
         let admitted = requests.deliver(&delivery, request.body, |shard, mch_id| {
-            // This site knows every committed merchant. If the other site knows other keys,
-            // gateways or addresses, its check does not count.
+            // This site knows every committed merchant. If the other site authorised the request
+            // with different keys, gateways or addresses, its check is not trusted.
             let auth_hash = merchants.auth_hash(mch_id);
             if load.draining.get()
                 || !merchants.is_authoritative(shard)

@@ -2,8 +2,8 @@
 //!
 //! Leadership may move at any time. So the network thread holds every pending request, and gives it
 //! to the next leader if the last one did not respond. That is safe, because requests are
-//! idempotent by their order or refund ID. If another copy may have executed, or still can, no site
-//! responds that no money moved: see [`Copies`].
+//! idempotent by their order or refund ID. Each send is a *copy* of the request. If an earlier copy
+//! may have executed, or still can, no site responds that no money moved: see [`Copies`].
 //!
 //! A request makes one hop. A site that receives one and does not lead says so, and the forwarding
 //! site decides. The leader trusts the forwarding site's check of merchant and signature only if
@@ -67,7 +67,7 @@ pub struct Incoming {
     pub gateway: u16,
     pub shard: u16,
     /// Whether a second signature was verified.
-    pub second: bool,
+    pub second_signed: bool,
 }
 
 pub enum Dispatch {
@@ -181,8 +181,8 @@ impl Forwarder {
         self.sites.get(usize::from(site).checked_sub(1)?)
     }
 
-    /// A new leader gets its own site's requests only once it knows every committed merchant, so
-    /// that no request is accepted with a revoked key.
+    /// Returns where the shard's requests go. If this site has just become leader, they wait until
+    /// it knows every committed merchant, so that none is accepted with a revoked key.
     fn target(&self, shard: u16) -> Target {
         match self.cluster_view().leader(shard) {
             0 => Target::Nobody,
@@ -238,7 +238,7 @@ impl Forwarder {
             body: Vec::new(),
         };
         if held.location == Location::Local {
-            // A local copy is never abandoned, so it needs no term.
+            // Only copies at other sites are abandoned, so this one need not be tied to a term.
             held.next_copy(self.cluster_view());
         }
         let ticket = self.pending.borrow_mut().insert(held, body);
@@ -273,7 +273,7 @@ impl Forwarder {
             wait_ms: ((left_us / 1000) as u32).max(1),
             gateway: request.incoming.gateway,
             kind: request.incoming.waiter.kind,
-            second: request.incoming.second,
+            second_signed: request.incoming.second_signed,
             body: &request.body,
         };
         forwarded.encode(&mut forwards.open);
@@ -360,7 +360,7 @@ impl Forwarder {
             match arrival {
                 Arrival::Forwards { from, link, packet } => {
                     self.on_requests(from, link, &packet);
-                    // Otherwise one pass over a burst would fill the batch and reject the rest.
+                    // Otherwise a burst would fill the worker's batch, and the rest be rejected.
                     if self.ctx.inbox.is_filling() {
                         break;
                     }
@@ -420,9 +420,9 @@ impl Forwarder {
             return Ok(());
         }
         if body.code() == Code::InvalidField && parts.encoded().is_empty() {
-            // An older leader cannot read a text's long form, and does not name the field.
+            // An older leader rejects a long-form text without naming its field, so name it here.
             let mut held = self.pending.borrow_mut();
-            let field = held.get(response.ticket).and_then(|held| held.long_text());
+            let field = held.get(response.ticket).and_then(|held| held.long_text_field());
             body.set_cause(field, field.map(|_| format!("a text {}", ReplyBody::LONG_TEXT)));
         }
         body.set_leader_hint(from);

@@ -47,7 +47,7 @@ pub struct PendingRequest {
 
 impl PendingRequest {
     /// The field in which a text has the [long form](protocol::text).
-    pub(super) fn long_text(&self) -> Option<&'static str> {
+    pub(super) fn long_text_field(&self) -> Option<&'static str> {
         match self.incoming.waiter.kind {
             kind::PAY => (!Pay::decode(&self.body).ok()?.tags.is_plain()).then_some("tags"),
             kind::REFUND => {
@@ -57,7 +57,7 @@ impl PendingRequest {
         }
     }
 
-    /// Records a copy for the shard's current leader, and returns the term that it carries.
+    /// Records a send to the shard's leader. Returns the term that this copy is tied to, or 0.
     pub(super) fn next_copy(&mut self, view: &ClusterView) -> u64 {
         self.copies.send(view.leader_of(self.incoming.shard).0, view.level())
     }
@@ -69,26 +69,26 @@ impl PendingRequest {
 }
 
 struct Slot {
-    attempt: u32,
+    generation: u32,
     request: Option<PendingRequest>,
     buffer: Vec<u8>,
 }
 
-/// The pending requests by *ticket*: a slot index, and an attempt counter in the upper 32 bits.
-/// Each resend gets a new ticket, so that an earlier site's late response finds nothing.
+/// The pending requests by *ticket*: a slot index, and a generation in the upper 32 bits. Each
+/// resend gets a new ticket, so that an earlier site's late response finds nothing.
 pub struct Pending {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    attempts: u32,
+    generation: u32,
     bytes: usize,
 }
 
 impl Default for Pending {
-    /// Attempts count from a random number, because responses for the site's previous process may
-    /// still arrive.
+    /// Generations count from a random number, because responses for the site's previous process
+    /// may still arrive.
     fn default() -> Self {
-        let attempts = RandomState::new().hash_one(0) as u32;
-        Self { slots: Vec::new(), free: Vec::new(), attempts, bytes: 0 }
+        let generation = RandomState::new().hash_one(0) as u32;
+        Self { slots: Vec::new(), free: Vec::new(), generation, bytes: 0 }
     }
 }
 
@@ -99,26 +99,26 @@ impl Pending {
 
     pub fn insert(&mut self, mut held: PendingRequest, body: &[u8]) -> u64 {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { attempt: 0, request: None, buffer: Vec::new() });
+            self.slots.push(Slot { generation: 0, request: None, buffer: Vec::new() });
             (self.slots.len() - 1) as u32
         });
-        let attempt = self.next_attempt();
+        let generation = self.next_generation();
         let slot = &mut self.slots[index as usize];
         held.body = std::mem::take(&mut slot.buffer);
         held.body.extend_from_slice(body);
         self.bytes += body.len();
-        (slot.attempt, slot.request) = (attempt, Some(held));
-        ticket(attempt, index)
+        (slot.generation, slot.request) = (generation, Some(held));
+        ticket(generation, index)
     }
 
-    fn next_attempt(&mut self) -> u32 {
-        self.attempts = self.attempts.wrapping_add(1);
-        self.attempts
+    fn next_generation(&mut self) -> u32 {
+        self.generation = self.generation.wrapping_add(1);
+        self.generation
     }
 
     fn slot(&mut self, ticket: u64) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(ticket as u32 as usize)?;
-        (slot.attempt == (ticket >> 32) as u32 && slot.request.is_some()).then_some(slot)
+        (slot.generation == (ticket >> 32) as u32 && slot.request.is_some()).then_some(slot)
     }
 
     pub fn get(&mut self, ticket: u64) -> Option<&mut PendingRequest> {
@@ -127,9 +127,9 @@ impl Pending {
 
     /// Gives a request a new ticket. The old one finds nothing.
     pub fn renew(&mut self, old: u64) -> Option<u64> {
-        let attempt = self.next_attempt();
-        self.slot(old)?.attempt = attempt;
-        Some(ticket(attempt, old as u32))
+        let generation = self.next_generation();
+        self.slot(old)?.generation = generation;
+        Some(ticket(generation, old as u32))
     }
 
     /// Ends a request. The slot keeps the memory of its body.
@@ -151,13 +151,13 @@ impl Pending {
         let slots = (0_u32..).zip(&self.slots);
         slots
             .filter(|(_, slot)| slot.request.as_ref().is_some_and(&wanted))
-            .map(|(index, slot)| ticket(slot.attempt, index))
+            .map(|(index, slot)| ticket(slot.generation, index))
             .collect()
     }
 }
 
-fn ticket(attempt: u32, index: u32) -> u64 {
-    u64::from(attempt) << 32 | u64::from(index)
+fn ticket(generation: u32, index: u32) -> u64 {
+    u64::from(generation) << 32 | u64::from(index)
 }
 
 #[cfg(test)]
@@ -169,7 +169,14 @@ mod tests {
     fn held(shard: u16) -> PendingRequest {
         let (waiter, mch_id) = (Waiter::default(), MchId::parse(b"M").unwrap());
         PendingRequest {
-            incoming: Incoming { waiter, mch_id, auth_hash: 0, gateway: 1, shard, second: false },
+            incoming: Incoming {
+                waiter,
+                mch_id,
+                auth_hash: 0,
+                gateway: 1,
+                shard,
+                second_signed: false,
+            },
             copies: Copies::default(),
             until_us: 0,
             give_up_us: 0,

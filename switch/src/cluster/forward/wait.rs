@@ -134,7 +134,7 @@ impl Forwarder {
             let Location::Waiting { rejected_by, retry_us } = location else { continue };
             let target = self.target(shard);
             if now_us >= give_up_us {
-                // No site ever had the request, so "no money moved" is true.
+                // `Overloaded` promises that no money moved, so no site may have had the request.
                 let full = !tried && !matches!(target, Target::Nobody);
                 let code = if full { Code::Overloaded } else { Code::NoLeader };
                 self.give_up(ticket, code);
@@ -181,7 +181,7 @@ impl Forwarder {
                 waiter: Waiter { correlation: ticket, ..request.incoming.waiter },
                 gateway: request.incoming.gateway,
                 wait_us: request.until_us.saturating_sub(now_us).max(1),
-                second_signed: request.incoming.second,
+                second_signed: request.incoming.second_signed,
                 term: request.next_copy(self.cluster_view()),
             };
             self.ctx.requests.deliver(&delivery, &request.body, |_, _| Ok(()))

@@ -10,7 +10,7 @@ use tracing::warn;
 use super::dial::end_reason;
 use super::hello::HELLO_LEN;
 use super::relay::was_probe;
-use super::{Core, Direction};
+use super::{Direction, PeerCore};
 use crate::queues::cluster_view::Traffic;
 use crate::queues::peer_inbox::Arrival;
 
@@ -28,7 +28,7 @@ struct Accepted {
     snapshots: RecvStream,
 }
 
-impl Core {
+impl PeerCore {
     pub(super) async fn accept(self: Rc<Self>, is_direct: bool) {
         let endpoint = if is_direct { &self.endpoint } else { &self.relayed };
         while let Some(incoming) = endpoint.accept().await {
@@ -36,7 +36,7 @@ impl Core {
                 incoming.refuse();
                 continue;
             }
-            // Half the budget is in use: callers must pass address validation first.
+            // Half of the slots are in use: callers must pass address validation first.
             if self.handshakes.get() * 2 >= HANDSHAKES_MAX && !incoming.remote_address_validated() {
                 // Retry only fails for validated addresses, which this one is not.
                 drop(incoming.retry());
@@ -105,7 +105,7 @@ impl Core {
         site: u8,
         quic: &quinn::Connection,
     ) -> Result<Accepted, (u32, String)> {
-        let accepted = self.greetings(site, quic).await;
+        let accepted = self.read_greetings(site, quic).await;
         let (log, mut accepted) =
             accepted.map_err(|reason| (CloseCode::WrongSite.wire(), reason))?;
         self.check_log(site, log).await?;
@@ -116,7 +116,7 @@ impl Core {
     }
 
     /// Accepts the streams, and returns them with the log ID from their greetings.
-    async fn greetings(
+    async fn read_greetings(
         &self,
         site: u8,
         quic: &quinn::Connection,
@@ -155,7 +155,7 @@ impl Core {
         stream.read_exact(&mut greeting).await.map_err(|error| error.to_string())?;
         let mut expected = self.hello_of(site);
         if self.shared.cluster_view.allows_mixed_timing() {
-            expected = expected.tolerating(&greeting);
+            expected = expected.with_timeout_of(&greeting);
         }
         expected.check(&greeting, kinds).map_err(|error| error.to_string())
     }
@@ -189,7 +189,7 @@ impl Core {
             read = self.read(site, link, Traffic::Snapshots, snapshots) => close_cause(&quic, read),
             read = self.read_tunnel(site, &quic), if is_direct => close_cause(&quic, read),
         };
-        // A stream may have ended first.
+        // The peer may have closed the connection even if a stream's end was noticed first.
         self.on_closed(site, &quic);
         if quic.close_reason().is_none() {
             self.log_once(Direction::Inbound, site, format!("closed: {reason}"));

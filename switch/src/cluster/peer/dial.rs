@@ -18,7 +18,7 @@ use tracing::info;
 use super::hello::HELLO_LEN;
 use super::latency::Episode;
 use super::packets::LENGTH_LEN;
-use super::{Core, Direction};
+use super::{Direction, PeerCore};
 use crate::lookup::Target;
 use crate::queues::cluster_view::{Queue, Traffic};
 use crate::tls::channel_endpoint;
@@ -30,20 +30,20 @@ const REDIAL_MAX: Duration = Duration::from_millis(500);
 /// back; long ones reach a distant one.
 const TIMEOUTS: [Duration; 3] =
     [Duration::from_millis(300), Duration::from_millis(600), Duration::from_millis(1_500)];
-/// If an attempt takes longer than this and four round trips, although the site is known to be
-/// there, its first packets are lost.
+/// An attempt to reach a site that is known to be up restarts after this time plus four round
+/// trips, because its first packets must have been lost.
 const STUCK: Duration = Duration::from_millis(50);
-/// How long the listening port tries alone, before a new source port tries too.
+/// How long to dial only from the listening port, before also dialling from a new source port.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 /// The interval between heartbeats, and between checks for received packets.
 const TICK: Duration = Duration::from_millis(100);
-/// Ticks without a packet before a link is dropped. A process that was itself paused reads the
-/// packets of that time before its second tick.
+/// Ticks without a packet before a link is dropped. A pause of this process drops no link, because
+/// the packets that arrived meanwhile are read before the second tick.
 const SILENT_TICKS: u32 = 6;
 
 /// Packets up to this size share a chunk.
-const SMALL: usize = 16 << 10;
+const SMALL_PACKET_MAX: usize = 16 << 10;
 const WRITE_MAX: usize = 1 << 20;
 
 /// Why an attempt to connect failed.
@@ -67,17 +67,17 @@ pub(super) struct Dialled {
     responses: RecvStream,
 }
 
-impl Core {
+impl PeerCore {
     /// Keeps our connection to `site` up until the thread ends.
     pub(super) async fn keep_connected(self: Rc<Self>, site: u8) {
         let mut pause = REDIAL_MIN;
-        let mut target = Target::new(self.entry(site).peer);
+        let mut target = Target::new(self.site_config(site).peer);
         // Failures since the link was last up.
         let mut attempt = 0;
         loop {
             let outcome = self.attempt(site, &mut target, TIMEOUTS[attempt % TIMEOUTS.len()]).await;
             if let Some(metrics) = self.metrics(site) {
-                metrics.second_cluster.set(self.is_running_rival(site).into());
+                metrics.second_cluster.set(self.runs_second_cluster(site).into());
                 metrics.rejected.set(matches!(outcome, Err(Failure::Rejected(_))).into());
             }
             match outcome {
@@ -87,7 +87,7 @@ impl Core {
                     self.serve(site, dialled, None, pending()).await;
                 }
                 Err(error) => {
-                    let address = self.entry(site).peer;
+                    let address = self.site_config(site).peer;
                     self.log_once(Direction::Outbound, site, format!("{error} (at {address})"));
                     attempt += 1;
                     if self.relay(site, &mut target, attempt).await {
@@ -142,11 +142,11 @@ impl Core {
         site: u8,
         target: &mut Target,
     ) -> Result<quinn::Connection, Failure> {
-        target.set_address(&self.entry(site).peer);
+        target.set_address(&self.site_config(site).peer);
         let address = target.next().await.map_err(Failure::Unresolved)?;
         self.addresses.set(usize::from(site) - 1, address);
-        // A firewall may allow only the listening port, but a NAT's entry for that port stays dead
-        // for as long as we retry from it. Whichever connects first is used.
+        // Dial from two source ports, and use the first to connect. A firewall may allow only the
+        // listening port, but a NAT's broken mapping for it never expires while we keep using it.
         let from_new_port = async {
             tokio::time::sleep(HEAD_START).await;
             let Some(endpoint) = self.new_endpoint() else { return pending().await };
@@ -161,7 +161,7 @@ impl Core {
         outcome
     }
 
-    /// A new endpoint must not share the listening port's key, which would reveal its reset tokens.
+    /// Binds a new source port. Sharing the listening port's key would reveal its reset tokens.
     fn new_endpoint(&self) -> Option<quinn::Endpoint> {
         let from = self.endpoint.local_addr().ok()?.ip();
         dialling_endpoint(channel_endpoint(), from, self.settings.udp_buffer_kib).ok()
@@ -176,7 +176,7 @@ impl Core {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let reason = "disabled: this site has no valid certificate for the link";
         let client = client.ok_or_else(|| Failure::Rejected(reason.into()))?;
-        let name = &self.entry(site).server_name;
+        let name = &self.site_config(site).server_name;
         let connecting = endpoint
             .connect_with(client, address, name)
             .map_err(|error| Failure::Unresolved(error.to_string()))?;
@@ -208,7 +208,7 @@ impl Core {
             }
             Err(error) => return Err((CloseCode::NotAuthorised.wire(), error)),
         }
-        // Note this now: a removed site rejects newer sites before the greeting that would stop it.
+        // Check before the greeting, which a forced-out site never sends to sites added later.
         self.note_if_forced_out(site);
         let lost = |reason: String| (CloseCode::Normal.wire(), reason);
         let hello = self.settings.hello;
@@ -236,7 +236,7 @@ impl Core {
             let reason = quic.close_reason().map_or(error.to_string(), |end| end.to_string());
             return Err(lost(reason));
         }
-        let expected = self.hello_of(site).tolerating(&greeting);
+        let expected = self.hello_of(site).with_timeout_of(&greeting);
         let (_, log) = expected
             .check(&greeting, &[Traffic::Responses])
             .map_err(|error| (CloseCode::WrongSite.wire(), error.to_string()))?;
@@ -334,7 +334,7 @@ impl Core {
         {
             (total, count) = (total + packet.len(), count + 1);
             small.extend_from_slice(&(packet.len() as u32).to_le_bytes());
-            if packet.len() <= SMALL {
+            if packet.len() <= SMALL_PACKET_MAX {
                 small.extend_from_slice(&packet);
             } else {
                 chunks.push(Bytes::from(std::mem::take(&mut small)));

@@ -1,4 +1,4 @@
-//! The greeting that begins every stream of a peer link. A mismatch closes the connection.
+//! The greeting ([`Hello`]) that begins every stream of a peer link. A mismatch closes the link.
 //!
 //! | offset | field | type |
 //! |---|---|---|
@@ -75,7 +75,7 @@ impl Hello {
     }
 
     /// This greeting with the other's election timeout, if the two are compatible.
-    pub fn tolerating(self, other: &[u8; HELLO_LEN]) -> Self {
+    pub fn with_timeout_of(self, other: &[u8; HELLO_LEN]) -> Self {
         let election_us = election_us(other);
         let is_compatible = Timing::are_compatible(self.election_us.into(), election_us.into());
         if is_compatible { Self { election_us, ..self } } else { self }
@@ -160,7 +160,7 @@ mod tests {
             let [ours, theirs] =
                 [ours_ms, theirs_ms].map(|ms| Hello { election_us: ms * 1_000, ..OURS });
             let bytes = theirs.encode(Traffic::Urgent);
-            ours.tolerating(&bytes).check(&bytes, &[Traffic::Urgent]).is_ok()
+            ours.with_timeout_of(&bytes).check(&bytes, &[Traffic::Urgent]).is_ok()
         };
         assert_eq!([(80, 160), (160, 80), (800, 1_600), (5_000, 5_000)].map(fits), [true; 4]);
         assert_eq!([(80, 161), (161, 80), (1_600, 1_601), (80, 0)].map(fits), [false; 4]);

@@ -5,7 +5,7 @@
 
 use tracing::error;
 
-use super::{Core, Settings};
+use super::{PeerCore, Settings};
 use crate::metrics::reach::LatencyCause;
 use crate::queues::reach::Path;
 
@@ -41,7 +41,7 @@ impl Episode {
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Records a tick's round trip. Logs each cause once.
     pub(super) fn check_latency(&self, site: u8, episode: &mut Episode, round_trip_us: u64) {
         let Some(metrics) = self.metrics(site) else { return };

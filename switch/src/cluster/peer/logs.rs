@@ -32,7 +32,7 @@ pub struct OwnLog {
     /// this one is empty: the site has lost its data.
     pub on_data_lost: Box<dyn Fn(u8) + Send>,
     /// Called on the peer thread whenever a site says that a forced quorum has removed this one.
-    pub forced_out: Box<dyn Fn(u8) + Send>,
+    pub on_forced_out: Box<dyn Fn(u8) + Send>,
 }
 
 /// Returns the sites whose log IDs are recorded, one bit per site ID. Start-up calls this before it

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::Core;
+use super::PeerCore;
 
 /// A measurement covers at least this time and this many packets.
 const WINDOW: (Duration, u64) = (Duration::from_secs(5), 100);
 
-impl Core {
+impl PeerCore {
     /// Publishes the share of lost packets. Never ends.
     pub(super) async fn measure_loss(&self, site: u8, quic: &quinn::Connection) {
         let mut before = quic.stats().path;

@@ -3,8 +3,8 @@
 //! alive.
 //!
 //! Each site dials every other one and sends its own traffic on that connection. So a pair has two
-//! connections and no tie to break. Every link has its own tasks and bounded queues, so that a slow
-//! link holds no other up.
+//! connections and need not agree on who dials. Every link has its own tasks and bounded queues, so
+//! that a slow link holds no other up.
 
 mod accept;
 mod dial;
@@ -59,7 +59,7 @@ use tunnel::Tunnel;
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a stopping site waits for blocking calls.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-const FULL_PAUSE: Duration = Duration::from_millis(1);
+const INBOX_FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// The close code for a site whose log ID has changed. Only peer links use it.
 const OTHER_LOG: u32 = 64;
@@ -125,7 +125,7 @@ impl Peers {
             settings: Settings::new(config, log.id),
             sites: configured,
             log,
-            known,
+            known_logs: known,
             socket,
             liveness,
             endpoint: peer_endpoint(keys),
@@ -169,7 +169,7 @@ impl Peers {
         self.stop.send_replace(true);
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         for thread in threads.drain(..) {
-            // The thread has ended: a panic ends the process.
+            // Joining cannot fail, because a panic ends the whole process.
             drop(thread.join());
         }
     }
@@ -205,8 +205,8 @@ impl Addresses {
         self.lock().len()
     }
 
-    fn of(&self, at: usize) -> Option<SocketAddr> {
-        self.lock().get(at).copied().flatten()
+    fn of(&self, index: usize) -> Option<SocketAddr> {
+        self.lock().get(index).copied().flatten()
     }
 
     fn is_known(&self, address: IpAddr) -> bool {
@@ -214,8 +214,8 @@ impl Addresses {
         self.lock().iter().flatten().any(|found| found.ip().to_canonical() == address)
     }
 
-    fn set(&self, at: usize, address: SocketAddr) {
-        if let Some(found) = self.lock().get_mut(at) {
+    fn set(&self, index: usize, address: SocketAddr) {
+        if let Some(found) = self.lock().get_mut(index) {
             *found = Some(address);
         }
     }
@@ -253,7 +253,7 @@ struct PeerThread {
     settings: Settings,
     sites: watch::Receiver<Vec<SiteConfig>>,
     log: OwnLog,
-    known: KnownLogs,
+    known_logs: KnownLogs,
     socket: UdpSocket,
     liveness: UnixStream,
     endpoint: quinn::EndpointConfig,
@@ -293,7 +293,7 @@ impl PeerThread {
                 }
             };
             drop(started.send(Ok([endpoint.clone(), relayed.clone()])));
-            let core = Rc::new(Core {
+            let core = Rc::new(PeerCore {
                 peers: (0..SITES_MAX).map(|_| Peer::default()).collect(),
                 sites: self.sites,
                 settings: self.settings,
@@ -305,7 +305,7 @@ impl PeerThread {
                 addresses: self.addresses,
                 shared: self.shared,
                 log: self.log,
-                known: Arc::new(Mutex::new(self.known)),
+                known_logs: Arc::new(Mutex::new(self.known_logs)),
                 has_lost_data: Cell::new(false),
                 last_unknown: RefCell::default(),
                 handshakes: Cell::new(0),
@@ -338,8 +338,8 @@ struct Peer {
     last_logged: [RefCell<String>; 2],
     /// The causes of too long a round trip that were logged.
     logged_causes: [Cell<bool>; LatencyCause::ALL.len()],
-    /// When it last showed that it runs on the other side of a forced quorum.
-    rival_seen: Cell<Option<Instant>>,
+    /// When the site was last seen running in a second cluster, split off by a forced quorum.
+    second_cluster_seen: Cell<Option<Instant>>,
 }
 
 #[derive(Clone, Copy)]
@@ -349,7 +349,7 @@ enum Direction {
     Inbound,
 }
 
-struct Core {
+struct PeerCore {
     settings: Settings,
     /// The configured sites, by site ID - 1. Never borrowed across an await.
     sites: watch::Receiver<Vec<SiteConfig>>,
@@ -365,7 +365,7 @@ struct Core {
     /// Indexed by site ID - 1. This site's own entry is unused.
     peers: Vec<Peer>,
     log: OwnLog,
-    known: Arc<Mutex<KnownLogs>>,
+    known_logs: Arc<Mutex<KnownLogs>>,
     /// Whether another site has reported that this site's log was replaced.
     has_lost_data: Cell<bool>,
     /// The last log message about a caller that is not a peer.
@@ -375,7 +375,7 @@ struct Core {
     stopped: watch::Receiver<bool>,
 }
 
-impl Core {
+impl PeerCore {
     async fn run(self: Rc<Self>) {
         tokio::task::spawn_local(Rc::clone(&self).accept(true));
         tokio::task::spawn_local(Rc::clone(&self).accept(false));
@@ -387,7 +387,7 @@ impl Core {
         }
         self.send_goodbye();
         if self.relayed.open_connections() > 0 {
-            // Their goodbye needs the direct connections.
+            // Close relayed connections first, as their packets travel over the direct ones.
             self.relayed.close(CloseCode::Draining.wire().into(), b"the site is stopping");
             drop(tokio::time::timeout(GOODBYE_TIMEOUT, self.relayed.wait_idle()).await);
         }
@@ -421,11 +421,11 @@ impl Core {
     /// Checks a site's log ID. The error holds the code that closes its connection. A new ID is
     /// written to disk on another thread, or heartbeats would wait for the disk.
     async fn check_log(&self, site: u8, log: u64) -> Result<(), (u32, String)> {
-        let known = Arc::clone(&self.known);
-        let meet = move || known.lock().unwrap_or_else(PoisonError::into_inner).check(site, log);
-        let met = tokio::task::spawn_blocking(meet).await;
-        let met = met.map_err(|error| (CloseCode::Internal.wire(), error.to_string()))?;
-        met.map_err(|error| {
+        let known = Arc::clone(&self.known_logs);
+        let check = move || known.lock().unwrap_or_else(PoisonError::into_inner).check(site, log);
+        let result = tokio::task::spawn_blocking(check).await;
+        let result = result.map_err(|error| (CloseCode::Internal.wire(), error.to_string()))?;
+        result.map_err(|error| {
             let code = match error {
                 LogError::Mismatch { .. } => OTHER_LOG,
                 LogError::Write { .. } => CloseCode::Internal.wire(),
@@ -487,7 +487,8 @@ impl Core {
                     self.deliver(from, link, traffic, bytes).await;
                 }
             }
-            // Small packets are no progress: earlier versions send periodic ones on this stream.
+            // Only a packet that spans reads counts as snapshot progress, because earlier versions
+            // also send small periodic packets on this stream.
             if traffic == Traffic::Snapshots && packets.is_partial() {
                 self.shared.cluster_view.route(from).inspect(|it| it.note_snapshot_progress());
             }
@@ -502,8 +503,8 @@ impl Core {
         }
         let arrival = match traffic {
             Traffic::Urgent | Traffic::Bulk | Traffic::Snapshots => {
-                // Consensus repeats lost messages, and a worker that is behind must not make its
-                // peers look dead.
+                // Drop the packet if the worker's queue is full. Raft resends it, whereas waiting
+                // would stop the reading and make the peer look dead.
                 if self.shared.exchange.push_packet(Packet { from, bytes }).is_err()
                     && let Some(metrics) = self.metrics(from)
                 {
@@ -522,7 +523,7 @@ impl Core {
     async fn push_arrival(&self, mut arrival: Arrival) {
         while let Err(back) = self.shared.peer_inbox.push(arrival) {
             arrival = back;
-            tokio::time::sleep(FULL_PAUSE).await;
+            tokio::time::sleep(INBOX_FULL_PAUSE).await;
         }
     }
 }

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use quinn::SendStream;
 
-use super::Core;
+use super::PeerCore;
 use crate::queues::cluster_view::{PeerRoute, Traffic};
 
-/// A window is sent once per round trip plus this time, in [`SLICES`] parts.
+/// Data is sent in slices: [`SLICES`] of them in each period of one round trip plus this time.
 const ROUND_EXTRA: Duration = Duration::from_millis(10);
 const SLICES: u32 = 4;
 const SLICE_MIN: usize = 2 << 10;
 const SLICE_MAX: usize = 4 << 20;
-/// A queue that snapshots caused has drained after this many of the smallest slices.
+/// After this many minimum slices, a delay that remains is not caused by snapshots.
 const THROTTLED_MAX: u32 = 64;
 /// After a pause this long, the path is measured again.
 const IDLE: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ impl Pacer {
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Writes the snapshot stream until it fails.
     pub(super) async fn write_paced(
         &self,

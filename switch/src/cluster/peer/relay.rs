@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::accept::HANDSHAKE_TIMEOUT;
 use super::packets::TooLong;
-use super::{Core, tunnel};
+use super::{PeerCore, tunnel};
 use crate::lookup::Target;
 use crate::queues::cluster_view::{PeerRoute, Traffic};
 
@@ -19,7 +19,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// Direct handshakes in a row that end relaying. Each path change interrupts forwarded requests.
 const PROBES: u32 = 3;
 
-impl Core {
+impl PeerCore {
     /// Uses a relay until it fails or the direct link is back. Returns whether one was used.
     pub(super) async fn relay(&self, site: u8, target: &mut Target, attempt: usize) -> bool {
         let view = &self.shared.cluster_view;
@@ -39,12 +39,12 @@ impl Core {
             dialled = timeout(HANDSHAKE_TIMEOUT, connect) => dialled,
         };
         let Ok(Ok(dialled)) = dialled else { return false };
-        self.serve(site, dialled, Some(via), self.direct_link_is_back(site, target)).await;
+        self.serve(site, dialled, Some(via), self.wait_for_direct_link(site, target)).await;
         true
     }
 
     /// Probes the direct link. It sends no greeting, which would end the relayed connection.
-    async fn direct_link_is_back(&self, site: u8, target: &mut Target) {
+    async fn wait_for_direct_link(&self, site: u8, target: &mut Target) {
         let mut successes = 0;
         while successes < PROBES {
             sleep(PROBE_PAUSE).await;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{Core, Peers};
+use super::{PeerCore, Peers};
 use crate::config::SiteConfig;
 use crate::tls;
 
@@ -17,7 +17,7 @@ impl Peers {
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Starts a dialler for each other site, now and whenever one is appended.
     pub(super) async fn dial_sites(self: Rc<Self>) {
         let (mut sites, mut started) = (self.sites.clone(), 0);
@@ -34,7 +34,7 @@ impl Core {
         }
     }
 
-    pub(super) fn entry(&self, site: u8) -> SiteConfig {
+    pub(super) fn site_config(&self, site: u8) -> SiteConfig {
         self.sites.borrow()[usize::from(site) - 1].clone()
     }
 

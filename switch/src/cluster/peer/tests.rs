@@ -394,7 +394,8 @@ fn after_forcing(
     shared.cluster_view.publish_removed(forced_out | removed);
     let flag = Arc::clone(&is_stopped);
     let forced_out = Box::new(move |_| flag.store(true, Ordering::Release));
-    let log = OwnLog { forced_out, ..Node::log(config, Box::new(|_| panic!("disowned"))) };
+    let log =
+        OwnLog { on_forced_out: forced_out, ..Node::log(config, Box::new(|_| panic!("disowned"))) };
     (Peers::start(config, &keys, tls, shared.clone(), log).unwrap(), shared, is_stopped)
 }
 

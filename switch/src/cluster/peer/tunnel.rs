@@ -37,7 +37,7 @@ impl Tunnel {
         Arc::new(Self { view, arrivals, waiting: Mutex::new(waiting) })
     }
 
-    /// Takes a packet from `neighbour`. Only its own packets are passed on, so none can loop.
+    /// Receives a packet, or relays it if `neighbour` is its origin. One hop means no loops.
     pub(super) fn receive(&self, neighbour: u8, packet: Bytes) {
         let [from, to, _, ..] = packet[..] else { return };
         if to == self.view.site() {

@@ -5,7 +5,8 @@ use tokio::time::Instant;
 
 /// Consecutive failures after which the next address is used.
 const FAILURES_MAX: u32 = 5;
-/// Failed rounds of probes that confirm an outage. Accounts take turns, so one cannot cause it.
+/// The number of failed rounds of probes that confirm an outage. Rounds use the accounts in turn,
+/// so one broken account does not look like an outage.
 const PROBE_ROUNDS: u32 = 2;
 /// The minimum and maximum time on a stand-by address. It doubles whenever the first address soon
 /// fails again, because an address that responds to probes may still fail payments.
@@ -28,7 +29,7 @@ pub(in crate::link) struct Addresses {
     /// Rounds of probes that have failed since the provider became unreachable.
     failed_rounds: u32,
     /// When the link last left the first address, and the minimum time before it returns.
-    left: Option<(Instant, Duration)>,
+    left_primary: Option<(Instant, Duration)>,
 }
 
 impl Addresses {
@@ -41,7 +42,7 @@ impl Addresses {
             overdue: 0,
             given_up: 0,
             failed_rounds: 0,
-            left: None,
+            left_primary: None,
         }
     }
 
@@ -69,34 +70,34 @@ impl Addresses {
 
     /// Whether the first address may be probed, in order to return to it.
     pub(in crate::link) fn may_return(&self, now: Instant) -> bool {
-        self.current > 0 && self.left.is_none_or(|(since, stay)| now >= since + stay)
+        self.current > 0 && self.left_primary.is_none_or(|(since, stay)| now >= since + stay)
     }
 
-    /// Records a response from the address with index `at`.
-    pub(in crate::link) fn on_success(&mut self, at: usize) {
-        if self.is_unreachable() || at == self.current {
-            self.choose(at);
+    /// Records a response from the address with this index.
+    pub(in crate::link) fn on_success(&mut self, index: usize) {
+        if self.is_unreachable() || index == self.current {
+            self.choose(index);
         }
         self.given_up = 0;
     }
 
     /// Switches to an address that has responded.
-    pub(in crate::link) fn choose(&mut self, at: usize) {
-        (self.current, self.failures, self.given_up) = (at, 0, 0);
+    pub(in crate::link) fn choose(&mut self, index: usize) {
+        (self.current, self.failures, self.given_up) = (index, 0, 0);
         (self.has_responded, self.failed_rounds) = (true, 0);
     }
 
     /// Records a failed request, unless it was sent to an address other than the current one.
-    pub(in crate::link) fn on_failure(&mut self, at: usize, now: Instant) {
-        self.failures += u32::from(at == self.current);
+    pub(in crate::link) fn on_failure(&mut self, index: usize, now: Instant) {
+        self.failures += u32::from(index == self.current);
         if self.failures >= FAILURES_MAX {
             self.give_up(now);
         }
     }
 
     /// Counts a response as timely or overdue. An overdue response is not a failure.
-    pub(in crate::link) fn record_timing(&mut self, at: usize, is_overdue: bool) {
-        if at == self.current {
+    pub(in crate::link) fn record_timing(&mut self, index: usize, is_overdue: bool) {
+        if index == self.current {
             self.overdue = if is_overdue { self.overdue.saturating_add(1) } else { 0 };
         }
     }
@@ -107,18 +108,18 @@ impl Addresses {
     }
 
     /// Switches to the alternative address, which has responded in time.
-    pub(in crate::link) fn prefer(&mut self, at: usize, now: Instant) {
-        if self.alternative() == Some(at) {
+    pub(in crate::link) fn prefer(&mut self, index: usize, now: Instant) {
+        if self.alternative() == Some(index) {
             self.give_up(now);
-            self.choose(at);
+            self.choose(index);
         }
     }
 
     /// Leaves the current address for the next.
     pub(in crate::link) fn give_up(&mut self, now: Instant) {
         if self.current == 0 && !self.is_unreachable() {
-            let recent = self.left.filter(|(since, _)| now < *since + RECOVERED);
-            self.left = Some((
+            let recent = self.left_primary.filter(|(since, _)| now < *since + RECOVERED);
+            self.left_primary = Some((
                 now,
                 recent.map_or(STANDBY_TIME.0, |(_, stay)| (stay * 2).min(STANDBY_TIME.1)),
             ));
@@ -134,8 +135,8 @@ mod tests {
     use super::*;
 
     fn give_up(addresses: &mut Addresses, now: Instant) {
-        let at = addresses.current();
-        (0..FAILURES_MAX).for_each(|_| addresses.on_failure(at, now));
+        let index = addresses.current();
+        (0..FAILURES_MAX).for_each(|_| addresses.on_failure(index, now));
     }
 
     #[test]
@@ -171,7 +172,7 @@ mod tests {
     #[test]
     fn a_slow_address_yields_only_to_a_tested_one_and_never_takes_the_provider_down() {
         let mut addresses = Addresses::new(2);
-        (0..100).for_each(|at| addresses.record_timing(0, at % FAILURES_MAX > 0));
+        (0..100).for_each(|index| addresses.record_timing(0, index % FAILURES_MAX > 0));
         assert_eq!(addresses.alternative(), None);
         (0..100).for_each(|_| addresses.record_timing(0, true));
         assert_eq!((addresses.current(), addresses.alternative()), (0, Some(1)));

@@ -9,8 +9,8 @@ use protocol::channel::{ChannelStatus, kind};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The evidence of a request that was not sent because the lookup failed. A query has learnt
-/// nothing, so it must not report that its share was rejected.
+/// Returns the evidence for a request that was not sent because the lookup failed. A share query
+/// gets an inconclusive result, because `RetryLater` would mean that the share was rejected.
 pub(super) fn postponed(call: &ProviderCall<'_>) -> Evidence {
     match call.id.operation {
         Operation::QueryRefund => ProviderReply::empty(call.request.currency).evidence(call),
@@ -34,7 +34,7 @@ impl LinkThread {
             ChannelStatus::Success => {}
             // Alipay closes a trade that is refunded in full, and still reports its shares.
             ChannelStatus::Reversed if !is_refund => {}
-            // Without the ID a share fails, which an inconclusive response does not justify.
+            // A share that is sent without the ID fails, so retry an inconclusive lookup later.
             ChannelStatus::Unavailable if !is_refund => return None,
             _ => return (!charge.failed && !charge.throttled).then_some((fallback, None)),
         }

@@ -46,15 +46,15 @@ impl Connections {
 }
 
 impl LinkThread {
-    /// Takes a connection to the address with index `at`. An attempt to open one may take `time`.
+    /// Takes a connection to the address with this index. Opening one may take `time_limit`.
     pub(super) async fn take_slot(
         self: &Rc<Self>,
-        at: usize,
+        index: usize,
         until: SendBy,
-        time: Duration,
+        time_limit: Duration,
     ) -> Option<ConnectionSlot> {
         let opened = {
-            let pool = &mut *self.connections[at].borrow_mut();
+            let pool = &mut *self.connections[index].borrow_mut();
             if let Some(slot) =
                 std::iter::from_fn(|| pool.idle.pop_back()).find(ConnectionSlot::is_open)
             {
@@ -62,42 +62,48 @@ impl LinkThread {
             }
             let (waiter, opened) = oneshot::channel();
             pool.waiters.push_back(waiter);
-            self.connect_if_needed(pool, at, time);
+            self.connect_if_needed(pool, index, time_limit);
             opened
         };
         let slot = timeout_at(until.timer(), opened).await;
         if slot.is_err() {
-            let mut pool = self.connections[at].borrow_mut();
+            let mut pool = self.connections[index].borrow_mut();
             pool.waiters.retain(|waiter| !waiter.is_closed());
             pool.available_at = None;
         }
         slot.ok()?.ok()
     }
 
-    fn connect_if_needed(self: &Rc<Self>, pool: &mut Connections, at: usize, time: Duration) {
+    fn connect_if_needed(
+        self: &Rc<Self>,
+        pool: &mut Connections,
+        index: usize,
+        time_limit: Duration,
+    ) {
         if pool.attempts < pool.waiters.len() {
             pool.attempts += 1;
             let slot = pool.closed.pop().unwrap_or_else(|| ConnectionSlot::new(&self.settings));
-            tokio::task::spawn_local(Rc::clone(self).attempt(slot, at, time));
+            tokio::task::spawn_local(Rc::clone(self).attempt(slot, index, time_limit));
         }
     }
 
-    async fn attempt(self: Rc<Self>, mut slot: ConnectionSlot, at: usize, time: Duration) {
+    async fn attempt(self: Rc<Self>, mut slot: ConnectionSlot, index: usize, time_limit: Duration) {
         self.evict_idle();
         let started = Instant::now();
-        let outcome = slot.connect(&self.settings, at, started + time).await;
-        let pool = &mut *self.connections[at].borrow_mut();
+        let outcome = slot.connect(&self.settings, index, started + time_limit).await;
+        let pool = &mut *self.connections[index].borrow_mut();
         pool.attempts -= 1;
         pool.put(slot);
         let Err(why) = outcome else { return };
-        // An address that is slow to accept still works while its connections carry the traffic.
-        let has_timed_out = started.elapsed() >= time;
+        // A connect timeout does not count as a failure if another connection to the address became
+        // available meanwhile: the address is slow to accept, but still works.
+        let has_timed_out = started.elapsed() >= time_limit;
         if !has_timed_out || pool.available_at <= Some(started) {
-            self.record_outcome(at, Err(&why));
+            self.record_outcome(index, Err(&why));
         }
         if has_timed_out {
             // A later request may be waiting, which has its own deadline.
-            self.connect_if_needed(pool, at, time);
+            self.connect_if_needed(pool, index, time_limit);
         } else if pool.attempts < pool.waiters.len() {
             pool.waiters.pop_front();
         }

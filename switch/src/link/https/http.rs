@@ -1,9 +1,9 @@
 //! A channel's link (its connection to the provider) over HTTPS. The link's own thread serves the
 //! connections, and leaves all signing and verifying to the [`SignerThreads`].
 //!
-//! A task for each allowed connection runs one request at a time, which the [`Queue`] chooses. A
-//! request that waits too long is dropped and counts as not sent. The guarantee that a replaced
-//! leader stops sending depends on this.
+//! There is one task per allowed connection, and each runs one request at a time from the
+//! [`Queue`]. A request that waits too long is dropped and counts as not sent. The guarantee that a
+//! replaced leader stops sending depends on this.
 //!
 //! An account takes no new charge until the provider has given a verified response under its keys.
 //! So a wrong key, merchant ID or clock is detected before it affects a payer.
@@ -105,7 +105,7 @@ enum Command {
 const STALE_MAX: u32 = 3;
 /// Anyone can send callbacks, so only this many may wait for the signer threads.
 const CALLBACKS_MAX: usize = 256;
-/// If a request that has queued for longer runs out of time, its channel is not at fault.
+/// The queueing time beyond which an expired request is blamed on load, not on the connection.
 const QUEUED_MAX: Duration = Duration::from_millis(100);
 
 /// Starts the link's thread, which ends with the process.
@@ -207,9 +207,9 @@ pub(super) struct LinkThread {
     pub(super) threads: Arc<SignerThreads>,
     /// Accounts whose keys the provider has confirmed.
     pub(super) proven: RefCell<BTreeSet<ShortText>>,
-    /// Confirmed accounts whose keys a response has put in doubt. `suspected` signals new ones.
+    /// Confirmed accounts whose keys a response has put in doubt. `suspect_added` signals new ones.
     pub(super) suspects: RefCell<BTreeSet<ShortText>>,
-    pub(super) suspected: Notify,
+    pub(super) suspect_added: Notify,
     /// Working accounts with pending keys, and when their requests were last held for a rotation.
     pub(super) rotating: RefCell<BTreeMap<ShortText, Option<Instant>>>,
     pub(super) keys_changed: Notify,
@@ -221,8 +221,8 @@ pub(super) struct LinkThread {
     meter: RefCell<Meter>,
     throttling: RefCell<Throttling>,
     /// The number of responses with a stale timestamp since the last verified one.
-    stale: Cell<u32>,
-    callbacks: Semaphore,
+    stale_responses: Cell<u32>,
+    callback_permits: Semaphore,
 }
 
 impl LinkThread {
@@ -245,14 +245,14 @@ impl LinkThread {
             threads,
             proven: RefCell::default(),
             suspects: RefCell::default(),
-            suspected: Notify::new(),
+            suspect_added: Notify::new(),
             rotating: RefCell::default(),
             keys_changed: Notify::new(),
             unknown_key: Notify::new(),
             address_changed: Notify::new(),
             is_down: Cell::new(false),
-            stale: Cell::new(0),
-            callbacks: Semaphore::new(CALLBACKS_MAX),
+            stale_responses: Cell::new(0),
+            callback_permits: Semaphore::new(CALLBACKS_MAX),
         })
     }
 
@@ -323,7 +323,7 @@ impl LinkThread {
     }
 
     async fn verify_callback(&self, callback: HttpResponse) -> Result<Callback, Unverified> {
-        let _permit = self.callbacks.acquire().await;
+        let _permit = self.callback_permits.acquire().await;
         let adapter = self.adapter();
         let verify = move || callback.view(|it| adapter.callback(it, host_time()));
         let read = self.threads.run_callback(verify).await;
@@ -409,17 +409,17 @@ impl LinkThread {
         let elapsed = job.age().saturating_sub(queued);
         job.outcome.set(sent.outcome(elapsed));
         match sent {
-            Sent::Response(response, at) => {
+            Sent::Response(response, address) => {
                 let status = response.status;
                 let (reply, remark) = self
                     .verify(adapter, completed.as_ref().unwrap_or(job), response, nonce)
                     .await?;
-                let detail = self.record_health(job, &reply, status, at, elapsed, signer);
+                let detail = self.record_health(job, &reply, status, address, elapsed, signer);
                 self.record_remark(remark, &reply, &call, status);
                 self.log_problems(&reply, &call);
                 if let Some(total) = reply.refunded_total {
-                    // Emit the total first, so that it replaces an older one waiting for this
-                    // refund.
+                    // The engine keeps a total waiting while a refund is open. Emit the new total
+                    // before this refund's result, or the engine would apply an older one.
                     let total =
                         Evidence::RefundedTotal { charge_no: call.request.charge_no, total };
                     self.emit(LinkEvent::Evidence(job.send.operation, total));
@@ -467,14 +467,17 @@ impl LinkThread {
         let Some(request) = job.send.provider.as_ref().filter(|_| job.is_charge()) else { return };
         let now_us = clock::mono_us();
         job.charged_us.set(Some(now_us));
-        self.throttling.borrow_mut().sent(&request.account, now_us);
+        self.throttling.borrow_mut().record_sent(&request.account, now_us);
     }
 
     /// Reports a throttled charge. Queries and refunds have other quotas.
     fn report_throttling(&self, job: &Job) {
         if let Some((request, sent_us)) = job.send.provider.as_ref().zip(job.charged_us.get())
-            && let Some(it) =
-                self.throttling.borrow_mut().throttled(&request.account, sent_us, clock::mono_us())
+            && let Some(it) = self.throttling.borrow_mut().record_throttled(
+                &request.account,
+                sent_us,
+                clock::mono_us(),
+            )
         {
             self.emit(LinkEvent::Capacity(LinkReport::Throttled(it)));
         }
@@ -526,7 +529,7 @@ impl LinkThread {
     /// Schedules another probe of an account's keys, which also fetches the provider's new keys.
     pub(super) fn suspect(&self, signer: ShortText) {
         if self.suspects.borrow_mut().insert(signer) {
-            self.suspected.notify_one();
+            self.suspect_added.notify_one();
         }
     }
 
@@ -537,7 +540,7 @@ impl LinkThread {
         job: &Job,
         reply: &ProviderReply,
         status: u16,
-        at: usize,
+        address: usize,
         elapsed: Duration,
         signer: ShortText,
     ) -> u16 {
@@ -555,10 +558,12 @@ impl LinkThread {
         // WeChat Pay declines some payments under status 500.
         let is_error = status >= 500 && reply.status != ChannelStatus::Declined;
         match is_error || reply.failed && !is_our_fault {
-            true => self
-                .record_outcome(at, Err(&format!("the request failed with HTTP status {status}"))),
-            false if elapsed > self.settings.overdue => self.responded_late(at),
-            false => self.record_outcome(at, Ok(())),
+            true => self.record_outcome(
+                address,
+                Err(&format!("the request failed with HTTP status {status}")),
+            ),
+            false if elapsed > self.settings.overdue => self.record_late_response(address),
+            false => self.record_outcome(address, Ok(())),
         }
         if reply.throttled {
             self.report_throttling(job);
@@ -659,11 +664,12 @@ impl LinkThread {
     fn watch_clock(&self, unverified: Option<Unverified>) {
         let stale = match unverified {
             None => 0,
-            Some(Unverified::Clock) => self.stale.get().saturating_add(1),
+            Some(Unverified::Clock) => self.stale_responses.get().saturating_add(1),
             // This response says nothing about the clocks.
             Some(_) => return,
         };
-        let (was_off, is_off) = (self.stale.replace(stale) >= STALE_MAX, stale >= STALE_MAX);
+        let (was_off, is_off) =
+            (self.stale_responses.replace(stale) >= STALE_MAX, stale >= STALE_MAX);
         if was_off != is_off {
             self.emit(LinkEvent::ClockSkew(is_off));
         }
@@ -673,8 +679,15 @@ impl LinkThread {
 /// Converts an engine request for the adapter; `None` if it is not meant for a provider.
 fn to_call(send: &Send) -> Option<ProviderCall<'_>> {
     let request = send.provider.as_deref()?;
-    let ProviderRequest { account, total, begun_ms, out_trade_no, again: is_repeat, payer, .. } =
-        request;
+    let ProviderRequest {
+        account,
+        total,
+        begun_ms,
+        out_trade_no,
+        may_be_retry: is_repeat,
+        payer,
+        ..
+    } = request;
     let payer = payer.as_ref().and_then(|(method, scene, payer)| {
         PayerDetails::read(*method, *scene, payer.client_ip, &payer.content)
     });

@@ -1,13 +1,15 @@
 //! Probes a provider that gets no traffic, so that the cluster knows whether this site could lead.
 //!
-//! Until the provider responds, a probe starts every second, even if others are pending. The site's
-//! shards move six seconds after the first, so they stay unless several in a row are lost.
+//! A site that cannot reach the provider hands its shards to other sites, six seconds after the
+//! first probe without a response. Until a response arrives, a new probe starts every second, even
+//! while others are outstanding. So shards move only if several probes in a row are lost.
 //!
-//! An overloaded provider still processes abandoned probes, so all sites' probes could keep it
-//! down. So probes are rarer in two cases:
+//! An overloaded provider still processes abandoned probes, so the probes of all sites together
+//! could keep it overloaded. Probes are therefore rarer in two cases:
 //! - After a slow response, the next probe gets up to 2.5 s before another one starts.
-//! - While probes hang, one address is probed every four seconds. That follows the wall clock,
-//!   because a site that noticed the recovery much sooner than the others would get their shards.
+//! - While probes time out ("hang"), one address is probed every four seconds. All sites align
+//!   these probes to the wall clock, because a site that noticed the recovery much sooner than the
+//!   others would take over their shards.
 
 use super::http::{LinkThread, host_time};
 use super::transport::ConnectionSlot;
@@ -29,7 +31,7 @@ const HANG_PERIOD_S: u64 = 4;
 /// The state that a link's probes share.
 #[derive(Default)]
 struct ProbeState {
-    unused: RefCell<Vec<ConnectionSlot>>,
+    idle_slots: RefCell<Vec<ConnectionSlot>>,
     has_failed: Cell<bool>,
     /// Whether the last completed probe timed out.
     hangs: Cell<bool>,
@@ -60,8 +62,9 @@ impl LinkThread {
         let (contact, probing) = (&self.settings.state.contact, Rc::<ProbeState>::default());
         let (mut round, mut last_s) = (0, 0);
         loop {
-            // `watch_addresses` probes an unreachable provider. Probe here too if it waits for slow
-            // responses, because it would then detect the end of a hang too late.
+            // `watch_addresses` already probes an unreachable provider, but one probe at a time.
+            // With a long reply timeout, a hanging probe there would delay noticing the recovery,
+            // so probe here too.
             let is_unreachable = self.addresses.borrow().is_unreachable();
             let is_due = match is_unreachable {
                 true => self.settings.overdue < self.settings.reply_timeout,
@@ -80,20 +83,20 @@ impl LinkThread {
 
     async fn probe_once(self: Rc<Self>, probing: Rc<ProbeState>, round: usize) {
         let mut slot = probing
-            .unused
+            .idle_slots
             .borrow_mut()
             .pop()
             .unwrap_or_else(|| ConnectionSlot::new(&self.settings));
         let current = self.addresses.borrow().current();
         let responder = self.first_to_respond(&probing, current, round, &mut slot).await;
-        probing.unused.borrow_mut().push(slot);
+        probing.idle_slots.borrow_mut().push(slot);
         let had_failed = probing.has_failed.replace(responder != Some(current));
         // A successful probe only cancels out failed probes: an address may respond to probes and
         // still fail payments.
-        if let Some(at) =
+        if let Some(index) =
             responder.filter(|_| had_failed || self.addresses.borrow().is_unreachable())
         {
-            self.record_outcome(at, Ok(()));
+            self.record_outcome(index, Ok(()));
         }
     }
 
@@ -105,15 +108,17 @@ impl LinkThread {
         slot: &mut ConnectionSlot,
     ) -> Option<usize> {
         let count = self.settings.access.len();
-        for at in probing.addresses(current, count, host_time().seconds()).map(|at| at % count) {
-            let (probe, start) = (self.probe_address(at, round, slot), Instant::now());
+        for index in
+            probing.addresses(current, count, host_time().seconds()).map(|index| index % count)
+        {
+            let (probe, start) = (self.probe_address(index, round, slot), Instant::now());
             let result = timeout(Duration::from_micros(SILENT_US), probe).await;
             probing.hangs.set(result.is_err());
             probing.latency.set(if result == Ok(true) { start.elapsed() } else { Duration::ZERO });
             match result {
-                Ok(true) => return Some(at),
+                Ok(true) => return Some(index),
                 Ok(false) => {}
-                Err(_) => slot.abandon(at),
+                Err(_) => slot.abandon(index),
             }
         }
         None

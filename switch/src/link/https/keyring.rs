@@ -1,14 +1,18 @@
 //! Decides for each account which keys are in use, and when a probe (a test query) checks them.
 //!
-//! - New keys are *pending* beside those *in use*, and take over when a probe proves them. Until
-//!   then they are retried, and at once whenever the keys in use are in doubt.
-//! - Trusted keys need no proof to replace missing, unusable or expired ones. They then serve
-//!   callbacks and open payments, but only proven keys take new charges.
-//! - Probing thousands of accounts takes a minute. So once any account works, a proof recorded in
-//!   the log counts until this link has its own result, unless the provider's key needs a download.
+//! - New keys are *pending* beside those *in use*, and replace them once *proven* by a successful
+//!   probe. Until then they are probed repeatedly, and at once whenever the keys in use are in
+//!   doubt.
+//! - Trusted keys (from files, or proven earlier) need no new proof to replace missing, unusable or
+//!   expired ones. They then serve callbacks and open payments, but only proven keys take new
+//!   charges.
+//! - Probing thousands of accounts takes a minute. So once any account has passed a probe, the
+//!   others may rely on an earlier proof recorded in the log until their own probe ends. This
+//!   excludes accounts that must first download the provider's key.
 //! - Proven keys are rejected after [`REJECTIONS_MAX`] failed probes in a row.
-//! - A mistyped ID looks like a removed account beside a new one. So the working accounts that a
-//!   reload removes stay until the accounts that it adds are proven, or gone.
+//! - Mistyping an account's ID in the keys file removes that account and adds a broken one. So the
+//!   working accounts that a reload removes stay until the accounts that it adds are proven, or
+//!   gone.
 
 mod report;
 #[cfg(test)]
@@ -30,7 +34,8 @@ pub(super) use report::Published;
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// The longest pause grows to this while many keys are rejected.
 const LONG_PAUSE: Duration = Duration::from_secs(60);
-/// The most accounts that one callback can have probed again, because anyone can send one.
+/// The maximum number of accounts that are probed again after a callback signed by an unknown key.
+/// It is limited because anyone can send such a callback.
 const RENEWALS_MAX: usize = 32;
 /// Proven keys are probed again after this time, which also downloads the provider's keys.
 const RENEWED_AFTER: Duration = Duration::from_secs(12 * 3_600);
@@ -205,7 +210,7 @@ impl Account {
     }
 
     /// Marks the account as no longer configured. Returns whether it may stay for a while.
-    fn remove(&mut self) -> bool {
+    fn mark_removed(&mut self) -> bool {
         let is_sound = |it: &KeyVersion| it.fault().is_none() && it.is_usable();
         self.pending.clear();
         replace(&mut self.source, Source::Removed) != Source::Store
@@ -225,7 +230,7 @@ impl Account {
         if next.state == State::Proven {
             return true;
         }
-        // Keys that the log has replaced are used only until this link proves their successor.
+        // If the log has newer stored keys, the old ones stay in use only while they still work.
         let is_superseded = self.source == Source::Store
             && !self.uses_files()
             && match &next.keys.adapter {
@@ -256,7 +261,7 @@ pub(super) struct Keyring {
     shadowed: BTreeSet<ShortText>,
     /// The new accounts that must be proven before removed accounts are dropped.
     added: BTreeSet<ShortText>,
-    /// How many accounts were rotating at the last report, and how many keys were rejected.
+    /// The number of rotating accounts, and of rejected key versions, at the last report.
     rotations: u32,
     rejected: u32,
     phase: Phase,
@@ -285,7 +290,7 @@ impl Keyring {
     /// Sets all keys that the channel should have. Only changed ones are probed.
     pub(super) fn configure(&mut self, keys: ChannelKeys, now: Instant) {
         let ChannelKeys { cause, shared, accounts, shadowed } = keys;
-        self.accounts.retain(|id, account| accounts.contains_key(id) || account.remove());
+        self.accounts.retain(|id, account| accounts.contains_key(id) || account.mark_removed());
         for (id, versions) in accounts {
             if cause == Cause::Reload && !self.accounts.contains_key(&id) {
                 self.added.insert(id);
@@ -344,13 +349,14 @@ impl Keyring {
                 (version.fault().is_some(), version.end_probe(verdict, pause_max));
             let is_rejected = version.fault().is_some();
             if works && is_rejected {
-                // Alipay's payment URLs are signed without a request, so only a probe shows the
-                // change.
+                // Probe often, because the provider may switch to the new keys at any time.
+                // Alipay's payment URLs are signed without a request, so no rejected payment would
+                // reveal the switch.
                 pause = pause.min(WATCH_EVERY * self.rotations.max(1));
             }
             version.schedule(now + pause, Priority::Routine);
             if is_rejected && !was_rejected {
-                // The provider may have closed the account.
+                // The provider may have closed the account, so check the keys in use too.
                 account.in_use.iter_mut().for_each(|it| it.schedule(now, Priority::Urgent));
             }
         }

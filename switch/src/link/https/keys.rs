@@ -1,4 +1,5 @@
-//! Runs the probes that the [`Keyring`] asks for, and puts its keys to use.
+//! Checks each account's keys with a probe (a signed test query) when the [`Keyring`] says that one
+//! is due, and then publishes the keys that work, so that the channel's link signs with them.
 //!
 //! One task does this, so key changes never overlap. No probe waits for another's result.
 
@@ -23,10 +24,10 @@ const RENEW_PAUSE: Duration = Duration::from_secs(60);
 const PROBES_MAX: usize = 16;
 /// At startup, the channel waits this long for its slowest account.
 const START_MAX: Duration = Duration::from_secs(5);
-/// The pause between publications of the keyring, per account, as each account costs time.
+/// The pause between publications, per account: a larger keyring takes longer to publish.
 const PUBLISH_PAUSE: Duration = Duration::from_micros(40);
-/// How long requests are held for pending keys, and the minimum interval between such holds.
-const HOLD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// How long a request may wait for new keys to be probed, and the minimum time between such waits.
+const ROTATION_WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
 type Probes = JoinSet<(ShortText, Keys, Verdict)>;
 
@@ -60,7 +61,7 @@ impl LinkThread {
                     keyring.end_probe(id, &keys, verdict, Instant::now());
                     is_stale = true;
                 }
-                () = self.suspected.notified() => {
+                () = self.suspect_added.notified() => {
                     let suspects = self.suspects.take().into_iter();
                     suspects.for_each(|id| keyring.suspect(id, Instant::now()));
                 }
@@ -127,7 +128,7 @@ impl LinkThread {
             new.rotating.iter().map(|id| (*id, old.remove(id).flatten())).collect()
         });
         self.keys_changed.notify_waiters();
-        if new.has_failed {
+        if new.reload_failed {
             self.emit(LinkEvent::KeysRejected);
         }
         let is_new = |it: &Arc<KeyVerdicts>| match &*reported {
@@ -136,7 +137,7 @@ impl LinkThread {
                     .map(|it| [&it.confirmed, &it.unchecked, &it.rejected, &it.unsupported]);
                 new.has_changed || signers[0] != signers[1]
             }
-            None => new.is_tried || is_overdue && !it.confirmed.is_empty(),
+            None => new.all_probed || is_overdue && !it.confirmed.is_empty(),
         };
         if let Some(verdicts) = new.verdicts.filter(is_new) {
             self.emit(LinkEvent::Verdicts(Arc::clone(reported.insert(verdicts))));
@@ -146,11 +147,11 @@ impl LinkThread {
         }
     }
 
-    /// Holds an account's requests after a rejection, as the provider probably expects the pending
-    /// keys.
+    /// Pauses the requests of an account whose keys were rejected while newer keys await their
+    /// probe. The provider has probably switched to the newer keys.
     pub(super) fn hold_for_rotation(&self, signer: ShortText) {
         if let Some(since) = self.rotating.borrow_mut().get_mut(&signer)
-            && since.is_none_or(|since| since.elapsed() >= HOLD.1)
+            && since.is_none_or(|since| since.elapsed() >= ROTATION_WAIT.1)
         {
             *since = Some(Instant::now());
         }
@@ -159,7 +160,8 @@ impl LinkThread {
     /// Waits for the pending keys' probe, so that a rotation loses only the requests in flight.
     pub(super) async fn await_rotation(&self, signer: ShortText, sign_by: SendBy) {
         let held_since = || self.rotating.borrow().get(&signer).copied().flatten();
-        while let Some(until) = held_since().map(|since| sign_by.timer().min(since + HOLD.0))
+        while let Some(until) =
+            held_since().map(|since| sign_by.timer().min(since + ROTATION_WAIT.0))
             && Instant::now() < until
             && timeout_at(until, self.keys_changed.notified()).await.is_ok()
         {}

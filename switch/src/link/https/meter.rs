@@ -7,8 +7,8 @@ use std::time::Duration;
 
 /// The longest wait that admission plans for, seconds. A charge is dropped after 3.5 times that.
 const WAIT_MAX_S: f32 = 1.0;
-/// A queue that lasts this many microseconds is an overload, not a burst. A third of the usual wait
-/// is then enough to keep the link busy.
+/// A queue that lasts this many microseconds is an overload, not a burst. The planned wait is then
+/// cut to a third, which is still enough to keep the link busy.
 const OVERLOAD_US: u64 = 2_000_000;
 /// The assumed latency before the first response, in seconds. The provider may already be slow.
 const FIRST_LATENCY_S: f32 = 1.0;
@@ -23,7 +23,7 @@ pub(super) struct Meter {
     latency_s: f32,
     samples: u8,
     /// The longest wait of a charge that has left the queue since the last estimate.
-    waited: Option<Duration>,
+    longest_wait: Option<Duration>,
     queue_since_us: Option<u64>,
     provider: ProviderLimit,
 }
@@ -36,7 +36,7 @@ impl Meter {
             sent: (0, 0),
             latency_s: FIRST_LATENCY_S,
             samples: 0,
-            waited: None,
+            longest_wait: None,
             queue_since_us: None,
             provider: ProviderLimit::new(reply_timeout),
         }
@@ -51,7 +51,7 @@ impl Meter {
     pub(super) fn begin(&mut self, is_charge: bool, waited: Duration, now_us: u64) -> Request {
         if is_charge {
             self.sent = (self.sent.0 + 1, self.sent.1 + now_us);
-            self.waited = self.waited.max(Some(waited));
+            self.longest_wait = self.longest_wait.max(Some(waited));
         }
         self.provider.begin(is_charge, now_us)
     }
@@ -95,7 +95,7 @@ impl Meter {
     fn wait_s(&mut self, latency_s: f32, now_us: u64) -> f32 {
         let spare_s = (self.reply_timeout_s - latency_s).max(0.0);
         let wait_s = WAIT_MAX_S.min(self.reply_timeout_s / 5.0).min(spare_s / 3.0);
-        match self.waited.take() {
+        match self.longest_wait.take() {
             Some(waited) if waited.as_secs_f32() > wait_s / 10.0 => {
                 self.queue_since_us.get_or_insert(now_us);
             }

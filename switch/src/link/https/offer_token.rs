@@ -1,8 +1,9 @@
 //! Keeps sellers' tokens out of the log, although Alipay's app and web offers contain them.
 //!
-//! The link replaces the token before the engine sees an offer, and the dispatcher restores it in
-//! each response. The offer carries its own wrapped copy, because its signature covers that token
-//! even after a renewal. Tokens exist from format level 8, so every leader can do this.
+//! The channel's link encrypts ("wraps") the token before the engine sees an offer, and the
+//! dispatcher restores it in each response. An offer's signature covers the token, so the offer
+//! stores its own copy: the account's token may be renewed later. Tokens exist only from format
+//! level 8, at which every leader can restore them.
 //!
 //! The stored text is `|MERCHANT|ACCOUNT|WRAPPED|TEXT`, where `|` is NUL and also stands for the
 //! token in `TEXT`.
@@ -18,8 +19,8 @@ use tracing::error;
 
 const MARK: &str = "\0";
 
-/// Replaces the token with `MARK`. It appears verbatim: the admin API accepts none that needs
-/// escaping.
+/// Replaces the token with `MARK`. A plain search finds the token, because the admin API accepts
+/// none that needs escaping.
 pub(super) fn conceal(
     offer: &mut Offer,
     mch_id: &MchId,

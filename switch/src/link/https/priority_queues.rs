@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 /// The round-robin schedule. A turn that its class cannot use goes to the most urgent that can.
 const TURNS: [Priority; 10] =
     [Urgent, Urgent, Normal, Urgent, Urgent, Normal, Urgent, Urgent, Normal, Bulk];
-/// The schedule at a provider's limit, where payments in doubt would crowd out new sales.
+/// The schedule while the provider's limit applies. Under [`TURNS`], the urgent requests of
+/// payments in doubt would crowd out new sales.
 const EVEN_TURNS: [Priority; 10] =
     [Urgent, Normal, Urgent, Normal, Urgent, Normal, Urgent, Normal, Bulk, Normal];
 

@@ -13,12 +13,13 @@ const OTHER_SIGNER: &str = "the provider does not sign with the key that was ent
                             check public_key, public_key_id or alipay_certificate";
 
 impl LinkThread {
-    /// Downloads the provider's keys where it has no fixed ones, then queries a charge that does
-    /// not exist: a verified response proves keys, ID and clock. Returns the adapter with the
-    /// downloads.
+    /// Checks an account's keys by querying a charge that does not exist: a verified response
+    /// proves the keys, the account ID and the clock. First downloads the provider's public keys,
+    /// unless they are fixed, and returns an adapter that has them.
     ///
-    /// An untrusted provider key must verify the response itself. A downloaded key would hide a
-    /// false one, whose owner could then forge callbacks.
+    /// If an operator entered a provider key that is not trusted yet, the response must also verify
+    /// without the downloaded keys. Otherwise a false key would pass unnoticed, and its owner could
+    /// forge callbacks.
     pub(super) async fn prove_keys(
         &self,
         entered: Arc<dyn Adapter>,
@@ -28,8 +29,8 @@ impl LinkThread {
         let mut fetched = self.download_keys(&entered, account, trust == Trust::Full).await?;
         let mut adapter = Arc::clone(fetched.as_ref().unwrap_or(&entered));
         let request = self.sign_probe(&adapter, account).await?;
-        let (response, at) = self.send_to_any(&request).await?;
-        self.check_served(&response, at)?;
+        let (response, address) = self.send_to_any(&request).await?;
+        self.check_served(&response, address)?;
         if let Some(download) = self.download_signer(&adapter, account, response.clone()).await? {
             adapter = self.with_keys(&adapter, account, download).await?;
             fetched = Ok(Arc::clone(&adapter));
@@ -37,7 +38,7 @@ impl LinkThread {
         let verdict = self.check_probe(&adapter, account, response.clone()).await;
         let is_served = !matches!(verdict, Err(ProbeError::Unavailable | ProbeError::Foreign(_)));
         self.record_outcome(
-            at,
+            address,
             is_served.then_some(()).ok_or("the response to a probe did not come from the provider"),
         );
         if is_served {
@@ -48,10 +49,11 @@ impl LinkThread {
             let verdict = self.check_probe(&entered, account, response).await;
             verdict.map_err(|_| ProbeError::Rejected(OTHER_SIGNER.into()))?;
         }
-        self.prove_second(&*adapter, account).await.map(|()| adapter)
+        self.prove_second_api(&*adapter, account).await.map(|()| adapter)
     }
 
-    /// The inner error counts only if a probe shows that it was the provider that responded.
+    /// Downloads the provider's keys. The inner error means that the download did not verify. The
+    /// caller reports it only if a probe then shows that the address really is the provider.
     async fn download_keys(
         &self,
         adapter: &Arc<dyn Adapter>,
@@ -64,10 +66,10 @@ impl LinkThread {
         let Some(request) = self.offload(adapter, account, sign).await else {
             return Ok(Ok(Arc::clone(adapter)));
         };
-        let (response, at) = self.send_to_any(&request).await?;
+        let (response, address) = self.send_to_any(&request).await?;
         let renewed = self.with_keys(adapter, account, response.clone()).await;
         if renewed.is_err() || !is_trusted {
-            self.check_served(&response, at)?;
+            self.check_served(&response, address)?;
         }
         let decrypts = move |it: &dyn Adapter, account: &str| {
             response.view(|message| it.decrypts(account, message, host_time()))
@@ -79,11 +81,15 @@ impl LinkThread {
     }
 
     /// Verifies the key of the product's second API, if it has one.
-    async fn prove_second(&self, adapter: &dyn Adapter, account: &str) -> Result<(), ProbeError> {
+    async fn prove_second_api(
+        &self,
+        adapter: &dyn Adapter,
+        account: &str,
+    ) -> Result<(), ProbeError> {
         let nonce = nonce().ok_or(ProbeError::Unavailable)?;
         let Some(request) = adapter.second_probe(account, &nonce) else { return Ok(()) };
-        let (response, at) = self.send_to_any(&request).await?;
-        self.check_served(&response, at)?;
+        let (response, address) = self.send_to_any(&request).await?;
+        self.check_served(&response, address)?;
         response.view(|it| adapter.check_second_probe(account, it))
     }
 
@@ -98,8 +104,8 @@ impl LinkThread {
             response.view(|message| it.signer_request(account, message, host_time()))
         };
         let Some(request) = self.offload(adapter, account, sign).await else { return Ok(None) };
-        let (download, at) = self.send_to_any(&request).await?;
-        self.check_served(&download, at)?;
+        let (download, address) = self.send_to_any(&request).await?;
+        self.check_served(&download, address)?;
         Ok(Some(download))
     }
 
@@ -160,11 +166,13 @@ impl LinkThread {
         let (first, count) = (self.addresses.borrow().current(), self.settings.access.len());
         let (mut slot, mut last) =
             (ConnectionSlot::new(&self.settings), Err(ProbeError::Unavailable));
-        for at in (first..first + count).map(|at| at % count) {
+        for address in (first..first + count).map(|address| address % count) {
             let until = SendBy::after(self.settings.write_timeout);
-            if let Sent::Response(response, _) = self.send_to(at, request, until, &mut slot).await {
+            if let Sent::Response(response, _) =
+                self.send_to(address, request, until, &mut slot).await
+            {
                 let is_error = response.status >= 500;
-                last = Ok((response, at));
+                last = Ok((response, address));
                 if !is_error {
                     break;
                 }
@@ -177,10 +185,10 @@ impl LinkThread {
     pub(super) fn check_served(
         &self,
         response: &HttpResponse,
-        at: usize,
+        address: usize,
     ) -> Result<(), ProbeError> {
         if response.status >= 500 {
-            self.record_outcome(at, Err(&format!("HTTP status {}", response.status)));
+            self.record_outcome(address, Err(&format!("HTTP status {}", response.status)));
         }
         response.is_served().then_some(()).ok_or(ProbeError::Unavailable)
     }

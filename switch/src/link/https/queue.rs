@@ -27,8 +27,9 @@ pub(super) struct Job {
     pub(super) send: Send,
     /// The deadline for writing the request.
     pub(super) until: SendBy,
-    /// The deadline for beginning its signature. In lasting overload the oldest request is always
-    /// about to expire. Without this margin, every signature would come too late.
+    /// The deadline for starting to sign, which is earlier than `until`. In a lasting overload, the
+    /// next request is always about to expire, so without a margin it would expire while being
+    /// signed.
     pub(super) sign_by: SendBy,
     /// When the charge was sent to the provider, on the monotonic clock.
     pub(super) charged_us: Cell<Option<u64>>,
@@ -113,18 +114,20 @@ impl Drop for Running<'_> {
 
 impl Queue {
     pub(super) fn new(connections: u16, reply_timeout: Duration) -> Self {
-        let (waiting, rounds, busy, arrived, filled) = Default::default();
+        let (waiting, rounds, busy, arrived, non_empty) = Default::default();
         let connections = connections.into();
-        Self { waiting, rounds, connections, reply_timeout, busy, arrived, non_empty: filled }
+        Self { waiting, rounds, connections, reply_timeout, busy, arrived, non_empty }
     }
 
     pub(super) fn push(&self, mut job: Job) {
         let is_query = job.send.operation.operation == Operation::Query;
-        // If these could wait longer than queries, the queries behind them would never be sent.
+        // Urgent requests share a queue with queries. If they could wait longer than a query may,
+        // the queries behind them would always expire unsent.
         if is_query || job.send.priority == Priority::Urgent && !job.is_charge() {
             job.sign_by = job.sign_by.min(SendBy::of(&job.send, self.reply_timeout / 5));
         }
-        // The engine may reverse a charge whose query times out, but not if it was never sent.
+        // Give up a query before the engine's timeout. The engine may reverse a charge whose query
+        // times out, but does not if the query is reported as unsent.
         if is_query {
             job.until = job.until.min(SendBy::of(&job.send, self.reply_timeout * 7 / 10));
         }
@@ -136,8 +139,8 @@ impl Queue {
         }
     }
 
-    /// Queues a job fairly among merchants. When a provider slows down, requests admitted at its
-    /// old speed expire, and that must affect the merchants who filled the queue.
+    /// Queues a job so that merchants take turns. When a provider slows down, the jobs at the back
+    /// expire, and those should belong to the merchants who filled the queue.
     fn push_in_turn(&self, merchant: MchId, job: Job) {
         let (mut waiting, mut rounds) = (self.waiting.borrow_mut(), self.rounds.borrow_mut());
         let jobs = &mut waiting.queues[Priority::Normal as usize];
@@ -178,7 +181,8 @@ impl Queue {
         Some(Running { job, busy })
     }
 
-    /// A request cannot be interrupted, so the less urgent classes leave connections free.
+    /// Whether a request of this priority may take a connection. A running request cannot be
+    /// interrupted, so lower priorities leave some connections free for urgent ones.
     fn may_start(&self, priority: Priority) -> bool {
         let ([urgent, normal, bulk], all) = (self.busy.each_ref().map(Cell::get), self.connections);
         match priority {

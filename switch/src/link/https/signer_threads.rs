@@ -98,8 +98,9 @@ impl SignerThreads {
         self.add(move |queues, work| queues.signatures.push(priority, (deadline, work)), work)
     }
 
-    /// Queues work ahead of everything else. A response that is read too late leaves a payment in
-    /// doubt, and the requests in flight bound this work.
+    /// Queues work, such as verifying a response, ahead of everything else, because a response that
+    /// is read too late leaves a payment in doubt. The number of requests in flight bounds this
+    /// work.
     pub(super) fn run_first<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

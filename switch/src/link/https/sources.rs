@@ -125,8 +125,8 @@ pub(in crate::link) struct Sources {
     stored: BTreeMap<(ShortText, u64), Parsed>,
 }
 
-/// A stored version that was decrypted. One that was not is tried again at every change, because
-/// the log may have encrypted it anew under the same ID.
+/// A stored version of the keys, decrypted and parsed. A failure to decrypt is not cached, because
+/// a later log record may re-encrypt the version under the same ID.
 #[derive(Clone)]
 struct Parsed {
     keys: Keys,

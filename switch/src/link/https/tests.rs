@@ -325,7 +325,7 @@ fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &s
         reason: None,
         mch_id: MchId::parse(merchant.as_bytes()).unwrap(),
         out_trade_no: OutTradeNo::parse(b"a").unwrap(),
-        again: false,
+        may_be_retry: false,
         payer: Some((Method::Micropay, Scene::Pos, Arc::new(payer))),
     };
     let operation = OperationId {

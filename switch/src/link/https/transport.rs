@@ -74,11 +74,11 @@ impl ConnectionSlot {
     pub(super) async fn connect(
         &mut self,
         settings: &Settings,
-        at: usize,
+        address: usize,
         until: Instant,
     ) -> Result<(), String> {
-        let handshake = |tcp| Connection::open(settings, &settings.access[at], tcp);
-        self.connection = Some((self.egress[at].connect(until, handshake).await?, at));
+        let handshake = |tcp| Connection::open(settings, &settings.access[address], tcp);
+        self.connection = Some((self.egress[address].connect(until, handshake).await?, address));
         self.is_new = true;
         Ok(())
     }
@@ -88,9 +88,9 @@ impl ConnectionSlot {
     }
 
     /// Closes the connection; the next one to this address goes to another IP address.
-    pub(super) fn abandon(&mut self, at: usize) {
+    pub(super) fn abandon(&mut self, address: usize) {
         self.close();
-        self.egress[at].skip_address();
+        self.egress[address].skip_address();
     }
 }
 
@@ -101,14 +101,14 @@ impl LinkThread {
         let queued = job.age();
         self.settings.state.contact.sent(clock::mono_us());
         for step in 0..count {
-            let at = (first + step) % count;
+            let address = (first + step) % count;
             let until = if step + 1 == count { job.until } else { job.until.reserving(2) };
             let time = until.remaining() + queued;
             while !until.has_passed()
-                && let Some(mut slot) = self.take_slot(at, until, time).await
+                && let Some(mut slot) = self.take_slot(address, until, time).await
             {
                 let sent = self.exchange(request, until, &mut slot).await;
-                self.connections[at].borrow_mut().put(slot);
+                self.connections[address].borrow_mut().put(slot);
                 match sent {
                     None => {}
                     Some(Sent::Never) => break,
@@ -122,18 +122,18 @@ impl LinkThread {
     /// Writes a request once, at one address and on the caller's own connection.
     pub(super) async fn send_to(
         &self,
-        at: usize,
+        address: usize,
         request: &HttpRequest,
         until: SendBy,
         slot: &mut ConnectionSlot,
     ) -> Sent {
         self.settings.state.contact.sent(clock::mono_us());
         while !until.has_passed() {
-            slot.connection.take_if(|(open, to)| *to != at || !open.is_open());
+            slot.connection.take_if(|(open, to)| *to != address || !open.is_open());
             if slot.connection.is_none()
-                && let Err(why) = slot.connect(&self.settings, at, until.timer()).await
+                && let Err(why) = slot.connect(&self.settings, address, until.timer()).await
             {
-                self.record_outcome(at, Err(&why));
+                self.record_outcome(address, Err(&why));
                 break;
             }
             if let Some(sent) = self.exchange(request, until, slot).await {
@@ -150,16 +150,17 @@ impl LinkThread {
         until: SendBy,
         slot: &mut ConnectionSlot,
     ) -> Option<Sent> {
-        let (open, at) = slot.connection.as_mut().filter(|_| !until.has_passed())?;
-        let (at, is_new) = (*at, std::mem::take(&mut slot.is_new));
-        let exchange = self.await_response(open.exchange(request, until), at, &mut slot.egress[at]);
+        let (open, address) = slot.connection.as_mut().filter(|_| !until.has_passed())?;
+        let (address, is_new) = (*address, std::mem::take(&mut slot.is_new));
+        let exchange =
+            self.await_response(open.exchange(request, until), address, &mut slot.egress[address]);
         let (sent, why) = match exchange.await {
             Ok(Exchange::Response(response)) => {
                 // A proxy that has lost its backends would keep the connection open.
                 if matches!(response.status, 502..=504) {
-                    slot.abandon(at);
+                    slot.abandon(address);
                 }
-                return Some(Sent::Response(response, at));
+                return Some(Sent::Response(response, address));
             }
             Ok(Exchange::NotWritten) if is_new => {
                 (Sent::Never, "cannot send the request on a new connection")
@@ -176,8 +177,8 @@ impl LinkThread {
             Ok(Exchange::Lost) => (Sent::Lost, "the connection ended without a response"),
             Err(_) => (Sent::Timeout, "no response in time"),
         };
-        slot.abandon(at);
-        self.record_outcome(at, Err(why));
+        slot.abandon(address);
+        self.record_outcome(address, Err(why));
         Some(sent)
     }
 
@@ -185,7 +186,7 @@ impl LinkThread {
     async fn await_response(
         &self,
         exchange: impl Future<Output = Exchange>,
-        at: usize,
+        address: usize,
         egress: &mut Egress,
     ) -> Result<Exchange, Elapsed> {
         let (mut exchange, Settings { overdue, reply_timeout, .. }) =
@@ -198,7 +199,7 @@ impl LinkThread {
         if overdue == reply_timeout {
             return timely;
         }
-        self.addresses.borrow_mut().record_timing(at, is_overdue);
+        self.addresses.borrow_mut().record_timing(address, is_overdue);
         if !is_overdue {
             return timely;
         }
@@ -207,8 +208,8 @@ impl LinkThread {
     }
 
     /// As [`Self::send`], on a connection that presents the account's certificate and ends with
-    /// this request. A provider may reject a certificate at any step, so no failure counts against
-    /// the address. The account's keys are verified again instead.
+    /// this request. Any failure may mean that the provider has rejected the certificate, so none
+    /// counts against the address. The account's keys are verified again instead.
     pub(super) async fn send_as(
         &self,
         account: ShortText,
@@ -220,12 +221,12 @@ impl LinkThread {
         let (first, count) = (self.addresses.borrow().current(), slot.egress.len());
         let (name, wait) = (&self.settings.name, self.settings.reply_timeout);
         for step in 0..count {
-            let at = (first + step) % count;
+            let address = (first + step) % count;
             let until = if step + 1 == count { until } else { until.reserving(2) };
-            let (sent, why) = match self.connect_as(certificate, at, until, slot).await {
+            let (sent, why) = match self.connect_as(certificate, address, until, slot).await {
                 Err(why) => (Sent::Never, why),
                 Ok(mut open) => match timeout(wait, open.exchange(request, until)).await {
-                    Ok(Exchange::Response(response)) => return Sent::Response(response, at),
+                    Ok(Exchange::Response(response)) => return Sent::Response(response, address),
                     Ok(Exchange::Late) => continue,
                     Ok(Exchange::NotWritten) => (Sent::Never, "the connection ended".into()),
                     Ok(Exchange::Lost) => (Sent::Lost, "the connection ended".into()),
@@ -244,35 +245,37 @@ impl LinkThread {
     async fn connect_as(
         &self,
         certificate: &ClientCertificate,
-        at: usize,
+        address: usize,
         until: SendBy,
         slot: &mut ConnectionSlot,
     ) -> Result<Connection, String> {
         let Settings { access, tls, write_timeout, .. } = &self.settings;
-        // `Egress::connect` would make everybody avoid an IP address whose handshake fails.
-        let tcp = slot.egress[at].dial(until.timer()).await.map_err(|error| error.message)?;
-        let handshake = stream::open(tcp, &access[at], certificate.added_to(tls), *write_timeout);
+        // `Egress::connect` is not used, because it makes all accounts avoid an IP address whose
+        // handshake fails. Here, the cause may be this account's certificate.
+        let tcp = slot.egress[address].dial(until.timer()).await.map_err(|error| error.message)?;
+        let handshake =
+            stream::open(tcp, &access[address], certificate.added_to(tls), *write_timeout);
         let stream = timeout_at(until.timer(), handshake).await.map_err(|_| "TLS timed out")??;
-        Connection::over(stream, &access[at]).await
+        Connection::over(stream, &access[address]).await
     }
 
-    /// Records a success or failure of the address with index `at`.
-    pub(super) fn record_outcome(&self, at: usize, outcome: Result<(), &str>) {
+    /// Records a success or failure of the address with this index.
+    pub(super) fn record_outcome(&self, address: usize, outcome: Result<(), &str>) {
         match outcome {
             Ok(()) => {
                 self.settings.state.contact.responded(clock::mono_us());
-                self.change_addresses("", |addresses| addresses.on_success(at));
+                self.change_addresses("", |addresses| addresses.on_success(address));
             }
-            Err(why) => {
-                self.change_addresses(why, |addresses| addresses.on_failure(at, Instant::now()))
-            }
+            Err(why) => self
+                .change_addresses(why, |addresses| addresses.on_failure(address, Instant::now())),
         }
     }
 
-    /// Records an overdue response as a success. Leader placement is not informed: an idle site's
-    /// probe would have timed out, and all sites must look alike while a provider is slow.
-    pub(super) fn responded_late(&self, at: usize) {
-        self.change_addresses("", |addresses| addresses.on_success(at));
+    /// Records an overdue response as a success of the address, but not as contact with the
+    /// provider, which decides which sites lead. An idle site's probe would have timed out by now,
+    /// so counting the response would make busy sites look better connected than idle ones.
+    pub(super) fn record_late_response(&self, address: usize) {
+        self.change_addresses("", |addresses| addresses.on_success(address));
     }
 
     /// Changes the addresses' health, and reports what follows from that.
@@ -281,11 +284,11 @@ impl LinkThread {
         let (was_failing, was_at) = (addresses.is_unreachable(), addresses.current());
         change(&mut addresses);
         self.settings.state.on_standby.set(addresses.is_on_standby().into());
-        let (is_failing, at) = (addresses.is_unreachable(), addresses.current());
-        if is_failing == was_failing && (is_failing || at == was_at) {
+        let (is_failing, address) = (addresses.is_unreachable(), addresses.current());
+        if is_failing == was_failing && (is_failing || address == was_at) {
             return;
         }
-        let (name, access) = (&self.settings.name, &self.settings.access[at]);
+        let (name, access) = (&self.settings.name, &self.settings.access[address]);
         match (is_failing, why.is_empty()) {
             (true, _) => warn!("channel {name}: all addresses are failing; last error: {why}"),
             (false, true) => info!("channel {name}: reachable again at {access}"),
@@ -303,7 +306,7 @@ impl LinkThread {
     pub(super) async fn watch_addresses(self: Rc<Self>) {
         let (mut pause, mut slot) = (PROBE_PAUSE.0, ConnectionSlot::new(&self.settings));
         for round in 0.. {
-            let (is_failing, at, may_return) = {
+            let (is_failing, address, may_return) = {
                 let addresses = self.addresses.borrow();
                 (
                     addresses.is_unreachable(),
@@ -311,17 +314,17 @@ impl LinkThread {
                     addresses.may_return(Instant::now()),
                 )
             };
-            if !is_failing && at == 0 {
+            if !is_failing && address == 0 {
                 pause = PROBE_PAUSE.0;
                 self.address_changed.notified().await;
                 continue;
             }
-            for at in 0..if is_failing { slot.egress.len() } else { usize::from(may_return) } {
+            for address in 0..if is_failing { slot.egress.len() } else { usize::from(may_return) } {
                 let overdue = Instant::now() + self.settings.overdue;
-                if self.probe_address(at, round, &mut slot).await
+                if self.probe_address(address, round, &mut slot).await
                     && (is_failing || Instant::now() < overdue)
                 {
-                    self.change_addresses("", |addresses| addresses.choose(at));
+                    self.change_addresses("", |addresses| addresses.choose(address));
                     break;
                 }
             }
@@ -339,10 +342,10 @@ impl LinkThread {
         let mut slot = ConnectionSlot::new(&self.settings);
         for round in 0.. {
             sleep(PROBE_PAUSE.0).await;
-            let Some(at) = self.addresses.borrow().alternative() else { continue };
-            let probe = self.probe_address(at, round, &mut slot);
+            let Some(address) = self.addresses.borrow().alternative() else { continue };
+            let probe = self.probe_address(address, round, &mut slot);
             if timeout(self.settings.overdue, probe).await == Ok(true) {
-                self.change_addresses("slow responses", |it| it.prefer(at, Instant::now()));
+                self.change_addresses("slow responses", |it| it.prefer(address, Instant::now()));
             }
             slot.close();
             sleep(PROBE_PAUSE.1).await;
@@ -352,7 +355,7 @@ impl LinkThread {
     /// Probes an address. Accounts take turns, because the provider may have closed one.
     pub(super) async fn probe_address(
         &self,
-        at: usize,
+        address: usize,
         round: usize,
         slot: &mut ConnectionSlot,
     ) -> bool {
@@ -364,10 +367,10 @@ impl LinkThread {
         let (adapter, account) = (self.adapter(), account.as_str());
         let Ok(request) = self.sign_probe(&adapter, account).await else { return false };
         let until = SendBy::after(self.settings.write_timeout);
-        let Sent::Response(response, _) = self.send_to(at, &request, until, slot).await else {
+        let Sent::Response(response, _) = self.send_to(address, &request, until, slot).await else {
             return false;
         };
-        if self.check_served(&response, at).is_err() {
+        if self.check_served(&response, address).is_err() {
             return false;
         }
         let verdict = self.check_probe(&adapter, account, response).await;

@@ -1,5 +1,6 @@
-//! Reads a card channel's profile and certificates. `payswitch check` and a start both do it here,
-//! so they find the same errors. A start only logs the mistakes that earlier releases accepted.
+//! Reads a card channel's profile and certificates. `payswitch check` and a starting site share
+//! this code. Mistakes that earlier releases accepted fail the check, but are only logged at
+//! startup.
 
 use crate::channel::iso8583::{Acquirer, Profile};
 use crate::channel::{AccountCertificate, FileError, Files};

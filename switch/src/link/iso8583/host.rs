@@ -41,7 +41,7 @@ const LEASE_POLL: Duration = Duration::from_millis(5);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// How often the link checks whether a probe of the vault is due, and its pause after a failure.
 const PROBE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(1));
-/// The sweeps after which a warning may repeat, and the most distinct warnings in that time.
+/// The number of sweeps before a warning may repeat, and the most warnings logged in that time.
 const WARNINGS: (u64, usize) = (30, 32);
 
 pub(super) struct Settings {
@@ -284,7 +284,8 @@ impl HostLink {
         if let Err(why) = session.run(session_id, &mut jobs).await {
             self.warn(format!("the connection is closed: {why}"));
         }
-        // This comes first, so that reversals of the lost requests wait for the next session.
+        // Report the link as down first, so that the engine does not try to reverse the lost
+        // requests until the next session is up.
         if self.current.borrow_mut().take_if(|(current, _)| *current == session_id).is_some() {
             self.emit(Event::Up(false));
         }
@@ -391,7 +392,8 @@ impl HostLink {
         };
         if self.acquirer.blames_account(code.as_str()) {
             self.settings.state.blame_account(&provider.account, provider.mch_id, code);
-            // A profile may give the code another reason, which the marker would replace.
+            // Mark only a generic decline, to keep any specific reason that the profile maps the
+            // code to.
             if let Evidence::Response { detail, .. } = evidence
                 && *detail == Reason::ChannelDeclined.wire()
             {

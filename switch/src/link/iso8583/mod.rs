@@ -59,7 +59,7 @@ pub struct CardLink {
     commands: mpsc::UnboundedSender<Command>,
     up: Cell<bool>,
     attempted: Notify,
-    /// The start times of purchases and first copies of refunds with no outcome, oldest first.
+    /// The purchases and refunds (not retransmissions) that await an outcome, oldest first.
     open: RefCell<VecDeque<(Instant, OperationId)>>,
     requests: RefCell<OpenRequests>,
 }
@@ -106,7 +106,8 @@ impl CardLink {
             open: RefCell::default(),
             requests: OpenRequests::new(Duration::from_millis(channel.reply_timeout_ms)).into(),
         });
-        let listening = Rc::clone(&link).listen(Rc::clone(inbox), Arc::clone(metrics), receiver);
+        let listening =
+            Rc::clone(&link).forward_events(Rc::clone(inbox), Arc::clone(metrics), receiver);
         tokio::task::spawn_local(listening);
         tokio::task::spawn_local(Rc::clone(&link).report_capacity(Rc::clone(inbox)));
         Ok(link)
@@ -117,7 +118,7 @@ impl CardLink {
         let now = Instant::now();
         let command = Command::Request(Box::new(send.clone()), self.timeouts.deadline(send));
         let is_queued = self.up.get() && self.commands.send(command).is_ok();
-        let is_first = send.provider.as_ref().is_some_and(|provider| !provider.again);
+        let is_first = send.provider.as_ref().is_some_and(|provider| !provider.may_be_retry);
         if is_queued && is_first && send.operation.operation != Operation::Reverse {
             let mut open = self.open.borrow_mut();
             while open.pop_front_if(|(since, _)| !self.is_in_time(*since)).is_some() {}
@@ -151,9 +152,9 @@ impl CardLink {
     /// Checks that an account is one of the channel's terminals.
     ///
     /// # Errors
-    /// The channel cannot charge the account. The message names the remedy.
-    pub fn can_charge(&self, account: &str) -> Result<(), String> {
-        self.contract.charges(account).then_some(()).ok_or_else(|| {
+    /// The channel cannot take payments for the account. The message names the remedy.
+    pub fn check_account(&self, account: &str) -> Result<(), String> {
+        self.contract.serves_account(account).then_some(()).ok_or_else(|| {
             format!("no channel has {account} in its `terminals`: add it at every site and restart")
         })?;
         files::check_terminal(account, self.terminal_max)
@@ -192,7 +193,7 @@ impl CardLink {
         }
     }
 
-    async fn listen(
+    async fn forward_events(
         self: Rc<Self>,
         inbox: Rc<Inbox>,
         metrics: Arc<Metrics>,
@@ -232,7 +233,8 @@ impl CardLink {
     }
 }
 
-/// Also clears the dumpable flag, because the limit does not stop dumps piped to a program.
+/// Disables core dumps, which could contain card numbers. The size limit does not stop dumps that
+/// are piped to a program, so this also clears the dumpable flag.
 fn forbid_core_dumps() -> std::io::Result<()> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)

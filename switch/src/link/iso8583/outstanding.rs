@@ -23,9 +23,9 @@ struct Request {
     written: Instant,
     /// The session on which the response is expected.
     session: Option<u64>,
-    pending: u32,
+    responses_due: u32,
     /// When the last [`Phase::Open`] copy that may still lack its response was written.
-    early: Option<Instant>,
+    open_copy_written: Option<Instant>,
 }
 
 impl Outstanding {
@@ -53,7 +53,7 @@ impl Outstanding {
         if let Some(provider) = send.provider.as_mut().map(Arc::make_mut)
             && let Some(card) = &mut provider.card
         {
-            provider.again = open.is_some();
+            provider.may_be_retry = open.is_some();
             (card.trace, provider.begun_ms) = open.unwrap_or_else(fresh);
         }
     }
@@ -62,10 +62,17 @@ impl Outstanding {
         if send.operation.operation == Operation::Reverse {
             self.reversals.insert(transaction(&send), key.clone());
         }
-        let before = self.requests.get(&key).filter(|before| before.pending > 0);
-        let (pending, early) = before.map_or((1, None), |it| (it.pending + 1, it.early));
+        let before = self.requests.get(&key).filter(|before| before.responses_due > 0);
+        let (pending, early) =
+            before.map_or((1, None), |it| (it.responses_due + 1, it.open_copy_written));
         let early = if send.operation.phase == Phase::Open { Some(now) } else { early };
-        let request = Request { send, written: now, session: Some(session), pending, early };
+        let request = Request {
+            send,
+            written: now,
+            session: Some(session),
+            responses_due: pending,
+            open_copy_written: early,
+        };
         self.requests.insert(key, request);
     }
 
@@ -76,16 +83,20 @@ impl Outstanding {
 
     /// Records a response, and returns the operation that it counts for.
     ///
-    /// Responses to a reversal's copies look alike. A response that may belong to an early copy,
-    /// sent while the purchase could still arrive, must not count for a later copy.
+    /// A response does not say which copy of a reversal it is for. A [`Phase::Open`] copy was sent
+    /// while the purchase could still reach the host, so its response does not prove that the
+    /// purchase is undone. Any response that may be for such a copy is therefore reported with that
+    /// phase.
     pub(super) fn on_response(&mut self, key: &MatchKey, now: Instant) -> Option<OperationId> {
         let request = self.requests.get_mut(key)?;
         self.reversals.remove(&transaction(&request.send));
         let mut operation = request.send.operation;
-        if request.pending == 0 || request.early.is_some_and(|at| now < at + self.retention) {
+        if request.responses_due == 0
+            || request.open_copy_written.is_some_and(|at| now < at + self.retention)
+        {
             operation.phase = Phase::Open;
         }
-        (request.pending, request.session) = (request.pending.saturating_sub(1), None);
+        (request.responses_due, request.session) = (request.responses_due.saturating_sub(1), None);
         Some(operation)
     }
 

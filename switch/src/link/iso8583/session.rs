@@ -1,6 +1,6 @@
 //! One connection to the acquirer's host: sign-on, echo tests, and reading and writing frames.
 //!
-//! Every error in this file is a reason for closing the connection.
+//! Any error that a [`Session`] method returns closes the connection.
 
 use super::host::{Event, HostLink};
 use crate::channel::HostTime;
@@ -27,13 +27,14 @@ use zeroize::{Zeroize, Zeroizing};
 const ECHOES_MAX: u32 = 2;
 /// If nothing arrives for this long after a request, an extra echo tests the session.
 const SUSPECT_AFTER: Duration = Duration::from_secs(3);
-/// If that echo gets no response for this long, other sites should lead. The connection stays open,
-/// because closing it would lose the purchases of a host that is only slow.
+/// If that echo gets no response for this long, the host is reported as silent, so that other sites
+/// lead the shards. The connection stays open, because a host that is only slow will still respond
+/// on it.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
 
 /// The next step if the host stays silent.
 #[derive(Clone, Copy)]
-enum Check {
+enum SilenceStep {
     Echo,
     Report,
 }
@@ -55,9 +56,9 @@ pub(super) struct Session {
     echo_due: Instant,
     /// Echoes sent since the host last showed that it works.
     echoes: u32,
-    check: Option<(Instant, Check)>,
+    on_silence: Option<(Instant, SilenceStep)>,
     /// The trace number of our last network management message, and its response code.
-    network: (u32, Option<ShortText>),
+    last_network: (u32, Option<ShortText>),
 }
 
 /// What a received frame means for the session.
@@ -89,8 +90,8 @@ impl Session {
             frame_due: None,
             echo_due: Instant::now(),
             echoes: 0,
-            check: None,
-            network: (0, None),
+            on_silence: None,
+            last_network: (0, None),
         };
         match link.acquirer.profile.sign_on {
             true => session.exchange(Function::SignOn).await?,
@@ -107,10 +108,10 @@ impl Session {
     ) -> Result<(), String> {
         loop {
             let due = self.frame_due.map_or(self.echo_due, |due| due.min(self.echo_due));
-            let due = self.check.map_or(due, |(at, _)| at.min(due));
+            let due = self.on_silence.map_or(due, |(at, _)| at.min(due));
             tokio::select! {
-                // Reads come first, so a closed connection gets no purchase and responses beat
-                // timeouts.
+                // Read first, to detect a closed connection before writing a purchase to it, and to
+                // handle a waiting response before its timer.
                 biased;
                 read = self.stream.read(&mut self.buffer[self.filled..]) => self.on_read(read).await?,
                 () = sleep_until(due) => self.on_timer().await?,
@@ -155,7 +156,7 @@ impl Session {
         let now = Instant::now();
         self.link.outstanding.borrow_mut().insert(key, send, session_id, now);
         if self.link.acquirer.profile.has_network() {
-            self.check.get_or_insert((now + SUSPECT_AFTER, Check::Echo));
+            self.on_silence.get_or_insert((now + SUSPECT_AFTER, SilenceStep::Echo));
         }
         self.write(frame).await
     }
@@ -164,12 +165,12 @@ impl Session {
         if self.frame_due.is_some_and(|due| due <= Instant::now()) {
             return Err("received a truncated frame".into());
         }
-        match self.check.take_if(|(at, _)| *at <= Instant::now()) {
-            Some((_, Check::Echo)) => {
-                self.check = Some((Instant::now() + SILENT_AFTER, Check::Report));
+        match self.on_silence.take_if(|(at, _)| *at <= Instant::now()) {
+            Some((_, SilenceStep::Echo)) => {
+                self.on_silence = Some((Instant::now() + SILENT_AFTER, SilenceStep::Report));
                 return self.write_network(Function::Echo).await;
             }
-            Some((_, Check::Report)) => {
+            Some((_, SilenceStep::Report)) => {
                 self.link.warn("the acquirer responds neither to requests nor to an echo".into());
                 self.link.is_silent.set(true);
                 return Ok(());
@@ -183,25 +184,25 @@ impl Session {
         if self.echoes == ECHOES_MAX {
             return Err(format!("{ECHOES_MAX} echo tests failed"));
         }
-        (self.echoes, self.echo_due) = (self.echoes + 1, self.deadline());
+        (self.echoes, self.echo_due) = (self.echoes + 1, self.echo_deadline());
         self.write_network(Function::Echo).await
     }
 
     /// Sends a network message, and waits for its approval.
     pub(super) async fn exchange(&mut self, function: Function) -> Result<(), String> {
         self.write_network(function).await?;
-        let until = self.deadline();
-        while self.network.1.is_none() && self.read_before(until).await? {}
-        match self.network.1.ok_or("no response in time")?.as_str() {
+        let until = self.echo_deadline();
+        while self.last_network.1.is_none() && self.read_before(until).await? {}
+        match self.last_network.1.ok_or("no response in time")?.as_str() {
             code if self.link.acquirer.profile.accepts(code) => Ok(()),
             code => Err(format!("the acquirer responded with code {code:?}")),
         }
     }
 
     async fn write_network(&mut self, function: Function) -> Result<(), String> {
-        self.network = (self.link.network_trace(), None);
+        self.last_network = (self.link.network_trace(), None);
         let now = HostTime(clock::now().wall_us / 1_000);
-        let frame = self.link.acquirer.network(function, self.network.0, now);
+        let frame = self.link.acquirer.network(function, self.last_network.0, now);
         self.write(&frame.map_err(|why| why.to_string())?).await
     }
 
@@ -245,7 +246,7 @@ impl Session {
         self.filled -= used;
         self.buffer[self.filled..][..used].zeroize();
         if self.filled > 0 && self.frame_due.is_none() {
-            self.frame_due = Some(self.deadline());
+            self.frame_due = Some(self.echo_deadline());
         }
         Ok(())
     }
@@ -255,8 +256,8 @@ impl Session {
             Received::Nothing => {}
             Received::Response => self.postpone_echo(),
             Received::Network(trace, code) => {
-                if trace == Some(self.network.0) {
-                    self.network.1 = Some(code);
+                if trace == Some(self.last_network.0) {
+                    self.last_network.1 = Some(code);
                 }
                 if self.link.acquirer.profile.accepts(code.as_str()) {
                     self.postpone_echo();
@@ -275,11 +276,11 @@ impl Session {
     fn postpone_echo(&mut self) {
         let pause = Duration::from_millis(self.link.acquirer.profile.echo_after_ms);
         (self.echoes, self.echo_due) = (0, Instant::now() + pause);
-        self.check = None;
+        self.on_silence = None;
         self.link.is_silent.set(false);
     }
 
-    fn deadline(&self) -> Instant {
+    fn echo_deadline(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.link.acquirer.profile.echo_timeout_ms)
     }
 }

@@ -172,7 +172,7 @@ async fn reordered_and_split_responses_match_and_bad_frames_are_dropped() {
     let last = frame(&host.1, 210, &first, &[(39, "00")]);
     let both = [&frame(&host.1, 210, &second, &[(39, "51")])[..], &last[..1]].concat();
     host.0.write_all(&both).await.unwrap();
-    rig.expect(&["Dropped", "Dropped", "2 Declined 1"]).await;
+    rig.expect(&["FrameDropped", "FrameDropped", "2 Declined 1"]).await;
     host.0.write_all(&last[1..]).await.unwrap();
     rig.expect(&["1 Success 0"]).await;
 }
@@ -379,7 +379,7 @@ async fn the_hosts_own_reversals_and_rejections_are_acknowledged_and_reported() 
         }
     }
     host.0.write_all(b"\0\x040620").await.unwrap();
-    rig.expect(&["Objection", "Dropped"]).await;
+    rig.expect(&["Objection", "FrameDropped"]).await;
 }
 
 #[tokio::test]
@@ -561,7 +561,7 @@ fn a_terminal_may_be_assigned_to_a_new_set_before_its_channel_leaves_the_unnamed
         ("iso8583", "SHOP/T2/5411", Some("no channel has the account set iso8583:new")),
         ("iso8583:old", "SHOP/T1/5411", Some("this terminal's channel uses the set iso8583:old")),
     ] {
-        let why = links.cannot_charge(&[own.to_owned()], "iso8583:new", account);
+        let why = links.account_problem(&[own.to_owned()], "iso8583:new", account);
         assert_eq!(why.as_deref(), expected, "{own} {account}");
     }
 }

@@ -20,8 +20,8 @@ use tokio::time::timeout_at;
 const PROBE_MAX: Duration = Duration::from_secs(3);
 /// Consecutive failures after which a probe decides whether the vault is down.
 const FAILURES_MAX: u32 = 3;
-/// A vault may fail every probe and still serve cards. After this many probes with an error status,
-/// a purchase must fail again for the vault to stay down.
+/// For how many probes after a failed card lookup an HTTP error status keeps the vault marked as
+/// down. Some vaults fail every probe but serve cards, so purchases must eventually be tried again.
 const ERROR_PROBES_MAX: u32 = 5;
 
 pub(super) struct Vault {
@@ -48,7 +48,7 @@ impl Vault {
         write_timeout: Duration,
         state: Arc<ProviderState>,
     ) -> Self {
-        // Silence counts from the start, also if the vault never responds.
+        // Measure silence from startup, so that a vault that never responds is noticed too.
         state.contact.responded(clock::mono_us());
         let permits = Semaphore::new(connections.into());
         Self {

@@ -67,8 +67,8 @@ pub(super) fn evidence(kind: u8, body: &[u8], details: bool) -> Evidence {
     Evidence::Response { status, detail, charge_no, amount, currency, channel_ref, discount: None }
 }
 
-/// Replaces a value reserved for our adapters, which could end a reversal early, with an unknown
-/// reason.
+/// Replaces the `detail` values that are reserved for built-in adapters with an unknown reason. The
+/// engine acts on those values, for example by ending a reversal early.
 fn without_markers(detail: u16) -> u16 {
     match detail {
         Evidence::ACCOUNT_BLAMED..=Evidence::PROVIDER_ERROR => Evidence::NO_RECALL - 1,

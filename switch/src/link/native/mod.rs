@@ -51,7 +51,7 @@ type BiStream = (quinn::SendStream, quinn::RecvStream);
 /// One operation in this many is timed.
 const SAMPLE_EVERY: u64 = 64;
 
-/// The start of the connection's channel binding (RFC 9266), which both of its ends can compute.
+/// Returns the first 8 bytes of the TLS channel binding (RFC 9266), which both ends can compute.
 fn tls_binding(quic: &quinn::Connection) -> Option<u64> {
     let mut binding = [0; 32];
     quic.export_keying_material(&mut binding, b"EXPORTER-Channel-Binding", b"").ok()?;
@@ -263,10 +263,10 @@ impl NativeLink {
         }
     }
 
-    /// Writes the buffer for as long as the channel reads it in time. The lease is checked when a
-    /// request is buffered, not when it is written. If a channel acknowledges but does not read, a
-    /// request could be sent long after another leader has concluded that it never will be. So if a
-    /// request waits longer than `link_idle_ms`, the link drops it and closes the connection.
+    /// Writes a stream's buffer, and closes the connection if a request waits longer than
+    /// `link_idle_ms`. The leader's lease is checked only when a request is buffered. If the
+    /// provider stops reading, the request could otherwise be sent long after a new leader has
+    /// concluded that it never will be.
     async fn write(
         self: Rc<Self>,
         index: usize,
@@ -318,7 +318,8 @@ impl NativeLink {
         self.stream_ended(quic);
     }
 
-    /// Closes the connection. A payment always uses the same stream, so all of them are needed.
+    /// Closes the connection when a stream ends, because its payments cannot move to another
+    /// stream.
     fn stream_ended(&self, quic: &quinn::Connection) {
         if quic.close_reason().is_none() {
             let (id, name) = (self.id, &self.settings.name);

@@ -230,7 +230,7 @@ fn details_are_appended_to_an_unchanged_charge() {
         reason: None,
         mch_id: MchId::parse(b"m").unwrap(),
         out_trade_no: OutTradeNo::parse(b"no").unwrap(),
-        again: false,
+        may_be_retry: false,
         payer: Some((Method::QrCode, Scene::Pos, Arc::new(Payer { client_ip: [9; 16], content }))),
     };
     frame.clear();
@@ -263,7 +263,7 @@ fn a_reason_follows_a_refund_and_not_its_query() {
         reason: Some("商品质量问题，退款 5%".into()),
         mch_id: MchId::parse(b"m").unwrap(),
         out_trade_no: OutTradeNo::parse(b"no").unwrap(),
-        again: false,
+        may_be_retry: false,
         payer: None,
     });
     for (kind, expected) in [(kind::REFUND, provider.reason.as_deref()), (kind::QUERY_REFUND, None)]

@@ -1,8 +1,9 @@
 //! Detects that requests queue at the provider. Does no I/O. Times and rates in `f32` have the
 //! channel's timeout as their unit.
 //!
-//! Only the *fastest* of the recent requests matters, as in CoDel: a spread of response times
-//! leaves some fast ones, and a queue leaves none. There is a queue if the fastest time
+//! Only the *fastest* of the recent requests matters, as in CoDel. If response times merely vary,
+//! some requests are still fast, whereas a queue delays them all. There is a queue if the fastest
+//! time
 //! - is near the timeout, and still grows or has reached it;
 //! - has grown steeply twice in a row, or steadily three times while all requests take about as
 //!   long; or
@@ -13,19 +14,21 @@ use std::collections::VecDeque;
 
 /// The minimum sample size. It is unlikely that all of these requests are slow by chance.
 const RECENT_REQUESTS: usize = 12;
-/// The sample's minimum time span, so that responses read together after a stall are not enough.
+/// The sample's minimum time span. After this process stalls, it reads many responses at once and
+/// all look slow, so one such batch must not fill the sample.
 const RECENT_US: u64 = 500_000;
 /// Growth is measured over at least this time, which outlasts our own usual stalls.
 const GROWTH_US: u64 = 1_500_000;
-/// A rise in response time by this factor starts the limit. Without one, bursts are unlimited.
+/// A provisional limit applies once the response time rises by this factor. Until then there is
+/// none.
 const RISE: f32 = 1.2;
 /// How fast response times grow, in seconds per second, at 1.4 and 1.15 times the capacity.
 const STEEP_GROWTH: f32 = 0.3;
 const STEADY_GROWTH: f32 = 0.13;
 /// A queue delays all requests alike, so the fastest takes at least this part of the mean time.
-const ALIKE: f32 = 0.85;
+const FASTEST_TO_MEAN: f32 = 0.85;
 /// A small sample gives a noisy rate, so each evaluation keeps at least this part of the limit.
-const KEPT: f32 = 0.95;
+const LIMIT_DECAY: f32 = 0.95;
 
 #[derive(Default)]
 pub(super) struct Detector {
@@ -66,7 +69,8 @@ impl Detector {
         };
         let limit = (rate + 2.0 * rate.sqrt()).max(LIMIT_MIN);
         let (since_us, before) = *self.baseline.get_or_insert((now.us, fastest));
-        // A step to a longer response time is over within that time, so it grows only once.
+        // Measure over at least one response time. A provider that merely became slower then shows
+        // growth only once, whereas a queue keeps growing.
         if now.since(since_us) >= before && now.us >= since_us + GROWTH_US {
             self.growths.rotate_right(1);
             self.growths[0] = (fastest - before) / now.since(since_us);
@@ -77,11 +81,11 @@ impl Detector {
         }
         let [a, b, c] = self.growths;
         let is_rising = fastest > RISE * before || a > STEADY_GROWTH;
-        self.limit = is_rising.then(|| limit.max(self.limit.unwrap_or(0.0) * KEPT));
+        self.limit = is_rising.then(|| limit.max(self.limit.unwrap_or(0.0) * LIMIT_DECAY));
         let has_timeouts = || self.recent.iter().any(|it| it.1 >= 1.0);
         let mean = || self.recent.iter().map(|it| it.1).sum::<f32>() / self.recent.len() as f32;
-        let is_growing =
-            a.min(b) > STEEP_GROWTH || a.min(b).min(c) > STEADY_GROWTH && fastest > ALIKE * mean();
+        let is_growing = a.min(b) > STEEP_GROWTH
+            || a.min(b).min(c) > STEADY_GROWTH && fastest > FASTEST_TO_MEAN * mean();
         (is_growing || fastest >= NEARLY_TIMED_OUT && (is_rising || has_timeouts())).then_some(rate)
     }
 

@@ -8,8 +8,9 @@
 //! | [`Detecting`] | none, or, while response times grow, what the provider completes within the timeout | when the response times show a queue |
 //! | [`Regulating`] | what keeps the response time at a target | when the limit has not been reached for four timeouts, or the provider needs two thirds of the timeout without a queue |
 //!
-//! - Requests other than charges may have their own workers, so they are ignored if they contradict
-//!   the last charge: fast ones after a slow charge, and slow ones after a fast charge.
+//! - The provider may serve charges and other requests with separate workers. The others are
+//!   therefore ignored if they contradict the last charge: fast after a slow charge, or slow after
+//!   a fast one.
 //! - A timeout is ignored if a later request was fast. The first request was then lost, and did not
 //!   queue.
 //! - While a regulated provider is silent, one request in each target time may exceed the limit. A
@@ -32,7 +33,8 @@ const LIMIT_MIN: f32 = 2.0;
 /// A faster response shows that the provider has no harmful queue.
 const FAST: f32 = 0.1;
 const NEARLY_TIMED_OUT: f32 = 0.85;
-/// How long evidence of a queue is kept. Sales that return from a standby must still find the limit.
+/// How long evidence of a queue is kept, in timeouts. Sales may move to a standby channel for a
+/// while, and the limit must still apply when they return.
 const RETENTION: f32 = 4.0;
 /// The usual target keeps the provider busy, and is far from the 5 s that make a charge overdue.
 const TARGET: Duration = Duration::from_secs(2);
@@ -162,7 +164,8 @@ impl ProviderLimit {
         let is_fast = latency < FAST;
         if request.is_charge {
             self.was_charge_fast = is_fast;
-            // Charges that merely hang, beside fast queries, are no reason to begin a limit.
+            // Charges that time out while queries are fast do not indicate a queue. So until there
+            // is a limit, a timeout must not cause the fast queries to be ignored.
             if latency < 1.0 || matches!(self.state, State::Regulating(_)) {
                 self.slow_charge_us = (!is_fast).then_some(now.us);
             }

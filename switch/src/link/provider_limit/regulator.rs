@@ -43,7 +43,8 @@ struct Round {
 }
 
 impl Regulator {
-    /// Creates the limit. After an outage, `rate` is zero and `proven_rate` is not.
+    /// Creates the limit from the current response `rate`, which is zero after an outage, and from
+    /// `proven_rate`, the average while the provider still responded.
     pub(super) fn new(target: f32, rate: f32, proven_rate: f32, now: Now) -> Self {
         Self {
             limit: (rate * target / MARGIN).max(LIMIT_MIN),
@@ -77,7 +78,8 @@ impl Regulator {
         // The added half lets a site with a small limit catch up with the others.
         let suggested =
             if latency < 1.0 { request.open as f32 * target / latency + 0.5 } else { 0.0 };
-        // A timely response suggests a low limit only because demand is low.
+        // Never lower the limit after a timely response: a low suggestion then only reflects low
+        // demand.
         let least = if latency < target { 0.0 } else { -0.5 };
         self.limit = (self.limit + (suggested / self.limit - 1.0).clamp(least, 1.0)).max(LIMIT_MIN);
         if latency < 1.0

@@ -131,7 +131,8 @@ impl Search {
             return Ok(found);
         };
         self.read_merchants(engines).await?;
-        let read = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.provider_of(at)));
+        let read =
+            move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.first_wallet_channel(at)));
         let providers = engines.read(0, read).await?;
         let read = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.wallet_kind(at)));
         let (wallets, mut foreign) = (engines.read(0, read).await?, BTreeMap::new());
@@ -199,7 +200,7 @@ impl Search {
 
     /// Finds the merchant and order ID for a digest, by trying the order IDs that the list gives.
     fn resolve_order(&mut self, list: &RestoreWindow, digest: Digest) -> Option<Order> {
-        list.names(digest).find_map(|id| {
+        list.order_id_candidates(digest).find_map(|id| {
             let owner = self.owners.entry((digest, id.into())).or_insert(Err(0));
             if let Err(tried) = *owner {
                 let found =

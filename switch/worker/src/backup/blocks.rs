@@ -1,8 +1,8 @@
 //! Copies committed blocks from the log of a running site.
 //!
-//! A log also holds blocks that were replaced before they were committed. The copy follows each
-//! replacement, and ends at a hash chain value that the site has applied, which verifies every
-//! block before it.
+//! The log on disk also holds uncommitted blocks that a later leader replaced. When an index
+//! appears again, the copy drops its blocks from that index on. It ends when its hash chain equals
+//! that of a block which the site has applied, and this verifies all earlier blocks.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

@@ -13,9 +13,10 @@ use storage::disk::make_dir;
 
 use super::manifest::{BookFile, FileVersion};
 use super::repository::{OBJECT_BYTES, Repository, Store};
-use super::{Error, crash_point, growing, names, sync};
+use super::{Error, crash_point, file_names, growing, sync};
 
-/// The last two entries describe the others and are updated first, so they are copied last.
+/// The paths to copy, in order. The last two describe the others, and the site updates them first.
+/// Copying them last ensures that they are no older than the files that they describe.
 const COPIED_PATHS: [&str; 6] =
     ["lines", "lost", "changes", "statements", "receipt-keys.json", "kept-from"];
 /// The audit trail grows at its end, so only its last part is stored again.
@@ -39,7 +40,9 @@ pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Res
         } else if metadata.is_file() {
             let version = version(&metadata);
             let file = match previous.get(&name) {
-                // A seal needs the exact bytes, and may come after the last write.
+                // Reuse an unchanged file's copy, unless it was stored as increments and the file
+                // has since been sealed. The seal signs the exact bytes, which increments do not
+                // preserve.
                 Some(known)
                     if known.version == version
                         && !(known.increments.is_some() && growing::is_sealed(&path)) =>
@@ -51,7 +54,8 @@ pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Res
             files.insert(name, file);
         }
     }
-    // A file that got its tags meanwhile has a new seal. A restored site seals the copy again.
+    // Drop the seal of each file that changed after it was copied (tags were added), or was stored
+    // as increments: the seal would not match the copy. A restored site seals the copy again.
     let is_exact = |name: &str, copy: &BookFile| {
         copy.increments.is_none()
             && dir.join(name).metadata().is_ok_and(|it| version(&it) == copy.version)
@@ -70,7 +74,7 @@ fn version(file: &std::fs::Metadata) -> FileVersion {
 
 /// Lists `dir`, without temporary files and seals whose file appeared too late to be listed.
 fn entries(dir: &Path) -> Result<Vec<String>, Error> {
-    let all = BTreeSet::from_iter(names(dir)?);
+    let all = BTreeSet::from_iter(file_names(dir)?);
     let is_copied = |name: &&String| {
         let sealed = name.strip_prefix('_').and_then(|name| name.strip_suffix(".jws"));
         !name.starts_with('.') && sealed.is_none_or(|file| all.contains(file))

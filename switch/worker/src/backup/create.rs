@@ -17,7 +17,8 @@ use crate::config::Config;
 use crate::engine::{Engine, Level};
 use crate::worker::{WorkerSettings, newest_checkpoint};
 
-/// How often to try to reach the site's position. Retries keep the copied rows, so are shorter.
+/// The most attempts to reach the site's position. Retries are faster, as they keep the copied
+/// rows.
 const ATTEMPTS: u32 = 5;
 /// The pause between reads of the log: a follower may apply a block before its disk has it.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 500 });
@@ -143,10 +144,12 @@ impl Job<'_> {
 
     fn copy_shards(&mut self, manifest: &mut Manifest) -> Result<(), Error> {
         for attempt in 0..ATTEMPTS {
-            // This is read first, so no earlier segment has blocks after the newest checkpoints.
+            // Read this before the checkpoints, so that all blocks after them are in this or later
+            // segments.
             let first_segment = self.log.first_segment().map_err(Error::unavailable)?;
             for (shard_id, shard) in (0..).zip(&mut manifest.shards) {
-                // If the log lacks the blocks, only a checkpoint helps.
+                // A retry means that the log lacked some blocks, which only a newer checkpoint can
+                // replace.
                 if attempt > 0 || is_checkpoint_due(shard) {
                     self.copy_checkpoint(shard_id, shard)?;
                 }
@@ -236,7 +239,7 @@ pub(super) fn check_continues(
 }
 
 pub(super) fn has_reached(manifest: &Manifest, snapshot: &Snapshot) -> bool {
-    // After a forced quorum the history may still name a block of the lost log.
+    // After a forced quorum, a row may refer to a lost block, which the log need not reach.
     let covers_rows =
         |shard: &Shard| shard.newest_row <= shard.end.index || snapshot.newest_restore > 0;
     let mut shards = manifest.shards.iter().zip(&snapshot.positions);

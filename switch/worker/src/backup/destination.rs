@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use storage::disk::make_dir;
 
-use super::{Error, crash_point, lock, names, remove_file, sync, write_file};
+use super::{Error, crash_point, file_names, lock, remove_file, sync, write_file};
 use crate::config::{Config, HISTORY};
 
 /// The name of the marker file.
@@ -65,7 +65,8 @@ impl Destination {
     }
 }
 
-/// Returns the marker's text: the paths outside `data_dir`, so no other run deletes them.
+/// Returns the marker's text: the paths of the configuration and the books. A rerun deletes data
+/// only if its paths match, so it never clears a directory that this restore did not fill.
 fn marker(config: &Config) -> String {
     let paths = [&config.path].into_iter().chain(config.books.iter().map(|books| &books.dir));
     let absolute = paths.map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
@@ -74,7 +75,7 @@ fn marker(config: &Config) -> String {
 
 /// Returns the entries of a directory, except hidden ones and `lost+found`.
 fn content(dir: &Path) -> Result<Vec<PathBuf>, Error> {
-    let own = names(dir)?.into_iter().filter(|it| !it.starts_with('.') && it != "lost+found");
+    let own = file_names(dir)?.into_iter().filter(|it| !it.starts_with('.') && it != "lost+found");
     Ok(own.map(|name| dir.join(name)).collect())
 }
 

@@ -16,7 +16,8 @@ use super::tail::{TAILS, Tail, TailChain};
 use super::{Error, Remote, lock, sync};
 use crate::config::Config;
 
-/// Lets the site's disk catch up. A search for an unwritten block reads all the spare segments.
+/// The wait for the site to write its newest blocks. Searching for a block that is not on disk yet
+/// would read all spare log segments.
 const WRITE_DELAY: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
 const BACKOFF_MAX: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 30 });
 
@@ -112,7 +113,7 @@ fn copy(
             Err(error) => return Err(error),
         }
     }
-    // Repeated searches of the whole log must leave the disk to the site.
+    // Back off, so that repeated searches of the whole log do not slow the site's own disk writes.
     std::thread::sleep(BACKOFF_MAX.min(4 * started.elapsed()));
     Err(Error::unavailable(format_args!("waiting for the next full backup: {why}")))
 }

@@ -1,5 +1,6 @@
-//! Unsealed files of the books. The site sorts and rewrites each of them every ten minutes, so
-//! copies would share nothing. A backup stores only the new records, as small files of that format.
+//! Backs up the books' files that are still growing, and so are not sealed (signed) yet. The site
+//! sorts and rewrites each one every ten minutes, so successive copies would share no objects. A
+//! backup therefore stores only the new records, as small files of the same format.
 
 use std::path::Path;
 

@@ -195,7 +195,7 @@ impl Manifest {
         self.shards.iter().zip(&other.shards).all(|(own, other)| own.end.index >= other.end.index)
     }
 
-    /// A manifest without objects that begins and ends where this one ends.
+    /// Returns the *head*: a manifest without objects, which only marks where this one ends.
     pub(super) fn head(&self) -> Self {
         self.merged(self)
     }

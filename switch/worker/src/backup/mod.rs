@@ -107,7 +107,7 @@ impl Error {
 }
 
 /// The names in a directory, sorted. A missing directory has none.
-fn names(dir: &Path) -> Result<Vec<String>, Error> {
+fn file_names(dir: &Path) -> Result<Vec<String>, Error> {
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(Error::io(dir))?,

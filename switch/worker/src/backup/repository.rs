@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Advice, fadvise};
 
 use super::manifest::{Manifest, Object, Sha};
-use super::{Error, index, names, remove_file, sync, write_file};
+use super::{Error, file_names, index, remove_file, sync, write_file};
 
 pub(super) const MANIFESTS_KEPT: usize = if cfg!(test) { 3 } else { 48 };
 /// How many of the newest manifests also keep their tails.
@@ -68,8 +68,9 @@ impl Repository {
         Ok(Self { _lock: Some(super::lock(dir)?), ..Self::reader(dir) })
     }
 
-    /// Begins a backup of format 2. Its new objects end with its number, so that a name which one
-    /// backup has dropped never returns, even if the content does. Pruning a remote relies on that.
+    /// Begins a backup of format 2. The backup's number is appended to each new object, and so
+    /// changes its hash. A name that one backup has dropped thus never returns, even if the content
+    /// does. Pruning a remote relies on that.
     pub(super) fn begin(&mut self, number: u64) {
         self.salt = Some(number);
     }
@@ -132,7 +133,7 @@ impl Repository {
 
     /// Returns the sequence numbers of the manifests, ascending.
     pub(super) fn manifest_numbers(&self) -> Result<Vec<u64>, Error> {
-        Ok(names(&self.dir.join("manifests"))?
+        Ok(file_names(&self.dir.join("manifests"))?
             .iter()
             .filter_map(|it| manifest_number(it))
             .collect())
@@ -184,9 +185,9 @@ impl Repository {
         }
         let used = listed.into_iter().map(|object| object.sha256).collect();
         let objects = self.dir.join("objects");
-        let dirs = names(&objects)?.into_iter().filter(|name| name.len() == 2);
+        let dirs = file_names(&objects)?.into_iter().filter(|name| name.len() == 2);
         for dir in dirs.map(|name| objects.join(name)) {
-            let unused = names(&dir)?.into_iter().filter(|name| is_garbage(name, &used));
+            let unused = file_names(&dir)?.into_iter().filter(|name| is_garbage(name, &used));
             unused.map(|name| dir.join(name)).try_for_each(|path| remove_file(&path))?;
         }
         Ok(())
@@ -206,7 +207,8 @@ impl Store for Repository {
         }
         let path = self.object_path(&object);
         if self.compressed(&object).is_ok() {
-            // A killed backup may not have made its name durable.
+            // The object exists, but the backup that wrote it may have been killed before syncing
+            // its directory.
             path.parent().map_or(Ok(()), sync)?;
             return Ok(object);
         }

@@ -1,4 +1,5 @@
-//! Rebuilds a site's data from a backup, one shard and one object at a time.
+//! Rebuilds a site's data from a full backup and its tails (the files with the log blocks that
+//! follow it), one shard and one object at a time.
 //!
 //! The result is that of a site which has just received snapshots: a history, checkpoints marked
 //! `received`, and an empty log that begins after them.
@@ -76,8 +77,8 @@ impl Backup {
             return Err(Error::mismatch(&self.path(), why));
         }
         let TailChain { files, head, gap } = TailChain::find(dir, &self.manifest, until_ms)?;
-        let is_short = until_ms.is_some_and(|until_ms| head.time_ms < until_ms);
-        let short = is_short.then(|| Error::mismatch(dir, "ends before --until"));
+        let ends_early = until_ms.is_some_and(|until_ms| head.time_ms < until_ms);
+        let short = ends_early.then(|| Error::mismatch(dir, "ends before --until"));
         if let Some(cause) = gap.or(short) {
             return Err(Error::Gap { cause: cause.into(), until_ms: head.time_ms });
         }
@@ -111,8 +112,8 @@ impl Backup {
     /// [`Error::Mismatch`].
     pub fn check(&self, saved: &Config, kek_check: &str) -> Result<(), Error> {
         let (manifest, file) = (&self.manifest, saved.path.display());
-        let differs = |(at, name): &(usize, &String)| {
-            saved.channels.get(*at).is_none_or(|channel| channel.name != **name)
+        let differs = |(index, name): &(usize, &String)| {
+            saved.channels.get(*index).is_none_or(|channel| channel.name != **name)
         };
         let why = if manifest.origin.cluster != format!("{:016x}", saved.cluster) {
             format!(
@@ -128,8 +129,8 @@ impl Backup {
                 saved.keys.kek.display(),
                 manifest.kek_check
             )
-        } else if let Some((at, name)) = manifest.channels.iter().enumerate().find(differs) {
-            format!("has {name} as channel {}, but {file} does not", at + 1)
+        } else if let Some((index, name)) = manifest.channels.iter().enumerate().find(differs) {
+            format!("has {name} as channel {}, but {file} does not", index + 1)
         } else if saved.books.is_none() && !manifest.books.is_empty() {
             format!("includes books, but {file} has no [books]")
         } else {
@@ -206,8 +207,9 @@ impl Backup {
     }
 }
 
-/// Returns the newest manifest up to `until_ms`, or else the oldest. A damaged one counts as too
-/// late: the tails must reach that time anyway, so an older choice loses nothing.
+/// Returns the newest manifest up to `until_ms`, or else the oldest. A damaged manifest is treated
+/// as newer than `until_ms`. Choosing an older one loses nothing, because the tails must continue
+/// it up to that time anyway.
 pub(super) fn choose_manifest(
     numbers: &[u64],
     until_ms: Option<u64>,
@@ -287,8 +289,8 @@ impl Replay {
     fn extend(&mut self, store: &dyn Store, shard: &Shard, listed_in: &Path) -> Result<(), Error> {
         for blocks in &shard.blocks {
             let content = store.get(&blocks.object)?;
-            let covered = self.position.index.saturating_sub(blocks.after.index);
-            for block in items(&content).skip(covered as usize) {
+            let applied = self.position.index.saturating_sub(blocks.after.index);
+            for block in items(&content).skip(applied as usize) {
                 let damaged = |why| Error::damaged(&store.object_path(&blocks.object), why);
                 self.apply(block).map_err(damaged)?;
                 if self.engine.has_many_unstored() {

@@ -1,7 +1,9 @@
-//! Backs up the history's rows (final payments), through the site, which alone can open it.
+//! Backs up the history's rows (final payments). They are requested from the running site, because
+//! no other process can open its history.
 //!
-//! The history knows the age of rows only by epoch, so each query repeats up to millions of older
-//! rows. Fingerprints of the previous query's rows keep those from being stored again.
+//! A backup needs only the rows that have changed since the previous one. But the history dates
+//! rows only by epoch (a group of rows written in one period), so a query also returns up to
+//! millions of older rows. Fingerprints of the previous query's rows filter those out.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher};
@@ -32,7 +34,7 @@ pub struct RowQuery {
     pub since: u64,
     /// The block of this backup's checkpoint.
     pub through: u64,
-    /// The number of payments that this checkpoint leaves to the history.
+    /// The number of final payments that are in the history instead of this checkpoint.
     pub payments: u64,
     /// The sequence number of the first payment to return.
     pub from: u64,

@@ -23,7 +23,8 @@ struct State {
     folder: String,
     /// The [`Manifest::head`] of the last full backup that was uploaded completely.
     head: Option<Manifest>,
-    /// The manifest that the next successful listing must show, if not that of `head`.
+    /// The number of an earlier manifest whose presence on the remote could not be checked yet. The
+    /// next successful listing must show it, or the manifest of `head` if this is `None`.
     unconfirmed: Option<u64>,
 }
 
@@ -37,7 +38,8 @@ impl State {
         }
     }
 
-    /// Whether `next` fits the folder, which holds one log and whose highest number is its newest.
+    /// Whether `next` may be uploaded to this folder. A folder holds the backups of only one log,
+    /// and its newest manifest must have the highest number.
     fn accepts(&self, next: &Manifest) -> bool {
         self.head
             .as_ref()
@@ -75,7 +77,7 @@ pub fn ship(
     if state.head.is_none() {
         state.save(dir)?;
     }
-    // The number of a deleted manifest is used again.
+    // A deleted manifest's number may be reused, so the times must match too.
     let load = |head: &Manifest| {
         repository.manifest(head.number).ok().filter(|it| it.time_ms == head.time_ms)
     };
@@ -102,7 +104,8 @@ pub fn ship(
     upload(&missing(stored))?;
     upload(&[repository.manifest_path(number)])?;
     if let Some(earlier) = state.unconfirmed.or(state.head.as_ref().map(|head| head.number)) {
-        // Only the new manifest distinguishes an emptied remote from a program that cannot list.
+        // An upload program that cannot list files looks like an empty remote. So the listing is
+        // trusted only if it shows the manifest that has just been uploaded.
         let listed = remote.list(&state.folder, dir, "manifests").unwrap_or_default();
         let has = |number| listed.iter().any(|(name, _)| manifest_number(name) == Some(number));
         state.unconfirmed = (!has(number)).then_some(earlier);
@@ -119,7 +122,8 @@ pub fn ship(
 /// Uploads the tails that continue the remote's last full backup.
 #[derive(Default)]
 pub(super) struct TailShipper {
-    /// The folder, and how far it reaches. A new process uploads the last few minutes again.
+    /// The remote folder, and the log positions up to which it is complete. This is not saved, so a
+    /// new process uploads the last few minutes again.
     reached: Option<(String, Manifest)>,
 }
 

@@ -4,7 +4,8 @@
 //! The last is a manifest without checkpoints, rows or books. The file is named by
 //! [`Manifest::progress`], so names sort in log order whatever the clock does.
 //!
-//! Tails connect by log position, not to a full backup, so the two writers are independent.
+//! A tail continues from a log position, not from a particular full backup. So tails and full
+//! backups can be written independently.
 
 use std::cell::RefCell;
 use std::fs::{self, File};
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use super::manifest::{Manifest, Object, Sha};
 use super::repository::{OBJECT_BYTES_MAX, Store, compress, decompress};
-use super::{Error, crash_point, names, remove_file, sync};
+use super::{Error, crash_point, file_names, remove_file, sync};
 
 pub(super) const TAILS: &str = "tails";
 const HEADER_BYTES: u64 = 36;
@@ -110,11 +111,13 @@ pub(super) fn progress(name: &str) -> Option<u64> {
     name.parse().ok().filter(|_| name.len() == 20)
 }
 
-/// The tails that `manifest` covers, and the later ones.
+/// Splits the tails into those whose blocks `manifest` already includes, and the later ones.
 fn split(dir: &Path, manifest: &Manifest) -> Result<(Vec<u64>, Vec<u64>), Error> {
-    let mut all = Vec::from_iter(names(&dir.join(TAILS))?.iter().filter_map(|it| progress(it)));
+    let mut all =
+        Vec::from_iter(file_names(&dir.join(TAILS))?.iter().filter_map(|it| progress(it)));
     let behind = all.partition_point(|progress| *progress <= manifest.progress());
-    // Of two concurrent snapshots, each can be ahead in some shards.
+    // A tail taken at about the same time as `manifest` may have less progress in total, yet be
+    // ahead in some shards. Such a tail counts as later.
     let overlaps = |progress: &&u64| {
         Tail::open(&path(dir, **progress)).is_ok_and(|(_, tail)| !manifest.covers(&tail))
     };

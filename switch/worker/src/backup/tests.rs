@@ -159,7 +159,7 @@ impl Fixture {
         let mut checkpoints = storage::checkpoints(config.worker_log().dir).unwrap();
         let newest = newest_checkpoint(&mut checkpoints, &WorkerSettings::of(config), 0);
         let (mut engine, base) = newest.unwrap().unwrap();
-        assert!(base.received && base.members.is_alone(1));
+        assert!(base.received && base.members.is_sole_voter(1));
         assert_eq!(engine.state_hash(), expected.state_hash());
         let history = DiskHistory::open(&config.data_dir.join(HISTORY), config.cluster).unwrap();
         for sequence in 1..=expected.stats().orders {
@@ -198,7 +198,7 @@ fn tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let (mut files, mut pending) = (BTreeMap::new(), vec![dir.to_owned()]);
     while let Some(path) = pending.pop() {
         if path.is_dir() {
-            pending.extend(names(&path).unwrap().iter().map(|name| path.join(name)));
+            pending.extend(file_names(&path).unwrap().iter().map(|name| path.join(name)));
         } else {
             files.insert(path.strip_prefix(dir).unwrap().to_owned(), fs::read(&path).unwrap());
         }

@@ -1,8 +1,10 @@
-//! Backfill: rebuilds records whose log blocks are gone from the site's checkpoint and history.
+//! Backfill: when the log no longer has the blocks that the books need, the missing records are
+//! rebuilt from the site's checkpoint and history.
 //!
-//! A detached shard, which cannot follow the log, takes the site's newest checkpoint as its ledger.
-//! That ledger's payments are backfilled at once, and the history's while the shard follows the log
-//! again. Only missing records are written, so any step may be repeated after a crash.
+//! A shard of the books that cannot follow the log is "detached". It loads the site's newest
+//! checkpoint as its ledger (its state in memory), and backfills that checkpoint's payments at
+//! once. It then follows the log again, while the history's payments are backfilled in batches.
+//! Only missing records are written, so any step may be repeated after a crash.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -44,11 +46,11 @@ impl Backfill {
     }
 }
 
-/// History rows that wait until the ledger has caught up with them, because a record that the
-/// ledger has yet to book must not be backfilled.
+/// History rows that wait until the ledger has applied all blocks committed before they were read.
+/// Otherwise a record could be backfilled, and then booked again from its block.
 pub(super) struct PendingRows {
     /// The time at which the read ended, monotonic microseconds.
-    read_us: u64,
+    read_at_us: u64,
     bytes: Vec<u8>,
     count: usize,
     /// The first payment that was not read, if any.
@@ -58,7 +60,8 @@ pub(super) struct PendingRows {
 /// Gives each detached shard a new ledger from a checkpoint, if that is possible yet.
 pub(super) fn reattach(site: &Site, shards: &mut [Shard], mark: &Mark) -> Result<(), Error> {
     let (files, mut log) = (site.files()?, site.log()?);
-    // This is read before the checkpoints, so no earlier segment has blocks after them.
+    // The log drops a segment only once checkpoints include its blocks. This is read before the
+    // checkpoints, so all blocks that follow them are in this segment or a later one.
     let first_segment = log.first_segment().map_err(Error::log)?;
     let (mut behind, mut fills) = (Vec::new(), Vec::new());
     for ((shard, position), files) in shards.iter_mut().zip(&mark.shards).zip(&files) {
@@ -79,8 +82,8 @@ pub(super) fn reattach(site: &Site, shards: &mut [Shard], mark: &Mark) -> Result
         }
         // Existing records may be ahead of the checkpoint, so the ledger must advance past them.
         let target = if files.is_empty() { ledger.base } else { position.applied };
-        shard.replace(site, ledger);
-        (shard.since_us, shard.start) = (clock::mono_us(), LogStart::at(first_segment, true));
+        shard.replace_ledger(site, ledger);
+        (shard.replaced_at_us, shard.start) = (clock::mono_us(), LogStart::at(first_segment, true));
         behind.push(Lagging::new(shard, target));
         fills.push((fill, files));
     }
@@ -126,7 +129,7 @@ fn begin(
     }
     site.view.watch().load(&site.view.ledger(shard.id).engine, None);
     shard.backfill = (fill.stored_payments > 0).then_some(Backfill { since, ..fill });
-    (shard.detached, shard.unwritten_us) = (None, Some(clock::mono_us()));
+    (shard.detached, shard.dirty_since_us) = (None, Some(clock::mono_us()));
     shard.write(site)
 }
 
@@ -135,7 +138,7 @@ fn begin(
 pub(super) fn step(site: &Site, shards: &mut [Shard], booked_us: u64) -> Result<bool, Error> {
     let mut worked = false;
     for shard in shards.iter_mut() {
-        if let Some(rows) = shard.rows.take_if(|rows| rows.read_us < booked_us) {
+        if let Some(rows) = shard.rows.take_if(|rows| rows.read_at_us < booked_us) {
             backfill_rows(site, shard, &rows)?;
             worked = true;
         }
@@ -164,7 +167,7 @@ fn read_rows(site: &Site, shard: u16, fill: Backfill, limit: usize) -> Result<Pe
         count += 1;
         true
     })?;
-    Ok(PendingRows { read_us: clock::mono_us(), bytes, count, next })
+    Ok(PendingRows { read_at_us: clock::mono_us(), bytes, count, next })
 }
 
 fn backfill_rows(site: &Site, shard: &mut Shard, read: &PendingRows) -> Result<(), Error> {
@@ -185,7 +188,7 @@ fn backfill_rows(site: &Site, shard: &mut Shard, read: &PendingRows) -> Result<(
     }
     backfill_records(site, shard.id, records)?;
     shard.backfill = shard.backfill.zip(read.next).map(|(fill, next)| Backfill { next, ..fill });
-    shard.unwritten_us.get_or_insert_with(clock::mono_us);
+    shard.dirty_since_us.get_or_insert_with(clock::mono_us);
     if shard.backfill.is_none() {
         info!(shard = shard.id, "books: shard {} is backfilled", shard.id);
         shard.write(site)?;
@@ -200,7 +203,8 @@ fn backfill_records(site: &Site, shard: u16, records: Vec<BookRecord>) -> Result
     // The booked records of refunded payments may have tags that are not in memory.
     let mut refunded = HashMap::new();
     let mut payment = None;
-    // A larger `keep_days` may cover deleted days again, but a partial day would look complete.
+    // After `keep_days` is raised, it may include days that were already deleted. Those are not
+    // backfilled, because a partly rebuilt day would look complete.
     let kept_from = site.books.kept_from()?;
     for record in records {
         match record.ordinal {
@@ -209,7 +213,7 @@ fn backfill_records(site: &Site, shard: u16, records: Vec<BookRecord>) -> Result
         }
         if record.state.is_final()
             && Some(record.day()) >= kept_from
-            && site.keeps_day(record.day())?
+            && site.keep_or_drop_day(record.day())?
         {
             days.entry(record.day()).or_default().push(record);
         }

@@ -119,9 +119,9 @@ impl Lagging<'_> {
         let is_new = block.index > self.shard.booked;
         let is_committed = match frame.kind {
             FrameKind::Block if is_new => {
-                replica.block(block.index, block.term, block.chain, block.bytes).ok()
+                replica.replay_block(block.index, block.term, block.chain, block.bytes).ok()
             }
-            FrameKind::HardState => replica.hard_state(block.bytes).ok().map(|()| false),
+            FrameKind::HardState => replica.replay_hard_state(block.bytes).ok().map(|()| false),
             // A snapshot has replaced the blocks.
             FrameKind::Base if is_new => None,
             _ => return Ok(()),
@@ -139,7 +139,7 @@ impl Lagging<'_> {
             {
                 // The site has applied this block, even if the log has not recorded its commit yet.
                 let state = HardState { term: 0, vote: 0, commit: block.index };
-                replica.hard_state(&state.encode()).map_err(Error::log)?;
+                replica.replay_hard_state(&state.encode()).map_err(Error::log)?;
             }
             self.apply_committed(site)?;
         }

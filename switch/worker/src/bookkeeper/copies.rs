@@ -36,18 +36,18 @@ type StoreResult = Result<(), books::Error>;
 /// The state that the writer thread shares with the single task that fetches copies.
 #[derive(Default)]
 pub struct Copies {
-    gaps: AtomicU64,
+    gap_count: AtomicU64,
     waiting: Mutex<Option<(Copied, oneshot::Sender<StoreResult>)>>,
 }
 
 impl Copies {
     /// Returns a counter that rises whenever there may be more to copy.
-    pub fn gaps(&self) -> u64 {
-        self.gaps.load(Ordering::Acquire)
+    pub fn gap_count(&self) -> u64 {
+        self.gap_count.load(Ordering::Acquire)
     }
 
     pub(super) fn note_gap(&self) {
-        self.gaps.fetch_add(1, Ordering::Release);
+        self.gap_count.fetch_add(1, Ordering::Release);
     }
 
     /// Queues data to store durably. No result arrives if the books fail or are backfilling.
@@ -151,7 +151,7 @@ fn add_tags(
     write_atomically(&marker, name.to_string().as_bytes()).map_err(Error::io(&marker))?;
     site.seal(&new, chain)?;
     fs::remove_file(&marker).map_err(Error::io(&marker))?;
-    // Stores' pages show two local days, so their tallies must be loaded again.
+    // Shopkeepers' pages show cached totals of two local days, which depend on these tags.
     if name.day >= Day::of(clock::now().wall_us / 1000).plus(-2) {
         site.view.ledger(name.shard).tallies = Default::default();
     }

@@ -1,6 +1,7 @@
-//! The bookkeeper's main loop. Each round books the worker's deliveries (applied blocks, with a
-//! mark of the site's position), and then does one piece of slow work. Booking continues during an
-//! ordinary write, unless full files pile up.
+//! The bookkeeper's main loop. The worker queues deliveries: the blocks that it has applied, and a
+//! mark (each shard's log position at that time). Each round books them, which turns the blocks
+//! into records in memory, and then does one piece of slow work, such as writing a shard to disk.
+//! Booking continues during an ordinary write, unless full files pile up.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -37,18 +38,19 @@ pub(super) struct Keeper {
     /// The first segment whose archive is held for the books.
     held_segment: Option<u64>,
     disk_check_due_us: u64,
-    /// Shards unwritten since before this time are due for a write, monotonic microseconds.
+    /// Shards with unwritten changes older than this are due for a write, monotonic microseconds.
     write_before_us: u64,
 }
 
 impl Keeper {
-    /// Reads the shards' states. They may be ahead of the marks from before `since_us`.
+    /// Reads the shards' saved states. `since_us` is the time of the bookkeeper's restart, or 0:
+    /// marks that were queued before then may be older than those states.
     pub(super) fn open(site: Site, since_us: u64) -> Result<Self, Error> {
         let held = site.log()?.archives_held_from().map_err(Error::log)?;
         let mut shards = Vec::new();
         for (shard_id, files) in (0..).zip(site.files()?) {
             let shard = Shard::open(&site, shard_id, &files, held.unwrap_or(1))?;
-            shards.push(Shard { since_us, ..shard });
+            shards.push(Shard { replaced_at_us: since_us, ..shard });
         }
         let (deliveries, mark, backlog) = (VecDeque::new(), None, Backlog::default());
         let mut keeper = Self {
@@ -63,14 +65,14 @@ impl Keeper {
         };
         count_backfilling(&keeper.site, &keeper.shards);
         keeper.hold_archives()?;
-        keeper.site.view.publish(keeper.site.books.clone());
+        keeper.site.view.enable_queries(keeper.site.books.clone());
         Ok(keeper)
     }
 
     /// Makes every shard that follows the log due to be written.
     pub(super) fn write_soon(&mut self) {
         let following = self.shards.iter_mut().filter(|shard| shard.detached.is_none());
-        following.for_each(|shard| shard.unwritten_us = Some(0));
+        following.for_each(|shard| shard.dirty_since_us = Some(0));
         self.write_before_us = 1;
     }
 
@@ -104,7 +106,7 @@ impl Keeper {
             Err(Error::Interrupted) => Err(Error::Interrupted),
             booked => Ok(booked?),
         };
-        for shard in self.shards.iter_mut().filter(|shard| shard.unwritten_us.is_some()) {
+        for shard in self.shards.iter_mut().filter(|shard| shard.dirty_since_us.is_some()) {
             shard.write(&self.site)?;
         }
         self.hold_archives()?;
@@ -131,7 +133,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Bounds memory: a busy round may close more files than its one write seals.
+    /// Writes each shard that has several full files in memory. A round normally writes only one
+    /// shard, so under load such files would pile up without bound.
     fn write_backlog(&mut self) -> Result<(), Error> {
         for shard in &mut self.shards {
             let closed = self.site.view.ledger(shard.id).closed_count();
@@ -203,14 +206,14 @@ impl Keeper {
                 shard.written_segment < mark.first_segment.min(shard.start.segment);
             let is_due = ledger.has_closed()
                 || shard
-                    .unwritten_us
+                    .dirty_since_us
                     .is_some_and(|since_us| since_us < before_us || needs_archives);
             drop(ledger);
-            if is_due && (is_recovering || needs_archives || shard.unwritten_us == Some(0)) {
+            if is_due && (is_recovering || needs_archives || shard.dirty_since_us == Some(0)) {
                 return shard.write(&self.site).map(|()| true);
             } else if is_due {
-                let at = usize::from(shard.id);
-                return self.write_within_budget(at).map(|()| true);
+                let index = usize::from(shard.id);
+                return self.write_throttled(index).map(|()| true);
             }
         }
         self.backlog = Backlog::default();
@@ -220,16 +223,17 @@ impl Keeper {
     }
 
     /// Writes a shard, and keeps booking. The write is throttled unless something waits for it.
-    pub(super) fn write_within_budget(&mut self, at: usize) -> Result<(), Error> {
+    pub(super) fn write_throttled(&mut self, index: usize) -> Result<(), Error> {
         let Self { site, shards, deliveries, mark, backlog, .. } = self;
-        let mut write = shards[at].begin_write(site);
+        let mut write = shards[index].begin_write(site);
         let (mut hurry, mut booked) = (None, Ok(true));
         let meanwhile = &mut || {
             if hurry.is_none() {
                 booked = book_during_write(site, shards, deliveries, mark);
                 if let Err(error) = &booked {
-                    // The write may wait long for disk space, and a ledger may be inconsistent.
-                    site.view.withdraw(error.to_string());
+                    // A ledger may now be inconsistent. Stop queries at once, because the write may
+                    // wait a long time for disk space before the error is returned.
+                    site.view.disable_queries(error.to_string());
                     error!("books: stopped, will retry: {error}");
                 }
                 let is_awaited = !matches!(booked, Ok(true))
@@ -243,10 +247,10 @@ impl Keeper {
             &mut Offload::Thread { thread: &site.file_thread, backlog: *backlog, meanwhile };
         let written = write.run(site, offload);
         #[cfg(test)]
-        site.was_paced.set(hurry.is_none());
-        // After a failed block, an interrupted write must not look like a clean stop.
+        site.was_throttled.set(hurry.is_none());
+        // A booking error takes precedence, as `Interrupted` would be treated as a clean stop.
         booked.and(written)?;
-        shards[at].end_write(site, &write);
+        shards[index].end_write(site, &write);
         Ok(())
     }
 
@@ -294,13 +298,13 @@ fn publish(site: &Site, shards: &mut [Shard], mark: &Mark) {
         shard.note_segment(position.last, mark.segment);
     }
     count_backfilling(site, shards);
-    let figures = site.view.metrics();
+    let metrics = site.view.metrics();
     let is_complete = !shards.iter().any(Shard::is_backfilling) && has_reached(shards, mark);
-    let has_advanced = mark.watermark_ms > figures.as_of_ms.value();
+    let has_advanced = mark.watermark_ms > metrics.as_of_ms.value();
     if let Some(current) = mark.current.filter(|_| is_complete && has_advanced) {
-        figures.lags_since_us.set(current.mono_us);
-        figures.initial_lag_ms.set((current.wall_us / 1000).saturating_sub(mark.watermark_ms));
-        figures.as_of_ms.set(mark.watermark_ms);
+        metrics.lags_since_us.set(current.mono_us);
+        metrics.initial_lag_ms.set((current.wall_us / 1000).saturating_sub(mark.watermark_ms));
+        metrics.as_of_ms.set(mark.watermark_ms);
     }
 }
 
@@ -313,8 +317,8 @@ fn has_reached(shards: &[Shard], mark: &Mark) -> bool {
 }
 
 fn count_backfilling(site: &Site, shards: &[Shard]) {
-    let filling = shards.iter().filter(|shard| shard.is_backfilling());
-    site.view.metrics().filling.set(filling.count() as u64);
+    let backfilling = shards.iter().filter(|shard| shard.is_backfilling());
+    site.view.metrics().filling.set(backfilling.count() as u64);
 }
 
 /// Books a shard's next blocks. Returns `false` if they do not continue its hash chain.
@@ -340,7 +344,7 @@ fn book_blocks(site: &Site, shard: &mut Shard, blocks: &Blocks) -> Result<bool, 
 fn matches_log(site: &Site, shard: &Shard, position: &Position, mark: &Mark) -> bool {
     match shard.booked == position.applied.index {
         true => site.view.ledger(shard.id).base.chain == position.applied.chain,
-        false => shard.booked <= position.last || mark.now.mono_us <= shard.since_us,
+        false => shard.booked <= position.last || mark.now.mono_us <= shard.replaced_at_us,
     }
 }
 

@@ -68,7 +68,7 @@ impl Applied {
 
     /// Notes a new payment's source. Returns its tags as the merchant wrote them; `None` if its
     /// content was lost or cannot be read.
-    fn begin(&mut self, begin: &Begin<'_>) -> Option<Tags> {
+    fn note_new_payment(&mut self, begin: &Begin<'_>) -> Option<Tags> {
         if begin.is_marker() || begin.has_lost_content() {
             return None;
         }
@@ -112,7 +112,9 @@ impl Ledger {
         let mut position = 0;
         let mut observe = |engine: &Engine, record: &Record<'_>, at_us: u64| {
             match record {
-                Record::Begin(begin) => self.tags.begin(begin.sequence, applied.begin(begin)),
+                Record::Begin(begin) => {
+                    self.tags.begin(begin.sequence, applied.note_new_payment(begin))
+                }
                 Record::RefundStart(start) => applied.refunded.push(start.sequence),
                 Record::Suspend(suspend) => applied.suspensions.push((*suspend, at_us / 1000)),
                 _ => {}

@@ -1,7 +1,7 @@
 //! Removes records from the books that the site no longer has, for example after a restore.
 //!
-//! A record is valid if the site's state yields the same record. A log loses only its end, so the
-//! search goes backwards from the newest file, and stops at valid files.
+//! A record is valid if the site's state yields the same record. A log can lose only its newest
+//! blocks, so the search goes backwards from the newest file, and stops at valid files.
 
 use std::cell::RefCell;
 
@@ -42,8 +42,8 @@ pub(super) fn remove_lost(
     let chain = site.view.ledger(shard).chain();
     // A crash leaves the shard detached with the same block, so a repeat has the same label.
     let label = format!("s{shard:03}-{booked:012}");
-    let losing = LossScope { shard, since, label: &label, chain };
-    let lines = site.books.move_lost(&losing, is_lost, site.view.receipt_key())?;
+    let scope = LossScope { shard, since, label: &label, chain };
+    let lines = site.books.move_lost(&scope, is_lost, site.view.receipt_key())?;
     failed.into_inner()?;
     site.update_lost_alarm();
     error!(
@@ -96,7 +96,7 @@ fn is_valid(site: &Site, shard: u16, record: &BookRecord) -> Result<bool, Error>
         Some(_) => site.history.state(shard, sequence)?.ok_or_else(unreadable)?,
         None => Vec::new(),
     };
-    let (bare, mut own) = (BookRecord { tags: None, block: None, ..record.clone() }, None);
-    let read = |engine: &Engine| own = engine.book_record(sequence, record.ordinal);
-    engine.with_loaded(sequence, &row, read).then(|| own == Some(bare)).ok_or_else(unreadable)
+    let (booked, mut derived) = (BookRecord { tags: None, block: None, ..record.clone() }, None);
+    let read = |engine: &Engine| derived = engine.book_record(sequence, record.ordinal);
+    engine.with_loaded(sequence, &row, read).then(|| derived == Some(booked)).ok_or_else(unreadable)
 }

@@ -74,17 +74,18 @@ use error::Error;
 use keeper::Keeper;
 use site::Site;
 
-/// The writer's nice value. Payments use any spare CPU time for smaller batches, so at the lowest
-/// priority the books and risk rules would starve even on a machine with enough capacity.
+/// The writer thread's nice value. Payment threads use up spare CPU time by processing smaller
+/// batches, so even a machine with enough capacity may never be idle. At the lowest priority, the
+/// books and risk rules would therefore starve.
 const WRITER_NICE: i32 = 5;
-/// Queries can wait for idle time.
+/// The query thread's nice value: the lowest priority, because queries can wait for idle time.
 const QUERY_NICE: i32 = 19;
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 /// The pause after a failure. It doubles while failures follow each other.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How long a stopping site waits for its books, whose last writes sync several files for each shard.
-/// Supervisors allow a stop 60 s, of which providers' responses may take 35.
+/// How long a stopping site waits for its books, whose last writes sync several files for each
+/// shard. Supervisors allow 60 s for a stop, and waiting for providers may take 35 s of that.
 const STOP_MAX: Duration = Duration::from_secs(20);
 /// The part of `STOP_MAX` that lagging books may spend catching up.
 const CATCH_UP_MAX: Duration = Duration::from_millis(2500);
@@ -165,13 +166,13 @@ impl Bookkeeper {
         let Self { view, thread } = self;
         view.request_stop();
         thread.thread().unpark();
-        let (done, awaited) = mpsc::channel();
+        let (done, result) = mpsc::channel();
         // A new thread has the caller's priority, so a busy machine does not starve the last writes.
         let finishing = thread::Builder::new().name("books-stop".into()).spawn(move || {
             let finished = thread.join().ok().flatten().map(|keeper| keeper.finish(CATCH_UP_MAX));
             drop(done.send(finished));
         });
-        match finishing.ok().and_then(|_| awaited.recv_timeout(STOP_MAX).ok()) {
+        match finishing.ok().and_then(|_| result.recv_timeout(STOP_MAX).ok()) {
             Some(None | Some(Ok(()))) => {}
             Some(Some(Err(error))) => warn!("books: could not flush at shutdown: {error}"),
             None => warn!("books: could not flush within {} s at shutdown", STOP_MAX.as_secs()),
@@ -199,7 +200,7 @@ fn supervise(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option
         if view.metrics().stopped().as_ref() != Some(&why) {
             error!("books: stopped, will retry: {why}");
         }
-        view.withdraw(why);
+        view.disable_queries(why);
         thread::park_timeout(pause);
         pause = (pause * 2).min(RETRY_MAX);
         if view.is_stopping() {

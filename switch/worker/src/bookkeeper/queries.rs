@@ -29,7 +29,8 @@ use slots::{Slot, SlotKind, Slots};
 
 /// The time after which a page is returned, even if it is not full.
 const PAGE_MAX: Duration = Duration::from_millis(200);
-/// How long an export looks for unknown tags before it begins. Later ones abort it.
+/// How long an export that filters by tag first scans for records whose tags are missing. If it
+/// finds such a record only later, the export is aborted midway.
 const TAGS_CHECK_MAX: Duration = Duration::from_secs(1);
 /// A long query yields after this time, at the end of its current row group.
 const SLICE: Duration = Duration::from_millis(5);
@@ -160,10 +161,10 @@ impl QueryRunner {
         let begun = task.begin(move |view| {
             let (parameters, defaults) = scoped(view, caller, parameters)?;
             let query = ExportQuery::parse(parameters, defaults)?;
-            // This is read first, so the records are at least as new as it claims.
+            // Read `as_of` before the records, so that they are complete at least up to that time.
             let as_of = view.as_of();
             let books = view.read(&query.filter)?;
-            // This applies to operators too, because a saved file does not show how far it reaches.
+            // Operators need complete books too, because an exported file does not show `as_of`.
             require_complete(as_of, query.filter.to)?;
             Ok((query, as_of, books))
         });
@@ -226,11 +227,11 @@ impl QueryRunner {
     pub async fn receipt(&self, caller: Querier, mut wanted: ReceiptQuery) -> Reply<Receipt> {
         let task = self.admit(caller, SlotKind::Short)?;
         let begun = task.begin(move |view| {
-            let is_filling = view.is_backfilling();
+            let is_backfilling = view.is_backfilling();
             let (books, live) = view.live(None)?;
-            // A payment's receipt adds up its refunds.
+            // A payment's receipt includes the sum of its refunds, so it needs complete books.
             if wanted.out_refund_no.is_none() {
-                if is_filling {
+                if is_backfilling {
                     return Err(ReportError::Incomplete);
                 }
                 require_for_merchant(caller, live.as_of, None)?;
@@ -245,7 +246,7 @@ impl QueryRunner {
             false => Receipt::NotFound,
         };
         if wanted.at.is_none() {
-            wanted.at = task.finish((books.clone(), query_of(&wanted)), time_of_first).await?;
+            wanted.at = task.finish((books.clone(), query_of(&wanted)), time_of_newest).await?;
         }
         if wanted.at.is_none() {
             return Ok(absent);
@@ -323,7 +324,7 @@ fn query_of(wanted: &ReceiptQuery) -> ListQuery {
 }
 
 /// Runs one step of the search for the newest matching record. The result is its time, if any.
-fn time_of_first((books, query): &mut (books::View, ListQuery)) -> Reply<Option<Option<u64>>> {
+fn time_of_newest((books, query): &mut (books::View, ListQuery)) -> Reply<Option<Option<u64>>> {
     let Page { records, next, .. } = books.page(query, Some(Instant::now() + SLICE))?;
     query.after = next;
     let at = records.first().map(|record| record.at);
@@ -347,7 +348,7 @@ impl QueryTask {
         let is_merchant = self.caller != Querier::Operator;
         let first = move |view: &View| {
             let is_complete = view.as_of().is_some() && !view.is_backfilling();
-            // The work runs first, because its error better explains stopped books.
+            // Run the work first: if the books have stopped, its error says more than `Incomplete`.
             let begun = work(view)?;
             if is_merchant && !is_complete { Err(ReportError::Incomplete) } else { Ok(begun) }
         };
@@ -364,7 +365,7 @@ impl QueryTask {
             if sender.is_closed() {
                 return;
             }
-            // A job changes only what it owns.
+            // Catching a panic is safe, because a job mutates no shared state.
             let done = catch_unwind(AssertUnwindSafe(|| work(view)));
             drop(slot);
             drop(sender.send(done.unwrap_or(Err(ReportError::Panicked))));

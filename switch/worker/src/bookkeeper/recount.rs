@@ -1,4 +1,5 @@
-//! Rebuilds the risk rules' daily means from the books' files, after they have missed blocks.
+//! Recount: rebuilds the merchants' daily mean takings from the books' files. This is needed when
+//! the risk rules have missed log blocks, as after a backfill.
 //!
 //! Each step reads one file, once the shard is backfilled. The progress is saved with the sums, so
 //! a crash counts no payment twice.
@@ -30,7 +31,7 @@ pub(super) fn step(site: &Site, shards: &mut [Shard], now_ms: u64) -> Result<boo
     let kept = site.view.keep_days().map_or(DAYS_BACK, u32::cast_signed);
     let first = today.plus(-kept.min(DAYS_BACK));
     let (day, done) = next.unwrap_or((first, 0));
-    shard.unwritten_us.get_or_insert_with(clock::mono_us);
+    shard.dirty_since_us.get_or_insert_with(clock::mono_us);
     if day > today || watch.lock().rules().takings.mode == Mode::Off {
         watch.lock().end_recount(shard_id, now_ms);
         return Ok(true);
@@ -39,9 +40,10 @@ pub(super) fn step(site: &Site, shards: &mut [Shard], now_ms: u64) -> Result<boo
         Some(name) => (payments(site, name, through), (day, done + 1)),
         None => (Vec::new(), (day.plus(1), 0)),
     };
-    // A merchant's day may have begun before the first file. A part of it would lower the mean.
+    // Files hold UTC days, so a merchant's first local day may begin before the first file. Skip
+    // that day, because counting only a part of it would lower the mean.
     payments.retain(|it| Day::local(it.at_ms, it.utc_offset_min) > first);
-    watch.lock().recounted(shard_id, &payments, Recount { through, next: Some(next) });
+    watch.lock().advance_recount(shard_id, &payments, Recount { through, next: Some(next) });
     Ok(true)
 }
 

@@ -1,5 +1,6 @@
-//! The clock by which `keep_days` deletes. It follows the wall clock backwards at once, but trusts
-//! a jump ahead only after the site has run with it for a day. Downtime looks like such a jump.
+//! The clock that decides which days `keep_days` deletes. A wall clock that is wrongly ahead would
+//! delete books too early. So this clock follows the wall clock backwards at once, but trusts a
+//! jump ahead only after a probation of one day's running time. Downtime looks like such a jump.
 
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::Now;
 
 const PROBATION_US: u64 = 86_400_000_000;
-/// A stop loses at most this much running time, which only delays deletions.
+/// The interval between saves. Running time that a stop leaves unsaved only delays deletions.
 const SAVE_EVERY_US: u64 = 600_000_000;
 
 /// A clock that is safe to delete by.
@@ -16,7 +17,7 @@ pub struct RetentionClock {
     path: PathBuf,
     state: State,
     /// The monotonic time of the last reading. `save_due_us` is monotonic too.
-    read_us: Option<u64>,
+    read_at_us: Option<u64>,
     save_due_us: u64,
 }
 
@@ -35,7 +36,7 @@ impl RetentionClock {
         let saved = std::fs::read(&path).ok().and_then(|it| serde_json::from_slice(&it).ok());
         let new =
             State { confirmed_us: 0, candidate_us: u64::MAX, probation_left_us: PROBATION_US };
-        Self { path, state: saved.unwrap_or(new), read_us: None, save_due_us: 0 }
+        Self { path, state: saved.unwrap_or(new), read_at_us: None, save_due_us: 0 }
     }
 
     /// Trusts the next reading at once.
@@ -46,8 +47,8 @@ impl RetentionClock {
 
     /// The confirmed time, Unix milliseconds.
     pub fn read(&mut self, now: Now) -> u64 {
-        if let Some(passed_us) = now.mono_us.checked_sub(self.read_us.unwrap_or(now.mono_us)) {
-            self.read_us = Some(now.mono_us);
+        if let Some(passed_us) = now.mono_us.checked_sub(self.read_at_us.unwrap_or(now.mono_us)) {
+            self.read_at_us = Some(now.mono_us);
             self.state.advance(passed_us, now.wall_us);
         }
         if now.mono_us >= self.save_due_us {

@@ -1,4 +1,6 @@
-//! The writer thread's state for one shard of the books: how it books a block, and what it writes.
+//! The writer thread's state for one shard of the books: how it books a block (turns it into
+//! records), and what it writes. The shard's data in memory is its ledger. A finished file is
+//! sealed (signed); a "stray" is an unsealed file that is not in the saved state.
 //!
 //! **The state file is written first, and holds the records of all unsealed files.** So no file is
 //! ahead of the state. A restart rewrites those files from the state, and continues with the next
@@ -31,10 +33,11 @@ pub(super) struct Shard {
     /// Set while records are backfilled from the history.
     pub(super) backfill: Option<Backfill>,
     pub(super) rows: Option<PendingRows>,
-    /// When the ledger was replaced, monotonic microseconds. Earlier marks may be behind it.
-    pub(super) since_us: u64,
+    /// When the ledger was replaced, monotonic microseconds. Log positions that the worker reported
+    /// before then may be behind the ledger.
+    pub(super) replaced_at_us: u64,
     /// The time of the oldest unwritten change, if any, in monotonic microseconds.
-    pub(super) unwritten_us: Option<u64>,
+    pub(super) dirty_since_us: Option<u64>,
     pub(super) start: LogStart,
     /// [`LogStart::segment`] as it was at the last write.
     pub(super) written_segment: u64,
@@ -46,7 +49,8 @@ pub(super) struct Shard {
 pub(super) struct LogStart {
     /// No such block is in an earlier segment.
     pub(super) segment: u64,
-    /// Whether this process found the segment. A value from disk may belong to a later state.
+    /// Whether this process determined `segment`. A value read from disk may have been saved for a
+    /// newer state than the ledger's, and so be too high.
     pub(super) is_verified: bool,
     /// A later block, and the value of `segment` once that block is booked.
     next: Option<(u64, u64)>,
@@ -75,13 +79,13 @@ impl Shard {
             detached: None,
             backfill: None,
             rows: None,
-            since_us: 0,
-            unwritten_us: None,
+            replaced_at_us: 0,
+            dirty_since_us: None,
             start: LogStart::at(segment, false),
             written_segment: segment,
             applied: Applied::default(),
         };
-        shard.replace(site, shard.empty_ledger(site));
+        shard.replace_ledger(site, shard.empty_ledger(site));
         match read_state(site, id, files)? {
             None => {}
             Some(State::OtherCluster) => {
@@ -89,8 +93,8 @@ impl Shard {
             }
             Some(State::Detached(since)) => shard.detached = Some(since),
             Some(State::Following(ledger, backfill, risk)) => {
-                // The crash may have come between the state and its files.
-                shard.unwritten_us = (!ledger.files.is_empty()).then(clock::mono_us);
+                // A crash may have come after the state was written, but before its files were.
+                shard.dirty_since_us = (!ledger.files.is_empty()).then(clock::mono_us);
                 // Only backfilling and copying write files that the state does not hold.
                 let resealed = fs::read_to_string(super::copies::resealing_path(site, id));
                 let is_stray = |ListedFile { name, .. }: &ListedFile| {
@@ -99,7 +103,7 @@ impl Shard {
                 };
                 let strays: Vec<_> = files.iter().copied().filter(is_stray).collect();
                 shard.backfill = backfill;
-                shard.replace(site, *ledger);
+                shard.replace_ledger(site, *ledger);
                 site.view.watch().load(&site.view.ledger(id).engine, risk.as_deref());
                 shard.seal_strays(site, &strays)?;
             }
@@ -112,7 +116,7 @@ impl Shard {
         Ledger::empty(settings.engines[usize::from(self.id)].clone(), &settings.voters)
     }
 
-    pub(super) fn replace(&mut self, site: &Site, ledger: Ledger) {
+    pub(super) fn replace_ledger(&mut self, site: &Site, ledger: Ledger) {
         self.booked = ledger.base.index;
         site.view.watch().load(&ledger.engine, None);
         *site.view.ledger(self.id) = ledger;
@@ -147,11 +151,11 @@ impl Shard {
         if self.detached.is_none() {
             site.view.watch().read(&ledger.engine, applied);
             book(site, &mut ledger, applied)?;
-            let early =
+            let stagger =
                 storage::pace::stagger(site.settings.site, shard, site.file_records as u64 / 3);
-            ledger.close(|file| file.len() >= site.file_records - early as usize);
+            ledger.close(|file| file.len() >= site.file_records - stagger as usize);
             ledger.evict_if_due();
-            self.unwritten_us.get_or_insert_with(clock::mono_us);
+            self.dirty_since_us.get_or_insert_with(clock::mono_us);
         }
         site.changes.borrow_mut().append(&applied.changes)?;
         Ok(Ok(()))
@@ -165,7 +169,7 @@ impl Shard {
             self.start = LogStart::at(segment, true);
         }
         self.start.next.get_or_insert(newest);
-        if self.unwritten_us.is_none() && self.detached.is_none() {
+        if self.dirty_since_us.is_none() && self.detached.is_none() {
             self.written_segment = self.start.segment;
         }
     }
@@ -178,7 +182,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Until [`Self::end_write`], the shard may apply blocks, but must write nothing else.
+    /// Snapshots the shard. Until [`Self::end_write`], it may apply blocks, but not write again.
     pub(super) fn begin_write(&self, site: &Site) -> Write {
         let risk = site.view.watch().lock().save(self.id);
         let mut ledger = site.view.ledger(self.id);
@@ -201,7 +205,7 @@ impl Shard {
             file.written = saved.records.len();
             saved.end.is_none()
         });
-        self.unwritten_us = (self.booked > write.booked).then(clock::mono_us);
+        self.dirty_since_us = (self.booked > write.booked).then(clock::mono_us);
         self.written_segment = write.segment;
     }
 
@@ -216,12 +220,12 @@ impl Shard {
         let since = self.backfill.map_or(block, |backfill| backfill.since);
         let state = Snapshot::detached(site.settings.cluster, since).encode(&[]);
         site.write_state(shard, state, &mut Offload::Inline)?;
-        (self.detached, self.backfill, self.rows, self.unwritten_us) =
+        (self.detached, self.backfill, self.rows, self.dirty_since_us) =
             (Some(since), None, None, None);
         // Readers must not mistake the empty ledger for a shard without merchants.
         let filling = &site.view.metrics().filling;
         filling.set(filling.value().max(1));
-        self.replace(site, self.empty_ledger(site));
+        self.replace_ledger(site, self.empty_ledger(site));
         Ok(())
     }
 
@@ -249,13 +253,14 @@ impl Write {
         let mut growing = Vec::new();
         for (file, bytes) in self.files.iter().zip(records) {
             let (name, has_changed) = (file.records.name(), file.written < file.records.len());
-            if (has_changed || file.end.is_some()) && site.keeps_day(name.day)? {
+            if (has_changed || file.end.is_some()) && site.keep_or_drop_day(name.day)? {
                 site.write_records(name, bytes.clone(), file.end, offload)?;
             }
             growing.extend(file.end.is_none().then_some(bytes));
         }
         if growing.len() < self.files.len() {
-            // Otherwise a restart would rewrite sealed files that operators have replaced.
+            // Remove the sealed files from the state. Otherwise a restart would write them again,
+            // overwriting any that an operator has replaced.
             self.snapshot.forget_closed();
             site.write_state(self.shard, self.snapshot.encode(&growing), offload)?;
         }
@@ -273,7 +278,8 @@ fn continues(chain: &[u8; 32], block: &Block<'_>) -> bool {
 
 /// Books the records of the last block.
 fn book(site: &Site, ledger: &mut Ledger, applied: &mut Applied) -> Result<(), Error> {
-    // An open refund shows its payment's tags. One that began before a backfill has none yet.
+    // Refunds carry their payment's tags, which are loaded when the refund starts. If a backfill
+    // skipped that start, the second loop loads them when the refund ends.
     for &sequence in &applied.refunded {
         restore_tags(site, ledger, sequence)?;
     }
@@ -288,7 +294,7 @@ fn book(site: &Site, ledger: &mut Ledger, applied: &mut Applied) -> Result<(), E
     }
     for records in applied.records.chunk_by(|a, b| a.day() == b.day()) {
         let day = records[0].day();
-        if site.keeps_day(day)? {
+        if site.keep_or_drop_day(day)? {
             ledger.book(day, records);
             site.view.metrics().records.add(records.len() as u64);
         }

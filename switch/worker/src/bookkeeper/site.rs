@@ -68,15 +68,15 @@ pub(super) struct Site {
     first_day: Cell<Option<Day>>,
     /// The latest day of which this process has omitted a record because of `keep_days`.
     dropped_day: Cell<Option<Day>>,
-    /// Declared before the lock, so that it ends first.
+    /// Declared before `_lock`, so that the thread is joined before the lock is released.
     pub(super) file_thread: FileThread,
     _lock: File,
     /// How many more writes succeed before all fail.
     #[cfg(test)]
     pub(super) writes_left: Cell<u64>,
-    /// Whether the last offloaded write stayed under the budget.
+    /// Whether the last offloaded write was throttled to its end.
     #[cfg(test)]
-    pub(super) was_paced: Cell<bool>,
+    pub(super) was_throttled: Cell<bool>,
 }
 
 impl Site {
@@ -119,7 +119,7 @@ impl Site {
             #[cfg(test)]
             writes_left: Cell::new(u64::MAX),
             #[cfg(test)]
-            was_paced: Cell::new(false),
+            was_throttled: Cell::new(false),
         })
     }
 
@@ -230,7 +230,7 @@ impl Site {
     }
 
     /// Whether `keep_days` keeps a day that has records. If not, marks the day as dropped.
-    pub(super) fn keeps_day(&self, day: Day) -> Result<bool, Error> {
+    pub(super) fn keep_or_drop_day(&self, day: Day) -> Result<bool, Error> {
         let is_kept = self.first_day.get().is_none_or(|first| day >= first);
         if !is_kept && self.dropped_day.get() < Some(day) {
             self.books.note_dropped(day)?;

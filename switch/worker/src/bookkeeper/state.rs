@@ -81,35 +81,35 @@ impl Snapshot {
         });
         let tags = ledger.open_tags().map(|(sequence, tags)| (sequence, tags.as_json().to_owned()));
         let (members, files, tags) = (members.encode().to_vec(), files.collect(), tags.collect());
-        let follows =
+        let saved =
             SavedLedger { index, term, chain, members, fill, files, tags, risk: Some(risk) };
         let mut chunks = Vec::new();
         ledger.engine.checkpoint(&mut |chunk| put(&mut chunks, chunk));
         Self {
-            head: Head { cluster, place: SavedState::Follows(Box::new(follows)) },
+            head: Head { cluster, place: SavedState::Follows(Box::new(saved)) },
             chunks: chunks.into(),
         }
     }
 
     /// Omits the files that are closed.
     pub(super) fn forget_closed(&mut self) {
-        if let SavedState::Follows(follows) = &mut self.head.place {
-            follows.files.retain(|file| file.end.is_none());
+        if let SavedState::Follows(saved) = &mut self.head.place {
+            saved.files.retain(|file| file.end.is_none());
         }
     }
 
     /// Returns the state file in pieces, which share the buffers of `records`.
     pub(super) fn encode(&self, records: &[Bytes]) -> Vec<Bytes> {
-        let number = |number: u32| Bytes::copy_from_slice(&number.to_le_bytes());
+        let le_bytes = |le_bytes: u32| Bytes::copy_from_slice(&le_bytes.to_le_bytes());
         let mut head = MAGIC.to_vec();
         put(&mut head, &serde_json::to_vec(&self.head).expect("numbers and texts are JSON"));
         let mut pieces = vec![head.into()];
         pieces.extend(
-            records.iter().flat_map(|records| [number(records.len() as u32), records.clone()]),
+            records.iter().flat_map(|records| [le_bytes(records.len() as u32), records.clone()]),
         );
         pieces.push(self.chunks.clone());
         let sum = pieces.iter().fold(0, |sum, piece| crc32c::crc32c_append(sum, piece));
-        pieces.push(number(sum));
+        pieces.push(le_bytes(sum));
         pieces
     }
 }
@@ -134,7 +134,7 @@ impl State {
         {
             _ if head.cluster != cluster => return Some(Self::OtherCluster),
             SavedState::Detached { since } => return Some(Self::Detached(since)),
-            SavedState::Follows(follows) => *follows,
+            SavedState::Follows(saved) => *saved,
         };
         let files = files.into_iter().map(|File { day, first, end }| {
             let name = FileName { day, shard: config.shard, part: Part::Block(first) };

@@ -1,8 +1,8 @@
 //! Tallies: two days' totals and the latest entries of each store whose shopkeeper's page is open.
 //!
-//! A tally is opened after some block. The writer adds the records of later blocks, and two scans
-//! add all others, so each record counts once. Tallies are part of their ledger and are discarded
-//! with it, which covers restores and backfills.
+//! A tally is opened at the ledger's current block. The writer thread adds the records of later
+//! blocks, and two scans (of today and of yesterday) add the earlier ones, so each record counts
+//! once. A restore or backfill replaces the ledger, which discards its tallies too.
 
 mod reader;
 mod sums;
@@ -36,7 +36,7 @@ pub(super) struct Tallies {
 
 pub(super) struct OpenTally {
     opened: TallyTime,
-    read_ms: u64,
+    read_at_ms: u64,
     /// The outcome of its scan.
     state: TallyState,
     has_yesterday: bool,
@@ -52,7 +52,7 @@ pub(super) struct TallyTime {
 }
 
 /// The scan that a new tally needs.
-pub(super) struct Load {
+pub(super) struct TallyScan {
     mch_id: MchId,
     store: String,
     opened: TallyTime,
@@ -94,7 +94,7 @@ impl Tallies {
         mch_id: MchId,
         store: &str,
         now: TallyTime,
-    ) -> Option<(&mut OpenTally, Option<Load>)> {
+    ) -> Option<(&mut OpenTally, Option<TallyScan>)> {
         let stores = self.by_merchant.entry(mch_id).or_default();
         match stores.get(store).map(|tally| tally.opened.offset_min) {
             Some(offset) if offset == now.offset_min => {
@@ -106,22 +106,22 @@ impl Tallies {
         }
         let (state, sums) = (TallyState::Loading, Sums::new(now.offset_min));
         let tally =
-            OpenTally { opened: now, read_ms: now.now_ms, state, has_yesterday: false, sums };
+            OpenTally { opened: now, read_at_ms: now.now_ms, state, has_yesterday: false, sums };
         stores.insert(store.into(), tally);
-        let load = Load { mch_id, store: store.into(), opened: now, is_yesterday: false };
+        let load = TallyScan { mch_id, store: store.into(), opened: now, is_yesterday: false };
         Some((stores.get_mut(store)?, Some(load)))
     }
 
     pub(super) fn drop_idle(&mut self, now_ms: u64) {
         self.by_merchant.retain(|_, stores| {
-            stores.retain(|_, tally| now_ms < tally.read_ms + IDLE_MAX_MS);
+            stores.retain(|_, tally| now_ms < tally.read_at_ms + IDLE_MAX_MS);
             !stores.is_empty()
         });
         self.count = self.by_merchant.values().map(HashMap::len).sum();
     }
 
     /// Returns the tally that awaits this scan, unless it was dropped or replaced meanwhile.
-    fn waiting_for(&mut self, load: &Load) -> Option<&mut OpenTally> {
+    fn waiting_for(&mut self, load: &TallyScan) -> Option<&mut OpenTally> {
         let tally = self.by_merchant.get_mut(&load.mch_id)?.get_mut(&load.store)?;
         let is_loaded = if load.is_yesterday {
             tally.has_yesterday
@@ -140,7 +140,7 @@ impl OpenTally {
         now: TallyTime,
     ) -> TallyResult {
         let (today, yesterday) = (now.today(), now.today().plus(-1));
-        self.read_ms = now.now_ms;
+        self.read_at_ms = now.now_ms;
         self.sums.drop_before(yesterday, now.listed_from_ms());
         let state = if self.sums.has_missing(today) { TallyState::Incomplete } else { self.state };
         let knows_yesterday = state == TallyState::Complete

@@ -117,7 +117,7 @@ impl View {
                 .stopped()
                 .map_or(Unavailable::Starting, Unavailable::Stopped));
         };
-        // This is read first, so the records are at least as new as it claims.
+        // Read `as_of` before the records, so that they are complete at least up to that time.
         let as_of = self.as_of();
         let (mut growing, mut unfinished) = (Vec::new(), Vec::new());
         for ledger in self.0.ledgers.iter().map(locked) {
@@ -205,12 +205,12 @@ impl View {
     }
 
     /// Enables queries, once the ledgers match these files.
-    pub(super) fn publish(&self, books: Books) {
+    pub(super) fn enable_queries(&self, books: Books) {
         *locked(&self.0.books) = Some(books);
     }
 
     /// Disables queries, because the writer has failed and will reload its state from disk.
-    pub(super) fn withdraw(&self, why: String) {
+    pub(super) fn disable_queries(&self, why: String) {
         self.metrics().set_stopped(Some(why));
         *locked(&self.0.books) = None;
         self.metrics().as_of_ms.set(0);

@@ -33,7 +33,7 @@ impl Watch {
 
     /// The watcher. This may wait for the bookkeeper.
     pub fn lock(&self) -> MutexGuard<'_, Watcher> {
-        // A bookkeeper that panics loads every shard again.
+        // Poisoning is harmless: after a panic, the bookkeeper reloads every shard's state.
         self.watcher.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -48,14 +48,14 @@ impl Watch {
     }
 
     /// The freezes to send now, for the shards that this site leads.
-    pub fn due(&self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Vec<Freeze> {
-        let Due { freezes, withheld } = self.lock().due(now_ms, leads);
+    pub fn poll_freezes(&self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Vec<Freeze> {
+        let Due { freezes, withheld } = self.lock().poll_freezes(now_ms, leads);
         withheld.iter().for_each(log_finding);
         freezes
     }
 
-    /// Whether the rules have changed since the last call. The states must be written then, or a
-    /// start after a crash would check earlier payments against the new rules.
+    /// Whether the rules have changed since the last call. If so, the shards must be saved.
+    /// Otherwise a restart after a crash would replay earlier payments against the new rules.
     pub(super) fn take_new_rules(&self) -> bool {
         self.has_new_rules.swap(false, Ordering::Relaxed)
     }
@@ -77,18 +77,18 @@ impl Watch {
     pub(super) fn read(&self, engine: &Engine, applied: &Applied) {
         let (shard, mut watcher) = (engine.shard(), self.lock());
         for &(sequence, source) in &applied.sources {
-            watcher.begin(shard, sequence, source);
+            watcher.keep_source(shard, sequence, source);
         }
         for (record, at_ms) in &applied.suspensions {
-            watcher.suspended(shard, record, *at_ms);
+            watcher.apply_suspend(shard, record, *at_ms);
             self.report_frozen(&watcher);
         }
         let ended = applied.ended.iter().zip(&applied.records);
         for (ended, booked) in ended.filter(|(ended, _)| ended.ordinal == 0) {
-            let source = watcher.end(shard, ended.sequence);
-            let paid = payment(engine, booked, source).map(|paid| watcher.paid(shard, &paid));
+            let source = watcher.take_source(shard, ended.sequence);
+            let paid = payment(engine, booked, source).map(|paid| watcher.count_paid(shard, &paid));
             let declined =
-                decline(engine, booked, source).and_then(|it| watcher.declined(shard, &it));
+                decline(engine, booked, source).and_then(|it| watcher.count_declined(shard, &it));
             for finding in paid.into_iter().flatten().chain(declined) {
                 self.metrics.risk.count(&finding);
                 log_finding(&finding);

@@ -10,9 +10,9 @@ use crate::metrics::alarms;
 
 /// Logs the alarm for operators. `config` is the path of the site's configuration.
 pub(super) fn log_alarm(alarm: &Alarm, engine: &Engine, config: &Path) {
-    let names = engine.order_key(alarm.sequence);
-    let order = names.and_then(|(mch_id, order_id)| engine.order_view(mch_id, order_id));
-    let command = names.map(|(mch_id, order_id)| {
+    let key = engine.order_key(alarm.sequence);
+    let order = key.and_then(|(mch_id, order_id)| engine.order_view(mch_id, order_id));
+    let command = key.map(|(mch_id, order_id)| {
         let (mch_id, order_id) = (mch_id.as_str(), order_id.as_str());
         match alarm.kind {
             AlarmKind::EventsGivenUp => format!("events --mch={}", shell_quote(mch_id)),
@@ -27,8 +27,8 @@ pub(super) fn log_alarm(alarm: &Alarm, engine: &Engine, config: &Path) {
         shard = engine.shard(),
         sequence = alarm.sequence,
         ordinal = alarm.ordinal,
-        mch_id = names.map(|(mch_id, _)| display(mch_id)),
-        out_trade_no = names.map(|(_, order_id)| display(order_id)),
+        mch_id = key.map(|(mch_id, _)| display(mch_id)),
+        out_trade_no = key.map(|(_, order_id)| display(order_id)),
         amount = order.as_ref().map(|order| order.amount),
         charged = order.as_ref().and_then(|order| Some(order.attempts.last()?.charged)),
         refunded = order.as_ref().map(|order| order.refunded),

@@ -131,7 +131,7 @@ impl<D: Disk> Runner for Compressor<D> {
     const NICE: i32 = 10;
 
     fn run(&mut self, mut release: Self::Job) -> Option<Self::Done> {
-        // An archiver that falls behind gets more segments with its next release.
+        // The segments in a release measure the backlog: they pile up while the archiver lags.
         let debt = release.first().saturating_sub(self.first) as f32 / SEGMENTS_PER_RUN as f32;
         let backlog = Backlog::from_debt(Job::Archive, debt);
         let result = Job::Archive.run(&backlog, || release.archive(self.max_bytes));

@@ -1,12 +1,12 @@
 //! Builds a backup of a single site's history from its log.
 //!
-//! The copy has its own checkpoints. From those it replays the site's log up to the site's newest
-//! checkpoints, and must reach the same states. It never opens the site's history. So it can be
-//! made while the site serves, inherits no damage, and can still be updated when that history is
-//! lost.
+//! The backup, called the copy here, has its own checkpoints. From those it replays the site's log
+//! up to the site's newest checkpoints, and must reach the same states. It never opens the site's
+//! history. So it can be made while the site serves, inherits no damage, and can still be updated
+//! when that history is lost.
 //!
-//! Each run reads the whole copy back, while the site's history can still replace a damaged one.
-//! Only an intact copy lets the site delete archives.
+//! Each run verifies the whole copy, so that damage is found while a new copy can still be made
+//! from the site's history. The site may delete log archives only once the copy has passed.
 
 use std::fs;
 use std::io;
@@ -113,17 +113,17 @@ pub fn copy_history(
     let mut log = WholeLog::open(&log_dir)?;
     // All blocks after the checkpoints that are read next are in this segment or later ones.
     let next_segment = log.first_segment()?;
-    let theirs = storage::checkpoints(&log_dir)?;
+    let site_checkpoints = storage::checkpoints(&log_dir)?;
     if dir.join(log_dir.file_name().unwrap_or_default()).exists() {
         return Err(CopyError::HoldsLog);
     }
-    let targets = targets(config, theirs.clone())?;
+    let targets = targets(config, site_checkpoints.clone())?;
     let own_dir = dir.join("checkpoints");
     fs::create_dir_all(&own_dir)?;
-    let mut own = theirs.in_dir(own_dir);
+    let mut own = site_checkpoints.in_dir(own_dir);
     verify_checkpoints(&mut own)?;
-    // The update comes first: a damaged copy may be all that is left, and a site does not start
-    // with an older one.
+    // Update before verifying. Even a damaged copy may be the only history left, and a site cannot
+    // start with a history that is older than its checkpoints.
     let updated = update(config, dir, &mut log, &own, targets, report);
     if matches!(updated, Ok(_) | Err(CopyError::Damaged(_))) {
         DiskHistory::verify(&dir.join(HISTORY), config.cluster)?;
@@ -158,7 +158,7 @@ fn update(
     let mut shards = shards(config, own, targets, &disk)?;
     let first = fs::read_to_string(dir.join(NEXT_SEGMENT)).ok().and_then(|text| text.parse().ok());
     match replay(log, first.unwrap_or(1), &mut shards) {
-        // The segment is too late for a shard that lost its newest checkpoint.
+        // If the copy has lost a shard's newest checkpoint, that shard needs earlier segments.
         Err(CopyError::TooOld(_)) if first > Some(1) => replay(log, 1, &mut shards),
         replayed => replayed,
     }?;
@@ -215,7 +215,7 @@ fn targets(config: &Config, mut site: Checkpoints) -> Result<Vec<Option<Restored
         }
         if !target
             .as_ref()
-            .map_or(voters == [site_id], |target| target.base.members.is_alone(site_id))
+            .map_or(voters == [site_id], |target| target.base.members.is_sole_voter(site_id))
         {
             return Err(CopyError::NotAlone);
         }
@@ -308,10 +308,10 @@ pub(crate) fn store_final(
     let history: Arc<dyn History> = disk.clone();
     let mut rows = RowWriter::new(&history, engine.shard(), index);
     while engine.checkpoint_slice(SLICE_PAYMENTS, &mut |_| {}) != CheckpointProgress::None {
-        rows.add(engine.checkpoint_rows())?;
+        rows.add(engine.take_checkpoint_rows())?;
     }
     rows.write()?;
-    engine.checkpoint_is_durable(Now::default());
+    engine.on_checkpoint_durable(Now::default());
     engine.evict(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
     Ok(rows)
 }

@@ -14,7 +14,7 @@ use crate::queues::books::{BYTES_MAX, Blocks, BookQueue, Delivery, LARGE_BYTES, 
 
 /// The time between two deliveries, unless one is large, microseconds.
 const DELIVERY_EVERY_US: u64 = 20_000;
-/// The time within which a follower learns its leader's position, which heartbeats omit.
+/// How long a follower may take to learn its leader's commit index, which heartbeats omit.
 const STEADY_US: u64 = 500_000;
 
 /// The worker's end of the bookkeeper's queue.

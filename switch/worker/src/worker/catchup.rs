@@ -23,7 +23,7 @@ const READS_MAX: usize = 32;
 
 struct Request {
     token: u64,
-    route: ReadPlan,
+    plan: ReadPlan,
     max_bytes: usize,
 }
 
@@ -54,7 +54,7 @@ impl CatchUp {
         let (out, exchange) = (Arc::clone(&results), Arc::clone(exchange));
         thread::Builder::new().name("catch-up".into()).spawn(move || {
             while let Ok(request) = inbox.recv() {
-                let entries = read(&mut reader, &request.route, request.max_bytes);
+                let entries = read(&mut reader, &request.plan, request.max_bytes);
                 drop(out.push(ReadResult { token: request.token, entries }));
                 exchange.wake();
             }
@@ -65,20 +65,20 @@ impl CatchUp {
     /// Queues the reads that followers need, and passes finished reads to the replicas.
     pub(super) fn run<D: Disk>(&mut self, shards: &mut [Shard], log: &Log<D>) {
         while let Some(ReadResult { token, entries }) = self.results.pop() {
-            if let Some((at, wanted)) = self.open.remove(&token)
-                && let Some(shard) = shards.get_mut(at)
+            if let Some((index, wanted)) = self.open.remove(&token)
+                && let Some(shard) = shards.get_mut(index)
             {
                 shard.replica.fetched(wanted, entries);
             }
         }
-        for (at, shard) in shards.iter_mut().enumerate() {
+        for (index, shard) in shards.iter_mut().enumerate() {
             while let Some(wanted) = shard.replica.take_wanted() {
                 let shard_id = shard.replica.shard();
                 if let Some(first) = first_available(log, shard_id, &wanted) {
                     // A follower that needs these blocks gets a snapshot instead.
                     shard.replica.compacted(first);
                     shard.replica.fetched(wanted, Vec::new());
-                } else if let Err(wanted) = self.queue_read(at, shard_id, wanted, log) {
+                } else if let Err(wanted) = self.queue_read(index, shard_id, wanted, log) {
                     shard.replica.fetched(wanted, Vec::new());
                 }
             }
@@ -87,18 +87,18 @@ impl CatchUp {
 
     fn queue_read<D: Disk>(
         &mut self,
-        at: usize,
+        index: usize,
         shard: u16,
         wanted: WantedEntries,
         log: &Log<D>,
     ) -> Result<(), WantedEntries> {
-        let Ok(route) = log.plan_read(shard, wanted.from, wanted.to) else { return Err(wanted) };
+        let Ok(plan) = log.plan_read(shard, wanted.from, wanted.to) else { return Err(wanted) };
         let token = self.next_token;
         let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(usize::MAX);
-        match self.requests.try_send(Request { token, route, max_bytes }) {
+        match self.requests.try_send(Request { token, plan, max_bytes }) {
             Ok(()) => {
                 self.next_token += 1;
-                self.open.insert(token, (at, wanted));
+                self.open.insert(token, (index, wanted));
                 Ok(())
             }
             Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => Err(wanted),
@@ -112,14 +112,14 @@ fn first_available<D: Disk>(log: &Log<D>, shard: u16, wanted: &WantedEntries) ->
     log.first_index(shard).filter(|first| *first > wanted.from)
 }
 
-/// The blocks of a route, or as many of them as can be read.
+/// Reads the planned blocks, or as many of them as can be read.
 pub(super) fn read<P: Pages>(
     reader: &mut BlockReader<P>,
-    route: &ReadPlan,
+    plan: &ReadPlan,
     max_bytes: usize,
 ) -> Vec<Entry> {
     let mut entries = Vec::new();
-    let done = reader.blocks(route, max_bytes, &mut |frame| {
+    let done = reader.blocks(plan, max_bytes, &mut |frame| {
         let payload = Bytes::copy_from_slice(frame.payload);
         entries.push(replica::entry(frame.index, frame.term, payload));
     });
@@ -127,7 +127,7 @@ pub(super) fn read<P: Pages>(
         // The blocks before the error are intact. The follower stays behind until an operator
         // intervenes.
         error!(
-            block = route.from(),
+            block = plan.from(),
             "catch-up: cannot read the log blocks that another site needs: {error}"
         );
     }

@@ -1,6 +1,7 @@
 //! Divides the channels' configured rates among the sites that lead shards.
 //!
-//! Each leader may always use an equal part, and borrows what the others' recent demand leaves.
+//! Each leader may always use an equal part of a rate. It may also borrow what the other leaders do
+//! not need, judging by the demand that they have recently reported.
 //!
 //! A packet is little endian: the length of the rest (u32), the kind (u8), for each channel with a
 //! rate its ID (u16) and the sender's demand per second (f32), and the CRC-32C of all earlier
@@ -85,7 +86,8 @@ impl ChannelRates {
 /// Returns a site's part of a rate, given the demands of the other leaders.
 fn part(rate: f32, own: f32, others: impl Iterator<Item = f32> + Clone) -> f32 {
     let equal = rate / (others.clone().count() + 1) as f32;
-    // If every idle site could take all of the rate, a flood at all of them would multiply it.
+    // Borrowing is capped at twice the site's own demand. Otherwise every idle site could claim the
+    // whole rate, and a sudden flood at all sites would send a multiple of it.
     fair_level(rate, others.chain([f32::INFINITY])).min(2.0 * own).max(equal)
 }
 

@@ -1,9 +1,10 @@
-//! Lets a cluster's wallet payments share their packets, writes and wake-ups.
+//! The common tick: a time at which all sites propose their wallet payments' records, so that these
+//! share packets, log writes and wake-ups.
 //!
-//! A wallet takes hundreds of milliseconds, and its records are too rare to form `rounds`. So they
-//! wait for a tick that all sites have in common, and travel with its heartbeats. A record that may
-//! not wait takes the others with it. Safety depends on none of this: nothing is sent or
-//! acknowledged before its record commits.
+//! A wallet provider takes hundreds of milliseconds, so a short delay matters little, and such
+//! records are too rare for `rounds` to batch them. They wait for the tick, and travel with its
+//! heartbeats. A record that must not wait is proposed at once, with all waiting ones. Safety is
+//! unaffected: nothing is sent or acknowledged before its record commits.
 
 use crate::engine::output::Delay;
 
@@ -13,7 +14,8 @@ pub(super) const INTERVAL_MAX_US: u64 = 15_000;
 pub(super) const GATHER_US: u64 = 1_000;
 /// The longest wait of [`Delay::Long`].
 const LONG_US: u64 = 50_000;
-/// Blocks of this size do not wait. They hold far fewer payments than admission always allows.
+/// The size at which open blocks stop waiting, well before their payments could cause load
+/// shedding.
 const BYTES_MAX: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

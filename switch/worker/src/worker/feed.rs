@@ -45,8 +45,8 @@ impl<D: Disk> Worker<D> {
 
     /// Notifies the engines if this site has stalled until `seen_us`.
     pub(super) fn detect_stall(&mut self, seen_us: u64, now: Now) {
-        let awake_us = self.awake_us.unwrap_or(seen_us);
-        self.awake_us = Some(awake_us.max(seen_us));
+        let awake_us = self.awake_at_us.unwrap_or(seen_us);
+        self.awake_at_us = Some(awake_us.max(seen_us));
         if seen_us > awake_us + STALL_US {
             let stall = awake_us.min(now.mono_us)..seen_us;
             self.shards.iter_mut().for_each(|shard| shard.engine.note_stall(stall.clone()));
@@ -64,7 +64,7 @@ impl<D: Disk> Worker<D> {
             if at % PREFETCH_ITEMS == 0 {
                 self.prefetch_items(&batch.items[at..]);
             }
-            let full = full && !self.is_known(*shard, item);
+            let full = full && !self.may_be_retry(*shard, item);
             if let Some(waiter) = needs_disk_space(item).filter(|_| full) {
                 self.out.replies.push(storage_full(waiter));
                 continue;
@@ -92,14 +92,16 @@ impl<D: Disk> Worker<D> {
                     (Some(shard), _) => shard.with_capacity(&mut self.capacity, |shard| {
                         route(shard, item, &batch.arena, self.alone, now);
                     }),
-                    (None, _) => debug_assert!(false, "the front knows the number of shards"),
+                    (None, _) => {
+                        debug_assert!(false, "the gateway server knows the number of shards")
+                    }
                 },
             }
         }
     }
 
     /// Whether an item may be a retried pay request, whose response needs no disk space.
-    fn is_known(&self, shard: u16, item: &Item) -> bool {
+    fn may_be_retry(&self, shard: u16, item: &Item) -> bool {
         let Item::Pay(pay, _) = item else { return false };
         self.shards.get(usize::from(shard)).is_some_and(|shard| {
             shard.engine.has_payment(pay) || shard.parking.may_be_stored(&pay.digest)
@@ -228,8 +230,9 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
     }
 }
 
-/// Lets a response that follows no commit wait for a read barrier, as a query does. A replaced
-/// leader would deny a payment that its successor has made, or replay an outdated state.
+/// Holds an immediate response until a read barrier confirms leadership, as for a query. No commit
+/// has proved that this site still leads, and a deposed leader could deny a payment that its
+/// successor has made, or return an outdated state.
 fn hold_response(shard: &mut Shard, item: &Item) {
     let is_confirmed = matches!(item, Item::Input(Input::Query(_) | Input::QueryRefund(_)));
     let waiter = item.waiter().filter(|_| !is_confirmed);

@@ -52,7 +52,7 @@ pub enum LogMismatch {
         "the configuration lists site {site} as the only initial voter, but the log shows that \
          {}: both sides would accept payments independently. Restore the original [[sites]] and \
          their `voter` settings",
-        describe_rivals(*others)
+        describe_other_founders(*others)
     )]
     FoundedTogether {
         /// This site.
@@ -70,7 +70,7 @@ fn list_sites(set: u64) -> String {
     ids.join(", ")
 }
 
-fn describe_rivals(others: u64) -> String {
+fn describe_other_founders(others: u64) -> String {
     match others {
         0 => "other sites have been leaders".to_owned(),
         _ => format!("it has voted for sites {}", list_sites(others)),
@@ -142,14 +142,14 @@ pub(super) fn check_founders<'r>(
     replicas: impl Iterator<Item = &'r replica::Recovering> + Clone,
     holds_blocks: bool,
 ) -> Result<(), LogMismatch> {
-    let rivals = replicas.clone().filter_map(replica::Recovering::rivals);
+    let rivals = replicas.clone().filter_map(replica::Recovering::foreign_voters);
     if let Some(others) = rivals.reduce(|all, named| all | named) {
         return Err(LogMismatch::FoundedTogether { site, others });
     }
     let known = replicas.fold(met, |all, replica| all | replica.mentioned_sites());
-    let strangers = voters & !(1 << site);
+    let other_voters = voters & !(1 << site);
     // A single other voter has no majority without this site.
-    if holds_blocks && strangers.count_ones() > 1 && strangers & known == 0 {
+    if holds_blocks && other_voters.count_ones() > 1 && other_voters & known == 0 {
         return Err(LogMismatch::FoundedAlone { site, voters });
     }
     Ok(())

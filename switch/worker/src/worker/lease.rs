@@ -15,7 +15,8 @@ use crate::replica::Timing;
 const BRIDGED_HEARTBEATS: u64 = 2;
 /// The length of a lapse that causes a handover.
 const HAND_OVER_US: u64 = 300_000;
-/// How long the site then declines the shard. A follower cannot know whether it would have a lease.
+/// How long the site declines to lead the shard after such a handover. The time is fixed, because a
+/// follower cannot test whether it would get a lease.
 const DECLINE_US: u64 = 5_000_000;
 
 #[derive(Default)]
@@ -23,23 +24,23 @@ pub(super) struct LeaseLapse {
     /// How long the shard has led without a lease.
     length_us: u64,
     /// How much longer the site is unfit to lead the shard.
-    unfit_us: u64,
+    unfit_left_us: u64,
 }
 
 impl LeaseLapse {
     fn tick(&mut self, leads: bool, has_lease: bool, timing: &Timing) {
         self.length_us = if leads && !has_lease { self.length_us + timing.tick_us } else { 0 };
-        self.unfit_us = if has_lease {
+        self.unfit_left_us = if has_lease {
             0
         } else if self.length_us > HAND_OVER_US.max(timing.election_us()) {
             DECLINE_US
         } else {
-            self.unfit_us.saturating_sub(timing.tick_us)
+            self.unfit_left_us.saturating_sub(timing.tick_us)
         };
     }
 
     pub(super) fn is_unfit(&self) -> bool {
-        self.unfit_us > 0
+        self.unfit_left_us > 0
     }
 }
 

@@ -231,7 +231,7 @@ impl Levels {
         if let Some(other) = engines.clone().find(|it| it.namespace().is_set()) {
             return Some(FirstLevel::Known(other.level(), other.namespace()));
         }
-        // Shard 0 alone may be blank in an old log too.
+        // All shards must be blank: a blank shard 0 does not prove that the log is new.
         let LevelSettings { first, namespace, .. } = self.settings;
         (namespace.is_set() && engines.all(|it| it.is_blank() && it.level() == Level::FIRST))
             .then_some(if at == 0 {

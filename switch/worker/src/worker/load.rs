@@ -4,9 +4,9 @@
 //! again. The site estimates a new payment's wait from the number of payments ahead of it and the
 //! log's throughput. It rejects new payments once that estimate exceeds the callers' wait.
 //!
-//! A burst may use the whole wait, because it ends soon: a brief stall rejects nothing. Under a
-//! standing queue a payment's outcome waits as long as its first record, so each of the two records
-//! gets two fifths of the wait.
+//! A burst may use the callers' whole wait, so a brief stall rejects nothing. Under a standing
+//! queue, however, a payment queues twice: for its first record, and for its outcome. Each of the
+//! two may then take two fifths of the wait.
 //!
 //! This module does no I/O: the caller supplies time and counts.
 
@@ -33,18 +33,18 @@ pub(super) struct LoadLimit {
     /// The log's estimated throughput, payments per second.
     rate: u64,
     /// Recent spans with a standing queue. At [`OVERLOAD_SPANS`] the site is overloaded.
-    queued: u8,
+    queued_spans: u8,
     span_start_us: u64,
     /// Payments that became durable in the current span.
     begun: u64,
     /// The shortest and the longest queue in the current span.
     fewest: u64,
     most: u64,
-    /// How many of the payments that waited at `marked_us` still do.
+    /// The wait is sampled by marking all waiting payments at `marked_us`. This many still wait.
     marked: u64,
     marked_us: Option<u64>,
     /// How long the previously marked payments waited.
-    waited_us: u64,
+    last_sample_us: u64,
 }
 
 impl LoadLimit {
@@ -53,14 +53,14 @@ impl LoadLimit {
             wait_us,
             configured_us: wait_us,
             rate: INITIAL_RATE,
-            queued: 0,
+            queued_spans: 0,
             span_start_us: 0,
             begun: 0,
             fewest: 0,
             most: 0,
             marked: 0,
             marked_us: None,
-            waited_us: 0,
+            last_sample_us: 0,
         }
     }
 
@@ -72,7 +72,7 @@ impl LoadLimit {
     }
 
     /// Counts payments whose first record has become durable.
-    pub(super) fn begun(&mut self, payments: u64) {
+    pub(super) fn count_durable(&mut self, payments: u64) {
         self.begun += payments;
         self.marked = self.marked.saturating_sub(payments);
     }
@@ -84,10 +84,10 @@ impl LoadLimit {
         // Queries, and proposals of a deposed leader, leave the queue without being written.
         self.marked = self.marked.min(waiting);
         if self.marked == 0 {
-            (self.marked, self.waited_us) = (waiting, age_us);
+            (self.marked, self.last_sample_us) = (waiting, age_us);
             self.marked_us = (waiting > 0).then_some(now_us);
         }
-        age_us.max(self.waited_us) as f32 / self.wait_us.max(1) as f32
+        age_us.max(self.last_sample_us) as f32 / self.wait_us.max(1) as f32
     }
 
     #[cfg(test)]
@@ -104,11 +104,15 @@ impl LoadLimit {
             (self.span_start_us, self.begun, self.fewest, self.most) =
                 (now_us, 0, waiting, waiting);
         }
-        if self.queued == OVERLOAD_SPANS { self.steady() } else { self.steady() * 5 / 2 }
+        if self.queued_spans == OVERLOAD_SPANS {
+            self.steady_limit()
+        } else {
+            self.steady_limit() * 5 / 2
+        }
     }
 
     /// The number of payments that the log writes in two fifths of the callers' wait.
-    fn steady(&self) -> u64 {
+    fn steady_limit(&self) -> u64 {
         (self.rate.saturating_mul(self.wait_us) / 2_500_000).max(ALLOWED_MIN)
     }
 
@@ -118,19 +122,19 @@ impl LoadLimit {
             return;
         }
         let rate = self.begun.saturating_mul(1_000_000) / span_us;
-        let steady = self.steady();
-        let had_queue = match self.queued == OVERLOAD_SPANS {
+        let steady = self.steady_limit();
+        let had_queue = match self.queued_spans == OVERLOAD_SPANS {
             // Rejections keep the queue near the limit, not at it.
             true => self.fewest > steady / 2 && self.most > steady / 8 * 7,
             false => self.fewest > steady,
         };
-        self.queued = match had_queue {
-            true => OVERLOAD_SPANS.min(self.queued + 1),
-            false => self.queued.saturating_sub(1),
+        self.queued_spans = match had_queue {
+            true => OVERLOAD_SPANS.min(self.queued_spans + 1),
+            false => self.queued_spans.saturating_sub(1),
         };
         // Adapts at once to a far slower log, which would otherwise queue seconds of work.
         let is_slow = had_queue && rate < self.rate / 4;
-        self.rate = match is_slow || self.queued == OVERLOAD_SPANS {
+        self.rate = match is_slow || self.queued_spans == OVERLOAD_SPANS {
             true => self.rate.midpoint(rate),
             // The log may have capacity beyond the offered load.
             false => self.rate.max(rate),
@@ -167,7 +171,7 @@ mod tests {
                 rejected += offered - admitted;
                 self.waiting += admitted;
                 let done = self.waiting.min(capacity);
-                self.limit.begun(done);
+                self.limit.count_durable(done);
                 (self.waiting, taken) = (self.waiting - done, taken + done);
                 self.most = self.most.max(self.waiting);
             }
@@ -182,7 +186,7 @@ mod tests {
             let mut limit = LoadLimit::new(100 * MS);
             limit.set_round_trip(known_us);
             let limits = (1..=50).map(|span| {
-                limit.begun(2_000);
+                limit.count_durable(2_000);
                 limit.allowed(6_000, span * SPAN_US)
             });
             limits.min().unwrap()
@@ -196,7 +200,7 @@ mod tests {
             let mut limit = LoadLimit::new(100 * MS);
             assert_eq!(limit.pressure(25 * per_ms, 1_000 * MS), 0.0, "idle time is no wait");
             for ms in 1..=100 {
-                limit.begun(per_ms);
+                limit.count_durable(per_ms);
                 let pressure = limit.pressure(25 * per_ms, (1_000 + ms) * MS);
                 assert_eq!(pressure, ms.min(25) as f32 / 100.0);
             }
@@ -242,16 +246,16 @@ mod tests {
     fn a_log_that_takes_long_and_keeps_up_rejects_nothing() {
         let (mut limit, per_ms, takes_ms) = (LoadLimit::new(100 * MS), 80, 30);
         for ms in 0..5_000 {
-            limit.begun(per_ms);
+            limit.count_durable(per_ms);
             let allowed = limit.allowed(per_ms * takes_ms, ms * MS);
             assert!(allowed > per_ms * takes_ms, "room for {allowed} after {ms} ms");
         }
-        limit.queued = OVERLOAD_SPANS;
+        limit.queued_spans = OVERLOAD_SPANS;
         for ms in 5_000..6_000 {
-            limit.begun(per_ms);
+            limit.count_durable(per_ms);
             limit.allowed(per_ms * takes_ms, ms * MS);
         }
-        assert_eq!(limit.queued, 0, "an overload ends");
+        assert_eq!(limit.queued_spans, 0, "an overload ends");
     }
 
     #[test]

@@ -6,8 +6,8 @@ use super::Worker;
 use super::shard::Shard;
 use crate::queues::cluster_view::{ClusterView, PeerRoute};
 
-/// The time without any leader after which a site is cut off. It outlasts an election, which must
-/// not take every HTTP API server out of its load balancer.
+/// The time without any leader after which a site counts as cut off. This is longer than an
+/// election, or each election would take all HTTP API servers out of their load balancer.
 const CUT_OFF_AFTER_US: u64 = 2_000_000;
 const CUT_OFF_AFTER_ELECTIONS: u64 = 4;
 
@@ -15,7 +15,8 @@ pub(super) fn publish_removals(shards: &[Shard], view: &ClusterView) {
     let (mut removed, mut forced_out) = (0, 0);
     for Shard { engine, replica, .. } in shards {
         removed |= replica.members().removed;
-        // A restored engine also has the marks of the old cluster, whose IDs now name other sites.
+        // After a restore, `forced_out` also lists sites of the old cluster, whose IDs may now
+        // belong to other sites. So only IDs that this cluster has removed count.
         forced_out |= replica.members().removed & engine.forced_out();
     }
     view.publish_removed(removed);

@@ -141,7 +141,7 @@ pub(super) const TAIL_BYTES_MAX: usize = 8 << 20;
 const TAIL_TOTAL_BYTES_MAX: usize = 256 << 20;
 
 /// The most payments evicted from a shard's memory in one turn.
-const RELEASED_PER_TURN: u32 = 256;
+const EVICTED_PER_TURN: u32 = 256;
 
 /// Settings of a worker.
 #[derive(Clone, Debug)]
@@ -330,7 +330,7 @@ pub struct Worker<D: Disk = FileDisk> {
     lookups: Option<Lookups>,
     /// `None` where there is no other site.
     snapshots: Option<Snapshots<D::Files>>,
-    releaser: Compactor,
+    compactor: Compactor,
     /// `None` where nothing is compressed.
     archiver: Option<Archiver<D>>,
     /// Archives deleted to free space for the log, as last logged.
@@ -342,14 +342,14 @@ pub struct Worker<D: Disk = FileDisk> {
     backup_ages: backup_ages::Reporter,
     reach: Reachability,
     /// Whether a format level is being raised, during which the engines get no input.
-    rising: bool,
+    is_raising_level: bool,
     shared: Arc<Shared>,
     settings: WorkerSettings,
     alone: bool,
     out: Box<OutBatch>,
     ticks: ticks::Ticks,
     /// The latest time that this worker has seen, monotonic microseconds.
-    awake_us: Option<u64>,
+    awake_at_us: Option<u64>,
     /// For how long this site has reached no leader.
     leaderless_us: u64,
     report_due_us: u64,
@@ -363,7 +363,7 @@ pub struct Worker<D: Disk = FileDisk> {
     /// Shard 0's channel names, as last passed to the other shards.
     channel_names: Arc<ChannelNames>,
     /// Channels whose configuration contradicts the log, as last logged.
-    misfits: Vec<(u16, ChannelMismatch)>,
+    channel_mismatches: Vec<(u16, ChannelMismatch)>,
     /// Accounts without keys, by channel, as last logged.
     missing_keys: BTreeSet<(u16, ShortText)>,
     limits: Limits,
@@ -435,7 +435,7 @@ impl<D: Disk> Worker<D> {
             checkpoints: None,
             lookups: None,
             snapshots: None,
-            releaser: Compactor::new(settings.keep_bytes, settings.segment_bytes, settings.site),
+            compactor: Compactor::new(settings.keep_bytes, settings.segment_bytes, settings.site),
             archiver: None,
             archives_removed: 0,
             backup_ages: backup_ages::Reporter::default(),
@@ -458,13 +458,13 @@ impl<D: Disk> Worker<D> {
                 shared.cluster_view.sites(),
                 settings.witnesses.contains(&settings.site),
             ),
-            rising: false,
+            is_raising_level: false,
             out: shared.exchange.out_batch(),
             shared,
             alone: settings.is_alone(),
             ticks: ticks::Ticks::new(settings.timing),
             settings,
-            awake_us: None,
+            awake_at_us: None,
             leaderless_us: 0,
             report_due_us: 0,
             reported_drains: Default::default(),
@@ -472,7 +472,7 @@ impl<D: Disk> Worker<D> {
             first_horizon: books::Horizon::default(),
             withdrawn: 0,
             channel_names: Arc::default(),
-            misfits: Vec::new(),
+            channel_mismatches: Vec::new(),
             missing_keys: BTreeSet::new(),
             limits: Limits::default(),
         }
@@ -494,7 +494,7 @@ impl<D: Disk> Worker<D> {
             }
         }
         let (shards, log) = (&mut self.shards, &mut self.log);
-        let release = self.releaser.run(shards, log, &mut self.writer, checkpoints, now)?;
+        let release = self.compactor.run(shards, log, &mut self.writer, checkpoints, now)?;
         match (release, &mut self.archiver) {
             (Some(release), Some(archiver)) => archiver.submit(release),
             (Some(release), None) => checkpoints.release(release),
@@ -509,17 +509,17 @@ impl<D: Disk> Worker<D> {
         self.take_durable(now)?;
         let (mut packets, mut batches) = (0, 0);
         if !self.alone {
-            self.adopt_new_sites();
+            self.add_new_sites();
             self.watch_gate();
-            while let Some(then) = self.ticks.take_skipped(now) {
-                self.tick(then);
+            while let Some(skipped_at) = self.ticks.take_skipped(now) {
+                self.tick(skipped_at);
             }
             packets = self.take_packets(now);
             self.check_lost_blocks()?;
             self.run_probes(now);
             if self.ticks.take(now) {
                 self.tick(now);
-                // Not after a skipped tick: the next one would count as late, and delay an election.
+                // Skipped ticks do not replan: the next would count as late, and delay an election.
                 self.plan_interval(now);
             }
         }
@@ -530,8 +530,8 @@ impl<D: Disk> Worker<D> {
             snapshots.run(&mut self.shards, checkpoints, self.log.space(), now)?;
         }
         self.advance(now)?;
-        self.rising = self.raise_levels(now);
-        if !self.rising {
+        self.is_raising_level = self.raise_levels(now);
+        if !self.is_raising_level {
             self.share_channel_names(now);
             self.share_drains();
             self.shards.iter_mut().for_each(|shard| shard.engine.set_time(now));
@@ -552,7 +552,7 @@ impl<D: Disk> Worker<D> {
         self.run_timers(now)?;
         let written = self.write(now)?;
         self.report_drains(now);
-        self.release(now);
+        self.release_outputs(now);
         let (appended, space) = (self.writer.appended_bytes(), self.log.space());
         let shards = &mut self.shards;
         if let Some(checkpoints) = &mut self.checkpoints {
@@ -561,7 +561,7 @@ impl<D: Disk> Worker<D> {
         let mut more_to_evict = false;
         for shard in &mut self.shards {
             more_to_evict |=
-                shard.engine.evict(self.settings.recent_payments, RELEASED_PER_TURN, now);
+                shard.engine.evict(self.settings.recent_payments, EVICTED_PER_TURN, now);
         }
         self.backup_ages.run(&self.shards, &self.shared, now);
         self.release_log(now)?;
@@ -595,7 +595,7 @@ impl<D: Disk> Worker<D> {
         let Some(Lsn(lsn)) = self.log.poll()? else { return Ok(()) };
         self.reach.disk.write_completed();
         for shard in &mut self.shards {
-            shard.replica.durable(lsn);
+            shard.replica.on_durable(lsn);
         }
         let metrics = &self.shared.metrics;
         let took_us = now.mono_us.saturating_sub(self.writer.submitted_us);
@@ -612,7 +612,8 @@ impl<D: Disk> Worker<D> {
         while taken < PACKETS_PER_TURN {
             let Some(packet) = self.shared.exchange.pop_packet() else { break };
             if self.shared.cluster_view.is_forced_out(packet.from) {
-                // Its log may have diverged, so it must not even learn of its removal from this one.
+                // A forced quorum excluded the sender, whose log may have diverged. Ignore it: it
+                // must not receive this log, not even the record of its own removal.
                 taken += 1;
                 continue;
             }
@@ -783,7 +784,7 @@ impl<D: Disk> Worker<D> {
                 snapshots.enqueue(at, shard);
             }
             if !self.alone && matches!(shard.raft_out.appends.front(), Some(Append::Block(..))) {
-                self.rounds.arrived(shard.replica.leader(), now.mono_us);
+                self.rounds.note_arrival(shard.replica.leader(), now.mono_us);
             }
             self.writer.enqueue(at, &mut shard.raft_out);
             self.peer_outbox.add(shard.replica.shard(), &mut shard.raft_out.messages);
@@ -792,8 +793,8 @@ impl<D: Disk> Worker<D> {
             self.shared.cluster_view.publish_level(shard.engine.level());
             let changed = self.shared.cluster_view.publish_leader(id, term, leader);
             if changed && leader == self.shared.cluster_view.site() {
-                // This goes in the same batch as the merchants, which the published leader
-                // precedes.
+                // The new leader is published before its merchants reach the network thread. This
+                // entry follows them in the output batch, and signals that all have arrived.
                 self.out.newly_led.push((id, term));
                 shard.await_first_level(self.levels.first(), now);
             }
@@ -843,7 +844,7 @@ impl<D: Disk> Worker<D> {
             timeout = timeout.min(due.saturating_sub(now.mono_us));
         }
         // Other sites are not kept waiting for our next write.
-        let mut listen = WakeOn::All;
+        let mut wake_on = WakeOn::All;
         let in_flight = self.log.in_flight();
         // While the log waits for a segment, polling does not help: the log wakes the worker.
         let may_write = !in_flight && !self.log.unsubmitted();
@@ -851,10 +852,10 @@ impl<D: Disk> Worker<D> {
         if self.alone {
             if may_write && blocks {
                 timeout = timeout.min(self.writer.pace.due_us.saturating_sub(now.mono_us));
-                listen = WakeOn::Nothing;
+                wake_on = WakeOn::Nothing;
             } else if self.writer.pace.busy && in_flight {
                 // The completion wakes us; batches that arrive meanwhile can wait for it.
-                listen = WakeOn::Nothing;
+                wake_on = WakeOn::Nothing;
             }
         } else {
             if let Some(tick_us) = self.common_tick.awaited_us() {
@@ -864,7 +865,7 @@ impl<D: Disk> Worker<D> {
                 let in_round = self.rounds.is_busy().then(|| self.rounds.is_replicating());
                 if in_round.unwrap_or(self.proposals.busy) {
                     // Requests that arrive meanwhile join these blocks.
-                    listen = WakeOn::Packets;
+                    wake_on = WakeOn::Packets;
                 }
             }
             if may_write && !self.writer.is_empty() {
@@ -874,11 +875,11 @@ impl<D: Disk> Worker<D> {
         if !self.out.is_empty() {
             timeout = timeout.min(200);
         }
-        if self.rising {
+        if self.is_raising_level {
             // New requests must wait for the level change, which takes milliseconds.
-            (timeout, listen) = (timeout.min(1_000), listen.min(WakeOn::Packets));
+            (timeout, wake_on) = (timeout.min(1_000), wake_on.min(WakeOn::Packets));
         }
-        (timeout, listen)
+        (timeout, wake_on)
     }
 }
 

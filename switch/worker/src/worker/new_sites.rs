@@ -6,7 +6,7 @@ use super::Worker;
 
 impl<D: Disk> Worker<D> {
     /// The shared view may grow in the middle of a turn, so every table tolerates unknown sites.
-    pub(super) fn adopt_new_sites(&mut self) {
+    pub(super) fn add_new_sites(&mut self) {
         let sites = self.shared.cluster_view.sites();
         if u64::from(sites) <= self.settings.sites {
             return;

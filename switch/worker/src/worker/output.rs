@@ -25,7 +25,7 @@ impl<D: Disk> Worker<D> {
             shard.start_reads();
         }
         let ready = !self.log.in_flight() && !self.log.unsubmitted();
-        let blocks = self.due_bytes(now);
+        let due_bytes = self.due_bytes(now);
         self.schedule_proposal(now);
         self.schedule_write();
         let may_join = !self.rounds.is_busy() || self.rounds.awaits(self.settings.site);
@@ -33,17 +33,17 @@ impl<D: Disk> Worker<D> {
             // A block that misses this write would wait a whole interval for the local disk.
             self.proposals.due_us = self.proposals.due_us.min(now.mono_us);
         }
-        let propose = blocks > 0
+        let propose = due_bytes > 0
             && match self.alone {
-                true => ready && !self.writer.pace.must_wait(now, blocks),
-                false => self.can_queue_blocks() && !self.proposals.must_wait(now, blocks),
+                true => ready && !self.writer.pace.must_wait(now, due_bytes),
+                false => self.can_queue_blocks() && !self.proposals.must_wait(now, due_bytes),
             };
         if propose {
             let records = self.propose()?;
             if self.alone {
                 self.writer.pace.on_write(records, now);
             }
-            self.rounds.proposed(records, now.mono_us);
+            self.rounds.note_proposal(records, now.mono_us);
             self.await_other_leaders(now);
         }
         // Barriers and proposals leave for the other sites before the disk works.
@@ -58,7 +58,7 @@ impl<D: Disk> Worker<D> {
             return self.submit(now);
         }
         if self.writer.is_empty() {
-            if blocks == 0 {
+            if due_bytes == 0 {
                 self.log.idle(now.mono_us)?;
             }
             return Ok(propose);
@@ -66,15 +66,15 @@ impl<D: Disk> Worker<D> {
         if !self.alone && self.writer.must_wait(now) {
             return Ok(propose);
         }
-        if propose || blocks == 0 {
+        if propose || due_bytes == 0 {
             // The next blocks go with the next write: one wake-up serves both.
             self.proposals.due_us = self.writer.pace.due_us;
         }
-        // From here on the log may hold this site's promises.
+        // From here on, the log may hold votes or acknowledged blocks.
         self.shared.log_is_empty.store(false, Ordering::Release);
         let taken = self.writer.append(&mut self.shards, &mut self.log)?;
         if !self.alone {
-            self.rounds.written(taken);
+            self.rounds.note_write(taken);
             self.writer.append_commits(&mut self.shards, &mut self.log)?;
         }
         self.shared.metrics.batch_bytes.record(taken as u64);
@@ -112,7 +112,7 @@ impl<D: Disk> Worker<D> {
         let mut led = self.shards.iter().filter(|shard| shard.replica.leads());
         let open = led.clone().map(|shard| u64::from(shard.out.block_records)).sum();
         if led.all(|shard| shard.replica.committed() == shard.replica.last()) {
-            self.rounds.committed(open, now.mono_us);
+            self.rounds.note_commit(open, now.mono_us);
         }
         self.proposals.due_us = self.rounds.proposal_due_us(open, self.proposals.interval_us);
     }
@@ -147,7 +147,8 @@ impl<D: Disk> Worker<D> {
             return bytes;
         }
         let Shared { leave, stop, .. } = &*self.shared;
-        let drains = self.rising || leave.load(Ordering::Relaxed) || stop.load(Ordering::Relaxed);
+        let drains =
+            self.is_raising_level || leave.load(Ordering::Relaxed) || stop.load(Ordering::Relaxed);
         let delay = if drains { Delay::None } else { delay };
         self.common_tick.update(bytes, delay, now.mono_us, self.ticks.next_common_us(now));
         if self.common_tick.awaited_us().is_some() { 0 } else { bytes }
@@ -179,7 +180,7 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Collects the engines' released outputs and passes them to the network thread.
-    pub(super) fn release(&mut self, now: Now) {
+    pub(super) fn release_outputs(&mut self, now: Now) {
         let mut begun = 0;
         for shard in &mut self.shards {
             begun += shard.engine.proposed();
@@ -192,7 +193,7 @@ impl<D: Disk> Worker<D> {
                 #[cfg(test)]
                 shard.rig.alarms.push(alarm);
             }
-            self.load.begun(std::mem::take(&mut out.begun));
+            self.load.count_durable(std::mem::take(&mut out.begun));
             for (stage, took_us) in out.stages.drain(..) {
                 let metrics = &self.shared.metrics;
                 match stage {
@@ -221,14 +222,14 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Steps down in every shard before a stop. A single site has no successor that would cause
-    /// this, and would silently drop what its engines are still verifying.
+    /// Steps down in every shard before a stop. In a cluster, the next leader causes this. A single
+    /// site has none, and would otherwise silently drop what its engines are still verifying.
     pub(super) fn resign(&mut self, now: Now) {
         for shard in &mut self.shards {
             let handled = shard.engine.handle(Input::StepDown, now, &mut shard.out);
             debug_assert!(handled.is_ok());
         }
-        self.release(now);
+        self.release_outputs(now);
     }
 
     /// Tells the network thread how many payments wait, and how many may.
@@ -237,7 +238,8 @@ impl<D: Disk> Worker<D> {
         exchange.begun.store(begun, Ordering::Relaxed);
         let allowed = self.load.allowed(exchange.load(), now.mono_us);
         exchange.load_max.store(allowed, Ordering::Relaxed);
-        // Pausing the background work would not shorten the wait for the common tick.
+        // Pressure throttles background work, which would not shorten the deliberate wait for the
+        // common tick. So that wait is subtracted.
         let planned_us = if self.common_tick.is_in_use() { INTERVAL_MAX_US } else { 0 };
         let planned = planned_us as f32 / self.settings.queue_delay_max_us.max(1) as f32;
         self.pressure = (self.load.pressure(exchange.load(), now.mono_us) - planned).max(0.0);

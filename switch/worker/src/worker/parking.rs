@@ -32,7 +32,7 @@ use crate::engine::output::Reply;
 use crate::engine::{HistoryKey, Now, RejectKind, digest_of};
 use crate::queues::exchange::{Exchange, Item};
 
-/// The requests of a shard that may wait in each lane. More are rejected.
+/// The most requests of a shard that may wait. Like the arrays below, this is indexed by `Lane`.
 const PARKED_MAX: [usize; 2] = [8192, 256];
 /// The same limit for one merchant, who may be querying all of last year's payments. For pays it is
 /// what one connection may have in flight by default.
@@ -71,7 +71,7 @@ impl Lane {
 pub(super) struct Parking {
     pub(super) history: Arc<dyn History>,
     parked: HashMap<HistoryKey, Vec<Parked>>,
-    lanes: [Waiting; 2],
+    lanes: [LaneQueue; 2],
     /// Empty buffers for reuse.
     spare_lists: Vec<Vec<Parked>>,
     spare_contents: Vec<Vec<u8>>,
@@ -79,7 +79,7 @@ pub(super) struct Parking {
 
 /// What waits in one lane of a shard.
 #[derive(Default)]
-struct Waiting {
+struct LaneQueue {
     /// Number of parked gateway requests.
     requests: usize,
     per_merchant: HashMap<MchId, usize>,
@@ -129,7 +129,7 @@ impl Parking {
         std::iter::from_fn(|| queued.pop_front()).find(|wanted| self.parked.contains_key(wanted))
     }
 
-    fn lane(&mut self, lane: Lane) -> &mut Waiting {
+    fn lane(&mut self, lane: Lane) -> &mut LaneQueue {
         &mut self.lanes[lane as usize]
     }
 }
@@ -141,7 +141,7 @@ fn recycle<T>(spares: &mut Vec<Vec<T>>, mut buffer: Vec<T>) {
     }
 }
 
-impl Waiting {
+impl LaneQueue {
     fn enter(&mut self, mch_id: MchId) {
         self.requests += 1;
         *self.per_merchant.entry(mch_id).or_default() += 1;
@@ -238,12 +238,13 @@ impl Shard {
                 return self.out.replies.push(rejection);
             }
             let is_query = matches!(item, Item::Input(Input::Query(_) | Input::QueryRefund(_)));
-            if is_query && !self.engine.prepay_query(origin, now, &mut self.out) {
+            if is_query && !self.engine.admit_query(origin, now, &mut self.out) {
                 return;
             }
             self.parking.lane(lane).enter(origin.mch_id);
         }
-        // A pay does not rely on a query's lookup. The first result resumes both, in their order.
+        // A pay request gets its own lookup even if a query's is pending, as that lane may be slow.
+        // Whichever result comes first resumes both, in order of arrival.
         let is_pay = |(item, _): &Parked| Lane::of(item) == Lane::Pays;
         let is_served = |parked: &Vec<Parked>| lane == Lane::Queries || parked.iter().any(is_pay);
         if !self.parking.parked.get(&wanted).is_some_and(is_served) {
@@ -334,10 +335,10 @@ fn copy_item(item: &Item, arena: &[u8], spares: &mut Vec<Vec<u8>>) -> Option<Par
             return Some((Item::Pay(*pay, 0..content.len() as u32), copy));
         }
         Item::Input(Input::Query(of)) => {
-            Item::Input(Input::Query(OrderInput { prepaid: true, ..*of }))
+            Item::Input(Input::Query(OrderInput { rate_counted: true, ..*of }))
         }
         Item::Input(Input::QueryRefund(of)) => {
-            Item::Input(Input::QueryRefund(QueryRefundInput { prepaid: true, ..*of }))
+            Item::Input(Input::QueryRefund(QueryRefundInput { rate_counted: true, ..*of }))
         }
         Item::Input(input) => Item::Input(input.clone()),
         Item::InspectPayment(wanted, inspect) => {
@@ -355,7 +356,7 @@ pub(super) struct Lookup {
     shard: u16,
     wanted: HistoryKey,
     /// The engine's `store_version` when the lookup was requested.
-    edition: u64,
+    store_version: u64,
 }
 
 /// A lookup's result: the payment's sequence, and its state, empty if the history has none.
@@ -372,7 +373,8 @@ impl Reader {
             HistoryKey::Digest(digest) => {
                 let Some((shard, sequence)) = self.0.find(&digest)? else { return Ok(None) };
                 let state = state(sequence)?;
-                // The log with this payment was lost, and another payment has its sequence.
+                // If the log has lost this payment, another one may have reused its sequence
+                // number.
                 let is_other = digest_of(&state).is_some_and(|of| of != digest);
                 Ok((shard == lookup.shard && !is_other).then_some((sequence, state)))
             }
@@ -419,7 +421,7 @@ impl Readers {
             let Shard { parking, engine, .. } = &mut shards[*at];
             idle += 1;
             if let Some(wanted) = parking.next_lookup(lane) {
-                let (shard, edition) = (engine.shard(), engine.store_version());
+                let (shard, store_version) = (engine.shard(), engine.store_version());
                 if (self.pending - before).is_multiple_of(BURST[lane as usize]) {
                     *reader = (*reader + 1) % self.queues.len();
                 }
@@ -428,7 +430,7 @@ impl Readers {
                     lane,
                     shard,
                     wanted,
-                    edition,
+                    store_version,
                 }) {
                     Ok(()) => self.pending += 1,
                     Err(SubmitError::Full(_)) => {
@@ -448,7 +450,7 @@ pub(super) struct Lookups {
     lanes: [Readers; 2],
     /// Failed lookups, and when they are retried.
     retries: Vec<(usize, HistoryKey)>,
-    retry_us: u64,
+    retry_due_us: u64,
     /// Whether the last lookup failed, which has been logged.
     is_failing: bool,
 }
@@ -478,7 +480,7 @@ impl Lookups {
     fn with_queues([pays, queries]: [Vec<JobQueue<Reader>>; 2]) -> Self {
         let readers = |lane, queues| Readers { lane, queues, turn: (0, 0), polled: 0, pending: 0 };
         let lanes = [readers(Lane::Pays, pays), readers(Lane::Queries, queries)];
-        Self { lanes, retries: Vec::new(), retry_us: 0, is_failing: false }
+        Self { lanes, retries: Vec::new(), retry_due_us: 0, is_failing: false }
     }
 
     /// A queue in which a job waits, if there is one, for the test harness.
@@ -509,7 +511,7 @@ impl Lookups {
                 // The other lane was quicker.
                 continue;
             }
-            if shard.engine.store_version() != lookup.edition {
+            if shard.engine.store_version() != lookup.store_version {
                 shard.parking.request(lookup.lane, lookup.wanted);
                 continue;
             }
@@ -525,12 +527,12 @@ impl Lookups {
                 metrics.history_failures.add(1);
                 if shard.fail_parked(lookup.wanted) {
                     self.retries.push((lookup.shard_index, lookup.wanted));
-                    self.retry_us = now.mono_us + LOOKUP_RETRY_US;
+                    self.retry_due_us = now.mono_us + LOOKUP_RETRY_US;
                 }
             }
             self.log_health(result);
         }
-        if now.mono_us >= self.retry_us {
+        if now.mono_us >= self.retry_due_us {
             for (at, wanted) in self.retries.drain(..) {
                 shards[at].parking.request(Lane::Queries, wanted);
             }

@@ -96,7 +96,7 @@ impl PeerOutbox {
     pub(super) fn send(&mut self, shards: &mut [Shard]) {
         for site in self.send_packets() {
             for shard in &mut *shards {
-                shard.replica.unreachable(u64::from(site));
+                shard.replica.report_unreachable(u64::from(site));
             }
         }
     }

@@ -21,7 +21,7 @@ impl Shard {
     /// Proposes the records of the open block that fit into `space` bytes, and at least one. If
     /// Raft rejects them, the open block stays as it was.
     pub(super) fn propose(&mut self, space: usize) -> Result<ProposedSize, WorkerError> {
-        let mut block = std::mem::replace(&mut self.out.block, self.replica.spare());
+        let mut block = std::mem::replace(&mut self.out.block, self.replica.take_spare());
         let total = block.len();
         // The next block is probably as long. Growing it from nothing would copy it several times.
         self.out.block.reserve(total.min(RESERVED_MAX));

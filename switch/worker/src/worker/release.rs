@@ -47,7 +47,8 @@ impl Compactor {
     }
 
     /// Requests checkpoints when the log has grown by half of the kept size, or of the checkpoints'
-    /// size. At low rates nearly all of the log is padding, which the shards do not count.
+    /// size. The usual trigger counts only the shards' blocks, and would be too late at low rates,
+    /// when nearly all of the log is padding.
     fn request_checkpoints(
         &mut self,
         shards: &mut [Shard],
@@ -103,8 +104,9 @@ impl Compactor {
             }
             *rewritten = stats.segment;
             if shard.out.block.is_empty() {
-                // An empty block allows a second checkpoint. If the proposal is rejected, it is
-                // retried with the next segment.
+                // Compaction stops at a shard's older checkpoint, so a quiet shard needs a new
+                // block for another checkpoint. A rejected proposal is retried with the next
+                // segment.
                 drop(shard.replica.propose(Vec::new()));
             }
         }
@@ -236,7 +238,7 @@ mod tests {
             while log.in_flight() {
                 log.poll().unwrap();
             }
-            shards[0].replica.durable(log.durable().0);
+            shards[0].replica.on_durable(log.durable().0);
         }
         let segment = log.stats().segment;
         let state = crate::replica::HardState::LEN;

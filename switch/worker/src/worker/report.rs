@@ -226,7 +226,8 @@ impl<D: Disk> Worker<D> {
         if self.shards.first().is_some_and(|shard| shard.parking.history.is_damaged()) {
             self.shared.metrics.history_damaged.set(1);
         }
-        // One shard is enough: no earlier version can read this site's log any more.
+        // Once any shard has this level, no earlier version can run on this site's log. So the
+        // history, which all shards share, may use the new formats.
         if let Some(shard) = self.shards.iter().find(|it| it.engine.level().has_generations()) {
             shard.parking.history.allow_generations();
             if shard.engine.level().folds_history() {
@@ -331,11 +332,11 @@ impl<D: Disk> Worker<D> {
 
     /// Logs which channels' configuration contradicts the log, when that changes.
     fn log_mismatches(&mut self, mismatches: Vec<(u16, ChannelMismatch)>) {
-        if mismatches == self.misfits {
+        if mismatches == self.channel_mismatches {
             return;
         }
         for (channel_id, mismatch) in
-            mismatches.iter().filter(|found| !self.misfits.contains(found))
+            mismatches.iter().filter(|found| !self.channel_mismatches.contains(found))
         {
             let name = self.shared.metrics.channel(*channel_id).map_or("", |channel| &channel.name);
             error!(channel = channel_id, "{}", mismatch.describe(*channel_id, name));
@@ -343,7 +344,7 @@ impl<D: Disk> Worker<D> {
         if mismatches.is_empty() {
             info!("channels: all configured channel IDs match the log again");
         }
-        self.misfits = mismatches;
+        self.channel_mismatches = mismatches;
     }
 }
 

@@ -38,8 +38,8 @@ pub(super) struct Rounds {
     /// A bitmask of the sites whose blocks are queued for the next write.
     arrived: u64,
     /// The time at which the first queued block arrived.
-    opened_us: u64,
-    proposed_us: u64,
+    opened_at_us: u64,
+    proposed_at_us: u64,
     proposal: Proposal,
 }
 
@@ -51,8 +51,8 @@ impl Rounds {
             write_bytes: 0,
             recent: [0; 2],
             arrived: 0,
-            opened_us: 0,
-            proposed_us: 0,
+            opened_at_us: 0,
+            proposed_at_us: 0,
             proposal: Proposal::Committed { at_us: 0, wanted: 0 },
         }
     }
@@ -71,9 +71,9 @@ impl Rounds {
     }
 
     /// Records that blocks of the leader at `site` were queued for the log.
-    pub(super) fn arrived(&mut self, site: u64, now_us: u64) {
+    pub(super) fn note_arrival(&mut self, site: u64, now_us: u64) {
         if self.arrived == 0 {
-            self.opened_us = now_us;
+            self.opened_at_us = now_us;
         }
         self.arrived |= 1 << site;
     }
@@ -83,7 +83,7 @@ impl Rounds {
         self.arrived != 0 && self.arrived >> site & 1 == 0
     }
 
-    pub(super) fn written(&mut self, bytes: usize) {
+    pub(super) fn note_write(&mut self, bytes: usize) {
         if self.arrived != 0 {
             let bytes = if self.arrived.count_ones() > 1 { bytes } else { 0 };
             self.recent = [std::mem::take(&mut self.arrived), self.recent[0]];
@@ -91,14 +91,15 @@ impl Rounds {
         }
     }
 
-    pub(super) fn proposed(&mut self, records: u64, now_us: u64) {
-        (self.proposed_us, self.proposal) = (now_us, Proposal::Replicating { records });
+    pub(super) fn note_proposal(&mut self, records: u64, now_us: u64) {
+        (self.proposed_at_us, self.proposal) = (now_us, Proposal::Replicating { records });
     }
 
     /// Records that all this site's proposals are committed, with `open` records still queued.
-    pub(super) fn committed(&mut self, open: u64, now_us: u64) {
+    pub(super) fn note_commit(&mut self, open: u64, now_us: u64) {
         if let Proposal::Replicating { records } = self.proposal {
-            // Each record releases a request or a response, and most of those bring another record.
+            // Each committed record sends a request or a response, and most of those soon cause
+            // another record. So the next proposal waits for 7/8 as many new records.
             self.proposal = Proposal::Committed { at_us: now_us, wanted: open + records * 7 / 8 };
         }
     }
@@ -107,16 +108,16 @@ impl Rounds {
     pub(super) fn write_due_us(&self, interval_us: u64) -> u64 {
         let is_complete =
             self.arrived == 0 || (self.recent[0] | self.recent[1]) & !self.arrived == 0;
-        if is_complete { 0 } else { self.opened_us + interval_us * 3 / 2 }
+        if is_complete { 0 } else { self.opened_at_us + interval_us * 3 / 2 }
     }
 
     /// Returns the time at which the `open` queued records should be proposed.
     pub(super) fn proposal_due_us(&self, open: u64, interval_us: u64) -> u64 {
-        let latest_us = self.proposed_us + interval_us * 2;
+        let latest_us = self.proposed_at_us + interval_us * 2;
         match self.proposal {
             Proposal::Replicating { .. } => latest_us,
             Proposal::Committed { wanted, .. } if open >= wanted => {
-                self.proposed_us + self.interval_min_us
+                self.proposed_at_us + self.interval_min_us
             }
             Proposal::Committed { at_us, .. } => latest_us.min(at_us + interval_us),
         }
@@ -129,8 +130,8 @@ mod tests {
 
     fn write(rounds: &mut Rounds, sites: &[u64], times: usize) {
         for _ in 0..times {
-            sites.iter().for_each(|site| rounds.arrived(*site, 0));
-            rounds.written(10_000);
+            sites.iter().for_each(|site| rounds.note_arrival(*site, 0));
+            rounds.note_write(10_000);
         }
     }
 
@@ -149,24 +150,24 @@ mod tests {
     fn a_write_waits_for_recent_leaders_but_not_for_long() {
         let mut rounds = Rounds::new(450);
         write(&mut rounds, &[1, 2, 3], 4);
-        rounds.arrived(2, 5_000);
-        rounds.arrived(1, 5_400);
+        rounds.note_arrival(2, 5_000);
+        rounds.note_arrival(1, 5_400);
         assert_eq!(rounds.write_due_us(1_000), 6_500);
-        rounds.arrived(3, 5_500);
+        rounds.note_arrival(3, 5_500);
         assert_eq!(rounds.write_due_us(1_000), 0);
 
         write(&mut rounds, &[1, 2], 3);
-        rounds.arrived(1, 9_000);
-        rounds.arrived(2, 9_000);
+        rounds.note_arrival(1, 9_000);
+        rounds.note_arrival(2, 9_000);
         assert_eq!(rounds.write_due_us(1_000), 0, "site 3 is no longer expected");
     }
 
     #[test]
     fn a_proposal_waits_for_the_previous_one_and_its_consequences() {
         let mut rounds = Rounds::new(450);
-        rounds.proposed(80, 5_000);
+        rounds.note_proposal(80, 5_000);
         assert_eq!(rounds.proposal_due_us(500, 1_000), 7_000, "distant sites are pipelined");
-        rounds.committed(10, 5_300);
+        rounds.note_commit(10, 5_300);
         assert_eq!(rounds.proposal_due_us(79, 1_000), 6_300);
         assert_eq!(rounds.proposal_due_us(80, 1_000), 5_450, "the configured minimum");
     }

@@ -74,7 +74,8 @@ pub(crate) struct RowWriter {
     history: Arc<dyn History>,
     shard: u16,
     through: u64,
-    /// The newest block of any row. Another site's may be past `through`; the log has the changes.
+    /// The newest block of any row. Rows from another site may be newer than `through`, in which
+    /// case the log has those later changes.
     newest: u64,
     /// The buffered rows that are not written yet.
     parts: Vec<Vec<u8>>,
@@ -115,7 +116,8 @@ impl RowWriter {
         if std::mem::take(&mut self.bytes) == 0 {
             return Ok(());
         }
-        // A later snapshot arrived and was not installed. These rows may overwrite its newer ones.
+        // The history is ahead if a later snapshot arrived but was not installed. These rows may
+        // overwrite that snapshot's newer ones, so the history is complete only up to `through`.
         if self.history.extent(self.shard).covered > self.through {
             self.history.cover(self.shard, self.through)?;
         }

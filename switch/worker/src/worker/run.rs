@@ -27,14 +27,14 @@ impl Worker {
                 return self.stop(now);
             }
             // Reads the clock again: the turn took time, and deadlines have not moved.
-            if !busy && let (timeout_us @ 1.., listen) = self.plan_sleep(clock.now()) {
-                self.shared.exchange.park(timeout_us, listen);
+            if !busy && let (timeout_us @ 1.., wake_on) = self.plan_sleep(clock.now()) {
+                self.shared.exchange.park(timeout_us, wake_on);
             }
         }
     }
 
-    /// As [`Self::run`], but the thread's other tasks run between turns. With the peer connections
-    /// among them, a packet needs no wake-up to get to or from the socket.
+    /// As [`Self::run`], but the thread's other tasks run between turns. If the peer connections
+    /// are among those tasks, packets pass to and from the socket without waking another thread.
     ///
     /// # Errors
     /// [`WorkerError`]; the caller ends the process.
@@ -51,25 +51,31 @@ impl Worker {
                 return self.stop(now);
             }
             if busy {
-                // One pass of the runtime sends packets and polls the socket. A second one reads
-                // it, which a worker that is about to sleep need not wait for.
+                // The first yield lets the runtime send packets and find the socket readable.
+                // Reading it takes a second yield. After a single busy turn the worker will
+                // probably sleep, which allows that read anyway, so it yields twice only when it
+                // stays busy.
                 tokio::task::yield_now().await;
                 if was_busy {
                     tokio::task::yield_now().await;
                 }
             } else {
                 let now = clock.now();
-                let (timeout_us, listen) = self.plan_sleep(now);
-                sleeper.sleep(now.mono_us, timeout_us, listen).await.map_err(WorkerError::Sleep)?;
+                let (timeout_us, wake_on) = self.plan_sleep(now);
+                sleeper
+                    .sleep(now.mono_us, timeout_us, wake_on)
+                    .await
+                    .map_err(WorkerError::Sleep)?;
             }
             was_busy = busy;
         }
     }
 
-    /// Updates the background jobs' budget. Not in a turn: simulated sites share one process.
+    /// Throttles background jobs by how long payments wait, unless disk space is low. The throttle
+    /// is global to the process, which simulated sites share, so this is not part of `turn`.
     pub(super) fn update_budget(&mut self) {
         set_pressure(self.pressure);
-        // Every job frees disk space when it ends.
+        // Every job frees disk space when it ends, so none is throttled while space is low.
         let all = [Job::Books, Job::Checkpoint, Job::Merge, Job::Archive];
         self.low_disk_hurry = (self.log.space() != Space::Ok).then(|| all.map(Job::hurry));
     }

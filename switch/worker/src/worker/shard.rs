@@ -54,7 +54,8 @@ pub(super) struct Shard {
     /// The progress of a format level change.
     pub(super) level_change: LevelChange,
     pub(super) handover: Handover,
-    /// Whether the clock is behind another site's watermark, so its records would arrive too late.
+    /// Whether this site's clock is behind another site's watermark, the time before which no more
+    /// records may appear. As leader, it would stamp records before that time.
     pub(super) is_clock_behind: bool,
     /// Admin commands that wait until the log's first format level is known.
     pub(super) deferred: Vec<AdminInput>,
@@ -139,19 +140,20 @@ impl Shard {
         now: Now,
     ) {
         let (held, max) = (self.engine.resident_count(), self.engine.resident_max());
-        let fills = self.engine.level().evicts() && (checkpoints_fail || self.gap.is_some());
-        // Unlike health, fitness cannot express that all sites lack the same thing.
+        let cannot_evict = self.engine.level().evicts() && (checkpoints_fail || self.gap.is_some());
+        // Missing keys and card hosts affect fitness only until the sites compare their health
+        // (`reach`). That comparison is better: it can tell when all sites lack the same thing.
         let serves = is_health_known || self.engine.has_all_keys() && !self.engine.lacks_host(now);
         self.replica.set_fitness(match self.engine.channels_match() && serves {
-            _ if bad_disk || self.lapse.is_unfit() || fills && held >= max => Fitness::Unfit,
+            _ if bad_disk || self.lapse.is_unfit() || cannot_evict && held >= max => Fitness::Unfit,
             _ if self.replica.has_wrong_clock() => Fitness::Unfit,
             false => Fitness::Partial,
             true if self.is_clock_behind => Fitness::Partial,
             true => Fitness::Full,
         });
-        // Only leaders reject payments. The follower's bound is above theirs, so that open payments
-        // can still finish when all sites have this problem.
-        self.replica.set_full(fills && held > max + max / 4);
+        // A leader rejects new payments at `max`. A follower stops accepting blocks only a quarter
+        // above that, so open payments can still finish when no site can evict.
+        self.replica.set_full(cannot_evict && held > max + max / 4);
     }
 
     /// Whether consensus accepts no block: leadership is being transferred, or too much is
@@ -269,7 +271,7 @@ impl Shard {
                     self.tap.push((index, term, block.clone()));
                     self.log_bytes += (FRAME_HEADER_BYTES + block.len()) as u64;
                     let input = Input::Committed { index, term, block: &block };
-                    let evicted = self.engine.level().evicts();
+                    let could_evict = self.engine.level().evicts();
                     self.handle(input, now)?;
                     self.note_applied(term);
                     self.newest.apply(index, &block, now);
@@ -279,7 +281,9 @@ impl Shard {
                         let previous = self.replica.chain_at(index - 1);
                         blocks.push(&Block { index, term, previous, chain, bytes: &block });
                     }
-                    if !evicted && self.engine.level().evicts() && self.engine.resident_count() > 0
+                    if !could_evict
+                        && self.engine.level().evicts()
+                        && self.engine.resident_count() > 0
                     {
                         // The checkpoint moves the payments of earlier levels to the history.
                         self.request_checkpoint();
@@ -310,7 +314,7 @@ impl Shard {
         self.replica.trim();
         let reached = self.raft_out.reads.drain(..).max();
         self.reads.reached = self.reads.reached.max(reached.unwrap_or(0));
-        // A query may make the engine query a channel or abandon an attempt.
+        // A query can make the engine propose records, so it must wait for a pending level record.
         if !self.awaits_level() {
             self.serve_reads(now);
         }

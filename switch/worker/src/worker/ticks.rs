@@ -3,8 +3,8 @@
 //! Wake-ups are most of a quiet site's CPU time, so this avoids them in two ways:
 //!
 //! - While all shards are stable, the ticks between two heartbeats only advance counters. The
-//!   worker sleeps through them, and runs them before it reads its next packets. No election starts
-//!   later.
+//!   worker sleeps through them, and runs them before it reads its next packets. This delays no
+//!   election.
 //! - Heartbeats drift towards fixed times of the wall clock. All sites then exchange theirs at once,
 //!   and share wake-ups and QUIC acknowledgements. A wrong clock only loses that saving.
 //!
@@ -39,7 +39,8 @@ impl Ticks {
         self.is_quiet
     }
 
-    /// Returns the next common tick: the next heartbeat, or an even fraction of a long interval.
+    /// Returns the time of the next *common tick*, at which all sites wake up together. That is the
+    /// next heartbeat or, if their interval is long, the end of one of its equal parts.
     pub(super) fn next_common_us(&self, now: Now) -> u64 {
         let interval_us = self.timing.heartbeat_us();
         let ticks = u64::from(self.timing.heartbeat_ticks - 1 - self.phase);

@@ -6,9 +6,11 @@
 //! to a stated index. A promise counts once this site has applied that much. The earliest promise
 //! of all voters is then safe whoever leads next, however the clocks differ.
 //!
-//! A voter that is silent or far behind must not stop reports. So the watermark also follows the
-//! promises of the leader and a majority, less [`SKEW_MAX_MS`]. Any later leader is elected after
-//! one of those promises, and avoids leading while its clock is before a watermark.
+//! A voter that is silent or far behind must not stop reports. So the watermark may also advance to
+//! the time that a majority has promised, less [`SKEW_MAX_MS`], but never past the leader's
+//! promise. Any later leader needs a vote from that majority, so it is elected after one of those
+//! promises, and the margin allows for its clock being behind. A site also avoids leading while its
+//! clock is earlier than another site's watermark.
 //!
 //! Nothing is logged and no record's time is changed, so a wrong clock leaves no lasting harm.
 
@@ -27,7 +29,8 @@ use promise::{LogEnd, Promise};
 pub(super) const SKEW_MAX_MS: u64 = 5_000;
 const UPDATE_EVERY_US: u64 = 20_000;
 const SEND_EVERY_US: u64 = 200_000;
-/// How long another site's watermark is respected. That site may have had a wrong clock.
+/// How long another site's watermark can keep this site from leading. The time is limited because
+/// that site's clock may have been wrong.
 const REPORTED_TTL_US: u64 = 10_000_000;
 
 pub(super) struct Watermark {
@@ -45,7 +48,8 @@ pub(super) struct Watermark {
 struct Site {
     /// The time of the site's last promise that counts.
     promised_ms: u64,
-    /// A promise that does not count yet. Newer ones are dropped, or none would count under load.
+    /// A promise whose blocks are not all applied here yet. Newer promises do not replace it: under
+    /// load, each would be replaced before its blocks were applied.
     pending: Promise,
     is_pending: bool,
     /// The site's own watermark, and the monotonic time until which it is respected.
@@ -72,10 +76,11 @@ impl Watermark {
 
     /// Returns the watermark. This site has applied all that was committed by `current`.
     pub(super) fn ms(&self, shards: &[Shard], current: Option<Now>) -> u64 {
-        if self.sites.len() == 1 || is_shared(shards) {
+        if self.sites.len() == 1 || exchanges_promises(shards) {
             return self.ms;
         }
-        // Other sites promise nothing yet, so the margin must cover their commit delay too.
+        // At this format level sites exchange no promises. So this site uses its own, and
+        // `SKEW_MAX_MS` must allow for the other leaders' commit delay as well as their clocks.
         let own_ms = self.sites.iter().map(|site| site.promised_ms).max().unwrap_or(0);
         let current_ms = current.map_or(0, |current| current.wall_us / 1000);
         self.ms.max(own_ms.min(current_ms).saturating_sub(SKEW_MAX_MS))
@@ -86,7 +91,8 @@ impl Watermark {
         let promise = Promise::decode(packet)?;
         let site = self.sites.get_mut(usize::from(from).checked_sub(1)?)?;
         site.reported = (promise.watermark_ms, now.mono_us + REPORTED_TTL_US);
-        // A site that crashed may have forgotten a term which no other site will reach.
+        // A pending promise waits until this site reaches its term. If the sender has crashed and
+        // forgotten that term, that may never happen, so a lower term replaces the promise.
         let is_obsolete =
             site.pending.ends.iter().zip(&promise.ends).any(|(old, new)| new.term < old.term);
         if !site.is_pending || is_obsolete {
@@ -95,7 +101,7 @@ impl Watermark {
         Some(())
     }
 
-    /// Call this at the end of a turn.
+    /// Renews this site's promise and advances the watermark. Call this at the end of a turn.
     pub(super) fn run(&mut self, shards: &mut [Shard], cluster: &ClusterView, now: Now) {
         if now.mono_us < self.update_due_us {
             return;
@@ -121,7 +127,7 @@ impl Watermark {
             term: replica.term(),
             index: replica.leads().then(|| replica.last()),
         }));
-        if now.mono_us >= self.send_due_us && is_shared(shards) {
+        if now.mono_us >= self.send_due_us && exchanges_promises(shards) {
             self.send_due_us = now.mono_us + SEND_EVERY_US;
             let routes = cluster.others().filter_map(|site| cluster.route(site));
             for route in routes.filter(|route| route.is_up()) {
@@ -180,7 +186,7 @@ fn status(site: u64, Shard { replica, engine, .. }: &Shard, end: &LogEnd) -> Sta
     }
 }
 
-fn is_shared(shards: &[Shard]) -> bool {
+fn exchanges_promises(shards: &[Shard]) -> bool {
     shards.first().is_some_and(|shard| shard.engine.level().shares_watermarks())
 }
 

@@ -73,7 +73,8 @@ impl Pacer {
         self.interval_us = wanted.max(self.interval_min_us);
     }
 
-    /// Ends the interval after a write of one record: no other caller would share the next write.
+    /// Lets the next write start at once if this one held a single record. That suggests a single
+    /// caller, so waiting would collect no more records.
     pub(super) fn on_write(&mut self, records: u64, now: Now) {
         if records == 1 {
             self.due_us = self.due_us.min(now.mono_us);
@@ -141,11 +142,11 @@ impl Writer {
     }
 
     /// Queues a replica's pending appends.
-    pub(super) fn enqueue(&mut self, at: usize, out: &mut replica::Outputs) {
+    pub(super) fn enqueue(&mut self, shard_index: usize, out: &mut replica::Outputs) {
         self.urgent |= std::mem::take(&mut out.urgent);
         for append in out.appends.drain(..) {
             self.queued_bytes += payload_bytes(&append);
-            self.queue.push_back((at, append));
+            self.queue.push_back((shard_index, append));
         }
     }
 

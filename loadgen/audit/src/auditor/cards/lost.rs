@@ -1,5 +1,6 @@
-//! Card purchases and refunds whose trace numbers a restore has lost. They are matched to the log
-//! by terminal and amount, and each record explains only one of them.
+//! Matches the acquirer's bookings whose trace numbers a restore has lost to the purchases that
+//! were imported afterwards (*adopted*), and to retried refunds. They are matched by terminal and
+//! amount, and each log record can match only one booking.
 
 use super::{Attempt, Auditor, BookingKind, CLOCK_SLACK_MS, Cards, Terms, Traced};
 use crate::rule::Rule;
@@ -34,16 +35,16 @@ impl Auditor {
         for (at_ms, action, terms) in std::mem::take(&mut self.cards.lost) {
             let key = (terms.terminal.clone(), terms.purchase.trace, terms.purchase.time);
             let traced = if terms.refund.is_some() {
-                let saved = self.traced(&Terms { refund: None, ..terms.clone() }, at_ms);
+                let saved = self.find_traced(&Terms { refund: None, ..terms.clone() }, at_ms);
                 let purchase = adopted.get(&key).copied().or(saved);
-                purchase.and_then(|it| self.retried_refund(it, terms.amount))
+                purchase.and_then(|it| self.claim_retried_refund(it, terms.amount))
             } else {
                 let purchase = self.adopted_purchase(&terms);
                 adopted.extend(purchase.map(|it| (key, it)));
                 purchase
             };
             match traced {
-                Some(traced) => self.host_booking(traced, at_ms, action, &terms),
+                Some(traced) => self.check_host_booking(traced, at_ms, action, &terms),
                 None => self.report_log(
                     Rule::LoggedFirst,
                     format!("the acquirer's {terms:?} was not imported into the log"),
@@ -67,8 +68,8 @@ impl Auditor {
         Some(Traced { row, attempt, refund: None, begun_ms: 0 })
     }
 
-    /// A refund of this amount that the host has not booked under its own trace number.
-    fn retried_refund(&mut self, purchase: Traced, amount: i64) -> Option<Traced> {
+    /// Claims a logged refund of this amount that has no booking under its own trace number.
+    fn claim_retried_refund(&mut self, purchase: Traced, amount: i64) -> Option<Traced> {
         let (key, refund) = self
             .refunds
             .iter_mut()

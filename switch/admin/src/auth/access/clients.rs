@@ -41,7 +41,7 @@ impl Clients {
 
     fn reject(&self, client: IpAddr) -> ApiError {
         let message = format!("{client} has too many open requests");
-        if self.warning_pause.lock().is_ok_and(|mut pause| pause.is_due()) {
+        if self.warning_pause.lock().is_ok_and(|mut pause| pause.try_acquire()) {
             tracing::warn!("console: rejected a request: {message}");
         }
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message)

@@ -75,7 +75,8 @@ pub(crate) async fn sync_loop(site: Arc<Context>) {
     let (mut outcomes, mut backoff) = (HashMap::new(), Duration::ZERO);
     loop {
         // The pause lets the other sites' books reach `as_of`.
-        let (gaps, as_of) = (view.copies().gaps(), view.as_of().filter(|_| !view.is_backfilling()));
+        let (gaps, as_of) =
+            (view.copies().gap_count(), view.as_of().filter(|_| !view.is_backfilling()));
         sleep(PAUSE).await;
         let mut others = sites(&site).1;
         others.retain(|other| outcomes.get(other) != Some(&Ok(gaps)));

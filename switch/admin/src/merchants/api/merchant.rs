@@ -328,7 +328,7 @@ impl LimitRequest {
             burst: self.burst,
             amounts: amounts.parse("limits", &mut problems),
             currency: code.and_then(|code| parse_currency("currency", code, &mut problems)),
-            forget: self.forget,
+            clear_overrides: self.forget,
             utc_offset_min: offset
                 .and_then(|offset| parse_offset("utc_offset", offset, &mut problems)),
         };

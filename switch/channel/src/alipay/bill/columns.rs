@@ -58,10 +58,10 @@ impl Columns {
         for (column, name) in amounts.iter_mut().zip(AMOUNTS) {
             *column = header.optional(name)?;
         }
-        let early_refund_no = header.optional("退款批次号")?;
+        let old_refund_no = header.optional("退款批次号")?;
         Ok(Self {
             charge_no: header.column("商户订单号")?,
-            refund_no: early_refund_no.map_or_else(|| header.column("退款批次号/请求号"), Ok)?,
+            refund_no: old_refund_no.map_or_else(|| header.column("退款批次号/请求号"), Ok)?,
             kind: header.column("业务类型")?,
             product: header.column("商品名称")?,
             time: header.column("完成时间")?,
@@ -104,10 +104,10 @@ impl Columns {
         is_amount: &dyn Fn(&Row<'a>, Column) -> bool,
     ) -> Result<Vec<Row<'a>>, String> {
         let amounts = || self.amounts.iter().flatten().copied();
-        let is_early = |it: &Column| self.coupon.is_none_or(|coupon| it.is_before(coupon));
+        let precedes_coupon = |it: &Column| self.coupon.is_none_or(|coupon| it.is_before(coupon));
         let rows = widen(&[row], self.product, |row, _| row.second(self.time, day).is_ok())?;
         let rows = widen(&rows, self.time, |row, _| {
-            amounts().filter(is_early).all(|it| is_amount(row, it))
+            amounts().filter(precedes_coupon).all(|it| is_amount(row, it))
         })?;
         let Some(coupon) = self.coupon else { return Ok(rows) };
         widen(&rows, coupon, |row, by| {

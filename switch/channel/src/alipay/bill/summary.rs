@@ -97,14 +97,14 @@ impl Sums {
         }
     }
 
-    /// The file has a row for each store and a total row, or no table at all.
+    /// Checks the summary file, which has a row for each store and a total row, or no table.
     pub(super) fn check_summary_file(&self, lines: &mut Lines<'_>) -> Result<(), InvalidBill> {
         let (mut header, mut cells, mut result) = (None, Vec::new(), Ok(()));
         while lines.advance()? {
             let text = decode(lines.line());
             match &header {
                 None if text.contains("商家实收") => header = Some(Header::new(lines.line())),
-                // A store may have this name too, so only the last such row counts.
+                // A store may also be named 合计 ("total"), so only the last such row counts.
                 Some(header) if text.trim_start_matches('"').starts_with("合计") => {
                     let row = header.split(lines, &mut cells)?;
                     result = self

@@ -31,7 +31,7 @@ impl Sums {
         }
     }
 
-    /// Returns a remark if the layout is unknown. Totals that can be read must still agree.
+    /// Checks the summary file's readable totals. Returns a remark if its layout is unknown.
     pub(super) fn check(&self, lines: &mut Lines<'_>) -> Result<Option<String>, InvalidBill> {
         let (mut has_total, mut has_unknown) = (false, false);
         while lines.advance()? {

@@ -24,8 +24,9 @@ pub static BARCODE_V2: Product = Product {
     contract: Contract {
         // WeChat Pay does not say that reversing an unknown order blocks its charge.
         fences: false,
-        // `time_expire` must be over a minute ahead. If WeChat Pay ignores it, this is still twice
-        // a barcode's lifetime. A channel may raise it.
+        // The charge's `time_expire` is derived from this time, and must be over a minute ahead.
+        // Even if WeChat Pay ignores it, a barcode expires in half this time. A channel may raise
+        // it.
         max_msg_life_ms: 120_000,
         rules: Rules { recalls_reversals: true, ..BARCODE.contract.rules },
         ..BARCODE.contract
@@ -34,7 +35,8 @@ pub static BARCODE_V2: Product = Product {
     ..BARCODE
 };
 
-/// Signatures never expire, so only this `time_expire` ends a charge within its message life.
+/// Returns a charge's `time_expire`. API v2 signatures never expire, so only this field stops
+/// WeChat Pay from executing a request that is delayed for longer than `life_ms`.
 pub(super) fn expiry(now: HostTime, life_ms: u64) -> HostTime {
     HostTime(now.0 + life_ms.saturating_sub(CLOCK_MARGIN_MS))
 }

@@ -32,7 +32,7 @@ impl Caller<'_> {
         let response = Response::of(message);
         let read = || self.interpret(call, &response).ok_or(Unverified::Unreadable);
         let reply = self.verify(&response).and_then(|()| read()).unwrap_or_else(|why| {
-            // One misconfigured sub-merchant must not count against the address.
+            // One misconfigured sub-merchant must not count as a failure of the provider's address.
             let (failed, throttled) =
                 (!response.is_unsigned_failure(), message.status == 429 || response.is_throttled());
             let is_rejected = call.request.kind == kind::CHARGE && !(failed || throttled);
@@ -53,8 +53,9 @@ impl Caller<'_> {
         message: &HttpMessage<'_>,
     ) -> Result<(), ProbeError> {
         let response = Response::of(message);
-        // A partner's probe names no sub-merchant, because one that leaves must not disable the
-        // others. So this error is the best response that it can get.
+        // A partner's probe names no sub-merchant, because the probe would fail, and disable all
+        // the others, if that one left. So an error about the missing sub-merchant counts as a
+        // success.
         let is_partner =
             self.merchant.sub_mchid.is_none() && response.mentions(["sub_mch", "子商户"]);
         let problem = match self.verify(&response) {
@@ -117,7 +118,8 @@ fn error(call: &ProviderCall<'_>, code: &str, is_throttled: bool) -> ProviderRep
             ProviderReply { detail: Evidence::FOUND, ..empty }
         }
         (kind::QUERY, NotFound) => ProviderReply { status: ChannelStatus::NotFound, ..empty },
-        // If a decline's text mentions a limit, it is one payer's, so this is not throttling.
+        // A decline that mentions a rate limit means the payer's own limit, so it is not
+        // throttling.
         (_, Declined(_)) => empty,
         // API v2 does not promise that a throttled charge was not executed.
         (_, meaning) if meaning == Throttled || is_throttled => {
@@ -171,7 +173,7 @@ impl Response {
             },
             _ => return None,
         };
-        let total = self.fen("total_fee").filter(|_| call.is_probe());
+        let total = self.fen("total_fee").filter(|_| call.is_restore_query());
         Some(ProviderReply { amount: total.unwrap_or(reply.amount), ..reply })
     }
 
@@ -199,8 +201,8 @@ impl Response {
         self.get("return_code") == Some("FAIL")
     }
 
-    /// An unsigned failure has no code. Its text decides only whether and how fast an account is
-    /// used.
+    /// Whether this is an unsigned failure whose text has a keyword. Such failures have no code.
+    /// The text is untrusted, so it decides only whether and how fast an account is used.
     fn mentions(&self, keywords: [&str; 2]) -> bool {
         self.is_unsigned_failure() && self.contains("return_msg", &keywords)
     }

@@ -70,14 +70,14 @@ enum Stage {
     Failed,
 }
 
-/// A state that is being restored, chunk by chunk.
+/// Rebuilds a shard's state from a checkpoint, chunk by chunk.
 pub struct Restore {
     config: EngineConfig,
     state: Replicated,
     stage: Stage,
-    index: u32,
+    next_chunk: u32,
     hash: [u8; 32],
-    merchants: u32,
+    merchant_count: u32,
     /// The number of payments ever begun. Up to level 3 the checkpoint holds all of them.
     payments: u64,
     /// The sequences of the payments that the checkpoint holds, from level 4 on.
@@ -99,7 +99,16 @@ impl Restore {
     /// Creates an empty state that expects the first chunk.
     pub fn new(config: EngineConfig) -> Self {
         let (state, stage, open) = (Replicated::new(&config), Stage::Head, BTreeSet::new());
-        Self { config, state, stage, index: 0, hash: [0; 32], merchants: 0, payments: 0, open }
+        Self {
+            config,
+            state,
+            stage,
+            next_chunk: 0,
+            hash: [0; 32],
+            merchant_count: 0,
+            payments: 0,
+            open,
+        }
     }
 
     /// Validates and loads the next chunk.
@@ -109,7 +118,7 @@ impl Restore {
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         let result = self.load_chunk(chunk);
         match result {
-            Ok(()) => self.index += 1,
+            Ok(()) => self.next_chunk += 1,
             Err(_) => self.stage = Stage::Failed,
         }
         result
@@ -141,7 +150,7 @@ impl Restore {
     }
 
     fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
-        let index = self.index;
+        let index = self.next_chunk;
         let (header, body) =
             chunk.split_first_chunk::<HEADER_LEN>().ok_or(RestoreError::Chunk { chunk: index })?;
         let mut fields = Body(&header[..HASHED_LEN]);
@@ -178,7 +187,7 @@ impl Restore {
     }
 
     fn read_items(&mut self, kind: u8, items: u32, body: &[u8]) -> Result<(), RestoreError> {
-        let bad = RestoreError::Item { chunk: self.index };
+        let bad = RestoreError::Item { chunk: self.next_chunk };
         let mut b = Body(body);
         let is_kind = |of: Kind| kind == of as u8;
         let mut each = |this: &mut Self, read: fn(&mut Self, &mut Body<'_>) -> Option<()>| {
@@ -195,14 +204,14 @@ impl Restore {
             Stage::Items if is_kind(Kind::Keys) && self.state.level >= Level::PROVIDER_KEYS => {
                 each(self, |this, b| this.state.keys.read_account(b))?
             }
-            Stage::Items if is_kind(Kind::Merchants) => each(self, Self::merchant)?,
-            Stage::Items if is_kind(Kind::Tombstones) => each(self, Self::tombstone)?,
-            Stage::Items if is_kind(Kind::Payments) => each(self, Self::payment)?,
-            Stage::Items if is_kind(Kind::GivenUp) => each(self, Self::given_up)?,
+            Stage::Items if is_kind(Kind::Merchants) => each(self, Self::load_merchant)?,
+            Stage::Items if is_kind(Kind::Tombstones) => each(self, Self::load_tombstone)?,
+            Stage::Items if is_kind(Kind::Payments) => each(self, Self::load_payment)?,
+            Stage::Items if is_kind(Kind::GivenUp) => each(self, Self::load_given_up_event)?,
             Stage::Items if is_kind(Kind::End) && items == 0 => {
                 let merchants = self.state.merchants.entries().len();
                 if self.state.orders.committed - 1 != self.payments
-                    || merchants != self.merchants as usize
+                    || merchants != self.merchant_count as usize
                 {
                     return Err(RestoreError::Incomplete);
                 }
@@ -216,12 +225,12 @@ impl Restore {
 
     fn read_head(&mut self, b: &mut Body<'_>) -> Option<()> {
         self.payments = b.u64().filter(|payments| *payments < PAYMENTS_MAX)?;
-        self.merchants = b.u32()?;
+        self.merchant_count = b.u32()?;
         let counters = &mut self.state.counters;
         counters.ignored_records = b.u64()?;
         counters.manual_attempts = b.u64()?;
         counters.manual_refunds = b.u64()?;
-        self.state.drained = b.u64()?;
+        self.state.drained_sites = b.u64()?;
         if self.state.level.has_namespace() {
             self.state.orders.namespace = Namespace::from_bytes(b.array()?);
         }
@@ -239,7 +248,7 @@ impl Restore {
             for _ in 0..b.u16()? {
                 read_channel_name(b).filter(|name| names.push(*name))?;
             }
-            self.state.names = Arc::new(names);
+            self.state.channel_names = Arc::new(names);
         }
         if self.state.level.has_accounts() {
             self.state.default_accounts = read_accounts(b)?;
@@ -265,7 +274,7 @@ impl Restore {
         Some(())
     }
 
-    fn merchant(&mut self, b: &mut Body<'_>) -> Option<()> {
+    fn load_merchant(&mut self, b: &mut Body<'_>) -> Option<()> {
         let by_currency = self.state.level.has_currency_limits();
         let mut merchant = read_merchant(b)?;
         if by_currency {
@@ -297,7 +306,7 @@ impl Restore {
         self.state.merchants.add(entry)
     }
 
-    fn tombstone(&mut self, b: &mut Body<'_>) -> Option<()> {
+    fn load_tombstone(&mut self, b: &mut Body<'_>) -> Option<()> {
         let digest = b.array()?;
         let tombstone = Tombstone {
             merchant: b.u32()?,
@@ -311,7 +320,7 @@ impl Restore {
         valid.then(|| self.state.tombstones.put(digest, tombstone))
     }
 
-    fn payment(&mut self, b: &mut Body<'_>) -> Option<()> {
+    fn load_payment(&mut self, b: &mut Body<'_>) -> Option<()> {
         let level = self.state.level;
         if level.evicts() {
             let sequence = b.u64()?;
@@ -327,7 +336,7 @@ impl Restore {
         Some(())
     }
 
-    fn given_up(&mut self, b: &mut Body<'_>) -> Option<()> {
+    fn load_given_up_event(&mut self, b: &mut Body<'_>) -> Option<()> {
         let payment = b.u64()?;
         let order = self.state.orders.committed(payment)?;
         let refunds = self.state.committed_refunds(payment);
@@ -391,7 +400,7 @@ impl Replicated {
             if !(1..=attempts).contains(&refund.attempt) || refund.amount <= 0 {
                 return None;
             }
-            // Ordinals end at 255, and the count of the merchant's refunds is an ordinal too.
+            // Follow-ups are numbered and counted in a `u8`, so a payment has at most 255.
             if slots.len() >= usize::from(u8::MAX) {
                 return None;
             }
@@ -427,7 +436,7 @@ fn read_sums(b: &mut Body<'_>) -> Option<Sums> {
             [0, 0, 0] => None,
             code => Some(Currency::new(code)?),
         };
-        Some(Sum { stamped, day, currency, sum: b.i64()? })
+        Some(Sum { stamped_day_ms: stamped, day, currency, sum: b.i64()? })
     };
     (0..b.u16()?).map(|_| read(b)).collect::<Option<_>>().map(Sums)
 }
@@ -451,7 +460,7 @@ fn read_order(b: &mut Body<'_>, level: Level) -> Option<Order> {
         method: Method::from_wire(b.u8()?)?,
         scene: Scene::from_wire(b.u8()?)?,
         state: OrderState::from_wire(b.u8()?)?,
-        // Each of these two pairs shares a byte.
+        // `cancel` shares a byte with `context`, and `notify` with `flags`.
         cancel: CancelCause::from_wire(b.0.first()? & 15)?,
         context: ContextFlags::from_wire(b.u8()? >> 4, level)?,
         notify: b.0.first()? & 1 != 0,

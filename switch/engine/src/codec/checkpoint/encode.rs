@@ -20,7 +20,7 @@ impl Replicated {
         put_u64(b, counters.ignored_records);
         put_u64(b, counters.manual_attempts);
         put_u64(b, counters.manual_refunds);
-        put_u64(b, self.drained);
+        put_u64(b, self.drained_sites);
         if self.level.has_namespace() {
             b.extend_from_slice(&self.orders.namespace.to_bytes());
         }
@@ -34,13 +34,13 @@ impl Replicated {
             put_u64(b, self.outbox.given_up_total);
         }
         if self.level.names_channels() {
-            put_u16(b, self.names.iter().len() as u16);
-            for name in self.names.iter() {
+            put_u16(b, self.channel_names.iter().len() as u16);
+            for name in self.channel_names.iter() {
                 write_channel_name(b, name);
             }
         }
         if self.level.has_accounts() {
-            accounts(b, &self.default_accounts);
+            write_accounts(b, &self.default_accounts);
         }
         if self.level.survives_restores() {
             self.ids.encode(b);
@@ -233,7 +233,7 @@ impl Replicated {
     }
 }
 
-fn accounts(b: &mut Vec<u8>, accounts: &Accounts) {
+fn write_accounts(b: &mut Vec<u8>, accounts: &Accounts) {
     b.push(accounts.iter().len() as u8);
     for (kind, account) in accounts.iter() {
         put_text(b, kind.as_bytes());
@@ -241,7 +241,7 @@ fn accounts(b: &mut Vec<u8>, accounts: &Accounts) {
     }
 }
 
-pub(crate) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
+pub(crate) fn merchant_item(b: &mut Vec<u8>, entry: &Entry, level: Level) {
     let (merchant, used) = (&entry.merchant, &entry.applied);
     match &used.daily {
         DailyTotals::Combined(sum) => {
@@ -259,7 +259,7 @@ pub(crate) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
         }
     }
     if level.has_accounts() {
-        accounts(b, &entry.accounts);
+        write_accounts(b, &entry.accounts);
     }
     if level.has_settings() {
         merchant.settings.encode(b);
@@ -300,14 +300,14 @@ fn suspension(b: &mut Vec<u8>, suspended: Option<&Suspension>) {
 fn daily_sums(b: &mut Vec<u8>, sums: &[Sum]) {
     put_u16(b, sums.len() as u16);
     for sum in sums {
-        put_u64(b, sum.stamped);
+        put_u64(b, sum.stamped_day_ms);
         put_u64(b, sum.day);
         b.extend_from_slice(&sum.currency.map_or([0; 3], Currency::bytes));
         put_u64(b, sum.sum as u64);
     }
 }
 
-pub(crate) fn tombstone(b: &mut Vec<u8>, digest: &[u8; 16], entry: &Tombstone) {
+pub(crate) fn tombstone_item(b: &mut Vec<u8>, digest: &[u8; 16], entry: &Tombstone) {
     b.extend_from_slice(digest);
     b.extend_from_slice(&entry.merchant.to_le_bytes());
     for value in [entry.signed_ms, entry.since_ms, entry.until_ms] {

@@ -199,7 +199,7 @@ fn write_restore_json(r: &RestoreRecord, out: &mut String) -> std::fmt::Result {
     write_account(&entry.account, out)
 }
 
-/// Writes the charged account, if the channel has accounts.
+/// Writes the receiving account, if the channel has accounts.
 fn write_account(account: &str, out: &mut String) -> std::fmt::Result {
     if account.is_empty() { Ok(()) } else { write!(out, ",\"account\":\"{account}\"") }
 }
@@ -242,7 +242,7 @@ fn write_decision_json(r: &Decision, out: &mut String) -> std::fmt::Result {
         out,
         ",\"ordinal\":{},\"refund\":{},\"success\":{},\"operator\":\"{}\",\"second\":\"{}\",\"note\":\"{}\"",
         r.ordinal,
-        r.refund,
+        r.is_refund,
         r.success,
         Escaped(r.operator.as_str()),
         Escaped(r.second.as_str()),
@@ -432,7 +432,7 @@ impl std::fmt::Display for ChangeJson<'_> {
         fields.put("burst", c.burst)?;
         fields.amounts(&c.amounts)?;
         fields.put("currency", c.currency.map(|currency| format!("\"{currency}\"")))?;
-        fields.put("forget", c.forget.then_some(true))?;
+        fields.put("forget", c.clear_overrides.then_some(true))?;
         fields.put("utc_offset_min", c.utc_offset_min)?;
         f.write_char('}')
     }

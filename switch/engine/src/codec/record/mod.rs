@@ -11,7 +11,8 @@
 //! | 8 | body | |
 //!
 //! Integers are little endian, and texts begin with a length byte. A record's kind is an ASCII
-//! letter, by which comments name it ("record B"). "Level" means the format level.
+//! letter, by which comments name it ("record B"). "Level" means the format level, and an ordinal
+//! numbers an attempt or refund within its payment.
 
 mod dump;
 mod evidence;
@@ -77,7 +78,7 @@ pub enum DecodeError {
 pub struct Begin<'a> {
     /// The payment's sequence number in its shard.
     pub sequence: u64,
-    /// The attempt's ordinal: 1, unless the payment was lost in a restore and is now adopted.
+    /// The attempt's ordinal: 1, unless this record recreates a payment that a restore lost.
     pub ordinal: u8,
     /// Merchant.
     pub mch_id: MchId,
@@ -109,7 +110,8 @@ pub struct Begin<'a> {
     pub notify: bool,
     /// Whether the request had a valid second signature.
     pub second_signature: bool,
-    /// Whether the order ID had a tombstone, but this request was signed after that cancel.
+    /// Whether the order ID was cancelled before this request came, but the cancel does not apply
+    /// because the request was signed later.
     pub after_cancel: bool,
     /// Whether the refund IDs sent to the provider derive from the merchant's. From level 5 on.
     pub hashed_refunds: bool,
@@ -125,7 +127,7 @@ pub struct Begin<'a> {
 /// The data that a provider needs about a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProviderData<'a> {
-    /// The account that the first attempt charges, or empty if its channel has no accounts.
+    /// The first attempt's receiving account, or empty if its channel has no accounts.
     pub account: &'a str,
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
@@ -142,7 +144,7 @@ pub struct NextAttempt<'a> {
     pub ordinal: u8,
     /// The attempt's channel.
     pub channel: u16,
-    /// The account to charge, or empty if the channel has no accounts. From level 3 on.
+    /// The receiving account, or empty if the channel has no accounts. From level 3 on.
     pub account: &'a str,
     /// As [`Begin::hashed_refunds`].
     pub hashed_refunds: bool,
@@ -158,7 +160,7 @@ pub struct Outcome {
     /// The attempt's ordinal.
     pub attempt: u8,
     /// Whether this is the result of a reversal (record Y).
-    pub cancel_result: bool,
+    pub is_reversal: bool,
     /// The classification of the response.
     pub class: Class,
     /// The attempt's state from now on.
@@ -199,7 +201,7 @@ pub struct TombstonePut {
     pub mch_id: MchId,
     /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// When the cancel was signed, in Unix milliseconds, or 0 if it counts as unsigned.
+    /// When the cancel was signed, in Unix milliseconds, or 0 to block pays signed at any time.
     pub signed_ms: u64,
     /// When the order ID is free again, in Unix milliseconds.
     pub until_ms: u64,
@@ -235,7 +237,7 @@ pub struct RefundStart<'a> {
     pub by: Option<RefundedBy<'a>>,
     /// A copy of the payment, for replicas that do not have it in memory; empty if the payment was
     /// open. From level 4 on.
-    pub state: &'a [u8],
+    pub payment_copy: &'a [u8],
 }
 
 /// The member of staff who requested a refund. The payment is identified too, because it may have
@@ -329,7 +331,7 @@ pub struct Decision {
     /// Attempt or refund ordinal.
     pub ordinal: u8,
     /// Whether the decision is about a refund rather than an attempt.
-    pub refund: bool,
+    pub is_refund: bool,
     /// Whether the money moved.
     pub success: bool,
     /// Operator.
@@ -528,7 +530,7 @@ pub enum Record<'a> {
         /// Attempt.
         attempt: u8,
     },
-    /// e: an abandoned attempt's trade needs no further close. From level 12 on.
+    /// e: a provider's order whose offer was never shown needs no more closes. From level 12 on.
     TradeEnd {
         /// Payment sequence.
         sequence: u64,

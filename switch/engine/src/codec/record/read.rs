@@ -353,7 +353,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             } else {
                 None
             },
-            state: if flags & 2 != 0 { b.rest()? } else { &[] },
+            payment_copy: if flags & 2 != 0 { b.rest()? } else { &[] },
         }),
         kind::REFUND_OUTCOME => Record::RefundOutcome(RefundOutcome {
             sequence: b.u64()?,
@@ -373,7 +373,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
         kind::DECISION => Record::Decision(Box::new(Decision {
             sequence: b.u64()?,
             ordinal: b.u8()?,
-            refund: flags & 2 != 0,
+            is_refund: flags & 2 != 0,
             success: flags & 1 != 0,
             operator: b.short()?,
             second: b.short()?,
@@ -503,7 +503,7 @@ fn read_members<'a>(flags: u8, mut b: Body<'a>) -> Option<Members<'a>> {
 
 fn read_outcome(cancel_result: bool, flags: u8, mut b: Body<'_>) -> Option<Record<'_>> {
     let record = Record::Outcome(Outcome {
-        cancel_result,
+        is_reversal: cancel_result,
         sequence: b.u64()?,
         attempt: b.u8()?,
         class: Class::from_wire(b.u8()?)?,
@@ -610,7 +610,7 @@ fn read_change(b: &mut Body<'_>) -> Option<LimitsChange> {
             [0, 0, 0] => None,
             code => Some(Currency::new(code)?),
         },
-        forget: read_flag(b)?,
+        clear_overrides: read_flag(b)?,
         utc_offset_min: read_option(b)?
             .map(u16::try_from)
             .transpose()

@@ -17,8 +17,8 @@ pub struct StaffRecord<'a> {
     pub out_trade_no: OutTradeNo,
     /// The event to resend, or `None` if the record only says who requested the next cancel.
     pub event: Option<PastEvent>,
-    /// As [`super::RefundStart::state`].
-    pub state: &'a [u8],
+    /// As [`super::RefundStart::payment_copy`].
+    pub payment_copy: &'a [u8],
 }
 
 /// What is needed, besides its payment, to rebuild an event that has left the outbox.
@@ -45,8 +45,8 @@ impl<'a> StaffRecord<'a> {
             b.push(refund);
             put_u64(b, refunded as u64);
         }
-        b.extend_from_slice(self.state);
-        u8::from(self.event.is_some()) | u8::from(!self.state.is_empty()) << 1
+        b.extend_from_slice(self.payment_copy);
+        u8::from(self.event.is_some()) | u8::from(!self.payment_copy.is_empty()) << 1
     }
 
     pub(super) fn read(b: &mut Body<'a>, flags: u8) -> Option<Self> {
@@ -59,7 +59,7 @@ impl<'a> StaffRecord<'a> {
                 0 => None,
                 _ => Some(PastEvent { number: b.u32()?, refund: b.u8()?, refunded: b.i64()? }),
             },
-            state: if flags & 2 != 0 { b.rest()? } else { &[] },
+            payment_copy: if flags & 2 != 0 { b.rest()? } else { &[] },
         })
     }
 }

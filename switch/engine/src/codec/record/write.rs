@@ -96,7 +96,7 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             if let Some(discount) = discount {
                 b.extend_from_slice(&discount.minor().to_le_bytes());
             }
-            let kind = if r.cancel_result { kind::CANCEL_RESULT } else { kind::EVIDENCE };
+            let kind = if r.is_reversal { kind::CANCEL_RESULT } else { kind::EVIDENCE };
             (kind, bits([r.offer.is_some(), is_full_price, discount.is_some()]))
         }
         Record::CancelStart(r) => {
@@ -107,7 +107,7 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
         Record::RefundStart(r) => {
             write_refund(b, r);
             let is_share = !r.receiver.is_empty();
-            let (has_state, has_reason) = (!r.state.is_empty(), !r.reason_text.is_empty());
+            let (has_state, has_reason) = (!r.payment_copy.is_empty(), !r.reason_text.is_empty());
             (
                 kind::REFUND_START,
                 bits([
@@ -153,7 +153,7 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             for text in [r.operator.as_bytes(), r.second.as_bytes(), r.note.as_bytes()] {
                 put_text(b, text);
             }
-            let mut flags = u8::from(r.success) | u8::from(r.refund) << 1;
+            let mut flags = u8::from(r.success) | u8::from(r.is_refund) << 1;
             if let Some(money) = &r.money {
                 put_u64(b, money.reported as u64);
                 put_u64(b, money.moved as u64);
@@ -289,7 +289,7 @@ fn write_refund(b: &mut Vec<u8>, r: &RefundStart<'_>) {
     if let Some(by) = &r.by {
         by.write(b);
     }
-    b.extend_from_slice(r.state);
+    b.extend_from_slice(r.payment_copy);
 }
 
 fn write_begin(b: &mut Vec<u8>, r: &Begin<'_>) {
@@ -361,7 +361,7 @@ fn write_change(b: &mut Vec<u8>, change: &LimitsChange) {
     rates.iter().for_each(|rate| put_option(b, rate.map(u64::from)));
     write_amounts(b, &change.amounts);
     b.extend_from_slice(&change.currency.map_or([0; 3], Currency::bytes));
-    b.push(u8::from(change.forget));
+    b.push(u8::from(change.clear_overrides));
     put_option(b, change.utc_offset_min.map(|minutes| u64::from(minutes as u16)));
 }
 

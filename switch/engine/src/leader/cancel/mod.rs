@@ -38,7 +38,7 @@ impl Engine {
     ) -> Result<(), Rejected> {
         let merchant = self.merchant_of(&input.origin)?;
         if input.origin.is_payer() {
-            return self.abandon(merchant, input, now, out);
+            return self.close_for_payer(merchant, input, now, out);
         }
         let Ok(sequence) = self.find_order(merchant, &input.order, &input.digest) else {
             if input.origin.checkout.is_some_and(|it| it.time_ms == Checkout::FOREVER) {
@@ -65,9 +65,11 @@ impl Engine {
             return Ok(());
         }
         self.check_cancellable(sequence)?;
-        let first = !self.must_refund(order, order.effective_cancel());
-        // A reverse requests the refund of a paid order, but a close must never cause one.
-        if first && waiter.kind == kind::CLOSE && self.may_hide_payment(sequence) {
+        let is_first_cancel = !self.must_refund(order, order.effective_cancel());
+        // After a restore, an order that looks open may have been paid in the lost log, and a
+        // cancel would refund it. A reverse requests such a refund, but a close must never cause
+        // one.
+        if is_first_cancel && waiter.kind == kind::CLOSE && self.may_hide_payment(sequence) {
             return Err(Code::OrderNotFinal.into());
         }
         // If a proposed outcome ends the order, there is nothing to cancel: the caller gets that
@@ -78,7 +80,7 @@ impl Engine {
             return Err(CANNOT_WAIT);
         }
         let waits = self.attach(owner, waiter, input.origin.wait_us, replayed, now);
-        if first && !finalizing {
+        if is_first_cancel && !finalizing {
             self.start_cancel(sequence, CancelCause::Merchant, now, out);
         }
         if !waits {
@@ -117,8 +119,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Proposes the cancel record of an order that is not final. No rate limit applies: it happens
-    /// once for each admitted payment, and a rejection would let its payer be charged.
+    /// Proposes the cancel record of an order that is not final. No rate limit applies: each
+    /// admitted payment is cancelled only once, and rejecting the cancel would let its payer be
+    /// charged.
     pub(super) fn start_cancel(
         &mut self,
         sequence: u64,
@@ -143,14 +146,13 @@ impl Engine {
             AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting
         );
         let reversible = self.channel(order.attempt.channel).is_some_and(|c| c.reversible);
-        // No reversal is needed for an attempt that is only proposed (the cancel stops its send),
-        // for one without an offer (it ends with its response), or if a proposed cancel reverses
-        // it.
-        let ends = order.live.starting
+        // No reversal is needed if the charge is unsent (the cancel stops it), if the attempt has
+        // no offer yet (nobody can pay it), or if a proposed cancel already reverses it.
+        let ends_unpaid = order.live.starting
             || self.leader.retries.is_waiting(sequence)
             || self.lacks_offer(sequence);
         let is_first = order.live.cancelling == CancelCause::None;
-        let reversing = open && reversible && !ends && is_first;
+        let reversing = open && reversible && !ends_unpaid && is_first;
         let attempt = order.attempt.ordinal;
         let live = self.state.live_mut(sequence);
         live.cancelling = cause;
@@ -276,7 +278,7 @@ impl Engine {
         };
         let Rejected(code, retry_ms) = result.err().unwrap_or(Code::Ok.into());
         let mut body = self.order_body(sequence, code, wait.replayed);
-        body.retry_after(retry_ms);
+        body.set_retry_after(retry_ms);
         out.replies.push(Reply { waiter: wait.waiter, body });
     }
 

@@ -21,7 +21,8 @@ use protocol::money::{Amount, Currency};
 const PER_SHARD_MAX: usize = 65_536;
 /// The maximum number of tombstones per merchant, so that others always have space.
 const PER_MERCHANT_MAX: u32 = 16_384;
-/// The lowest rate limit on tombstones: a payment may be in transit even if the rates are 0.
+/// The lowest rate limit on tombstones. A merchant whose limits are 0 may still have a pay request
+/// in transit, and must be able to cancel it.
 const PER_MINUTE_MIN: u32 = 60;
 
 /// Which pay request an earlier cancel of the same order ID was meant for.
@@ -37,7 +38,7 @@ pub(crate) enum CancelBefore {
 
 /// Whether a cancel applies to a pay, by their signing times (0: unsigned). The pay counts as the
 /// later one only if both are signed.
-fn covers(cancel_ms: u64, pay_ms: u64) -> bool {
+fn cancel_applies(cancel_ms: u64, pay_ms: u64) -> bool {
     cancel_ms == 0 || pay_ms == 0 || pay_ms <= cancel_ms
 }
 
@@ -159,7 +160,8 @@ impl Engine {
         match self.cancel_signed_ms(&pay.digest, now) {
             None => CancelBefore::None,
             Some(cancel_ms)
-                if covers(cancel_ms, pay.signed_ms) && !self.mutated(Mutation::CopyIsNew) =>
+                if cancel_applies(cancel_ms, pay.signed_ms)
+                    && !self.mutated(Mutation::CopyIsNew) =>
             {
                 CancelBefore::OfThis
             }
@@ -167,9 +169,9 @@ impl Engine {
         }
     }
 
-    /// Whether earlier cancels already have this one's full effect. It then needs no record, so
-    /// replays of a captured request cannot use up the merchant's rate, with `blocks_order` or
-    /// without.
+    /// Whether earlier cancels already have this one's full effect. It then needs no record, so an
+    /// attacker who replays a signed cancel cannot use up the merchant's rate limit, even by
+    /// changing the unsigned flag `blocks_order`.
     fn is_redundant(&self, cancel: &OrderInput, now: Now) -> bool {
         // An unsigned cancel may be a newer one, meant for a newer pay.
         match self.cancel_signed_ms(&cancel.digest, now).filter(|_| cancel.signed_ms != 0) {

@@ -24,7 +24,7 @@ const SKEW_MS: u64 = 60_000;
 pub struct StaffLink {
     /// The merchant.
     pub mch_id: MchId,
-    /// The link's ID. It must be random, because no history or provider is checked for it.
+    /// The link's ID. It must be random: the history and providers are not checked for duplicates.
     pub id: OutTradeNo,
     /// Amount.
     pub amount: Amount,
@@ -63,7 +63,7 @@ impl Engine {
             self.report_marker(sequence, requester, out);
             return Ok(());
         }
-        // This ID has been reported to the merchant as CLOSED.
+        // The ID was cancelled in advance and reported as CLOSED, so it must not become payable.
         if self.cancel_before(link, now) != CancelBefore::None {
             return Err(conflict(self.state.tombstones.find(&link.digest, now).is_some()));
         }
@@ -115,7 +115,8 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<u64, PayError> {
-        // The HTTP API server has already searched the history for an older try.
+        // The IDs of the link and its first try must be unused. Only memory is checked here,
+        // because the HTTP API server has already searched the history.
         let first_try = [link.id.as_bytes(), b"*1"].concat();
         for id in [link.id.as_bytes(), first_try.as_slice()] {
             if let Some(sequence) = self.find_in_memory(merchant, &origin.mch_id, id) {
@@ -134,12 +135,12 @@ impl Engine {
         if currency.exponent().is_none() {
             return Err(PayError::invalid("currency"));
         }
-        // Payers sign only in apps and mini programs, never on the checkout's page.
+        // Payers sign agreements only in apps and mini programs, never on the checkout's page.
         if agreement::has_terms(link.tags) {
             let why = "a link cannot sign an agreement, so remove the `to.alipay.sign_` tags";
             return Err(PayError::invalid("tags").because(why));
         }
-        // The daily cap may allow the amount by the time that somebody pays.
+        // Ignore the daily cap, which may allow the amount by the time that somebody pays.
         if let Err(rejected) = self.check_merchant(merchant, amount, currency, false, now)
             && rejected.0 != Code::DailyCapExceeded
         {

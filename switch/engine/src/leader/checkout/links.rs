@@ -18,8 +18,8 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::message::{Checkout, LinkTerms, LinkValidity, Marker, OrderRef, Tags, kind};
 use protocol::money::{Amount, Currency};
 
-/// How long a try that a restore has lost may stay payable without its provider knowing it: its
-/// three minutes, and the payer's grace period (C16).
+/// How long a try that a restore has lost may stay payable. Some providers learn of a try only when
+/// its payer acts, so this is the try's lifetime of three minutes plus a grace period (C16).
 pub(crate) const LOST_TRY_MS: u64 = 300_000;
 
 /// A request that gets its response from a committed marker.
@@ -35,7 +35,7 @@ pub(crate) enum Requester {
 }
 
 impl Requester {
-    pub(crate) fn redirect(self, out: &mut Outputs) {
+    pub(crate) fn reject_not_leader(self, out: &mut Outputs) {
         match self {
             Self::Creator { waiter, .. } | Self::Other(waiter) => {
                 out.replies.push(Reply::rejection(waiter, Code::NotLeader, 0));
@@ -94,7 +94,7 @@ pub(crate) fn encode_tags(tags: Tags<'_>) -> Box<[u8]> {
 }
 
 impl Engine {
-    /// Responds if the request names a marker, so that no rule for payments sees one.
+    /// Responds if the request names a marker, so that no handler mistakes it for a payment.
     #[inline]
     pub(crate) fn intercept_marker(&mut self, input: &Input<'_>, out: &mut Outputs) -> bool {
         if self.state.orders.markers.is_empty() {
@@ -224,7 +224,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Rejects a close by staff if a restore may have lost tries: staff cause no probes for them.
+    /// Checks that staff may close a link. A link from before a restore may have lost tries, and
+    /// staff commands do not query the providers for those, so the close is rejected.
     pub(crate) fn check_closable_link(&self, found: Option<u64>) -> Result<(), RejectKind> {
         match found.map(|it| &self.state.orders[it]).filter(|it| it.is_link()) {
             None => Err(RejectKind::NoLink),
@@ -270,7 +271,8 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<u64, Rejected> {
-        // A lost try that is paid later could not be adopted under a marker.
+        // A restore may have lost a try with this ID that is still payable. If a marker took the ID
+        // and the payer then paid, the try could not be recreated.
         if self.state.restore.since_ms().is_some_and(|it| now.wall_us / 1000 < it + LOST_TRY_MS) {
             return Err(Rejected(Code::ChannelUnavailable, 10_000));
         }

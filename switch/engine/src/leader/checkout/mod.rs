@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 
 /// The maximum lifetime of a payment link.
 pub const LINK_LIFE_MAX_MS: u64 = 24 * 3_600_000;
-/// How far a try moves back in its channel's queue, for each other open try of its kind.
+/// How far a try moves back in its channel's query queue, for each other open try of the same
+/// merchant and kind (link or code).
 const PENALTY_US: u64 = 10_000_000;
 
 /// What payers have used of each merchant's limits. Only the leader holds it.
@@ -46,21 +47,21 @@ impl PayerUsage {
 
     #[inline]
     pub(crate) fn opened_from(&mut self, order: &Order, address: [u8; 16]) {
-        if let Some(scans) = self.count(order, 1) {
+        if let Some(scans) = self.adjust_open_tries(order, 1) {
             scans.insert(order, address);
         }
     }
 
     #[inline]
     pub(crate) fn ended(&mut self, order: &Order) {
-        if let Some(scans) = self.count(order, -1) {
+        if let Some(scans) = self.adjust_open_tries(order, -1) {
             scans.remove(order);
         }
     }
 
     /// Adds `sign` to the open tries. For a collection code, returns the merchant's scans.
     #[inline]
-    fn count(&mut self, order: &Order, sign: i32) -> Option<&mut scans::Scans> {
+    fn adjust_open_tries(&mut self, order: &Order, sign: i32) -> Option<&mut scans::Scans> {
         if !order.flags.has(PayFlags::CHECKOUT) {
             return None;
         }
@@ -74,8 +75,9 @@ impl PayerUsage {
         self.open.get(&(merchant, is_code)).copied().unwrap_or(0)
     }
 
-    /// How far a payment moves back in its channel's queue. The oldest is queried first, so a flood
-    /// of unpaid tries would otherwise take the whole budget from every newer payment.
+    /// Returns how far a payment moves back in its channel's query queue. The oldest is queried
+    /// first, so a flood of unpaid tries would otherwise use up the query budget of every newer
+    /// payment.
     pub(crate) fn penalty_us(&self, order: &Order) -> u64 {
         if !order.flags.has(PayFlags::CHECKOUT) {
             return 0;
@@ -94,7 +96,8 @@ impl Origin {
 }
 
 impl Order {
-    /// Returns the reason to report, by which the page tells a closing try from a starting one.
+    /// Returns the reason to report. A try is PROCESSING both while it starts and while it closes,
+    /// so the checkout page needs the cancel's reason to tell which.
     #[inline]
     pub(crate) fn reported_reason(&self) -> Reason {
         let is_open = matches!(self.state, OrderState::Processing | OrderState::WaitPayer);
@@ -128,7 +131,7 @@ impl Engine {
         checkout: &Checkout,
         now: Now,
     ) -> Result<(), Code> {
-        // The lost part of the log may have had a paid try.
+        // A link from before a restore may have been paid in the lost log, and could be paid twice.
         if checkout.time_ms < self.restored_ms() {
             return Err(Code::Expired);
         }
@@ -141,7 +144,8 @@ impl Engine {
         if pay.currency != terms.currency || !(terms.min..=terms.max).contains(&amount) {
             return Err(Code::InvalidAmount);
         }
-        // An older API server omits the code's tags, so money to be shared would not be frozen.
+        // Reject a request without the code's tags, as an older API server sends. They may request
+        // profit sharing, and without them the provider would not freeze the money.
         let sent = PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
         let is_sent = |(name, value): (&str, &str)| {
             sent.is_some_and(|sent| sent.tags.texts().any(|tag| tag.0 == name && tag.1 == value))
@@ -181,8 +185,9 @@ impl Engine {
         let (rate, spare, burst) = if pay.flags.has(PayFlags::CHECKOUT) {
             let (usage, is_code) = (&mut self.leader.payer_usage, pay.flags.has(PayFlags::CODE));
             let scans = usage.scans.get(&merchant).filter(|_| is_code);
-            let spare = scans.map_or(0, |scans| scans.spare(pay.client_ip, limits.burst));
-            // A program can pace its requests, but a crowd cannot.
+            let spare = scans.map_or(0, |scans| scans.burst_to_leave(pay.client_ip, limits.burst));
+            // Allow a whole minute's burst: unlike an API client, payers cannot pace their
+            // requests.
             let burst = limits.burst.max(limits.pay_per_minute);
             (usage.rates.entry((merchant, is_code)).or_default(), spare, burst)
         } else {
@@ -194,7 +199,8 @@ impl Engine {
 
     /// Keeps the checkout from reading or closing other payments.
     pub(super) fn require_try(&self, origin: &Origin, sequence: u64) -> Result<u64, Rejected> {
-        // The request that led to an adoption need not have come from the checkout.
+        // A lost try that was adopted (recreated after a restore) lacks the checkout flag if
+        // another caller's request led to its adoption.
         let tries = PayFlags::CHECKOUT | PayFlags::ADOPTED;
         if origin.checkout.is_none() || self.state.orders[sequence].flags.has(tries) {
             return Ok(sequence);
@@ -205,9 +211,10 @@ impl Engine {
 
     /// Handles a payer's close: the try expires early, so a late success makes it PAID.
     ///
-    /// The response promises nothing and never waits, because a waiting close counts as the
-    /// merchant's. The page repeats the request until it takes effect.
-    pub(super) fn abandon(
+    /// The response promises nothing and never waits, because `cancel_if_requested` would take a
+    /// waiting close for the merchant's, which refunds a late success. The page repeats the request
+    /// until it takes effect.
+    pub(super) fn close_for_payer(
         &mut self,
         merchant: u32,
         close: &OrderInput,
@@ -227,8 +234,9 @@ impl Engine {
         }
     }
 
-    /// Whether a try may expire early. Without a recorded offer, its payment would be refunded.
-    /// After a restore, an expiry would count as proof that the lost log had no failover.
+    /// Whether a try may expire early. It needs a logged offer, or a late success would be
+    /// refunded. It must not predate a restore, because its expiry would then be taken as proof
+    /// that it did not fail over to another channel in the lost log.
     fn may_expire_early(&self, sequence: u64) -> bool {
         self.state.orders[sequence].state == OrderState::WaitPayer
             && self.state.offers.contains_key(&sequence)
@@ -243,7 +251,7 @@ impl Engine {
         currency: Currency,
         now: Now,
     ) -> Result<Reply, Rejected> {
-        let index = self.take_query_rate(&query.origin, query.prepaid, now)?;
+        let index = self.take_query_rate(&query.origin, query.rate_counted, now)?;
         let merchant = &self.state.merchants.at(index).merchant;
         let code = self.valid_code(index, checkout, now);
         let wallets = match &code {

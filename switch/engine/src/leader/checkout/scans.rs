@@ -1,8 +1,9 @@
 //! Limits on scans: open payments of collection codes, which anybody can start and leave unpaid.
 //!
-//! Scans count towards the daily cap until their wallets have closed them, because each may still
-//! be paid. An amount that a payer chose never takes the whole rest of the cap, and the merchant's
-//! own payments displace (close) the scans that block them.
+//! Scans count towards the merchant's daily cap until their wallets have closed them, because each
+//! may still be paid. Strangers could therefore use up the cap without paying. To prevent that, an
+//! amount that a payer chose may take only 90 % of the remaining cap, and the merchant's own
+//! payments displace (close) the scans that block them.
 
 use crate::input::{Now, PayInput};
 use crate::leader::Rejected;
@@ -23,7 +24,7 @@ const OPEN_PER_NETWORK_MAX: usize = OPEN_MAX / 2;
 /// How long a [`Reservation`] lasts: long enough for a cashier to retry by hand.
 const RESERVED_US: u64 = 60_000_000;
 const DAY_MS: u64 = 86_400_000;
-const HELD_RETRY_MS: u32 = 2_000;
+const BLOCKED_RETRY_MS: u32 = 2_000;
 
 /// One merchant's open scans, including proposed ones.
 #[derive(Default)]
@@ -49,8 +50,8 @@ struct Scan {
 #[derive(Clone, Copy)]
 struct Reservation {
     currency: Currency,
-    /// The amount that the payment leaves for scans. Once it is accepted, the cap enforces this.
-    held_max: i64,
+    /// The most that open scans may total, so that the retried payment fits under the cap.
+    scans_max: i64,
     until_us: u64,
 }
 
@@ -74,9 +75,9 @@ impl Scans {
         self.last_network = scan.network;
     }
 
-    /// The part of the merchant's burst that this payer must leave to others. One address may send
-    /// more than the merchant's rate, and would otherwise take each token as it becomes free.
-    pub(super) fn spare(&self, address: [u8; 16], burst: u32) -> u32 {
+    /// The part of the merchant's burst that this payer must leave to others. A network that sends
+    /// faster than the merchant's rate limit would otherwise take every token of the rate limiter.
+    pub(super) fn burst_to_leave(&self, address: [u8; 16], burst: u32) -> u32 {
         let repeats = self.last_network.is_some() && self.last_network == network(address);
         if repeats { burst / 4 } else { 0 }
     }
@@ -93,7 +94,7 @@ impl Scans {
     fn takes_reserved(&self, pay: &PayInput<'_>, now: Now) -> bool {
         let staying = || self.total(|it| it.currency == pay.currency && !it.is_displaced);
         (self.reservation.filter(|it| it.currency == pay.currency && now.mono_us < it.until_us))
-            .is_some_and(|it| pay.amount.minor() > it.held_max - staying())
+            .is_some_and(|it| pay.amount.minor() > it.scans_max - staying())
     }
 
     fn total(&self, counts: impl Fn(&&Scan) -> bool) -> i64 {
@@ -112,18 +113,20 @@ impl Engine {
         if self.scans(merchant).is_full_for(pay.client_ip) {
             return Err(Code::RateLimited);
         }
-        let Some((free, remainder)) = self.remaining_cap(merchant, pay.currency, now) else {
+        let Some((free, free_without_scans)) = self.remaining_cap(merchant, pay.currency, now)
+        else {
             return Ok(());
         };
         match self.cap_needed(merchant, pay, now) {
-            needed if needed > remainder => Err(Code::DailyCapExceeded),
+            needed if needed > free_without_scans => Err(Code::DailyCapExceeded),
             needed if needed > free => Err(Code::RateLimited),
             _ if self.scans(merchant).takes_reserved(pay, now) => Err(Code::RateLimited),
             _ => Ok(()),
         }
     }
 
-    /// Returns how much of the cap must be free: a payer's own amount may take 90 %, rounded up.
+    /// Returns how much of the cap must be free. An amount that the payer chose may take only 90 %
+    /// of the free part, rounded up.
     fn cap_needed(&self, merchant: u32, pay: &PayInput<'_>, now: Now) -> i64 {
         let checkout = pay.origin.checkout.filter(|_| pay.flags.has(PayFlags::CODE));
         let code = checkout.and_then(|it| self.valid_code(merchant, &it, now));
@@ -144,7 +147,7 @@ impl Engine {
     ) -> Rejected {
         let is_capped = rejected.0 == Code::DailyCapExceeded;
         let capped = is_capped.then(|| self.remaining_cap(merchant, pay.currency, now));
-        let Some((free, remainder)) = capped.flatten() else { return rejected };
+        let Some((free, free_without_scans)) = capped.flatten() else { return rejected };
         // An invalid payment link must have no effect.
         if let Some(checkout) = &pay.origin.checkout
             && let Err(code) = (self.check_terms(merchant, pay, checkout))
@@ -153,8 +156,8 @@ impl Engine {
             return code.into();
         }
         // A new leader has yet to find all scans.
-        let knows_all = self.leader.untouched.is_empty();
-        if knows_all && self.cap_needed(merchant, pay, now) > remainder {
+        let knows_all = self.leader.to_resume.is_empty();
+        if knows_all && self.cap_needed(merchant, pay, now) > free_without_scans {
             return rejected;
         }
         // No payer is interrupted for a payment that would be rejected anyway.
@@ -163,9 +166,12 @@ impl Engine {
             && self.pay_rate(merchant, pay, now).is_ok()
             && self.first_choice(merchant, &RoutingInput::of(pay)).has_channel()
         {
-            self.displace_scans(merchant, pay, free, remainder, now, out);
+            self.displace_scans(merchant, pay, free, free_without_scans, now, out);
         }
-        Rejected(if pay.origin.is_payer() { Code::RateLimited } else { rejected.0 }, HELD_RETRY_MS)
+        Rejected(
+            if pay.origin.is_payer() { Code::RateLimited } else { rejected.0 },
+            BLOCKED_RETRY_MS,
+        )
     }
 
     /// Closes enough scans for a payment to fit, or none.
@@ -174,7 +180,7 @@ impl Engine {
         merchant: u32,
         pay: &PayInput<'_>,
         free: i64,
-        remainder: i64,
+        free_without_scans: i64,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -199,8 +205,8 @@ impl Engine {
             let digest = self.state.orders[sequence].digest;
             self.scans(merchant).open.entry(digest).and_modify(|it| it.is_displaced = true);
         }
-        let (held_max, until_us) = (remainder - amount, now.mono_us + RESERVED_US);
-        self.scans(merchant).reservation = Some(Reservation { currency, held_max, until_us });
+        let (scans_max, until_us) = (free_without_scans - amount, now.mono_us + RESERVED_US);
+        self.scans(merchant).reservation = Some(Reservation { currency, scans_max, until_us });
     }
 
     /// The scans whose close frees some of today's cap, largest first. Those that are closing

@@ -1,7 +1,7 @@
 //! Delivers the outbox's events at least once. To "offer" an event is to send it to a subscriber.
 //!
 //! A merchant's event goes to the gateway that acknowledged its last one, then to the others in
-//! turn. The pause before the next offer depends only on the event's age, so that a new leader
+//! turn. The back-off before the next offer depends only on the event's age, so that a new leader
 //! continues the old one's back-off. An event that no subscriber may receive waits without a timer.
 //! When a gateway subscribes, or a merchant's gateways change, the leader rescans all events in
 //! batches.
@@ -31,8 +31,8 @@ use std::collections::VecDeque;
 use subscribers::{Subscribers, Subscription};
 use webhooks::{Attempts, Audience};
 
-const FIRST_PAUSE_S: u64 = 15;
-const PAUSE_MAX_S: u64 = 30 * 60;
+const FIRST_BACKOFF_S: u64 = 15;
+const BACKOFF_MAX_S: u64 = 30 * 60;
 /// For how long after its creation an event is retried.
 const LIFE_MS: u64 = 24 * 3_600_000;
 /// The maximum number of events that one call offers, scans or gives up, each counted separately. A
@@ -88,11 +88,11 @@ enum Choice {
 /// A function that handles one event of a backlog, or returns `None` if none is left.
 type Step = fn(&mut Engine, Now, &mut Outputs) -> Option<()>;
 
-/// Returns the back-off step and the pause in microseconds for an event of this age. Offers at 0,
-/// 15, 45 and 105 s have pauses of 15, 30, 60 and 120 s, and so on.
-fn pause(age_ms: u64) -> (u8, u64) {
-    let doubled = (age_ms / 1000 / FIRST_PAUSE_S + 1).ilog2().min(BACKOFF_STEPS as u32 - 1);
-    let seconds = (FIRST_PAUSE_S << doubled).min(PAUSE_MAX_S);
+/// Returns the back-off step and the delay in microseconds for an event of this age. Offers at 0,
+/// 15, 45 and 105 s have delays of 15, 30, 60 and 120 s, and so on.
+fn backoff(age_ms: u64) -> (u8, u64) {
+    let doubled = (age_ms / 1000 / FIRST_BACKOFF_S + 1).ilog2().min(BACKOFF_STEPS as u32 - 1);
+    let seconds = (FIRST_BACKOFF_S << doubled).min(BACKOFF_MAX_S);
     (doubled as u8, seconds * 1_000_000)
 }
 
@@ -121,8 +121,9 @@ impl Delivery {
         let open = self.open_scan()?;
         let scan = &mut self.scans[open];
         scan.left -= 1;
-        // The position wraps around, so that repeated rescans starve no event. Slots that were added
-        // since the rescan began would use up the steps of older ones; `fresh` has their events.
+        // The position wraps around instead of restarting, so that repeated rescans starve no
+        // event. Slots from `end` on are skipped, because `left` does not count them and their
+        // events are in `fresh`.
         scan.at = if scan.at + 1 < scan.end { scan.at + 1 } else { 0 };
         Some(scan.at)
     }
@@ -180,10 +181,10 @@ impl Engine {
         }
     }
 
-    /// Ends the pauses of a merchant's waiting events, or of all. Returns their number.
+    /// Ends the back-off of one merchant's events, or of all. Returns the number of events.
     fn retry_waiting(&mut self, merchant: Option<u32>) -> usize {
-        let shares = &self.state.outbox.queues;
-        let count = merchant.map_or(shares.total(), |it| shares.count(it) as usize);
+        let queues = &self.state.outbox.queues;
+        let count = merchant.map_or(queues.total(), |it| queues.count(it) as usize);
         if count > 0 {
             self.rescan_events();
             match merchant {
@@ -196,18 +197,18 @@ impl Engine {
         count
     }
 
-    /// Ends the pause of one event. Returns `None` if no event with this ID waits.
+    /// Ends the back-off of one event. Returns `None` if no event with this ID waits.
     fn retry_one(&mut self, shown_id: u64) -> Option<()> {
         let outbox = &self.state.outbox;
         let slot = *outbox.slots.get(&outbox.logged_id(shown_id)?)?;
         matches!(outbox.events.get(slot)?.stage, Stage::Idle | Stage::Offered { .. }).then(|| {
-            self.end_pause(slot);
+            self.end_backoff(slot);
             self.delivery.fresh.push_back(slot);
         })
     }
 
     /// Also resets the delivery count, so an operator's retry cannot exhaust `event_tries_max`.
-    fn end_pause(&mut self, slot: u32) {
+    fn end_backoff(&mut self, slot: u32) {
         self.state.mark_idle(slot);
         self.state.reset_offers(slot);
     }
@@ -237,8 +238,8 @@ impl Engine {
         }
     }
 
-    /// Whether a new payment has events although its request asks for none. Subscriptions do not
-    /// count, or a reconnect would lose events.
+    /// Whether a new payment has events although its request asks for none. This ignores current
+    /// subscriptions, or payments made while a subscriber reconnects would have no events.
     #[inline]
     pub(super) fn always_notifies(&self, merchant: u32, flags: PayFlags) -> bool {
         let merchant = &self.state.merchants.at(merchant).merchant;
@@ -291,7 +292,8 @@ impl Engine {
         let subscribers = &self.delivery.subscribers[Audience::of(merchant) as usize];
         let gateway = subscribers.gateway_on(waiter, event.gateway);
         let receivers = Receivers::of(merchant, &self.config, event.is_checkout);
-        let gateway = gateway.filter(|gateway| event.offers > 0 && receivers.include(*gateway));
+        let gateway =
+            gateway.filter(|gateway| event.offer_count > 0 && receivers.include(*gateway));
         let Some(gateway) = gateway else { return };
         let (merchant, is_opt_in) = (event.merchant, receivers.is_opt_in);
         self.state.event_queue_mut(merchant).last_gateways[usize::from(is_opt_in)] = Some(gateway);
@@ -353,7 +355,7 @@ impl Engine {
                     &self.delivery.subscribers[self.audience(event.merchant) as usize];
                 let retried_in = self.state.event_queue_mut(event.merchant).retry_epoch;
                 if event.offer_epoch < retried_in.max(self.delivery.retry_epoch) {
-                    self.end_pause(slot);
+                    self.end_backoff(slot);
                 } else if !subscribers.exists(event.gateway, event.subscription) {
                     self.state.mark_idle(slot);
                 }
@@ -363,7 +365,7 @@ impl Engine {
         Some(())
     }
 
-    /// Offers an idle event. `is_retry` means that its pause has ended.
+    /// Offers an idle event. `is_retry` means that its back-off has ended.
     fn offer(&mut self, slot: u32, is_retry: bool, now: Now, out: &mut Outputs) {
         let Some(event) = self.state.outbox.events.get(slot).copied() else { return };
         if event.stage != Stage::Idle {
@@ -377,7 +379,7 @@ impl Engine {
         let age_ms = age_ms(&event, now);
         let exhausted = match self.config.event_tries_max {
             0 => is_retry && age_ms >= LIFE_MS,
-            max => event.offers >= max,
+            max => event.offer_count >= max,
         };
         if exhausted {
             return self.give_up_event(slot, now, out);
@@ -396,7 +398,7 @@ impl Engine {
 
     fn schedule_retry(&mut self, slot: u32, age_ms: u64, now: Now) {
         let (pause, pause_us) = match self.config.event_retry_us {
-            0 => pause(age_ms),
+            0 => backoff(age_ms),
             retry_us => (0, retry_us),
         };
         self.state.schedule_retry(slot, (pause, now.mono_us + pause_us));
@@ -405,26 +407,28 @@ impl Engine {
     /// Chooses first the gateway that acknowledged the merchant's last event, then the next gateway
     /// on each retry.
     fn choose_subscriber(&mut self, event: &UndeliveredEvent, now: Now) -> Choice {
-        let EventQueue { unserved_epoch: deserted_in, last_gateways: takers, .. } =
+        let EventQueue { unserved_epoch, last_gateways, .. } =
             *self.state.event_queue_mut(event.merchant);
-        if deserted_in == self.delivery.epoch {
+        if unserved_epoch == self.delivery.epoch {
             return Choice::Nobody;
         }
         let merchant = &self.state.merchants.at(event.merchant).merchant;
         let subscribers = &mut self.delivery.subscribers[Audience::of(merchant) as usize];
         let receivers = Receivers::of(merchant, &self.config, event.is_checkout);
-        let first = match (event.offers, takers[usize::from(receivers.is_opt_in)]) {
+        let first = match (event.offer_count, last_gateways[usize::from(receivers.is_opt_in)]) {
             (0, Some(last)) => usize::from(last),
             (0, None) => subscribers.turn,
             _ => usize::from(event.gateway) + 1,
         };
         let eligible = |gateway| receivers.include(gateway);
-        let is_held = event.offers > 0 && subscribers.exists(event.gateway, event.subscription);
-        let is_ready = |it: &Subscription| !is_held || !it.is_behind(event.offered_us, now.mono_us);
+        let awaits_ack =
+            event.offer_count > 0 && subscribers.exists(event.gateway, event.subscription);
+        let is_ready =
+            |it: &Subscription| !awaits_ack || !it.is_behind(event.offered_at_us, now.mono_us);
         if let Some((gateway, subscription)) = subscribers.choose(first, eligible, is_ready) {
             return Choice::To(gateway, subscription);
         }
-        if is_held && subscribers.choose(first, eligible, |_| true).is_some() {
+        if awaits_ack && subscribers.choose(first, eligible, |_| true).is_some() {
             return Choice::Later;
         }
         // The merchant's other events may still have a subscriber.

@@ -9,7 +9,8 @@ use crate::merchant::Merchant;
 pub(super) struct Receivers<'a> {
     merchant: &'a Merchant,
     config: &'a EngineConfig,
-    /// Whether only gateways with `checkout_events` count. Others expect only their own orders.
+    /// Whether only gateways with `checkout_events` receive the events. The other gateways expect
+    /// events only about orders that they created.
     pub(super) is_opt_in: bool,
 }
 

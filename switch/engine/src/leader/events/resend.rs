@@ -57,7 +57,7 @@ impl Engine {
     }
 
     /// The ID that merchants see, if the outbox has this event.
-    pub(crate) fn held_event_id(&self, sequence: u64, number: u32) -> Option<u64> {
+    pub(crate) fn outbox_event_id(&self, sequence: u64, number: u32) -> Option<u64> {
         let outbox = &self.state.outbox;
         let slot = outbox.slots.get(&event_id(outbox.prefix, sequence, number))?;
         outbox.events.get(*slot).map(|event| outbox.external_id(event))

@@ -5,7 +5,8 @@ use crate::input::Waiter;
 
 /// The maximum number of subscriptions per shard.
 const SUBSCRIPTIONS_MAX: usize = 1024;
-/// A subscriber that reports no lag for this long has caught up, or is stuck.
+/// How long a reported lag counts. A subscriber that is silent for longer has caught up or is
+/// stuck.
 const LAG_VALID_US: u64 = 10_000_000;
 /// A margin on the lag, for the queues between engine and stream and for concurrent handlers.
 const LAG_SLACK_US: u64 = 1_000_000;
@@ -20,13 +21,13 @@ pub(super) struct Subscription {
     /// The subscriber has not yet read the events that were sent from this time on.
     unread_from_us: u64,
     /// The time until which `unread_from_us` is assumed to hold.
-    lags_until_us: u64,
+    lag_valid_until_us: u64,
 }
 
 impl Subscription {
     /// Whether the subscriber has yet to read an event that was sent at `offered_us`.
     pub(super) fn is_behind(&self, offered_us: u64, now_us: u64) -> bool {
-        now_us < self.lags_until_us && self.unread_from_us <= offered_us
+        now_us < self.lag_valid_until_us && self.unread_from_us <= offered_us
     }
 
     fn is_on(&self, waiter: &Waiter) -> bool {
@@ -81,7 +82,7 @@ impl Subscribers {
         let mut all = self.gateways.iter_mut().flat_map(|gateway| &mut gateway.subscriptions);
         if let Some(sub) = all.find(|it| it.is_on(waiter)) {
             sub.unread_from_us = now_us.saturating_sub(lag_us + LAG_SLACK_US);
-            sub.lags_until_us = now_us + LAG_VALID_US;
+            sub.lag_valid_until_us = now_us + LAG_VALID_US;
         }
     }
 
@@ -102,7 +103,7 @@ impl Subscribers {
             serial: self.serial,
             paused: false,
             unread_from_us: 0,
-            lags_until_us: 0,
+            lag_valid_until_us: 0,
         };
         self.gateways[at].subscriptions.push(subscription);
         true

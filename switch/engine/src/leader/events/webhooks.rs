@@ -138,7 +138,8 @@ impl Engine {
     /// Returns the delivery state of a merchant's events, or `None` for an unknown merchant.
     pub fn webhook_state(&self, mch_id: &MchId) -> Option<WebhookState> {
         let (merchant, outbox) = (self.state.merchants.find(mch_id)?, &self.state.outbox);
-        // A backlog must not stall the shard, and the newest events have the shortest pauses.
+        // Read only the newest events, which retry most often, so that a backlog cannot stall the
+        // shard.
         let newest = outbox.events.get(outbox.queues.newest(merchant));
         let events = std::iter::successors(newest, |event| outbox.events.get(list::older(event)));
         let attempts = self.delivery.attempts.by_merchant.get(&merchant);

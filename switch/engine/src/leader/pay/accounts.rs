@@ -1,8 +1,8 @@
 //! Merchants' accounts at providers, and the payer details that providers need.
 //!
-//! Each channel uses one set of accounts, in which a merchant has at most one. A set's default
-//! account covers the merchants that have none of that kind in any set. An attempt keeps the account
-//! that was current when it started, and every later request about it goes there.
+//! Each channel uses one set of accounts, in which a merchant has at most one. A merchant uses the
+//! set's default account only if it has no account at that kind of provider in any set. An attempt
+//! keeps the account that was current when it started, and every later request about it goes there.
 //!
 //! The leader keeps the payer details in memory until the payment ends. Followers keep them too, for
 //! a later attempt or a charge that the leader fails to send, unless the payment begins at a card
@@ -44,7 +44,7 @@ impl Engine {
     ) -> Option<&'a Arc<str>> {
         let contract = self.contract(channel_id);
         let Some(provider) = &contract.provider else {
-            let is_offered = !contract.details || self.state.level.has_accounts();
+            let is_offered = !contract.takes_payer_details || self.state.level.has_accounts();
             return is_offered.then(|| self.state.accounts.text(0));
         };
         let account = own.of(&provider.set).or_else(|| {
@@ -53,7 +53,7 @@ impl Engine {
                 .then_some(default)
         });
         account.filter(|account| match &provider.cards {
-            Some(cards) => self.state.level.has_cards() && cards.charges(account),
+            Some(cards) => self.state.level.has_cards() && cards.serves_account(account),
             None => self.state.level.has_accounts(),
         })
     }
@@ -143,13 +143,13 @@ impl Engine {
             reason: None,
             mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
-            again: reverses_purchase && !self.is_only_copy(order.live.case),
+            may_be_retry: reverses_purchase && !self.is_only_copy(order.live.case),
             card,
             payer: payer.map(|payer| (order.method, order.scene, Arc::clone(payer))),
         }))
     }
 
-    /// Looks up an account's Alipay token for each request, as a new one invalidates the last.
+    /// Returns the account's Alipay token. It is not cached, as a new one invalidates the last.
     pub(crate) fn grant(&self, merchant: u32, account: &str) -> Option<Arc<[u8]>> {
         let settings = &self.state.merchants.at(merchant).merchant.settings;
         settings.get(Kind::AlipayToken, account).map(|it| it.secret.into())
@@ -169,7 +169,7 @@ impl Engine {
         let card = card.map(|(card, trace)| CardRequest { trace, ..card });
         Some(Arc::new(ProviderRequest {
             begun_ms,
-            again,
+            may_be_retry: again,
             reason,
             receiver: refund.receiver.clone(),
             card,

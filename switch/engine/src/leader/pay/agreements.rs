@@ -1,7 +1,8 @@
 //! Keeps the agreement numbers of recurring payments out of the log, as they allow new charges.
 //!
 //! Only the leader that accepted a payment sends its first charge, and no other request needs the
-//! number. So it is left out rather than encrypted. The fingerprint still covers it.
+//! number. So the number, which is the request's payer token, is left out rather than encrypted.
+//! The fingerprint still covers it.
 
 use crate::payer::encode_without_token;
 use crate::record::{Begin, Record};
@@ -30,7 +31,7 @@ impl Engine {
         let mut content = std::mem::take(&mut self.leader.unlogged.buffer);
         content.clear();
         encode_without_token(begin.content, &mut content);
-        // Omit the payer hash too: it is unsalted, so one search would find all numbers.
+        // Omit the payer hash too: it is unsalted, so brute force would reveal the numbers.
         self.propose(now, &Record::Begin(Begin { content: &content, payer_hash: 0, ..begin }), out);
         self.leader.unlogged.buffer = content;
     }

@@ -18,11 +18,11 @@ impl Engine {
         if !up && self.plan_retry(sequence, Obstacle::Connection, now) {
             return;
         }
-        let is_lost = self.may_have_been_paid(sequence);
-        if unwanted || !up || is_lost {
+        let may_be_paid = self.may_have_been_paid(sequence);
+        if unwanted || !up || may_be_paid {
             self.set_charge_in_flight(sequence, false);
             self.release_in_flight(channel_id);
-            if is_lost {
+            if may_be_paid {
                 return self.resume_lost_attempt(sequence, now, out);
             }
             let statement = Statement::plain(Class::NotSent, Reason::NotSent);
@@ -31,7 +31,7 @@ impl Engine {
         let is_repeat = ordinal == 2
             && self.state.orders.attempt(sequence, 1).is_some_and(|it| it.channel == channel_id);
         if let Some(channel) = self.live_channel(channel_id).filter(|_| !is_repeat) {
-            channel.retry_budget.earn();
+            channel.retry_budget.credit_payment();
         }
         if self.leader.lacks_lease && self.plan_retry(sequence, Obstacle::Lease, now) {
             return;
@@ -39,17 +39,17 @@ impl Engine {
         if !self.mutated(Mutation::SendBeforeCommitted) {
             self.send_charge(sequence, out);
         }
-        self.await_reply(sequence, now);
+        self.start_reply_timer(sequence, now);
     }
 
-    /// Starts the timer of a charge that has just been sent. Returns when it is overdue.
+    /// Starts the timer of a charge that was just sent. Returns the time at which it is overdue.
     #[inline]
-    pub(super) fn await_reply(&mut self, sequence: u64, now: Now) -> u64 {
+    pub(super) fn start_reply_timer(&mut self, sequence: u64, now: Now) -> u64 {
         let attempt = &self.state.orders[sequence].attempt;
         let (channel_id, ordinal) = (attempt.channel, attempt.ordinal);
         let overdue_us = now.mono_us + self.contract(channel_id).overdue_us();
         if let Some(channel) = self.live_channel(channel_id) {
-            channel.replies.push(overdue_us, (sequence, ordinal));
+            channel.reply_deadlines.push(overdue_us, (sequence, ordinal));
         }
         overdue_us
     }
@@ -68,7 +68,7 @@ impl Engine {
                 self.query_slowly(case, now);
             }
             _ if state.is_definitive() => self.close_case(case),
-            // The channel responds again.
+            // A MANUAL attempt has reopened, because the channel responds again.
             _ => {
                 let case = self.restart_case(sequence, now.mono_us, now);
                 self.start_now(case, now, out);
@@ -126,13 +126,13 @@ impl Engine {
             live.in_flight += 1;
             live.later_attempts = live.later_attempts.saturating_add(1);
         }
-        let is_sent = !self.may_have_been_paid(sequence);
-        let trace = is_sent.then(|| self.take_trace(channel, sequence, now, out)).flatten();
+        let will_send = !self.may_have_been_paid(sequence);
+        let trace = will_send.then(|| self.take_trace(channel, sequence, now, out)).flatten();
         let purchase = trace.map(|trace| {
             (trace, self.site.payers.get(&sequence).map_or("", |payer| token_of(&payer.content)))
         });
         let merchant = self.state.orders[sequence].merchant;
-        let account = match is_sent {
+        let account = match will_send {
             true => self.account(merchant, channel),
             false => self.possible_accounts(merchant, channel).next(),
         };
@@ -146,7 +146,8 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let (attempt, cancel) = (order.attempt, order.effective_cancel());
         let expired = order.expired(now.wall_us);
-        // A lost attempt may have started before the expiry.
+        // After a restore, continue past the expiry: the lost log may have started the next attempt
+        // in time.
         let may_retry = !cancel.is_cancel() && (!expired || self.may_have_been_paid(sequence));
         if may_retry && let Some(channel) = self.next_channel(sequence, now) {
             return self.start_next(sequence, channel, now, out);
@@ -168,7 +169,7 @@ impl Engine {
         let record = Outcome {
             sequence,
             attempt: attempt.ordinal,
-            cancel_result: false,
+            is_reversal: false,
             class: Class::RouteEnded,
             attempt_state: attempt.state,
             order_state,

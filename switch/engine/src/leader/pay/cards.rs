@@ -26,8 +26,8 @@ impl Engine {
         cards.map(|channel| channel.reply_timeout_us).max()
     }
 
-    /// Whether this site has not signed on at an acquirer in its routes, or has lost it for more
-    /// than a moment. Another site should then lead: it can reverse what is in doubt here.
+    /// Whether this site has not signed on at an acquirer in its routes, or has been disconnected
+    /// for more than a moment. Another site should then lead: it can reverse what is in doubt here.
     pub fn lacks_host(&self, now: Now) -> bool {
         self.site.channels.iter().zip(&self.config.channels).any(|(live, config)| {
             let is_down = !live.up && now.mono_us >= live.outage.end;
@@ -53,7 +53,7 @@ impl Engine {
         let mut usage = traces.usage(channel, cards, self.state.level, now.wall_us);
         usage.has_captures = self.contract(channel).authorise_max_us > 0;
         let period = cards.period.at(now.wall_us);
-        // This leader's clock may still be in the period before.
+        // Also match a restore in the next period, because this leader's clock may be slow.
         let is_lost = |at_us| (period..=period + 1).contains(&cards.period.at(at_us));
         if self.state.ids.restored_us().is_some_and(is_lost) {
             usage.used = usage.share;

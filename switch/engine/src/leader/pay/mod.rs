@@ -57,7 +57,8 @@ impl<T: Into<Rejected>> From<T> for PayError {
 
 impl Engine {
     pub(crate) fn pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
-        // API callers may use the sharing tag as a mere label. At the checkout it always counts.
+        // If no channel can share profits, an API caller's sharing tag is only a label. A checkout
+        // payment always keeps the flag.
         if pay.flags.has(PayFlags::SHARING)
             && !pay.flags.has(PayFlags::CHECKOUT)
             && !self.has_sharing_channel()

@@ -47,8 +47,9 @@ impl Engine {
         order.attempt.state == AttemptState::Awaiting && now.wall_us < self.payable_until_us(order)
     }
 
-    /// Returns the phase of a request about an irrevocable offer, or `None` at other channels. The
-    /// offer's expiry is in the log, so a new leader need not count from its election.
+    /// Returns the phase of a request about an irrevocable offer: `Open` until the payer's
+    /// deadline, and `Quiet` afterwards. Returns `None` at other channels. The deadline follows
+    /// from the log, so a new leader need not restart the wait.
     pub(crate) fn phase_of_offer(&self, order: &Order, now: Now) -> Option<Phase> {
         let has_ended = now.wall_us >= self.payable_until_us(order);
         let phase = if has_ended { Phase::Quiet } else { Phase::Open };
@@ -56,7 +57,7 @@ impl Engine {
     }
 
     /// Adjusts `facts` for an irrevocable offer. A provider may forget an order that was opened and
-    /// never paid, so it does not matter that it once knew the order.
+    /// never paid, so its "not found" counts even if it once knew the order.
     pub(crate) fn facts_of_offer(&self, facts: Facts, phase: Phase) -> Facts {
         let has_ended = phase == Phase::Quiet || self.mutated(Mutation::UnknownOrderIsUnpayable);
         Facts { lifetime_over: has_ended, known: false, ..facts }
@@ -130,7 +131,9 @@ impl Engine {
     /// Whether a successful charge is refunded under this cancel. An offer that was paid in time
     /// stays paid, even if the switch learns of it after the expiry.
     pub(crate) fn must_refund(&self, order: &Order, cause: CancelCause) -> bool {
-        // This holds during a channel's rename too: a merchant's cancel needs its own record.
+        // Read the configuration directly, because `has_offers` does not apply while the channel is
+        // being renamed. An expiry would then count as refunding, and a merchant's later cancel
+        // would get no record.
         let has_offers = || {
             let at = usize::from(order.attempt.channel).wrapping_sub(1);
             self.config.channels.get(at).is_some_and(|channel| channel.rules.offers)

@@ -1,7 +1,8 @@
 //! Retries of a charge that provably was not sent (docs/internals/state-machine.md, C3).
 //!
-//! Each send yields at most one proof that it did not leave, and each proof allows at most one
-//! retry, so only one copy can ever reach the provider. A waiting charge counts as in flight.
+//! A charge is retried only after a report that its last send never left this site. Each send
+//! yields at most one such proof, and each proof allows one retry, so only one copy can reach the
+//! provider. A charge that waits for its retry counts as in flight.
 
 use crate::collections::{Heap, NIL};
 use crate::input::{Evidence, Now, Obstacle, Operation, OperationId};
@@ -28,7 +29,7 @@ impl RetryBudget {
     const BURST: u8 = 10;
 
     #[inline]
-    pub(super) fn earn(&mut self) {
+    pub(super) fn credit_payment(&mut self) {
         self.debt = self.debt.saturating_sub(1);
     }
 
@@ -65,7 +66,7 @@ impl Retries {
         self.due.first().map(|(due_us, _)| due_us)
     }
 
-    /// Whether no copy of the payment's charge is outstanding.
+    /// Whether the payment's charge waits for a retry, so that no copy of it is outstanding.
     pub(crate) fn is_waiting(&self, sequence: u64) -> bool {
         self.open.get(&sequence).is_some_and(|it| matches!(it.stage, Stage::Waiting { .. }))
     }
@@ -74,7 +75,8 @@ impl Retries {
         self.open.keys().copied().filter(|sequence| self.is_waiting(*sequence))
     }
 
-    /// Extends the waits by a stall of this site, in which no lease or connection could return.
+    /// Extends the deadlines by the time for which this site was stalled, because it could not
+    /// regain a lease or connection meanwhile.
     pub(crate) fn extend_waits(&mut self, stall_us: u64) {
         let ends = self.open.values_mut().filter_map(|it| it.deadline_us.as_mut());
         ends.for_each(|by_us| *by_us += stall_us);
@@ -104,7 +106,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        // Other leaders may have sent copies of an inherited charge.
+        // "Not sent" proves nothing about a former leader's charge, which may have other copies.
         let is_proof = self.waits_for_reply(id.sequence, id.ordinal)
             && !self.leader.inherited.contains(&id.pack());
         if is_proof && self.plan_retry(id.sequence, obstacle, now) {
@@ -192,7 +194,7 @@ impl Engine {
                 self.retry_or_end(id, Obstacle::Lease, now, out);
             } else {
                 self.send_charge(sequence, out);
-                let stage = Stage::Sent { overdue_us: self.await_reply(sequence, now) };
+                let stage = Stage::Sent { overdue_us: self.start_reply_timer(sequence, now) };
                 self.leader.retries.open.insert(sequence, Retry { stage, ..retry });
             }
         }

@@ -39,7 +39,7 @@ impl Engine {
         let known = self.capture_of(sequence).filter(|_| !self.mutated(Mutation::CapturesTwice));
         if let Some((slot, capture)) = known {
             let same = (capture.amount, order.currency) == (input.amount.minor(), input.currency);
-            return self.retry_follow_up(slot, same, &input.origin, now, out);
+            return self.replay_follow_up(slot, same, &input.origin, now, out);
         }
         if order.live.ending || is_voiding {
             self.leader.postponed.push(Postponed::Capture(*input));

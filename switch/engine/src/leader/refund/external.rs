@@ -86,7 +86,8 @@ impl Engine {
             *waiting = total.max(*waiting);
             return;
         }
-        // A wallet may count a dispute as a refund, and a record cannot be undone.
+        // The total may include the recorded chargeback, as wallets may count disputes as refunds.
+        // Recording it twice could not be undone, so only raise an alarm.
         if self.external_total(sequence, RefundOrigin::Chargeback) > 0 {
             return raise(out, AlarmKind::Unverified, sequence, attempt);
         }
@@ -116,7 +117,8 @@ impl Engine {
             .then(|| order.refunded - self.external_total(sequence, RefundOrigin::Chargeback))
     }
 
-    /// Whether a restore may have lost refunds, which a merchant's retry would then count twice.
+    /// Whether a restore may have lost refunds. If one were recorded as external and the merchant
+    /// then retried it, it would count twice.
     fn may_have_lost_refunds(&self, sequence: u64) -> bool {
         self.may_lack_refunds(sequence) || self.has_unlisted_losses()
     }
@@ -185,7 +187,8 @@ impl Engine {
             (self.is_finalizing(sequence), RejectKind::Busy),
             (self.collides(sequence, kind, &id), RejectKind::RefundExists),
             (left <= 0, RejectKind::FullyRefunded),
-            // A capped amount would make the merchant's retry a conflict.
+            // A lost refund is never capped: the merchant's retry has the full amount, and would be
+            // an idempotency conflict.
             (origin == RefundOrigin::Lost && increase > left, RejectKind::ExceedsPaid),
             (order.refund_count + 1 >= REVERSAL_ORDINAL, RejectKind::TooMany),
         ];
@@ -263,7 +266,8 @@ impl Engine {
         let spec = NewFollowUp::new(plan.sequence, plan.kind, attempt, plan.amount);
         let slot = self.propose_refund(by, spec, Some((plan.id, "")), false, now, out);
         let slot = slot.map_err(|_| RejectKind::Internal)?;
-        // Later follow-ups must wait: their record's copy of the payment would erase this one.
+        // Later follow-ups must wait for the commit. Their records would carry a copy of the
+        // payment without this refund, and applying that copy would erase it.
         self.mark_ending(slot, None);
         if plan.excess > 0 {
             raise(out, AlarmKind::Unverified, plan.sequence, attempt);

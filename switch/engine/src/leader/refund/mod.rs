@@ -1,6 +1,7 @@
 //! Refunds (docs/internals/state-machine.md, C9). A durable record reserves the amount before the
 //! refund is sent, and the amount stays reserved until the channel reports the outcome. Captures
-//! and shares use the same mechanism, and all three are called follow-ups.
+//! and shares use the same mechanism, and all three are called follow-ups. Each send of a
+//! follow-up's request is a "copy", and its "case" is the leader's work to learn the outcome.
 
 mod capture;
 pub(crate) mod external;
@@ -134,11 +135,11 @@ impl Engine {
         };
         let same = refund.amount == input.amount.minor()
             && self.state.orders[refund.sequence].currency == input.currency;
-        self.retry_follow_up(slot, same, &input.origin, now, out)
+        self.replay_follow_up(slot, same, &input.origin, now, out)
     }
 
     /// Handles a request with an existing follow-up's ID. `same` says whether its content matches.
-    fn retry_follow_up(
+    fn replay_follow_up(
         &mut self,
         slot: u32,
         same: bool,
@@ -148,7 +149,8 @@ impl Engine {
     ) -> Result<(), Rejected> {
         let refund = self.state.orders.refunds.get(slot).ok_or(Code::RefundNotFound)?;
         if !same {
-            // A crash could still lose the first refund, and its ID would be free.
+            // A conflict is permanent, but a crash could still lose a proposed refund and free its
+            // ID.
             let code = Code::IdempotencyConflict;
             return Err(if refund.proposed { CANNOT_WAIT } else { code.into() });
         }
@@ -188,7 +190,7 @@ impl Engine {
         let being_reversed = self.refunds_of(sequence).any(|(_, refund)| {
             refund.kind == FollowUpKind::Reversal && refund.state != RefundState::Failed
         });
-        // Only the reversal counts: if it failed, the paid order's cancel was rejected with it.
+        // Check the reversal, not the order's cancel: after a failed reversal, refunds are allowed.
         if being_reversed {
             return Err(Code::OrderCancelling.into());
         }
@@ -254,7 +256,8 @@ impl Engine {
         });
         let amount = self.check_refund(sequence, kind, attempt, minor, ordinal, out)?;
         let channel = self.state.orders.purchase(sequence, attempt).map(|_| order.attempt.channel);
-        // A reused trace number would look like a repeat. A refund without one goes to operators.
+        // The acquirer would take a reused trace number for a retry. If none is free, the refund
+        // gets none and becomes MANUAL.
         let channel = channel.filter(|it| kind.origin().is_none() && self.has_trace(*it, now));
         let trace = channel.and_then(|it| Some((it, self.take_trace(it, sequence, now, out)?)));
         let state = &self.copy_for_record(sequence);
@@ -271,7 +274,7 @@ impl Engine {
             receiver,
             trace,
             by,
-            state,
+            payment_copy: state,
         };
         let slot = self.state.propose_follow_up(&record);
         self.propose(now, &Record::RefundStart(record), out);
@@ -305,7 +308,7 @@ impl Engine {
         }
         let waiter = query.origin.waiter;
         let found = self
-            .take_query_rate(&query.origin, query.prepaid, now)
+            .take_query_rate(&query.origin, query.rate_counted, now)
             .and_then(|merchant| {
                 let found = self.find_order(merchant, &query.order, &query.digest);
                 self.or_closed(found, &query.digest, Code::RefundNotFound, now)
@@ -417,7 +420,8 @@ impl Engine {
         let may_miss_share = self.may_miss_share(operation.sequence, kind);
         if operation.operation == Operation::Refund {
             self.on_copy_result(case, evidence);
-            // The next copy is then the first, whose rejection needs no operator.
+            // If the only copy was certainly not executed, the next one counts as the first. A
+            // decline of that copy is then final, and needs no operator.
             let is_unsent = matches!(evidence, Evidence::NotSent);
             let is_void =
                 is_unsent || may_miss_share && matches!(evidence, Evidence::RetryLater { .. });
@@ -429,10 +433,11 @@ impl Engine {
             }
         }
         let mut statement = self.classify_refund(slot, evidence);
-        // An acquirer's responses to a refund's copies look alike, and another may be booked.
+        // A decline is ignored if another copy may have been executed. An acquirer's response does
+        // not say which copy of a card refund it is about.
         let is_card = self.state.orders.purchase(operation.sequence, attempt).is_some();
-        // The same goes for the repeat of a share whose first copy is rejected late, and for a copy
-        // that a later leader has sent.
+        // Likewise, a share's first copy may be declined after its retry was sent, and an inherited
+        // request may have been sent again by another leader.
         let is_ambiguous = is_card || may_miss_share || self.is_inherited(case);
         if is_ambiguous && statement.class == Class::Declined && !self.is_only_copy(case) {
             statement = Statement::plain(Class::Silent, Reason::None);
@@ -478,7 +483,8 @@ impl Engine {
                 self.on_follow_up_success(case, now);
                 self.conclude_refund(slot, RefundState::Success, &statement, now, out)
             }
-            // The payer would stay charged, and no merchant would request this refund again.
+            // payswitch started this refund, so no merchant would retry it and the payer would stay
+            // charged.
             Class::Declined if self.decline_is_manual(operation.sequence, kind) => {
                 if state == RefundState::Manual {
                     self.record_manual_refund(slot, &statement, now, out);
@@ -504,7 +510,7 @@ impl Engine {
             Class::NotFound if self.start_trial(case, now) => {
                 self.conclude_refund(slot, RefundState::Processing, &statement, now, out);
             }
-            // The first copy may have been declined, and further retries would learn nothing.
+            // "Duplicate" does not say whether the first copy succeeded, and neither would a retry.
             _ if matches!(evidence, Evidence::Duplicate) => {
                 let unknown = Statement::plain(Class::BudgetSpent, Reason::BudgetSpent);
                 if self.state.orders.refunds.get(slot).is_some_and(|it| it.class == Class::Silent)
@@ -540,15 +546,15 @@ impl Engine {
         self.park_unsent_share(case, now, out);
     }
 
-    /// Whether the refund is MANUAL only because the channel did not respond. "Not found" is no
-    /// progress for one that is MANUAL because it stayed missing.
+    /// Whether a response reopens a refund that is MANUAL for lack of a result. "Not found" does
+    /// not reopen a refund that became MANUAL because queries kept missing it.
     fn refund_reopens(&self, slot: u32, class: Class) -> bool {
         let waits = |refund: &FollowUp| {
             refund.state == RefundState::Manual
                 && refund.reason == Reason::BudgetSpent
                 && (refund.class, class) != (Class::NotFound, Class::NotFound)
         };
-        self.state.level.reopens() && self.state.orders.refunds.get(slot).is_some_and(waits)
+        self.state.level.reopens_manual() && self.state.orders.refunds.get(slot).is_some_and(waits)
     }
 
     fn classify_refund(&self, slot: u32, evidence: &Evidence) -> Statement {
@@ -571,7 +577,8 @@ impl Engine {
             _ if !same_id => return silent,
             ChannelStatus::Declined => (Class::Declined, decline_reason(*detail)),
             ChannelStatus::Pending => (Class::Pending, Reason::None),
-            // This result code would hide the one that explains why the follow-up is missing.
+            // Drop the query's result code, or it would replace the one that says why the follow-up
+            // is missing.
             ChannelStatus::NotFound => return Statement::plain(Class::NotFound, Reason::None),
             ChannelStatus::Reversed | ChannelStatus::Unavailable => return silent,
         };
@@ -633,7 +640,8 @@ impl Engine {
         let status = self.state.merchants.at(self.state.orders[sequence].merchant).merchant.status;
         let live = self.site.channels.get_mut(usize::from(channel_id).wrapping_sub(1));
         if let Some(live) = live.filter(|live| live.name_ok && live.signers.lacks(account)) {
-            // A departed merchant's missing key must not move the shard to another leader.
+            // Noting a missing key can move the shard to another leader. A suspended merchant may
+            // have left, so its key does not count.
             if status != MerchantStatus::Suspended {
                 live.signers.note_rejected_refund(account, now);
             }

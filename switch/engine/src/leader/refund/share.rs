@@ -38,15 +38,15 @@ impl Engine {
         self.config.channels.iter().any(|channel| channel.sharing)
     }
 
-    /// Whether a merchant has chosen to share at this channel's provider.
+    /// Whether a merchant may share at this channel's provider. Only Alipay needs an opt-in.
     #[cold]
     pub(crate) fn shares_at(&self, merchant: u32, channel: u16) -> bool {
         self.provider_kind(channel) != Some(ALIPAY)
             || self.state.merchants.at(merchant).merchant.settings.shares_at_alipay()
     }
 
-    /// Whether a trade that this channel has found may be frozen. Queries do not report that, and
-    /// another product's channel may have charged it.
+    /// Whether a charge that a query on this channel has found may be frozen for sharing. Queries
+    /// do not report that, and any channel to the same provider may have made the charge.
     pub(crate) fn may_be_frozen_at(&self, channel: u16) -> bool {
         let mut sharing = self.config.channels.iter().filter(|it| it.sharing);
         sharing.any(|it| self.provider_kind(it.id) == self.provider_kind(channel))
@@ -56,7 +56,8 @@ impl Engine {
         Some(self.channel(channel)?.provider.as_ref()?.kind.as_str())
     }
 
-    /// Whether only the rejection of a follow-up's sole copy proves that it has failed.
+    /// Whether this is a share or finish that the provider's queries can miss. "Not found" then
+    /// proves nothing: it has failed only if it was sent once, and that request was rejected.
     pub(super) fn may_miss_share(&self, sequence: u64, kind: FollowUpKind) -> bool {
         kind.is_sharing()
             && self.contract(self.state.orders[sequence].attempt.channel).rules.may_miss_shares
@@ -77,11 +78,12 @@ impl Engine {
         it.kind == FollowUpKind::Share && self.state.was_open_at_restore(it)
     }
 
-    /// Whether a restore may have lost shares of this payment. Imported lists have no shares, and
-    /// Alipay cannot rule one out, so only the merchant's retry finds out.
+    /// Whether a restore may have lost shares of this payment. The imported lists of lost charges
+    /// have no shares, and Alipay's queries can miss one, so only the merchant's retry reveals it.
     pub(super) fn may_lack_shares(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        // Without a restore window, retries of lost payments look new until all have expired.
+        // After a recovery without a restore window, the retry of a lost payment looks like a new
+        // payment. Such retries can arrive until every lost payment has expired.
         let may_be_retry = self.has_unlisted_losses()
             && order.created_ms < self.restored_ms() + self.config.expire_max_us / 1000;
         // A payment that is reversed after the restore may have been paid and shared before it.
@@ -116,7 +118,7 @@ impl Engine {
         let known = self.find_share(sequence, &input.out_share_no);
         if let Some((slot, known)) = known.filter(|_| !self.mutated(Mutation::SharesTwice)) {
             let is_same = input.is_retry_of(known, self.state.orders[sequence].currency);
-            return Ok(self.retry_follow_up(slot, is_same, origin, now, out)?);
+            return Ok(self.replay_follow_up(slot, is_same, origin, now, out)?);
         }
         let checked = self.check_sharing(sequence, input).map_err(Rejected::from);
         if self.is_finalizing(sequence)
@@ -187,13 +189,16 @@ impl Engine {
         ])?;
         match input.payout {
             Some((amount, currency, _)) => self.check_payout(sequence, amount, currency),
-            // A refund may need the frozen rest, so no refund or suspension blocks a finish.
+            // Refunds and suspensions never block a finish: a refund may need the money that it
+            // unfreezes.
             None if all(FollowUpKind::Share).any(FollowUp::is_open) => Err(Code::OrderNotFinal),
             None => Ok(()),
         }
     }
 
-    /// Routing has not checked an adopted payment, and Alipay would share it even if it is not frozen.
+    /// Whether a payment that was adopted (recreated after a restore) may be shared. Routing never
+    /// checked its merchant's opt-in, and Alipay would pay a share even from money that is not
+    /// frozen.
     fn may_share_adopted(&self, sequence: u64, is_share: bool) -> bool {
         let order = &self.state.orders[sequence];
         self.shares_at(order.merchant, order.attempt.channel)
@@ -209,8 +214,8 @@ impl Engine {
         usize::from(REVERSAL_ORDINAL - 1).saturating_sub(taken)
     }
 
-    /// Whether a follow-up is a finish that no other could follow. It is retried instead of failing,
-    /// or the money would stay frozen.
+    /// Whether this is a finish, and the payment has no ordinal left for another. It is then
+    /// retried instead of failing, or the money would stay frozen.
     pub(super) fn is_last_finish(&self, sequence: u64, kind: FollowUpKind) -> bool {
         kind == FollowUpKind::Finish && self.free_sharing_ordinals(sequence) == 0
     }

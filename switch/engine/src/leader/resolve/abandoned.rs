@@ -1,6 +1,6 @@
 //! Closes abandoned trades: provider orders that can be paid although their offer was never shown
-//! (docs/internals/state-machine.md, C16). Alipay lists a mini program's trade in its payer's
-//! bills.
+//! (docs/internals/state-machine.md, C16). For example, Alipay shows a mini program's unpaid order
+//! in the payer's wallet, where the payer can still pay it.
 //!
 //! Each round sends a close and a query, until the trade is closed, absent, expired or being
 //! refunded. Until a record says so, the attempt is VOID with the class `Pending`, which keeps its
@@ -65,7 +65,8 @@ impl Abandoned {
 }
 
 impl Engine {
-    /// Whether the newest attempt may be payable without its offer. A QR order names no payer.
+    /// Whether the payer may find and pay the newest attempt's order without its offer. That is
+    /// impossible for a QR order, which names no payer and so appears in no wallet.
     pub(crate) fn is_payable_unshown(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         order.method == Method::Wallet && self.is_irrevocable(order.attempt.channel)

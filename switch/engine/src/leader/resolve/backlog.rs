@@ -1,8 +1,9 @@
 //! A channel's queue of bulk work: routine polls and follow-ups (such as refunds) that can wait.
 //!
-//! Each merchant has a lane for each kind of work, and lanes are served round-robin. A provider
-//! that throttles a lane slows only that one. If the channel's link cannot keep up, it shrinks the
-//! window: the limit on bulk requests in flight, which all lanes share.
+//! Each merchant has a lane for each kind of work, and lanes are served round-robin. If the
+//! provider throttles a request, only its lane slows down, by leaving a gap between requests. If
+//! the channel's link (its connection) cannot keep up, it shrinks the window: the limit on bulk
+//! requests in flight, which all lanes share. A "direct" request bypasses the queue and the window.
 
 use crate::collections::Heap;
 use crate::config::ChannelConfig;
@@ -42,10 +43,10 @@ struct Lane {
     scheduled: bool,
     /// The minimum time between two requests, and the time at which the next may be sent.
     gap_us: u64,
-    next_us: u64,
+    next_at_us: u64,
     /// The earliest times at which the gap may grow and shrink again.
-    grows_us: u64,
-    shrinks_us: u64,
+    grow_at_us: u64,
+    shrink_at_us: u64,
 }
 
 #[derive(Default)]
@@ -55,7 +56,7 @@ pub(crate) struct Backlog {
     turns: Heap<LaneId>,
     /// The cases in all lanes, and the throttled ones that will return to theirs.
     due: BTreeSet<Entry>,
-    /// Requests in flight: bulk ones, and those of a lane that did not have to wait.
+    /// The numbers of bulk requests and of direct requests in flight.
     bulk: u32,
     direct: u32,
     /// The limit on `bulk`, times [`GROWTH`].
@@ -97,15 +98,15 @@ impl Backlog {
         self.lanes.get(&id).is_none_or(|lane| lane.waiting.is_empty() && lane.gap_us == 0)
     }
 
-    /// Whether a follow-up is among its merchant's first [`DIRECT_MAX`], counting `more` ahead of
-    /// it.
+    /// Whether a follow-up's lane is unthrottled, has no queue, and has fewer than [`DIRECT_MAX`]
+    /// in flight, counting `more` that are only proposed.
     pub(super) fn is_among_first(&self, id: LaneId, more: u32) -> bool {
         let in_flight = self.lanes.get(&id).map_or(0, |lane| lane.in_flight);
         self.is_clear(id) && in_flight + more < DIRECT_MAX.min(self.max)
     }
 
-    /// Whether a bulk request would overtake nothing.
-    pub(super) fn is_free(&self, id: LaneId) -> bool {
+    /// Whether a bulk request can be sent at once, without overtaking a queued one.
+    pub(super) fn can_send_now(&self, id: LaneId) -> bool {
         self.has_space() && self.turns.first().is_none() && self.is_clear(id)
     }
 
@@ -117,17 +118,17 @@ impl Backlog {
     pub(super) fn push(&mut self, id: LaneId, entry: Entry, now_us: u64) {
         self.due.insert(entry);
         let lane = self.lanes.entry(id).or_default();
-        if now_us > lane.next_us + IDLE_US {
+        if now_us > lane.next_at_us + IDLE_US {
             lane.gap_us = 0;
         }
         lane.waiting.insert(entry);
         if !std::mem::replace(&mut lane.scheduled, true) {
-            self.turns.push(lane.next_us.max(now_us), id);
+            self.turns.push(lane.next_at_us.max(now_us), id);
         }
     }
 
     /// Counts a case as due while it is in no lane.
-    pub(super) fn keep(&mut self, entry: Entry) {
+    pub(super) fn mark_due(&mut self, entry: Entry) {
         self.due.insert(entry);
     }
 
@@ -143,9 +144,9 @@ impl Backlog {
         let id = self.turns.pop_due(now_us)?;
         let lane = self.lanes.get_mut(&id)?;
         let entry = lane.waiting.pop_first();
-        (lane.next_us, lane.scheduled) = (now_us + lane.gap_us, !lane.waiting.is_empty());
+        (lane.next_at_us, lane.scheduled) = (now_us + lane.gap_us, !lane.waiting.is_empty());
         if lane.scheduled {
-            self.turns.push(lane.next_us, id);
+            self.turns.push(lane.next_at_us, id);
         }
         self.remove_if_idle(id);
         entry.map(|(_, case)| case)
@@ -179,22 +180,22 @@ impl Backlog {
 
     /// Halves a throttled lane's rate, at most once a second, because quotas are per second.
     pub(super) fn slow_down(&mut self, id: LaneId, now_us: u64) {
-        if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.grows_us <= now_us) {
+        if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.grow_at_us <= now_us) {
             lane.gap_us = (2 * lane.gap_us).clamp(GAP_US.0, GAP_US.1);
-            lane.next_us = now_us + lane.gap_us;
-            (lane.grows_us, lane.shrinks_us) = (now_us + SECOND_US, now_us + SECOND_US);
+            lane.next_at_us = now_us + lane.gap_us;
+            (lane.grow_at_us, lane.shrink_at_us) = (now_us + SECOND_US, now_us + SECOND_US);
         }
     }
 
     /// Raises the window and the lane's rate, because the provider has served a request.
     pub(super) fn speed_up(&mut self, id: LaneId, now_us: u64) {
-        // Only a full window grows, because any other has not been tested.
+        // Grow only a full window: otherwise nothing shows that the link can handle its size.
         if !self.has_space() {
             self.window = (self.window + 1).min(u64::from(self.max) * GROWTH);
         }
-        if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.shrinks_us <= now_us) {
+        if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.shrink_at_us <= now_us) {
             lane.gap_us = if lane.gap_us < GAP_US.0 / 10 { 0 } else { lane.gap_us / 8 * 7 };
-            lane.shrinks_us = now_us + SECOND_US;
+            lane.shrink_at_us = now_us + SECOND_US;
         }
     }
 }

@@ -13,8 +13,9 @@ use crate::order::{AttemptState, CancelCause, FollowUpKind, PayFlags};
 use crate::output::{Outputs, Priority};
 use protocol::code::{Code, RefundState};
 
-const FULL: Rejected = Rejected(Code::ChannelUnavailable, 1_000);
-/// After this many throttled requests in a row, the order is to blame: lanes adapt in seconds.
+const BACKLOG_FULL: Rejected = Rejected(Code::ChannelUnavailable, 1_000);
+/// After this many throttled requests in a row, a case's clock runs again. A lane slows to the
+/// provider's quota within seconds, so the provider must be throttling this one order.
 const THROTTLED_MAX: u8 = 12;
 
 /// A case's state in its channel's backlog.
@@ -25,9 +26,9 @@ pub(super) struct Bulk {
     /// The lane in which the case waits.
     pub(super) lane: Option<LaneId>,
     /// The time at which the case's clock was paused.
-    paused_us: Option<u64>,
+    paused_at_us: Option<u64>,
     /// The start of the case's clock, advanced by its earlier waits.
-    clock_us: u64,
+    clock_start_us: u64,
     slot: Option<Slot>,
     /// The number of requests that the provider has throttled since its last real response.
     throttled: u8,
@@ -44,8 +45,8 @@ struct Slot {
     due_us: u64,
 }
 
-/// Whether follow-ups may wait in the backlog. A new leader assumes that all were sent, so they
-/// could become MANUAL unless a query can refute that.
+/// Whether follow-ups may wait in the backlog. A new leader must assume that every open follow-up
+/// was sent. One that was only queued could then become MANUAL, unless a query can prove it absent.
 fn follow_ups_may_wait(channel: &ChannelConfig) -> bool {
     channel.queryable && !channel.rules.may_miss_refunds
 }
@@ -56,7 +57,7 @@ impl Engine {
         let open = self.leader.resolver.cases.get(case)?;
         let channel = self.channel(open.channel)?;
         let order = match open.subject {
-            Subject::Attempt(_) if !channel.rules.offers || open.extra => return None,
+            Subject::Attempt(_) if !channel.rules.offers || open.is_extra_query => return None,
             Subject::Attempt(sequence) => &self.state.orders[sequence],
             Subject::Refund(slot) => {
                 let it = self.state.orders.refunds.get(slot)?;
@@ -68,7 +69,7 @@ impl Engine {
         };
         let is_routine = match order.attempt.state {
             AttemptState::Awaiting => !self.is_closing(order, open),
-            // A payer's close is an early expiry, and that payer waits for it.
+            // A close before the expiry time is not routine: a payer requested it, and is waiting.
             AttemptState::Reversing => {
                 order.cancel == CancelCause::Expired && order.expired(now.wall_us)
             }
@@ -117,7 +118,7 @@ impl Engine {
                 || backlog.takes_direct(keys().count() as u32)
                 || backlog.is_among_first(lane, keys().filter(|it| it.1 == merchant).count() as u32)
         };
-        if fits { Ok(()) } else { Err(FULL) }
+        if fits { Ok(()) } else { Err(BACKLOG_FULL) }
     }
 
     /// Returns whether a case's request would be sent as bulk work, or `None` if it must queue.
@@ -126,30 +127,31 @@ impl Engine {
         match self.waiting_lane(case, now) {
             None => Some(false),
             Some(lane @ (_, Work::FollowUps)) if backlog.is_among_first(lane, 0) => Some(false),
-            // In the queue they would share the query budget, which a native channel may exceed.
+            // Queued follow-ups are limited by the query budget, but a native channel can take
+            // more.
             Some((_, Work::FollowUps)) if self.contract(channel).provider.is_none() => {
                 backlog.has_space().then_some(true)
             }
-            Some(lane) => backlog.is_free(lane).then_some(true),
+            Some(lane) => backlog.can_send_now(lane).then_some(true),
         }
     }
 
     pub(super) fn begin_wait(&mut self, case: u32, lane: LaneId, now: Now) {
         let Some((Case { bulk, .. }, backlog)) = self.with_backlog(case) else { return };
         bulk.lane = Some(lane);
-        bulk.paused_us.get_or_insert(now.mono_us);
+        bulk.paused_at_us.get_or_insert(now.mono_us);
         backlog.push(lane, (*bulk.due_us.get_or_insert(now.mono_us), case), now.mono_us);
     }
 
     /// Takes a case out of the backlog, and restarts its clock. Returns when it became due.
     pub(super) fn end_wait(&mut self, case: u32, now: Now) -> Option<u64> {
         let open = self.leader.resolver.cases.get(case)?;
-        let (due_us, clock_us) = (open.bulk.due_us?, self.clock_us(open, now));
+        let (due_us, clock_us) = (open.bulk.due_us?, self.clock_start_us(open, now));
         self.leave_backlog(case);
         if let Some(open) = self.leader.resolver.cases.get_mut(case)
             && clock_us <= now.mono_us
         {
-            open.bulk.clock_us = clock_us;
+            open.bulk.clock_start_us = clock_us;
         }
         Some(due_us)
     }
@@ -159,31 +161,31 @@ impl Engine {
             && let Some(due_us) = open.bulk.due_us.take()
         {
             open.queued &= open.bulk.lane.is_none();
-            open.bulk.paused_us = None;
+            open.bulk.paused_at_us = None;
             backlog.remove(open.bulk.lane.take(), (due_us, case));
         }
     }
 
     /// Whether a case's clock is paused. It runs while the channel is down.
     pub(super) fn is_paused(&self, open: &Case) -> bool {
-        open.bulk.paused_us.is_some() && self.is_up(open.channel)
+        open.bulk.paused_at_us.is_some() && self.is_up(open.channel)
     }
 
-    /// Pauses the backlog's clocks again after a channel's outage, whose time still counts.
+    /// Pauses the queued cases' clocks again after a channel's outage, during which they ran.
     pub(super) fn resume_waits(&mut self, channel_id: u16, now: Now) {
         let Some(down_us) = self.live_channel(channel_id).map(|it| it.outage.start) else { return };
-        for case in self.cases_of(channel_id, |open| open.bulk.paused_us.is_some()) {
+        for case in self.cases_of(channel_id, |open| open.bulk.paused_at_us.is_some()) {
             if let Some(Case { bulk, .. }) = self.leader.resolver.cases.get_mut(case) {
-                let waited_us = bulk.paused_us.map_or(0, |it| down_us.saturating_sub(it));
-                bulk.paused_us = Some(now.mono_us.saturating_sub(waited_us));
+                let waited_us = bulk.paused_at_us.map_or(0, |it| down_us.saturating_sub(it));
+                bulk.paused_at_us = Some(now.mono_us.saturating_sub(waited_us));
             }
         }
     }
 
     /// The start of a case's clock, advanced by its time in the backlog.
     pub(super) fn after_waits(&self, open: &Case, start_us: u64, now: Now) -> u64 {
-        let start_us = start_us.max(open.bulk.clock_us);
-        let Some(paused_us) = open.bulk.paused_us else { return start_us };
+        let start_us = start_us.max(open.bulk.clock_start_us);
+        let Some(paused_us) = open.bulk.paused_at_us else { return start_us };
         let until_us = match self.is_up(open.channel) {
             true => now.mono_us,
             false => self.site.channels[usize::from(open.channel) - 1].outage.start,
@@ -196,12 +198,12 @@ impl Engine {
         let open = self.leader.resolver.cases.get(case);
         let is_normal = open.is_some_and(|open| {
             open.pending == Some(Operation::Charge)
-                || open.extra && self.unpaid_offer(open).is_some()
+                || open.is_extra_query && self.unpaid_offer(open).is_some()
         });
         let (Some(lane), Some((open, backlog))) = (lane, self.with_backlog(case)) else {
             return if is_normal { Priority::Normal } else { Priority::Urgent };
         };
-        // An idempotent channel may get the charge of an unpaid offer again.
+        // A charge that is resent to an idempotent channel is never bulk work.
         let is_bulk = is_bulk && !is_normal;
         open.bulk.slot = Some(Slot { lane, is_bulk, due_us });
         backlog.start(lane, is_bulk);
@@ -280,7 +282,7 @@ impl Engine {
     fn requeue(&mut self, case: u32, due_us: u64, now: Now) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         let pause_us = 2 * self.contract(channel).overdue_us();
-        // A late response may have queued it while its request was in flight.
+        // A late response may have queued the case while its request was in flight.
         self.leave_backlog(case);
         let Some((open, backlog)) = self.with_backlog(case) else { return };
         match open.pending.take() {
@@ -292,9 +294,9 @@ impl Engine {
         if open.unacked_us == open.sent_us {
             open.unacked_us = 0;
         }
-        (open.bulk.due_us, open.bulk.paused_us) = (Some(due_us), Some(open.sent_us));
+        (open.bulk.due_us, open.bulk.paused_at_us) = (Some(due_us), Some(open.sent_us));
         (open.plan_us, open.skip_until_us) = (now.mono_us + pause_us, 0);
-        backlog.keep((due_us, case));
+        backlog.mark_due((due_us, case));
         self.release_request(case, channel);
         self.schedule_next(case, now);
     }

@@ -15,16 +15,19 @@ use protocol::code::{Reason, RefundState};
 impl Case {
     /// The part of the delay before a reversal or alarm that was left when the case began.
     fn remaining_us(&self, delay_us: u64) -> u64 {
-        // Each of these restarts a follow-up's clock.
+        // Once a follow-up's clock has restarted, its age before this case no longer counts.
         let has_restarted = matches!(self.subject, Subject::Refund(_))
-            && (self.known || self.repeat_us > 0 || self.reopened > 0 || self.window.clock_us > 0);
+            && (self.known
+                || self.repeat_us > 0
+                || self.reopened > 0
+                || self.window.clock_start_us > 0);
         delay_us.saturating_sub(if has_restarted { 0 } else { self.prior_age_us })
     }
 }
 
 impl Engine {
-    /// The time in doubt that the log proves. It counts towards the alarm, and a charge's reversal,
-    /// so that changes of leader cannot postpone them.
+    /// Returns for how long the log shows the subject to be in doubt. That time counts towards the
+    /// alarm and a charge's reversal, so that changes of leader cannot postpone them.
     pub(super) fn logged_age_us(&self, subject: Subject, now: Now) -> Option<u64> {
         let (sequence, channel, start_us) = match subject {
             Subject::Attempt(sequence) => {
@@ -41,7 +44,8 @@ impl Engine {
         let max_us = match (subject, state) {
             _ if self.has_lost_records(sequence) => 0,
             (Subject::Attempt(_), AttemptState::Started | AttemptState::Unknown) => u64::MAX,
-            // The others may only have been queued, so leave them time for one request.
+            // The former leader may only have queued this request, so allow time for one before the
+            // alarm.
             _ => channel.in_doubt_alarm_us.saturating_sub(channel.overdue_us()),
         };
         Some(max_us.min(now.wall_us.saturating_sub(start_us) / 1000 * 1000))
@@ -85,14 +89,15 @@ impl Engine {
     fn next_deadline(&self, open: &Case, now: Now) -> u64 {
         let channel = self.contract(open.channel);
         if self.is_paused(open) {
-            // The clock resumes if the channel goes down, and the alarm's if it stops responding.
+            // Check again later: the clock resumes if the channel goes down, and the alarm becomes
+            // due if the provider stops responding.
             return now.mono_us + channel.in_doubt_alarm_us.max(1_000_000);
         }
         let window_us = self.window_due_us(open, now);
         if let Some(due_us) = window_us.filter(|_| open.window.stops_clock) {
             return due_us;
         }
-        let clock_us = self.clock_us(open, now);
+        let clock_us = self.clock_start_us(open, now);
         let after = |delay_us: u64| clock_us.saturating_add(delay_us);
         let alarm_us = after(open.remaining_us(channel.in_doubt_alarm_us));
         let mut times = [after(channel.manual_after_us), alarm_us, 0, 0, 0];
@@ -108,12 +113,12 @@ impl Engine {
     }
 
     /// The time from which a case's deadlines count.
-    pub(super) fn clock_us(&self, open: &Case, now: Now) -> u64 {
-        self.after_waits(open, self.start_us(open, now), now).max(open.window.clock_us)
+    pub(super) fn clock_start_us(&self, open: &Case, now: Now) -> u64 {
+        self.after_waits(open, self.start_us(open, now), now).max(open.window.clock_start_us)
     }
 
     fn age_us(&self, open: &Case, now: Now) -> u64 {
-        now.mono_us.saturating_sub(self.clock_us(open, now))
+        now.mono_us.saturating_sub(self.clock_start_us(open, now))
     }
 
     pub(super) fn is_alarm_due(&self, open: &Case, now: Now) -> bool {
@@ -123,12 +128,13 @@ impl Engine {
                 || self.silence_us(open, now) >= after_us)
     }
 
-    /// For how long a case has been in doubt at a silent provider. Its waits in the backlog count,
-    /// because they then consist of the other cases' timeouts.
+    /// Returns for how long a case has been in doubt while its provider responds to nothing. Time
+    /// in the backlog counts here, because the queue is then slow only because other requests time
+    /// out.
     fn silence_us(&self, open: &Case, now: Now) -> u64 {
         let live = self.site.channels.get(usize::from(open.channel).wrapping_sub(1));
-        live.and_then(|it| it.silent_us).map_or(0, |silent_us| {
-            let since_us = silent_us.max(self.start_us(open, now)).max(open.window.clock_us);
+        live.and_then(|it| it.silent_since_us).map_or(0, |silent_us| {
+            let since_us = silent_us.max(self.start_us(open, now)).max(open.window.clock_start_us);
             now.mono_us.saturating_sub(since_us)
         })
     }
@@ -277,7 +283,8 @@ impl Engine {
             return None;
         }
         let delay_us = doubt_max_us(channel).filter(|_| !awaiting).map(|it| open.remaining_us(it));
-        // This time is never 0 or before the case began, so this leader must query first.
+        // Keep this time above 0 and not before the case began, so that only a query by this leader
+        // can satisfy the check below.
         let gave_up_us = delay_us.map(|after_us| open.since_us.saturating_add(after_us).max(1));
         let gave_up_us = gave_up_us.filter(|from_us| *from_us <= now.mono_us);
         let expired_us = self.expiry_mono(sequence, now).max(1);
@@ -288,9 +295,9 @@ impl Engine {
             (false, None) => return None,
         };
         // Only a response shows whether the payer paid in time. A query that timed out is enough
-        // only if the switch may give up waiting.
+        // only once the attempt has been in doubt for `reverse_after_us`.
         let checked = open.acked_us >= from_us || !channel.queryable;
-        let gives_up = gave_up_us.is_some() && open.silent_us >= from_us;
+        let gives_up = gave_up_us.is_some() && open.timed_out_send_us >= from_us;
         let cause = if expired && checked { CancelCause::Expired } else { CancelCause::GaveUp };
         let is_postponed =
             !checked && gave_up_us.is_some() && self.may_be_isolated(open, from_us, now);
@@ -336,6 +343,7 @@ struct DueReversal {
     from_us: u64,
     /// Whether that query was made, so that the reversal may start.
     may_start: bool,
-    /// Whether the reversal needs a response, because another city may report the charge as paid.
+    /// Whether the reversal waits for the provider to respond. This site may be cut off, while a
+    /// forced quorum in another city has already reported the charge as paid.
     is_postponed: bool,
 }

@@ -12,7 +12,7 @@ const SOFT_REJECTS_MAX: u8 = 30;
 const REJECTED_TOO_OFTEN: &str =
     "the provider keeps rejecting the refund: contact its support; payswitch is still retrying";
 /// The pause before a retry at a channel without a `refund_plan_us`.
-const REPEAT_US: u64 = 60_000_000;
+const RETRY_PAUSE_US: u64 = 60_000_000;
 
 impl Resolver {
     /// Returns the number of refunds that need human help.
@@ -24,7 +24,9 @@ impl Resolver {
     /// decide it, because the account may never work again.
     pub(crate) fn is_always_rejected(&self, case: u32) -> bool {
         let open = self.cases.get(case);
-        open.is_some_and(|it| it.soft_rejects >= SOFT_REJECTS_MAX && it.resend && it.missed == 0)
+        open.is_some_and(|it| {
+            it.soft_rejects >= SOFT_REJECTS_MAX && it.resend && it.query_misses == 0
+        })
     }
 
     /// Returns a refund's progress, as the provider last reported it.
@@ -45,15 +47,15 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let times = open.soft_rejects.saturating_add(1);
         let is_too_often = times >= SOFT_REJECTS_MAX;
-        // The plan's first step is the time that an accepted refund takes.
+        // The plan's steps are for accepted, temporarily rejected and stuck refunds, in that order.
         let plan = &self.contract(open.channel).refund_plan_us;
         let pause_us = plan.get(1 + usize::from(is_too_often)).or(plan.last());
-        let repeat_us = now.mono_us.saturating_add(pause_us.copied().unwrap_or(REPEAT_US));
+        let repeat_us = now.mono_us.saturating_add(pause_us.copied().unwrap_or(RETRY_PAUSE_US));
         let resolver = &mut self.leader.resolver;
         if let Some(open) = resolver.cases.get_mut(case) {
             (open.soft_rejects, open.repeat_us, open.resend) = (times, repeat_us, true);
             (open.known, open.alarmed, open.rejection) = (false, false, None);
-            open.missed = 0;
+            open.query_misses = 0;
         }
         // Keep earlier advice: a rate limit does not mean that a low balance was topped up.
         if let Some(advice) = advice {
@@ -64,14 +66,15 @@ impl Engine {
         self.next_step(case, now);
     }
 
-    /// Notes that a query missed the refund. If the provider had accepted it, it is in doubt again
-    /// once a retry has not helped. A provider that may miss refunds calls every retry a duplicate.
+    /// Notes that a query did not find the refund. An accepted refund is in doubt again after the
+    /// second miss, when a retry has not helped. With `may_miss_refunds` one miss is enough,
+    /// because such a provider responds "duplicate" to every retry.
     pub(crate) fn on_refund_missing(&mut self, case: u32, now: Now) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         let may_miss = self.contract(channel).rules.may_miss_refunds;
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        open.missed = open.missed.saturating_add(1);
-        if (may_miss || open.missed > 1) && std::mem::take(&mut open.known) {
+        open.query_misses = open.query_misses.saturating_add(1);
+        if (may_miss || open.query_misses > 1) && std::mem::take(&mut open.known) {
             open.repeat_us = now.mono_us;
         }
     }
@@ -86,7 +89,8 @@ impl Engine {
         now: Now,
     ) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
-        // A native channel may have no queries, and then accepts the refund again at every step.
+        // Acceptance restarts only a refund plan. A native channel without queries gets the refund
+        // again at every step, so its delays would never grow.
         let begins = accepts && !self.contract(channel).refund_plan_us.is_empty();
         let resolver = &mut self.leader.resolver;
         let Some(open) = resolver.cases.get_mut(case) else { return };
@@ -94,7 +98,7 @@ impl Engine {
             // Restart the plan: failed requests say nothing about how long processing takes.
             open.step = 0;
         }
-        (open.known, open.alarmed, open.missed) = (true, false, 0);
+        (open.known, open.alarmed, open.query_misses) = (true, false, 0);
         (open.soft_rejects, open.resend, open.rejection) = (0, false, None);
         match advice {
             Some(advice) => resolver.advice.insert(case, advice),

@@ -1,5 +1,5 @@
-//! Sends the next request of each due case: the leader's work on one open attempt or refund. Due
-//! cases queue at their channel until it has capacity and query budget.
+//! Sends the next request of each case that is due. A *case* is the leader's state for one open
+//! attempt or refund. Due cases queue at their channel until it has capacity and query budget.
 
 use super::{FirstCopy, REJECTIONS_MAX, Subject};
 use crate::config::ChannelConfig;
@@ -8,10 +8,10 @@ use crate::order::{AttemptState, CancelCause};
 use crate::{Engine, Outputs};
 use protocol::code::RefundState;
 
-const HELD: &str = "its channel is held since a restore: if the provider's bill shows that the \
+const HELD_ADVICE: &str = "its channel is held since a restore: if the provider's bill shows that the \
     money was already refunded, decide it as moved; only then end the hold with the steps in \
     `payswitch admin status` (docs/providers/setup.md#held-channels)";
-const NOT_RESUMED: &str = "it is sent after `payswitch admin restore resume`";
+const NOT_RESUMED_ADVICE: &str = "it is sent after `payswitch admin restore resume`";
 /// Bulk work gets at least one in this many requests of a channel's budget.
 const BULK_EVERY: u64 = 10;
 
@@ -46,8 +46,9 @@ impl Engine {
                 open.departed_us = now.mono_us;
             }
             if operation == Operation::Reverse {
-                // This reversal may still be executed, so one more must be rejected.
-                open.rejected = open.rejected.min(REJECTIONS_MAX - 1);
+                // The timed-out reversal may still be executed, so earlier rejections are not final
+                // until the provider rejects one more.
+                open.rejected_reversals = open.rejected_reversals.min(REJECTIONS_MAX - 1);
             }
             let channel = open.channel;
             if let Some(live) = self.live_channel(channel) {
@@ -129,7 +130,7 @@ impl Engine {
                 false => channel.ready.pop().map(|(_, (case, _))| case),
             };
             if let Some(case) = next {
-                // The budget is for queries and retries.
+                // The budget limits only queries and retries, so a first send is free.
                 if is_bulk && self.leader.resolver.cases.get(case).is_some_and(|it| !it.sent) {
                     channel.budget.put_back();
                 }
@@ -159,18 +160,19 @@ impl Engine {
             self.resume_follow_up(case, now, out);
             return self.schedule_deadline(case, now);
         };
-        // Closing an offer undoes no payment.
+        // An offer needs no last query, because closing it cannot undo a payment.
         let is_direct_query = operation == Operation::Query && !channel.rules.offers;
         let is_last = is_direct_query && self.is_last_query(case, now);
-        // A barcode's payer is waiting for the next query, and a late response still counts.
-        let is_hurried = is_direct_query && !is_last;
+        // Other queries time out sooner, because a barcode's payer is waiting for the next one. A
+        // response after the timeout still counts.
+        let has_short_timeout = is_direct_query && !is_last;
         let full_timeout = channel.reply_timeout_us;
-        let timeout = if is_hurried { channel.overdue_us() } else { full_timeout };
+        let timeout = if has_short_timeout { channel.overdue_us() } else { full_timeout };
         if operation == Operation::Refund && self.awaits_resume() {
-            return self.retry_refund_later(case, Some(NOT_RESUMED), now);
+            return self.retry_refund_later(case, Some(NOT_RESUMED_ADVICE), now);
         }
         if operation == Operation::Refund && self.is_held(channel_id) {
-            return self.retry_refund_later(case, Some(HELD), now);
+            return self.retry_refund_later(case, Some(HELD_ADVICE), now);
         }
         let is_manual = |it: u64| self.state.orders[it].attempt.state == AttemptState::Manual;
         let delays_decision =
@@ -184,7 +186,7 @@ impl Engine {
         }
         self.count_ignored_query(case, now);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        let (again, phase) = (open.sent, open.quiet.send(operation, life_us, now));
+        let (again, phase) = (open.sent, open.quiet.on_send(operation, life_us, now));
         match operation {
             Operation::Charge => {
                 (open.resend, open.first_copy) = (false, FirstCopy::MaybeSent);
@@ -208,7 +210,7 @@ impl Engine {
                 if delays_decision {
                     open.on_manual_reversal(life_us.max(timeout), now);
                 }
-                open.reversals = open.reversals.saturating_add(1);
+                open.open_reversals = open.open_reversals.saturating_add(1);
                 (open.sent, open.repeated) = (true, again);
                 open.query_next |= then_query;
                 (open.has_reversed, open.reversal_sent) = (true, !recalls);
@@ -256,7 +258,8 @@ impl Engine {
                 if refund.live.ending || !refund.is_open() || self.refund_is_unsendable(case) {
                     return None;
                 }
-                // Operators may be about to declare it failed, or it may have failed in a lost log.
+                // Only query: operators may be about to declare a MANUAL refund failed, and a share
+                // may have failed in the records that a restore lost.
                 if refund.state == RefundState::Manual || self.is_restored_share(refund) {
                     return channel.queryable.then_some(Operation::QueryRefund);
                 }
@@ -279,7 +282,7 @@ impl Engine {
                 Some(Operation::Query)
             }
             AttemptState::Reversing => Some(Operation::Reverse),
-            // The query after a close goes first, and the plan paces the next one.
+            // A close is repeated only after a query has found the order still open.
             _ if self.wants_close(order) && !open.reversal_sent && !open.query_next => {
                 Some(Operation::Reverse)
             }

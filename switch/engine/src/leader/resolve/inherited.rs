@@ -1,7 +1,8 @@
 //! Inherited requests, whose responses go to a former leader (docs/internals/state-machine.md, C7).
 //!
-//! The former leader lists them and forwards the responses, so the new one treats them as in flight
-//! instead of in doubt. That only delays queries and reversals, so an outdated list is harmless.
+//! The former leader lists these requests and forwards their responses, so the new leader treats
+//! them as in flight instead of in doubt. That only delays queries and reversals, so an outdated
+//! list is harmless. A *copy* is one transmission of a request.
 
 use super::{Copies, Subject};
 use crate::collections::NIL;
@@ -11,7 +12,7 @@ use crate::{Engine, Outputs};
 use protocol::code::RefundState;
 
 /// How long the proof that a charge was not sent is offered to a successor.
-const PROOF_US: u64 = 5_000_000;
+const UNSENT_PROOF_TTL_US: u64 = 5_000_000;
 
 /// A charge or follow-up (such as a refund) that was never repeated and has no logged result.
 #[derive(Clone, Copy, Debug)]
@@ -41,11 +42,13 @@ impl Engine {
     pub fn first_sends(&self, now: Now) -> Vec<FirstSend> {
         let charges = (1..).zip(&self.site.channels).flat_map(|(channel, live)| {
             let grace_us = self.contract(channel).reply_grace_us;
-            let timely =
-                live.replies.iter().filter(|&(due_us, it)| self.is_live_timeout(due_us, it));
+            let timely = live
+                .reply_deadlines
+                .iter()
+                .filter(|&(due_us, it)| self.is_live_timeout(due_us, it));
             let all = timely
                 .map(move |(due_us, it)| (due_us + grace_us, it))
-                .chain(live.slow_replies.iter());
+                .chain(live.grace_deadlines.iter());
             let is_open = |&(_, (sequence, ordinal)): &(u64, (u64, u8))| {
                 self.waits_for_reply(sequence, ordinal)
                     && self.state.orders[sequence].live.case == NIL
@@ -104,7 +107,7 @@ impl Engine {
         FirstSend {
             operation,
             channel: attempt.channel,
-            due_us: now.mono_us + PROOF_US,
+            due_us: now.mono_us + UNSENT_PROOF_TTL_US,
             is_sent: false,
         }
     }
@@ -195,8 +198,8 @@ impl Engine {
         self.leader.inherited = requests.map(OperationId::pack).collect();
     }
 
-    /// Expects responses to unlisted card requests too. Call it just before
-    /// [`crate::Input::Lead`], and [`Self::stop_awaiting_list`] later.
+    /// Treats recent card requests as inherited until the former leader's list arrives. Call it
+    /// just before [`crate::Input::Lead`], and [`Self::stop_awaiting_list`] later.
     pub fn await_list(&mut self) {
         self.leader.awaits_list = true;
     }
@@ -227,10 +230,12 @@ impl Engine {
         })
     }
 
-    /// Each leader waits anew for a list, so only the request's age ends a series of waits.
+    /// Whether a card request is recent enough to wait for. Each new leader restarts the wait for
+    /// its predecessor's list, so without an age limit the wait might never end.
     fn is_recent_card_request(&self, channel: u16, began_ms: u64) -> bool {
         let age_us = self.now.wall_us.saturating_sub(began_ms * 1000);
-        self.cards(channel).is_some() && age_us < self.contract(channel).reply_timeout_us + PROOF_US
+        self.cards(channel).is_some()
+            && age_us < self.contract(channel).reply_timeout_us + UNSENT_PROOF_TTL_US
     }
 
     /// Marks a started attempt as in flight, if its response is expected. Returns whether it did.
@@ -286,8 +291,8 @@ impl Engine {
         !self.leader.inherited.is_empty() && self.leader.inherited.remove(&id.pack())
     }
 
-    /// Takes the first response to an inherited request, and drops all others.
-    pub(crate) fn forwarded(
+    /// Handles the first forwarded response to an inherited request, and drops all others.
+    pub(crate) fn on_forwarded(
         &mut self,
         id: OperationId,
         evidence: &Evidence,
@@ -316,7 +321,8 @@ impl Engine {
             }
         }
         let evidence = match is_unsent {
-            // The cause is not forwarded. If it persists, this site will meet it too.
+            // The former leader does not say why it could not send, so assume its lease. If the
+            // real obstacle persists, this site's retry will meet it too.
             true if is_only_copy => &Obstacle::Lease.evidence(id),
             true => &Evidence::Lost,
             false => evidence,

@@ -1,10 +1,12 @@
 //! Follow-ups (refunds, captures and shares) during a provider's maintenance window
 //! (docs/internals/state-machine.md, C11).
 //!
-//! The window pauses the deadline clock of a capture, and of a follow-up that the provider has not
+//! A follow-up is retried until its deadline, and then becomes MANUAL. A window pauses that clock
+//! only where a late retry is safe: for a capture, and for a follow-up that the provider has not
 //! processed. An acquirer may not recognise a late retry of any other refund, and pay it twice.
 //!
-//! A new leader must know which card refunds are unprocessed, so they are parked (`parking.rs`).
+//! A new leader must know which card refunds are unprocessed, so the log marks them as *parked*
+//! (`parking.rs`).
 
 use super::{Case, Subject};
 use crate::input::{Evidence, Now};
@@ -45,10 +47,10 @@ pub(super) enum Copies {
 }
 
 #[derive(Default)]
-pub(super) struct Window {
+pub(super) struct WindowState {
     pub(super) copies: Copies,
     /// The time from which the case's deadlines count. Each window moves it forward.
-    pub(super) clock_us: u64,
+    pub(super) clock_start_us: u64,
     checked_us: u64,
     /// Whether the clock was paused at `checked_us`.
     pub(super) stops_clock: bool,
@@ -56,7 +58,7 @@ pub(super) struct Window {
     has_failed: bool,
 }
 
-impl Window {
+impl WindowState {
     pub(super) fn on_copy_sent(&mut self) {
         let is_only = self.copies == Copies::Unprocessed;
         self.copies = if is_only { Copies::InFlight } else { Copies::MaybeBooked };
@@ -69,8 +71,8 @@ impl Engine {
         self.maintenance_left_ms(channel).clamp(BUSY_RETRY_MS.into(), RECHECK_MS.into()) as u32
     }
 
-    /// Rejects a refund or share that would fail. Captures and reversals have deadlines, which the
-    /// window may outlast, so they are accepted.
+    /// Rejects a refund or share while its channel is failing in a window. Captures and reversals
+    /// are not checked, because their deadlines may pass before the window ends.
     pub(crate) fn admit_in_window(&self, sequence: u64, now: Now) -> Result<(), Rejected> {
         let channel = self.state.orders[sequence].attempt.channel;
         match self.fails_in_window(channel, now) {
@@ -88,7 +90,8 @@ impl Engine {
                 || outage.is_some_and(|it| {
                     let recheck_us = u64::from(RECHECK_MS) * 1000;
                     let lasts_us = if it.count >= OUTAGE_FAILURES { OUTAGE_US } else { recheck_us };
-                    it.since_us == live.silent_us && now.mono_us < it.last_failed_us + lasts_us
+                    it.since_us == live.silent_since_us
+                        && now.mono_us < it.last_failed_us + lasts_us
                 })
         }
     }
@@ -97,7 +100,7 @@ impl Engine {
         let channel = self.case_follow_up(case).map(|(open, _)| open.channel);
         let Some(channel) = channel.filter(|it| self.is_in_maintenance(*it)) else { return };
         self.mark_channel_silent(channel, now);
-        let since_us = self.live_channel(channel).and_then(|it| it.silent_us);
+        let since_us = self.live_channel(channel).and_then(|it| it.silent_since_us);
         let open = self.leader.resolver.cases.get_mut(case);
         let is_first = open.is_some_and(|it| !std::mem::replace(&mut it.window.has_failed, true));
         let outage = self.leader.resolver.outages.entry(channel).or_default();
@@ -148,12 +151,12 @@ impl Engine {
             && self.cards(open.channel).is_some()
             && it.kind != FollowUpKind::Capture
             && !(it.is_parked() || it.live.ending || self.refund_is_unsendable(case));
-        let clock_us = self.clock_us(open, now);
+        let clock_us = self.clock_start_us(open, now);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let has_ended = is_pausable && open.window.stops_clock && !stops_clock;
         if stops_clock || has_ended {
             let paused_us = now.mono_us.saturating_sub(open.window.checked_us);
-            open.window.clock_us = clock_us.saturating_add(paused_us).min(now.mono_us);
+            open.window.clock_start_us = clock_us.saturating_add(paused_us).min(now.mono_us);
         }
         if has_ended {
             (open.step, open.plan_us) = (0, now.mono_us);

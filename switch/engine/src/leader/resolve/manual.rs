@@ -25,7 +25,8 @@ pub(crate) enum Recovery {
 }
 
 impl Recovery {
-    /// A flapping link must not use up the reopenings that a real recovery needs.
+    /// Whether this sign may reopen a follow-up that has been reopened `reopened` times. Weaker
+    /// signs have lower limits, so that a flapping link leaves reopenings for a real recovery.
     fn allows_reopening(self, reopened: u32) -> bool {
         match self {
             Self::Connected => reopened < 2,
@@ -41,7 +42,7 @@ impl Case {
     pub(super) fn on_manual_reversal(&mut self, life_us: u64, now: Now) {
         (self.effect_by_us, self.resend) = (Some(now.mono_us + life_us), false);
         self.repeat_us = now.mono_us + 10 * life_us;
-        self.unverified = self.unverified.saturating_add(1);
+        self.unverified_reversals = self.unverified_reversals.saturating_add(1);
     }
 
     /// Clears and returns the pending request, after its response or timeout.
@@ -83,9 +84,10 @@ impl Engine {
             && !self.has_lost_records(follow_up.sequence)
     }
 
-    /// The class of the record that makes a follow-up MANUAL. It tells every leader what reopens it.
+    /// Returns the class to log when a follow-up becomes MANUAL. Later leaders read from the class
+    /// which event may reopen the follow-up.
     pub(super) fn class_in_manual(&self, case: u32) -> Class {
-        let stays_missing = |open: &Case| open.missed > 1 && self.is_up(open.channel);
+        let stays_missing = |open: &Case| open.query_misses > 1 && self.is_up(open.channel);
         if self.state.level.keeps_moved_amount() && self.case_is_known(case) {
             Class::Pending
         } else if self.leader.resolver.cases.get(case).is_some_and(stays_missing) {
@@ -102,7 +104,7 @@ impl Engine {
         let awaits_recovery = self.resumes_by_resending(case);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if is_query {
-            open.missed = 0;
+            open.query_misses = 0;
         } else if awaits_recovery {
             let channel = open.channel;
             self.mark_channel_silent(channel, now);
@@ -127,7 +129,7 @@ impl Engine {
             let statement = Statement::plain(class, Reason::None);
             self.conclude_refund(slot, RefundState::Processing, &statement, now, out);
         } else if recovery == Recovery::Connected {
-            // The outage lasts until a response.
+            // Keep the outage open, so that the first response is a new, stronger sign of recovery.
             self.mark_channel_silent(channel, now);
         }
     }
@@ -168,7 +170,7 @@ impl Engine {
         let (case, is_manual) = (order.live.case, order.attempt.state == AttemptState::Manual);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return false };
         if request == AttemptOp::Query && class == Class::Success && open.effect_by_us.is_none() {
-            open.unverified = 0;
+            open.unverified_reversals = 0;
         }
         let is_due = now.mono_us >= open.repeat_us;
         // Queries about an unpaid barcode may stay inconclusive until it is reversed.
@@ -182,7 +184,7 @@ impl Engine {
             return false;
         }
         if request == AttemptOp::Reverse && matches!(class, Class::Declined | Class::Success) {
-            open.rejected = open.rejected.saturating_add(1);
+            open.rejected_reversals = open.rejected_reversals.saturating_add(1);
         }
         if step != Step::Reopen || class == Class::Success && facts.reversal_rejected {
             return false;
@@ -199,12 +201,12 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get(order.live.case) else { return false };
         let channel = self.contract(open.channel);
         // The provider has responded to the only reversal, with a mismatch.
-        let has_failed =
-            (order.attempt.class, open.repeated, open.reversals) == (Class::Integrity, false, 0);
+        let has_failed = (order.attempt.class, open.repeated, open.open_reversals)
+            == (Class::Integrity, false, 0);
         let life_us = channel.max_msg_life_us.max(channel.reply_timeout_us);
-        // Retries are not in the log, so the former leader may just have sent one. So may this
-        // leader, just before the attempt became MANUAL.
-        // Closing an order does not undo its payment.
+        // A reversal's retries are not logged, so the former leader may just have sent one. So may
+        // this leader, just before the attempt became MANUAL. Offers are exempt, because closing
+        // one does not undo its payment.
         let may_be_in_transit = channel.queryable
             && !channel.rules.offers
             && order.attempt.reversal_started
@@ -217,7 +219,7 @@ impl Engine {
     /// As [`Self::review_label`], but warns that a retried reversal may have undone the charge.
     pub(crate) fn reversal_warning(&self, sequence: u64) -> String {
         let open = self.leader.resolver.cases.get(self.state.orders[sequence].live.case);
-        match open.map_or(0, |open| open.unverified) {
+        match open.map_or(0, |open| open.unverified_reversals) {
             0 => String::new(),
             retry => format!(" (reversal retry {retry} may have succeeded: check the provider)"),
         }

@@ -1,15 +1,17 @@
 //! Trials: single resends of MANUAL follow-ups (such as refunds) that the provider's queries never
 //! found (docs/internals/state-machine.md, C11).
 //!
-//! Queries worked all along, so only a resend can distinguish an outage of one endpoint from a
-//! request that always fails. Trials are rare and short, because operators cannot decide meanwhile.
+//! The provider responds to queries, so either its endpoint for the follow-up had an outage, or
+//! this request always fails. Only a resend can tell which. Trials are rare and short, because
+//! operators cannot decide a follow-up during its trial.
 
 use super::{Case, Recovery};
 use crate::order::{Class, FollowUp};
 use crate::{Engine, Now};
 use protocol::code::{Reason, RefundState};
 
-/// The delay before the first trial, if the endpoint has worked since. It doubles with each trial.
+/// The delay before the first trial, if another request has since succeeded at the endpoint. The
+/// delay doubles with each trial.
 const DELAY_MIN_US: u64 = 3_600_000_000;
 const DELAY_MAX_US: u64 = 24 * DELAY_MIN_US;
 
@@ -31,7 +33,7 @@ impl Engine {
     /// left, nothing is in doubt, and the retry needs neither a query nor a longer pause.
     pub(crate) fn discount_miss(&mut self, case: u32) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.missed = open.missed.saturating_sub(1);
+            open.query_misses = open.query_misses.saturating_sub(1);
             if !open.sent {
                 (open.resend, open.step) = (true, 0);
             }
@@ -42,7 +44,7 @@ impl Engine {
     pub(crate) fn may_be_found(&self, case: u32) -> bool {
         self.case_follow_up(case).is_some_and(|(open, it)| {
             self.contract(open.channel).queryable
-                && (open.missed, open.resend) == (0, false)
+                && (open.query_misses, open.resend) == (0, false)
                 && (it.state == RefundState::Processing || it.class == Class::Pending)
         })
     }
@@ -52,7 +54,7 @@ impl Engine {
         self.case_follow_up(case).is_some_and(|(open, it)| {
             (it.state, it.reason) == (RefundState::Manual, Reason::BudgetSpent)
                 && it.class == Class::NotFound
-                && self.state.level.reopens()
+                && self.state.level.reopens_manual()
                 && self.contract(open.channel).queryable
                 && !self.contract(open.channel).rules.may_miss_refunds
                 // Operators may have decided it in the records that a restore lost.
@@ -78,7 +80,7 @@ impl Engine {
             .map(|(open, it)| open.since_us + self.trial_delay_us(open, it));
         let starts = self.awaits_trial(case) && due_us.is_some_and(|it| it <= now.mono_us);
         if starts && let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            (open.is_on_trial, open.missed) = (true, 0);
+            (open.is_on_trial, open.query_misses) = (true, 0);
         }
         starts
     }
@@ -86,7 +88,7 @@ impl Engine {
     /// Whether a query did not find a request that must not be resent: a trial or a restored share.
     pub(crate) fn last_copy_is_missing(&self, case: u32) -> bool {
         self.case_follow_up(case).is_some_and(|(open, it)| {
-            open.missed > 1 && (open.is_on_trial || self.is_restored_share(it))
+            open.query_misses > 1 && (open.is_on_trial || self.is_restored_share(it))
         })
     }
 

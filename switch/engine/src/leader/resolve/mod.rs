@@ -78,9 +78,9 @@ pub(crate) struct Case {
     /// The send time of the newest request that is known to have got a response.
     pub(crate) acked_us: u64,
     /// The send time of the newest request that timed out.
-    pub(crate) silent_us: u64,
+    pub(crate) timed_out_send_us: u64,
     /// Queries in a row that got no response, although other requests did.
-    ignored: u8,
+    ignored_queries: u8,
     /// When a wallet last reported that the charge has no outcome yet, or 0 if it never did.
     unconfirmed_us: u64,
     quiet: QuietPeriod,
@@ -100,14 +100,15 @@ pub(crate) struct Case {
     /// Whether the provider had the charge before any leader sent a reversal.
     has_arrived: bool,
     /// The number of reversals that the provider has rejected.
-    rejected: u8,
+    rejected_reversals: u8,
     /// The number of reversals without a response, which may still be executed.
-    reversals: u8,
+    open_reversals: u8,
     /// Why the charge has failed, if the provider requires its reversal.
     failure: Option<Reason>,
     /// How often the provider has reported that failure again after a reversal.
     failed_again: u8,
-    /// Reversals since the provider last reported that no retry ("recall") is needed, if it does.
+    /// Reversals sent since the provider last reported that no retry ("recall") is needed. Always 0
+    /// at providers that do not report this.
     recalls: u8,
     /// Whether this leader has sent a reversal or a close.
     pub(crate) has_reversed: bool,
@@ -132,7 +133,7 @@ pub(crate) struct Case {
     /// How many times in a row the provider has temporarily rejected the refund.
     soft_rejects: u8,
     /// How many queries in a row did not find the refund.
-    missed: u8,
+    query_misses: u8,
     /// How often this leader has reopened the follow-up.
     reopened: u32,
     /// Whether the follow-up was reopened for one resend, although queries never found it.
@@ -144,18 +145,18 @@ pub(crate) struct Case {
     /// Until when a reversal that was sent in MANUAL can take effect. A later query clears it.
     effect_by_us: Option<u64>,
     /// The number of reversals sent in MANUAL since a query last showed the charge as paid.
-    unverified: u32,
+    unverified_reversals: u32,
     /// When to resend a rejected or missing refund, or a MANUAL attempt's reversal; 0 if unset.
     pub(crate) repeat_us: u64,
     /// Whether the next request is a query, although a reversal is in progress.
     query_next: bool,
     /// Whether the next query is an extra one, which does not advance the plan.
-    extra: bool,
+    is_extra_query: bool,
     pub(crate) alarmed: bool,
     /// Whether the case waits in its channel's `ready` queue, or in a lane of its backlog.
     queued: bool,
     bulk: bulk::Bulk,
-    window: maintenance::Window,
+    window: maintenance::WindowState,
     /// Whether a record that parks or unparks the follow-up is proposed.
     is_parking: bool,
     backoff: throttled::Backoff,
@@ -180,7 +181,7 @@ pub(crate) struct Resolver {
     pub(crate) uncommitted: BTreeMap<u32, Evidence>,
     /// The cases of authorisations that only wait for their expiry.
     idle: BTreeSet<u32>,
-    /// When a follow-up last succeeded.
+    /// When a follow-up last succeeded, by channel and kind of request.
     succeeded_us: BTreeMap<missing::Endpoint, u64>,
     /// The outages during maintenance windows, by channel ID.
     outages: BTreeMap<u16, maintenance::Outage>,
@@ -276,8 +277,8 @@ impl Engine {
             sent_us: 0,
             unacked_us: 0,
             acked_us: 0,
-            silent_us: 0,
-            ignored: 0,
+            timed_out_send_us: 0,
+            ignored_queries: 0,
             unconfirmed_us: 0,
             quiet: QuietPeriod::since(now),
             queries: last_query::Queries::default(),
@@ -288,8 +289,8 @@ impl Engine {
             known: false,
             charged: 0,
             has_arrived: false,
-            rejected: 0,
-            reversals: 0,
+            rejected_reversals: 0,
+            open_reversals: 0,
             failure: None,
             failed_again: 0,
             recalls: 0,
@@ -304,20 +305,20 @@ impl Engine {
             is_unmatched: false,
             rejection: None,
             soft_rejects: 0,
-            missed: 0,
+            query_misses: 0,
             reopened: 0,
             is_on_trial: false,
             recovery: Some(Recovery::Connected),
             is_stalled: false,
             effect_by_us: None,
-            unverified: 0,
+            unverified_reversals: 0,
             repeat_us: 0,
             query_next: false,
-            extra: false,
+            is_extra_query: false,
             alarmed: false,
             queued: false,
             bulk: bulk::Bulk::default(),
-            window: maintenance::Window::default(),
+            window: maintenance::WindowState::default(),
             is_parking: false,
             backoff: throttled::Backoff::default(),
             first_copy: FirstCopy::MaybeSent,
@@ -366,8 +367,8 @@ impl Engine {
             open.quiet.on_response(id.phase);
         }
         if operation == Operation::Reverse {
-            open.reversals = open.reversals.saturating_sub(u8::from(responded));
-        } else if open.awaits_last_query(operation) {
+            open.open_reversals = open.open_reversals.saturating_sub(u8::from(responded));
+        } else if open.count_response(operation) {
             open.unacked_us = open.sent_us;
             return;
         } else if responded && !open.queries.must_repeat {
@@ -376,7 +377,7 @@ impl Engine {
         }
         if open.pending == Some(operation) {
             if !responded && !open.backoff.is_only_throttled() && !open.queries.must_repeat {
-                open.silent_us = open.sent_us;
+                open.timed_out_send_us = open.sent_us;
             }
             open.end_request();
             let channel = open.channel;
@@ -396,12 +397,15 @@ impl Engine {
     ) -> (bool, bool) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return (false, false) };
         let is_conclusive = open.quiet.is_conclusive(phase, channel.max_msg_life_us, now);
-        (is_conclusive, open.rejected >= REJECTIONS_MAX && open.pending != Some(Operation::Reverse))
+        (
+            is_conclusive,
+            open.rejected_reversals >= REJECTIONS_MAX && open.pending != Some(Operation::Reverse),
+        )
     }
 
     /// Whether a reversal is outstanding, so that a response may belong to an earlier one.
     pub(super) fn reversal_is_open(&self, case: u32) -> bool {
-        self.leader.resolver.cases.get(case).is_some_and(|open| open.reversals > 0)
+        self.leader.resolver.cases.get(case).is_some_and(|open| open.open_reversals > 0)
     }
 
     /// Notes that the provider has the charge, or is processing the refund.
@@ -431,7 +435,7 @@ impl Engine {
     pub(super) fn on_reversal_unsent(&mut self, case: u32) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.reversal_sent = false;
-            // In MANUAL, each sign of a recovery allows only one retry.
+            // In MANUAL, each sign of a recovery allows one retry. An unsent one does not count.
             if open.effect_by_us.is_some() {
                 open.recovery.get_or_insert(Recovery::Connected);
             }
@@ -490,12 +494,12 @@ impl Engine {
         if open.pending.is_some() || open.queued {
             return;
         }
-        let owed = self.needs_request(case, now);
+        let is_urgent = self.needs_request(case, now);
         let delay =
-            if owed { 0 } else { self.pause(open, now).max(self.parked_pause_us(open, now)) };
+            if is_urgent { 0 } else { self.pause(open, now).max(self.parked_pause_us(open, now)) };
         self.end_wait(case, now);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        if !std::mem::take(&mut open.extra) || owed || open.plan_us <= now.mono_us {
+        if !std::mem::take(&mut open.is_extra_query) || is_urgent || open.plan_us <= now.mono_us {
             open.step = open.step.saturating_add(1);
             open.plan_us = now.mono_us.saturating_add(delay);
         }
@@ -568,7 +572,7 @@ impl Engine {
     pub(super) fn on_reversal_rejected(&mut self, sequence: u64, now: Now) {
         let case = self.state.orders[sequence].live.case;
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.rejected = open.rejected.saturating_add(1);
+            open.rejected_reversals = open.rejected_reversals.saturating_add(1);
             open.query_next = true;
         }
         self.next_step(case, now);
@@ -588,7 +592,7 @@ impl Engine {
         let case = self.state.orders[sequence].live.case;
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if open.can_expedite() {
-            open.extra = true;
+            open.is_extra_query = true;
             let channel = open.channel;
             self.queue(case, now);
             self.run_ready(channel, now, out);
@@ -628,7 +632,7 @@ impl Engine {
         let case = self.restart_case(sequence, now.mono_us, now);
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let pause_us = self.pause(open, now);
-        // Most payers are done by then, and their callbacks make the first poll unnecessary.
+        // Most payers pay within 1.5 pauses, and their callbacks make the first poll needless.
         let skip_us = (pause_us + pause_us / 2).min(self.contract(open.channel).slow_poll_us);
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.step, open.plan_us) = (1, now.mono_us.saturating_add(pause_us));
@@ -699,7 +703,7 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let steps = self.channel(open.channel).map_or(1, |channel| channel.query_plan_us.len());
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            (open.since_us, open.step, open.extra) = (now.mono_us, steps as u16, false);
+            (open.since_us, open.step, open.is_extra_query) = (now.mono_us, steps as u16, false);
         }
         self.leader.resolver.advice.remove(&case);
         self.next_step(case, now);

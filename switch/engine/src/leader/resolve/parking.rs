@@ -31,18 +31,19 @@ impl Engine {
         }
     }
 
-    /// Starts to send a parked follow-up. Returns whether the case has one.
+    /// Begins to unpark the case's follow-up for sending. Returns `false` if it is not parked.
     pub(super) fn unpark(&mut self, case: u32, turn: Turn, now: Now, out: &mut Outputs) -> bool {
         let Some((open, _)) = self.case_follow_up(case).filter(|(_, it)| it.is_parked()) else {
             return false;
         };
-        // A request without a response would start the deadline clock.
+        // Stay parked while the provider is silent in its window. A request without a response may
+        // have been processed, so the deadline clock would run again.
         if open.window.stops_clock
             && self.site.channels[usize::from(open.channel) - 1].health.is_silent
         {
             self.next_step(case, now);
         } else {
-            // Without a slot, the whole backlog would be unparked before the first commit.
+            // Take the send slot now, or the whole backlog would be unparked before any commit.
             self.take_slot(case, turn);
             self.propose_parking(case, Class::Silent, now, out);
         }
@@ -90,7 +91,7 @@ impl Engine {
             && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {
             (open.window.copies, open.code) = (Copies::Unprocessed, code);
-            // An acquirer that has responded with a code expects a repeat.
+            // A logged result code shows that the acquirer saw a request, so the next is a repeat.
             (open.sent, open.resend) = (!is_sharing && !code.is_empty(), is_sharing);
         }
     }

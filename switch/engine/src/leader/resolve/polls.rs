@@ -11,11 +11,12 @@ use crate::{Engine, Target, signer};
 use protocol::channel::ChannelStatus;
 
 /// How long one callback counts as proof that the account's callbacks work.
-const PROOF_US: u64 = 1_800_000_000;
-/// How long a query shows that somebody waits for the order. Some shops query once a minute.
+const CALLBACK_TRUST_US: u64 = 1_800_000_000;
+/// How long no poll is skipped after a caller queries the order. Some shops query once a minute.
 const WANTED_US: u64 = 120_000_000;
 const SCORE_MAX: i8 = 6;
-/// The penalty if an early poll finds the payment first. It may merely have overtaken the callback.
+/// The score penalty if one of the plan's first polls finds the payment before its callback. The
+/// penalty is small, because such a poll may merely have overtaken the callback.
 const EARLY_MISS_PENALTY: i8 = 3;
 /// The most orders that may be polled at once without being spread out.
 const BURST_MAX: u32 = 8;
@@ -25,7 +26,7 @@ const BURST_MAX: u32 = 8;
 pub(super) struct CallbackScore {
     /// Positive while callbacks work.
     score: i8,
-    last_us: u64,
+    last_callback_us: u64,
 }
 
 /// Returns the time from `now_us` to an order's next poll at this period. Every leader computes the
@@ -85,15 +86,15 @@ impl Engine {
         let is_early = usize::from(open.step) <= self.contract(open.channel).payer_plan_us.len();
         let change = match operation {
             Operation::Charge => 1,
-            // A caller refreshes just when the payer has paid.
-            _ if open.extra => return,
+            // Callers refresh right after the payer pays, so their query can beat a good callback.
+            _ if open.is_extra_query => return,
             _ if is_early => -EARLY_MISS_PENALTY,
             _ => -2 * SCORE_MAX,
         };
         let record = self.leader.resolver.callbacks.entry(account).or_default();
         record.score = (record.score + change).clamp(-SCORE_MAX, SCORE_MAX);
         if change > 0 {
-            record.last_us = now.mono_us;
+            record.last_callback_us = now.mono_us;
         }
     }
 
@@ -117,8 +118,9 @@ impl Engine {
         let may_skip = now.mono_us < open.skip_until_us && !open.queued && open.unacked_us == 0;
         let Some(order) = self.unpaid_offer(open).filter(|_| may_skip) else { return false };
         let record = self.leader.resolver.callbacks.get(&self.account_of(order));
-        let is_reliable =
-            record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
+        let is_reliable = record.is_some_and(|it| {
+            it.score > 0 && now.mono_us < it.last_callback_us + CALLBACK_TRUST_US
+        });
         let is_wanted = order.live.waiters != NIL || now.mono_us < open.wanted_until_us;
         if !is_reliable || is_wanted || self.is_closing(order, open) || order.expired(now.wall_us) {
             return false;

@@ -1,7 +1,8 @@
 //! When a response proves that a charge can no longer arrive (docs/internals/state-machine.md, C3).
 //!
-//! "Not found" describes only the time of its request. So does "reversed", if the provider may
-//! still charge a reversed ID. They count only if the charge could not arrive after that time.
+//! "Not found" does not rule out a charge that is still in transit. Nor does "reversed", if the
+//! provider may still charge a reversed ID. So these responses count only if their request was sent
+//! after the *quiet period*: the charge's maximum time in transit, counted from its last send.
 
 use crate::input::{Now, Operation, Phase};
 
@@ -13,7 +14,8 @@ pub(super) struct QuietPeriod {
     queried: bool,
     /// The number of such requests without a response.
     pending: u32,
-    /// Whether the charge was resent while one was pending, whose response would look too new.
+    /// Whether the charge was resent while such a request was outstanding. That request's response
+    /// predates the resend, but would look like proof about it.
     tainted: bool,
 }
 
@@ -23,7 +25,7 @@ impl QuietPeriod {
     }
 
     /// Notes a request, and returns its phase.
-    pub(super) fn send(&mut self, operation: Operation, life_us: u64, now: Now) -> Phase {
+    pub(super) fn on_send(&mut self, operation: Operation, life_us: u64, now: Now) -> Phase {
         match operation {
             Operation::Charge => {
                 *self = Self { tainted: self.tainted || self.pending > 0, ..Self::since(now) };

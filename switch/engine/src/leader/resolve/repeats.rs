@@ -1,7 +1,7 @@
 //! Reversals and refunds at a card channel, which are repeated because nothing can be queried
 //! (docs/internals/state-machine.md, C19).
 //!
-//! None of this is in the log: a new leader assumes that each was sent.
+//! Each transmission is a *copy*. Copies are not logged, so a new leader assumes that one was sent.
 
 use super::Subject;
 use crate::Engine;
@@ -55,8 +55,9 @@ impl Engine {
             && self.state.orders.purchase(sequence, ordinal).is_some()
     }
 
-    /// Whether the acquirer has confirmed a reversal, so that "duplicate" repeats that
-    /// confirmation. An approval in between may be of a purchase that the reversal had overtaken.
+    /// Whether the acquirer has confirmed a reversal and approved nothing since, so that
+    /// "duplicate" repeats the confirmation. A later approval may mean that the reversal overtook
+    /// the purchase.
     pub(crate) fn stays_reversed(&self, case: u32) -> bool {
         self.leader.resolver.cases.get(case).is_some_and(|open| open.undone && open.charged == 0)
     }
@@ -90,7 +91,8 @@ impl Engine {
         open.undone &= class != Class::Pending;
         let is_charged =
             may_be_captured || !open.undone && (open.charged > 0 || order.attempt.charged > 0);
-        // Where unmatched reversals are confirmed too, every confirmed void is "not found".
+        // Some acquirers confirm even a reversal that matches nothing, so each of their
+        // confirmations arrives here as "not found".
         open.is_unmatched =
             request == AttemptOp::Reverse && (open.is_unmatched || class == Class::NotFound);
         let is_voided =

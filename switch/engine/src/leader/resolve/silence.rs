@@ -12,17 +12,18 @@ const OUTAGE_MIN_US: u64 = 10_000_000;
 
 impl Engine {
     /// Times out the charges whose first send has had no response.
-    pub(crate) fn reply_timeouts(&mut self, now: Now, out: &mut Outputs) {
+    pub(crate) fn run_reply_timeouts(&mut self, now: Now, out: &mut Outputs) {
         for index in 0..self.site.channels.len() {
-            while let Some((due_us, charge)) = self.site.channels[index].replies.first()
+            while let Some((due_us, charge)) = self.site.channels[index].reply_deadlines.first()
                 && due_us <= now.mono_us
             {
-                self.site.channels[index].replies.pop();
+                self.site.channels[index].reply_deadlines.pop();
                 if self.is_live_timeout(due_us, charge) {
                     self.on_overdue(index, charge, now, out);
                 }
             }
-            while let Some(charge) = self.site.channels[index].slow_replies.pop_due(now.mono_us) {
+            while let Some(charge) = self.site.channels[index].grace_deadlines.pop_due(now.mono_us)
+            {
                 self.time_out(index, charge, now, out);
             }
         }
@@ -45,7 +46,9 @@ impl Engine {
         if channel.reply_grace_us == 0 {
             return self.time_out(index, charge, now, out);
         }
-        self.site.channels[index].slow_replies.push(now.mono_us + channel.reply_grace_us, charge);
+        self.site.channels[index]
+            .grace_deadlines
+            .push(now.mono_us + channel.reply_grace_us, charge);
         self.state.live_mut(sequence).is_slow = true;
         // A query can find a barcode's result, but never an offer.
         if !self.state.orders[sequence].live.ending && !self.lacks_offer(sequence) {
@@ -105,7 +108,7 @@ impl Engine {
         self.apply_response(sequence, AttemptOp::Charge, &silent, now, out);
     }
 
-    /// Whether an entry of a channel's `replies` is that of an outstanding send.
+    /// Whether an entry of a channel's `reply_deadlines` is that of an outstanding send.
     #[inline]
     pub(super) fn is_live_timeout(&self, due_us: u64, (sequence, ordinal): AttemptKey) -> bool {
         self.waits_for_reply(sequence, ordinal) && !self.leader.retries.supersedes(sequence, due_us)
@@ -119,10 +122,10 @@ impl Engine {
     /// Removes completed sends from the head of the timeout queues.
     pub(crate) fn trim_replies(&mut self) {
         for index in 0..self.site.channels.len() {
-            while let Some((due_us, charge)) = self.site.channels[index].replies.first()
+            while let Some((due_us, charge)) = self.site.channels[index].reply_deadlines.first()
                 && !self.is_live_timeout(due_us, charge)
             {
-                self.site.channels[index].replies.pop();
+                self.site.channels[index].reply_deadlines.pop();
             }
         }
     }
@@ -135,7 +138,7 @@ impl Engine {
         self.mark_channel_silent(channel_id, now);
         let index = usize::from(channel_id).wrapping_sub(1);
         while let Some((due_us, (sequence, ordinal))) =
-            self.site.channels.get_mut(index).and_then(|channel| channel.replies.pop())
+            self.site.channels.get_mut(index).and_then(|channel| channel.reply_deadlines.pop())
         {
             if self.is_live_timeout(due_us, (sequence, ordinal)) {
                 self.on_no_response(sequence, ordinal, now.mono_us, now, out);
@@ -158,7 +161,13 @@ impl Engine {
         cases.indexes().filter(fits).collect()
     }
 
-    pub(crate) fn channel_up(&mut self, channel_id: u16, up: bool, now: Now, out: &mut Outputs) {
+    pub(crate) fn set_channel_up(
+        &mut self,
+        channel_id: u16,
+        up: bool,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         let now_us = self.latest_us(now);
         if up && !self.is_up(channel_id) {
             self.resume_waits(channel_id, now);
@@ -183,7 +192,7 @@ impl Engine {
     /// Notes that the channel has failed to respond in time.
     pub(super) fn mark_channel_silent(&mut self, channel_id: u16, now: Now) {
         if let Some(channel) = self.live_channel(channel_id) {
-            channel.silent_us.get_or_insert(now.mono_us);
+            channel.silent_since_us.get_or_insert(now.mono_us);
         }
     }
 
@@ -191,7 +200,7 @@ impl Engine {
     /// within the budget, and their plans restart.
     pub(crate) fn on_channel_response(&mut self, channel_id: u16, now: Now) {
         if let Some(channel) = self.live_channel(channel_id) {
-            channel.responded_us = now.mono_us;
+            channel.responded_at_us = now.mono_us;
         }
         self.end_outage(channel_id, Recovery::Responded, now);
     }
@@ -209,7 +218,7 @@ impl Engine {
     #[inline]
     fn end_outage(&mut self, channel_id: u16, recovery: Recovery, now: Now) {
         let Some(channel) = self.live_channel(channel_id) else { return };
-        let Some(silent_us) = channel.silent_us.take() else { return };
+        let Some(silent_us) = channel.silent_since_us.take() else { return };
         if now.mono_us.saturating_sub(silent_us) >= OUTAGE_MIN_US {
             self.query_all_cases(channel_id, recovery, now);
         }
@@ -233,7 +242,7 @@ impl Engine {
             let is_spread = recovery != Recovery::Declared
                 && matches!(subject, Some(Subject::Attempt(it)) if self.is_poll_spread(it, now));
             let Some(open) = self.leader.resolver.cases.get_mut(case) else { continue };
-            // Its callback may have been lost meanwhile.
+            // Stop skipping polls, because the order's callback may have been lost in the outage.
             open.skip_until_us = 0;
             if !is_spread {
                 (open.step, open.plan_us) = (0, now.mono_us);

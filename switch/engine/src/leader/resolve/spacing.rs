@@ -1,7 +1,7 @@
 //! The pauses that providers demand before a reversal or share, and between a payment's follow-ups.
 //!
-//! A request may wait for its commit and in the channel's send queue, so a pause counts from its
-//! response or timeout, or from a failover.
+//! The exact send time is unknown, because a request may wait for its commit and in the channel's
+//! send queue. So a pause counts from the request's response or timeout, or from a failover.
 
 use super::{Case, Subject};
 use crate::Engine;

@@ -12,7 +12,8 @@ const PAUSE_US: u64 = 4 * SECOND_US;
 const PAUSE_MAX_US: u64 = 40 * SECOND_US;
 /// Throttled queries are spread this far apart, or a burst of them would return as a burst.
 const SPACING_US: u64 = 700_000;
-/// How long a quota counts as scarce: about as long as one outage's charges stay in doubt.
+/// How long the backoff applies after an account was last throttled. This is about as long as one
+/// outage's charges stay in doubt.
 const SCARCE_US: u64 = 120 * SECOND_US;
 /// The number of simultaneous queries that does no harm.
 const BURST_MAX: u64 = 8;
@@ -23,14 +24,15 @@ const THROTTLED_MAX: u8 = 5;
 pub(super) struct Backoff {
     /// Throttled queries in a row.
     throttled: u8,
-    /// The provider does not know the charge, so probably no sale waits for the next query.
+    /// Whether the provider reported "not found", so that probably no payer awaits the next query.
     is_absent: bool,
     /// The end of the extra pause before the next request.
     until_us: Option<u64>,
 }
 
 impl Backoff {
-    /// Whether the last query was merely throttled. Reversing on that would undo paid barcodes.
+    /// Whether the newest query was throttled, and does not yet count as a timeout. Timeouts lead
+    /// to a reversal, which could undo a barcode payment that has succeeded.
     pub(super) fn is_only_throttled(&self) -> bool {
         (1..=THROTTLED_MAX).contains(&self.throttled)
     }
@@ -42,7 +44,8 @@ impl Backoff {
 
 impl Engine {
     /// Whether a new leader, which queries all charges in doubt at once, would exhaust a quota.
-    /// This outlasts the backoff, because a new leader also restarts the wait for proof of absence.
+    /// This stays true for twice as long as the backoff, because a new leader would also restart
+    /// the wait after which "not found" is conclusive.
     pub fn rations_queries(&self, now_us: u64) -> bool {
         let resolver = &self.leader.resolver;
         u64::from(resolver.count()) > resolver.unpaid + BURST_MAX
@@ -77,16 +80,16 @@ impl Engine {
         }
     }
 
-    /// Postpones a request that is due, once. Returns whether it must still wait. `is_owed` means
+    /// Postpones a request that is due, once. Returns whether it must still wait. `is_urgent` means
     /// that a deadline requires the request.
-    pub(super) fn back_off(&mut self, case: u32, is_owed: bool, now: Now) -> bool {
-        let Some(pause_us) = self.extra_pause_us(case, is_owed, now) else { return false };
+    pub(super) fn back_off(&mut self, case: u32, is_urgent: bool, now: Now) -> bool {
+        let Some(pause_us) = self.extra_pause_us(case, is_urgent, now) else { return false };
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return false };
         open.plan_us = *open.backoff.until_us.get_or_insert(now.mono_us + pause_us);
         open.plan_us > now.mono_us
     }
 
-    fn extra_pause_us(&self, case: u32, is_owed: bool, now: Now) -> Option<u64> {
+    fn extra_pause_us(&self, case: u32, is_urgent: bool, now: Now) -> Option<u64> {
         let resolver = &self.leader.resolver;
         let open = resolver.cases.get(case).filter(|_| !resolver.throttled_us.is_empty())?;
         let Subject::Attempt(sequence) = open.subject else { return None };
@@ -101,11 +104,11 @@ impl Engine {
             _ if order.cancel.is_cancel() && !open.has_reversed => return None,
             // The more such cases there are, the less often each is queried.
             _ if open.backoff.is_absent && !open.known => cases,
-            throttled @ 1.. if !is_owed => 1 << (throttled - 1).min(8),
+            throttled @ 1.. if !is_urgent => 1 << (throttled - 1).min(8),
             _ => return None,
         };
         let max_us = (steps * PAUSE_US).min(PAUSE_MAX_US);
-        // A payer may be confirming a charge that the provider knows.
+        // If the provider knows the charge, a payer may be confirming it, so add no spread.
         let spread_us = if open.known || open.unconfirmed_us > 0 { 0 } else { cases * SPACING_US };
         Some(order.jitter(max_us / 2..spread_us.clamp(max_us, PAUSE_MAX_US), now))
     }

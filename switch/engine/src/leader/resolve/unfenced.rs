@@ -1,5 +1,6 @@
-//! Barcode reversals without a fence: the provider may still charge a reversed ID
-//! (docs/internals/state-machine.md, C16). Losing this leader-only state merely delays the outcome.
+//! Barcode reversals at providers without a *fence*: a guarantee that a reversed ID is never
+//! charged (docs/internals/state-machine.md, C16). A reversal could overtake its charge there, so
+//! the leader notes whether the charge arrived first. Losing that note merely delays the outcome.
 
 use crate::Engine;
 use crate::input::Evidence;
@@ -16,7 +17,7 @@ impl Engine {
         );
         let order = &self.state.orders[sequence];
         let Some(open) = self.leader.resolver.cases.get_mut(order.live.case) else { return };
-        // After a reversal, the order may be one that the reversal itself has created.
+        // A reversal can itself create the order at the provider, so finding it then is no proof.
         let may_be_reversed = open.has_reversed || order.attempt.reversal_started && open.sent;
         open.has_arrived |= is_found && !may_be_reversed;
     }

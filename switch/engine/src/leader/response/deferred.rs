@@ -40,7 +40,8 @@ impl Engine {
             _ => false,
         };
         if is_relevant {
-            // A successor would not learn of the contradiction, so it must reverse the purchase.
+            // Do not forward a contradicted card response. A successor would trust it, whereas
+            // without it the successor reverses the purchase.
             self.leader.uncommitted.remove(&operation.sequence);
             self.push_deferred(
                 Deferred { operation, evidence: evidence.clone(), is_last_chance },

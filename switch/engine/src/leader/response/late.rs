@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// The contradicted attempts that this leader is tracking.
 #[derive(Default)]
 pub(crate) struct Contradictions {
-    known: BTreeMap<AttemptKey, Contradiction>,
+    tracked: BTreeMap<AttemptKey, Contradiction>,
     /// When to query each attempt again.
     due: Heap<AttemptKey>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Contradictions {
 struct Contradiction {
     /// From this time on a success is trusted. Until then, a copy of the reversal may still arrive,
     /// or some of the provider's servers may not know of it.
-    trusted_us: u64,
+    trusted_from_us: u64,
     queries_left: u8,
     /// Whether no further query is needed.
     resolved: bool,
@@ -39,7 +39,7 @@ struct Contradiction {
 }
 
 /// The most contradictions that are tracked. The oldest payments are dropped first.
-const KNOWN_MAX: usize = 65_536;
+const TRACKED_MAX: usize = 65_536;
 /// The most queries about a reversed charge, including the first.
 const QUERIES_MAX: u8 = 6;
 /// Shortest time between two such queries.
@@ -52,39 +52,46 @@ impl Contradictions {
 
     /// Starts to track a contradicted attempt. Returns `false` if it is already tracked.
     fn track(&mut self, key: AttemptKey, trusted_us: u64, out: &mut Outputs) -> bool {
-        if self.known.contains_key(&key) {
+        if self.tracked.contains_key(&key) {
             return false;
         }
-        if self.known.len() >= KNOWN_MAX
-            && let Some((oldest, contradiction)) = self.known.pop_first()
+        if self.tracked.len() >= TRACKED_MAX
+            && let Some((oldest, contradiction)) = self.tracked.pop_first()
         {
             contradiction.give_up(oldest, out);
         }
         let queries_left = QUERIES_MAX - 1;
-        self.known
-            .insert(key, Contradiction { trusted_us, queries_left, resolved: false, noted: false });
+        self.tracked.insert(
+            key,
+            Contradiction {
+                trusted_from_us: trusted_us,
+                queries_left,
+                resolved: false,
+                noted: false,
+            },
+        );
         true
     }
 
     pub(crate) fn has_unresolved(&self, sequence: u64) -> bool {
-        let mut known = self.known.range((sequence, 0)..=(sequence, u8::MAX));
+        let mut known = self.tracked.range((sequence, 0)..=(sequence, u8::MAX));
         known.any(|(_, contradiction)| !contradiction.resolved)
     }
 
     fn resolve(&mut self, key: AttemptKey) {
-        if let Some(known) = self.known.get_mut(&key) {
+        if let Some(known) = self.tracked.get_mut(&key) {
             known.resolved = true;
         }
     }
 
     fn forget_resolved(&mut self, key: AttemptKey) {
-        if self.known.get(&key).is_some_and(|known| known.resolved) {
-            self.known.remove(&key);
+        if self.tracked.get(&key).is_some_and(|known| known.resolved) {
+            self.tracked.remove(&key);
         }
     }
 
     fn is_trusted(&self, key: AttemptKey, now: Now) -> bool {
-        self.known.get(&key).is_some_and(|known| now.mono_us >= known.trusted_us)
+        self.tracked.get(&key).is_some_and(|known| now.mono_us >= known.trusted_from_us)
     }
 }
 
@@ -183,7 +190,8 @@ impl Engine {
             return self.refund_orphan(key, now, out);
         }
         let Some(stale_us) = self.stale_period_us(key) else { return };
-        // Even a new callback has its charge's operation ID. Only a fence proves it stale.
+        // Callbacks carry the charge's operation ID, so a new one looks like a stale response.
+        // Verify again, unless a confirmed reversal rules out a new charge.
         let is_fenced =
             self.state.orders.attempt(key.0, key.1).is_some_and(|it| it.class == Class::Reversed);
         if request == AttemptOp::Charge && !is_fenced && !self.has_orphan_refund(key) {
@@ -207,7 +215,7 @@ impl Engine {
             self.leader.contradictions.due.push(now.mono_us.saturating_add(PAUSE_US), key);
         } else if phase == Phase::Ended
             && !self.state.orders[key.0].expired(now.wall_us)
-            && let Some(known) = self.leader.contradictions.known.get_mut(&key)
+            && let Some(known) = self.leader.contradictions.tracked.get_mut(&key)
         {
             known.queries_left = QUERIES_MAX - 1;
         }
@@ -220,11 +228,11 @@ impl Engine {
         // One of the provider's servers may not know of the charge yet.
         let is_absent = class == Class::NotFound && self.leader.contradictions.is_trusted(key, now);
         if (is_absent || matches!(class, Class::Reversed | Class::Declined))
-            && let Some(known) = self.leader.contradictions.known.get_mut(&key)
+            && let Some(known) = self.leader.contradictions.tracked.get_mut(&key)
         {
             known.resolved = true;
             if is_sound {
-                known.trusted_us = u64::MAX;
+                known.trusted_from_us = u64::MAX;
             }
         }
     }
@@ -249,7 +257,7 @@ impl Engine {
         let (sequence, ordinal) = key;
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         let (attempt_state, on_record) = (attempt.state, attempt.noted);
-        let Some(known) = self.leader.contradictions.known.get_mut(&key) else { return };
+        let Some(known) = self.leader.contradictions.tracked.get_mut(&key) else { return };
         if std::mem::replace(&mut known.noted, true) {
             return;
         }
@@ -261,7 +269,7 @@ impl Engine {
         let outcome = Outcome {
             sequence,
             attempt: ordinal,
-            cancel_result: false,
+            is_reversal: false,
             class: Class::Noted,
             attempt_state,
             order_state: order.state,
@@ -295,14 +303,14 @@ impl Engine {
             let channel_id = attempt.channel;
             let pause = self.channel(channel_id).and_then(|c| c.query_plan_us.last().copied());
             let has_capacity = self.has_capacity(channel_id);
-            let Some(known) = self.leader.contradictions.known.get_mut(&key) else { continue };
+            let Some(known) = self.leader.contradictions.tracked.get_mut(&key) else { continue };
             if known.resolved {
                 continue;
             }
-            if known.queries_left == 0 && now.mono_us < known.trusted_us {
+            if known.queries_left == 0 && now.mono_us < known.trusted_from_us {
                 // No response so far could have proved a charge, so one more query follows.
                 known.queries_left = 1;
-                let trusted_us = known.trusted_us;
+                let trusted_us = known.trusted_from_us;
                 self.leader.contradictions.due.push(trusted_us, key);
                 continue;
             }
@@ -322,7 +330,7 @@ impl Engine {
 
     /// Raises alarms on step-down for contradictions that the next leader will not know of.
     pub(crate) fn give_up_contradictions(&mut self, out: &mut Outputs) {
-        let Contradictions { known, .. } = std::mem::take(&mut self.leader.contradictions);
+        let Contradictions { tracked: known, .. } = std::mem::take(&mut self.leader.contradictions);
         known.into_iter().for_each(|(key, contradiction)| contradiction.give_up(key, out));
         let orders = &self.state.orders;
         let proposed = orders.proposed_refunds.iter().filter_map(|(_, at)| orders.refunds.get(*at));

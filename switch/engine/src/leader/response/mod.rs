@@ -39,7 +39,7 @@ pub(crate) struct Statement {
     pub(crate) is_refunded: bool,
     /// See [`Evidence::REVOKED`].
     pub(crate) is_revoked: bool,
-    /// A barcode waits for its payer. Unlike an offer, it stays in doubt meanwhile.
+    /// Whether a barcode payment awaits its payer's confirmation. Unlike an offer, it is in doubt.
     pub(crate) is_unconfirmed: bool,
 }
 
@@ -178,7 +178,7 @@ impl Engine {
             self.note_unconfirmed(case, operation.operation, evidence);
         }
         if operation.operation == Operation::Query && evidence.is_unsent() {
-            self.query_was_not_sent(case);
+            self.on_query_unsent(case);
         }
         if first {
             self.set_charge_in_flight(operation.sequence, false);
@@ -356,7 +356,7 @@ impl Engine {
         }
         if self.state.restore.since_ms().is_some()
             && (statement.class == Class::Success || statement.is_refunded)
-            && self.may_hide_reversal(sequence, now, out)
+            && self.probe_reversal(sequence, now, out)
         {
             return self.next_step(case, now);
         }
@@ -441,7 +441,8 @@ impl Engine {
             }
             Step::Ignore => {
                 self.record_manual_result(sequence, statement, now, out);
-                // Wallets limit queries, and the response timer would start the next one.
+                // Follow the plan, or the request's timeout would start the next query too soon for
+                // the wallet's rate limit.
                 if self.contract(self.state.orders[sequence].attempt.channel).queries_reversals() {
                     self.next_step(case, now);
                 }
@@ -511,7 +512,7 @@ impl Engine {
             // The provider closes only unpaid orders, so a success is final.
             reversal_rejected: reversal_rejected || self.has_offers(channel.id),
             reversal_open: self.reversal_is_open(case),
-            reopens: self.state.level.reopens()
+            reopens: self.state.level.reopens_manual()
                 && order.attempt.class == Class::BudgetSpent
                 && !outlasted_reversals,
             reversal_started: order.attempt.reversal_started,
@@ -520,7 +521,7 @@ impl Engine {
             needs_reversal: statement.needs_reversal
                 && channel.reversible
                 && !self.lacks_offer(sequence)
-                // The payer may try a shown order again until the provider has closed it.
+                // The payer can retry an offer until it is closed, so its reversals have no limit.
                 && (self.has_offers(channel.id) || !self.reversals_exhausted(case)),
         };
         if self.may_have_been_paid(sequence) {
@@ -547,7 +548,7 @@ impl Engine {
         let outcome = Outcome {
             sequence,
             attempt: order.attempt.ordinal,
-            cancel_result: self.state_with_proposals(order) == AttemptState::Reversing,
+            is_reversal: self.state_with_proposals(order) == AttemptState::Reversing,
             class: if is_abandoned { Class::Pending } else { statement.class },
             attempt_state: to,
             order_state,

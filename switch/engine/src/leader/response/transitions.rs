@@ -1,8 +1,8 @@
 //! The transition table of an attempt: one pure function from state, event and facts to the next
 //! step (docs/internals/state-machine.md, C3 and C8).
 //!
-//! The function has no side effects. `tests/table.rs` compares the whole table, illegal pairs
-//! included, with a snapshot.
+//! A provider has a *fence* if it never charges an ID whose reversal it has confirmed.
+//! `tests/table.rs` compares the whole table, illegal pairs included, with a snapshot.
 
 use crate::order::{AttemptState, Class};
 
@@ -90,9 +90,9 @@ pub(crate) enum Step {
 pub(crate) fn step(state: AttemptState, request: AttemptOp, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     match state {
-        S::Started | S::Unknown | S::Awaiting => open(state, request, class, facts),
-        S::Reversing => reversing(request, class, facts),
-        S::Manual => manual(request, class, facts),
+        S::Started | S::Unknown | S::Awaiting => step_from_open(state, request, class, facts),
+        S::Reversing => step_from_reversing(request, class, facts),
+        S::Manual => step_from_manual(request, class, facts),
         S::Succeeded => match class {
             Class::Declined | Class::Reversed if request != AttemptOp::Reverse => Step::Conflict,
             Class::Integrity => Step::Conflict,
@@ -108,7 +108,7 @@ pub(crate) fn step(state: AttemptState, request: AttemptOp, class: Class, facts:
     }
 }
 
-fn open(state: AttemptState, request: AttemptOp, class: Class, facts: &Facts) -> Step {
+fn step_from_open(state: AttemptState, request: AttemptOp, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     // After an inconclusive response, STARTED enters doubt and the other states stay.
     let wait = if state == S::Started { Step::Doubt } else { Step::Wait };
@@ -145,7 +145,7 @@ fn not_found(state: AttemptState, facts: &Facts) -> Option<Step> {
     (facts.reversible && !facts.final_by_state).then_some(Step::Fence)
 }
 
-fn reversing(request: AttemptOp, class: Class, facts: &Facts) -> Step {
+fn step_from_reversing(request: AttemptOp, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     match (request, class) {
         // Without a fence a delayed charge could still land after the reversal.
@@ -171,7 +171,7 @@ fn reversing(request: AttemptOp, class: Class, facts: &Facts) -> Step {
     }
 }
 
-fn manual(request: AttemptOp, class: Class, facts: &Facts) -> Step {
+fn step_from_manual(request: AttemptOp, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     match class {
         // A delayed reversal may still undo the charge.

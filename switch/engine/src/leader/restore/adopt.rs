@@ -5,7 +5,7 @@ use super::UNAVAILABLE;
 use super::links::flags_by_id;
 use super::probe::Probe;
 use super::screen::HeldRequest;
-use super::verdict::{Found, State};
+use super::verdict::{ProbeResult, State};
 use crate::Engine;
 use crate::input::{Input, Now, PayInput};
 use crate::leader::{Postponed, Statement};
@@ -29,9 +29,15 @@ impl Begin<'_> {
 
 impl Engine {
     /// Proposes the payment. Expiry and limits do not apply to money that has already moved.
-    pub(super) fn adopt(&mut self, mut probe: Probe, found: Found, now: Now, out: &mut Outputs) {
-        let account = self.probed_account(probe.merchant, found.at).map(Arc::clone);
-        let is_possible = !self.is_full() && self.channel(found.at.channel).is_some();
+    pub(super) fn adopt(
+        &mut self,
+        mut probe: Probe,
+        found: ProbeResult,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let account = self.probed_account(probe.merchant, found.query).map(Arc::clone);
+        let is_possible = !self.is_full() && self.channel(found.query.channel).is_some();
         let Some(account) = account.filter(|_| is_possible) else {
             return probe.reject(UNAVAILABLE, out);
         };
@@ -63,11 +69,11 @@ impl Engine {
     fn adoption_record<'a>(
         &self,
         probe: &Probe,
-        found: &Found,
+        found: &ProbeResult,
         account: &'a str,
         now: Now,
     ) -> Begin<'a> {
-        let (channel, origin) = (found.at.channel, probe.request.as_ref().map(|it| it.origin));
+        let (channel, origin) = (found.query.channel, probe.request.as_ref().map(|it| it.origin));
         let (contract, (method, scene, currency)) =
             (self.contract(channel), self.typical_payment(channel));
         // Only a payment link's closed try can stay without an amount.
@@ -86,7 +92,7 @@ impl Engine {
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
         Begin {
             sequence: self.state.orders.len(),
-            ordinal: found.at.ordinal,
+            ordinal: found.query.ordinal,
             mch_id: self.state.merchants.at(probe.merchant).merchant.mch_id,
             out_trade_no: probe.out_trade_no,
             digest: probe.digest,
@@ -135,7 +141,7 @@ impl Engine {
             _ => return self.mark_in_doubt(sequence, 0, now, out),
         };
         if to == AttemptState::Manual {
-            raise(out, AlarmKind::Manual, sequence, found.at.ordinal);
+            raise(out, AlarmKind::Manual, sequence, found.query.ordinal);
         }
         let plain = Statement::plain(class, reason);
         let statement =
@@ -158,8 +164,8 @@ impl Engine {
         }
     }
 
-    /// Whether only operators can resolve an adopted attempt. A query would miss it, or hide a
-    /// second charge or a refund.
+    /// Whether only operators can resolve an adopted attempt, because a query would not find its
+    /// charge, or would not show a second charge or a refund.
     #[inline]
     pub(crate) fn adoption_needs_operators(&self, sequence: u64, class: Class) -> bool {
         let Order { attempt, flags, cancel, .. } = &self.state.orders[sequence];
@@ -181,8 +187,8 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let is_captured = pay.flags.has(PayFlags::AUTHORISE) && !order.is_authorisation();
         let amount = pay.amount.minor();
-        // The amount comes only from an imported list, and may be mistyped. After a conflict, the
-        // merchant would charge again under a new ID.
+        // Such a payment's amount comes only from an imported list, and may be mistyped. So any
+        // amount matches: after a conflict, the merchant would charge again under a new ID.
         let is_unconfirmed = order.attempt.state == AttemptState::Manual
             && order.attempt.charged == 0
             && self.is_unqueryable(order.attempt.channel);
@@ -198,7 +204,7 @@ fn with_request<'a>(mut begin: Begin<'a>, pay: &PayInput<'a>, state: State) -> B
         (begin.amount, begin.currency) = (pay.amount, pay.currency);
         begin.flags = pay.flags | PayFlags::ADOPTED;
     } else if !pay.flags.has(PayFlags::SHARING) {
-        // Alipay would share it, although it is not frozen.
+        // The request did not freeze the money for sharing, but Alipay would still execute a share.
         begin.flags = begin.flags.without(PayFlags::SHARING);
     }
     if !pay.forbidden_token && !pay.forbidden_tags {

@@ -1,5 +1,6 @@
-//! Charges on the list of those that a restore lost, for which no merchant sends a request. A
-//! *claim* queries the provider for one whose order ID is known, in order to adopt it.
+//! Recovers lost charges that no merchant asks about. After a restore, imports and callbacks build
+//! a *list* of the charges that the log lacks. A *claim* queries the provider for a listed charge
+//! whose order ID is known, so that its payment can be recreated ("adopted").
 
 use super::probe::Probe;
 use crate::order::{AttemptState, Class, FollowUpKind};
@@ -20,7 +21,7 @@ type Candidate = (ShortText, OutTradeNo);
 
 impl Engine {
     /// Returns the first channel to the same wallet. All such channels report the same charges.
-    pub fn provider_of(&self, channel: u16) -> u16 {
+    pub fn first_wallet_channel(&self, channel: u16) -> u16 {
         let wallet = self.wallet(channel);
         (1..channel).find(|it| wallet.is_some() && self.wallet(*it) == wallet).unwrap_or(channel)
     }
@@ -36,7 +37,8 @@ impl Engine {
                 .attempts
                 .iter()
                 .any(|it| self.matches_listed(view.sequence, it, channel, entry));
-        // It was adopted without a request or an event. Operators learn of a MANUAL one anyway.
+        // The merchant never learns of a payment that was adopted without a request or an event. A
+        // MANUAL one counts as reported, because operators see it.
         let order = &self.state.orders[view.sequence];
         let is_silent = self.is_adopted(view.sequence)
             && (order.gateway, order.notify) == (0, false)
@@ -55,7 +57,8 @@ impl Engine {
     ) -> bool {
         let set = |channel| self.provider(channel).map(|provider| provider.set);
         let is_confirmed = attempt.class == Class::Success && attempt.reason != Reason::Operator;
-        // Otherwise the attempt's reference may be an error code, or come from a list.
+        // Compare references only in these cases. In others, the attempt's reference may be an
+        // error code, or come from a list.
         let has_reference = is_confirmed && !self.is_unqueryable(channel)
             || !entry.is_imported && set(attempt.channel) != set(channel)
             || self.restore_window().twins(entry).next().is_some();
@@ -67,7 +70,7 @@ impl Engine {
                 .follow_ups(sequence, FollowUpKind::Orphan)
                 .any(|it| it.attempt == attempt.ordinal);
         entry.id == attempt.charge_no.into()
-            && self.provider_of(attempt.channel) == self.provider_of(channel)
+            && self.first_wallet_channel(attempt.channel) == self.first_wallet_channel(channel)
             && (is_same
                 || !are_twins(
                     entry.id.as_str(),
@@ -80,9 +83,12 @@ impl Engine {
 
     /// Whether a callback's charge is listed, and this candidate order ID would be recorded.
     pub fn wants_order_id(&self, channel: u16, charge: ChannelNo, order_id: OutTradeNo) -> bool {
-        let has_space = |order| self.state.restore.names(order).count() < CANDIDATES_MAX;
+        let has_space =
+            |order| self.state.restore.order_id_candidates(order).count() < CANDIDATES_MAX;
         self.lists_charge(channel, charge)
-            && self.order_lacking(channel, (charge.into(), order_id)).is_some_and(has_space)
+            && self
+                .order_without_candidate(channel, (charge.into(), order_id))
+                .is_some_and(has_space)
     }
 
     /// The step that records a candidate for a charge's order ID. Only its digest can confirm it.
@@ -91,14 +97,25 @@ impl Engine {
         channel: u16,
         (charge, order_id): Candidate,
     ) -> Option<RestoreStep> {
-        Some(RestoreStep::Named(self.order_lacking(channel, (charge, order_id))?, order_id))
+        Some(RestoreStep::Named(
+            self.order_without_candidate(channel, (charge, order_id))?,
+            order_id,
+        ))
     }
 
-    fn order_lacking(&self, channel: u16, (charge, order_id): Candidate) -> Option<Digest> {
+    fn order_without_candidate(
+        &self,
+        channel: u16,
+        (charge, order_id): Candidate,
+    ) -> Option<Digest> {
         // Nothing confirms the order of a card entry, so it is never claimed.
         (self.state.level.claims_lost_charges() && self.cards(channel).is_none()).then_some(())?;
         let order = self.order_of_id(channel, charge.as_bytes())?;
-        self.state.restore.names(order).all(|known| known != order_id).then_some(order)
+        self.state
+            .restore
+            .order_id_candidates(order)
+            .all(|known| known != order_id)
+            .then_some(order)
     }
 
     /// Starts a probe for an order with a listed charge, unless the log has it or the last probe

@@ -1,5 +1,6 @@
 //! Checks that a transaction list imported after a restore belongs to its channel, and covers the
-//! lost period at every account. Any other list would pass for "nothing was lost".
+//! lost period at every account. A wrong or partial list would be taken as proof that nothing was
+//! lost.
 
 use crate::settings::Kind;
 use crate::state::restore::for_accounts;
@@ -34,8 +35,8 @@ impl Engine {
         Some(wallet.kind).filter(|kind| kind.as_str() != "http")
     }
 
-    /// The accounts at which the lost log can have moved money, as far as this shard and site know.
-    /// A seller comes with the merchant that has its token.
+    /// Returns the accounts at which the lost records may have moved money, as far as this shard
+    /// and site know. An Alipay seller's account is paired with the merchant that has its token.
     ///
     /// Every account with keys counts: an earlier payment is refunded at its own account, and the
     /// lost log may have assigned others.
@@ -58,13 +59,13 @@ impl Engine {
         all
     }
 
-    /// Whether an account with a `/` has a bill of its own.
+    /// Whether each sub-merchant's account (one with a `/`) has its own bill, as at Alipay.
     fn has_sellers(&self, channel: u16) -> bool {
         self.wallet_kind(channel).is_some_and(|it| it.as_str() == "alipay")
     }
 
-    /// Whether a period's account is only a part of a bill. Such a period replaces the account's
-    /// failed queries, but `finish` still needs the bill.
+    /// Whether an account's transactions are only a part of its signer's bill. A list for such an
+    /// account stands in for its failed queries, but `restore finish` still needs the whole bill.
     pub fn is_part_of_bill(&self, channel: u16, account: &str) -> bool {
         account.ends_with('/') || account.contains('/') && !self.has_sellers(channel)
     }

@@ -26,8 +26,9 @@ impl Engine {
         true
     }
 
-    /// Whether a lost failover is possible, once probing has begun. An expiry or cancellation
-    /// during the search must not pass for proof against it.
+    /// Whether the lost records may hold a failover, or `None` before probing begins. The result is
+    /// `true` during probing, so that a new expiry or cancellation is not taken as proof against
+    /// it.
     pub(crate) fn suspects_failover(&self, sequence: u64) -> Option<bool> {
         self.leader.probes.failovers.get(&sequence).map(|result| result.unwrap_or(true))
     }
@@ -48,7 +49,7 @@ impl Engine {
                 || accounts.any(|it| self.unassigned_entries(channel, it, now).next().is_some())
         };
         let is_listed = self.restore_window().charges(order.digest).any(|(channel, it)| {
-            self.provider_of(channel) != self.provider_of(order.attempt.channel)
+            self.first_wallet_channel(channel) != self.first_wallet_channel(order.attempt.channel)
                 || it.id != own.into()
         });
         if is_listed || untried.iter().any(lacks_list) {

@@ -79,7 +79,7 @@ impl Engine {
         if self.finding(sequence) <= Some(Finding::Unpaid) {
             return 0;
         }
-        let listed_us = self.restore_window().listed_ms * 1000;
+        let listed_us = self.restore_window().listed_at_ms * 1000;
         match self.outcome_awaits_list(sequence) {
             true => now.mono_us,
             false => now.mono_us.saturating_sub(now.wall_us.saturating_sub(listed_us)),

@@ -1,5 +1,7 @@
-//! Merchants' former accounts that must still be queried after a restore. While one fails, its
-//! merchant's new payments are rejected, so operators must learn which account it is.
+//! Tracks failing queries at merchants' former accounts. After a restore, a new payment may repeat
+//! a lost one, so the leader first looks for its order at every account that the merchant may have
+//! used. If a former account fails these queries, the merchant's new payments are rejected, so
+//! operators must learn which account it is.
 
 use super::probe::Probe;
 use super::verdict::State;
@@ -24,7 +26,7 @@ impl Engine {
         all.filter(|_| !self.is_unqueryable(channel)).map(|it| it.to_string()).collect()
     }
 
-    /// The former accounts on which an owner's payments depend once it has the account `new`.
+    /// Returns the former accounts that probes would still query once the owner has account `new`.
     pub(crate) fn queried_after_change(
         &self,
         owner: Owner,
@@ -55,24 +57,25 @@ impl Engine {
             let (channel, Some(account)) = (query.channel, account) else { continue };
             let key = (channel, Arc::clone(account));
             if !has_failed(channel, account) {
-                self.leader.probes.failing.remove(&key);
+                self.leader.probes.failing_accounts.remove(&key);
             } else if self.is_up(channel)
                 && self.account(probe.merchant, channel).is_none_or(|it| !has_failed(channel, it))
             {
-                self.leader.probes.failing.insert(key, probe.merchant);
+                self.leader.probes.failing_accounts.insert(key, probe.merchant);
             }
         }
     }
 
     /// See [`Stats::failing_accounts`](crate::Stats::failing_accounts).
     pub(crate) fn failing_accounts(&self) -> Vec<(u16, Arc<str>, MchId)> {
-        let all =
-            self.leader.probes.failing.iter().filter_map(|((channel, account), &merchant)| {
+        let all = self.leader.probes.failing_accounts.iter().filter_map(
+            |((channel, account), &merchant)| {
                 let mch_id = self.state.merchants.at(merchant).merchant.mch_id;
                 let is_former = self.account(merchant, *channel) != Some(account);
                 (is_former && self.needs_queries(*channel, account))
                     .then(|| (*channel, Arc::clone(account), mch_id))
-            });
+            },
+        );
         all.collect()
     }
 }

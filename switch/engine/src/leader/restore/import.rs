@@ -28,7 +28,7 @@ impl Engine {
             entry.order = self
                 .check_entry(channel, entry)
                 .map_err(|why| RejectKind::Invalid.because(format!("{}: {why}", entry.id)))?;
-            // A corrected order ID makes another key.
+            // The order is part of an entry's key, so correcting it must remove the old entry.
             let earlier = window.guard_orders(channel, entry).map(Some);
             let removal = |order| LostEntry { order, amount: 0, ..LostEntry::clone(entry) };
             replaced.extend(earlier.filter(|order| *order != entry.order).map(removal));
@@ -206,11 +206,12 @@ impl Engine {
             self.check_adopted_amount(order, entry.amount)?;
         }
         entry.account = "".into();
-        // Importing a row again must not let the payment that it has created confirm it.
+        // A guard stays a guard when its row is imported again. The payment may have been adopted
+        // from that same row, so it is no proof that the row is right.
         let is_guard = self.restore_window().charges(order).any(|(_, it)| !it.account.is_empty());
         let is_unproven = |sequence| is_guard || !self.has_amount(sequence, entry.amount);
         if logged.is_none_or(|it| !entry.is_refund && is_unproven(it.sequence)) {
-            entry.guard(mch_id);
+            entry.make_guard(mch_id);
         }
         Ok(entry)
     }

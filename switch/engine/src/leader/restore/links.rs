@@ -16,7 +16,7 @@ use protocol::message::CheckoutRole;
 const SCAN_ID_LENGTH: usize = 25;
 
 /// Returns the suffix of every scan's link ID after this restore. An HTTP API server learns it only
-/// from the restored cluster, so it dates a scan without any clock.
+/// from the restored cluster, so it proves without a clock that a scan is newer.
 pub fn restore_stamp(restored_ms: u64) -> String {
     const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     (0..8).map(|at| char::from(BASE32[(restored_ms >> (5 * at)) as usize % 32])).collect()
@@ -67,8 +67,9 @@ impl Engine {
         (first..=b'9').filter_map(id).map(|id| order_digest(mch_id, &id)).collect()
     }
 
-    /// The verdict on a request for an order that no provider knows. If its ID is a lost link's, a
-    /// cancellation conflicts as it did before the restore: CLOSED would deny a paid try.
+    /// Returns the verdict on a request for an order that no provider knows. If the ID belongs to a
+    /// lost payment link, a cancellation gets a conflict, as it did before the restore. Responding
+    /// CLOSED would be wrong if one of the link's tries is paid.
     pub(super) fn lost_link_verdict(
         &self,
         probe: &Probe,

@@ -98,11 +98,11 @@ impl Engine {
         (self.state.restore.since_ms * 1000).saturating_add(self.config.expire_max_us)
     }
 
-    /// Whether a lost order can still be unlisted, payable or retried. Retries may have waited for
-    /// the list.
+    /// Whether a lost order may still be unlisted, be paid or be retried. The time limit counts
+    /// from the list's arrival, because retries may have waited for it.
     pub fn expects_lost_orders(&self, now: Now) -> bool {
         let window = self.restore_window();
-        let age_us = now.wall_us.saturating_sub(window.listed_ms * 1000);
+        let age_us = now.wall_us.saturating_sub(window.listed_at_ms * 1000);
         self.state.restore.since_ms != 0
             && (!window.channels.is_empty() || age_us < self.config.expire_max_us)
     }
@@ -112,7 +112,8 @@ impl Engine {
         self.state.restore.follows_unlisted || self.restored_ms() > self.state.restore.since_ms
     }
 
-    /// The entries that name no order, and could be this account's. A refund request never expires.
+    /// Returns the listed entries that name no order, and could be this account's. Charges count
+    /// only while they can be retried. Refunds always count, because their requests never expire.
     fn unassigned_entries<'a>(
         &'a self,
         channel: u16,

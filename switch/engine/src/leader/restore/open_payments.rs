@@ -71,7 +71,8 @@ impl Engine {
         // An attempt without an offer may have been abandoned while its order stayed open.
         let is_unseen =
             self.has_offers(order.attempt.channel) && !self.state.offers.contains_key(&sequence);
-        // "Closed" does not say since when, and an order that is closed early fails over.
+        // A provider's "closed" does not say since when. If it closed the order before its expiry,
+        // the lost log may have failed over.
         let stayed_open = class == Class::NotFound || self.case_is_known(order.live.case);
         match order.effective_cancel() {
             CancelCause::Operators => true,

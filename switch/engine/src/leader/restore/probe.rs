@@ -2,10 +2,10 @@
 //! no record, and end when their leader steps down.
 
 use super::UNAVAILABLE;
-use super::backlog::{Backlog, is_within_share};
+use super::backlog::{QueryLimiter, is_within_share};
 use super::findings::Finding;
 use super::screen::HeldRequest;
-use super::verdict::{Found, State, Verdict};
+use super::verdict::{ProbeResult, State, Verdict};
 use crate::Engine;
 use crate::collections::Budget;
 use crate::input::{Evidence, Input, Now, Operation, OperationId, Phase};
@@ -66,10 +66,10 @@ pub(super) struct Probe {
     /// Later requests for the order. Each is screened by itself afterwards.
     pub(super) waiting: Vec<HeldRequest>,
     /// The charge whose adoption is being committed.
-    pub(super) adopted: Option<Found>,
+    pub(super) adopted: Option<ProbeResult>,
     /// The start, in Unix microseconds. A result is only as recent as its query.
     pub(super) began_us: u64,
-    results: BTreeMap<ProbeQuery, Found>,
+    results: BTreeMap<ProbeQuery, ProbeResult>,
     /// The account that each query used.
     pub(super) accounts: Vec<(ProbeQuery, Option<Arc<str>>)>,
     /// The IDs of the queries without a result.
@@ -104,13 +104,13 @@ impl Probe {
     }
 
     /// Returns the results of these queries, or else a verdict that sends the missing ones.
-    pub(super) fn results(&self, queries: &[ProbeQuery]) -> Result<Vec<Found>, Verdict> {
+    pub(super) fn results(&self, queries: &[ProbeQuery]) -> Result<Vec<ProbeResult>, Verdict> {
         let all: Option<_> = queries.iter().map(|it| self.results.get(it).copied()).collect();
         let missing = queries.iter().filter(|it| !self.results.contains_key(it));
         all.ok_or_else(|| Verdict::Query(missing.copied().collect()))
     }
 
-    pub(super) fn result(&self, query: ProbeQuery) -> Result<Found, Verdict> {
+    pub(super) fn result(&self, query: ProbeQuery) -> Result<ProbeResult, Verdict> {
         self.results.get(&query).copied().ok_or_else(|| Verdict::Query(vec![query]))
     }
 
@@ -130,7 +130,7 @@ pub(crate) struct Probes {
     /// starving each other.
     queues: BTreeMap<u16, (Budget, VecDeque<Send>)>,
     /// Outstanding queries, by channel.
-    backlogs: BTreeMap<u16, Backlog>,
+    limiters: BTreeMap<u16, QueryLimiter>,
     /// Open payments that the lost log has not refunded.
     pub(super) unreversed: BTreeSet<u64>,
     /// Open payments whose charge the lost log has refunded as an orphan.
@@ -140,9 +140,9 @@ pub(crate) struct Probes {
     /// What providers have reported, by payment sequence and attempt ordinal.
     pub(super) findings: BTreeMap<(u64, u8), Finding>,
     /// The former accounts whose latest probe has failed, by channel, with that probe's merchant.
-    pub(super) failing: BTreeMap<(u16, Arc<str>), u32>,
+    pub(super) failing_accounts: BTreeMap<(u16, Arc<str>), u32>,
     next_id: u32,
-    sweep_us: u64,
+    next_sweep_us: u64,
     /// Cancelled or claimed orders that were found unpaid, with their list version at that time.
     pub(crate) swept: BTreeSet<(Digest, usize)>,
 }
@@ -175,7 +175,7 @@ impl Engine {
         let probes = &self.leader.probes;
         let queues = probes.queues.values().filter(|(_, queue)| !queue.is_empty());
         let deadline = probes.deadlines.first().map(|(due_us, _)| *due_us);
-        let sweep = self.has_sweep().then_some(probes.sweep_us);
+        let sweep = self.has_sweep().then_some(probes.next_sweep_us);
         queues.map(|(budget, _)| budget.ready_at()).chain(deadline).chain(sweep).min()
     }
 
@@ -186,8 +186,8 @@ impl Engine {
         {
             probe.reject(UNAVAILABLE, out);
         }
-        if self.has_sweep() && self.leader.probes.sweep_us <= now.mono_us {
-            self.leader.probes.sweep_us = now.mono_us + SWEEP_US;
+        if self.has_sweep() && self.leader.probes.next_sweep_us <= now.mono_us {
+            self.leader.probes.next_sweep_us = now.mono_us + SWEEP_US;
             self.sweep_cancelled(now, out);
         }
         self.send_probe_queries(now, out);
@@ -197,7 +197,8 @@ impl Engine {
         !self.state.tombstones.since_restore.is_empty() && !self.restore_window().lost.is_empty()
     }
 
-    /// Rises when a charge of the order is listed, and when an import confirms a callback.
+    /// Returns a counter that rises when a charge of the order is listed, or confirmed by an
+    /// import.
     pub(super) fn list_version(&self, order: Digest) -> usize {
         self.restore_window().charges(order).map(|(_, it)| 1 + usize::from(it.is_imported)).sum()
     }
@@ -226,12 +227,12 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let probes = &mut self.leader.probes;
-        probes.backlogs.values_mut().for_each(|backlog| backlog.remove(id, now.mono_us));
+        probes.limiters.values_mut().for_each(|backlog| backlog.remove(id, now.mono_us));
         let Some((digest, query, charge_no)) = probes.pending.remove(&id) else { return };
         let Some(probe) = self.leader.probes.open.get(&digest) else { return };
-        let mut found = Found::of(query, charge_no, evidence);
+        let mut found = ProbeResult::of(query, charge_no, evidence);
         if found.state == State::Unknown && self.list_replaces_query(probe, query) {
-            found = Found { relies_on_list: true, ..Found::new(query, State::Absent) };
+            found = ProbeResult { relies_on_list: true, ..ProbeResult::new(query, State::Absent) };
         }
         let probes = &mut self.leader.probes;
         let Some(probe) = probes.open.get_mut(&digest) else { return };
@@ -245,8 +246,8 @@ impl Engine {
         }
     }
 
-    /// Whether the imported list decides instead, because a former account may reject all queries.
-    /// The list must have the order, or reach the last time at which it could be paid.
+    /// Whether the imported list stands in for a failed query at a former account, which may reject
+    /// all queries. The list must have the order, or cover the last time at which it could be paid.
     fn list_replaces_query(&self, probe: &Probe, query: ProbeQuery) -> bool {
         let (channel, since_ms) = (query.channel, self.restore_window().since_ms);
         let quiet_ms = since_ms + self.contract(channel).max_msg_life_us / 1000;
@@ -374,7 +375,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.leader.probes.backlogs.values_mut().for_each(|backlog| backlog.expire(now.mono_us));
+        self.leader.probes.limiters.values_mut().for_each(|backlog| backlog.expire(now.mono_us));
         if probe.due_us.is_none() && !self.has_probe_capacity(probe.merchant, queries) {
             return probe.reject(UNAVAILABLE, out);
         }
@@ -382,7 +383,7 @@ impl Engine {
         for &query in queries {
             probe.accounts.push((query, self.probed_account(probe.merchant, query).cloned()));
             let Some(send) = self.probe_request(&probe, query, now) else {
-                probe.results.insert(query, Found::new(query, State::Unknown));
+                probe.results.insert(query, ProbeResult::new(query, State::Unknown));
                 continue;
             };
             let per_second = self.contract(query.channel).resolver_per_second;
@@ -390,8 +391,8 @@ impl Engine {
             probes.next_id = probes.next_id.wrapping_add(1);
             probes.pending.insert(id, (probe.digest, query, send.request.charge_no));
             probe.pending.push(id);
-            let empty = Backlog::new(self.config.sync_wait_us);
-            probes.backlogs.entry(query.channel).or_insert(empty).add(
+            let empty = QueryLimiter::new(self.config.sync_wait_us);
+            probes.limiters.entry(query.channel).or_insert(empty).add(
                 id,
                 probe.merchant,
                 now.mono_us,
@@ -407,18 +408,19 @@ impl Engine {
         self.send_probe_queries(now, out);
     }
 
-    /// With more than a second of backlog, probes would time out after using their budget.
+    /// Whether a new probe may start. Behind more than a second's worth of queued queries, it would
+    /// use up budget and still time out.
     fn has_probe_capacity(&self, merchant: u32, queries: &[ProbeQuery]) -> bool {
         let probes = &self.leader.probes;
         let has_capacity = |it: &ProbeQuery| {
             let max = self.contract(it.channel).resolver_per_second as usize;
             let queued = probes.queues.get(&it.channel).map_or(0, |(_, queue)| queue.len());
-            probes.backlogs.get(&it.channel).is_none_or(|backlog| {
+            probes.limiters.get(&it.channel).is_none_or(|backlog| {
                 backlog.has_capacity(merchant)
                     && is_within_share(queued, backlog.count_of(merchant), max)
             })
         };
-        let own = probes.backlogs.values().map(|it| it.count_of(merchant)).sum();
+        let own = probes.limiters.values().map(|it| it.count_of(merchant)).sum();
         is_within_share(probes.open.len(), own, PROBES_MAX) && queries.iter().all(has_capacity)
     }
 
@@ -501,7 +503,7 @@ impl Engine {
             reason: None,
             mch_id: self.state.merchants.at(probe.merchant).merchant.mch_id,
             out_trade_no: probe.out_trade_no,
-            again: false,
+            may_be_retry: false,
             payer: None,
             card: None,
         })

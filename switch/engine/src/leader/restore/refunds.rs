@@ -103,11 +103,13 @@ impl Engine {
     ) -> Result<(), Rejected> {
         match self.plan_external(sequence, refund) {
             Ok(plan) => self.propose_external(&plan, None, now, out).map_err(|_| UNAVAILABLE),
-            // The provider will decline the refund that has reserved its amount.
+            // An open refund may have reserved the amount that the lost one has already paid out.
+            // The provider will decline the open one, so a retry can succeed.
             Err(_) if self.is_finalizing(sequence) || self.has_open_refund(sequence) => {
                 Err(UNAVAILABLE)
             }
-            // It is recorded under another ID, so the usual rules reject it.
+            // The lost refund is already recorded under another ID, so the usual rules reject this
+            // request.
             Err(_) => Ok(()),
         }
     }
@@ -145,8 +147,8 @@ impl Engine {
             let is_in_doubt = is_card && self.has_unmatched_entry(refund);
             return (is_unsendable || may_match || is_in_doubt).then_some(manual);
         }
-        // A list also has pending refunds, which can still fail. Only a query tells them apart, but
-        // a retry's query cannot see the lost original.
+        // A listed refund may be pending and still fail, so prefer a query. That works only for a
+        // refund that was open at the restore: a retry's query cannot find the lost original.
         if self.state.was_open_at_restore(refund) && self.may_be_found(refund.live.case) {
             return None;
         }

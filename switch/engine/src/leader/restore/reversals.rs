@@ -7,9 +7,9 @@ use crate::order::{CancelCause, FollowUpKind};
 use crate::{Engine, Now, Outputs};
 
 impl Engine {
-    /// Whether a success must wait for a probe for its lost refund. Starts that probe.
+    /// Starts a probe for a lost refund, if needed. Returns whether the charge's success must wait.
     #[cold]
-    pub(crate) fn may_hide_reversal(&mut self, sequence: u64, now: Now, out: &mut Outputs) -> bool {
+    pub(crate) fn probe_reversal(&mut self, sequence: u64, now: Now, out: &mut Outputs) -> bool {
         let (order, probes) = (&self.state.orders[sequence], &self.leader.probes);
         if !self.state.ids.predates_restore(sequence)
             || self.must_refund(order, order.effective_cancel())
@@ -40,7 +40,7 @@ impl Engine {
         sequence: u64,
     ) -> Result<Verdict, Verdict> {
         Ok(if self.has_lost_refund(probe, sequence, FollowUpKind::Reversal)? {
-            // The cancellation's refund has that same ID.
+            // Cancelling again cannot refund twice, because its refund has the lost refund's ID.
             Verdict::Cancel(sequence)
         } else if self.has_lost_refund(probe, sequence, FollowUpKind::Orphan)? {
             Verdict::Orphan(sequence)

@@ -22,8 +22,10 @@ impl HeldRequest {
         let content = if let Input::Pay(pay) = input { pay.content.into() } else { Box::default() };
         let copy = match input {
             Input::Pay(pay) => Input::Pay(PayInput { content: &[], ..*pay }),
-            Input::Query(of) => Input::Query(OrderInput { prepaid: true, ..*of }),
-            Input::QueryRefund(of) => Input::QueryRefund(QueryRefundInput { prepaid: true, ..*of }),
+            Input::Query(of) => Input::Query(OrderInput { rate_counted: true, ..*of }),
+            Input::QueryRefund(of) => {
+                Input::QueryRefund(QueryRefundInput { rate_counted: true, ..*of })
+            }
             Input::Close(of) => Input::Close(*of),
             Input::Reverse(of) => Input::Reverse(*of),
             Input::Capture(of) => Input::Capture(*of),
@@ -107,12 +109,13 @@ impl Engine {
         let merchant = self.merchant_of(origin)?;
         let known = self.find_order(merchant, &order, &digest).ok();
         let (only_reads, has_other_rate) = match input {
-            Input::Query(of) => (true, of.prepaid),
-            Input::QueryRefund(of) => (true, of.prepaid),
+            Input::Query(of) => (true, of.rate_counted),
+            Input::QueryRefund(of) => (true, of.rate_counted),
             Input::Pay(_) => (known.is_some(), true),
             _ => (false, false),
         };
-        // Queueing it would execute a revoked token's request later.
+        // Reject instead of queueing: the restore may have lost the revocation of this request's
+        // token, and a queued request would still run after operators revoke it again.
         if self.awaits_resume() && !only_reads {
             return Err(UNAVAILABLE);
         }

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 /// The next step for a request.
 pub(super) enum Verdict {
     Query(Vec<ProbeQuery>),
-    Adopt(Found),
+    Adopt(ProbeResult),
     RecordRefund(u64, ExternalRefund),
     /// Repeat the lost cancellation of this payment.
     Cancel(u64),
@@ -58,8 +58,8 @@ pub(super) enum State {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Found {
-    pub(super) at: ProbeQuery,
+pub(super) struct ProbeResult {
+    pub(super) query: ProbeQuery,
     pub(super) state: State,
     pub(super) money: Option<(Amount, Currency)>,
     pub(super) discount: Option<Discount>,
@@ -71,10 +71,10 @@ pub(super) struct Found {
     pub(super) relies_on_list: bool,
 }
 
-impl Found {
-    pub(super) fn new(at: ProbeQuery, state: State) -> Self {
+impl ProbeResult {
+    pub(super) fn new(query: ProbeQuery, state: State) -> Self {
         Self {
-            at,
+            query,
             state,
             money: None,
             discount: None,
@@ -85,7 +85,7 @@ impl Found {
         }
     }
 
-    pub(super) fn of(at: ProbeQuery, expected: ChannelNo, evidence: &Evidence) -> Self {
+    pub(super) fn of(query: ProbeQuery, expected: ChannelNo, evidence: &Evidence) -> Self {
         let mut decline = None;
         let (state, charge_no, amount, currency, reference) = match *evidence {
             Evidence::Response {
@@ -104,22 +104,24 @@ impl Found {
             Evidence::Authorised { charge_no, amount, currency, channel_ref } => {
                 (State::Authorised, charge_no, amount, currency, channel_ref)
             }
-            Evidence::NeedsReversal { .. } => return Self::new(at, State::Failed),
-            Evidence::Offered { .. } | Evidence::Stuck { .. } => return Self::new(at, State::Open),
-            _ => return Self::new(at, State::Unknown),
+            Evidence::NeedsReversal { .. } => return Self::new(query, State::Failed),
+            Evidence::Offered { .. } | Evidence::Stuck { .. } => {
+                return Self::new(query, State::Open);
+            }
+            _ => return Self::new(query, State::Unknown),
         };
         let money = Amount::new(amount).map(|amount| (amount, currency));
         if charge_no != expected || state >= State::Authorised && money.is_none() {
-            return Self::new(at, State::Unknown);
+            return Self::new(query, State::Unknown);
         }
         let is_ambiguous = state == State::Closed
             && matches!(evidence, Evidence::Response { detail: Evidence::WAS_PAID, .. });
         let discount = evidence.discount();
-        Self { money, discount, reference, decline, is_ambiguous, ..Self::new(at, state) }
+        Self { money, discount, reference, decline, is_ambiguous, ..Self::new(query, state) }
     }
 
-    fn query(&self, topic: Topic) -> ProbeQuery {
-        ProbeQuery { topic, ..self.at }
+    fn query_about(&self, topic: Topic) -> ProbeQuery {
+        ProbeQuery { topic, ..self.query }
     }
 }
 
@@ -160,7 +162,7 @@ impl Engine {
         let queries = self.charge_queries(probe, &channels);
         let best = self.best_charge(probe, &queries, input)?;
         if let Some(found) = best.filter(|it| it.state >= State::Authorised) {
-            if found.state == State::Listed && self.awaits_account(probe, found.at.channel) {
+            if found.state == State::Listed && self.awaits_account(probe, found.query.channel) {
                 return Err(UNKNOWN);
             }
             return Ok(Verdict::Adopt(found));
@@ -189,8 +191,10 @@ impl Engine {
     /// Whether a listed charge's account is still unknown. An adopted payment would keep the wrong
     /// one, and could never be refunded.
     fn awaits_account(&self, probe: &Probe, channel: u16) -> bool {
-        let mut listed =
-            self.restore_window().charges(probe.digest).filter(|(at, _)| *at == channel);
+        let mut listed = self
+            .restore_window()
+            .charges(probe.digest)
+            .filter(|(listed_channel, _)| *listed_channel == channel);
         if self.is_unqueryable(channel) {
             return !self.is_card_channel(channel)
                 && self.had_several_accounts(probe.merchant, channel)
@@ -214,19 +218,19 @@ impl Engine {
         merchant: u32,
         channel: u16,
         entry: &LostEntry,
-        misses: &[Found],
-    ) -> Found {
+        misses: &[ProbeResult],
+    ) -> ProbeResult {
         let ordinal = ordinal_of(entry.id.as_bytes()).unwrap_or(1);
         let at = self.account_queries(merchant, channel, ordinal).min_by_key(|at| {
             let account = self.probed_account(merchant, *at);
             let is_named = account.is_some_and(|it| it.starts_with(&*entry.account));
-            let miss = misses.iter().find(|it| it.at == *at);
+            let miss = misses.iter().find(|it| it.query == *at);
             (!is_named, !miss.is_some_and(|it| it.relies_on_list), miss.is_some())
         });
-        Found {
+        ProbeResult {
             money: Amount::new(entry.amount).map(|amount| (amount, entry.currency)),
             reference: entry.reference,
-            ..Found::new(at.expect("at least one question"), State::Listed)
+            ..ProbeResult::new(at.expect("at least one question"), State::Listed)
         }
     }
 
@@ -240,7 +244,9 @@ impl Engine {
             attempts.extend((1..=ATTEMPTS_MAX).take(count).map(|ordinal| (channel, ordinal)));
         }
         let listed = self.listed_charges(probe.merchant, probe.digest);
-        attempts.extend(listed.map(|(at, it)| (at, ordinal_of(it.id.as_bytes()).unwrap_or(1))));
+        attempts.extend(listed.map(|(listed_channel, it)| {
+            (listed_channel, ordinal_of(it.id.as_bytes()).unwrap_or(1))
+        }));
         attempts.retain(|(channel, _)| !self.is_unqueryable(*channel));
         attempts
             .into_iter()
@@ -257,11 +263,13 @@ impl Engine {
     ) -> impl Iterator<Item = (u16, &LostEntry)> {
         let fit = move |channel, entry: &LostEntry| self.has_account_of(merchant, channel, entry);
         self.restore_window().charges(order).filter(move |&(channel, entry)| {
-            let mut copies = self.restore_window().charges(order).filter(|(at, it)| {
+            let mut copies = self.restore_window().charges(order).filter(|(listed_channel, it)| {
                 (it.id, it.is_imported) == (entry.id, true)
-                    && self.wallet_kind(*at).is_some_and(|it| Some(it) == self.wallet_kind(channel))
+                    && self
+                        .wallet_kind(*listed_channel)
+                        .is_some_and(|it| Some(it) == self.wallet_kind(channel))
             });
-            copies.all(|(at, copy)| fit(at, copy) <= fit(channel, entry))
+            copies.all(|(listed_channel, copy)| fit(listed_channel, copy) <= fit(channel, entry))
         })
     }
 
@@ -271,15 +279,16 @@ impl Engine {
         probe: &Probe,
         queries: &[ProbeQuery],
         input: Option<&Input<'_>>,
-    ) -> Result<Option<Found>, Verdict> {
+    ) -> Result<Option<ProbeResult>, Verdict> {
         let (mut charges, others): (Vec<_>, Vec<_>) =
             probe.results(queries)?.into_iter().partition(|it| it.state >= State::Closed);
-        // An attempt has one channel, so finding it rules out the others. But a failure at one
-        // account may be the retry of a charge at another.
-        let account = |it: &Found| self.probed_account(probe.merchant, it.at);
-        let is_missing = |it: &Found| {
-            let has_others = self.had_several_accounts(probe.merchant, it.at.channel);
-            let mut same = charges.iter().filter(|found| found.at.ordinal == it.at.ordinal);
+        // An attempt uses one channel, so finding it rules out the other channels. It rules out
+        // other accounts only if money has moved or is reserved: an unpaid charge at one account
+        // may be the retry of a paid one at another.
+        let account = |it: &ProbeResult| self.probed_account(probe.merchant, it.query);
+        let is_missing = |it: &ProbeResult| {
+            let has_others = self.had_several_accounts(probe.merchant, it.query.channel);
+            let mut same = charges.iter().filter(|found| found.query.ordinal == it.query.ordinal);
             !same.any(|found| {
                 !has_others || found.state > State::Open || account(found) == account(it)
             })
@@ -287,32 +296,34 @@ impl Engine {
         if others.iter().any(|it| it.state == State::Unknown && is_missing(it)) {
             return Err(UNKNOWN);
         }
-        let listed = self.listed_charges(probe.merchant, probe.digest).filter_map(|(at, entry)| {
-            let found = self.listed_charge(probe.merchant, at, entry, &others);
-            let counts = match entry.is_imported {
-                true => {
-                    is_missing(&found)
-                        || self.restore_window().twins(entry).any(|it| it.is_imported)
-                }
-                // A callback may be about somebody else's account, so a query outranks it.
-                false => is_missing(&found) && others.iter().any(|it| it.relies_on_list),
-            };
-            (counts || self.is_unqueryable(at)).then_some(found)
-        });
+        let listed = self.listed_charges(probe.merchant, probe.digest).filter_map(
+            |(listed_channel, entry)| {
+                let found = self.listed_charge(probe.merchant, listed_channel, entry, &others);
+                let counts = match entry.is_imported {
+                    true => {
+                        is_missing(&found)
+                            || self.restore_window().twins(entry).any(|it| it.is_imported)
+                    }
+                    // A callback may be about somebody else's account, so a query outranks it.
+                    false => is_missing(&found) && others.iter().any(|it| it.relies_on_list),
+                };
+                (counts || self.is_unqueryable(listed_channel)).then_some(found)
+            },
+        );
         let listed = Vec::from_iter(listed);
         // Two products of one provider report the same charge.
-        let identity = |it: &Found| (it.at.ordinal, it.state, it.reference);
-        charges.sort_by_key(|it| (identity(it), !self.has_offers(it.at.channel)));
+        let identity = |it: &ProbeResult| (it.query.ordinal, it.state, it.reference);
+        charges.sort_by_key(|it| (identity(it), !self.has_offers(it.query.channel)));
         charges.dedup_by_key(|it| identity(it));
         for charge in &mut charges {
             *charge = self.examine_charge(probe, *charge, input)?;
         }
         charges.extend(listed);
         let is_repeated = charges.iter().filter(|it| it.state >= State::Listed).count() > 1;
-        let best = charges.into_iter().max_by_key(|it| (it.state, it.at.ordinal));
+        let best = charges.into_iter().max_by_key(|it| (it.state, it.query.ordinal));
         Ok(best.map(|it| match it.state {
             State::Paid if is_repeated => {
-                Found { state: State::PaidTwice, is_ambiguous: true, ..it }
+                ProbeResult { state: State::PaidTwice, is_ambiguous: true, ..it }
             }
             _ => it,
         }))
@@ -322,22 +333,24 @@ impl Engine {
     fn examine_charge(
         &self,
         probe: &Probe,
-        mut charge: Found,
+        mut charge: ProbeResult,
         input: Option<&Input<'_>>,
-    ) -> Result<Found, Verdict> {
+    ) -> Result<ProbeResult, Verdict> {
         let (channel, digest) =
-            (charge.at.channel, self.digest_at(charge.at.channel, &probe.digest));
+            (charge.query.channel, self.digest_at(charge.query.channel, &probe.digest));
         let cancels =
             matches!(input, Some(Input::Close(of) | Input::Reverse(of)) if !of.origin.is_payer());
-        // Elsewhere a delayed reversal could undo a charge that has since been reported as paid.
+        // Close only failed charges and offers. Any other close is a reversal, which could arrive
+        // late and undo a charge that has since been reported as paid.
         let is_closable = charge.state == State::Failed
             || charge.state == State::Open && self.has_offers(channel);
         if cancels && is_closable {
-            probe.result(charge.query(Topic::Close))?;
-            charge = probe.result(charge.query(Topic::Recheck))?;
+            probe.result(charge.query_about(Topic::Close))?;
+            charge = probe.result(charge.query_about(Topic::Recheck))?;
         }
         let is_refunded = |ids: &[ChannelNo]| {
-            let queries: Vec<_> = ids.iter().map(|id| charge.query(Topic::Refund(*id))).collect();
+            let queries: Vec<_> =
+                ids.iter().map(|id| charge.query_about(Topic::Refund(*id))).collect();
             let refunds = probe.results(&queries)?;
             match refunds.iter().any(|it| matches!(it.state, State::Unknown | State::Open)) {
                 true => Err(UNKNOWN),
@@ -345,7 +358,7 @@ impl Engine {
             }
         };
         let own = [FollowUpKind::Reversal, FollowUpKind::Orphan]
-            .map(|kind| kind.provider_id(&digest, kind.ordinal(0, 0, charge.at.ordinal)));
+            .map(|kind| kind.provider_id(&digest, kind.ordinal(0, 0, charge.query.ordinal)));
         let is_refundable = self.hashes_refunds(channel)
             && charge.money.is_some()
             && !self.state.tombstones.since_restore.contains_key(&probe.digest);
@@ -362,7 +375,7 @@ impl Engine {
             }
             (state, _) => state,
         };
-        Ok(Found { state, is_ambiguous: state != charge.state, ..charge })
+        Ok(ProbeResult { state, is_ambiguous: state != charge.state, ..charge })
     }
 
     /// The state of a charge that was paid and is closed. If it can be a barcode payment, only the
@@ -407,7 +420,7 @@ impl Engine {
             let accounts = self.possible_accounts(probe.merchant, channel);
             let entries = accounts.flat_map(|it| self.unassigned_entries(channel, it, now));
             let mut charges = entries.filter(|it| !it.is_refund);
-            // Only the amount counts, because people type the currency too.
+            // Ignore the entry's currency, which people type and may get wrong.
             let fits = |it: &&LostEntry| pay.is_none_or(|pay| pay.amount.minor() == it.amount);
             let guard = || {
                 self.expects_lost_orders(now).then_some(())?;
@@ -422,7 +435,7 @@ impl Engine {
                 let Some(pay) = pay else { return Err(UNKNOWN) };
                 let money = Some((pay.amount, pay.currency));
                 let listed = self.listed_charge(probe.merchant, channel, entry, &[]);
-                return Err(Verdict::Adopt(Found { money, ..listed }));
+                return Err(Verdict::Adopt(ProbeResult { money, ..listed }));
             }
         }
         Ok(())
@@ -437,7 +450,7 @@ impl Engine {
                 let mut charges = self
                     .restore_window()
                     .entries(None)
-                    .filter(|(at, it)| *at == channel && !it.is_refund);
+                    .filter(|(listed_channel, it)| *listed_channel == channel && !it.is_refund);
                 let is_listed = charges.any(|(_, it)| it.amount == amount)
                     || self
                         .unclaimed_guards(merchant, channel, false, Some(amount))
@@ -448,20 +461,27 @@ impl Engine {
         )
     }
 
-    /// A closed charge for a try that no provider knows, if its link has a later one.
-    fn later_try(&self, probe: &Probe, queries: &[ProbeQuery]) -> Result<Option<Found>, Verdict> {
+    /// Returns a closed charge for a try that no provider knows, if its payment link has a later
+    /// try.
+    fn later_try(
+        &self,
+        probe: &Probe,
+        queries: &[ProbeQuery],
+    ) -> Result<Option<ProbeResult>, Verdict> {
         let Some((link, ordinal)) = split_try(&probe.out_trade_no) else { return Ok(None) };
         let later = self.tries_from(probe.merchant, link, ordinal + 1);
         let Some(&next) = later.first() else { return Ok(None) };
         let queries: Vec<_> =
             queries.iter().map(|it| ProbeQuery { topic: Topic::NextTry(next), ..*it }).collect();
         let listed = later.iter().flat_map(|digest| self.listed_charges(probe.merchant, *digest));
-        let listed = listed.map(|(at, entry)| self.listed_charge(probe.merchant, at, entry, &[]));
+        let listed = listed.map(|(listed_channel, entry)| {
+            self.listed_charge(probe.merchant, listed_channel, entry, &[])
+        });
         match probe.results(&queries)?.into_iter().chain(listed).max_by_key(|it| it.state) {
-            None | Some(Found { state: State::Absent, .. }) => Ok(None),
-            Some(Found { state: State::Unknown, .. }) => Err(UNKNOWN),
-            Some(Found { at, money, .. }) => {
-                Ok(Some(Found { money, ..Found::new(at, State::Closed) }))
+            None | Some(ProbeResult { state: State::Absent, .. }) => Ok(None),
+            Some(ProbeResult { state: State::Unknown, .. }) => Err(UNKNOWN),
+            Some(ProbeResult { query: listed_channel, money, .. }) => {
+                Ok(Some(ProbeResult { money, ..ProbeResult::new(listed_channel, State::Closed) }))
             }
         }
     }
@@ -485,7 +505,7 @@ impl Engine {
 /// The payment request that an input retries, and whether it is about a checkout's try.
 fn kind_of_order<'a, 'b>(input: Option<&'a Input<'b>>) -> (Option<&'a PayInput<'b>>, bool) {
     let pay = if let Some(Input::Pay(pay)) = input { Some(pay) } else { None };
-    // A new link must not hide a lost payment with its ID, but is no retry of one.
+    // Creating a payment link must also probe for a lost payment with its ID, but is not a retry.
     let pay = pay.filter(|it| !it.flags.has(PayFlags::MARKER));
     let is_try = input.and_then(Input::origin).is_some_and(|it| it.checkout.is_some());
     (pay, is_try)

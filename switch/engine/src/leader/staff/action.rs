@@ -90,7 +90,7 @@ impl PendingAction {
 
     fn record(&self, sequence: u64) -> StaffRecord<'static> {
         let (StaffAction { mch_id, out_trade_no, .. }, operator) = (self.request, self.operator);
-        StaffRecord { sequence, operator, mch_id, out_trade_no, event: None, state: &[] }
+        StaffRecord { sequence, operator, mch_id, out_trade_no, event: None, payment_copy: &[] }
     }
 }
 
@@ -174,14 +174,15 @@ impl Engine {
         if self.cancel_is_durable(sequence) {
             return Ok(Step::Respond("the payment is being closed".into()));
         }
-        // One operator could otherwise turn the two operators' "moved" into a refund.
+        // Two operators may decide that a MANUAL payment is paid. A close by a single operator
+        // would turn that decision into a refund.
         if state == OrderState::Manual {
             return Err(RejectKind::NeedsDecision.into());
         }
         if self.may_hide_payment(sequence) {
             return Err(RejectKind::NotFinal.into());
         }
-        // This record comes first, because a block can be split and lose its end.
+        // Log the operator before the cancellation, because a block can be split and lose its end.
         self.propose(now, &Record::Staff(pending.record(sequence)), out);
         self.start_cancel(sequence, CancelCause::Merchant, now, out);
         Ok(Step::Wait)
@@ -253,7 +254,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<Step, Rejection> {
         let event = self.past_event(sequence, refund)?;
-        if let Some(id) = self.held_event_id(sequence, event.number) {
+        if let Some(id) = self.outbox_event_id(sequence, event.number) {
             let done = self.resend_events(
                 GivenUpEvents::One(id),
                 pending.operator,
@@ -267,7 +268,8 @@ impl Engine {
             return Err(RejectKind::EventIdLost.into());
         }
         let state = &self.copy_for_record(sequence);
-        let record = StaffRecord { event: Some(event), state, ..pending.record(sequence) };
+        let record =
+            StaffRecord { event: Some(event), payment_copy: state, ..pending.record(sequence) };
         self.leader.tickets.push_back(pending.ticket);
         self.propose(now, &Record::Staff(record), out);
         Ok(Step::Queued)

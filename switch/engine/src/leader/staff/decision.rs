@@ -84,8 +84,9 @@ impl Engine {
             || self.leader.resolver.is_always_rejected(refund.live.case)
     }
 
-    /// Whether an open refund's channel is held after a restore. The lost records may have paid it
-    /// under another time or trace number. No query finds that, and a release would resend it.
+    /// Whether an open refund's channel is held after a restore. The lost records may have paid the
+    /// refund under another time or trace number, which no query finds. Releasing the channel would
+    /// resend it, so operators may decide it first.
     fn is_on_hold(&self, refund: &FollowUp) -> bool {
         let attempt = self.state.orders.attempt(refund.sequence, refund.attempt);
         let is_held = attempt.is_some_and(|attempt| self.is_held(attempt.channel));
@@ -247,7 +248,7 @@ impl Engine {
         let outcome = Outcome {
             sequence,
             attempt: known.ordinal,
-            cancel_result: false,
+            is_reversal: false,
             class,
             attempt_state: AttemptState::Manual,
             order_state: order.state,
@@ -311,7 +312,7 @@ impl Engine {
             (true, Some(Money { refund_payer: true, .. })) => Ruling::Refund(None),
             (true, _) => Ruling::Moved(None),
         };
-        match decision.refund {
+        match decision.is_refund {
             true => {
                 let mut all = self.refunds_of(decision.sequence).map(|(_, it)| it);
                 refund_preview(all.find(|it| it.ordinal == decision.ordinal), choice)

@@ -11,7 +11,7 @@ use protocol::id::{MchId, ShortText};
 
 /// How a new entry treats an existing entry of the same merchant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Existing {
+pub enum IfExists {
     /// The existing entry stays.
     Kept,
     /// The entry is replaced: settings that the new entry omits return to their defaults.
@@ -45,7 +45,7 @@ pub(crate) struct ProposedEntry {
     /// The ticket that identifies the command that proposed it.
     pub(crate) ticket: u64,
     /// How many later commands wait for this commit, to report that the entry is kept.
-    pub(crate) kept: usize,
+    pub(crate) waiting_commands: usize,
     /// The end of the response, which lists what was kept and removed.
     pub(crate) remarks: String,
 }
@@ -58,10 +58,10 @@ impl Engine {
     pub fn check_merchant_entry(
         &self,
         merchant: &Merchant,
-        existing: Existing,
+        existing: IfExists,
     ) -> Result<Effect, Rejection> {
         let known = self.newest_entry(&merchant.mch_id);
-        if known.is_some() && existing == Existing::Kept {
+        if known.is_some() && existing == IfExists::Kept {
             return Ok(Effect::Kept);
         }
         check_merchant(merchant)?;
@@ -74,7 +74,7 @@ impl Engine {
         }
         self.check_limits_level(&merchant.limits)?;
         let Some(known) = known else { return Ok(Effect::Created) };
-        if let Existing::Guarded { has_limits, .. } = existing
+        if let IfExists::Guarded { has_limits, .. } = existing
             && let Some(lost) = lost_settings(known, merchant, has_limits)
         {
             return Err(RejectKind::Invalid.because(format!(
@@ -95,7 +95,7 @@ impl Engine {
     pub(super) fn put_entry(
         &mut self,
         mut put: MerchantPut,
-        existing: Existing,
+        existing: IfExists,
         ticket: u64,
         now: Now,
         out: &mut Outputs,
@@ -106,7 +106,7 @@ impl Engine {
         let mut remarks = String::new();
         if let Some(known) = self.newest_entry(&put.merchant.mch_id) {
             let kept = keep_caps(&known.limits, &mut put.merchant.limits, existing);
-            let removed = removed_guards(known, &put.merchant, now.wall_us / 1000);
+            let removed = removed_protections(known, &put.merchant, now.wall_us / 1000);
             for (verb, names) in
                 [("kept", kept.join(", ")), ("warning: removed", removed.join(", "))]
             {
@@ -116,7 +116,12 @@ impl Engine {
             }
         }
         let merchant = put.merchant.clone();
-        self.leader.entries.push_back(ProposedEntry { merchant, ticket, kept: 0, remarks });
+        self.leader.entries.push_back(ProposedEntry {
+            merchant,
+            ticket,
+            waiting_commands: 0,
+            remarks,
+        });
         self.leader.tickets.push_back(ticket);
         self.propose(now, &Record::MerchantPut(Box::new(put)), out);
         Ok(None)
@@ -132,7 +137,7 @@ impl Engine {
         let creation = proposed.find(|entry| entry.merchant.mch_id == *mch_id)?;
         let at = self.leader.tickets.iter().position(|waiting| *waiting == creation.ticket)?;
         self.leader.tickets.insert(at + 1, ticket);
-        creation.kept += 1;
+        creation.waiting_commands += 1;
         None
     }
 
@@ -153,7 +158,8 @@ impl Engine {
         Ok(already)
     }
 
-    /// Rejects a freeze if a suspension record after block `read` is applied or proposed.
+    /// Rejects a freeze that is based on outdated state: a suspension record is proposed, or was
+    /// applied after block `read`, the last one that the caller has read.
     pub(crate) fn check_freeze(&self, read: u64) -> Result<(), Rejection> {
         let is_current = self.leader.suspensions == 0 && read >= self.state.last_suspension;
         if is_current { Ok(()) } else { Err(RejectKind::UnreadSuspension.into()) }
@@ -194,8 +200,8 @@ fn lost_settings(known: &Merchant, new: &Merchant, has_limits: bool) -> Option<&
 }
 
 /// Copies the caps and maximums that a guarded entry omits, and names them.
-fn keep_caps(known: &Limits, new: &mut Limits, existing: Existing) -> Vec<String> {
-    let Existing::Guarded { has_cap, has_max, .. } = existing else { return Vec::new() };
+fn keep_caps(known: &Limits, new: &mut Limits, existing: IfExists) -> Vec<String> {
+    let IfExists::Guarded { has_cap, has_max, .. } = existing else { return Vec::new() };
     let given = new.clone();
     new.daily_cap = if has_cap { new.daily_cap } else { known.daily_cap };
     new.single_max = if has_max { new.single_max } else { known.single_max };
@@ -215,7 +221,7 @@ fn keep_caps(known: &Limits, new: &mut Limits, existing: Existing) -> Vec<String
 }
 
 /// Names the protections that the new entry ends.
-fn removed_guards(known: &Merchant, new: &Merchant, now_ms: u64) -> Vec<&'static str> {
+fn removed_protections(known: &Merchant, new: &Merchant, now_ms: u64) -> Vec<&'static str> {
     let signs_twice = |it: &Limits| {
         it.second_signature_from > 0
             || it.overrides.iter().any(|it| it.1.second_signature_from > Some(0))

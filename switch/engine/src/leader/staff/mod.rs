@@ -49,7 +49,7 @@ impl Engine {
                 let update = Suspend { operator, mch_id, note, suspended };
                 return self.suspend(update, admin.ticket, now, out);
             }
-            AdminCommand::FreezeMerchant { mch_id, note, read } => {
+            AdminCommand::FreezeMerchant { mch_id, note, read_index: read } => {
                 self.check_freeze(read)?;
                 let update = Suspend { operator, mch_id, note, suspended: true };
                 return self.suspend(update, admin.ticket, now, out);
@@ -76,11 +76,11 @@ impl Engine {
                 if !(1..SITES_END).contains(&site) {
                     return Err(RejectKind::NoSite.into());
                 }
-                if (self.state.drained >> site & 1 == 1) == drained {
+                if (self.state.drained_sites >> site & 1 == 1) == drained {
                     let is = if drained { "is drained already" } else { "is not drained" };
                     return Ok(Some(format!("site {site} {is}")));
                 }
-                if drained && others & !self.state.drained & !self.leader.draining == 0 {
+                if drained && others & !self.state.drained_sites & !self.leader.draining == 0 {
                     return Err(RejectKind::LastSite.because(format!(
                         "site {site} is the last one that may lead: no shard would have a leader. \
                          First undrain another site, switch back, or add one"
@@ -141,7 +141,7 @@ impl Engine {
             AdminCommand::ImportLost {
                 channel,
                 entries,
-                names,
+                order_ids: names,
                 periods,
                 accounts,
                 is_complete,
@@ -231,7 +231,7 @@ impl Engine {
                 Record::Decision(Box::new(Decision {
                     sequence,
                     ordinal,
-                    refund,
+                    is_refund: refund,
                     success,
                     operator,
                     second,

@@ -32,9 +32,10 @@ pub struct StaffRefund {
     pub reason: WireReason,
     /// Whether the reason contains a card number.
     pub card_like_reason: bool,
-    /// The refunded and reserved sum that the sender saw. Two clerks who handle one complaint use
-    /// different refund IDs, so only this stops the second.
-    pub seen: i64,
+    /// The payment's refunded and reserved sum as the sender saw it. The refund is rejected if the
+    /// sum has changed. Two clerks who handle one complaint use different refund IDs, so only this
+    /// check stops the second refund.
+    pub seen_refunded: i64,
 }
 
 /// A request that has no response yet.
@@ -116,7 +117,7 @@ impl Engine {
         self.check_lost_refunds(sequence, &refund.out_refund_no)?;
         let order = &self.state.orders[sequence];
         let taken = order.refunded + order.reserved;
-        if taken != refund.seen {
+        if taken != refund.seen_refunded {
             let taken = order.currency.display(taken);
             let changed = RejectKind::RefundsChanged;
             let why =

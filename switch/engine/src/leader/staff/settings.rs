@@ -3,7 +3,7 @@
 //! One record holds a new merchant's entry, accounts and settings, because blocks can be split
 //! between records. A merchant without its accounts would be paid into the default account.
 
-use super::merchants::{Effect, Existing, ProposedEntry};
+use super::merchants::{Effect, IfExists, ProposedEntry};
 use crate::keys::{ACCOUNTS_MAX, account_of};
 use crate::merchant::{Merchant, MerchantKey};
 use crate::record::{AccountPut, Record, SettingsPut};
@@ -60,7 +60,8 @@ impl Engine {
         }
         let Edit { owner, second, entry, accounts, changes, rewrapped, .. } = edit;
         if let Some(merchant) = entry.clone() {
-            let entry = ProposedEntry { merchant, ticket, kept: 0, remarks: String::new() };
+            let entry =
+                ProposedEntry { merchant, ticket, waiting_commands: 0, remarks: String::new() };
             self.leader.entries.push_back(entry);
         }
         let mch_id = owner.mch_id();
@@ -77,10 +78,10 @@ impl Engine {
         if owner != Owner::Merchant(entry.mch_id) {
             return Err(RejectKind::Invalid.because("the entry belongs to another merchant"));
         }
-        match self.check_merchant_entry(entry, Existing::Kept)? {
+        match self.check_merchant_entry(entry, IfExists::Kept)? {
             Effect::Created => Ok(()),
             _ if self.merchant(&entry.mch_id).is_some() => Err(RejectKind::MerchantExists.into()),
-            // A failover can still lose the other creation.
+            // Another command's creation of this merchant is only proposed, and may yet be lost.
             _ => Err(RejectKind::Conflict.into()),
         }
     }
@@ -121,7 +122,8 @@ impl Engine {
         }
     }
 
-    /// Only the leader checks conditions, so every record in the log has taken effect.
+    /// Rejects an edit if the settings or account have changed since its sender read them. Replicas
+    /// do not check this again, so every record in the log takes effect.
     fn check_conditions(&self, edit: &Edit) -> Result<(), Rejection> {
         let settings = self.settings(edit.owner).ok_or(RejectKind::NoMerchant)?;
         if *settings != edit.seen || self.leader.edits.contains(&edit.owner.mch_id()) {

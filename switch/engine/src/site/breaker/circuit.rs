@@ -1,5 +1,7 @@
 //! One circuit breaker. While open, it lets occasional payments through as *trials*. A charge is
 //! *blamed* if the provider rejects its account, and *bad* if it is blamed or fails technically.
+//! Bad charges open the breaker. *Lost* charges, the bad ones that did not succeed later, rank the
+//! channel among other unhealthy ones.
 
 use super::report::Report;
 use super::window::Window;
@@ -14,7 +16,7 @@ const OPEN_IN_WINDOW: u32 = 8;
 const OPEN_BLAMED_IN_A_ROW: u32 = 8;
 /// The good charges in a row that close a breaker. A channel that fails 20% rarely passes 20.
 const CLOSE_IN_A_ROW: u8 = 20;
-/// The payments between trials, which thus cost at most 5%. A bad trial doubles it.
+/// The payments between trials, so trials are at most 5% of traffic. A bad trial doubles the gap.
 const TRIAL_GAP: u8 = 20;
 /// The good charges that a new breaker assumes, so that one unlucky run does not rank it as dead.
 const ASSUMED_SERVED: u32 = 5;
@@ -48,9 +50,11 @@ pub(super) struct Breaker {
     bad: Window,
     blamed_in_a_row: u32,
     lost: Window,
-    /// A charge counter. It starts at the channel's count, which no earlier breaker has exceeded.
+    /// The charges counted, which serve as the clock for `spread_until`. It starts at the channel's
+    /// total, so that it never goes back when a breaker is dropped and recreated.
     pub(super) position: u64,
-    /// The wider breaker's positions at which failures passed on from here leave its window.
+    /// For each failure passed on to the wider breaker, that breaker's `position` at which the
+    /// failure leaves its window. Another failure may then be passed on.
     spread_until: [u64; Owner::Signer.spread_max()],
     pub(super) report: Report,
 }
@@ -119,7 +123,8 @@ impl Breaker {
         }
     }
 
-    /// Only an unbroken run suggests that the signer is revoked, and one good charge disproves it.
+    /// Counts a blamed charge at a signer's or channel's breaker. Only an unbroken run suggests
+    /// that the signer is revoked, so one good charge closes the breaker again.
     fn record_shared_blame(&mut self, owner: Owner) {
         match self.blamed_in_a_row >= OPEN_BLAMED_IN_A_ROW {
             true => self.open(owner, Verdict::Blamed, 1),
@@ -140,21 +145,27 @@ impl Breaker {
         self.trip.iter_mut().for_each(|it| it.trial_in = 0);
     }
 
-    /// Reacts to the closing of a wider breaker. The fault may also be this one's own, so its next
-    /// charge decides.
+    /// Lets one good charge close this breaker, after a wider one has closed. It does not close at
+    /// once, because its merchant or signer may have a separate fault.
     pub(super) fn on_wider_closed(&mut self) {
         if let Some(trip) = self.trip.as_mut().filter(|it| !it.is_blamed) {
             (trip.good_needed, trip.trial_in, self.report) = (1, 0, Report::default());
         }
     }
 
-    /// Uses up one of the bad charges that it may pass to the wider breaker, if one is left.
-    pub(super) fn try_spread(&mut self, owner: Owner, verdict: Verdict, wider_at: u64) -> bool {
+    /// Whether the wider breaker should count this bad charge too, which uses up an allowance.
+    pub(super) fn try_spread(
+        &mut self,
+        owner: Owner,
+        verdict: Verdict,
+        wider_position: u64,
+    ) -> bool {
         if verdict == Verdict::Blamed {
             return self.blamed_in_a_row as usize <= owner.spread_max();
         }
-        let free = self.spread_until[..owner.spread_max()].iter_mut().find(|it| **it <= wider_at);
-        free.map(|until| *until = wider_at + u64::from(Window::LEN)).is_some()
+        let free =
+            self.spread_until[..owner.spread_max()].iter_mut().find(|it| **it <= wider_position);
+        free.map(|until| *until = wider_position + u64::from(Window::LEN)).is_some()
     }
 
     pub(super) fn record_outcome(&mut self, outcome: Outcome) {

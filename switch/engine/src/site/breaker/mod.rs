@@ -57,8 +57,8 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// How many of its bad charges a wider breaker counts at a time. Neither two merchants nor one
-    /// signer can open that breaker.
+    /// How many of a breaker's bad charges the next wider breaker counts at a time. The limit keeps
+    /// two failing merchants, or one signer, from opening the wider breaker.
     const fn spread_max(self) -> usize {
         match self {
             Self::Merchant => 2,
@@ -158,7 +158,7 @@ impl Breakers {
     }
 
     /// Whether a merchant keeps failing while the others' trials succeed. Its own breaker is about
-    /// to open, and the wider one must not wait for that.
+    /// to open, and until then its failures must not keep the wider one open.
     fn fails_alone(&self, source: Scope, open: Scope) -> bool {
         source != open
             && self.all.get(&source).is_some_and(Breaker::keeps_failing)
@@ -197,8 +197,10 @@ impl Breakers {
 
     fn try_spread(&mut self, from: Scope, verdict: Verdict) -> bool {
         let wider = from.wider().and_then(|it| self.all.get(&it));
-        let wider_at = wider.map_or(self.charges, |it| it.position);
-        self.all.get_mut(&from).is_some_and(|it| it.try_spread(from.owner(), verdict, wider_at))
+        let wider_position = wider.map_or(self.charges, |it| it.position);
+        self.all
+            .get_mut(&from)
+            .is_some_and(|it| it.try_spread(from.owner(), verdict, wider_position))
     }
 
     pub(super) fn record_outcome(&mut self, source: Scope, outcome: Outcome) {
@@ -249,7 +251,7 @@ impl Breakers {
         self.all.entry(scope).and_modify(|it| it.count_payment(payment, few_succeed, now_us));
     }
 
-    /// Each report's signer and percentage, and whether it costs sales.
+    /// Each report's signer and failure rate, and whether payments had no way to avoid the fault.
     pub(super) fn reports(&self) -> impl Iterator<Item = (ShortText, u8, bool)> {
         self.all.iter().filter_map(|(scope, it)| {
             it.report.get().map(|(percent, costs_sales)| (scope.signer, percent, costs_sales))

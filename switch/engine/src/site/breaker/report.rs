@@ -1,21 +1,23 @@
 //! An open breaker's technical failure rate, for the alarm and for leader placement.
 //!
-//! Unlike its breaker, a report expires: a site that has given up its shards gets no more charges.
-//! Neither routing nor the operators' list of breakers reads it.
+//! Unlike its breaker, a report expires: a site that has given up its shards gets no more charges,
+//! so no success could ever clear it. Neither routing nor the operators' list of breakers reads it.
 
 use super::window::Window;
 use super::{Owner, Verdict};
 
 /// The failures that start a report, if they come from several merchants.
 const FAILURES_MIN: u32 = 5;
-/// One payer's retries can open a merchant's breaker, so the next charge must fail too.
+/// The failures in a row that start a merchant's report: one more than open its breaker, because a
+/// single payer's retries can cause those.
 const MERCHANT_FAILURES_IN_A_ROW: u32 = 6;
 /// The failures that start a merchant's report, if other charges succeed between them.
 const MERCHANT_FAILURES_MIN: u32 = 8;
 /// A lower failure rate is not worth a change of leader.
 const SERIOUS_PERCENT: u8 = 20;
 /// How long a report outlasts its last failure or diverted payment. Each recurrence moves to the
-/// next lifetime. A recovery uses the first, because a busy channel also recovers by chance.
+/// next lifetime. When the breaker closes, the shortest lifetime still applies, because a busy
+/// channel's breaker can close by chance.
 const LIFETIMES_S: [u64; 4] = [2, 30, 120, 600];
 
 #[derive(Default)]
@@ -24,7 +26,7 @@ pub(super) struct Report {
     /// The failure rate, or 0 if there is no report.
     percent: u8,
     costs_sales: bool,
-    renewed_us: u64,
+    renewed_at_us: u64,
     /// An index into [`LIFETIMES_S`].
     step: usize,
     /// No charge has been counted since the report expired.
@@ -54,7 +56,7 @@ impl Report {
     }
 
     pub(super) fn renew(&mut self, now_us: u64) {
-        self.renewed_us = now_us;
+        self.renewed_at_us = now_us;
     }
 
     /// Notes a payment that had no better channel.
@@ -68,7 +70,7 @@ impl Report {
     }
 
     pub(super) fn age(&mut self, now_us: u64) {
-        if self.percent > 0 && now_us >= self.renewed_us + LIFETIMES_S[self.step] * 1_000_000 {
+        if self.percent > 0 && now_us >= self.renewed_at_us + LIFETIMES_S[self.step] * 1_000_000 {
             (self.percent, self.costs_sales, self.has_expired) = (0, false, true);
         }
     }

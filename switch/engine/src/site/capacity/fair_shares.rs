@@ -33,7 +33,7 @@ pub struct FairShares<S = BuildHasherDefault<FoldHasher>> {
     total: Usage,
     /// The requests of the busiest merchant.
     max_requested: f32,
-    aged_us: u64,
+    aged_at_us: u64,
     /// The last result of [`Self::fair_share`], with its capacity and the demand at that time.
     cached: Option<(f32, f32, f32)>,
 }
@@ -81,8 +81,9 @@ impl<S: BuildHasher> FairShares<S> {
         self.total.admitted / MEMORY_S
     }
 
-    /// The count up to which every merchant can be served with this capacity. It is at most half of
-    /// the whole, because a flood looks like any other traffic when it begins.
+    /// Returns each merchant's fair share of this rate, as a count like those in [`Usage`]. No
+    /// share exceeds half of the capacity, because a flood looks like any other traffic when it
+    /// begins.
     pub fn fair_share(&mut self, per_second: f32) -> f32 {
         let is_close = |a: f32, b: f32| a <= b * GROWTH && b <= a * GROWTH;
         if let Some((share, capacity, requested)) = self.cached
@@ -112,11 +113,11 @@ impl<S: BuildHasher> FairShares<S> {
     }
 
     fn age(&mut self, now_us: u64) {
-        let steps = now_us.saturating_sub(self.aged_us) / AGING_US;
+        let steps = now_us.saturating_sub(self.aged_at_us) / AGING_US;
         if steps == 0 {
             return;
         }
-        self.aged_us += steps * AGING_US;
+        self.aged_at_us += steps * AGING_US;
         let decay = DECAY.powi(steps.min(1_000) as i32);
         let shrink = |usage: &mut Usage| {
             (usage.requested, usage.admitted) = (usage.requested * decay, usage.admitted * decay);

@@ -35,7 +35,8 @@ const FULL_US: u64 = 10_000_000;
 pub const FULL_RETRY_MS: u32 = 500;
 /// The most merchants or accounts that a [`ChannelLoad`] lists.
 const LISTED_MAX: usize = 5;
-/// The part of a fair share that is guaranteed. The rest repays what the guarantee has borrowed.
+/// The part of a fair share that is admitted even when a limit is reached. The remainder is left
+/// free, so that the load can fall back below the limit.
 const GUARANTEED: f32 = 0.9;
 /// The part of a rate's reserve that is open to merchants who request more than their share.
 const FLOOD_RESERVE: f32 = 0.25;
@@ -123,7 +124,8 @@ pub struct Capacity {
     /// `None` if no channel signs. Boxed, because this struct is moved for each input.
     signing: Option<Box<Signing>>,
     pub(super) breakers: Vec<Breakers>,
-    /// No channel had a limit at the last count, so the engines' later attempts can be days old.
+    /// Whether the last count was skipped because no channel had a limit. The engines'
+    /// `later_attempts` may then have accumulated for days, and must not count towards a rate.
     was_unlimited: bool,
 }
 
@@ -162,7 +164,7 @@ impl Capacity {
             LinkReport::Capacity(link) => limits.link = Some(*link),
             LinkReport::Unlimited => limits.link = None,
             LinkReport::Throttled(throttled) => match limits.quotas.get_mut(&throttled.account) {
-                Some(quota) => quota.throttled(throttled, now.mono_us),
+                Some(quota) => quota.on_throttled(throttled, now.mono_us),
                 None if throttled.is_heavy => {
                     let quota = Quota::new(throttled, now.mono_us);
                     limits.quotas.insert(Arc::clone(&throttled.account), quota);
@@ -262,7 +264,12 @@ impl Limits {
     }
 
     /// Counts a request, and returns the limit that its charge would exceed.
-    fn rejects(&mut self, merchant: &MchId, account: &str, now_us: u64) -> Option<Bottleneck> {
+    fn count_and_check(
+        &mut self,
+        merchant: &MchId,
+        account: &str,
+        now_us: u64,
+    ) -> Option<Bottleneck> {
         self.reached_limit(merchant, account, now_us).map(|limit| self.reject(limit, now_us))
     }
 
@@ -274,8 +281,8 @@ impl Limits {
         bottleneck
     }
 
-    /// Returns the limit that a request has reached. A merchant below its fair share may exceed
-    /// each limit a little, and the others then wait until that is repaid.
+    /// Counts a request, and returns the limit that it has reached. A merchant below its fair share
+    /// may exceed each limit a little, and the others then wait until that is repaid.
     fn reached_limit(
         &mut self,
         merchant: &MchId,
@@ -387,9 +394,9 @@ impl Engine {
         while let Some(channel) = choice.pick(&pay.digest)
             && let Some(Some(limit)) =
                 self.with_limits(channel, merchant, |limits, signing, id, account, now_us| {
-                    limits.rejects(id, account, now_us).or_else(|| {
+                    limits.count_and_check(id, account, now_us).or_else(|| {
                         let signing = signing?;
-                        let fits = *can_sign.get_or_insert_with(|| signing.admits(id, now_us));
+                        let fits = *can_sign.get_or_insert_with(|| signing.try_admit(id, now_us));
                         (!fits).then(|| limits.reject(Bottleneck::Signing, now_us))
                     })
                 })
@@ -407,14 +414,15 @@ impl Engine {
         });
     }
 
-    /// Whether the signing queue was long during an overdue charge's time, while the link at this
-    /// index got all responses in time.
-    pub(crate) fn is_overdue_from_queueing(&self, at: usize, now: Now) -> bool {
+    /// Whether a charge is overdue because it queued for a signature here: the queue was long since
+    /// the charge began, and the provider responded in time to all that was written.
+    pub(crate) fn is_overdue_from_queueing(&self, channel_index: usize, now: Now) -> bool {
         let Capacity { channels, signing: Some(signing), .. } = &self.site.capacity else {
             return false;
         };
-        let sent_us = now.mono_us.saturating_sub(self.config.channels[at].overdue_us());
-        signing.long_us > sent_us && channels[at].signing.is_some_and(|it| it.overdue_us <= sent_us)
+        let sent_us = now.mono_us.saturating_sub(self.config.channels[channel_index].overdue_us());
+        signing.last_long_at_us > sent_us
+            && channels[channel_index].signing.is_some_and(|it| it.last_overdue_us <= sent_us)
     }
 
     /// Runs `work` on a channel's limits, or returns `None` if it has none.

@@ -19,13 +19,13 @@ pub(super) struct Rate {
     debt: f32,
     /// The charges of the last second.
     window: [u32; SLOTS],
-    at_us: u64,
+    updated_at_us: u64,
 }
 
 impl Rate {
     /// A rate whose burst is spent.
     pub(super) fn spent(per_second: f32, now_us: u64) -> Self {
-        Self { per_second, debt: per_second * BURST.0, at_us: now_us, ..Self::default() }
+        Self { per_second, debt: per_second * BURST.0, updated_at_us: now_us, ..Self::default() }
     }
 
     pub(super) fn per_second(&self) -> f32 {
@@ -54,10 +54,11 @@ impl Rate {
 
     pub(super) fn take(&mut self, charges: u32, now_us: u64) {
         self.advance(now_us);
-        // Later attempts are never rejected. Their excess must not block the channel for long.
+        // A payment's second and later attempts bypass this limit. The debt is capped so that they
+        // cannot block new payments for long.
         let debt_max = if self.allows_bursts { 0.0 } else { self.per_second + BURST.1 };
         self.debt = (self.debt + charges as f32).min(debt_max);
-        self.window[slot(self.at_us / SLOT_US)] += charges;
+        self.window[slot(self.updated_at_us / SLOT_US)] += charges;
     }
 
     /// The part of the rate that the last second has used.
@@ -71,12 +72,12 @@ impl Rate {
     }
 
     fn advance(&mut self, now_us: u64) {
-        let Some(elapsed_us) = now_us.checked_sub(self.at_us) else { return };
+        let Some(elapsed_us) = now_us.checked_sub(self.updated_at_us) else { return };
         self.debt = (self.debt - self.per_second * elapsed_us as f32 / 1e6).max(0.0);
-        for expired in (self.at_us / SLOT_US + 1..=now_us / SLOT_US).take(SLOTS) {
+        for expired in (self.updated_at_us / SLOT_US + 1..=now_us / SLOT_US).take(SLOTS) {
             self.window[slot(expired)] = 0;
         }
-        self.at_us = now_us;
+        self.updated_at_us = now_us;
     }
 }
 

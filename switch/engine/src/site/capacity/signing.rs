@@ -31,7 +31,7 @@ pub struct LinkSigning {
     /// The threads' speed, for all links together.
     pub per_second: u32,
     /// When a response was last overdue, timed from the write of its request.
-    pub overdue_us: u64,
+    pub last_overdue_us: u64,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) struct Signing {
     backlog: u32,
     queue: Queue,
     /// When the backlog was last long.
-    pub(super) long_us: u64,
+    pub(super) last_long_at_us: u64,
     shares: FairShares,
     reserve: Rate,
 }
@@ -61,21 +61,22 @@ impl Signing {
         (self.backlog, self.per_second) = (backlog, per_second as f32);
         let is_long = self.usage_of(TARGET_S) >= 1.0;
         self.queue = match self.queue {
-            Queue::Standing if now_us < self.long_us + 2 * INTERVAL_US => Queue::Standing,
+            Queue::Standing if now_us < self.last_long_at_us + 2 * INTERVAL_US => Queue::Standing,
             _ if !is_long => Queue::Short,
             Queue::Burst { since_us } if now_us >= since_us + INTERVAL_US => Queue::Standing,
             burst @ Queue::Burst { .. } => burst,
             Queue::Short | Queue::Standing => Queue::Burst { since_us: now_us },
         };
         if is_long {
-            self.long_us = now_us;
+            self.last_long_at_us = now_us;
         }
     }
 
     /// Counts a request, and returns whether its charge fits.
-    pub(super) fn admits(&mut self, merchant: &MchId, now_us: u64) -> bool {
+    pub(super) fn try_admit(&mut self, merchant: &MchId, now_us: u64) -> bool {
         let (own, usage) = (self.shares.record(merchant, now_us), self.usage());
-        // Other requests take up to two thirds of the signatures, so an excess shrinks the shares.
+        // Requests other than charges take up to two thirds of the signatures. So the further the
+        // backlog exceeds its limit, the smaller the shares, down to a third.
         usage < 1.0
             || is_guaranteed(&mut self.shares, own.admitted, self.per_second / usage.min(3.0))
             || own.requested < FEW_REQUESTS && self.take_reserve(now_us)
@@ -136,7 +137,7 @@ mod tests {
                         self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                     for _ in 0..(rate + (self.random >> 33) % 1_000) / 1_000 {
                         let merchant = MchId::parse(format!("m{at}").as_bytes()).unwrap();
-                        let fits = self.signing.admits(&merchant, now_us);
+                        let fits = self.signing.try_admit(&merchant, now_us);
                         if fits {
                             self.signing.take(&merchant);
                         }

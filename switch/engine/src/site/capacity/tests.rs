@@ -75,11 +75,11 @@ impl Site {
 
     fn pay(&mut self, merchant: &MchId, account: &str, counts: &mut Counts) {
         let (limits, now_us) = (&mut self.capacity.channels[0], self.now.mono_us);
-        if limits.rejects(merchant, account, now_us).is_some() {
+        if limits.count_and_check(merchant, account, now_us).is_some() {
             return counts.rejected += 1;
         }
         limits.take(merchant, account, now_us);
-        self.throttling.sent(&account.into(), now_us);
+        self.throttling.record_sent(&account.into(), now_us);
         self.accepted.retain(|at_us| now_us < at_us + 1_000 * MS);
         if account != "a" || self.accepted.len() < self.quota && !self.chance(self.sporadic) {
             self.accepted.extend((account == "a").then_some(now_us));
@@ -93,7 +93,7 @@ impl Site {
         let now_us = self.now.mono_us;
         while let Some(sent_us) = self.throttled.pop_front_if(|it| *it + self.latency_us <= now_us)
         {
-            let throttled = self.throttling.throttled(&"a".into(), sent_us, now_us).unwrap();
+            let throttled = self.throttling.record_throttled(&"a".into(), sent_us, now_us).unwrap();
             self.capacity.report(1, &LinkReport::Throttled(throttled), self.now);
         }
     }
@@ -337,7 +337,7 @@ fn many_small_merchants_cannot_overfill_a_link() {
         ..Limits::default()
     };
     for index in 0..40_000 {
-        if limits.rejects(&merchant(index), "a", MS).is_none() {
+        if limits.count_and_check(&merchant(index), "a", MS).is_none() {
             limits.take(&merchant(index), "a", MS);
         }
     }
@@ -373,7 +373,7 @@ fn an_overfull_link_guarantees_a_third_of_the_fair_share() {
     let link = LinkCapacity { charges_max: 100, per_second: 80, provider_rate: None };
     let admitted = |in_flight| {
         let mut limits = Limits { link: Some(link), in_flight, ..Limits::default() };
-        while limits.rejects(&merchant(0), "a", MS).is_none() {
+        while limits.count_and_check(&merchant(0), "a", MS).is_none() {
             limits.take(&merchant(0), "a", MS);
         }
         limits.in_flight - in_flight
@@ -405,9 +405,9 @@ fn a_merchant_is_occasional_only_with_its_first_request_beside_a_flood() {
 #[test]
 fn one_second_of_heavy_throttling_counts_after_calm_ones() {
     let (mut throttling, account) = (Throttling::default(), "a".into());
-    (1..=100).for_each(|charge| throttling.sent(&account, charge * 50 * MS));
+    (1..=100).for_each(|charge| throttling.record_sent(&account, charge * 50 * MS));
     let is_heavy = |charge: &u64| {
-        throttling.throttled(&account, charge * 50 * MS, 5_000 * MS).unwrap().is_heavy
+        throttling.record_throttled(&account, charge * 50 * MS, 5_000 * MS).unwrap().is_heavy
     };
     assert_eq!((95..=100).find(is_heavy), Some(99));
 }

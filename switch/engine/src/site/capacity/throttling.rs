@@ -42,14 +42,14 @@ struct Charges {
 
 impl Throttling {
     /// Counts a charge that is being sent.
-    pub fn sent(&mut self, account: &Arc<str>, now_us: u64) {
+    pub fn record_sent(&mut self, account: &Arc<str>, now_us: u64) {
         let charges = self.0.entry(Arc::clone(account)).or_default();
         charges.sent_us.push_back(now_us);
         charges.newly_sent = charges.newly_sent.saturating_add(1);
     }
 
     /// Counts a throttled charge by its send time, as rejections come faster than other responses.
-    pub fn throttled(
+    pub fn record_throttled(
         &mut self,
         account: &Arc<str>,
         sent_us: u64,
@@ -104,17 +104,17 @@ mod tests {
     fn it_counts_the_accepted_charges_of_one_account_in_the_second_before() {
         let (mut throttling, account, other) = (Throttling::default(), "p/1".into(), "p/2".into());
         for at_us in (0..200).map(|step| step * 10_000) {
-            throttling.sent(&account, at_us);
-            throttling.sent(&other, at_us);
+            throttling.record_sent(&account, at_us);
+            throttling.record_sent(&other, at_us);
         }
         let reports = [1_500_000, 1_510_000, 1_490_000, 1_530_000]
-            .map(|sent_us| throttling.throttled(&account, sent_us, sent_us).unwrap())
+            .map(|sent_us| throttling.record_throttled(&account, sent_us, sent_us).unwrap())
             .map(|it| (it.accepted, it.newly_sent, it.is_isolated));
         assert_eq!(reports, [(99, 200, true), (98, 0, false), (99, 0, false), (96, 0, true)]);
         throttling.forget_old(2 * KEPT_US);
         assert!(
             throttling.0.is_empty()
-                && throttling.throttled(&account, 1_530_000, 1_530_000).is_none()
+                && throttling.record_throttled(&account, 1_530_000, 1_530_000).is_none()
         );
     }
 }

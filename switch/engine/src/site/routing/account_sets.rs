@@ -1,5 +1,5 @@
-//! Routing among a merchant's accounts at one kind of provider. Each channel uses one *set* of
-//! them.
+//! Routing for a merchant that has several accounts at one kind of provider. Each account belongs
+//! to a named *set*, and each channel uses the accounts of one set.
 
 use super::table::RouteRule;
 use super::{RoutingContext, SkipReason};
@@ -22,9 +22,9 @@ impl Engine {
         &self,
         channel: u16,
         account: &str,
-        seeker: &RoutingContext<'_>,
+        context: &RoutingContext<'_>,
     ) -> Result<(), SkipReason> {
-        let payer = seeker.payer.as_ref();
+        let payer = context.payer.as_ref();
         let Some(payer) =
             payer.filter(|it| it.method == Method::Wallet && !it.payer_token.is_empty())
         else {
@@ -32,7 +32,7 @@ impl Engine {
         };
         let Some(own) = self.provider(channel) else { return Ok(()) };
         let is_agreement = self.contract(channel).rules.needs_own_account;
-        let accounts = self.wallet_accounts(own.kind, is_agreement, seeker);
+        let accounts = self.wallet_accounts(own.kind, is_agreement, context);
         let first = first_of(own.kind, accounts.clone());
         let first = first.filter(|(set, ..)| **set != own.set);
         let appid = |channel: u16, account| {
@@ -44,8 +44,8 @@ impl Engine {
             (Some(id), None, Some((_, at, first))) => {
                 appid(at, first).ok_or(SkipReason::Down)? == id
             }
-            // The request is valid, so the page must not tell the payer that the link is void.
-            (Some(id), Some(tag), _) if seeker.input.flags.has(PayFlags::CHECKOUT) => {
+            // `Unfit` would make the checkout tell the payer that a valid payment link is void.
+            (Some(id), Some(tag), _) if context.input.flags.has(PayFlags::CHECKOUT) => {
                 return if id.as_bytes() == tag { Ok(()) } else { Err(SkipReason::NoAccount) };
             }
             (Some(id), Some(tag), _) => {
@@ -63,9 +63,9 @@ impl Engine {
     pub(super) fn agreement_account(
         &self,
         kind: ShortText,
-        seeker: &RoutingContext<'_>,
+        context: &RoutingContext<'_>,
     ) -> Option<&str> {
-        first_of(kind, self.wallet_accounts(kind, true, seeker)).map(|(.., account)| account)
+        first_of(kind, self.wallet_accounts(kind, true, context)).map(|(.., account)| account)
     }
 
     /// The merchant's accounts for recurring charges, or for other wallet payments.
@@ -73,9 +73,9 @@ impl Engine {
         &'a self,
         kind: ShortText,
         is_agreement: bool,
-        seeker: &RoutingContext<'_>,
+        context: &RoutingContext<'_>,
     ) -> impl Iterator<Item = ChannelAccount<'a>> + Clone + use<'a> {
-        let (merchant, currency) = (seeker.merchant, seeker.input.currency);
+        let (merchant, currency) = (context.merchant, context.input.currency);
         self.config.channels.iter().filter_map(move |it| {
             let provider = it.provider.as_ref().filter(|provider| provider.kind == kind)?;
             let is_alike = it.rules.needs_own_account == is_agreement
@@ -85,8 +85,8 @@ impl Engine {
         })
     }
 
-    /// The channels that can take some payment of their rule in this shard, each after the rule's
-    /// index. The default route comes last. It may walk over all merchants.
+    /// Returns (rule index, channel ID) for each channel that can take some payment of its rule in
+    /// this shard. The default route comes last. It may walk over all merchants.
     pub fn usable_routes(&self) -> Vec<(usize, u16)> {
         let rules = self.site.routes.rules.iter().chain([&self.site.routes.default_route]);
         let usable = rules.enumerate().flat_map(|(at, rule)| {

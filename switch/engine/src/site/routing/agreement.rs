@@ -19,7 +19,8 @@ pub(crate) fn has_terms(tags: Tags<'_>) -> bool {
     tags.pairs().any(|(name, _)| name.starts_with(SIGN_TAG_PREFIX))
 }
 
-/// This also decides which payments' tags are stored, so a change needs a format level.
+/// Whether a payment's tags request an agreement. This also decides which payments' tags are
+/// stored, so a change needs a format level.
 #[inline]
 pub(crate) fn requests_agreement(content: &[u8]) -> bool {
     tags_of(content).is_some_and(has_terms)
@@ -33,18 +34,19 @@ fn tags_of(content: &[u8]) -> Option<Tags<'_>> {
 }
 
 impl Engine {
-    /// A leader that lacks the tags assumes `true` if the first attempt could have signed one.
+    /// Whether the payment may sign an agreement. A leader that lacks the tags assumes so if the
+    /// first attempt's channel could have signed one.
     #[inline]
     pub(super) fn may_sign_agreement(
         &self,
         context: &RoutingContext<'_>,
-        first: Option<u16>,
+        first_channel: Option<u16>,
     ) -> bool {
         match context.input.payer {
             Some((_, content)) => requests_agreement(content),
             None => {
                 context.input.method == Method::Wallet
-                    && first.is_some_and(|channel| self.has_agreements(channel))
+                    && first_channel.is_some_and(|channel| self.has_agreements(channel))
             }
         }
     }
@@ -71,10 +73,11 @@ impl Engine {
         let provider = contract.provider.as_ref().filter(|_| contract.rules.offers);
         let kind =
             provider.ok_or(SkipReason::Unsupported("the channel cannot sign agreements"))?.kind;
-        let charged = self.agreement_account(kind, context).ok_or(SkipReason::Unsupported(
-            "signing needs the merchant's own account at an `agreement` channel",
-        ))?;
-        if self.account(context.merchant, channel).is_none_or(|it| **it != *charged) {
+        let recurring_account =
+            self.agreement_account(kind, context).ok_or(SkipReason::Unsupported(
+                "signing needs the merchant's own account at an `agreement` channel",
+            ))?;
+        if self.account(context.merchant, channel).is_none_or(|it| **it != *recurring_account) {
             return Err(SkipReason::NoAccount);
         }
         // The date is checked here because the adapter's validation has no clock.

@@ -8,8 +8,8 @@ use protocol::message::{PageApp, PageApps, WalletRoute};
 use protocol::money::Currency;
 
 impl Engine {
-    /// The wallet of a channel that the checkout may use. Any other channel might charge at once,
-    /// or undo a payment that its payer abandons.
+    /// The channel's wallet, if the checkout may use the channel. One without offers might charge
+    /// at once, or undo a payment that its payer abandons.
     pub(super) fn checkout_wallet(&self, channel: u16) -> Option<ShortText> {
         self.wallet(channel).filter(|_| self.has_offers(channel))
     }

@@ -13,10 +13,10 @@ use protocol::money::Currency;
 use std::sync::Arc;
 
 impl Engine {
-    /// The merchant's accounts that the lost log may have charged at a channel, the current one
-    /// first. They include all that the merchant had in the backup or since. That log may also have
-    /// moved a card channel into another set, or have charged a default account before the merchant
-    /// got its own in another set.
+    /// The merchant's accounts that payments in the lost log may have used at a channel, the
+    /// current one first. They include all that the merchant had in the backup or since. That log
+    /// may also have moved a card channel into another set, or have used a default account before
+    /// the merchant got its own in another set.
     pub(crate) fn possible_accounts(
         &self,
         merchant: u32,
@@ -41,7 +41,7 @@ impl Engine {
             (has_none || had_none) && !self.contract(channel).rules.needs_own_account
         });
         for (set, account) in own().chain(defaults) {
-            let charges = provider.cards.as_ref().is_none_or(|it| it.charges(account));
+            let charges = provider.cards.as_ref().is_none_or(|it| it.serves_account(account));
             if fits(set) && charges && !account.is_empty() && !all.contains(&account) {
                 all.push(account);
             }
@@ -49,7 +49,7 @@ impl Engine {
         all.into_iter()
     }
 
-    /// Whether the merchant has more than one [possible account](Self::lost_accounts).
+    /// Whether the merchant has more than one [possible account](Self::possible_accounts).
     pub(crate) fn had_several_accounts(&self, merchant: u32, channel: u16) -> bool {
         self.possible_accounts(merchant, channel).nth(1).is_some()
     }
@@ -88,7 +88,7 @@ impl Engine {
         all.filter(|it| self.channel(*it).is_none() || could_take(it)).collect()
     }
 
-    /// Requires that the merchant has a [possible account](Self::lost_accounts) at the channel.
+    /// Requires that the merchant has a [possible account](Self::possible_accounts) at the channel.
     fn could_take(&self, channel: u16, merchant: u32, pay: &PayInput<'_>) -> bool {
         // Flags only narrow the choice.
         let input = &RoutingInput { flags: PayFlags::NONE, ..RoutingInput::of(pay) };
@@ -97,7 +97,8 @@ impl Engine {
         let wallets = payer.map(|payer| Wallets::of(&payer, &self.site.routes, rule, None));
         let context =
             RoutingContext { input, merchant, payer, wallets: wallets.unwrap_or_default() };
-        // Routes are not in the log. They are trusted only where the alternative is an outage.
+        // Routes are not in the log and may have changed, so channels outside today's route count
+        // too. The exception is one that cannot be queried, as waiting for it would block payments.
         let is_routed = !self.is_unqueryable(channel) || rule.channels.contains(&channel);
         match self.check_eligible(channel, &context) {
             // The restore may have lost the key too, or a former account may have had one.

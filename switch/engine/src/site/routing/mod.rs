@@ -241,7 +241,7 @@ impl Engine {
         Choice::new(at, candidates)
     }
 
-    /// Checks that a channel can take the payment at all, and returns the account to charge.
+    /// Checks that a channel can take the payment at all, and returns the receiving account.
     fn check_eligible(
         &self,
         channel: u16,
@@ -300,7 +300,7 @@ impl Engine {
         }
     }
 
-    /// Checks that an [eligible](Self::suits) channel can charge this account now.
+    /// Checks that an [eligible](Self::check_eligible) channel can serve this account now.
     fn check_available(
         &self,
         channel_id: u16,
@@ -319,7 +319,7 @@ impl Engine {
             Err(SkipReason::Full)
         } else if let Some(reason) = self.card_skip_reason(channel_id) {
             Err(reason)
-        } else if !channel.reached || !channel.up {
+        } else if !channel.is_reachable || !channel.up {
             Err(SkipReason::Unhealthy(crate::ALL_FAIL, None))
         } else {
             self.trip(channel_id, merchant, account)

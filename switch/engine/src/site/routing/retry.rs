@@ -1,7 +1,7 @@
 //! A second attempt at the same channel, for an order whose offer was lost.
 //!
-//! Nobody has seen the first offer, so nobody can pay it. Only first attempts are retried, which
-//! limits the charge IDs that records lost in a restore can have used.
+//! Nobody has seen the first offer, so nobody can pay it. Only first attempts are retried, so that
+//! after a restore there are few charge IDs that the lost records can have used.
 
 use super::{Candidate, SkipReason};
 use crate::Engine;

@@ -17,7 +17,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether a committed capture excludes a cancel record.
+    /// Whether a capture is committed and still open, so that a cancel record must be ignored.
     pub(super) fn excludes_void(&self, sequence: u64) -> bool {
         self.capture_of(sequence).is_some_and(|(_, it)| it.is_open() && !it.proposed)
             && !self.mutated(Mutation::VoidIgnoresCapture)
@@ -38,7 +38,8 @@ impl Engine {
                 (attempt.charged, attempt.reason) = (if counts_all { 0 } else { amount }, reason);
                 (OrderState::Paid, reason)
             }
-            // The amount may still be reserved.
+            // The amount may still be reserved after a failed capture, so the authorisation is
+            // voided.
             RefundState::Failed => {
                 (attempt.state, attempt.reversal_started) = (AttemptState::Reversing, true);
                 (OrderState::Processing, Reason::None)

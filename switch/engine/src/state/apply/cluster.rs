@@ -26,7 +26,8 @@ impl Engine {
     pub(super) fn apply_drain(&mut self, drain: &SiteDrain, leads: bool, out: &mut Outputs) {
         let SiteDrain { site, drained, .. } = *drain;
         let bit = 1 << site;
-        self.state.inner.drained = self.state.drained & !bit | u64::from(drained) << site;
+        self.state.inner.drained_sites =
+            self.state.drained_sites & !bit | u64::from(drained) << site;
         self.leader.draining &= !bit;
         self.complete_ticket(leads, out, || match drained {
             true => format!("site {site} is drained: it leads no shard until it is undrained"),
@@ -43,11 +44,11 @@ impl Engine {
     ) {
         let channel_id = named.name.channel;
         let was_usable = self.channel(channel_id).is_some();
-        Arc::make_mut(&mut self.state.inner.names).put(named.name);
+        Arc::make_mut(&mut self.state.inner.channel_names).put(named.name);
         if leads && let Some(live) = self.live_channel(channel_id) {
             live.name_proposed = false;
         }
-        self.compare_channels(now, out);
+        self.propose_channel_names(now, out);
         if leads && !was_usable && self.channel(channel_id).is_some() {
             self.query_all_cases(channel_id, Recovery::Declared, now);
             self.run_due(now, out);
@@ -122,14 +123,14 @@ impl Engine {
         let (at_ms, follows_unlisted) = (at.us / 1000, self.has_unlisted_losses());
         let tracks_lists = self.state.level.tracks_lists();
         let keeps_accounts = self.state.level.keeps_former_accounts();
-        // The window also covers the losses of an earlier recovery without one.
+        // This window also covers the losses of an earlier recovery that opened no window.
         let covers_earlier = follows_unlisted && self.state.level.keeps_accounts_without_window();
         let dates_losses = self.state.level.dates_unlisted_losses();
         let (window, channel) = (Arc::make_mut(&mut self.state.inner.restore), record.channel);
         let message = match &record.step {
             &RestoreStep::Open { lost_from_ms, has_sequential_refunds } => {
-                if window.channels.is_empty() && at_ms > window.listed_ms + EXPIRE_MAX_MS {
-                    window.expire_amounts(tracks_lists);
+                if window.channels.is_empty() && at_ms > window.listed_at_ms + EXPIRE_MAX_MS {
+                    window.stop_matching_by_amount(tracks_lists);
                 }
                 let is_first = window.channels.is_empty() && !covers_earlier;
                 if keeps_accounts && (is_first || at_ms < window.earliest_ms) {
@@ -140,7 +141,8 @@ impl Engine {
                 window.has_sequential_refunds |= has_sequential_refunds;
                 (1..=channel).for_each(|channel| window.open(channel, lost_from_ms));
                 (window.since_ms, window.is_held) = (at_ms, true);
-                // The lost log may have accepted a newer payment under such an ID.
+                // Forget the order IDs that were closed since the previous restore, because the
+                // newly lost log may have accepted a payment under one of them.
                 return self.state.inner.tombstones.since_restore.clear();
             }
             &RestoreStep::Unlisted(from_ms) => {
@@ -156,7 +158,7 @@ impl Engine {
                 return window.cover(channel, account, *covered_ms);
             }
             &RestoreStep::Named(order, name) => {
-                return window.names.insert((order, name.into()), ());
+                return window.order_id_candidates.insert((order, name.into()), ());
             }
             &RestoreStep::Dismissed(id) => {
                 window.dismissed.insert((channel, id), ());
@@ -179,7 +181,7 @@ impl Engine {
                 window.import(channel, Some(*covered_ms), at_ms)
             }
             RestoreStep::Finish => {
-                window.listed_ms = at_ms;
+                window.listed_at_ms = at_ms;
                 window.channels.remove(&channel);
                 window.accounts.remove(&channel);
                 format!("channel {channel} is finished; open windows: {}", window.channels.len())

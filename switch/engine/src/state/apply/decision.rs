@@ -16,7 +16,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Applied {
         let effect = if at.leads { self.describe_decision(decision) } else { String::new() };
-        if decision.refund {
+        if decision.is_refund {
             let success = decision.success;
             let outcome = RefundOutcome {
                 sequence: decision.sequence,
@@ -62,7 +62,7 @@ impl Engine {
         let outcome = Outcome {
             sequence,
             attempt: order.attempt.ordinal,
-            cancel_result: false,
+            is_reversal: false,
             class: if decision.success { Class::Success } else { Class::Declined },
             attempt_state,
             order_state,
@@ -82,8 +82,9 @@ impl Engine {
 }
 
 impl Replicated {
-    /// Whether the payment's cancel reverses a charge that operators confirm. Unlike
-    /// [`Self::must_refund`], this reads only the log, because sites' configurations may differ.
+    /// Whether the payment's cancel requires a refund if operators decide that the payer was
+    /// charged. Unlike [`Self::must_refund`], this reads only the log, because sites'
+    /// configurations may differ.
     pub(crate) fn cancel_reverses(&self, sequence: u64) -> bool {
         match self.orders[sequence].cancel {
             CancelCause::Expired if self.level.pays_expired_orders() => {

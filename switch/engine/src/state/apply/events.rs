@@ -91,9 +91,9 @@ impl Engine {
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, Some(event)) = (record.sequence, record.event) else { return Ok(()) };
-        let is_ready = self.load_for_record(sequence, record.state);
+        let is_ready = self.load_for_record(sequence, record.payment_copy);
         if !is_ready.ok_or(ApplyError::Impossible { sequence })?
-            || self.held_event_id(sequence, event.number).is_some()
+            || self.outbox_event_id(sequence, event.number).is_some()
         {
             self.state.inner.counters.ignored_records += 1;
         } else {

@@ -140,7 +140,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Call before an account changes: records lost in a restore may have charged the old one.
+    /// Saves an account that is about to change, as payments lost in a restore may have used it.
     fn remember_account(&mut self, owner: Option<MchId>, set: ShortText) {
         let is_kept =
             self.state.ids.has_lost_log() && self.state.level.keeps_accounts_without_window();
@@ -171,7 +171,7 @@ impl Engine {
         let proposed = self.leader.entries.pop_front();
         let remarks = proposed.as_ref().map_or("", |entry| &entry.remarks);
         self.complete_ticket(leads, out, || format!("merchant {mch_id} {outcome}{remarks}"));
-        for _ in 0..proposed.map_or(0, |entry| entry.kept) {
+        for _ in 0..proposed.map_or(0, |entry| entry.waiting_commands) {
             self.complete_ticket(leads, out, || kept_message(&mch_id));
         }
     }

@@ -166,7 +166,8 @@ impl Engine {
         Ok(())
     }
 
-    /// A leader indexed a new payment when proposing it; a follower is about to look it up.
+    /// Prefetches a record's order. For a new payment, a follower also prefetches the index entry,
+    /// which the leader already wrote when it proposed the payment.
     #[inline]
     fn prefetch_record(&mut self, sequence: u64, digest: Option<&[u8; 16]>, leads: bool) {
         match digest {
@@ -184,7 +185,7 @@ impl Engine {
     ) -> Applied {
         self.preserve(record);
         self.state.inner.tombstones.expire(at.us);
-        // An ignored record also uses up its trace number, because its leader has moved on.
+        // Even an ignored record uses up its trace number, as the leader counted it when proposing.
         if let Some((channel, _)) = record.trace() {
             self.state.inner.traces.take(channel, self.state.level, at.us);
         }
@@ -272,7 +273,7 @@ impl Engine {
         self.state.inner.level = level;
         // Replicas that began at a checkpoint have not counted the earlier events.
         self.state.inner.outbox.given_up_total = 0;
-        self.compare_channels(now, out);
+        self.propose_channel_names(now, out);
     }
 }
 

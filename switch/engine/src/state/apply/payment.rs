@@ -103,7 +103,7 @@ impl Engine {
         } else if at.leads {
             out.begun += 1;
             time_stage(Stage::Begin, sequence, at, now, out);
-            if std::mem::take(&mut self.state.inner.orders[sequence].live.overdue) {
+            if std::mem::take(&mut self.state.inner.orders[sequence].live.reply_overdue) {
                 self.reply_overdue(Owner::Order(sequence), out);
             }
             self.start_attempt(sequence, now, out);
@@ -169,7 +169,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, ordinal) = (outcome.sequence, outcome.attempt);
-        debug_assert!(!self.leader.untouched.has(sequence));
+        debug_assert!(!self.leader.to_resume.has(sequence));
         let unknown = ApplyError::UnknownPayment { sequence, ordinal };
         if self.state.inner.orders.committed(sequence).is_none() {
             return Err(unknown);
@@ -228,7 +228,8 @@ impl Engine {
         (order.state, order.reason) = (state, reason);
         if state.is_final() {
             order.finished_ms = at.us / 1000;
-            // Unpaid checkout tries get no event, or strangers could displace real events.
+            // Unpaid checkout tries get no event. Anyone can start them, and could otherwise fill
+            // the outbox until real events are given up.
             let has_event = state == OrderState::Paid || !order.flags.has(PayFlags::CHECKOUT);
             if at.leads {
                 self.leader.payer_usage.ended(order);
@@ -259,8 +260,9 @@ impl Engine {
         out: &mut Outputs,
     ) -> Applied {
         let sequence = cancel.sequence;
-        debug_assert!(!self.leader.untouched.has(sequence));
-        let outranks = self.state.level.keeps_offers() && cancel.cause == CancelCause::Merchant;
+        debug_assert!(!self.leader.to_resume.has(sequence));
+        let overrides_expiry =
+            self.state.level.keeps_offers() && cancel.cause == CancelCause::Merchant;
         let is_excluded = self.excludes_void(sequence);
         let order = self.state.inner.committed_mut(sequence, cancel.attempt)?;
         let merchant = order.merchant;
@@ -274,7 +276,7 @@ impl Engine {
         }
         let is_final = order.state.is_final();
         let is_first =
-            !order.cancel.is_cancel() || outranks && order.cancel == CancelCause::Expired;
+            !order.cancel.is_cancel() || overrides_expiry && order.cancel == CancelCause::Expired;
         if !is_final && cancel.cause.is_cancel() && is_first {
             order.cancel = cancel.cause;
         }
@@ -343,7 +345,7 @@ impl Replicated {
                 true
             }
             AttemptState::Awaiting | AttemptState::Unknown | AttemptState::Reversing => {
-                self.level.reopens() && attempt.state == AttemptState::Manual
+                self.level.reopens_manual() && attempt.state == AttemptState::Manual
             }
             AttemptState::Manual => true,
             _ => false,
@@ -423,7 +425,7 @@ impl Replicated {
         }
     }
 
-    /// Finishes applying the BEGIN record that adopts a charge lost in a restore.
+    /// Finishes applying a BEGIN record that *adopts* (recreates) a payment lost in a restore.
     #[cold]
     fn apply_adoption(&mut self, begin: &Begin<'_>, mut is_cancelled: bool) {
         let sequence = begin.sequence;
@@ -435,7 +437,7 @@ impl Replicated {
             // The merchant has been told that the payment link's ID is CLOSED.
             is_cancelled |= self.tombstones.since_restore.contains_key(&digest);
         }
-        // Ordinals have no gaps. Nothing else is known of the earlier attempts.
+        // Ordinals must have no gaps, so the unknown earlier attempts are filled in as void.
         for ordinal in 1..begin.ordinal {
             let (order, state) = (&self.orders[sequence], AttemptState::Void);
             let attempt = Attempt { ordinal, state, class: Class::NotFound, ..order.attempt };

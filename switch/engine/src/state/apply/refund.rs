@@ -18,9 +18,9 @@ impl Engine {
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, ordinal) = (start.sequence, start.ordinal);
-        debug_assert!(!self.leader.untouched.has(sequence));
+        debug_assert!(!self.leader.to_resume.has(sequence));
         if !self
-            .load_for_record(sequence, start.state)
+            .load_for_record(sequence, start.payment_copy)
             .ok_or(ApplyError::Impossible { sequence })?
         {
             self.state.inner.counters.ignored_records += 1;
@@ -140,7 +140,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, ordinal) = (outcome.sequence, outcome.ordinal);
-        debug_assert!(!self.leader.untouched.has(sequence));
+        debug_assert!(!self.leader.to_resume.has(sequence));
         self.state.inner.committed_mut(sequence, ordinal)?;
         let slot = self.state.committed_refund(sequence, ordinal)?;
         self.update_refund(slot, outcome, at);
@@ -242,7 +242,8 @@ impl Replicated {
             .ok_or(ApplyError::UnknownPayment { sequence, ordinal })
     }
 
-    /// A merchant's handler may reject a refund ID that it does not know, so it must opt in.
+    /// Whether a refund gets an event. For refunds made outside payswitch the merchant must opt in,
+    /// because its handler may reject a refund ID that it does not know.
     fn wants_event(&self, sequence: u64, kind: FollowUpKind) -> bool {
         !kind.is_foreign()
             || self.merchants.at(self.orders[sequence].merchant).merchant.wants_external_events()

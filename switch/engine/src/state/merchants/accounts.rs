@@ -17,10 +17,10 @@ pub fn kind_of_set(set: &str) -> &str {
     set.split_once(':').map_or(set, |(kind, _)| kind)
 }
 
-/// A provider's kind, and who gets the money there.
+/// A provider's kind, and its ID of the terminal or seller that receives an account's money.
 pub(crate) type Payee<'a> = (&'a str, &'a str);
 
-/// The payee: a card terminal in any category, or a wallet's seller under any partner or app.
+/// Reduces an account to its terminal or seller, dropping the category, partner or app.
 pub(crate) fn payee<'a>(set: &'a ShortText, account: &'a str) -> Payee<'a> {
     let kind = kind_of_set(set.as_str());
     let id = match kind {
@@ -39,8 +39,8 @@ impl Accounts {
         self.0.iter()
     }
 
-    pub(crate) fn of(&self, kind: &ShortText) -> Option<&Arc<str>> {
-        self.0.iter().find(|(known, _)| known == kind).map(|(_, account)| account)
+    pub(crate) fn of(&self, set: &ShortText) -> Option<&Arc<str>> {
+        self.0.iter().find(|(known, _)| known == set).map(|(_, account)| account)
     }
 
     /// Whether there is an account in any set of this set's kind.
@@ -52,23 +52,23 @@ impl Accounts {
         self.0.iter().any(|(set, account)| payee(set, account) == wanted)
     }
 
-    /// Appends an account; `false` if it is empty or its kind is out of order.
-    pub(crate) fn push(&mut self, kind: ShortText, account: &str) -> bool {
-        let is_in_order = self.0.last().is_none_or(|(last, _)| *last < kind) && !account.is_empty();
+    /// Appends an account; `false` if it is empty or its set is out of order.
+    pub(crate) fn push(&mut self, set: ShortText, account: &str) -> bool {
+        let is_in_order = self.0.last().is_none_or(|(last, _)| *last < set) && !account.is_empty();
         if is_in_order {
-            self.0.push((kind, account.into()));
+            self.0.push((set, account.into()));
         }
         is_in_order
     }
 
     /// Sets an account; an empty text removes it.
-    pub(crate) fn put(&mut self, kind: ShortText, account: &str) {
-        let known = self.0.binary_search_by_key(&kind, |(known, _)| *known);
+    pub(crate) fn put(&mut self, set: ShortText, account: &str) {
+        let known = self.0.binary_search_by_key(&set, |(known, _)| *known);
         match (known, account.is_empty()) {
             (Ok(at), true) => drop(self.0.remove(at)),
             (Ok(at), false) => self.0[at].1 = account.into(),
             (Err(_), true) => {}
-            (Err(at), false) => self.0.insert(at, (kind, account.into())),
+            (Err(at), false) => self.0.insert(at, (set, account.into())),
         }
     }
 }

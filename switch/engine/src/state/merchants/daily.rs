@@ -116,7 +116,7 @@ impl DailyTotals {
     pub(crate) fn split(&mut self) {
         if let Self::Combined(DailySum { day, sum }) = *self {
             let day = day.saturating_mul(DAY_MS);
-            let combined = Sum { stamped: day, day, currency: None, sum };
+            let combined = Sum { stamped_day_ms: day, day, currency: None, sum };
             let sums = if sum == 0 { Vec::new() } else { vec![combined] };
             *self = Self::ByCurrency(Sums(sums.into()));
         }
@@ -147,9 +147,9 @@ impl DailySum {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sum {
     /// Start of the day in which the payments were stamped, Unix milliseconds.
-    pub(crate) stamped: u64,
-    /// Start of the day that they count for. It differs from `stamped` if the clock was wrong or
-    /// the merchant's UTC offset changed.
+    pub(crate) stamped_day_ms: u64,
+    /// Start of the day that they count for. It differs from `stamped_day_ms` if the clock was
+    /// wrong or the merchant's UTC offset changed.
     pub(crate) day: u64,
     /// The currency, or `None` for a level 1 sum, which counts for every currency.
     pub(crate) currency: Option<Currency>,
@@ -163,7 +163,7 @@ impl Sum {
 
     /// Whether a payment with this timestamp can be part of the sum.
     fn spans(&self, at_ms: u64) -> bool {
-        at_ms.checked_sub(self.stamped).is_some_and(|since| since < DAY_MS)
+        at_ms.checked_sub(self.stamped_day_ms).is_some_and(|since| since < DAY_MS)
     }
 
     fn is_over(&self, at_ms: u64) -> bool {
@@ -188,7 +188,7 @@ impl Sums {
         let today = day_start(now_ms, utc_offset_min);
         for sum in &mut self.0 {
             let begins_soon = sum.day > now_ms && sum.day - now_ms <= HOUR_MS;
-            if sum.stamped == today || !sum.is_over(now_ms) && !begins_soon {
+            if sum.stamped_day_ms == today || !sum.is_over(now_ms) && !begins_soon {
                 sum.day = today;
             }
         }
@@ -197,8 +197,9 @@ impl Sums {
 
     fn add(&mut self, at_ms: u64, amount: i64, currency: Currency, utc_offset_min: i16) {
         let today = self.realign(at_ms, utc_offset_min);
-        let matches =
-            |sum: &&mut Sum| (sum.stamped, sum.day, sum.currency) == (today, today, Some(currency));
+        let matches = |sum: &&mut Sum| {
+            (sum.stamped_day_ms, sum.day, sum.currency) == (today, today, Some(currency))
+        };
         if let Some(sum) = self.0.iter_mut().find(matches) {
             sum.sum = sum.sum.saturating_add(amount);
             return;
@@ -209,7 +210,7 @@ impl Sums {
         {
             self.0.remove(oldest);
         }
-        let sum = Sum { stamped: today, day: today, currency: Some(currency), sum: amount };
+        let sum = Sum { stamped_day_ms: today, day: today, currency: Some(currency), sum: amount };
         self.0.push(sum);
     }
 

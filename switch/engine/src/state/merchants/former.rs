@@ -1,5 +1,5 @@
-//! Accounts that were replaced or removed after a restore. Records that the restore has lost may
-//! have charged them. Needs format level 12.
+//! Accounts that were replaced or removed after a restore. Payments that the restore has lost may
+//! have used them. Needs format level 12.
 //!
 //! Only shard 0 knows when the restore windows are finished, so each shard keeps all former
 //! accounts, and readers skip those of earlier restores.

@@ -25,7 +25,7 @@ impl FrozenMerchants {
         if self.unwritten.contains(&index) {
             self.saved.entry(index).or_insert_with(|| {
                 let mut bytes = Vec::with_capacity(512);
-                encode::merchant(&mut bytes, entry, self.level);
+                encode::merchant_item(&mut bytes, entry, self.level);
                 bytes
             });
         }
@@ -40,7 +40,7 @@ impl FrozenMerchants {
         let Some(index) = self.unwritten.next() else { return };
         match self.saved.remove(&index) {
             Some(saved) => bytes.extend(saved),
-            None => encode::merchant(bytes, &entries[index as usize], self.level),
+            None => encode::merchant_item(bytes, &entries[index as usize], self.level),
         }
     }
 }

@@ -47,9 +47,9 @@ impl Gcra {
         let interval = interval_ns(per_minute).ok_or(FORBIDDEN_RETRY_MS)?;
         let ahead = self.tat_ns.saturating_sub(wall_us.saturating_mul(1000));
         let allowed = interval.saturating_mul(u64::from(burst.max(1)) - 1);
-        // Further ahead than a spent burst: the clock went back, or the limits changed. Allow one
-        // operation, after which `take` treats the burst as spent. Otherwise the merchant would be
-        // locked out for as long as the clock went back.
+        // If `tat_ns` is further ahead than a whole burst explains, the clock went back or the
+        // limits changed. Allow one operation, after which `take` treats the burst as spent.
+        // Otherwise the merchant would be locked out for as long as the clock went back.
         if ahead > allowed.saturating_add(interval) {
             return Ok(());
         }

@@ -211,7 +211,7 @@ pub struct LimitsChange {
     /// The currency that `amounts` are for.
     pub currency: Option<Currency>,
     /// Whether to clear the currency's overrides first.
-    pub forget: bool,
+    pub clear_overrides: bool,
     /// As [`Limits::utc_offset_min`].
     pub utc_offset_min: Option<i16>,
 }
@@ -232,7 +232,7 @@ impl LimitsChange {
         let index = limits.overrides.partition_point(|(of, _)| *of < currency);
         let known = limits.overrides.get(index).is_some_and(|(of, _)| *of == currency);
         let before = if known { limits.overrides.remove(index).1 } else { Amounts::default() };
-        let before = if self.forget { Amounts::default() } else { before };
+        let before = if self.clear_overrides { Amounts::default() } else { before };
         let amounts = Amounts {
             daily_cap: self.amounts.daily_cap.or(before.daily_cap),
             single_max: self.amounts.single_max.or(before.single_max),

@@ -140,10 +140,13 @@ impl FollowUpKind {
         }
     }
 
-    /// A new follow-up's ordinal. `named` counts earlier ones with an ID, including `foreign`.
+    /// Returns a new follow-up's ordinal. `named` counts the earlier ones that the merchant knows
+    /// by an ID, and `foreign` those of them that were made outside payswitch.
     pub(crate) fn ordinal(self, named: u8, foreign: u8, attempt: u8) -> u8 {
         match self {
-            // These count down, or a refund that is retried after a restore could get another ID.
+            // Foreign refunds count down, so that they do not shift the merchant's ordinals.
+            // Otherwise a refund that is retried after a restore could get another ID at the
+            // provider.
             Self::External(_) if self.is_foreign() => REVERSAL_ORDINAL - 1 - foreign,
             Self::Merchant | Self::External(_) | Self::Share | Self::Finish => named - foreign + 1,
             Self::Reversal => REVERSAL_ORDINAL,

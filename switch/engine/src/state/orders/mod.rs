@@ -31,7 +31,7 @@ pub(crate) struct Orders {
     pub(crate) namespace: Namespace,
     /// The sequence of the next BEGIN record to apply. Slots from here on are proposals.
     pub(crate) committed: u64,
-    /// Orders that are not final, or have an open refund or an abandoned trade.
+    /// Orders that are not final, or have an open refund or an ended but still payable attempt.
     pub(crate) busy: Bitmap,
     /// The encoded tags of every payment link's marker in memory, including proposed ones. A hash
     /// map would stall the shard whenever it grows.

@@ -196,7 +196,7 @@ impl CancelCause {
 /// One charge of a payment at one channel.
 #[derive(Clone, Copy)]
 pub(crate) struct Attempt {
-    /// The index of the charged account, or 0 if the channel has no accounts.
+    /// The index of the receiving account, or 0 if the channel has no accounts.
     pub(crate) account: u32,
     /// The start in Unix milliseconds, or 0 if the format level did not store it.
     pub(crate) began_ms: u64,
@@ -245,7 +245,7 @@ pub(crate) struct Live {
     /// Whether a proposed cancel reverses the newest attempt.
     pub(crate) reversing: bool,
     /// Whether a waiter must get its response as soon as BEGIN is durable.
-    pub(crate) overdue: bool,
+    pub(crate) reply_overdue: bool,
     /// Whether an outcome is proposed.
     pub(crate) ending: bool,
     /// Whether the proposed outcome makes the order final.
@@ -276,7 +276,7 @@ impl Live {
         waiter_count: 0,
         cancelling: CancelCause::None,
         reversing: false,
-        overdue: false,
+        reply_overdue: false,
         ending: false,
         finalizing: false,
         next_state: None,
@@ -290,7 +290,7 @@ impl Live {
 pub(crate) struct Order {
     pub(crate) digest: [u8; 16],
     pub(crate) fingerprint: [u8; 16],
-    /// The amount requested. [`Order::effective_amount`] is the effective amount.
+    /// The amount requested. [`Order::effective_amount`] may differ.
     pub(crate) amount: i64,
     pub(crate) refunded: i64,
     pub(crate) reserved: i64,

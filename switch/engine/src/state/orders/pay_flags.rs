@@ -19,7 +19,8 @@ impl PayFlags {
     pub const CODE: Self = Self(8);
     /// Lost in a restore, and recreated from a provider's response or list. From level 9 on.
     pub const ADOPTED: Self = Self(16);
-    /// The payment is adopted, and a query of its charge alone would give a wrong outcome.
+    /// The payment is [`Self::ADOPTED`], and a query of its charge alone would give a wrong
+    /// outcome.
     pub const AMBIGUOUS: Self = Self(32);
     /// Not a payment: the entry records or closes a payment link. From level 9 on.
     pub const MARKER: Self = Self(64);

@@ -24,7 +24,7 @@ pub(crate) enum Stage {
     /// Not offered to any subscriber at present.
     Idle,
     /// Offered, and queued for a retry with the other events at the same backoff step.
-    Offered { pause: u8 },
+    Offered { step: u8 },
     /// The event's removal is proposed.
     Removing,
     /// Not acknowledged in time. Operators may send it again.
@@ -55,14 +55,14 @@ pub(crate) struct UndeliveredEvent {
     pub(crate) by_stage: ListNode,
     pub(crate) stage: Stage,
     /// How often this leader has offered the event. This and all later fields are unreplicated.
-    pub(crate) offers: u8,
+    pub(crate) offer_count: u8,
     /// The gateway and subscription to which the event was last offered.
     pub(crate) gateway: u16,
     pub(crate) subscription: u32,
     /// The subscription epoch when the event was last offered.
     pub(crate) offer_epoch: u32,
     /// When the event was last offered, in monotonic microseconds.
-    pub(crate) offered_us: u64,
+    pub(crate) offered_at_us: u64,
     /// When to offer the event again, in monotonic microseconds.
     pub(crate) due_us: u64,
 }
@@ -93,11 +93,11 @@ impl UndeliveredEvent {
             by_age: ListNode::NONE,
             by_stage: ListNode::NONE,
             stage: Stage::Idle,
-            offers: 0,
+            offer_count: 0,
             gateway: 0,
             subscription: 0,
             offer_epoch: 0,
-            offered_us: 0,
+            offered_at_us: 0,
             due_us: 0,
         }
     }
@@ -164,8 +164,8 @@ impl Outbox {
         if event.alias == 0 { self.id(event) } else { event_id(self.prefix, event.alias, 0) }
     }
 
-    /// Converts an external ID to the ID in the log. An aliased event does not match its own log
-    /// ID, which a lost event may have had.
+    /// Converts an external ID to the ID in the log. An event with an alias is not found by its log
+    /// ID, because a gateway may know that ID from another event, lost in a restore.
     pub(crate) fn logged_id(&self, external: u64) -> Option<u64> {
         if self.aliases.is_empty() {
             return Some(external);
@@ -209,7 +209,7 @@ impl Outbox {
         let Some(stage) = self.events.get(slot).map(|event| event.stage) else { return };
         match stage {
             Stage::Idle => {}
-            Stage::Offered { pause } => {
+            Stage::Offered { step: pause } => {
                 self.offered[usize::from(pause)].remove(&mut self.events, slot, BY_STAGE);
             }
             Stage::Removing => return,
@@ -256,7 +256,7 @@ impl Outbox {
         free
     }
 
-    /// Sorts each merchant's events by age after a restore: checkpoints hold them by payment.
+    /// Sorts each merchant's events by age after loading a checkpoint, which holds them by payment.
     pub(crate) fn finish_restore(&mut self) {
         let key = |slot: &u32| self.events.get(*slot).map(|event| (event.since_ms, *slot));
         let waits =

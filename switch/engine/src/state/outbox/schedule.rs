@@ -22,26 +22,26 @@ impl State {
         now_us: u64,
     ) {
         let Some(event) = self.inner.outbox.events.get_mut(slot) else { return };
-        event.offers = event.offers.saturating_add(1);
+        event.offer_count = event.offer_count.saturating_add(1);
         (event.gateway, event.subscription) = (gateway, subscription);
-        (event.offer_epoch, event.offered_us) = (epoch, now_us);
+        (event.offer_epoch, event.offered_at_us) = (epoch, now_us);
     }
 
     /// Queues an idle event for its retry.
-    pub(crate) fn schedule_retry(&mut self, slot: u32, (pause, due_us): Retry) {
+    pub(crate) fn schedule_retry(&mut self, slot: u32, (step, due_us): Retry) {
         let Outbox { events, offered, .. } = &mut self.inner.outbox;
         let Some(event) = events.get_mut(slot).filter(|it| it.stage == Stage::Idle) else {
             return;
         };
-        (event.stage, event.due_us) = (Stage::Offered { pause }, due_us);
-        offered[usize::from(pause)].push(events, slot, BY_STAGE);
+        (event.stage, event.due_us) = (Stage::Offered { step }, due_us);
+        offered[usize::from(step)].push(events, slot, BY_STAGE);
     }
 
     /// Makes an offered event idle again.
     pub(crate) fn mark_idle(&mut self, slot: u32) {
         let Outbox { events, offered, .. } = &mut self.inner.outbox;
         if let Some(event) = events.get_mut(slot)
-            && let Stage::Offered { pause } = event.stage
+            && let Stage::Offered { step: pause } = event.stage
         {
             event.stage = Stage::Idle;
             offered[usize::from(pause)].remove(events, slot, BY_STAGE);
@@ -63,7 +63,7 @@ impl State {
     /// Counts an event as never offered.
     pub(crate) fn reset_offers(&mut self, slot: u32) {
         if let Some(event) = self.inner.outbox.events.get_mut(slot) {
-            event.offers = 0;
+            event.offer_count = 0;
         }
     }
 
@@ -72,7 +72,7 @@ impl State {
         let Outbox { events, offered, queues, .. } = &mut self.inner.outbox;
         for slot in 0..events.slot_count() {
             let Some(event) = events.get_mut(slot) else { continue };
-            event.offers = 0;
+            event.offer_count = 0;
             match event.stage {
                 Stage::Idle | Stage::GivenUp => {}
                 Stage::Offered { .. } => event.stage = Stage::Idle,

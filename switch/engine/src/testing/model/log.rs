@@ -106,13 +106,13 @@ impl Model {
         self.interrupt_requests();
         let world = &mut self.world;
         let deposed = std::mem::replace(&mut world.engine, Engine::new(world.config.clone()));
-        let salt = deposed.salt.get();
+        let salt = deposed.mutation_salt.get();
         world.engine.mutation = deposed.mutation;
         let replicas = self.replicas.as_mut();
         let successor = replicas
             .and_then(|it| it.restart(deposed, &world.log, &mut world.store, &self.follower));
         world.engine = successor.unwrap_or_else(|| world.replay(world.log.len()));
-        world.engine.salt.set(salt);
+        world.engine.mutation_salt.set(salt);
         // This shard stands in for shard 0.
         world.engine.site.shard0.newest_restore = world.engine.newest_restore();
         (world.out, world.term) = (Outputs::default(), world.term + 1);

@@ -70,7 +70,7 @@ struct Model {
     random: Random,
     /// Future events, by their time and the order in which they were planned.
     events: BTreeMap<(u64, u64), Box<Event>>,
-    planned: u64,
+    planned_count: u64,
     world: World,
     /// A follower of the committed log.
     follower: Engine,
@@ -87,7 +87,7 @@ struct Model {
     /// The requests without a response, by correlation ID, and when they were signed.
     requests: BTreeMap<u64, (usize, Call, u64)>,
     /// How often the merchant's accounts have changed.
-    account: u8,
+    account_changes: u8,
     stage: restore::Stage,
     is_traced: bool,
 }
@@ -106,7 +106,7 @@ impl Model {
             shape,
             mix,
             events: BTreeMap::new(),
-            planned: 0,
+            planned_count: 0,
             replicas: (mutation.is_none() && random.percent(3))
                 .then(|| Replicas::new(seed, &follower)),
             follower,
@@ -122,7 +122,7 @@ impl Model {
             },
             sales: Vec::new(),
             requests: BTreeMap::new(),
-            account: 0,
+            account_changes: 0,
             stage: restore::Stage::Intact { first_backup: world.log.len() },
             is_traced: false,
             world,
@@ -143,8 +143,8 @@ impl Model {
     }
 
     fn plan(&mut self, after_us: u64, event: Event) {
-        self.planned += 1;
-        self.events.insert((self.now() + after_us, self.planned), Box::new(event));
+        self.planned_count += 1;
+        self.events.insert((self.now() + after_us, self.planned_count), Box::new(event));
     }
 
     fn plan_within(&mut self, bound_us: u64, event: Event) {
@@ -165,7 +165,8 @@ impl Model {
     }
 
     fn plan_faults(&mut self) {
-        // Only one response reveals a late charge, so the leader that gets it must not crash.
+        // A charge that arrives later than the contract allows is revealed only by its response. In
+        // such runs, leaders change only early, so that no crash loses that response.
         let is_honest = !self.shape.failure.breaks_contract();
         let span_us = if is_honest { 2 * SALES_US } else { 55 * SECOND };
         for _ in 0..self.mix.weight("leader change").div_ceil(25) {
@@ -248,8 +249,8 @@ impl Model {
                 self.world.feed(Input::LinkLost { channel });
             }
             Event::AccountChange => {
-                self.account += 1;
-                self.assign_accounts(self.account);
+                self.account_changes += 1;
+                self.assign_accounts(self.account_changes);
             }
             Event::Decision(sale) => self.decide(sale),
             Event::Disaster => self.destroy(),

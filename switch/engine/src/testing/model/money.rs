@@ -104,13 +104,13 @@ impl Model {
             self.check_doubt(sale, &view);
             self.call_operators(sale);
         }
-        self.sales[sale].clocks.recorded_us = self.now();
-        (self.sales[sale].clocks.active_us, self.sales[sale].view) = (self.now(), Some(view));
+        self.sales[sale].clocks.recorded_at_us = self.now();
+        (self.sales[sale].clocks.active_at_us, self.sales[sale].view) = (self.now(), Some(view));
         self.check_money(sale);
     }
 
-    /// Whether a restored payment has taken the charge of a trade that the lost log had abandoned.
-    /// The charge of its lost next attempt is then unclaimed, and operators refund it.
+    /// Whether a restored payment was paid by an attempt that the lost log had abandoned. The lost
+    /// log's next attempt has then charged the payer too, and operators must refund that.
     fn is_paid_by_stray(&self, sale: usize, view: &OrderView) -> bool {
         let paid = view.attempts.last().filter(|it| it.state == AttemptState::Succeeded);
         let mut strays = self.sales[sale].strays.iter();
@@ -128,7 +128,7 @@ impl Model {
         let charged = self.effective_charges(sale);
         assert!(charged <= 1, "1: #{sale} is charged {charged} times");
         let has_charge = || self.charges(sale).any(|it| it.charged > 0);
-        let stays_paid = it.was_paid && !it.is_reversed;
+        let stays_paid = it.was_paid_in_lost_log && !it.reversal_requested;
         assert!(!stays_paid || has_charge(), "C18: #{sale} was PAID and is undone");
         match it.view.as_ref().map(|it| it.state) {
             Some(OrderState::Paid) => assert!(has_charge(), "3: #{sale} is PAID without a charge"),

@@ -52,7 +52,7 @@ impl Model {
     }
 
     /// Draws whether a fault hits one of a sale's messages.
-    fn has_fault(&mut self, sale: usize, fault: &str, usual_percent: u64) -> bool {
+    fn draw_fault(&mut self, sale: usize, fault: &str, usual_percent: u64) -> bool {
         let hits = self.now() < self.faults_until_us && self.happens(fault, usual_percent);
         if hits {
             self.trace(format_args!("#{sale} fault: {fault}"));
@@ -63,7 +63,7 @@ impl Model {
 
     /// A message's transit time. The contract bounds it only for requests.
     fn transit_us(&mut self, sale: usize, fault: &str, bound_us: u64) -> u64 {
-        if !self.has_fault(sale, fault, 20) {
+        if !self.draw_fault(sale, fault, 20) {
             return self.random.between(1_000, 50_000);
         }
         let delay_us = self.random.below(bound_us);
@@ -80,11 +80,12 @@ impl Model {
             return self.plan(1_000, Event::Response(send.term, send.operation, absent));
         };
         self.trace(format_args!("#{sale} sends {}", describe(&send)));
-        self.sales[sale].clocks.active_us = self.now();
+        self.sales[sale].clocks.active_at_us = self.now();
         self.check_logged(sale, &send);
         let (channel, is_charge) =
             (self.channel(send.channel), send.operation.operation == Operation::Charge);
-        // A transport repeats nothing that its provider could execute twice, or reject only once.
+        // Only native requests are duplicated, and charges only if idempotent. Otherwise a provider
+        // could execute both copies, or reject one and execute the other.
         let may_repeat = channel.provider.is_none() && (!is_charge || channel.idempotent_pay);
         let is_overdue = is_charge && self.shape.failure.breaks_contract();
         let life_us = if is_overdue { 400 * SECOND } else { channel.max_msg_life_us - SECOND };
@@ -93,15 +94,16 @@ impl Model {
                 if is_charge { self.transit_us(sale, "slow link", 30 * SECOND) } else { 1_000 };
             return self.plan(after_us, Event::Response(send.term, send.operation, evidence));
         }
-        if self.has_fault(sale, "broken connection", 4) {
+        if self.draw_fault(sale, "broken connection", 4) {
             self.plan(1_000, Event::Response(send.term, send.operation, Evidence::Lost));
         }
-        let copies = 1 + u8::from(may_repeat && self.has_fault(sale, "duplicate request", 5));
-        for _ in u8::from(self.has_fault(sale, "lost request", 10))..copies {
+        let copies = 1 + u8::from(may_repeat && self.draw_fault(sale, "duplicate request", 5));
+        for _ in u8::from(self.draw_fault(sale, "lost request", 10))..copies {
             let after_us = self.transit_us(sale, "late request", life_us);
             self.plan(after_us, Event::Arrival(sale, send.clone()));
         }
-        if self.has_fault(sale, "crash after a request", 1) && !self.shape.failure.breaks_contract()
+        if self.draw_fault(sale, "crash after a request", 1)
+            && !self.shape.failure.breaks_contract()
         {
             self.plan_within(100_000, Event::LeaderChange);
         }
@@ -110,14 +112,14 @@ impl Model {
     /// The proof that a request was not executed, if it meets an obstacle.
     fn obstacle(&mut self, sale: usize, send: &Send) -> Option<Evidence> {
         if self.outage(send.channel) == Some(Outage::LinkDown)
-            || self.has_fault(sale, "not sent", 4)
+            || self.draw_fault(sale, "not sent", 4)
         {
             Some(Evidence::NotSent)
-        } else if self.has_fault(sale, "not sent yet", 10) {
+        } else if self.draw_fault(sale, "not sent yet", 10) {
             let obstacle =
                 self.random.pick(&[Obstacle::Busy, Obstacle::Connection, Obstacle::Lease]);
             Some(obstacle.evidence(send.operation))
-        } else if send.priority == Priority::Bulk && self.has_fault(sale, "throttled", 15) {
+        } else if send.priority == Priority::Bulk && self.draw_fault(sale, "throttled", 15) {
             let is_wallet = send.provider.as_ref().is_some_and(|it| it.card.is_none());
             Some(Evidence::Throttled { by_provider: is_wallet && self.random.percent(50) })
         } else {
@@ -137,10 +139,11 @@ impl Model {
         };
         self.trace(format_args!("#{sale} provider {}: {evidence:?}", describe(&send)));
         self.check_money(sale);
-        // Nothing else would reveal a charge that arrives after its message life.
+        // A charge that arrives after `max_msg_life_us` is revealed only by its response, so keep
+        // it.
         let may_be_lost = !self.shape.failure.breaks_contract();
-        let copies = 1 + u8::from(self.has_fault(sale, "duplicate response", 5));
-        for _ in u8::from(may_be_lost && self.has_fault(sale, "lost response", 12))..copies {
+        let copies = 1 + u8::from(self.draw_fault(sale, "duplicate response", 5));
+        for _ in u8::from(may_be_lost && self.draw_fault(sale, "lost response", 12))..copies {
             let after_us = self.transit_us(sale, "late response", 55 * SECOND);
             self.plan(after_us, Event::Response(send.term, send.operation, evidence.clone()));
         }
@@ -197,7 +200,7 @@ impl Model {
     fn ignore_reversal(&mut self, send: &Send) -> Option<ChannelStatus> {
         let id = self.providers.charge_id(self.channel(send.channel), send);
         let has_queries = self.channel(send.channel).queryable;
-        let charge = self.providers.charge(send.channel, &id);
+        let charge = self.providers.charge_mut(send.channel, &id);
         // Without queries, reversals continue during a decision, so operators have them blocked.
         if charge.confirmed && !has_queries {
             return Some(ChannelStatus::Unavailable);
@@ -239,7 +242,7 @@ impl Model {
         }
         self.plan(self.payable_us(send), Event::AtProvider(sale, send.clone(), Later::OfferEnds));
         let id = self.providers.charge_id(self.channel(send.channel), send);
-        let is_in_bills = self.providers.charge(send.channel, &id).state.is_some();
+        let is_in_bills = self.providers.charge_mut(send.channel, &id).state.is_some();
         if is_in_bills && self.happens("pay from the wallet's bills", 40) {
             let after_us = self.any_delay(self.payable_us(send));
             self.plan(after_us, Event::AtProvider(sale, send.clone(), Later::Payer));
@@ -294,7 +297,7 @@ impl Model {
         // Only a callback or the list reveals a lost irrevocable offer (docs/operate/backup.md).
         let is_lost = self.is_lost_term(send.term) && !self.channel(send.channel).reversible;
         self.sales[sale].is_exempt |= is_lost && !self.has_attempt(sale, send);
-        if !self.providers.charge(send.channel, &id).shown {
+        if !self.providers.charge_mut(send.channel, &id).shown {
             self.sales[sale].strays.push(id);
         }
         self.send_callback(sale, send);
@@ -303,7 +306,7 @@ impl Model {
     /// A callback goes to the current leader. No contract promises one.
     fn send_callback(&mut self, sale: usize, send: &Send) {
         let id = self.providers.charge_id(self.channel(send.channel), send);
-        let is_paid = self.providers.charge(send.channel, &id).charged > 0;
+        let is_paid = self.providers.charge_mut(send.channel, &id).charged > 0;
         if is_paid && !self.is_lost_term(send.term) && !self.happens("no callback", 50) {
             let paid = success(send, send.request.amount.minor());
             let after_us = self.transit_us(sale, "late callback", 100 * SECOND);

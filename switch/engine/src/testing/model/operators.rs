@@ -124,11 +124,12 @@ impl Model {
                     || charge.refunds.values().any(|refund| refund.0 == charge.amount)
             });
         }
-        let taken = self.providers.charge(attempt.channel, &id).amount;
+        let taken = self.providers.charge_mut(attempt.channel, &id).amount;
         let amount = Amount::new(taken).filter(|_| taken != view.amount);
         if !is_paid {
             Ruling::NotMoved
-        } else if !self.sales[sale].was_paid && (amount.is_some() || self.happens("give back", 20))
+        } else if !self.sales[sale].was_paid_in_lost_log
+            && (amount.is_some() || self.happens("give back", 20))
         {
             Ruling::Refund(amount)
         } else {
@@ -145,7 +146,7 @@ impl Model {
         }
         let id = self.providers.id(self.channel(channel), it.refund_no, "", it.created_at_ms);
         let mut is_paid = self.providers.decide_refund(channel, &charge, &id, it.amount);
-        let entry = self.providers.charge(channel, &charge);
+        let entry = self.providers.charge_mut(channel, &charge);
         if it.kind.is_sharing() {
             entry.shares.insert(id, it.receiver.clone());
             return is_paid;

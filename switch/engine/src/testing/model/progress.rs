@@ -20,15 +20,15 @@ const SLACK_US: u64 = 8 * SECOND;
 #[derive(Default)]
 pub(super) struct Clocks {
     /// When its latest request or record was made.
-    pub(super) active_us: u64,
+    pub(super) active_at_us: u64,
     /// When its latest fault ends or ended, or 0 if it had none.
-    disturbed_us: u64,
+    disturbed_until_us: u64,
     /// When its latest record was made.
-    pub(super) recorded_us: u64,
+    pub(super) recorded_at_us: u64,
     /// From when a poll must find that its payer has opened the offer.
     pub(super) opened_us: u64,
     /// When its trade was first found open although it is cancelled or abandoned.
-    unwanted_us: Option<u64>,
+    unwanted_since_us: Option<u64>,
     /// The ordinals for which an in-doubt or MANUAL alarm was raised.
     pub(super) alarms: Vec<u8>,
 }
@@ -36,13 +36,13 @@ pub(super) struct Clocks {
 impl Model {
     pub(super) fn disturb(&mut self, sale: usize, length_us: u64) {
         let (until_us, clocks) = (self.now() + length_us, &mut self.sales[sale].clocks);
-        clocks.disturbed_us = clocks.disturbed_us.max(until_us);
+        clocks.disturbed_until_us = clocks.disturbed_until_us.max(until_us);
     }
 
     /// A leader change or lost connection disturbs the sales that may have work in flight.
     pub(super) fn interrupt_requests(&mut self) {
         for sale in 0..self.sales.len() {
-            if self.now() < self.sales[sale].clocks.active_us + 2 * SECOND {
+            if self.now() < self.sales[sale].clocks.active_at_us + 2 * SECOND {
                 self.disturb(sale, 0);
             }
         }
@@ -50,7 +50,7 @@ impl Model {
 
     /// Nothing becomes MANUAL if each of its requests got its response.
     pub(super) fn check_doubt(&self, sale: usize, view: &OrderView) {
-        let is_certain = self.sales[sale].clocks.disturbed_us == 0
+        let is_certain = self.sales[sale].clocks.disturbed_until_us == 0
             && self.shape.level == Level::NEWEST
             && !self.is_restored();
         // A payer can take longer than the shortened wait before MANUAL.
@@ -120,7 +120,7 @@ impl Model {
         let lacks_alarm = !clocks.alarms.contains(&attempt.ordinal)
             && is_past(began_us + channel.in_doubt_alarm_us);
         assert!(!lacks_alarm, "C11: the alarm of #{sale} is overdue");
-        let due_us = clocks.disturbed_us.max(began_us + channel.reverse_after_us);
+        let due_us = clocks.disturbed_until_us.max(began_us + channel.reverse_after_us);
         // An attempt that returns from MANUAL gets a new clock.
         let reverses =
             channel.reversible && channel.reverse_after_us > 0 && !self.shape.escalates_early;
@@ -139,7 +139,7 @@ impl Model {
             return;
         }
         let end_us = self.now() + self.follower.payable_until_us(order) - self.world.now.wall_us;
-        let due_us = end_us.max(clocks.recorded_us) + channel.in_doubt_alarm_us;
+        let due_us = end_us.max(clocks.recorded_at_us) + channel.in_doubt_alarm_us;
         let due_us = due_us.max(self.leads_since_us + channel.overdue_us());
         let is_early = at_us < due_us + channel.reply_timeout_us + SLACK_US;
         let has_alarm = clocks.alarms.contains(&order.attempt.ordinal);
@@ -167,8 +167,8 @@ impl Model {
         let poll_us = channel.payer_plan_us.iter().max().expect("a plan");
         let limit_us = 2 * (poll_us + channel.reply_timeout_us) + SLACK_US;
         let clocks = &mut self.sales[sale].clocks;
-        let since_us = *clocks.unwanted_us.get_or_insert(self.world.now.mono_us);
-        let since_us = since_us.max(clocks.disturbed_us).max(clocks.opened_us);
+        let since_us = *clocks.unwanted_since_us.get_or_insert(self.world.now.mono_us);
+        let since_us = since_us.max(clocks.disturbed_until_us).max(clocks.opened_us);
         assert!(at_us < since_us + limit_us, "C16: the closed trade of #{sale} stays payable");
     }
 }

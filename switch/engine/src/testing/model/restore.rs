@@ -11,7 +11,8 @@ use protocol::code::{OrderState, RefundState};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Every backup has the first blocks, which set up the merchant.
+    /// No disaster has happened yet. The first `first_backup` blocks set up the merchant, and are
+    /// never lost.
     Intact {
         first_backup: usize,
     },
@@ -63,7 +64,8 @@ impl Model {
         // A cancellation or reversal in the backup continues, whatever its lost outcome was.
         let is_undone =
             order.is_some_and(|it| it.cancel.is_cancel() || it.attempt.reversal_started);
-        it.was_paid = it.view.as_ref().is_some_and(|it| it.state == OrderState::Paid) && !is_undone;
+        it.was_paid_in_lost_log =
+            it.view.as_ref().is_some_and(|it| it.state == OrderState::Paid) && !is_undone;
         it.is_exempt |= self.shape.failure == FailureMode::BareRestore
             && order.is_none_or(|it| it.state.is_final());
         it.follow_ups.retain(|id, state| *state == RefundState::Success || SHARES.contains(id));
@@ -105,7 +107,7 @@ impl Model {
             self.raise_level();
         }
         // As the manual requires, operators first repeat the lost account assignments.
-        (0..=self.account).for_each(|account| self.assign_accounts(account));
+        (0..=self.account_changes).for_each(|account| self.assign_accounts(account));
         self.plan_faults();
     }
 

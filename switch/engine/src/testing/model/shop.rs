@@ -53,9 +53,9 @@ pub(super) struct Sale {
     /// The ledgers' IDs of charges that the switch could not prevent, and must refund.
     pub(super) strays: Vec<String>,
     /// Whether the shop has requested a reversal.
-    pub(super) is_reversed: bool,
+    pub(super) reversal_requested: bool,
     /// Whether it was PAID in the part of the log that a restore has lost.
-    pub(super) was_paid: bool,
+    pub(super) was_paid_in_lost_log: bool,
     /// Whether the providers have refunds or shares that the log may lack.
     pub(super) has_lost_follow_ups: bool,
     /// Whether the model skips its money checks, because the manual leaves it to operators.
@@ -122,7 +122,7 @@ impl Model {
         self.trace(format_args!("#{sale} requests {call:?}"));
         let signs = self.mix.weight("signatures") > 0;
         self.world.signed_ms = if signs { self.world.now.wall_us / 1000 } else { 0 };
-        self.sales[sale].is_reversed |= call == Call::Reverse;
+        self.sales[sale].reversal_requested |= call == Call::Reverse;
         let id = &self.sales[sale].order_id.clone();
         let correlation = match call {
             Call::Pay(minor) => self.pay(sale, minor),
@@ -182,7 +182,7 @@ impl Model {
                     order,
                     digest,
                     out_refund_no,
-                    prepaid,
+                    rate_counted: prepaid,
                     watch,
                     known_state,
                 })
@@ -199,8 +199,8 @@ impl Model {
         }
     }
 
-    /// The request may have been delayed since it was signed. Its device hash carries that time
-    /// into the log.
+    /// Sends a pay request that may have been signed up to a minute ago. The signing time is also
+    /// passed as the device hash, so that `check_begin` can read it from the log.
     fn pay(&mut self, sale: usize, minor: i64) -> u64 {
         let pay = self.world.pay_input(&self.sales[sale].order_id, minor);
         let signed_ms = pay.signed_ms.saturating_sub(self.random.below(60_000));

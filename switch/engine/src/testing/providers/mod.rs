@@ -36,7 +36,7 @@ pub struct Charge {
     /// How often the money was taken. More than once is a double charge.
     pub charged: u32,
     pub refunds: BTreeMap<String, (i64, ChannelStatus)>,
-    /// At a wallet, the account that all requests name, and when the charge arrived.
+    /// The wallet account that every request about the charge must name.
     pub account: Option<Arc<str>>,
     pub began_ms: u64,
     /// When the charge and each refund began, by ID, according to their first request.
@@ -70,7 +70,7 @@ impl Charge {
     }
 
     /// Takes the money, declines, or waits for the payer.
-    fn take(&mut self, request: &mut Request) {
+    fn try_charge(&mut self, request: &mut Request) {
         let status = if request.has_expired() || request.does("decline", 20) {
             ChannelStatus::Declined
         } else if request.does("ask the payer", 20) {
@@ -84,7 +84,8 @@ impl Charge {
         self.state = Some(status);
     }
 
-    /// Undoes the charge unless it has refunds. With `fences`, also blocks one yet to arrive.
+    /// Undoes the charge unless it has refunds. With `fences`, a charge that has not arrived yet is
+    /// blocked too.
     fn reverse(&mut self, fences: bool) -> ChannelStatus {
         if !self.refunds.is_empty() {
             return ChannelStatus::Declined;
@@ -150,7 +151,7 @@ struct Request<'a> {
     /// `None` if the provider approves everything.
     mix: Option<Mix>,
     random: &'a mut Random,
-    /// The ledger's ID of the follow-up that it is about.
+    /// The ledger's ID of the follow-up (such as a refund) that the request is about.
     refund_id: Option<String>,
     /// See [`Channels::expects_restore`].
     may_repeat_id: bool,
@@ -313,8 +314,9 @@ impl Channels {
         })
     }
 
-    /// The ledger's ID of a charge or refund. An ID at another account names another transaction,
-    /// and at UnionPay and acquirers so does one with another time.
+    /// Returns the ledger's ID of a charge or refund. After a restore, an ID may be sent again with
+    /// another account or time. Another account makes it a different transaction, and at UnionPay
+    /// and acquirers so does another time.
     pub fn id(
         &self,
         channel: &ChannelConfig,
@@ -333,9 +335,12 @@ impl Channels {
     pub fn charge_id(&self, channel: &ChannelConfig, send: &Send) -> String {
         let sent = send.request.charge_no;
         let Some(details) = &send.provider else { return sent.as_str().to_owned() };
-        // A refund names its charge by the provider's ID, which an adopted payment has too.
-        let mut paid = self.entries(sent.as_str()).filter(|(at, _, it)| {
-            *at == send.channel && it.charged > 0 && it.account.as_ref() == Some(&details.account)
+        // A refund names its charge by the provider's transaction ID, so it finds the paid charge
+        // even if a restore has lost the charge's original time.
+        let mut paid = self.entries(sent.as_str()).filter(|(channel_id, _, it)| {
+            *channel_id == send.channel
+                && it.charged > 0
+                && it.account.as_ref() == Some(&details.account)
         });
         match send.request.refund_no.and_then(|_| paid.next()) {
             Some((_, id, _)) => id.to_owned(),
@@ -348,7 +353,7 @@ impl Channels {
         self.ledgers[usize::from(channel) - 1].values().any(|charge| charge.taken() > 0)
     }
 
-    pub fn charge(&mut self, channel: u16, id: &str) -> &mut Charge {
+    pub fn charge_mut(&mut self, channel: u16, id: &str) -> &mut Charge {
         self.ledgers[usize::from(channel) - 1].entry(id.to_owned()).or_default()
     }
 
@@ -379,7 +384,7 @@ impl Channels {
             has_failed: false,
         };
         let is_busy = faults && self.mix.happens(request.random, "act but respond busy", 5);
-        let charge = self.charge(send.channel, &self.charge_id(channel, send));
+        let charge = self.charge_mut(send.channel, &self.charge_id(channel, send));
         let special = match setup {
             // Only the provider can count the refunds that a restore has lost.
             _ if request.may_repeat_id && !is_host && charge.is_exceeded_by(&request) => {
@@ -403,7 +408,7 @@ impl Channels {
         let reply = if is_busy { SimReply::Status(ChannelStatus::Unavailable) } else { reply };
         let detail = if request.does("blame the payer", 10) { 1 } else { 4 };
         let mut evidence = reply.evidence(&send.request, detail);
-        // A probe after a restore does not know the amount.
+        // A query for a transaction that a restore has lost lacks the amount, so use the ledger's.
         if let Evidence::Response { status: ChannelStatus::Success, amount, .. } = &mut evidence {
             let refund = request.refund_id.and_then(|id| charge.refunds.get(&id));
             *amount = refund.map_or(charge.amount, |it| it.0);
@@ -415,7 +420,7 @@ impl Channels {
     /// An operator's inquiry about a charge: returns whether money moved. If not, the ID is blocked
     /// permanently.
     pub fn decide_charge(&mut self, channel: u16, id: &str) -> bool {
-        let charge = self.charge(channel, id);
+        let charge = self.charge_mut(channel, id);
         let success = charge.charged == 1;
         charge.confirmed = success;
         if !success {
@@ -427,7 +432,7 @@ impl Channels {
 
     /// As [`Self::decide_charge`], for a capture.
     pub fn decide_capture(&mut self, channel: u16, id: &str) -> bool {
-        let result = &mut self.charge(channel, id).authorisation.capture;
+        let result = &mut self.charge_mut(channel, id).authorisation.capture;
         *result.get_or_insert(ChannelStatus::Declined) == ChannelStatus::Success
     }
 
@@ -435,17 +440,17 @@ impl Channels {
     pub fn decide_refund(&mut self, channel: u16, charge: &str, refund: &str, amount: i64) -> bool {
         // Operators wait for a refund that the provider is working on.
         self.end_refund(channel, charge, refund, true);
-        let refund = self.charge(channel, charge).refunds.entry(refund.to_owned());
+        let refund = self.charge_mut(channel, charge).refunds.entry(refund.to_owned());
         refund.or_insert((amount, ChannelStatus::Declined)).1 == ChannelStatus::Success
     }
 
     /// Records that a payer has seen the offer of a charge.
     pub fn show_offer(&mut self, channel: u16, id: &str) {
-        self.charge(channel, id).shown = true;
+        self.charge_mut(channel, id).shown = true;
     }
 
     pub fn payer_opens(&mut self, channel: u16, id: &str) {
-        let charge = self.charge(channel, id);
+        let charge = self.charge_mut(channel, id);
         if charge.waits_for_payer() {
             charge.state = Some(ChannelStatus::Pending);
         }
@@ -453,7 +458,7 @@ impl Channels {
 
     /// The provider closes an order that was opened and not paid, or `forgets` it.
     pub fn end_offer(&mut self, channel: u16, id: &str, forgets: bool) {
-        let charge = self.charge(channel, id);
+        let charge = self.charge_mut(channel, id);
         charge.offered = false;
         if charge.waits_for_payer() {
             charge.state = (!forgets).then_some(ChannelStatus::Reversed);
@@ -462,7 +467,7 @@ impl Channels {
 
     /// The payer of a pending charge pays or does not. Returns whether money moved.
     pub fn payer_acts(&mut self, channel: u16, id: &str, pays: bool) -> bool {
-        let charge = self.charge(channel, id);
+        let charge = self.charge_mut(channel, id);
         let waits = charge.waits_for_payer();
         if waits {
             charge.charged = u32::from(pays);
@@ -473,7 +478,7 @@ impl Channels {
 
     /// Ends a pending refund, with success if `pays`.
     pub fn end_refund(&mut self, channel: u16, charge: &str, refund: &str, pays: bool) {
-        let refund = self.charge(channel, charge).refunds.get_mut(refund);
+        let refund = self.charge_mut(channel, charge).refunds.get_mut(refund);
         if let Some((_, status @ ChannelStatus::Pending)) = refund {
             *status = outcome(pays);
         }
@@ -489,7 +494,7 @@ fn native(contract: &ChannelConfig, charge: &mut Charge, request: &mut Request) 
         Operation::Charge => {
             let again = charge.state.is_some() && contract.idempotent_pay;
             if !again && !charge.is_blocked(contract.fence_on_cancel) {
-                charge.take(request);
+                charge.try_charge(request);
             }
             charge.state.unwrap_or(ChannelStatus::Unavailable)
         }

@@ -1,5 +1,6 @@
-//! Simulated profit sharing, and its invariants 30 and 31. The provider pays every share under a
-//! new ID, so only the switch can uphold them. Each share of a payment has its own receiver.
+//! Simulated profit sharing, and its invariants 30 and 31. The provider pays any share whose ID is
+//! new, so only the switch can prevent a double payout. Each share of a payment has its own
+//! receiver.
 
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::RefundState;
@@ -29,14 +30,15 @@ pub(super) fn handle(
         kind::SHARE | kind::FINISH => {
             assert!(charge.charged == 1, "31: {} shares what is not paid", request.refund_no());
             charge.shares.insert(request.refund_no(), details.receiver.clone());
-            let rejection = if details.again {
+            let rejection = if details.may_be_retry {
                 SimReply::RejectedAgain
             } else {
                 SimReply::Status(ChannelStatus::Declined)
             };
             (is_alipay && (has_failed || alipay_rejects(charge, request))).then_some(rejection)
         }
-        // Alipay has no "not found", so its adapter reports errors and failed entries as that.
+        // Alipay has no "not found" response, so its adapter maps errors and failed shares to
+        // `NotFound`.
         kind::QUERY_SHARE | kind::QUERY_FINISH
             if is_alipay && (has_failed || request.does("miss a share", 20)) =>
         {
@@ -47,7 +49,8 @@ pub(super) fn handle(
     }
 }
 
-/// A rejection leaves no trace. The cap also counts the first copy of a repeated share.
+/// Whether Alipay rejects a share, which leaves no ledger entry. A retried share counts twice
+/// against the cap if its first request was accepted.
 fn alipay_rejects(charge: &Charge, request: &mut Request) -> bool {
     let ids = charge.shares.iter().filter(|(_, to)| to.is_some());
     let shares = ids.filter_map(|(id, _)| charge.refunds.get(id));

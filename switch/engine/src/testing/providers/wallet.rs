@@ -42,7 +42,7 @@ pub(super) fn handle(setup: ProviderSetup, charge: &mut Charge, request: &mut Re
         Operation::Query => state(contract, charge),
         Operation::Reverse => reverse(contract, charge, request),
         Operation::Refund => {
-            refund(charge, request, details.again && contract.rules.rejected_repeat_counts)
+            refund(charge, request, details.may_be_retry && contract.rules.rejected_repeat_counts)
         }
         Operation::QueryRefund => SimReply::Status(charge.refund_status(request)),
     };
@@ -71,7 +71,7 @@ fn start_charge(setup: ProviderSetup, charge: &mut Charge, request: &mut Request
     }
     charge.began_ms = request.wall_ms;
     if !contract.rules.offers {
-        charge.take(request);
+        charge.try_charge(request);
         if setup.defers_outcomes && charge.charged > 0 {
             request.later = Some(Later::Callback);
         }

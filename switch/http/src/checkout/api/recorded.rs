@@ -27,7 +27,7 @@ use protocol::text::TAG_VALUE_MAX;
 use serde::Serialize;
 use serde_json::Value;
 
-/// The most tags that a merchant may set. The checkout needs a try's other four.
+/// The most tags that a merchant may set. A payment allows four more, which the checkout sets.
 const TAGS_MAX: usize = 8;
 /// The marker's tag with the digest of `return_url`, which is itself too long for a tag.
 const RETURN_URL_TAG: &str = "checkout";
@@ -141,7 +141,7 @@ pub(super) async fn create(
         currency: terms.currency,
         subject: printable(&body.subject),
         return_url: body.return_url.map(|url| url.0),
-        // With the marker's time, no retry revives a link that a restore has voided.
+        // A restore voids the links issued before it, so a retry must keep the original time.
         issued_ms: terms.created_ms,
         expire_ms: terms.expire_ms,
         code: None,
@@ -162,7 +162,7 @@ pub(super) async fn close(
 ) -> Result<Response, Problem> {
     let Nothing {} = read(&headers, body).await?;
     let (_, terms) = call.auth.finish(call.terms(terms::any_currency()).await)?;
-    // Without a record there is something to close only if a try exists, perhaps a lost one.
+    // A link without terms is closed only if it has a try, or a restore may have lost one.
     if terms.is_none()
         && let Err(problem) = call.report(None).await
         && !problem.is(Code::OrderNotFinal)
@@ -276,7 +276,8 @@ impl LinkCall {
         }
     }
 
-    /// Checks that no try with other terms exists, left by an unrecorded or a lost link.
+    /// Checks that the ID has no try yet. An unrecorded link, or one lost in a restore, may have
+    /// left a try with other terms.
     async fn check_unused(&self) -> Result<(), Problem> {
         let first = self.query(1, &terms::payer_signer(None)).await?.position()?;
         if matches!(first, Some(Position::Free(_))) {
@@ -306,8 +307,8 @@ impl LinkCall {
         Ok((Position::Exhausted, 0))
     }
 
-    /// As [`Self::locate`], but closes an expired link, because the next leader's clock may be
-    /// earlier and admit a try.
+    /// As [`Self::locate`], but first closes an expired link. Otherwise a later leader whose clock
+    /// is behind could accept a try after the link was reported as expired.
     async fn locate_or_expire(
         &self,
         terms: Option<&LinkTerms>,
@@ -321,7 +322,8 @@ impl LinkCall {
         self.locate().await
     }
 
-    /// Builds the response. Read `terms` first: a link that had ended by then gets no later try.
+    /// Builds the response. `terms` must be read before this call reads the tries: if the terms say
+    /// that the link has ended, no try can have started since.
     async fn report(&self, terms: Option<&LinkTerms>) -> Result<PaymentLink, Problem> {
         let (position, closed_ms) = self.locate_or_expire(terms).await?;
         let end = match (&position, terms) {

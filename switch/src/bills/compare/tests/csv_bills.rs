@@ -100,7 +100,7 @@ fn findings_at(mut site: Site, bills: &str) -> String {
     }
     for day in 0..5 {
         let Report { comparison, totals, .. } =
-            site.reconciler().resume(DAY.plus(day), &mut site).unwrap();
+            site.reconciler().compare_stored(DAY.plus(day), &mut site).unwrap();
         let bridged: i128 = comparison.bridge().map(|it| it.paid - it.refunded).sum();
         let BookTotals { paid, refunded, .. } = comparison.book_totals();
         assert_eq!(i128::from(totals.paid - totals.refunded) + bridged, paid - refunded);
@@ -229,7 +229,7 @@ fn a_file_that_comes_late_reopens_the_days_that_may_duplicate_it() {
     for day in [1, 0] {
         assert_eq!(site.upload(day, "charge,,7,1250").unwrap().comparison.differences(), 0);
     }
-    assert_eq!(site.reconciler().pending().unwrap()[0], DAY.plus(1));
+    assert_eq!(site.reconciler().days_to_reconcile().unwrap()[0], DAY.plus(1));
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn a_corrected_file_that_drops_a_reversal_reopens_the_day_of_its_charge() {
     assert_eq!(report.comparison.findings().count(), 0);
     let remarks = site.upload(1, "").unwrap().totals.remarks;
     assert!(remarks.contains(&format!("{DAY} was reconciled again, and has differences.")));
-    assert_eq!(site.reconciler().pending().unwrap()[0], DAY);
+    assert_eq!(site.reconciler().days_to_reconcile().unwrap()[0], DAY);
 }
 
 #[test]
@@ -553,7 +553,7 @@ fn a_day_accepted_under_the_earlier_rules_stays_accepted_until_it_gets_a_file() 
     for differences in [1, 3] {
         assert_eq!(site.reconciler().accept(DAY, "a".into(), "b".into()), Ok(differences));
         for _ in 0..2 {
-            let report = site.reconciler().resume(DAY, &mut site).unwrap();
+            let report = site.reconciler().compare_stored(DAY, &mut site).unwrap();
             assert!(report.accepted.is_some());
             assert_eq!(report.totals.remarks.concat().contains("--bill"), differences == 1);
         }
@@ -564,7 +564,10 @@ fn a_day_accepted_under_the_earlier_rules_stays_accepted_until_it_gets_a_file() 
     site.upload(0, "charge,,7,1250 void,,7,1250").unwrap();
     site.reconciler().accept(DAY, "a".into(), "b".into()).unwrap();
     site.books.records.push(card(1, "7"));
-    assert_eq!(site.reconciler().resume(DAY, &mut site).unwrap().comparison.differences(), 1);
+    assert_eq!(
+        site.reconciler().compare_stored(DAY, &mut site).unwrap().comparison.differences(),
+        1
+    );
 }
 
 #[test]
@@ -589,7 +592,7 @@ fn under_the_earlier_rules_only_a_negative_fee_leaves_a_charge_unchecked() {
         site.upload(0, &format!("charge,,7,1251@{fee}")).unwrap();
         site.checks_all_rows = true;
         site.reconciler().accept(DAY, "a".into(), "b".into()).unwrap();
-        let report = site.reconciler().resume(DAY, &mut site).unwrap();
+        let report = site.reconciler().compare_stored(DAY, &mut site).unwrap();
         assert_eq!(report.totals.remarks.concat().contains("--bill"), is_unchecked, "{fee}");
     }
 }

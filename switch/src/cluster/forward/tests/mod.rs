@@ -12,7 +12,16 @@ use crate::serve::testing::eventually_async;
 use harness::{Gateway, Mode, Site, idle, merchant, shard, with_sites};
 
 fn raw(kind: u8, body: &[u8]) -> Request<'_> {
-    Request { ticket: 1, term: 0, auth_hash: 0, wait_ms: 0, gateway: 1, kind, second: false, body }
+    Request {
+        ticket: 1,
+        term: 0,
+        auth_hash: 0,
+        wait_ms: 0,
+        gateway: 1,
+        kind,
+        second_signed: false,
+        body,
+    }
 }
 
 /// Appends a leader's response to a forwarded request.

@@ -4,16 +4,16 @@
 //! The connection carries a greeting each way, a heartbeat every second, and a goodbye when the
 //! site stops gracefully. It is not authenticated, so an attacker between the sites can fake a
 //! crash. That is harmless: a replica may start a pre-vote sooner, which the others deny as long as
-//! they hear from their leader. The hint is no vote, shortens no lease and closes no link. A close
-//! counts only for a connection that this site dialled to a configured address and that was greeted
-//! with the right cluster and site. A faked ping delays an election by a few timeouts at most.
+//! they hear from their leader. A reported crash is only a hint: it casts no vote, shortens no
+//! lease and closes no link. A close counts only for a connection that this site dialled to a
+//! configured address and that was greeted with the right cluster and site. A faked ping delays an
+//! election by a few timeouts at most.
 //!
-//! **The thread has a descriptor table of its own.** Each thread of a killed process first releases
-//! the memory and then its descriptors. The last one frees the process's memory, 80 ms per
-//! gigabyte, so a shared table closes only after that. A table of its own closes as soon as its
-//! thread ends, usually while the workers still end. The thread runs without tokio, which expects
-//! the process's signal pipe at its usual descriptor, and wakes others through one socket pair
-//! only.
+//! **The thread has its own file descriptor table**, so that its sockets close early. Each thread
+//! of a killed process releases its memory before its descriptors, and the last thread takes 80 ms
+//! per gigabyte to free the memory. A shared table closes only after that, but a private one as
+//! soon as its thread ends. The thread runs without tokio, which expects the process's signal pipe
+//! at its usual descriptor, and wakes others through one socket pair only.
 
 mod table;
 mod watch;
@@ -28,15 +28,14 @@ use std::thread::{Builder, JoinHandle};
 
 use tracing::warn;
 
-use super::{Addresses, Core};
+use super::{Addresses, PeerCore};
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use watch::Watch;
 
-/// Graceful stop: the thread says goodbye and ends. Any other byte is the ID of a site that was
-/// just seen alive.
+/// The command to say goodbye and end. Any byte but this and `PING` names a site just seen alive.
 const STOP: u8 = 0;
-/// The worker wants pings. No site has this ID.
+/// The command to probe the sites that the worker wants pinged. No site has this ID.
 const PING: u8 = u8::MAX;
 
 /// The liveness thread's inputs. None may hold a descriptor, as the thread has its own table.
@@ -84,7 +83,7 @@ impl Liveness {
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Wakes the workers when a peer's crash is reported.
     pub(super) async fn forward_crashes(self: Rc<Self>) {
         let mut bytes = [0; 16];

@@ -13,9 +13,9 @@ const FIRST: c_uint = 3;
 const FAULTS: [c_int; 5] = [libc::SIGSEGV, libc::SIGBUS, libc::SIGFPE, libc::SIGILL, libc::SIGTRAP];
 
 /// Gives the calling thread its own descriptor table, with the standard descriptors and `kept`
-/// under their old numbers. Other threads' numbers mean nothing in it, so the thread also stops
-/// taking the process's signals, whose handlers write to a number. Linux before 5.9 does not know
-/// the call: the thread then still shares its table.
+/// under their old numbers. The thread also blocks signals, because their handlers write to a
+/// descriptor that the new table lacks. Linux before 5.9 does not know the call: the thread then
+/// still shares its table.
 pub(super) fn unshare(kept: &impl AsFd) -> io::Result<()> {
     block_signals()?;
     let kept = kept.as_fd().as_raw_fd() as c_uint;
@@ -29,8 +29,8 @@ pub(super) fn unshare(kept: &impl AsFd) -> io::Result<()> {
 
 /// As close_range(2), which many C libraries lack.
 fn close_range(first: c_uint, last: c_uint, flags: c_uint) -> io::Result<()> {
-    // SAFETY: no pointers. The call closes copies in a table that only this thread has: by the
-    // first call's flag, and for the second call by the first.
+    // SAFETY: no pointers are passed. Only this thread's copies of descriptors are closed, because
+    // the first call in `unshare` makes the table private before it closes any.
     let result = unsafe { libc::syscall(libc::SYS_close_range, first, last, flags) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

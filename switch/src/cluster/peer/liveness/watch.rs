@@ -19,7 +19,7 @@ const MAGIC: [u8; 4] = *b"PSLV";
 const GREETING_LEN: usize = 16;
 const GOODBYE: u8 = b'G';
 const BEAT: u8 = 0;
-/// A heartbeat that the other site returns, to measure the link. Up to 0.5.0, sites do not.
+/// A heartbeat that the other site echoes, to measure the link. Versions up to 0.5.0 do not echo.
 const PROBE: u8 = b'P';
 const BEAT_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for connecting and greeting.
@@ -31,11 +31,11 @@ const REDIAL_MAX: Duration = Duration::from_millis(500);
 /// Slots per site: one for its live connection, and some for lingering ones.
 const ACCEPTED_PER_SITE: usize = 4;
 /// The most connections to accept in a row, so that a flood blocks nothing else.
-const ACCEPTS: usize = 16;
+const ACCEPTS_MAX: usize = 16;
 /// The heartbeats that pile up while this process is paused for an hour. No site sends more.
 const BEATS_MAX: usize = 4096;
 /// The most successful reads in a row before a connection counts as flooding.
-const READS: usize = 16;
+const READS_MAX: usize = 16;
 
 /// The socket pair with the peer thread.
 const CONTROL: Token = Token(0);
@@ -84,7 +84,7 @@ impl GreetingReader {
 
 enum State {
     Idle {
-        at: Instant,
+        redial_at: Instant,
     },
     /// Connecting, or exchanging greetings.
     Greeting {
@@ -96,9 +96,9 @@ enum State {
     /// Established. If the connection closes now, that is reported.
     Watched {
         stream: TcpStream,
-        beat: Instant,
+        next_beat: Instant,
         /// When the outstanding probe was sent.
-        probed: Option<Instant>,
+        probed_at: Option<Instant>,
     },
 }
 
@@ -142,11 +142,13 @@ impl Watch {
     }
 
     /// Adds slots for each configured site. A reload may append some.
-    fn adopt_sites(&mut self, now: Instant) {
+    fn add_site_slots(&mut self, now: Instant) {
         let count = self.ctx.sites.count();
-        for at in (0..count).filter(|at| at + 1 != usize::from(self.ctx.site)) {
-            self.dialled[at]
-                .get_or_insert(Dialled { state: State::Idle { at: now }, pause: REDIAL_MIN });
+        for index in (0..count).filter(|index| index + 1 != usize::from(self.ctx.site)) {
+            self.dialled[index].get_or_insert(Dialled {
+                state: State::Idle { redial_at: now },
+                pause: REDIAL_MIN,
+            });
         }
         self.accepted.resize_with(ACCEPTED_PER_SITE * count, || None);
     }
@@ -179,7 +181,7 @@ impl Watch {
                 CONTROL if !self.read_commands() => return Ok(false),
                 CONTROL => {}
                 LISTENER => self.accept(now),
-                Token(other) => self.ready(other - DIALLED, now),
+                Token(other) => self.on_ready(other - DIALLED, now),
             }
         }
         Ok(true)
@@ -187,7 +189,7 @@ impl Watch {
 
     /// Runs the timers that are due, and returns the next deadline.
     fn run_timers(&mut self, now: Instant) -> Instant {
-        self.adopt_sites(now);
+        self.add_site_slots(now);
         if self.accept_again.is_some_and(|at| at <= now) {
             self.accept_again = None;
             self.accept(now);
@@ -209,30 +211,30 @@ impl Watch {
         }
         let held = self.accepted.iter().flatten().map(|held| held.until);
         let dialled = self.dialled.iter().flatten().map(|dialled| match &dialled.state {
-            State::Idle { at } => *at,
+            State::Idle { redial_at: at } => *at,
             State::Greeting { until, .. } => *until,
-            State::Watched { beat, .. } => *beat,
+            State::Watched { next_beat: beat, .. } => *beat,
         });
         held.chain(dialled).chain(self.accept_again).min().unwrap_or(now + BEAT_EVERY)
     }
 
-    fn run_site_timer(&mut self, at: usize, pings: bool, now: Instant) {
-        let Some(dialled) = &mut self.dialled[at] else { return };
+    fn run_site_timer(&mut self, index: usize, wants_ping: bool, now: Instant) {
+        let Some(dialled) = &mut self.dialled[index] else { return };
         match &mut dialled.state {
-            State::Idle { at: when } if *when <= now => self.dial(at, now),
+            State::Idle { redial_at: when } if *when <= now => self.dial(index, now),
             State::Greeting { until, .. } if *until <= now => dialled.retry(now),
-            State::Watched { stream, beat, probed }
-                if *beat <= now || pings && probed.is_none() =>
+            State::Watched { stream, next_beat: beat, probed_at: probed }
+                if *beat <= now || wants_ping && probed.is_none() =>
             {
                 *beat = now + BEAT_EVERY;
                 let byte = if probed.is_some() {
-                    self.ctx.metrics.peer(at as u8 + 1).inspect(|it| it.probe_us.set(0));
+                    self.ctx.metrics.peer(index as u8 + 1).inspect(|it| it.probe_us.set(0));
                     BEAT
                 } else {
                     *probed = Some(now);
                     PROBE
                 };
-                // The read tells whether a connection is broken.
+                // A broken connection is detected by the next read.
                 drop(stream.write(&[byte]));
             }
             _ => {}
@@ -271,15 +273,15 @@ impl Watch {
         let at = usize::from(site).wrapping_sub(1);
         if let Some(Some(dialled)) = self.dialled.get_mut(at) {
             dialled.pause = REDIAL_MIN;
-            if let State::Idle { at } = &mut dialled.state {
+            if let State::Idle { redial_at: at } = &mut dialled.state {
                 *at = Instant::now();
             }
         }
     }
 
-    fn dial(&mut self, at: usize, now: Instant) {
-        let begun = self.ctx.sites.of(at).map(|address| self.connect(at, address));
-        let Some(dialled) = &mut self.dialled[at] else { return };
+    fn dial(&mut self, index: usize, now: Instant) {
+        let begun = self.ctx.sites.of(index).map(|address| self.connect(index, address));
+        let Some(dialled) = &mut self.dialled[index] else { return };
         match begun {
             Some(Ok(stream)) => {
                 let until = now + GREETING_TIMEOUT;
@@ -290,15 +292,15 @@ impl Watch {
         }
     }
 
-    fn connect(&self, at: usize, address: SocketAddr) -> io::Result<TcpStream> {
+    fn connect(&self, index: usize, address: SocketAddr) -> io::Result<TcpStream> {
         let mut stream = TcpStream::connect(address)?;
         let interest = Interest::READABLE | Interest::WRITABLE;
-        self.poll.registry().register(&mut stream, Token(DIALLED + at), interest)?;
+        self.poll.registry().register(&mut stream, Token(DIALLED + index), interest)?;
         Ok(stream)
     }
 
     fn accept(&mut self, now: Instant) {
-        for _ in 0..ACCEPTS {
+        for _ in 0..ACCEPTS_MAX {
             match self.listener.accept() {
                 Ok((stream, from)) => self.register(stream, from, now),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
@@ -317,44 +319,44 @@ impl Watch {
     fn register(&mut self, mut stream: TcpStream, from: SocketAddr, now: Instant) {
         let is_known = self.ctx.sites.is_known(from.ip());
         let free = self.accepted.iter().position(Option::is_none);
-        let Some(at) = free.filter(|_| is_known) else { return };
-        let token = Token(DIALLED + self.dialled.len() + at);
+        let Some(slot) = free.filter(|_| is_known) else { return };
+        let token = Token(DIALLED + self.dialled.len() + slot);
         if self.poll.registry().register(&mut stream, token, Interest::READABLE).is_err() {
             return;
         }
         let until = now + GREETING_TIMEOUT;
-        self.accepted[at] =
+        self.accepted[slot] =
             Some(Accepted { stream, until, greeting: Some(GreetingReader::default()), site: 0 });
         // Bytes may have come before it was registered.
-        self.ready(self.dialled.len() + at, now);
+        self.on_ready(self.dialled.len() + slot, now);
     }
 
-    /// Handles a readiness event. `at` counts the dialled connections first, then accepted ones.
-    fn ready(&mut self, at: usize, now: Instant) {
-        match at.checked_sub(self.dialled.len()) {
-            None => self.poll_dialled(at, now),
+    /// Handles a readiness event. `index` counts the dialled connections first, then accepted ones.
+    fn on_ready(&mut self, index: usize, now: Instant) {
+        match index.checked_sub(self.dialled.len()) {
+            None => self.poll_dialled(index, now),
             Some(slot) => self.poll_accepted(slot, now),
         }
     }
 
-    fn poll_dialled(&mut self, at: usize, now: Instant) {
-        let Some(dialled) = &mut self.dialled[at] else { return };
+    fn poll_dialled(&mut self, index: usize, now: Instant) {
+        let Some(dialled) = &mut self.dialled[index] else { return };
         // There are at most 32 sites.
-        let site = at as u8 + 1;
+        let site = index as u8 + 1;
         let metrics = self.ctx.metrics.peer(site);
         match dialled.greet(&greeting(self.ctx.site, self.ctx.cluster)) {
             Ok(None) => {}
             Ok(Some(theirs)) if theirs == greeting(site, self.ctx.cluster) => {
-                dialled.established(now);
+                dialled.set_established(now);
                 metrics.inspect(|metrics| metrics.liveness_up.set(1));
             }
             Ok(Some(_)) | Err(_) => return dialled.retry(now),
         }
-        let returned = |round_trip_us: u64| {
+        let on_echo = |round_trip_us: u64| {
             metrics.inspect(|it| it.probe_us.set(round_trip_us.max(1)));
             self.ctx.cluster_view.pings.returned.fetch_or(1 << site, Ordering::Relaxed);
         };
-        let Some(end) = dialled.end(now, returned) else { return };
+        let Some(end) = dialled.poll_end(now, on_echo) else { return };
         dialled.retry(now);
         metrics.inspect(|metrics| metrics.liveness_up.set(0));
         metrics.inspect(|metrics| metrics.probe_us.set(0));
@@ -386,7 +388,7 @@ impl Watch {
             held.until = now + IDLE_TIMEOUT;
         }
         let mut beats = [0; BEATS_MAX];
-        for _ in 0..READS {
+        for _ in 0..READS_MAX {
             match held.stream.read(&mut beats) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(BEATS_MAX) => return Err(ErrorKind::InvalidData.into()),
@@ -419,15 +421,15 @@ impl Accepted {
 
 impl Dialled {
     fn retry(&mut self, now: Instant) {
-        self.state = State::Idle { at: now + self.pause };
+        self.state = State::Idle { redial_at: now + self.pause };
         self.pause = (self.pause * 2).min(REDIAL_MAX);
     }
 
-    fn established(&mut self, now: Instant) {
+    fn set_established(&mut self, now: Instant) {
         self.pause = REDIAL_MIN;
-        let before = std::mem::replace(&mut self.state, State::Idle { at: now });
+        let before = std::mem::replace(&mut self.state, State::Idle { redial_at: now });
         if let State::Greeting { stream, .. } = before {
-            self.state = State::Watched { stream, beat: now + BEAT_EVERY, probed: None };
+            self.state = State::Watched { stream, next_beat: now + BEAT_EVERY, probed_at: None };
         }
     }
 
@@ -448,13 +450,13 @@ impl Dialled {
     }
 
     /// How an established connection ended, if it has. Reports a returned probe's round trip.
-    fn end(&mut self, now: Instant, returned: impl FnOnce(u64)) -> Option<End> {
-        let State::Watched { stream, probed, .. } = &mut self.state else { return None };
+    fn poll_end(&mut self, now: Instant, on_echo: impl FnOnce(u64)) -> Option<End> {
+        let State::Watched { stream, probed_at: probed, .. } = &mut self.state else { return None };
         let mut byte = [0];
         let mut read = stream.read(&mut byte);
         if let Some(sent) = probed.take_if(|_| byte == [PROBE]) {
-            returned(now.saturating_duration_since(sent).as_micros() as u64);
-            // A close right after the probe causes no further event.
+            on_echo(now.saturating_duration_since(sent).as_micros() as u64);
+            // Read again: a close right after the echo raises no readiness event of its own.
             read = stream.read(&mut byte);
         }
         match read {
@@ -532,10 +534,10 @@ mod tests {
             let stream = Peer::connect(listener.local_addr().unwrap()).unwrap();
             listener.accept().unwrap().0.write_all(last).unwrap();
             let (stream, sent) = (TcpStream::from_std(stream), Instant::now());
-            let state = State::Watched { stream, beat: sent, probed: Some(sent) };
+            let state = State::Watched { stream, next_beat: sent, probed_at: Some(sent) };
             let mut dialled = Dialled { state, pause: REDIAL_MIN };
             let (now, mut probe_us) = (sent + Duration::from_millis(3), 0);
-            assert_eq!(dialled.end(now, |it| probe_us = it), Some(end));
+            assert_eq!(dialled.poll_end(now, |it| probe_us = it), Some(end));
             assert_eq!(probe_us, 3_000);
         }
     }
@@ -547,7 +549,8 @@ mod tests {
         watch.run_timers(Instant::now() + IDLE_TIMEOUT);
         assert_eq!(held(&watch), 0, "no site beats so often");
         let address = watch.ctx.listen;
-        let crowd: Vec<Peer> = (0..ACCEPTS + 1).map(|_| Peer::connect(address).unwrap()).collect();
+        let crowd: Vec<Peer> =
+            (0..ACCEPTS_MAX + 1).map(|_| Peer::connect(address).unwrap()).collect();
         let now = Instant::now();
         watch.accept(now);
         assert_eq!((held(&watch), watch.accept_again), (2 * ACCEPTED_PER_SITE, Some(now)));

@@ -26,12 +26,12 @@ pub(in crate::link::https) struct Published {
     pub proven: BTreeSet<ShortText>,
     pub rotating: Vec<ShortText>,
     /// Whether all keys have had their first probe.
-    pub is_tried: bool,
+    pub all_probed: bool,
     /// Whether keys have changed, which may change the payers that an account accepts.
     pub has_changed: bool,
     pub has_reloaded: bool,
     /// Whether keys from a reload have just been rejected.
-    pub has_failed: bool,
+    pub reload_failed: bool,
 }
 
 impl Keyring {
@@ -60,8 +60,8 @@ impl Keyring {
         let mut versions = self.accounts.values().flat_map(Account::versions);
         let is_retried = |it: &&KeyVersion| it.fault().is_some() && it.keys.adapter.is_ok();
         self.rejected = versions.clone().filter(is_retried).count() as u32;
-        let is_tried = versions.all(|it| it.state != State::Untried);
-        let has_reloaded = is_tried && self.phase == Phase::Reloading;
+        let all_probed = versions.all(|it| it.state != State::Untried);
+        let has_reloaded = all_probed && self.phase == Phase::Reloading;
         if has_reloaded {
             self.phase = Phase::Steady;
         }
@@ -71,10 +71,10 @@ impl Keyring {
             accounts: self.accounts.len() as u32,
             proven: self.proven(),
             rotating,
-            is_tried,
+            all_probed,
             has_changed: take(&mut self.has_changed),
             has_reloaded,
-            has_failed,
+            reload_failed: has_failed,
         }
     }
 

@@ -248,9 +248,9 @@ fn rejected_keys_fail_a_reload_only_if_they_are_new() {
         Rig::new(&[("a", file(1))], &[1]),
     );
     rig.keyring.configure(configured(&damaged), rig.now);
-    assert!(rig.keyring.publish(&rig.state).has_failed);
+    assert!(rig.keyring.publish(&rig.state).reload_failed);
     let mut started = Keyring::new("test", configured(&damaged), rig.now);
-    assert!(!started.publish(&rig.state).has_failed);
+    assert!(!started.publish(&rig.state).reload_failed);
 }
 
 #[test]

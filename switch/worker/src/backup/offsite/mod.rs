@@ -59,7 +59,7 @@ pub trait Remote {
 /// Returns all folders, newest first, or just the folder `only`.
 ///
 /// # Errors
-/// There is no such folder. This also prevents further calls to a program that can only upload.
+/// No folder matches. An upload-only `--ship` program also fails here, and gets no further calls.
 pub fn folders(remote: &dyn Remote, dir: &Path, only: Option<&str>) -> Result<Vec<String>, Error> {
     let mut names = remote.folders(dir)?;
     let only = only.map(|name| name.trim_end_matches('/'));
@@ -144,15 +144,17 @@ impl<'a> Folder<'a> {
         self.local.root(number)
     }
 
-    /// The tails that `manifest` covers, and the later ones. Unless `is_strict`, a corrupt tail with
-    /// an earlier name counts as covered, as in a restore.
+    /// Returns the tails that `manifest` already includes, and the later ones. Unless `is_strict`,
+    /// a corrupt tail counts as included if its name places it before the manifest's end, as in a
+    /// restore.
     fn tails(&self, manifest: &Manifest, is_strict: bool) -> Result<[Vec<PathBuf>; 2], Error> {
         let listed = self.list(TAILS)?;
         let mut all = Vec::from_iter(listed.iter().filter_map(|(name, _)| tail::progress(name)));
         all.sort_unstable();
         let mut covered = all.partition_point(|progress| *progress <= manifest.progress());
         let mut all = Vec::from_iter(all.into_iter().map(|it| tail::path(&self.dir, it)));
-        // Of two concurrent snapshots, each can be ahead in some shards.
+        // A tail's name is only the sum of its shards' positions. A tail written during the full
+        // backup can have a lower sum and still be ahead in some shard.
         while let Some(last) = all[..covered].last() {
             self.download(std::slice::from_ref(last))?;
             match Tail::open(last) {

@@ -20,13 +20,15 @@ pub(super) fn check(
         let Some(root) = newest(other)? else { continue };
         let (name, cluster) = (&other.name, &root.origin.cluster);
         let remedy = if *cluster != own.origin.cluster {
-            // An old site that nobody has stopped may upload later than its successor.
+            // Compare restores before times: a site of the old cluster may still be running and
+            // uploading.
             let order = |it: &Manifest| (it.origin.newest_restore, it.time_ms);
             (is_related(&root, &own) && order(&root) > order(&own)).then(|| {
                 format!("the configuration of cluster {cluster}, as saved after a restore")
             })
         } else {
-            // Without a number, the choice has already compared the folders of this cluster.
+            // Unless a backup number was given, `fetch` has already chosen this cluster's best
+            // folder.
             (is_by_number && recency(other, &root)? > recency(chosen, &own)?)
                 .then(|| format!("--folder {name}, which numbers its backups separately"))
         };

@@ -81,7 +81,7 @@ impl Remote for Bucket {
     }
 
     fn folders(&self, _: &Path) -> Result<Vec<String>, Error> {
-        if self.can_list { names(self.to.path()) } else { Ok(Vec::new()) }
+        if self.can_list { file_names(self.to.path()) } else { Ok(Vec::new()) }
     }
 
     fn list(&self, folder: &str, _: &Path, part: &str) -> Result<Vec<(String, u64)>, Error> {
@@ -187,7 +187,7 @@ fn assert_no_garbage(dir: &Path) {
         repository.manifest_numbers().unwrap().into_iter().map(|it| repository.manifest(it));
     let objects = manifests.flat_map(|it| Vec::from_iter(it.unwrap().objects().copied()));
     assert_eq!(tree(&dir.join("objects")).len(), HashSet::<Object>::from_iter(objects).len());
-    assert_eq!(names(&dir.join("pruning")).unwrap(), [""; 0]);
+    assert_eq!(file_names(&dir.join("pruning")).unwrap(), [""; 0]);
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn pruning_keeps_the_period_three_backups_and_their_tails() {
         let pruned = prune_days(&bucket, days).unwrap().unwrap();
         assert!(pruned.kept.iter().rev().eq(&kept) && pruned.incomplete.is_empty(), "{pruned:?}");
         assert_eq!(fixture.restore_all(&bucket, fixture.applied()), kept);
-        assert_eq!(names(&bucket.folder().join("tails")).unwrap().len(), kept.len());
+        assert_eq!(file_names(&bucket.folder().join("tails")).unwrap().len(), kept.len());
     }
     assert_eq!(prune_days(&bucket, 0).unwrap().unwrap().deleted, [0; 3]);
     [orphan, other_site].into_iter().for_each(|path| fs::remove_file(path).unwrap());
@@ -354,7 +354,10 @@ fn a_fetch_takes_one_backup_and_its_tails_also_by_time() {
         assert_eq!(Repository::reader(copy).manifest_numbers().unwrap(), [number]);
         assert_eq!(Backup::open_until(&bucket.folder(), None, until_ms).unwrap().number(), number);
         assert_no_garbage(copy);
-        assert!(names(&copy.join("tails")).unwrap().len() <= 2, "one, and that before the backup");
+        assert!(
+            file_names(&copy.join("tails")).unwrap().len() <= 2,
+            "one, and that before the backup"
+        );
         fixture.assert_reaches(copy, None, end);
     }
     assert!(matches!(fixture.fetch(&bucket, copy, Some(1)), Err(Error::Mismatch { .. })));

@@ -57,15 +57,15 @@ impl Slots {
     pub(super) fn take(&self, caller: Querier, kind: SlotKind) -> Result<Slot, QueueFull> {
         let mut taken = self.taken();
         let is_merchant = |caller: Querier| caller != Querier::Operator;
-        let side = || taken.iter().filter(|(other, _)| is_merchant(*other) == is_merchant(caller));
+        let group = || taken.iter().filter(|(other, _)| is_merchant(*other) == is_merchant(caller));
         let own = || taken.iter().filter(|(other, _)| *other == caller);
         let is_export = |(_, kind): &&(Querier, SlotKind)| *kind == SlotKind::Export;
         let (merchant, export) = (is_merchant(caller), kind == SlotKind::Export);
         let limits = [
             (merchant && export && own().any(|it| is_export(&it)), QueueFull::OwnExport),
             (merchant && own().count() >= PER_MERCHANT_MAX, QueueFull::Merchant),
-            (export && side().filter(is_export).count() >= MERCHANTS_MAX / 2, QueueFull::Exports),
-            (merchant && side().count() >= MERCHANTS_MAX, QueueFull::Merchants),
+            (export && group().filter(is_export).count() >= MERCHANTS_MAX / 2, QueueFull::Exports),
+            (merchant && group().count() >= MERCHANTS_MAX, QueueFull::Merchants),
             (taken.len() >= ALL_MAX, QueueFull::All),
         ];
         if let Some((_, full)) = limits.into_iter().find(|(is_full, _)| *is_full) {

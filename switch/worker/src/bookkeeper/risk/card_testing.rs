@@ -30,13 +30,13 @@ impl CardPayers {
         Self { buckets: Vec::new(), keys }
     }
 
-    pub(super) fn approved(&mut self, payment: &Payment) {
+    pub(super) fn count_approval(&mut self, payment: &Payment) {
         if let Some(entry) = self.entry(payment) {
             entry.approvals = entry.approvals.saturating_add(1);
         }
     }
 
-    pub(super) fn declined(&mut self, payment: &Payment, rule: &Cards) -> Option<Figures> {
+    pub(super) fn count_decline(&mut self, payment: &Payment, rule: &Cards) -> Option<Figures> {
         let entry = self.entry(payment)?;
         entry.declines = entry.declines.saturating_add(1);
         let Entry { declines, approvals, .. } = *entry;
@@ -51,7 +51,7 @@ impl CardPayers {
         if let Some(at) = bucket.iter().position(|it| (it.payer, it.window) == (payer, window)) {
             return Some(&mut bucket[at]);
         }
-        // Shards are not read in step, so the next window may be in use already.
+        // Another shard may be ahead of this one, so the next window may be in use already.
         let is_live = |it: &Entry| matches!(it.window.checked_sub(window), Some(0 | 1));
         let priority = |it: &Entry| (is_live(it), it.declines.saturating_add(it.approvals));
         // Entries are ordered newest first, so a tie evicts the oldest.

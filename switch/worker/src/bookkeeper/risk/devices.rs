@@ -1,4 +1,5 @@
-//! The merchants at which each device has paid in a window, in a set-associative table.
+//! Tracks the merchants at which each device has paid in a time window. The table is
+//! set-associative.
 //!
 //! Callers choose device IDs, so the table has a fixed size and a keyed hash. A full table can miss
 //! a finding, but never causes a false one.
@@ -21,7 +22,7 @@ pub(super) struct Devices {
     pub(super) evicted: u64,
 }
 
-/// One device in one window. Shards are not read in step, so two windows may be in use at once.
+/// One device in one time window. Shards advance independently, so two windows may be in use.
 #[derive(Clone, Copy, Default)]
 struct Entry {
     device: u64,
@@ -39,7 +40,7 @@ impl Devices {
     pub(super) fn add(&mut self, payment: &Payment, rule: &Device) -> Option<Figures> {
         let device = payment.source.device?;
         let merchant = self.keys.hash_one(payment.mch_id) as u32;
-        let merchants = self.entry(device, payment.window()).rank(merchant) as u32 + 1;
+        let merchants = self.entry(device, payment.window()).add_merchant(merchant) as u32 + 1;
         let device = (device >> 32) as u32;
         (merchants > rule.merchants).then_some(Figures::Device { device, merchants })
     }
@@ -67,8 +68,8 @@ impl Entry {
         self.count > 0 && matches!(self.window.checked_sub(window), Some(0 | 1))
     }
 
-    /// Adds the merchant if it is new, and returns how many came before it, at least.
-    fn rank(&mut self, merchant: u32) -> usize {
+    /// Adds the merchant if it is new. Returns how many came before it, up to `MERCHANTS_MAX`.
+    fn add_merchant(&mut self, merchant: u32) -> usize {
         let count = usize::from(self.count);
         if let Some(index) = self.merchants[..count].iter().position(|it| *it == merchant) {
             return index;

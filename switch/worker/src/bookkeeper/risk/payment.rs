@@ -11,7 +11,7 @@ use super::{HOUR_MS, MINUTE_MS};
 use crate::engine::payer::{PayerDetails, is_in_person};
 
 const WINDOW_MS: u64 = 10 * MINUTE_MS;
-/// Shorter IDs, such as `POS-1`, name a different device at each merchant.
+/// The minimum length of a device ID. Shorter IDs, like `POS-1`, are not unique across merchants.
 const DEVICE_CHARS_MIN: usize = 12;
 /// What clients send when they have no ID, in lower case and without punctuation.
 const PLACEHOLDERS: [&str; 9] = [

@@ -14,12 +14,14 @@ pub(super) struct Profile {
     takings: Box<[Days]>,
     /// The day of each rule's last finding.
     found: [u16; Rule::Cards as usize],
-    /// The same for the rule `cards`. It is separate because saved states fix `found`'s length.
+    /// The day of the rule `cards`' last finding. `found` cannot grow without breaking saved
+    /// states.
     #[serde(default)]
     found_cards: u16,
     /// The end of the grace period without freezes after a resumption, Unix milliseconds.
     pub(super) released_until_ms: u64,
-    /// The current window. It is not saved, because the books are copied and hold no payer data.
+    /// The current time window's counts. They are not saved, because they include payers' networks,
+    /// and the books, which get copied elsewhere, hold no payer data.
     #[serde(skip)]
     window: Window,
 }
@@ -46,8 +48,8 @@ impl Profile {
         &self.takings[0]
     }
 
-    /// Drops the takings, because a payment of `day` is not counted. The rule's entry in `found` is
-    /// unused without takings, so it stores that day.
+    /// Drops the takings, because the rule `takings` is off and a payment of `day` goes uncounted.
+    /// That day is stored in the rule's entry of `found`, which is unused without takings.
     pub(super) fn forget_takings(&mut self, day: u16) {
         (self.takings, self.found[Rule::Takings as usize]) = (Box::default(), day);
     }
@@ -84,8 +86,9 @@ impl Profile {
         (networks >= rule.networks).then_some(Figures::Addresses { networks })
     }
 
-    /// Notes a finding; `false` if the rule has had one that day. A clock that steps back over
-    /// midnight gives no second one, and a stamp from the far future does not silence the rule.
+    /// Records a finding, or returns `false` if the rule's last one was on `day` or the day after.
+    /// So a clock that steps back over midnight causes no second finding, while a timestamp from
+    /// the far future does not silence the rule.
     pub(super) fn note_finding(&mut self, rule: Rule, day: u16) -> bool {
         let last = match rule {
             Rule::Cards => &mut self.found_cards,

@@ -48,7 +48,7 @@ fn at(at_ms: u64, amount: u64) -> Payment {
 }
 
 fn pay(watcher: &mut Watcher, payments: impl IntoIterator<Item = Payment>) -> Vec<Finding> {
-    payments.into_iter().flat_map(|it| watcher.paid(shard(it.mch_id), &it)).collect()
+    payments.into_iter().flat_map(|it| watcher.count_paid(shard(it.mch_id), &it)).collect()
 }
 
 fn times(count: usize, payment: Payment) -> Vec<Payment> {

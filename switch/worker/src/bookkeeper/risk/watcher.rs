@@ -1,4 +1,6 @@
-//! Applies the risk rules to each shard's payments, and keeps the findings (triggered rules).
+//! Applies the risk rules to each shard's payments, and keeps the findings (triggered rules). A
+//! finding may cause a freeze, which suspends the merchant. Blocks that the watcher has missed are
+//! "unread"; a recount adds their payments to the daily means from the books' files.
 
 mod freezes;
 
@@ -113,30 +115,30 @@ impl Watcher {
         self.shard(shard).read = block;
     }
 
-    /// Keeps the source of a payment until [`Self::end`].
-    pub fn begin(&mut self, shard: u16, sequence: u64, source: Source) {
+    /// Keeps the source of a payment until [`Self::take_source`].
+    pub fn keep_source(&mut self, shard: u16, sequence: u64, source: Source) {
         self.shard(shard).sources.insert(sequence, source);
     }
 
     /// Takes the source of a payment that has ended, paid or not.
-    pub fn end(&mut self, shard: u16, sequence: u64) -> Source {
+    pub fn take_source(&mut self, shard: u16, sequence: u64) -> Source {
         self.shard(shard).sources.remove(&sequence).unwrap_or_default()
     }
 
     /// Counts a paid payment, and returns the findings that it triggers.
-    pub fn paid(&mut self, shard: u16, payment: &Payment) -> Vec<Finding> {
+    pub fn count_paid(&mut self, shard: u16, payment: &Payment) -> Vec<Finding> {
         let Self { rules, shards, devices, card_payers, .. } = self;
         let modes = Rule::ALL.map(|rule| rules.mode(rule, Some(payment.mch_id)));
         let Shard { profiles, recount, .. } = &mut shards[usize::from(shard)];
         let (profile, day) = (profiles.entry(Mch(payment.mch_id)).or_default(), payment.day());
         if modes[Rule::Takings as usize] == Mode::Off {
-            // Otherwise the days before the gap would look recent when the rule is enabled again.
+            // Otherwise, once the rule is enabled again, its mean would be based on stale days.
             profile.forget_takings(day);
         }
         let mut found = Vec::new();
         for (rule, mode) in Rule::ALL.into_iter().zip(modes).filter(|it| it.1 != Mode::Off) {
             let figures = match rule {
-                // A part of a day would lower the mean.
+                // The rule was off earlier today, and a partial day would lower the mean.
                 Rule::Takings if profile.lacks_takings_of(day) => None,
                 Rule::Takings => {
                     let days = profile.add_takings(payment);
@@ -146,7 +148,7 @@ impl Watcher {
                 Rule::Addresses => profile.add_network(payment, &rules.addresses),
                 Rule::Device => devices.add(payment, &rules.device),
                 Rule::Cards => {
-                    card_payers.approved(payment);
+                    card_payers.count_approval(payment);
                     None
                 }
             };
@@ -158,14 +160,14 @@ impl Watcher {
             .collect()
     }
 
-    /// Counts a payment that the provider declined. Only the rule `cards` sees it, which cannot
-    /// freeze: strangers' failed attempts must not shut a shop.
-    pub fn declined(&mut self, shard: u16, payment: &Payment) -> Option<Finding> {
+    /// Counts a payment that the provider declined. Only the rule `cards` uses declines, and it
+    /// never freezes a merchant: strangers' failed attempts must not be able to suspend a shop.
+    pub fn count_declined(&mut self, shard: u16, payment: &Payment) -> Option<Finding> {
         let mode = self.rules.mode(Rule::Cards, Some(payment.mch_id));
         if mode == Mode::Off {
             return None;
         }
-        let figures = self.card_payers.declined(payment, &self.rules.cards)?;
+        let figures = self.card_payers.count_decline(payment, &self.rules.cards)?;
         let profile = self.shard(shard).profiles.entry(Mch(payment.mch_id)).or_default();
         let is_new = profile.note_finding(Rule::Cards, payment.day());
         is_new.then(|| self.add_finding(shard, payment, mode, figures))
@@ -177,7 +179,7 @@ impl Watcher {
     }
 
     /// Adds payments of unread blocks to the means, and advances the recount to `reached`.
-    pub fn recounted(&mut self, shard: u16, payments: &[Payment], reached: Recount) {
+    pub fn advance_recount(&mut self, shard: u16, payments: &[Payment], reached: Recount) {
         for payment in payments {
             if self.rules.mode(Rule::Takings, Some(payment.mch_id)) != Mode::Off {
                 let profiles = &mut self.shard(shard).profiles;

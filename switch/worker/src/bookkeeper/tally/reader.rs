@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::sums::Sums;
-use super::{Load, STORE_TAG, Tallies, TallyTime};
+use super::{STORE_TAG, Tallies, TallyScan, TallyTime};
 use crate::bookkeeper::ledger::Ledger;
 use crate::bookkeeper::queries::{QueueFull, ReportError};
 use crate::bookkeeper::{View, WRITER_NICE, spawn};
@@ -24,8 +24,9 @@ use crate::clock;
 use crate::engine::settings::stores;
 
 const REQUESTS_MAX: usize = 16;
-/// The lag at which an error makes the HTTP API server try another site. It lies between the 5 s by
-/// which `as_of` trails while a site is down, and the 10 s at which pages warn.
+/// The books' lag beyond which a request fails, so that the HTTP API server tries another site. It
+/// exceeds the 5 s by which all books lag while a site is down, but is below the 10 s at which
+/// shopkeepers' pages show a warning.
 const LAG_MAX_MS: u64 = 7_000;
 /// How often idle tallies are dropped, and failed scans retried.
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
@@ -74,7 +75,7 @@ struct Reader<'a> {
     view: &'a View,
     /// The pending scans. Only the first has begun.
     loading: VecDeque<Loading>,
-    failed: Vec<Load>,
+    failed: Vec<TallyScan>,
 }
 
 impl<'a> Reader<'a> {
@@ -174,19 +175,19 @@ impl<'a> Reader<'a> {
 
 /// Reads the records that were booked before a tally was opened.
 pub(in crate::bookkeeper) struct Loading {
-    load: Load,
+    load: TallyScan,
     scan: Option<Box<Scan>>,
     sums: Sums,
 }
 
 impl Loading {
-    pub(in crate::bookkeeper) fn new(load: Load) -> Self {
+    pub(in crate::bookkeeper) fn new(load: TallyScan) -> Self {
         Self { sums: Sums::new(load.opened.offset_min), load, scan: None }
     }
 
     /// Reads one row group. Returns whether there is more to do.
     pub(in crate::bookkeeper) fn step(&mut self, view: &View) -> Result<bool, ReportError> {
-        let Load { mch_id, opened, is_yesterday, .. } = self.load;
+        let TallyScan { mch_id, opened, is_yesterday, .. } = self.load;
         let Some(scan) = &mut self.scan else { return self.begin(view) };
         if let Some(records) = scan.next() {
             // A backfilled record has no block, and is older than any tally.

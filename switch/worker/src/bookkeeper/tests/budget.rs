@@ -21,7 +21,7 @@ fn is_paced(write: impl FnOnce(&mut Scene, &mut Keeper)) -> bool {
     scene.commit(&blocks[first..second]);
     write(&mut scene, &mut keeper);
     assert!(!scene.records().is_empty(), "the file was not written");
-    keeper.site.was_paced.get()
+    keeper.site.was_throttled.get()
 }
 
 #[test]
@@ -39,8 +39,8 @@ fn new_risk_rules_are_not_throttled() {
     assert!(!is_paced(|_, keeper| {
         keeper.site.view.watch().set_rules(Rules { freezes_per_hour_max: 7, ..Rules::default() });
         // A round would see the rules before it begins the write.
-        keeper.write_within_budget(0).unwrap();
-        assert!(!keeper.site.was_paced.get());
+        keeper.write_throttled(0).unwrap();
+        assert!(!keeper.site.was_throttled.get());
         assert!(keeper.work_once().unwrap(), "the rules need a write of their own");
     }));
 }

@@ -154,7 +154,7 @@ impl Scene {
         let slice =
             self.engine.checkpoint_slice(u64::MAX, &mut |chunk| writer.chunk(chunk).unwrap());
         assert!(matches!(slice, CheckpointProgress::Done { .. }));
-        let final_rows = self.engine.checkpoint_rows();
+        let final_rows = self.engine.take_checkpoint_rows();
         let row = |(sequence, state)| Row {
             sequence,
             digest: digest_of(state).unwrap(),
@@ -163,7 +163,7 @@ impl Scene {
         self.history.put(0, base.index, &mut rows(&final_rows).map(row)).unwrap();
         self.history.cover(0, base.index).unwrap();
         writer.commit().unwrap();
-        self.engine.checkpoint_is_durable(Now::default());
+        self.engine.on_checkpoint_durable(Now::default());
     }
 
     fn apply(&mut self, block: &[u8]) {

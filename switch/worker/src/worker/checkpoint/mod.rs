@@ -31,8 +31,9 @@ use crate::replica::Base;
 
 /// Payments written at once: about 0.1 ms of the worker's time.
 const PAYMENTS_PER_SLICE: u64 = 256;
-/// A busy worker has few turns. A slice then holds this many payments for each payment begun since
-/// the last slice, or new payments would fill memory faster than final ones leave it.
+/// The payments that a slice writes for each payment begun since the last slice. Final payments
+/// leave memory only through checkpoints, and a busy worker has few turns, so slices of a fixed
+/// size would not keep up.
 const CATCH_UP_FACTOR: u64 = 3;
 const PAYMENTS_PER_SLICE_MAX: u64 = 4096;
 /// Time between two slices, microseconds: the writer thread then needs about a fifth of a core, and
@@ -169,7 +170,7 @@ pub(super) struct Checkpointer<D: Disk = FileDisk> {
     /// Payments of all shards at the last slice.
     payments: u64,
     /// Bytes appended to the log when the active checkpoint began.
-    begun_at: u64,
+    appended_at_begin: u64,
     hurry: Option<HurryGuard>,
 }
 
@@ -232,7 +233,7 @@ impl<D: Disk> Checkpointer<D> {
             not_before_us: 0,
             next_slice_us: 0,
             payments: 0,
-            begun_at: 0,
+            appended_at_begin: 0,
             hurry: None,
         }
     }
@@ -254,12 +255,13 @@ impl<D: Disk> Checkpointer<D> {
     }
 
     /// Suspends checkpoints of these shards while they send or receive a snapshot.
-    pub(super) fn hold(&mut self, shards: impl Iterator<Item = usize>) {
+    pub(super) fn suspend_shards(&mut self, shards: impl Iterator<Item = usize>) {
         self.held.clear();
         self.held.extend(shards);
     }
 
-    /// Exempts the active checkpoint from the budget, which could outlast the sender's timeout.
+    /// Stops throttling the active checkpoint. An incoming snapshot waits for it to end, and the
+    /// snapshot's sender could time out meanwhile.
     pub(super) fn hurry_for_snapshot(&mut self) {
         if let Some(active) = &mut self.active {
             active.delays_snapshot = true;
@@ -377,7 +379,7 @@ impl<D: Disk> Checkpointer<D> {
 
     /// Whether a snapshot, the log or a shard that is short of memory waits for the thread.
     fn is_awaited(&self, shards: &[Shard], appended: u64) -> bool {
-        // Stored payments may fill half of a shard.
+        // Payments already in the history may take half the capacity, so the threshold is higher.
         let is_filling =
             |shard: &Shard| shard.engine.resident_count() > shard.engine.resident_max() / 8 * 5;
         self.active.as_ref().is_some_and(|active| {
@@ -390,7 +392,7 @@ impl<D: Disk> Checkpointer<D> {
 
     /// Whether another site or a fast-growing log is waiting for checkpoints.
     fn is_urgent(&self, shards: &[Shard], appended: u64) -> bool {
-        let grown = appended.saturating_sub(self.begun_at);
+        let grown = appended.saturating_sub(self.appended_at_begin);
         grown > self.every_log_bytes || shards.iter().any(|shard| shard.replica.wants_checkpoint())
     }
 
@@ -414,7 +416,7 @@ impl<D: Disk> Checkpointer<D> {
             let is_wanted = shard.log_bytes > 0 && shard.replica.wants_checkpoint();
             let is_sole_copy =
                 shard.log_bytes > 0 && last.get(*at).is_some_and(|last| last.is_sole_copy);
-            // A checkpoint written during a gap would mark the history as complete.
+            // While the history lacks rows (a gap), a checkpoint would wrongly mark it complete.
             (is_due || is_wanted || is_sole_copy) && !held.contains(at) && shard.gap.is_none()
         };
         let due = shards.iter_mut().enumerate().filter(due);
@@ -431,7 +433,7 @@ impl<D: Disk> Checkpointer<D> {
         debug_assert_eq!(index, base.index, "the engine has applied what the replica handed out");
         // The first slice is a small one.
         self.payments = u64::MAX;
-        (shard.log_bytes, self.begun_at) = (0, appended);
+        (shard.log_bytes, self.appended_at_begin) = (0, appended);
         if let Some(begun) = self.appended.get_mut(at) {
             *begun = appended;
         }
@@ -475,7 +477,8 @@ impl<D: Disk> Checkpointer<D> {
                 if let (Some(last), Some(before)) =
                     (self.last.get_mut(at), self.previous.get_mut(at))
                 {
-                    // Otherwise the older fallback stays, and needs the log after it.
+                    // The last checkpoint becomes the fallback, unless it was found damaged. In
+                    // that case the older fallback stays, and the log after it must be kept.
                     if kept.contains(&last.index) {
                         *before = last.base.map(|base| base.checkpoint(shard));
                     }
@@ -490,8 +493,8 @@ impl<D: Disk> Checkpointer<D> {
                     };
                 }
                 if let Some(shard) = shards.get_mut(at) {
-                    shard.replica.offer(base);
-                    shard.engine.checkpoint_is_durable(now);
+                    shard.replica.offer_snapshot(base);
+                    shard.engine.on_checkpoint_durable(now);
                 }
                 self.metrics.checkpoints.add(1);
                 (self.active, self.is_failing) = (None, false);
@@ -521,7 +524,7 @@ impl<D: Disk> Active<D> {
         let slice = shard.engine.checkpoint_slice(payments, &mut |chunk| {
             waiting.push_back(Job::Chunk(chunk.to_vec()));
         });
-        let rows = shard.engine.checkpoint_rows();
+        let rows = shard.engine.take_checkpoint_rows();
         if !rows.is_empty() {
             waiting.push_back(Job::Rows(rows));
         }
@@ -603,7 +606,7 @@ impl<D: Disk> Runner for WriteRunner<D> {
                 self.append(|_, rows| Ok(rows.as_mut().map_or(Ok(()), |rows| rows.add(bytes))?))?
             }
             Job::Commit => {
-                // A checkpoint without its rows would have lost payments.
+                // Write the rows first: the checkpoint omits the payments that go to the history.
                 if let Some(failed) =
                     self.append(|_, rows| Ok(rows.take().map_or(Ok(()), RowWriter::finish)?))
                 {

@@ -136,7 +136,7 @@ fn a_checkpoint_that_delays_a_snapshot_is_not_throttled() {
     };
     fixture.checkpointer.active = Some(active());
     let is_hurried = |fixture: &mut Fixture, held: Option<usize>| {
-        fixture.checkpointer.hold(held.into_iter());
+        fixture.checkpointer.suspend_shards(held.into_iter());
         fixture.checkpointer.run(&mut fixture.shards, 0, Space::Ok, fixture.now);
         fixture.checkpointer.hurry.is_some()
     };
@@ -145,7 +145,7 @@ fn a_checkpoint_that_delays_a_snapshot_is_not_throttled() {
     assert!(is_hurried(&mut fixture, None), "a snapshot was announced");
     fixture.checkpointer.active = Some(active());
     assert!(!is_hurried(&mut fixture, None));
-    fixture.shards[0].replica.offer(base);
+    fixture.shards[0].replica.offer_snapshot(base);
     fixture.shards[0].replica.withdraw(&SnapshotSend { site: 2, term: 1, base });
     assert!(is_hurried(&mut fixture, None), "a follower needs a new checkpoint");
 }

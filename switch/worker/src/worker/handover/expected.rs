@@ -1,7 +1,8 @@
-//! The new leader's side of a handover: the in-flight provider requests that former leaders list.
+//! The new leader's side of a handover. A former leader sends a list of its in-flight provider
+//! requests, and later forwards their responses, which the new leader waits for.
 //!
-//! A leader that has stalled lists its requests late. Card purchases, which would be reversed,
-//! wait for that list unless its process is known to be gone.
+//! A former leader that has stalled sends its list late. A card purchase without a response would
+//! be reversed, so such purchases wait for the list, unless that leader's process has exited.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +29,7 @@ pub(in crate::worker) struct Expected {
     listed: BTreeMap<u64, Listed>,
     /// Finished entries to pass to the engine. Those without a response will get none.
     ended: VecDeque<Entry>,
-    sweep_us: u64,
+    sweep_due_us: u64,
     /// The last two terms in the applied log. A leader acts only after it has committed an entry,
     /// so nobody has acted in the terms between them.
     terms: [Option<u64>; 2],
@@ -54,7 +55,8 @@ impl Expected {
         let progress = |it: &Entry| (it.term, it.is_only_copy, it.response.is_some());
         let key = entry.operation.pack();
         let is_newer = match self.listed.get(&key) {
-            // A sender that has led again no longer guarantees that it sent only one copy.
+            // Accept a first response even if `is_only_copy` has become false, which happens when
+            // its sender has led again and may have resent the request.
             Some(known) if known.entry.response.is_none() && entry.response.is_some() => {
                 entry.term >= known.entry.term
             }
@@ -116,8 +118,8 @@ impl Expected {
     }
 
     pub(super) fn expire(&mut self, now: Now) {
-        if now.mono_us >= self.sweep_us {
-            self.sweep_us = now.mono_us + SWEEP_US;
+        if now.mono_us >= self.sweep_due_us {
+            self.sweep_due_us = now.mono_us + SWEEP_US;
             self.give_up(|it| it.due_us <= now.mono_us);
         }
     }

@@ -1,8 +1,9 @@
 //! Moves a shard to another site without losing what is in flight (docs/internals/handover.md).
 //!
-//! A leadership transfer discards unproposed outcomes and unsent requests, so the leader first
-//! pauses until it has neither. Responses that it receives afterwards are forwarded. The lease gate
-//! lets requests go to providers only while the leader has its lease.
+//! A Raft leadership transfer discards unproposed outcomes and unsent provider requests, so the
+//! leader first pauses until it has neither. It then sends the other sites a list of its in-flight
+//! requests, and forwards their responses as they arrive. The "lease gate" is the check that lets
+//! requests go to providers only while the leader has its lease.
 
 mod expected;
 mod outstanding;
@@ -71,7 +72,7 @@ impl Shard {
             return false;
         }
         match (item.origin(), item) {
-            // The site that received it retries as soon as the leader changes.
+            // The site that accepted the request retries it as soon as the leader changes.
             (Some(origin), _) => self.reject(origin.waiter),
             (None, Item::Input(input)) => self.handover.held.push(input.clone()),
             (None, _) => return false,
@@ -94,11 +95,12 @@ impl Shard {
         self.handover.outstanding.add(sends, self.handover.term, is_final);
         for (send, response) in self.engine.uncommitted_responses(now) {
             self.handover.outstanding.add([send], self.handover.term, is_final);
-            self.handover.outstanding.respond(send.operation.pack(), response);
+            self.handover.outstanding.record_response(send.operation.pack(), response);
         }
     }
 
-    /// Records the leader as the next predecessor. This site counts once it awaits no list itself.
+    /// Records the current leader, whose list of requests the next leader will wait for. This site
+    /// records itself only once it no longer waits for its own predecessor's list.
     fn note_leader(&mut self, site: u8) {
         let (leader, term) = (self.replica.leader() as u8, self.replica.term());
         let has_taken_over = self.handover.term == term && !self.handover.expected.awaits_list();
@@ -168,7 +170,7 @@ impl Shard {
 
     /// Reports to every site, including this one: any of them may lead when a response arrives.
     fn report_requests(&mut self, view: &ClusterView, upgraded: impl Fn() -> u64, now: Now) {
-        let entries = self.handover.outstanding.due(&self.engine, now);
+        let entries = self.handover.outstanding.take_due(&self.engine, now);
         for packet in packet::encode(&entries) {
             let sites = view.others().filter(|site| upgraded() >> site & 1 == 1);
             for route in sites.filter_map(|site| view.route(site)) {
@@ -194,7 +196,7 @@ impl Shard {
 }
 
 impl<D: Disk> Worker<D> {
-    /// Call it once a turn, before messages leave: a list must travel ahead of its transfer.
+    /// Runs once a turn, before Raft messages are sent, so a request list precedes its transfer.
     pub(super) fn run_handovers(&mut self, now: Now) {
         let view = &*self.shared.cluster_view;
         let upgraded = || match view.level() >= Level::HANDOVERS {

@@ -23,7 +23,7 @@ pub(super) struct Outstanding {
     requests: BTreeMap<u64, Request>,
     /// The keys of the requests that have changed since they were last reported.
     changed: Vec<u64>,
-    repeat_us: u64,
+    repeat_due_us: u64,
 }
 
 impl Outstanding {
@@ -43,7 +43,7 @@ impl Outstanding {
             let request = Request { send, term, is_only_copy: is_final, response };
             self.requests.insert(send.operation.pack(), request);
         }
-        self.repeat_us = 0;
+        self.repeat_due_us = 0;
     }
 
     /// From now on, a response may belong to a copy that this site sends in its new term.
@@ -57,18 +57,20 @@ impl Outstanding {
         match input {
             _ if self.is_empty() => {}
             Input::Evidence { evidence: Evidence::RefundedTotal { .. }, .. } => {}
-            Input::Evidence { operation, evidence } => self.respond(operation.pack(), evidence),
+            Input::Evidence { operation, evidence } => {
+                self.record_response(operation.pack(), evidence)
+            }
             Input::LinkLost { channel } => {
                 let lost = self.requests.iter().filter(|(_, it)| it.send.channel == *channel);
                 for key in Vec::from_iter(lost.map(|(key, _)| *key)) {
-                    self.respond(key, &Evidence::Lost);
+                    self.record_response(key, &Evidence::Lost);
                 }
             }
             _ => {}
         }
     }
 
-    pub(super) fn respond(&mut self, key: u64, evidence: &Evidence) {
+    pub(super) fn record_response(&mut self, key: u64, evidence: &Evidence) {
         if let Some(request) = self.requests.get_mut(&key).filter(|it| it.response.is_none()) {
             request.response = Some(evidence.clone());
             self.changed.push(key);
@@ -76,9 +78,9 @@ impl Outstanding {
     }
 
     /// The entries to report now.
-    pub(super) fn due(&mut self, engine: &Engine, now: Now) -> Vec<Entry> {
-        if now.mono_us >= self.repeat_us {
-            self.repeat_us = now.mono_us + REPEAT_US;
+    pub(super) fn take_due(&mut self, engine: &Engine, now: Now) -> Vec<Entry> {
+        if now.mono_us >= self.repeat_due_us {
+            self.repeat_due_us = now.mono_us + REPEAT_US;
             self.requests.retain(|_, Request { send, response, .. }| {
                 let is_useful = engine.lacks_result(send.operation)
                     || response.as_ref().is_none_or(Evidence::is_unsent)

@@ -1,4 +1,5 @@
-//! Lets a handover to version 0.3.0 or earlier wait for open card purchases, which it would reverse.
+//! Delays a handover to a site with version 0.3.0 or earlier until the open card purchases have
+//! ended. Such a site cannot receive forwarded responses, so it would reverse those purchases.
 //!
 //! Meanwhile the engine rejects new purchases. Those rejections are delayed: if the shard moves
 //! first, their requests go to the next leader instead.

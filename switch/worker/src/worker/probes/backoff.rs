@@ -19,33 +19,33 @@ const REPORT_US: u64 = 60 * SECOND;
 pub(super) struct Backoff {
     failures: usize,
     /// When `failures` last grew.
-    counted_us: u64,
-    returned_us: u64,
+    counted_at_us: u64,
+    returned_at_us: u64,
     until_us: u64,
 }
 
 impl Backoff {
-    pub(super) fn failed(&mut self, now_us: u64) {
-        if self.wait_us(now_us) < SHORT_WAIT_US || now_us >= self.counted_us + SHORT_WAIT_US {
-            self.failures = (self.recent(now_us) + 1).min(WAITS_S.len());
-            self.counted_us = now_us;
+    pub(super) fn note_failure(&mut self, now_us: u64) {
+        if self.wait_us(now_us) < SHORT_WAIT_US || now_us >= self.counted_at_us + SHORT_WAIT_US {
+            self.failures = (self.recent_failures(now_us) + 1).min(WAITS_S.len());
+            self.counted_at_us = now_us;
         }
         self.until_us = now_us;
     }
 
-    pub(super) fn returned(&mut self, now_us: u64) {
-        self.failures = self.recent(now_us);
-        (self.returned_us, self.until_us) = (now_us, now_us + self.wait_us(now_us));
+    pub(super) fn note_return(&mut self, now_us: u64) {
+        self.failures = self.recent_failures(now_us);
+        (self.returned_at_us, self.until_us) = (now_us, now_us + self.wait_us(now_us));
     }
 
-    pub(super) fn waits(&self, now_us: u64) -> bool {
+    pub(super) fn is_waiting(&self, now_us: u64) -> bool {
         now_us < self.until_us
     }
 
     /// Whether the site waits even if it reaches providers that the leader does not. Payments fail
     /// meanwhile, so this wait stays short.
     pub(super) fn waits_although_needed(&self, now_us: u64) -> bool {
-        self.waits(now_us) && now_us < self.returned_us + SHORT_WAIT_US
+        self.is_waiting(now_us) && now_us < self.returned_at_us + SHORT_WAIT_US
     }
 
     /// Whether the site's next return starts a wait.
@@ -58,10 +58,10 @@ impl Backoff {
     }
 
     fn wait_us(&self, now_us: u64) -> u64 {
-        WAITS_S[self.recent(now_us).saturating_sub(1)] * SECOND
+        WAITS_S[self.recent_failures(now_us).saturating_sub(1)] * SECOND
     }
 
-    fn recent(&self, now_us: u64) -> usize {
+    fn recent_failures(&self, now_us: u64) -> usize {
         if now_us < self.until_us + FORGET_US { self.failures } else { 0 }
     }
 }
@@ -75,10 +75,10 @@ mod tests {
         let (mut backoff, mut now_us) = (Backoff::default(), 0);
         stable_s.map(|stable_s| {
             now_us += stable_s * SECOND;
-            backoff.failed(now_us);
+            backoff.note_failure(now_us);
             now_us += 3 * SECOND;
-            backoff.returned(now_us);
-            (0..).find(|s| !backoff.waits(now_us + s * SECOND)).unwrap()
+            backoff.note_return(now_us);
+            (0..).find(|s| !backoff.is_waiting(now_us + s * SECOND)).unwrap()
         })
     }
 
@@ -103,8 +103,8 @@ mod tests {
     fn the_third_failure_is_reported_until_a_minute_after_its_wait() {
         let mut backoff = Backoff::default();
         for failures in 1..=3 {
-            backoff.failed(0);
-            backoff.returned(0);
+            backoff.note_failure(0);
+            backoff.note_return(0);
             assert_eq!(backoff.is_flapping(0), failures == 3);
         }
         assert_eq!([65, 66].map(|s| backoff.is_flapping(s * SECOND)), [true, false]);

@@ -1,5 +1,7 @@
-//! Compares this site's clocks with the other voters' (docs/operate/production.md#clocks). A
-//! clock's seniority, which derives from its site's running time, breaks ties.
+//! Compares this site's clock with the other voters' (docs/operate/production.md#clocks). A site
+//! whose clock disagrees with the majority should not lead. Each site reports the site clock, which
+//! payswitch uses, and its host's clock. Another clock's "side" is whether it is behind, level
+//! with, or ahead of this site's. Ties go by seniority, which derives from a site's running time.
 
 use std::cmp::Ordering;
 
@@ -16,7 +18,7 @@ const SKEW_MAX_US: i64 = SKEW_MAX_MS as i64 * 1_000;
 const REMEMBERED_US: u64 = 60_000_000;
 /// Sites that started within this time of each other have equal seniority.
 const SAME_START_US: u64 = 2_000_000;
-/// After a blackout, machines boot up to this far apart.
+/// How far apart machines may boot after a power cut. An unconfirmed clock's seniority excludes it.
 const BOOT_SPREAD_US: u64 = 300_000_000;
 
 /// How far another site's clocks are ahead of this site's clock, at least.
@@ -213,7 +215,7 @@ mod tests {
             (false, false, false, 0b110),
         ] {
             probes.responders = if reads_probes { u64::MAX } else { !0b100 };
-            probes.peers[1].silent_us = is_live.then_some(0);
+            probes.peers[1].since_response_us = is_live.then_some(0);
             probes.peers[1].clock = has_clock.then(|| Offset::announced(0, 0, NOW));
             assert_eq!(probes.compared_sites(), expected);
         }

@@ -42,11 +42,11 @@ struct Peer {
     condition: Condition,
     samples_us: [u32; SAMPLES],
     /// The time since the peer's last probe response, or `None` if it is down.
-    silent_us: Option<u64>,
+    since_response_us: Option<u64>,
     /// The time since the peer's last packet of any kind, or `None` if that amounts to a stall.
-    quiet_us: Option<u64>,
+    since_packet_us: Option<u64>,
     /// The remaining time for which the peer's silence is attributed to load, not to a failure.
-    grace_us: u64,
+    grace_left_us: u64,
     backoff: Backoff,
     clock: Option<clocks::Offset>,
     /// Whether the peer was flapping at the last report, so that it is logged only once.
@@ -55,24 +55,24 @@ struct Peer {
 
 impl Peer {
     fn round_trip_us(&self) -> Option<u32> {
-        self.silent_us.and(self.samples_us.into_iter().min())
+        self.since_response_us.and(self.samples_us.into_iter().min())
     }
 
     /// Returns the round-trip time that timeouts and leases allow for. Between busy sites it varies
     /// widely, so only the longest sample is ignored.
     fn expected_us(&self, is_busy: bool) -> Option<u32> {
-        if self.grace_us > 0 {
+        if self.grace_left_us > 0 {
             return Some(Timing::ROUND_TRIP_CAP_US as u32);
         }
         let mut sorted_us = self.samples_us;
         sorted_us.sort_unstable();
-        self.silent_us
+        self.since_response_us
             .map(|_| sorted_us[if is_busy && self.condition.busy { SAMPLES - 2 } else { 0 }])
     }
 
     /// Returns how long the peer may be silent before it counts as down.
     fn timeout_us(&self, timing: &Timing) -> u64 {
-        timing.at(self.round_trip_us().unwrap_or(0)).election_us().max(SILENT_MIN_US)
+        timing.extended_for(self.round_trip_us().unwrap_or(0)).election_us().max(SILENT_MIN_US)
     }
 }
 
@@ -130,8 +130,9 @@ impl Probes {
     /// All members must be up and near, and none may have shorter timeouts than this site.
     pub(super) fn leases_have_slack(&self, members: u64) -> bool {
         let near_us = (self.timing.round_trip_max_us() / 2) as u32;
-        let is_near =
-            |it: &Peer| it.silent_us.is_some() && it.samples_us.iter().all(|us| *us <= near_us);
+        let is_near = |it: &Peer| {
+            it.since_response_us.is_some() && it.samples_us.iter().all(|us| *us <= near_us)
+        };
         let others = members & !(1 << self.site);
         self.timing == Timing::default()
             && (1..).zip(&self.peers).all(|(site, peer)| others >> site & 1 == 0 || is_near(peer))
@@ -159,11 +160,11 @@ impl Probes {
         };
         peer.samples_us.rotate_right(1);
         peer.samples_us[0] = sample_us.try_into().unwrap_or(u32::MAX);
-        if self.timing.at(peer.samples_us[0]) != self.timing {
+        if self.timing.extended_for(peer.samples_us[0]) != self.timing {
             shared.cluster_view.pings.request(from.into());
         }
-        if peer.silent_us.replace(0).is_none() {
-            peer.backoff.returned(now.mono_us);
+        if peer.since_response_us.replace(0).is_none() {
+            peer.backoff.note_return(now.mono_us);
         }
     }
 
@@ -171,12 +172,12 @@ impl Probes {
     fn count_silence(&mut self, members: &Members, drained: u64, now: Now) {
         let is_connected = self.reaches_majority(members);
         for (site, peer) in (1..).zip(&mut self.peers) {
-            let elapsed_us = if peer.grace_us == 0 { ROUND_US } else { 0 };
-            peer.silent_us = peer.silent_us.map(|silent_us| silent_us + elapsed_us);
-            if peer.silent_us > Some(peer.timeout_us(&self.timing)) {
-                peer.silent_us = None;
+            let elapsed_us = if peer.grace_left_us == 0 { ROUND_US } else { 0 };
+            peer.since_response_us = peer.since_response_us.map(|silent_us| silent_us + elapsed_us);
+            if peer.since_response_us > Some(peer.timeout_us(&self.timing)) {
+                peer.since_response_us = None;
                 if is_connected && members.is_voter(site) {
-                    peer.backoff.failed(now.mono_us);
+                    peer.backoff.note_failure(now.mono_us);
                 }
             }
             if peer.condition.leaving || drained >> site & 1 == 1 {
@@ -187,13 +188,15 @@ impl Probes {
 
     /// Returns a bitmask of this site and the sites that are not known to be down.
     pub(super) fn live(&self) -> u64 {
-        let live = (1..).zip(&self.peers).filter(|(_, peer)| peer.silent_us.is_some());
+        let live = (1..).zip(&self.peers).filter(|(_, peer)| peer.since_response_us.is_some());
         live.fold(1 << self.site | !self.responders, |sites, (site, _)| sites | 1 << site)
     }
 
-    /// Whether a majority is far from timing out. Otherwise the fault is probably this site's.
+    /// Whether a majority has responded recently. If not, a timeout is probably this site's fault.
     fn reaches_majority(&self, members: &Members) -> bool {
-        self.has_majority(members, |peer| peer.silent_us <= Some(peer.timeout_us(&self.timing) / 2))
+        self.has_majority(members, |peer| {
+            peer.since_response_us <= Some(peer.timeout_us(&self.timing) / 2)
+        })
     }
 
     fn has_majority(&self, members: &Members, is_recent: impl Fn(&Peer) -> bool) -> bool {
@@ -207,8 +210,9 @@ impl Probes {
         distances
     }
 
-    /// Returns the round-trip time to a majority, excluding the workers' queueing. TCP pings count
-    /// only under load, because TCP may be fast where UDP is not.
+    /// Returns the round-trip time to a majority, excluding the workers' queueing. Under load,
+    /// probes queue at the workers, so a faster TCP ping is used instead. Otherwise pings are
+    /// ignored, because TCP may be fast where UDP is not.
     fn network_us(&self, members: &Members, shared: &Shared, is_loaded: bool) -> Option<u32> {
         let network = self.distances_by(|site, peer| {
             let uses_ping = (is_loaded || self.own.busy || peer.condition.busy)
@@ -226,14 +230,14 @@ impl Probes {
 
     /// Returns the round-trip time if it is long enough to extend the timeouts.
     fn excess_us(&self, round_trip_us: Option<u32>) -> Option<u32> {
-        round_trip_us.filter(|it| self.timing.at(*it) != self.timing)
+        round_trip_us.filter(|it| self.timing.extended_for(*it) != self.timing)
     }
 
     /// Decides whether this site is slow. When all links are slow or all sites busy, none is.
     fn compare_with_peers(&mut self, members: &Members, network_us: Option<u32>, now: Now) {
         let distances = self.distances_by(|_, peer| peer.round_trip_us());
         self.own.majority_us = distances.to_majority(self.site, members);
-        let live = || self.peers.iter().filter(|it| it.silent_us.is_some());
+        let live = || self.peers.iter().filter(|it| it.since_response_us.is_some());
         let is_faster = |peer: &Peer, own_us| {
             self.excess_us(own_us)
                 .zip(peer.condition.majority_us)
@@ -241,7 +245,7 @@ impl Probes {
         };
         let has_capacity = |peer: &Peer| {
             peer.condition.has_capacity
-                && !peer.backoff.waits(now.mono_us)
+                && !peer.backoff.is_waiting(now.mono_us)
                 && is_faster(peer, self.own.majority_us)
         };
         let cause = match live().any(|peer| is_faster(peer, network_us)) {
@@ -266,7 +270,8 @@ impl Probes {
         for (site, peer) in (1..).zip(&self.peers) {
             let condition = if site == self.site { self.own } else { peer.condition };
             self.demoted |=
-                u64::from(all_agree && condition.slow || peer.backoff.waits(now.mono_us)) << site;
+                u64::from(all_agree && condition.slow || peer.backoff.is_waiting(now.mono_us))
+                    << site;
             if level.has_priorities() {
                 self.priorities.set(site, condition.priority);
             }
@@ -283,7 +288,7 @@ impl Probes {
         let waiting = (1..).zip(&self.peers).filter(|(_, peer)| {
             // A site that returns may catch up before it responds to a probe.
             peer.backoff.waits_although_needed(now.mono_us)
-                || peer.silent_us.is_none() && peer.backoff.will_wait(now.mono_us)
+                || peer.since_response_us.is_none() && peer.backoff.will_wait(now.mono_us)
         });
         waiting.fold(0, |sites, (site, _)| sites | 1 << site)
     }
@@ -371,7 +376,8 @@ mod tests {
 
     #[test]
     fn timeouts_allow_for_varying_round_trips_only_between_busy_sites() {
-        let mut peer = Peer { samples_us: [40, 900, 2, 30], silent_us: Some(0), ..Peer::default() };
+        let mut peer =
+            Peer { samples_us: [40, 900, 2, 30], since_response_us: Some(0), ..Peer::default() };
         assert_eq!(peer.expected_us(true), Some(2));
         peer.condition.busy = true;
         assert_eq!([false, true].map(|it| peer.expected_us(it)), [Some(2), Some(40)]);
@@ -401,7 +407,7 @@ mod tests {
         let limit = timing.election_ticks + timing.heartbeat_ticks;
         for tick in 1..=limit + 1 {
             probes.count_stalls(&[], &[], Now::default());
-            assert_eq!(probes.peers[0].quiet_us.is_none(), tick > limit, "{tick}");
+            assert_eq!(probes.peers[0].since_packet_us.is_none(), tick > limit, "{tick}");
         }
     }
 }

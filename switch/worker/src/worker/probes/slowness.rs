@@ -1,7 +1,7 @@
 //! Decides when a site counts as slow, and for how long it then avoids leading. Does no I/O.
 //!
-//! Slow links count almost at once. A lack of CPU must last, because sites take turns with their
-//! background work, and a handover makes the next site busy.
+//! Slow network links count almost at once. A lack of CPU counts only if it lasts: each site is
+//! briefly busy with background work, and a handover would just make the next leader busy.
 
 /// Consecutive probe rounds before slow links count. Peers' reports may lag half a round trip.
 const LINK_ROUNDS: u32 = 8;
@@ -9,7 +9,8 @@ const LINK_ROUNDS: u32 = 8;
 const LINK_HOLD_ROUNDS: u32 = 100;
 /// A lack of CPU counts once it was seen in this many more rounds than not.
 const CPU_ROUNDS: u32 = 200;
-/// Probe rounds until a CPU-bound site leads again. Without shards it cannot detect recovery.
+/// Probe rounds until a CPU-bound site may lead again. The wait is fixed, because a site that has
+/// given up its shards cannot tell whether it could carry them again.
 const CPU_HOLD_ROUNDS: u32 = 600;
 
 /// Why another site reaches a majority much faster.

@@ -1,11 +1,12 @@
 //! Finds stalls that are too short for the probes, but long enough to cost a leader its shards.
 //!
-//! Heartbeats and their responses are frequent enough to show them, so this sends nothing. Only
-//! leaders decide who gets a shard back, and they exchange heartbeats with every voter.
+//! A stall shows as a gap in Raft heartbeats or their responses, so no extra packets are needed.
+//! Only leaders decide who gets a shard back, and they exchange heartbeats with every voter.
 //!
-//! A site whose own ticks are late is *busy*, and would be no better a leader. It pings a silent
-//! peer, and grants it a *grace period* while the pings return: the replicas then use their longest
-//! timeouts. A frozen or isolated site returns no pings, so its failover is not delayed.
+//! A site whose own ticks are late is *busy*. A silent peer may then be just as overloaded, and a
+//! failover would not help. So the site pings the peer over TCP, bypassing its worker, and grants
+//! it a *grace period* while the pings return: the replicas then use their longest timeouts. A
+//! frozen or isolated site returns no pings, so its failover is not delayed.
 
 use std::sync::atomic::Ordering;
 
@@ -15,8 +16,8 @@ use crate::replica::Members;
 use crate::worker::Shared;
 use crate::worker::shard::Shard;
 
-/// After a stall of its own, a site ignores those of others for this long. They may share a busy
-/// machine, and it would be no better a leader.
+/// How long a site ignores its peers' stalls after one of its own. They may share a busy machine,
+/// in which case this site would lead no better than they do.
 const IGNORE_STALLS_US: u64 = 10_000_000;
 /// A late tick makes a site busy for this multiple of the delay, up to `IGNORE_STALLS_US`.
 const BUSY_FACTOR: u64 = 50;
@@ -27,7 +28,7 @@ impl Probes {
     /// Records that a packet of any kind has arrived from a site's worker.
     pub(in crate::worker) fn record_packet(&mut self, from: u8) {
         if let Some(peer) = self.peers.get_mut(usize::from(from).wrapping_sub(1)) {
-            peer.quiet_us = Some(0);
+            peer.since_packet_us = Some(0);
         }
     }
 
@@ -50,14 +51,14 @@ impl Probes {
             (self.timing, shared.cluster_view.pings.returned.swap(0, Ordering::Relaxed));
         let overdue_us = 2 * timing.heartbeat_us()..GRACE_ELECTIONS * timing.election_us();
         for (site, peer) in (1..).zip(&mut self.peers) {
-            peer.grace_us = peer.grace_us.saturating_sub(timing.tick_us);
+            peer.grace_left_us = peer.grace_left_us.saturating_sub(timing.tick_us);
             if self.own.busy
-                && peer.quiet_us.is_some_and(|it| overdue_us.contains(&it))
+                && peer.since_packet_us.is_some_and(|it| overdue_us.contains(&it))
                 && shards.iter().any(|it| it.replica.leader() == site || it.replica.is_elected())
             {
                 shared.cluster_view.pings.request(site);
                 if returned >> site & 1 == 1 {
-                    peer.grace_us = timing.election_us();
+                    peer.grace_left_us = timing.election_us();
                 }
             }
         }
@@ -70,16 +71,16 @@ impl Probes {
             // On a congested link, a gap says little about the site.
             let slowest_us = peer.samples_us.into_iter().max().unwrap_or(0);
             // The last packet may have left a whole heartbeat before the stall.
-            let limit_us = timing.at(slowest_us).election_us() + timing.heartbeat_us();
-            peer.quiet_us = peer.quiet_us.map(|quiet_us| quiet_us + timing.tick_us);
-            let has_stalled = peer.grace_us == 0
-                && peer.quiet_us.take_if(|it| *it > limit_us).is_some()
+            let limit_us = timing.extended_for(slowest_us).election_us() + timing.heartbeat_us();
+            peer.since_packet_us = peer.since_packet_us.map(|quiet_us| quiet_us + timing.tick_us);
+            let has_stalled = peer.grace_left_us == 0
+                && peer.since_packet_us.take_if(|it| *it > limit_us).is_some()
                 && now.mono_us >= self.ignore_stalls_until_us
                 && !witnesses.contains(&site)
                 && shards.iter().any(|shard| self.expects_packets(site, shard));
             let peer = &mut self.peers[at];
-            if has_stalled && peer.silent_us.take().is_some() {
-                peer.backoff.failed(now.mono_us);
+            if has_stalled && peer.since_response_us.take().is_some() {
+                peer.backoff.note_failure(now.mono_us);
             }
         }
     }
@@ -94,6 +95,6 @@ impl Probes {
 
     fn has_recent_majority(&self, members: &Members) -> bool {
         let recent_us = self.timing.election_us() / 4 * 3;
-        self.has_majority(members, |peer| peer.quiet_us.is_some_and(|it| it <= recent_us))
+        self.has_majority(members, |peer| peer.since_packet_us.is_some_and(|it| it <= recent_us))
     }
 }

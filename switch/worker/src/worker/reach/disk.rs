@@ -29,7 +29,7 @@ impl DiskMonitor {
         let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut self.now_us, now_us));
         self.waited_us = if is_writing { self.waited_us + elapsed_us.min(TURN_MAX_US) } else { 0 };
         if self.waited_us >= HUNG_US {
-            // This is long enough for the next write to hang too, so the alarm does not flap.
+            // Keep the state until the next write could count as hung, so the alarm does not flap.
             self.hung_until_us = now_us + HUNG_US + SLOW_US;
         }
     }

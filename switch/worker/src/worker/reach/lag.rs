@@ -58,7 +58,7 @@ pub(super) struct Progress {
 pub(super) struct LagMeter {
     /// The site's last report, or `None` if it has sent none or runs an older version.
     progress: Option<Progress>,
-    received_us: u64,
+    received_at_us: u64,
     /// For each shard, the local wall-clock time up to which the site has all committed blocks.
     caught_up_us: Vec<Option<u64>>,
     pub(super) lag_s: Option<u32>,
@@ -75,13 +75,14 @@ impl LagMeter {
         self.caught_up_us.resize(positions.len(), None);
         for (at, (position, own)) in positions.iter().zip(own).enumerate() {
             let before = self.progress.as_ref().and_then(|it| it.positions.get(at));
-            // Under load a site never has the newest block, so its own newest one gives the time.
+            // Under load, the other site always trails this one, so `measure` never sees it caught
+            // up. Use the timestamp of its newest block instead, converted to the local clock.
             if position.stamp_us != 0 && before.is_none_or(|it| it.stamp_us != position.stamp_us) {
                 let time_us = position.stamp_us.saturating_add_signed(own.ahead_us);
                 self.caught_up_us[at] = self.caught_up_us[at].max(Some(time_us.min(now.wall_us)));
             }
         }
-        (self.progress, self.received_us) = (progress, now.mono_us);
+        (self.progress, self.received_at_us) = (progress, now.mono_us);
     }
 
     pub(super) fn measure(&mut self, own: impl Iterator<Item = NewestBlock>, now: Now) {
@@ -96,24 +97,25 @@ impl LagMeter {
             }
         }
         // The wait for a site's next report does not count as lag until that report is overdue.
-        let age_us = self.recent(now).map_or(0, |_| now.mono_us.saturating_sub(self.received_us));
+        let age_us =
+            self.recent(now).map_or(0, |_| now.mono_us.saturating_sub(self.received_at_us));
         let oldest_us = self.caught_up_us.iter().copied().min().flatten();
         self.lag_s = oldest_us.map(|it| seconds(now.wall_us.saturating_sub(it + age_us)));
     }
 
     /// Returns the site's report, unless it has expired.
     pub(super) fn recent(&self, now: Now) -> Option<&Progress> {
-        self.progress.as_ref().filter(|_| now.mono_us <= self.received_us + ROW_EXPIRES_US)
+        self.progress.as_ref().filter(|_| now.mono_us <= self.received_at_us + ROW_EXPIRES_US)
     }
 }
 
 /// The lags of all sites, as this one reports them to operators.
 #[derive(Default)]
 pub(super) struct Lags {
-    /// The lags as of `updated_us`, indexed by site ID - 1.
+    /// The lags as of `updated_at_us`, indexed by site ID - 1.
     known_s: Vec<Option<u32>>,
     /// The time at which this site was last in contact with the leaders of all shards.
-    updated_us: u64,
+    updated_at_us: u64,
 }
 
 impl Lags {
@@ -121,14 +123,14 @@ impl Lags {
     pub(super) fn update(&mut self, lags_s: impl Iterator<Item = Option<u32>>, now: Now) {
         self.known_s.clear();
         self.known_s.extend(lags_s);
-        self.updated_us = now.mono_us;
+        self.updated_at_us = now.mono_us;
     }
 
     /// Returns a site's lag in seconds. Without leaders, this site cannot know what has been
     /// committed since, so it assumes the worst for itself and returns `None` for the others.
     pub(super) fn of(&self, site: u8, is_own: bool, now: Now) -> Option<u32> {
         let known_s = (*self.known_s.get(usize::from(site) - 1)?)?;
-        match now.mono_us.saturating_sub(self.updated_us) {
+        match now.mono_us.saturating_sub(self.updated_at_us) {
             ..=ROW_EXPIRES_US => Some(known_s),
             silent_us => is_own.then(|| known_s.saturating_add(seconds(silent_us))),
         }

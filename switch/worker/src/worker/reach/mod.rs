@@ -1,6 +1,8 @@
-//! Keeps the reachability table. Each site measures and shares one *row*: the sites and channels
-//! that it reaches, its disk's state and its lag. From the rows and a shard's *demand* (its recent
-//! payments by channel and signer), the replica learns which sites would serve more payments.
+//! Keeps the reachability table, so that shards move to the sites that can serve their payments.
+//! Each site measures and shares one *row*: the sites and channels that it reaches, its disk's
+//! state and its lag. A shard's *demand* is its recent payments by *target*: a channel and a signer
+//! (the account whose keys sign the requests). From rows and demand, each replica learns which
+//! sites would serve more of its payments.
 
 mod diagnosis;
 mod disk;
@@ -47,7 +49,7 @@ pub(super) struct Excluded {
 /// What this site knows about another.
 #[derive(Default)]
 struct Peer {
-    received_us: u64,
+    received_at_us: u64,
     diagnosis: Diagnosis,
     meter: LagMeter,
     /// Indexed by shard.
@@ -137,7 +139,7 @@ impl Reachability {
         }
         let (at, (row, progress)) = (usize::from(site).checked_sub(1)?, packet::decode(packet)?);
         let (peer, row) = (self.peers.get_mut(at)?, Some(row));
-        peer.received_us = now.mono_us;
+        peer.received_at_us = now.mono_us;
         peer.meter.receive(progress, shards.iter().map(|shard| shard.newest), now);
         if self.table.0[at].is_none() {
             self.owes_handback.clone_from(&self.has_led);
@@ -245,7 +247,7 @@ impl Reachability {
 
     fn expire(&mut self, own: u8, now_us: u64) {
         for ((site, peer), row) in (1..).zip(&self.peers).zip(&mut self.table.0) {
-            if site != own && now_us > peer.received_us + ROW_EXPIRES_US {
+            if site != own && now_us > peer.received_at_us + ROW_EXPIRES_US {
                 self.has_changed |= row.take().is_some();
             }
         }
@@ -300,7 +302,8 @@ impl Reachability {
         }
     }
 
-    /// Sends the demand to followers, so they can report on its signers and keep a shard they get.
+    /// Sends each shard's demand to its followers. They need it to report the health of its
+    /// signers, and, if they become leader, to rank the sites as this one did.
     fn share_demand(&mut self, shards: &mut [Shard], shared: &Shared, now_us: u64) {
         if now_us >= self.next_decay_us {
             self.next_decay_us = now_us + DECAY_DEMAND_EVERY_US;
@@ -359,13 +362,14 @@ impl Reachability {
                 );
                 let may_be_common = rows.is_some_and(|(own, theirs)| {
                     self.may_be_common(own, theirs, now_us)
-                        || self.providers.explain(engine, own, theirs)
+                        || self.providers.explain_advantage(engine, own, theirs)
                 });
                 better |= u64::from(ranking.is_worth_a_move(may_be_common, now_us)) << other;
                 worse |= u64::from(ranking.is_worse(now_us)) << other;
             }
             replica.set_reach(better & eligible, worse, engine.demand().len() > 0);
-            // The preferred site would fare no better, and would soon pass the shard on again.
+            // A provider's fault postpones the shard's return to its preferred site, which would
+            // fare no better, and would soon pass the shard on again.
             let is_failing =
                 self.table.row(site).and_then(|row| row.health.as_ref()).is_some_and(|own| {
                     now_us < self.common_fault_until_us

@@ -13,7 +13,7 @@ use std::ops::Range;
 
 /// All sites detect the end of an outage within this time, even if hanging probes slow them.
 const DETECTED_WITHIN_US: u64 = 10_000_000;
-/// A shorter outage slows no probes. Every cluster has one while its links first connect.
+/// The shortest outage that counts. Shorter ones slow no probes, and occur at every start.
 const OUTAGE_MIN_US: u64 = 1_000_000;
 
 /// The recent faults of providers. Both maps are keyed by channel ID.
@@ -55,7 +55,7 @@ impl ProviderFaults {
     }
 
     /// Whether these faults explain every advantage that another site has for a shard.
-    pub(super) fn explain(&self, engine: &Engine, own: &Row, theirs: &Row) -> bool {
+    pub(super) fn explain_advantage(&self, engine: &Engine, own: &Row, theirs: &Row) -> bool {
         let healths = own.health.as_ref().zip(theirs.health.as_ref());
         let Some((own, theirs)) = healths.filter(|(own, theirs)| own != theirs) else {
             return false;
@@ -68,7 +68,8 @@ impl ProviderFaults {
         are_explained.peek().is_some() && are_explained.all(|it| it)
     }
 
-    /// A rate of 0 does not count: the provider may be unreachable from this site alone.
+    /// Whether the provider queues, or has just had an outage. A rate of 0 does not count as
+    /// queueing: the provider may be unreachable from this site alone.
     fn has_fault(&self, channel: u16) -> bool {
         self.limited.get(&channel) > Some(&0)
             || self.outages_us.get(&channel).is_some_and(|it| it.end >= it.start + OUTAGE_MIN_US)

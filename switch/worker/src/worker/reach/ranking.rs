@@ -1,6 +1,6 @@
 //! Compares how much of a shard's demand (its recent payments) two sites would serve. No I/O.
 //!
-//! No voluntary move increases the unserved demand, so sites do not pass a shard around.
+//! A shard moves voluntarily only if no more demand goes unserved, so it cannot move in circles.
 
 use crate::engine::{ALL_FAIL, Engine};
 use crate::queues::reach::{Health, Row, Table};
@@ -14,10 +14,11 @@ const CONFIRM_US: u64 = 3_000_000;
 /// Replaces `CONFIRM_US` for failure rates that another site has too, and for a provider that
 /// queues. Each site measures its own traffic, so they detect its start and end further apart.
 pub(super) const COMMON_FAULT_US: u64 = 20_000_000;
-/// A site that could not reach a channel gets its shards back after this long. That outlasts the
-/// effect of a single response, so a path that rarely works attracts no shards.
+/// How long a site that could not reach a channel waits to get its shards back. One response makes
+/// a channel look reachable for less than this, so a path that rarely works attracts no shards.
 const PROBATION_US: u64 = 10_000_000;
-/// A move must gain this multiple of what it loses. A fixed margin would abandon small merchants.
+/// A move must gain this multiple of the demand that it loses. With a fixed margin instead, a fault
+/// that affects only a small merchant would never cause a move.
 const GAIN_MIN: f64 = 1.25;
 
 /// Returns `Greater` if the other site is better. `eligible` has all sites that could lead.
@@ -70,7 +71,7 @@ pub(super) fn differ_in_rates_only(own: &Health, theirs: &Health) -> bool {
     own.failing.iter().all(|(it, rate)| *rate < ALL_FAIL || theirs.failure_rate(*it) == ALL_FAIL)
 }
 
-/// Compares sites as version 0.3 does, which would undo moves made by any other rule.
+/// Compares sites as version 0.3 does. A voter of that version would undo any other move.
 pub(super) fn by_channels(own: &Row, theirs: &Row) -> Ordering {
     order(!own.covers(theirs), !theirs.covers(own))
 }

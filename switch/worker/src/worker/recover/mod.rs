@@ -24,13 +24,13 @@ use crate::replica;
 /// Recovers the state of the shards while the log is read.
 pub struct Recovering {
     shards: Vec<RecoveringShard>,
-    surplus: ExtraShards,
+    extra_shards: ExtraShards,
     /// This site's ID.
     site: u64,
     /// A bitmask of the cluster's configured founding sites.
     founders: u64,
     /// A bitmask of the sites whose logs this site remembers.
-    met: u64,
+    known_sites: u64,
 }
 
 struct RecoveringShard {
@@ -66,14 +66,20 @@ impl Recovering {
         });
         let founders = voters.iter().fold(0, |set, site| set | 1 << site);
         let (site, met) = (settings.site, u64::MAX);
-        Ok(Self { shards: shards.collect(), surplus: ExtraShards::default(), site, founders, met })
+        Ok(Self {
+            shards: shards.collect(),
+            extra_shards: ExtraShards::default(),
+            site,
+            founders,
+            known_sites: met,
+        })
     }
 
     /// Sets the sites whose logs this site remembers, as a bitmask. Without this call, recovery
     /// assumes that it has met every site.
     #[must_use]
     pub fn with_known_sites(mut self, sites: u64) -> Self {
-        self.met = sites;
+        self.known_sites = sites;
         self
     }
 
@@ -100,25 +106,25 @@ impl Recovering {
     pub fn frame(&mut self, frame: &Frame<'_>) -> Result<(), WorkerError> {
         let Some(shard) = self.shards.get_mut(usize::from(frame.shard)) else {
             // Frames of unconfigured shards are checked once the whole log has been read.
-            self.surplus.note(frame);
+            self.extra_shards.note(frame);
             return Ok(());
         };
         match frame.kind {
             FrameKind::Block => {
                 let Frame { index, term, chain, payload, .. } = *frame;
-                if shard.replica.block(index, term, chain, payload)? {
+                if shard.replica.replay_block(index, term, chain, payload)? {
                     shard.apply(index, term, payload)?;
                 } else {
                     shard.apply_committed()?;
                 }
             }
             FrameKind::HardState => {
-                shard.replica.hard_state(frame.payload)?;
+                shard.replica.replay_hard_state(frame.payload)?;
                 shard.apply_committed()?;
             }
             FrameKind::Base => {
                 let Frame { index, term, chain, .. } = *frame;
-                shard.replica.rebased(index, term, chain)?;
+                shard.replica.replay_base(index, term, chain)?;
             }
             other => return Err(WorkerError::Apply(format!("unexpected frame of kind {other:?}"))),
         }
@@ -150,9 +156,15 @@ impl Recovering {
     /// # Errors
     /// [`WorkerError::Mismatch`], [`WorkerError::Replay`].
     pub fn check(&mut self, ends: &[ShardEnd]) -> Result<(), WorkerError> {
-        fixed::check_shards(self.engines(), ends, &self.surplus)?;
+        fixed::check_shards(self.engines(), ends, &self.extra_shards)?;
         let replicas = self.shards.iter().map(|shard| &shard.replica);
-        fixed::check_founders(self.site, self.founders, self.met, replicas, !ends.is_empty())?;
+        fixed::check_founders(
+            self.site,
+            self.founders,
+            self.known_sites,
+            replicas,
+            !ends.is_empty(),
+        )?;
         for (shard, recovering) in (0..).zip(&mut self.shards) {
             let end = ends.iter().find(|end| end.shard == shard);
             recovering.replica.check(end.map(|end| end.index))?;

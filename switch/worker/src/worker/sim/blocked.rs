@@ -17,9 +17,9 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
     let mut sites = Sites::new(3, LevelSettings::default());
     let leads =
         |sites: &mut Sites, shard: usize| sites.process(0).worker.shards[shard].replica.leads();
-    sites.until(|sites| leads(sites, 0));
+    sites.run_until(|sites| leads(sites, 0));
     // The transfer is retried, because it may be rejected during a change of leader.
-    sites.until(|sites| {
+    sites.run_until(|sites| {
         for other in 1..3 {
             sites.process(other).worker.shards[1].replica.transfer(1);
         }
@@ -35,7 +35,7 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
         sites.push(0, merchant);
         let shard = usize::from(shard);
         let last = sites.process(0).worker.shards[shard].replica.last();
-        sites.until(|sites| sites.process(0).worker.shards[shard].engine.applied() > last);
+        sites.run_until(|sites| sites.process(0).worker.shards[shard].engine.applied() > last);
     }
 
     // Shard 0 transfers leadership to a site that does not respond, and its open block grows past
@@ -80,7 +80,7 @@ fn last(sites: &mut Sites, at: usize) -> u64 {
 /// Returns three sites. The first two each lead a shard, and have applied its whole log.
 fn idle_sites() -> Sites {
     let mut sites = Sites::new(3, LevelSettings::default());
-    sites.until(|sites| {
+    sites.run_until(|sites| {
         (0..2).all(|at| {
             let last = last(sites, at);
             let shard = &sites.process(at).worker.shards[at];
@@ -94,7 +94,7 @@ fn idle_sites() -> Sites {
 fn a_block_that_waits_for_the_disk_lets_the_worker_sleep() {
     let mut sites = idle_sites();
     let quiet_us = sites.clock.get() + 20_000;
-    sites.until(|sites| sites.clock.get() > quiet_us);
+    sites.run_until(|sites| sites.clock.get() > quiet_us);
     sites.process(0).worker.proposals.due_us = u64::MAX;
     let record = sites.records(0, 1);
     sites.push(0, record);
@@ -118,7 +118,7 @@ fn a_block_shares_the_write_of_another_sites_block() {
         let record = sites.records(at, 1);
         sites.push(usize::from(at), record);
     }
-    sites.until(|sites| last(sites, 0) > before);
+    sites.run_until(|sites| last(sites, 0) > before);
     let worker = &sites.process(0).worker;
     assert!(worker.writer.is_empty(), "it is in the same write");
     assert_eq!(worker.proposals.due_us, worker.writer.pace.due_us);
@@ -128,17 +128,19 @@ fn a_block_shares_the_write_of_another_sites_block() {
 #[test]
 fn the_limit_on_load_counts_every_payment() {
     let mut sites = Sites::new(1, LevelSettings::default());
-    super::level::lead(&mut sites);
-    super::level::with_merchants(&mut sites);
+    super::level::make_first_lead(&mut sites);
+    super::level::add_merchants(&mut sites);
     let pay = sites.pay(0, 1);
     sites.push(0, vec![pay]);
-    sites.until(|sites| sites.process(0).worker.load.counted() == 1);
+    sites.run_until(|sites| sites.process(0).worker.load.counted() == 1);
 }
 
-/// Only a worker on real files informs the budget. It takes no turn, so the pressure stays zero.
+/// Needs a worker on real files, because only that has `update_budget`. The worker takes no turn,
+/// so the process-wide pressure stays zero.
 #[test]
-fn a_full_disk_waits_for_no_budget() {
-    let all = "Some([Hurry(Books), Hurry(Checkpoint), Hurry(Merge), Hurry(Archive)])";
+fn a_full_disk_stops_throttling_background_jobs() {
+    let all =
+        "Some([HurryGuard(Books), HurryGuard(Checkpoint), HurryGuard(Merge), HurryGuard(Archive)])";
     // No disk has space for the second reserve, so it is never allocated.
     for (reserve_bytes, space, held) in [(0, Space::Ok, "None"), (1 << 60, Space::Reserve, all)] {
         let dir = tempfile::tempdir().unwrap();

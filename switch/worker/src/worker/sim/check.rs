@@ -51,8 +51,8 @@ pub(super) struct Checker {
     rejected: BTreeSet<u64>,
     /// The final states that clients received, by key (an index into `Setup::keys`).
     outcomes: BTreeMap<usize, OrderState>,
-    /// Keys that were reported closed before their payment arrived. The clients sign nothing, so no
-    /// payment is accepted for them later.
+    /// Keys that were reported closed before their payment arrived. Simulated requests have no
+    /// signing time that could show them to be newer than the close, so none may be accepted later.
     closed_early: BTreeSet<usize>,
     refund_outcomes: BTreeMap<(usize, u8), RefundState>,
     /// The sequence numbers of the delivered events, by key.
@@ -122,7 +122,7 @@ impl Checker {
     }
 
     /// Returns how often a site was elected in a period.
-    pub(super) fn elected(&self, site: u8, from_us: u64, until_us: u64) -> usize {
+    pub(super) fn election_count(&self, site: u8, from_us: u64, until_us: u64) -> usize {
         let of =
             |(leader, at_us): &&(u8, u64)| *leader == site && (from_us..until_us).contains(at_us);
         self.leaders.values().filter(of).count()
@@ -357,7 +357,7 @@ impl Checker {
         let is_closed = closed.any(|key| key.digest == begin.digest);
         assert!(!is_closed, "3: {} begins behind its cancel", begin.out_trade_no);
         // With a large clock skew, the sites compute a different allowance.
-        if begin.mch_id != setup.limited().mch_id || setup.skew_us > SECOND {
+        if begin.mch_id != setup.limited_merchant().mch_id || setup.skew_us > SECOND {
             return;
         }
         let stamps = &mut self.shards[at].limited;

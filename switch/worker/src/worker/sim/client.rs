@@ -106,7 +106,8 @@ impl Clients {
 
     /// Starts a random call about a random payment, and returns its index.
     pub(super) fn random_call(&mut self, setup: &Setup, random: &mut Random) -> usize {
-        let usual = setup.keys.iter().take_while(|key| key.mch_id != setup.limited().mch_id);
+        let usual =
+            setup.keys.iter().take_while(|key| key.mch_id != setup.limited_merchant().mch_id);
         let usual = usual.count() as u64;
         // The rate-limited merchant pays all the time.
         if setup.mix.happens(random, "limited merchant", 45) {
@@ -248,7 +249,7 @@ impl Clients {
         }
         assert!(reply.refunded >= known.refunded, "4: {key} forgot a refund: {action:?}");
         let is_captured = setup.authorises && reply.state == OrderState::Paid;
-        // This mutation must be caught later, at a refund.
+        // Skip the amount check under this injected bug, so that the refund checks must catch it.
         let is_sound = setup.rule() != Some(Mutation::UncapturedRestCounts);
         if let (CallAction::Pay { minor }, false) | (CallAction::Capture { minor }, true) =
             (action, is_captured)
@@ -313,7 +314,7 @@ pub(super) fn item(key: usize, action: CallAction, correlation: u64, setup: &Set
         refresh,
         watch: false,
         known_state: None,
-        prepaid: false,
+        rate_counted: false,
         signed_ms: 0,
         blocks_order: false,
     };
@@ -390,7 +391,7 @@ pub(super) fn item(key: usize, action: CallAction, correlation: u64, setup: &Set
             out_refund_no: refund_no(refund),
             watch: false,
             known_state: None,
-            prepaid: false,
+            rate_counted: false,
         })),
     }
 }

@@ -1,7 +1,7 @@
 //! A simulated disk whose writes take virtual time.
 //!
 //! [`SimDisk`] decides how much of a write survives a crash. A lying disk confirms writes long
-//! before they are durable, as a switch without fsync would.
+//! before they are durable, as if payswitch skipped fsync.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ pub(super) struct DiskSpeed {
     /// The maximum duration of a write.
     pub(super) write_us: u64,
     /// Writes are confirmed this long before they are durable.
-    pub(super) lie_us: u64,
+    pub(super) early_ack_us: u64,
 }
 
 /// A confirmed write that is not durable.
@@ -63,9 +63,9 @@ impl TimedDisk {
         Self { inner, clock, speed, due_us, segment: 0, unsynced: VecDeque::new(), early_ack: None }
     }
 
-    fn confirm_early(&mut self, write: Write, lie_us: u64) {
+    fn confirm_early(&mut self, write: Write, early_ack_us: u64) {
         self.unsynced.push_back(UnsyncedWrite {
-            durable_us: self.clock.get() + lie_us,
+            durable_us: self.clock.get() + early_ack_us,
             segment: self.segment,
             offset: write.offset as usize,
             bytes: write.buffer[write.from..write.from + write.bytes].to_vec(),
@@ -74,10 +74,10 @@ impl TimedDisk {
     }
 
     fn sync_due_writes(&mut self) {
-        while self.unsynced.front().is_some_and(|lie| lie.durable_us <= self.clock.get()) {
-            let Some(lie) = self.unsynced.pop_front() else { return };
-            self.inner.edit(lie.segment, |file| {
-                file[lie.offset..lie.offset + lie.bytes.len()].copy_from_slice(&lie.bytes);
+        while self.unsynced.front().is_some_and(|write| write.durable_us <= self.clock.get()) {
+            let Some(write) = self.unsynced.pop_front() else { return };
+            self.inner.edit(write.segment, |file| {
+                file[write.offset..write.offset + write.bytes.len()].copy_from_slice(&write.bytes);
             });
         }
     }
@@ -154,15 +154,15 @@ impl Disk for TimedDisk {
     }
 
     fn write(&mut self, write: Write) -> Result<(), DiskError> {
-        let (write_us, lie_us) = {
+        let (write_us, early_ack_us) = {
             let mut speed = self.speed.borrow_mut();
             let most = speed.write_us;
-            (speed.random.between(most / 4, most), speed.lie_us)
+            (speed.random.between(most / 4, most), speed.early_ack_us)
         };
         self.due_us.set(Some(self.clock.get() + write_us));
         self.sync_due_writes();
-        if lie_us > 0 {
-            self.confirm_early(write, lie_us);
+        if early_ack_us > 0 {
+            self.confirm_early(write, early_ack_us);
             return Ok(());
         }
         self.inner.write(write)

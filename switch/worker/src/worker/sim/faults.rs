@@ -74,11 +74,11 @@ pub(super) enum Fault {
 pub(super) fn draw(setup: &Setup, random: &mut Random) -> Vec<(u64, Fault)> {
     // Some runs have no other faults than disrupted elections.
     if random.percent(15) {
-        let contest = |nth: u64| {
+        let chaos = |nth: u64| {
             let for_us = random.between(200 * MS, 500 * MS);
             (SECOND + nth * 600 * MS, Fault::ElectionChaos { loss: random.between(5, 30), for_us })
         };
-        return (0..9_u64).map(contest).collect();
+        return (0..9_u64).map(chaos).collect();
     }
     let count = random.between(3, 9);
     let mut faults: Vec<_> = (0..count)
@@ -118,7 +118,8 @@ fn fault(setup: &Setup, random: &mut Random) -> Option<Fault> {
     let writes = random.below(6);
     let crash = |phase| Fault::Crash { victim, writes, phase, tear, down_us: for_us, hint };
     let cut = |to, from| Fault::Cut { victim, to, from, for_us, hint };
-    // Degradations last long enough for other faults to happen. Some exceed the round trip cap.
+    // Slow and flapping connections last long enough to overlap other faults. Some delays exceed
+    // the cap on the round trip.
     let long_us = random.between(SECOND, 6 * SECOND);
     let most_us = *random.pick(&[120 * MS, 600 * MS]);
     let round_trip_us = random.between(30 * MS, most_us);

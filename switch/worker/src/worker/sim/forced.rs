@@ -1,13 +1,14 @@
 //! Tests a forced quorum at each step of a change of voters (a *switch*), after which the other
 //! sites return with their old logs.
 //!
-//! The peer connections that would stop those sites are not simulated, so they run on as a released
-//! version would. The survivor must neither follow them nor add to their logs.
+//! In production the peer connections would stop the returning sites. They are not simulated, so
+//! those sites keep running, as an older release would. The *survivor*, at which the quorum was
+//! forced, must neither follow them nor add to their logs.
 
 use protocol::code::OrderState;
 
-use super::level::{NEW, lead, with_merchants};
-use super::manual::{ALL, Sites, paid, round};
+use super::level::{NEW, add_merchants, make_first_lead};
+use super::manual::{ALL, Sites, make_payment, round};
 use super::setup::MS;
 use crate::config::LevelSettings;
 use crate::engine::{Input, Level};
@@ -15,7 +16,7 @@ use crate::queues::exchange::Item;
 use crate::replica::{ChangeOrigin, Members, Replica};
 
 const EVERYONE: [usize; 3] = [0, 1, 2];
-const THIRD: u64 = 0b1000;
+const SITE_3_MASK: u64 = 0b1000;
 
 fn replica(sites: &mut Sites, site: usize) -> &mut Replica {
     &mut sites.process(site).worker.shards[0].replica
@@ -40,13 +41,13 @@ fn begin_switch(sites: &mut Sites, steps: usize) -> bool {
     };
     for _ in 0..steps {
         let before = position(sites);
-        if before.iter().all(|(it, _)| it.voters == THIRD && !it.is_joint()) {
+        if before.iter().all(|(it, _)| it.voters == SITE_3_MASK && !it.is_joint()) {
             return true;
         }
-        sites.until(|sites| {
+        sites.run_until(|sites| {
             for site in EVERYONE {
                 // Only the leader takes a step.
-                let _ = replica(sites, site).seek_voters(THIRD, ChangeOrigin::default());
+                let _ = replica(sites, site).seek_voters(SITE_3_MASK, ChangeOrigin::default());
             }
             position(sites) != before
         });
@@ -59,12 +60,12 @@ fn old_sites_return(levels: LevelSettings, steps: usize, survivor: usize) -> (bo
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
         (setup.levels, setup.tail_bytes_max) = (levels, 1 << 20);
     });
-    lead(&mut sites);
+    make_first_lead(&mut sites);
     for (site, channel) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
         sites.push(site, vec![(0, Item::Input(Input::ChannelUp { channel, up: true }))]);
     }
-    with_merchants(&mut sites);
-    let key = paid(&mut sites, &EVERYONE);
+    add_merchants(&mut sites);
+    let key = make_payment(&mut sites, &EVERYONE);
     run_apart(&mut sites, &[&EVERYONE]);
     let is_complete = begin_switch(&mut sites, steps);
     let old = [(survivor + 1) % 3, (survivor + 2) % 3];
@@ -106,7 +107,8 @@ fn an_old_majority_neither_disturbs_the_survivor_nor_gets_its_blocks() {
     }
 }
 
-/// Below level 10, a forced removal looks like a normal one, which the site must learn of.
+/// Below format level 10, the log does not mark a removal as forced. So the survivor replicates it
+/// to the removed site, as it does for a normal removal.
 #[test]
 fn a_removal_that_is_not_known_to_be_forced_is_sent_to_the_removed_site() {
     let earlier = LevelSettings { first: Level::HANDOVERS, ..NEW };

@@ -44,10 +44,10 @@ fn purchasing(level: Level) -> (Sites, Send) {
     for site in 0..3 {
         sites.push(site, vec![(0, Item::Input(Input::ChannelUp { channel: 1, up: true }))]);
     }
-    sites.until(|sites| {
+    sites.run_until(|sites| {
         leads(sites, 0) && sites.process(0).worker.shards[0].engine.level() == level
     });
-    let kind = sites.setup.kinds().pop_first().unwrap();
+    let kind = sites.setup.provider_kinds().pop_first().unwrap();
     let command =
         AdminCommand::PutAccount { owner: AccountOf::Others(0), kind, account: "M/T/5411".into() };
     sites.push(0, sites.records(0, 1));
@@ -77,7 +77,7 @@ fn winding_down() -> (Sites, Send) {
 fn deliver(sites: &mut Sites, item: Item) {
     sites.push(0, vec![(0, item)]);
     let until_us = sites.clock.get() + 100 * MS;
-    sites.until(|sites| sites.clock.get() >= until_us);
+    sites.run_until(|sites| sites.clock.get() >= until_us);
 }
 
 fn leads(sites: &mut Sites, site: usize) -> bool {
@@ -92,7 +92,7 @@ fn a_pending_purchase_delays_no_other_and_is_reversed_once_no_response_can_come(
         let (mut sites, _) = purchasing(level);
         let (since_us, all) = (sites.clock.get(), [1, 0, 2]);
         sites.process(0).shared.leave.store(true, std::sync::atomic::Ordering::Release);
-        sites.until(|sites| leads(sites, 1));
+        sites.run_until(|sites| leads(sites, 1));
         sites.push(1, vec![(0, item(1, CallAction::Pay { minor: 100 }, 2, &sites.setup))]);
         let second = next_output(&mut sites, &all, |out| out.sends.first().cloned());
         assert_eq!(second.operation.operation, Operation::Charge);
@@ -111,7 +111,7 @@ fn a_pending_purchase_delays_no_other_and_is_reversed_once_no_response_can_come(
             next_output(&mut sites, &all, |out| Some(out.sends.first()?.operation.operation));
         assert_eq!(sent, Operation::Reverse);
         assert_eq!(sites.clock.get() < since_us + TIMEOUT_US, sender_dies);
-        sites.until(|sites| !sites.process(0).shared.cluster_view.is_forwarding());
+        sites.run_until(|sites| !sites.process(0).shared.cluster_view.is_forwarding());
     }
 }
 
@@ -120,7 +120,7 @@ fn the_shard_moves_when_the_purchase_is_paid_and_the_next_pay_follows_it() {
     let (mut sites, purchase) = winding_down();
     let evidence = SimReply::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
     deliver(&mut sites, Item::Input(Input::Evidence { operation: purchase.operation, evidence }));
-    sites.until(|sites| leads(sites, 1));
+    sites.run_until(|sites| leads(sites, 1));
     let mut responses = Vec::new();
     while let Some(out) = sites.process(0).shared.exchange.pop_out() {
         assert!(out.sends.is_empty());
@@ -136,7 +136,7 @@ fn the_shard_moves_when_the_purchase_is_paid_and_the_next_pay_follows_it() {
 }
 
 #[test]
-fn a_silent_acquirer_delays_the_handover_one_timeout_and_new_pays_less() {
+fn a_silent_acquirer_delays_a_handover_by_one_timeout_and_new_pays_are_rejected() {
     let (mut sites, _) = winding_down();
     let since_us = sites.clock.get();
     let rejection = next_output(&mut sites, &[0, 1, 2], |out| {
@@ -188,7 +188,7 @@ fn a_reversal_waits_two_seconds_for_a_silent_leader_and_not_for_a_dead_one() {
 }
 
 #[test]
-fn an_approval_is_kept_if_the_old_leader_reports_it_or_its_purchase_in_time() {
+fn an_approval_is_kept_if_the_old_leader_reports_it_or_the_open_purchase_in_time() {
     for is_approved_first in [true, false] {
         let (mut sites, purchase) = purchasing(Level::NEWEST);
         let approve = |sites: &mut Sites| {

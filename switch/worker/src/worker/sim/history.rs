@@ -11,7 +11,7 @@ use protocol::code::{Code, OrderState};
 use protocol::id::ShortText;
 
 use super::client::{CallAction, item};
-use super::level::{NEW, lead, with_merchants};
+use super::level::{NEW, add_merchants, make_first_lead};
 use super::manual::Sites;
 use super::setup::SECOND;
 use crate::engine::Engine;
@@ -124,7 +124,7 @@ struct Scenario {
 /// Returns the next request that the first site sends to a channel.
 fn next_send(sites: &mut Sites, work: impl Fn(&mut Sites)) -> Send {
     let mut sent = Vec::new();
-    sites.until(|sites| {
+    sites.run_until(|sites| {
         work(sites);
         while let Some(out) = sites.process(0).shared.exchange.pop_out() {
             sent.extend(out.sends.iter().cloned());
@@ -145,30 +145,31 @@ fn charge(sites: &mut Sites, key: usize) -> Send {
 
 impl Scenario {
     fn new() -> Self {
-        Self::of(1)
+        Self::with_sites(1)
     }
 
     /// Like `new`, with `count - 1` followers.
-    fn of(count: u8) -> Self {
+    fn with_sites(count: u8) -> Self {
         let store = Arc::new(FaultyHistory::default());
         let of_first = Cell::new(Some(Arc::clone(&store)));
         let history = || of_first.take().unwrap_or_default() as Arc<dyn History>;
         let mut sites = Sites::with(count, history, |setup| {
             (setup.levels, setup.checkpoint_bytes, setup.recent_payments) = (NEW, 1, 0);
         });
-        lead(&mut sites);
-        with_merchants(&mut sites);
+        make_first_lead(&mut sites);
+        add_merchants(&mut sites);
         let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
         let send = charge(&mut sites, key);
-        let mut scene = Self { sites, store, key, send, last_id: 1 };
-        scene.respond(ChannelStatus::Success);
-        scene.checkpoint_until(|engine| engine.stats().orders == 1 && engine.resident_count() == 0);
-        scene
+        let mut scenario = Self { sites, store, key, send, last_id: 1 };
+        scenario.respond(ChannelStatus::Success);
+        scenario
+            .checkpoint_until(|engine| engine.stats().orders == 1 && engine.resident_count() == 0);
+        scenario
     }
 
     /// Grows the log, which causes checkpoints, until `done` returns true.
     fn checkpoint_until(&mut self, done: impl Fn(&Engine) -> bool) {
-        self.sites.until(|sites| {
+        self.sites.run_until(|sites| {
             let records = sites.records(0, 1);
             sites.push(0, records);
             sites.work(0);
@@ -240,7 +241,7 @@ impl Scenario {
 
     fn responses_with(&mut self, work: impl Fn(&mut Sites)) -> Vec<Response> {
         let (mut responses, until_us) = (Vec::new(), self.sites.clock.get() + SECOND / 10);
-        self.sites.until(|sites| {
+        self.sites.run_until(|sites| {
             work(sites);
             while let Some(out) = sites.process(0).shared.exchange.pop_out() {
                 let charges = |send: &Send| send.operation.operation == Operation::Charge;
@@ -260,136 +261,144 @@ impl Scenario {
 
 #[test]
 fn a_payment_that_cannot_be_read_is_never_taken_for_a_new_one() {
-    let mut scene = Scenario::new();
-    scene.store.fails.store(true, Ordering::Relaxed);
+    let mut scenario = Scenario::new();
+    scenario.store.fails.store(true, Ordering::Relaxed);
     let sent_id = [CallAction::Pay { minor: 100 }, CallAction::Query { refresh: false }]
-        .map(|action| scene.request(action));
+        .map(|action| scenario.request(action));
     let internal = |sent_id| (sent_id, Code::Internal, OrderState::None);
-    assert_eq!(scene.responses(), sent_id.map(internal));
+    assert_eq!(scenario.responses(), sent_id.map(internal));
     // A provider's response is kept until the payment can be read.
-    scene.respond(ChannelStatus::Declined);
-    assert_eq!(scene.responses(), []);
-    let held =
-        |scene: &mut Scenario| scene.sites.process(0).worker.shards[0].engine.resident_count();
-    assert_eq!(held(&mut scene), 0);
-    scene.store.fails.store(false, Ordering::Relaxed);
-    scene.sites.clock.set(scene.sites.clock.get() + 2 * SECOND);
-    assert_eq!(scene.responses(), []);
-    assert_eq!(held(&mut scene), 1, "the contradiction was heard");
+    scenario.respond(ChannelStatus::Declined);
+    assert_eq!(scenario.responses(), []);
+    let held = |scenario: &mut Scenario| {
+        scenario.sites.process(0).worker.shards[0].engine.resident_count()
+    };
+    assert_eq!(held(&mut scenario), 0);
+    scenario.store.fails.store(false, Ordering::Relaxed);
+    scenario.sites.clock.set(scenario.sites.clock.get() + 2 * SECOND);
+    assert_eq!(scenario.responses(), []);
+    assert_eq!(held(&mut scenario), 1, "the contradiction was heard");
     let sent_id = [CallAction::Pay { minor: 100 }, CallAction::Query { refresh: false }]
-        .map(|action| scene.request(action));
-    let mut responses = scene.responses();
+        .map(|action| scenario.request(action));
+    let mut responses = scenario.responses();
     responses.sort_by_key(|it| it.0);
     assert_eq!(responses, sent_id.map(|sent_id| (sent_id, Code::Ok, OrderState::Paid)));
 }
 
 #[test]
 fn requests_that_the_store_cannot_keep_up_with_are_rejected() {
-    let mut scene = Scenario::new();
+    let mut scenario = Scenario::new();
     for _ in 0..300 {
-        scene.request(CallAction::Query { refresh: false });
-        scene.sites.turn(0);
+        scenario.request(CallAction::Query { refresh: false });
+        scenario.sites.turn(0);
     }
-    let responses = scene.responses();
+    let responses = scenario.responses();
     let of = |code| responses.iter().filter(|response| response.1 == code).count();
     assert_eq!((of(Code::Ok), of(Code::Overloaded)), (64, 236));
 }
 
 #[test]
 fn a_merchant_may_have_as_many_pays_waiting_as_a_connection_has_in_flight() {
-    let mut scene = Scenario::new();
+    let mut scenario = Scenario::new();
     for _ in 0..4_097 {
-        scene.request(CallAction::Pay { minor: 100 });
-        scene.sites.turn(0);
+        scenario.request(CallAction::Pay { minor: 100 });
+        scenario.sites.turn(0);
     }
-    assert_eq!(scene.stalled_responses(), [(scene.last_id, Code::Overloaded, OrderState::None)]);
-    assert_eq!(scene.responses().len(), 4_096);
+    assert_eq!(
+        scenario.stalled_responses(),
+        [(scenario.last_id, Code::Overloaded, OrderState::None)]
+    );
+    assert_eq!(scenario.responses().len(), 4_096);
 }
 
 #[test]
 fn a_new_payment_never_waits_behind_queries() {
-    let mut scene = Scenario::new();
-    scene.store.matches_all.store(true, Ordering::Relaxed);
-    let first = scene.sites.setup.keys.len();
+    let mut scenario = Scenario::new();
+    scenario.store.matches_all.store(true, Ordering::Relaxed);
+    let first = scenario.sites.setup.keys.len();
     for index in 100..165 {
-        let setup = &mut scene.sites.setup;
-        scene.key = setup.keys.len();
+        let setup = &mut scenario.sites.setup;
+        scenario.key = setup.keys.len();
         setup.keys.push(setup.key(&setup.merchants[0], index, 60_000));
-        scene.request(CallAction::Query { refresh: false });
-        scene.sites.turn(0);
+        scenario.request(CallAction::Query { refresh: false });
+        scenario.sites.turn(0);
     }
     // The merchant's limit and the readers' queue are full, and no query is ever read.
-    assert_eq!(scene.stalled_responses(), [(scene.last_id, Code::Overloaded, OrderState::None)]);
-    // A query waits for the second of these order IDs.
-    for key in [scene.key, first] {
-        scene.key = key;
-        scene.request(CallAction::Pay { minor: 100 });
+    assert_eq!(
+        scenario.stalled_responses(),
+        [(scenario.last_id, Code::Overloaded, OrderState::None)]
+    );
+    // No query waits for the first of these order IDs, but one waits for the second.
+    for key in [scenario.key, first] {
+        scenario.key = key;
+        scenario.request(CallAction::Pay { minor: 100 });
         let read = Cell::new(0);
-        let send = next_send(&mut scene.sites, |sites| {
+        let send = next_send(&mut scenario.sites, |sites| {
             let lookups = sites.process(0).worker.lookups.as_mut().unwrap();
             read.set(read.get() + u32::from(lookups.jobs_of(Lane::Pays).work()));
         });
         assert_eq!((send.operation.operation, read.get()), (Operation::Charge, 1));
     }
-    assert_eq!(scene.responses().iter().filter(|it| it.1 == Code::OrderNotFound).count(), 63);
+    assert_eq!(scenario.responses().iter().filter(|it| it.1 == Code::OrderNotFound).count(), 63);
 }
 
 #[test]
 fn a_query_counts_against_the_rate_limit_once_and_before_the_lookup() {
-    let mut scene = Scenario::new();
-    let limits = &mut scene.sites.setup.merchants[0].limits;
+    let mut scenario = Scenario::new();
+    let limits = &mut scenario.sites.setup.merchants[0].limits;
     (limits.query_per_minute, limits.burst) = (1, 2);
-    let merchant = scene.sites.records(0, 1);
-    scene.sites.push(0, merchant);
-    assert_eq!(scene.responses(), []);
+    let merchant = scenario.sites.records(0, 1);
+    scenario.sites.push(0, merchant);
+    assert_eq!(scenario.responses(), []);
     let (query, of_refund) =
         (CallAction::Query { refresh: false }, CallAction::QueryRefund { refund: 0 });
-    let sent_id = [query, of_refund, query, of_refund].map(|action| scene.request(action));
+    let sent_id = [query, of_refund, query, of_refund].map(|action| scenario.request(action));
     let limited = |sent_id| (sent_id, Code::RateLimited, OrderState::None);
-    assert_eq!(scene.stalled_responses(), [sent_id[2], sent_id[3]].map(limited));
+    assert_eq!(scenario.stalled_responses(), [sent_id[2], sent_id[3]].map(limited));
     let paid = (sent_id[0], Code::Ok, OrderState::Paid);
-    assert_eq!(scene.responses(), [paid, (sent_id[1], Code::RefundNotFound, OrderState::None)]);
+    assert_eq!(scenario.responses(), [paid, (sent_id[1], Code::RefundNotFound, OrderState::None)]);
 }
 
 #[test]
 fn requests_that_wait_for_the_store_are_sent_to_the_next_leader() {
-    let mut scene = Scenario::of(3);
+    let mut scenario = Scenario::with_sites(3);
     let sent_id = [CallAction::Pay { minor: 100 }, CallAction::Query { refresh: false }]
-        .map(|action| scene.request(action));
-    assert_eq!(scene.stalled_responses(), []);
-    scene.sites.until(|sites| {
+        .map(|action| scenario.request(action));
+    assert_eq!(scenario.stalled_responses(), []);
+    scenario.sites.run_until(|sites| {
         let replica = &mut sites.process(0).worker.shards[0].replica;
         replica.transfer(2);
         !replica.leads()
     });
     let rejected = sent_id.map(|sent_id| (sent_id, Code::NotLeader, OrderState::None));
-    assert_eq!(scene.stalled_responses(), rejected);
-    assert_eq!(scene.responses(), [], "the look comes late, and answers nobody twice");
+    assert_eq!(scenario.stalled_responses(), rejected);
+    assert_eq!(scenario.responses(), [], "the look comes late, and answers nobody twice");
 }
 
 /// Crashes at a step of storing, and starts again. Returns how many keys and states it found.
 fn crash_while_storing(step: i64) -> (u64, u64) {
-    let mut scene = Scenario::new();
-    let (keys, store) = (scene.finalize_more(), Arc::clone(&scene.store));
-    let engine = &scene.sites.process(0).worker.shards[0].engine;
+    let mut scenario = Scenario::new();
+    let (keys, store) = (scenario.finalize_more(), Arc::clone(&scenario.store));
+    let engine = &scenario.sites.process(0).worker.shards[0].engine;
     let expected = [1, 2, 3, 4].map(|sequence| Some(engine.copy_for_record(sequence)));
     store.fails_at_step.store(step, Ordering::Relaxed);
-    scene.checkpoint_until(|_| store.check().is_err());
+    scenario.checkpoint_until(|_| store.check().is_err());
     let found = (store.keys().len() as u64, store.extent(0).payments);
 
     store.fails.store(false, Ordering::Relaxed);
-    scene.sites.restart(0);
-    lead(&mut scene.sites);
-    scene.pay_again(&keys);
-    scene.checkpoint_until(|engine| engine.resident_count() == 0);
+    scenario.sites.restart(0);
+    make_first_lead(&mut scenario.sites);
+    scenario.pay_again(&keys);
+    scenario.checkpoint_until(|engine| engine.resident_count() == 0);
     let stored = [1, 2, 3, 4].map(|sequence| store.state(0, sequence).unwrap());
     assert_eq!(stored, expected, "step {step}");
-    scene.pay_again(&keys);
-    assert_eq!(scene.sites.process(0).worker.shards[0].engine.stats().orders, 4, "step {step}");
+    scenario.pay_again(&keys);
+    assert_eq!(scenario.sites.process(0).worker.shards[0].engine.stats().orders, 4, "step {step}");
     found
 }
 
-/// Crashes before the keys, each state, the coverage marker and the checkpoint's rename.
+/// Crashes before each step: storing the keys, storing each state, recording which block the
+/// history has reached, and renaming the checkpoint.
 #[test]
 fn a_crash_at_every_step_of_storing_loses_nothing_and_doubles_nothing() {
     let found: Vec<_> = (1..=16).map(crash_while_storing).collect();

@@ -21,12 +21,12 @@ const PRODUCTION: LevelSettings = LevelSettings { namespace: NAMESPACE, ..NEW };
 /// Returns sites of which the first leads both shards and has its channels up.
 fn led_by_first(count: u8, levels: LevelSettings) -> Sites {
     let mut sites = Sites::new(count, levels);
-    lead(&mut sites);
+    make_first_lead(&mut sites);
     sites
 }
 
-pub(super) fn lead(sites: &mut Sites) {
-    sites.until(|sites| {
+pub(super) fn make_first_lead(sites: &mut Sites) {
+    sites.run_until(|sites| {
         for other in 1..sites.count() {
             for shard in 0..2 {
                 sites.process(other).worker.shards[shard].replica.transfer(1);
@@ -61,12 +61,12 @@ fn log_kinds(sites: &mut Sites, shard: usize) -> Vec<String> {
     kinds.filter(|block| !block.is_empty()).collect()
 }
 
-pub(super) fn with_merchants(sites: &mut Sites) {
+pub(super) fn add_merchants(sites: &mut Sites) {
     for shard in 0..2 {
         let merchant = sites.records(shard, 1);
         sites.push(0, merchant);
     }
-    sites.until(|sites| {
+    sites.run_until(|sites| {
         (0..2).all(|shard| !sites.process(0).worker.shards[shard].engine.is_blank())
     });
 }
@@ -88,7 +88,7 @@ fn raise_level(sites: &mut Sites) -> Result<String, String> {
     admin_responses(sites);
     sites.push(0, vec![(0, Item::RaiseLevel(9, ShortText::new(b"ops").unwrap()))]);
     let mut responses = Vec::new();
-    sites.until(|sites| {
+    sites.run_until(|sites| {
         responses.extend(admin_responses(sites));
         !responses.is_empty()
     });
@@ -99,7 +99,7 @@ fn raise_level(sites: &mut Sites) -> Result<String, String> {
 fn a_new_log_begins_at_its_first_level() {
     for count in [1, 3] {
         let mut sites = led_by_first(count, NEW);
-        with_merchants(&mut sites);
+        add_merchants(&mut sites);
         for shard in 0..2 {
             assert_eq!(log_kinds(&mut sites, shard), ["L", "M"], "{count} sites");
         }
@@ -110,14 +110,14 @@ fn a_new_log_begins_at_its_first_level() {
 fn a_new_log_does_not_wait_for_ever_for_a_missing_site() {
     let mut sites = Sites::new(3, NEW);
     sites.old_version = Some(2);
-    lead(&mut sites);
+    make_first_lead(&mut sites);
     let merchant = sites.records(0, 1);
     sites.push(0, merchant);
     let from_us = sites.clock.get();
-    sites.until(|sites| sites.clock.get() > from_us + SECOND);
+    sites.run_until(|sites| sites.clock.get() > from_us + SECOND);
     assert!(log_kinds(&mut sites, 0).is_empty(), "the merchant waits for the level");
     sites.clock.set(from_us + 10 * SECOND);
-    sites.until(|sites| !log_kinds(sites, 0).is_empty());
+    sites.run_until(|sites| !log_kinds(sites, 0).is_empty());
     assert_eq!(log_kinds(&mut sites, 0), ["M"], "it begins at the first level");
 }
 
@@ -129,14 +129,14 @@ fn namespaces(sites: &mut Sites) -> [Namespace; 2] {
 fn every_shard_gets_the_namespace_before_a_merchant_despite_a_missing_site() {
     let mut sites = Sites::new(3, PRODUCTION);
     sites.old_version = Some(2);
-    lead(&mut sites);
+    make_first_lead(&mut sites);
     let merchant = sites.records(1, 1);
     sites.push(0, merchant);
     let from_us = sites.clock.get();
-    // After a second's ticks, shard 1 would return to its preferred site.
-    sites.until(|sites| sites.clock.get() > from_us + SECOND / 2);
+    // Only half a second runs, because after a whole one shard 1 returns to its preferred site.
+    sites.run_until(|sites| sites.clock.get() > from_us + SECOND / 2);
     sites.clock.set(from_us + 10 * SECOND);
-    sites.until(|sites| log_kinds(sites, 1).contains(&"M".to_owned()));
+    sites.run_until(|sites| log_kinds(sites, 1).contains(&"M".to_owned()));
     assert_eq!(log_kinds(&mut sites, 1), ["L", "M"]);
     assert_eq!(namespaces(&mut sites), [NAMESPACE; 2]);
 }
@@ -146,11 +146,11 @@ fn an_old_log_with_a_blank_first_shard_draws_no_namespace() {
     let mut sites = led_by_first(1, OLD);
     let merchant = sites.records(1, 1);
     sites.push(0, merchant);
-    sites.until(|sites| !log_kinds(sites, 1).is_empty());
+    sites.run_until(|sites| !log_kinds(sites, 1).is_empty());
     let worker = &mut sites.process(0).worker;
     worker.levels = crate::worker::level::Levels::new(PRODUCTION, &worker.shared.cluster_view);
     assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
-    sites.until(|sites| log_kinds(sites, 1) == ["M", "L"]);
+    sites.run_until(|sites| log_kinds(sites, 1) == ["M", "L"]);
     assert_eq!(namespaces(&mut sites), [Namespace::NONE; 2]);
 }
 
@@ -158,7 +158,7 @@ fn an_old_log_with_a_blank_first_shard_draws_no_namespace() {
 fn a_level_record_has_its_own_block_and_other_input_waits() {
     for count in [1, 3] {
         let mut sites = led_by_first(count, OLD);
-        with_merchants(&mut sites);
+        add_merchants(&mut sites);
         let before: Vec<_> = (0..2).map(|shard| sites.pay(shard, 20 + u64::from(shard))).collect();
         sites.push(0, before);
         sites.turn(0);
@@ -168,7 +168,7 @@ fn a_level_record_has_its_own_block_and_other_input_waits() {
         // Merchant records are used, because a repeated payment would log nothing.
         let merchants = sites.records(0, 3);
         sites.push(0, merchants);
-        sites.until(|sites| {
+        sites.run_until(|sites| {
             (0..2).all(|s| sites.process(0).worker.shards[s].engine.level() == Level::NEWEST)
                 && log_kinds(sites, 0).last().is_some_and(|block| block.contains('M'))
         });
@@ -187,8 +187,8 @@ fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
         (setup.levels, setup.timing) = (OLD, crate::replica::Timing::of_round_trip(ROUND_TRIP_US));
     });
-    lead(&mut sites);
-    with_merchants(&mut sites);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
     let pay = sites.pay(0, 20);
     sites.push(0, vec![pay]);
     sites.turn(0);
@@ -199,13 +199,13 @@ fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
         sites.turn(0);
     }
     assert!(sites.process(0).worker.shards[0].is_changing_level());
-    sites.until(|sites| sites.process(0).worker.shards[0].engine.level() == Level::NEWEST);
+    sites.run_until(|sites| sites.process(0).worker.shards[0].engine.level() == Level::NEWEST);
 }
 
 #[test]
 fn a_site_must_announce_its_level_again_after_reconnecting() {
     let mut sites = led_by_first(3, OLD);
-    with_merchants(&mut sites);
+    add_merchants(&mut sites);
     // Site 3 restarts with an older release.
     let route = |sites: &mut Sites| std::sync::Arc::clone(&sites.process(0).shared.cluster_view);
     sites.old_version = Some(2);
@@ -213,15 +213,15 @@ fn a_site_must_announce_its_level_again_after_reconnecting() {
     cluster_view.route(3).unwrap().set_up(false);
     cluster_view.route(3).unwrap().set_up(true);
     let from_us = sites.clock.get();
-    sites.until(|sites| sites.clock.get() > from_us + SECOND / 10);
+    sites.run_until(|sites| sites.clock.get() > from_us + SECOND / 10);
     let error = raise_level(&mut sites).unwrap_err();
     assert!(error.contains("site 3"), "{error}");
     // Once upgraded, site 3 announces its level in response to the leader's announcement.
     sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);
-    lead(&mut sites);
+    make_first_lead(&mut sites);
     let from_us = sites.clock.get();
-    sites.until(|sites| sites.clock.get() > from_us + SECOND);
+    sites.run_until(|sites| sites.clock.get() > from_us + SECOND);
     assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
 }
 
@@ -229,16 +229,16 @@ fn a_site_must_announce_its_level_again_after_reconnecting() {
 fn a_site_that_cannot_read_the_next_level_holds_it_up_and_is_named() {
     let mut sites = Sites::new(3, OLD);
     sites.old_version = Some(2);
-    lead(&mut sites);
-    with_merchants(&mut sites);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
     let error = raise_level(&mut sites).unwrap_err();
     assert!(error.contains("level 1 is in force") && error.contains("site 3"), "{error}");
     // Site 3 is upgraded, and announces its level when it connects.
     sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);
-    lead(&mut sites);
+    make_first_lead(&mut sites);
     let from_us = sites.clock.get();
-    sites.until(|sites| sites.clock.get() > from_us + SECOND);
+    sites.run_until(|sites| sites.clock.get() > from_us + SECOND);
     assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
     let again = raise_level(&mut sites).unwrap();
     assert!(again.starts_with(&newest_in_force()), "{again}");
@@ -248,8 +248,8 @@ fn a_site_that_cannot_read_the_next_level_holds_it_up_and_is_named() {
 fn a_site_that_cannot_read_the_level_in_force_does_not_become_a_member() {
     let mut sites = Sites::with_voters(3, 2, NEW);
     sites.old_version = Some(2);
-    lead(&mut sites);
-    with_merchants(&mut sites);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
     let add = |sites: &mut Sites| {
         let replica = &mut sites.process(0).worker.shards[0].replica;
         (replica.seek_member(3, true, ChangeOrigin::default()).unwrap(), replica.members())
@@ -257,7 +257,7 @@ fn a_site_that_cannot_read_the_level_in_force_does_not_become_a_member() {
     assert_eq!(sites.process(0).worker.shards[0].engine.level(), Level::NEWEST);
     for _ in 0..3 {
         let from_us = sites.clock.get();
-        sites.until(|sites| sites.clock.get() > from_us + SECOND / 10);
+        sites.run_until(|sites| sites.clock.get() > from_us + SECOND / 10);
         let (stage, members) = add(&mut sites);
         assert_eq!(stage, Stage::CannotRead);
         assert!(!members.contains(3), "{members:?}");
@@ -265,7 +265,7 @@ fn a_site_that_cannot_read_the_level_in_force_does_not_become_a_member() {
     // Site 3 is upgraded.
     sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);
-    lead(&mut sites);
-    sites.until(|sites| add(sites).0 == Stage::Done);
+    make_first_lead(&mut sites);
+    sites.run_until(|sites| add(sites).0 == Stage::Done);
     assert!(add(&mut sites).1.is_voter(3));
 }

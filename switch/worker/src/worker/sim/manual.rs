@@ -16,7 +16,7 @@ use super::setup::{SECOND, Setup, Shape};
 use super::site::{Process, Site};
 use super::trace::Random;
 use crate::config::LevelSettings;
-use crate::engine::Existing;
+use crate::engine::IfExists;
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, AdminInput, Evidence, PayInput};
 use crate::engine::output::Fields;
@@ -103,13 +103,13 @@ impl Sites {
 
     /// Runs all pending background jobs of a site.
     pub(super) fn work(&mut self, site: usize) {
-        while self.process(site).has_work() {
+        while self.process(site).claim_work() {
             self.sites[site].work(true);
         }
     }
 
     /// Runs turns at all sites and delivers all messages until `done` returns true.
-    pub(super) fn until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
+    pub(super) fn run_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
         while !done(self) {
             assert!(self.clock.get() < 40 * SECOND, "it never comes");
             for site in 0..self.sites.len() {
@@ -144,13 +144,14 @@ impl Sites {
         (shard, item(key, CallAction::Pay { minor: 100 }, correlation, &self.setup))
     }
 
-    /// Returns inputs that log records for which no caller waits, as providers' responses do.
+    /// Returns `count` commands that each log a merchant record. They stand in for providers'
+    /// responses, which also log records without a waiting caller.
     pub(super) fn records(&self, shard: u16, count: usize) -> Vec<(u16, Item)> {
         let merchant = self.setup.merchants[usize::from(shard)].clone();
         let record = |_| {
             let command = AdminCommand::PutMerchant {
                 merchant: merchant.clone(),
-                existing: Existing::Replaced,
+                existing: IfExists::Replaced,
             };
             let operator = ShortText::new(b"ops").unwrap();
             (shard, Item::Input(Input::Admin(AdminInput { ticket: 1, operator, command })))
@@ -210,7 +211,7 @@ pub(super) fn next_output<T>(
 
 /// Makes a payment without events at shard 0, and checks that the first of these sites reports it
 /// as PAID. Returns its index in the setup's keys.
-pub(super) fn paid(sites: &mut Sites, among: &[usize]) -> usize {
+pub(super) fn make_payment(sites: &mut Sites, among: &[usize]) -> usize {
     let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
     let Item::Pay(pay, content) = item(key, CallAction::Pay { minor: 100 }, 1, &sites.setup) else {
         panic!("a pay")

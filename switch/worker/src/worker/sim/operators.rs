@@ -2,8 +2,8 @@
 
 use protocol::id::ShortText;
 
-use super::level::{NEW, lead, with_merchants};
-use super::manual::{Sites, next_output, paid};
+use super::level::{NEW, add_merchants, make_first_lead};
+use super::manual::{Sites, make_payment, next_output};
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, AdminInput, Ruling};
 use crate::engine::text::Note;
@@ -14,14 +14,14 @@ use crate::queues::exchange::Item;
 #[test]
 fn operators_get_the_state_of_an_evicted_payment() {
     let [operator, second] = [b"ann", b"lee"].map(|name| ShortText::new(name).unwrap());
-    for is_second in [false, true] {
+    for is_second_operator in [false, true] {
         let mut sites = Sites::with(1, history, |setup| {
             (setup.levels, setup.checkpoint_bytes, setup.recent_payments) = (NEW, 1, 0);
         });
-        lead(&mut sites);
-        with_merchants(&mut sites);
-        let key = paid(&mut sites, &[0]);
-        sites.until(|sites| {
+        make_first_lead(&mut sites);
+        add_merchants(&mut sites);
+        let key = make_payment(&mut sites, &[0]);
+        sites.run_until(|sites| {
             let records = sites.records(0, 1);
             sites.push(0, records);
             sites.work(0);
@@ -30,22 +30,15 @@ fn operators_get_the_state_of_an_evicted_payment() {
         });
         let key = &sites.setup.keys[key];
         let (mch_id, out_trade_no, out_refund_no) = (key.mch_id, key.out_trade_no, None);
-        let (finding, notes) = (Ruling::NotMoved, Box::default());
-        let command = if is_second {
-            AdminCommand::Decide {
-                mch_id,
-                out_trade_no,
-                out_refund_no,
-                ruling: finding,
-                second,
-                notes,
-            }
+        let (ruling, notes) = (Ruling::NotMoved, Box::default());
+        let command = if is_second_operator {
+            AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, ruling, second, notes }
         } else {
             AdminCommand::PreviewDecision {
                 mch_id,
                 out_trade_no,
                 out_refund_no,
-                ruling: finding,
+                ruling,
                 note: Note::EMPTY,
             }
         };

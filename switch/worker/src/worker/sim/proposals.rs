@@ -1,7 +1,7 @@
 //! Tests of proposing blocks that are split for a write, rejected by Raft, or unreadable.
 
 use super::client::{CallAction, item};
-use super::level::{NEW, lead, with_merchants};
+use super::level::{NEW, add_merchants, make_first_lead};
 use super::manual::{ALL, Sites, round};
 use super::setup::SECOND;
 use crate::engine::record::Record;
@@ -12,9 +12,9 @@ use crate::queues::exchange::Item;
 /// Returns three sites. The first leads both shards, and has applied their whole logs.
 fn led_by_first() -> Sites {
     let mut sites = Sites::new(3, NEW);
-    lead(&mut sites);
-    with_merchants(&mut sites);
-    sites.until(|sites| {
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
+    sites.run_until(|sites| {
         let mut shards = sites.process(0).worker.shards.iter();
         shards.all(|it| it.out.block.is_empty() && it.engine.applied() == it.replica.last())
     });
@@ -30,8 +30,8 @@ fn a_split_block_that_consensus_rejects_can_be_applied_later() {
         setup.segment_bytes = 4 << 20;
         setup.channels.iter_mut().for_each(|channel| channel.in_flight_max = 65_536);
     });
-    lead(&mut sites);
-    with_merchants(&mut sites);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
     // The followers acknowledge heartbeats but take no blocks, as when their disks are behind.
     let (all, heartbeats) = ([0, 1, 2], [Traffic::Urgent, Traffic::Snapshots]);
     while !sites.process(0).worker.shards[0].rejected {

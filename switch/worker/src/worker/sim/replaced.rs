@@ -6,8 +6,8 @@ use protocol::code::Code;
 use protocol::id::ShortText;
 
 use super::client::{CallAction, item};
-use super::level::{NEW, lead, with_merchants};
-use super::manual::{ALL, Sites, next_output, paid, round};
+use super::level::{NEW, add_merchants, make_first_lead};
+use super::manual::{ALL, Sites, make_payment, next_output, round};
 use crate::engine::Input;
 use crate::engine::input::{Evidence, PayInput};
 use crate::engine::output::AlarmKind;
@@ -27,10 +27,10 @@ fn replace_leader(sites: &mut Sites) -> usize {
 /// Returns the old leader's result code for a payment that was paid while it was cut off.
 fn old_leader_response(request: impl Fn(&Sites, usize) -> Item) -> Code {
     let mut sites = Sites::new(3, NEW);
-    lead(&mut sites);
-    with_merchants(&mut sites);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
     let leader = replace_leader(&mut sites);
-    let key = paid(&mut sites, &[leader, 3 - leader]);
+    let key = make_payment(&mut sites, &[leader, 3 - leader]);
     while sites.process(0).shared.exchange.pop_out().is_some() {}
     let request = request(&sites, key);
     sites.push(0, vec![(0, request)]);
@@ -57,9 +57,9 @@ fn a_replaced_leader_does_not_call_a_paid_payment_expired() {
 #[test]
 fn a_replaced_leader_replays_no_payment() {
     let mut sites = Sites::new(3, NEW);
-    lead(&mut sites);
-    with_merchants(&mut sites);
-    let key = paid(&mut sites, &[0, 1, 2]);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
+    let key = make_payment(&mut sites, &[0, 1, 2]);
     let retry = |sites: &mut Sites, among: &[usize]| {
         sites.push(0, vec![(0, item(key, CallAction::Pay { minor: 100 }, 2, &sites.setup))]);
         next_output(sites, among, |out| Some(out.replies.first()?.code()))
@@ -72,8 +72,8 @@ fn a_replaced_leader_replays_no_payment() {
 #[test]
 fn a_single_site_that_stops_reports_unverified_responses() {
     let mut sites = Sites::new(1, NEW);
-    lead(&mut sites);
-    with_merchants(&mut sites);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
     let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
     let pay = item(key, CallAction::Pay { minor: 100 }, 1, &sites.setup);
     sites.push(0, vec![(0, Item::Input(Input::ChannelUp { channel: 1, up: true })), (0, pay)]);

@@ -11,7 +11,8 @@ pub(in crate::worker) struct Rig {
     pub(super) uncommitted_max: Option<u64>,
     /// The number of split blocks that this limit rejected.
     pub(super) rejected_parts: u64,
-    /// Injects a bug: a rejected part is rejoined with the rest's timestamp, and never parsed.
+    /// Injects a bug. When Raft rejects the first part of a split block, the parts are rejoined
+    /// with the second's timestamp left between them, and the leader skips its parse check.
     pub(in crate::worker) joins_stamp: bool,
     /// The alarms that the checker has not seen yet.
     pub(in crate::worker) alarms: Vec<Alarm>,

@@ -28,11 +28,12 @@ pub(super) const SECOND: u64 = 1_000_000;
 pub(super) const START_WALL: u64 = 1_764_000_000 * SECOND;
 /// The time at which all faults end.
 pub(super) const HEAL_US: u64 = 7 * SECOND;
-/// The longest message lifetime that the channels guarantee.
+/// The longest time after sending at which a request may still take effect at a provider.
 pub(super) const MSG_LIFE_US: u64 = 1_400 * MS;
 /// The longest time that a late response takes. No contract bounds it.
 pub(super) const LATE_US: u64 = 6 * SECOND;
-/// A provider product's delays are divided by this, so that they fit into a run.
+/// The delays of a *product* (one payment method of a provider) are divided by this, so that they
+/// fit into a run.
 pub(super) const SPEEDUP: u64 = 30;
 
 /// The parameters of a run, apart from its seed.
@@ -70,7 +71,7 @@ pub(super) struct Shape {
     /// Whether logs are compacted, whatever the seed.
     pub(super) compacts: bool,
     /// Whether site 2 has twice the timeouts of the others.
-    pub(super) mixed: bool,
+    pub(super) mixed_timeouts: bool,
     /// The leadership priorities of the first sites.
     pub(super) priorities: &'static [u8],
     /// The charges per second that each channel is configured for.
@@ -97,7 +98,7 @@ impl Shape {
             product: None,
             level: None,
             compacts: false,
-            mixed: false,
+            mixed_timeouts: false,
             priorities: &[],
             rate: None,
         }
@@ -109,8 +110,8 @@ impl Shape {
     }
 
     /// Gives the sites different timeouts, as during a rolling change of the configuration.
-    pub(super) fn mixed(self) -> Self {
-        Self { mixed: true, level: Some(Level::NEWEST), ..self }
+    pub(super) fn with_mixed_timeouts(self) -> Self {
+        Self { mixed_timeouts: true, level: Some(Level::NEWEST), ..self }
     }
 
     pub(super) fn authorising(self) -> Self {
@@ -130,8 +131,7 @@ impl Shape {
         Self { faulty_minority: seed % 3 == 1, ..self }
     }
 
-    /// The last site joins while the others serve with compacted logs. Sometimes one of those
-    /// leaves.
+    /// Adds a site that joins once the founders have compacted their logs. Sometimes one leaves.
     pub(super) fn joined_by_one(self) -> Self {
         Self { sites: self.sites + 1, ..self }
     }
@@ -170,7 +170,7 @@ pub(super) enum Flaw {
     EarlyInstall,
     /// A split block that Raft rejects is rejoined with a timestamp in its middle, and proposed.
     JoinsStamp,
-    /// A forwarding site assumes that a copy without a response is lost.
+    /// A site that forwarded a request and got no response assumes that it was never executed.
     ForgetsCopies,
 }
 
@@ -196,7 +196,7 @@ pub(super) struct Setup {
     pub(super) voters: u8,
     pub(super) witness: Option<u8>,
     rate: Option<u32>,
-    mixed: bool,
+    mixed_timeouts: bool,
     priorities: &'static [u8],
     pub(super) timing: Timing,
     pub(super) one_way_us: u64,
@@ -257,7 +257,7 @@ impl Setup {
             voters,
             witness: witness.then_some(voters),
             rate: shape.rate,
-            mixed: shape.mixed,
+            mixed_timeouts: shape.mixed_timeouts,
             authorises: shape.authorises,
             shares: shape.shares,
             is_tight: shape.varied && flaw.is_none() && random.fork().fork().percent(35),
@@ -301,7 +301,7 @@ impl Setup {
             setup.keys.push(setup.key(&setup.merchants[at], id, ttl_ms));
         }
         for id in 0..24 {
-            setup.keys.push(setup.key(setup.limited(), 100 + id, 12_000));
+            setup.keys.push(setup.key(setup.limited_merchant(), 100 + id, 12_000));
         }
         if shape.authorises {
             setup.draw_authorising_channel(&mut random.fork());
@@ -348,7 +348,7 @@ impl Setup {
         };
     }
 
-    /// The first channel is WeChat Pay. The second takes no frozen payments.
+    /// Makes channel 1 WeChat Pay with profit sharing. Channel 2 does not support sharing.
     fn draw_sharing_channel(&mut self, random: &mut Random) {
         self.late_percent = *random.pick(&[0, 10, 40]);
         let product = *random.pick(&[&wechatpay::BARCODE, &wechatpay::ORDER]);
@@ -380,7 +380,7 @@ impl Setup {
             }
         }
         if self.levels.after_us == 0 {
-            // The first level has no accounts.
+            // Adapters need accounts, which the first format level lacks, and the level won't rise.
             self.levels.first = Level::NEWEST;
         }
     }
@@ -390,7 +390,7 @@ impl Setup {
         self.products[usize::from(channel) - 1]
     }
 
-    pub(super) fn terms(&self, channel: u16) -> ProviderSetup<'_> {
+    pub(super) fn provider_setup(&self, channel: u16) -> ProviderSetup<'_> {
         ProviderSetup {
             channel: &self.channels[usize::from(channel) - 1],
             defers_outcomes: self.product(channel).is_some_and(|it| it.contract.defers_outcomes),
@@ -410,18 +410,18 @@ impl Setup {
     }
 
     /// Returns the kinds of providers at which merchants need an account.
-    pub(super) fn kinds(&self) -> BTreeSet<ShortText> {
+    pub(super) fn provider_kinds(&self) -> BTreeSet<ShortText> {
         self.channels.iter().filter_map(|channel| Some(channel.provider.as_ref()?.kind)).collect()
     }
 
-    /// Returns how long a replaced leader may still send: the time that every version which can
-    /// succeed it at this level allows for.
+    /// Returns how long a replaced leader may still send to providers. Its successor may run any
+    /// release that reads this format level, so this is the lease that all of those allow for.
     pub(super) fn lease_us(&self, level: Level) -> u64 {
         if level.extends_leases() { self.timing.lease_max_us() } else { self.timing.lease_us() }
     }
 
     fn timing_of(&self, site: u8) -> Timing {
-        match self.mixed && site == 2 {
+        match self.mixed_timeouts && site == 2 {
             true => Timing::of_election(2 * self.timing.election_us()),
             false => self.timing,
         }
@@ -432,7 +432,7 @@ impl Setup {
         self.timing.lease_max_us() + LEASE_WAIT_US
     }
 
-    pub(super) fn limited(&self) -> &Merchant {
+    pub(super) fn limited_merchant(&self) -> &Merchant {
         &self.merchants[usize::from(self.shards)]
     }
 
@@ -464,7 +464,7 @@ impl Setup {
             sync_wait_us: 600 * MS,
             orders_max: 100_000,
             history_cache_us: 200 * MS,
-            compares_rows: true,
+            verifies_copies: true,
             waiters_per_order_max: 4,
             refunds_per_order_max: 5,
             refund_window_us: 86_400 * SECOND,
@@ -525,7 +525,7 @@ impl Setup {
     }
 }
 
-/// The log begins at either level, or rises while there are faults.
+/// Draws the log's initial format level, and whether and when the level rises.
 fn levels(random: &mut Random) -> LevelSettings {
     let first = if random.percent(30) { Level::NEWEST } else { Level::FIRST };
     let after_us = if random.percent(80) { random.between(1, 3 * SECOND) } else { 0 };
@@ -571,7 +571,7 @@ fn channel(id: u16, delay_us: u64, no_manual: bool, random: &mut Random) -> Chan
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,
         provider: None,
-        details: false,
+        takes_payer_details: false,
     }
 }
 
@@ -591,7 +591,8 @@ fn adapter(product: &Product, native: &ChannelConfig) -> ChannelConfig {
     channel
 }
 
-/// Returns a card channel with a random acquirer contract. Refund requests need operators.
+/// Returns a card channel with a random acquirer contract. Runs without operators send refunds as
+/// advices, because a `CardRefunds::Request` may need an operator's decision.
 fn acquirer(
     channel: &ChannelConfig,
     shards: u16,

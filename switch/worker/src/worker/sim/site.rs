@@ -35,12 +35,12 @@ pub(super) struct Process {
     pub(super) worker: Worker<TimedDisk>,
     pub(super) shared: Arc<Shared>,
     started_us: u64,
-    /// The error of the process's wall clock at its start, and that of the host's clock. Like
-    /// `SlewedClock`, it approaches the host's by a tenth of the elapsed time.
+    /// The wall clock's error when the process starts, and the error of the host's clock. As in
+    /// `SlewedClock`, the first approaches the second by a tenth of the elapsed time.
     pub(super) skews_us: (u64, u64),
-    /// The time and event ID of the next turn. `listens` decides which input brings it forward.
+    /// The time and event ID of the next turn. `wake_on` decides which input brings it forward.
     pub(super) next_turn: (u64, u64),
-    pub(super) listens: WakeOn,
+    pub(super) wake_on: WakeOn,
     /// The process is paused until this time.
     pub(super) paused_until_us: u64,
     /// Requests to channels that wait for a lease.
@@ -60,8 +60,9 @@ impl Process {
         Now { mono_us: mono_us + SECOND, wall_us: START_WALL + now_us + skew_us }
     }
 
-    /// Whether a background job is waiting and not scheduled yet. Marks it as scheduled.
-    pub(super) fn has_work(&mut self) -> bool {
+    /// Marks a waiting background job as scheduled. Returns `false` if none waits, or one is
+    /// scheduled already.
+    pub(super) fn claim_work(&mut self) -> bool {
         let Worker { checkpoints, snapshots, archiver, lookups, .. } = &mut self.worker;
         let waits = checkpoints.as_mut().is_some_and(|it| it.jobs().has_waiting())
             || lookups.as_mut().is_some_and(|it| it.jobs().has_waiting())
@@ -99,8 +100,9 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new(id: u8, setup: &Setup, random: &mut Random) -> Self {
         let lies = matches!(setup.flaw, Some(Flaw::SkipSync | Flaw::SkipSyncStartAgain));
-        let lie_us = if lies { 300 * MS } else { 0 };
-        let speed = DiskSpeed { random: Random::new(random.next()), write_us: WRITE_US, lie_us };
+        let early_ack_us = if lies { 300 * MS } else { 0 };
+        let speed =
+            DiskSpeed { random: Random::new(random.next()), write_us: WRITE_US, early_ack_us };
         Self {
             id,
             disk: SimDisk::new(random.next(), setup.log().segment_bytes),
@@ -164,7 +166,7 @@ impl Site {
         self.gaps += shards.iter().filter(|shard| shard.gap.is_some()).count();
         let early = setup.rule() == Some(Mutation::LeadsTooEarly);
         for shard in &mut shards {
-            shard.replica.early = early;
+            shard.replica.lead_early = early;
             shard.rig.uncommitted_max = setup.uncommitted_max;
             shard.rig.joins_stamp = setup.flaw == Some(Flaw::JoinsStamp);
         }
@@ -178,7 +180,7 @@ impl Site {
         let archiver = settings.archive_bytes.map(Archiver::inline);
         let mut worker = Worker::from_parts(shards, log, None, Arc::clone(&shared), settings);
         worker.archiver = archiver;
-        // As on a CPU without SHA instructions. The other sites must get the same chains.
+        // Site 1 hashes as on a CPU without SHA instructions. All sites' chain hashes must agree.
         worker.chains = (self.id == 1).then(Default::default);
         worker.lookups = Some(Lookups::inline(&history));
         if !setup.is_ordinary && (u32::from(self.id) + self.boot_id) % 2 == 1 {
@@ -198,7 +200,7 @@ impl Site {
             // The host's skew differs at each start, within the same bounds.
             skews_us: (skew_us, skew_us.wrapping_mul(7_919) % (setup.skew_us + 1)),
             next_turn: (u64::MAX, 0),
-            listens: WakeOn::All,
+            wake_on: WakeOn::All,
             paused_until_us: 0,
             held: LeaseGate::default(),
             checked: vec![0; usize::from(setup.shards)],
@@ -254,14 +256,14 @@ impl Site {
 
     /// Returns how many snapshots the site has installed, across restarts.
     pub(super) fn installed(&self) -> u64 {
-        let runs = self.process.as_ref();
-        self.installed + runs.map_or(0, |it| it.shared.metrics.snapshots_installed.value())
+        let process = self.process.as_ref();
+        self.installed + process.map_or(0, |it| it.shared.metrics.snapshots_installed.value())
     }
 
     /// Returns how many history lookups the site has made, across restarts.
     pub(super) fn lookups(&self) -> u64 {
-        let runs = self.process.as_ref();
-        self.lookups + runs.map_or(0, |it| it.shared.metrics.history_reads.value())
+        let process = self.process.as_ref();
+        self.lookups + process.map_or(0, |it| it.shared.metrics.history_reads.value())
     }
 
     /// Returns how many of the site's split blocks Raft has rejected, across restarts.

@@ -68,7 +68,7 @@ fn hold(name: &str, shape: Shape, count: u64) {
                 responses += summary.responses;
                 virtual_us += summary.virtual_us;
                 installed += summary.installed;
-                raised += summary.raised;
+                raised += summary.levels_raised;
                 recalled += summary.lookups;
                 gaps += summary.gaps;
                 throttled += summary.throttled;
@@ -124,7 +124,7 @@ fn sites_far_apart_hold_under_every_seed() {
 
 #[test]
 fn mixed_timeouts_and_priorities_hold_under_every_seed() {
-    let shape = Shape { priorities: &[0, 1, 1], ..Shape::of(3).mixed() };
+    let shape = Shape { priorities: &[0, 1, 1], ..Shape::of(3).with_mixed_timeouts() };
     hold("mixed_timeouts_and_priorities_hold_under_every_seed", shape, SEEDS_MIXED);
 }
 

@@ -169,9 +169,9 @@ impl<F: Files> Snapshots<F> {
     }
 
     /// Queues snapshots for the shard's followers that need one.
-    pub(super) fn enqueue(&mut self, at: usize, shard: &mut Shard) {
+    pub(super) fn enqueue(&mut self, shard_index: usize, shard: &mut Shard) {
         for sending in std::mem::take(&mut shard.raft_out.snapshots) {
-            self.sender.enqueue(at, sending, shard);
+            self.sender.enqueue(shard_index, sending, shard);
         }
     }
 
@@ -213,16 +213,21 @@ impl<F: Files> Snapshots<F> {
             }
         }
         self.receiver.run(shards, space, &mut self.io, now.mono_us);
-        // An incoming snapshot fills the gap itself.
-        let waits = |at| space != Space::Ok || self.receiver.held().any(|held| held == at);
-        self.repair.run(shards, waits, &self.io, now.mono_us);
-        let last = |at| checkpoints.last(at);
+        // Repair skips a shard that receives a snapshot, which also fills its history's gap.
+        let is_paused = |shard_index| {
+            space != Space::Ok || self.receiver.receiving_shards().any(|held| held == shard_index)
+        };
+        self.repair.run(shards, is_paused, &self.io, now.mono_us);
+        let last = |shard_index| checkpoints.last(shard_index);
         self.sender.run(shards, last, &mut self.io, now.mono_us);
-        // A long transfer must not pin new payments in memory. A retry sends only the rest.
-        let sent = self.sender.held(now.mono_us);
-        let sent = sent.filter(|at| !shards[*at].engine.has_many_unstored());
-        // An incoming snapshot has newer final payments than a local checkpoint would write.
-        checkpoints.hold(sent.chain(self.receiver.held()));
+        // A shard writes no new checkpoint while one is being sent. But final payments leave memory
+        // only through a checkpoint, so a shard with many of them is exempt. If its transfer must
+        // then restart, the payments that have arrived are not sent again.
+        let sent = self.sender.pinned_shards(now.mono_us);
+        let sent = sent.filter(|shard_index| !shards[*shard_index].engine.has_many_unstored());
+        // Nor does a shard write one while it receives a snapshot, whose final payments are newer
+        // than those that the local checkpoint would store.
+        checkpoints.suspend_shards(sent.chain(self.receiver.receiving_shards()));
         Ok(())
     }
 
@@ -235,25 +240,29 @@ impl<F: Files> Snapshots<F> {
     ) {
         let io = &mut self.io;
         for (site, SnapshotPacket { shard, id, body }) in self.packets.drain(..) {
-            let (transfer, at) = (TransferId { site, id }, usize::from(shard));
+            let (transfer, shard_index) = (TransferId { site, id }, usize::from(shard));
             match body {
                 // Ignored while the shard's own checkpoint is being written. The sender repeats it.
-                Body::Begin { .. } if checkpoints.is_writing(at) => {
+                Body::Begin { .. } if checkpoints.is_writing(shard_index) => {
                     checkpoints.hurry_for_snapshot()
                 }
                 Body::Begin { term, base, bytes } => {
-                    let index = checkpoints.last(at).index;
-                    let since =
-                        shards.get(at).map_or(0, |it| self.repair.complete_until(it, index));
+                    let index = checkpoints.last(shard_index).index;
+                    let since = shards
+                        .get(shard_index)
+                        .map_or(0, |it| self.repair.complete_until(it, index));
                     let header = Header { from: transfer, shard, term, base, bytes };
                     self.receiver.begin(header, shards, space == Space::Ok, since, io, now_us);
                 }
                 Body::Chunk { seq, bytes } => {
-                    self.receiver.chunk(transfer, shard, seq, bytes, io, now_us);
+                    self.receiver.on_chunk(transfer, shard, seq, bytes, io, now_us);
                 }
                 Body::Ack { chunks, since } => self.sender.on_ack(transfer, chunks, since, now_us),
                 Body::Want { gap, from } => {
-                    if shards.get_mut(at).is_some_and(|shard| can_fill(gap, shard, checkpoints)) {
+                    if shards
+                        .get_mut(shard_index)
+                        .is_some_and(|shard| can_fill(gap, shard, checkpoints))
+                    {
                         io.try_submit(Job::ReadRows {
                             to: transfer,
                             shard,
@@ -275,19 +284,19 @@ impl<F: Files> Snapshots<F> {
     fn take_done(&mut self, done: Done, shards: &mut [Shard], now_us: u64) -> Option<Received> {
         let io = &mut self.io;
         match done {
-            Done::Chunk { to, chunk } => self.sender.chunk(to, chunk, io, now_us),
+            Done::Chunk { to, chunk } => self.sender.send_chunk(to, chunk, io, now_us),
             Done::ReadFailed { to, why } => self.sender.on_read_failed(to, &why, shards, io),
             Done::Stored { from } => self.receiver.on_stored(from, io),
             Done::StoreFailed { from, why } => self.receiver.give_up(from, &why, io),
-            Done::Dropped { from } => self.receiver.ended(from),
+            Done::Dropped { from } => self.receiver.on_writing_ended(from),
             Done::RowsRead { to, shard, from, read: Ok((chunk, next)) } => {
                 let body = Body::Rows { from, next, chunk };
                 io.send(to.site, &SnapshotPacket { shard, id: to.id, body });
             }
             Done::RowsRead { shard, read: Err(error), .. } => repair::log_failure(shard, &error),
-            Done::RowsWritten { id, rows } => self.repair.written(id, rows, io, now_us),
+            Done::RowsWritten { id, rows } => self.repair.on_written(id, rows, io, now_us),
             Done::Received { from, engine, bytes } => {
-                return self.receiver.received(from, engine, bytes, io);
+                return self.receiver.on_received(from, engine, bytes, io);
             }
         }
         None
@@ -300,12 +309,12 @@ impl<F: Files> Snapshots<F> {
         checkpoints: &mut Checkpointer<D>,
         now: Now,
     ) -> Result<(), WorkerError> {
-        let Received { at, from, term, base, engine, bytes } = arrived;
-        let Some(shard) = shards.get_mut(at) else { return Ok(()) };
+        let Received { shard_index, from, term, base, engine, bytes } = arrived;
+        let Some(shard) = shards.get_mut(shard_index) else { return Ok(()) };
         if let Some(old) = shard.install(from, term, &base, *engine, now)? {
             self.io.submit(Job::Free { engine: Box::new(old) });
             shard.set_gap(None);
-            checkpoints.installed(at, base, bytes);
+            checkpoints.installed(shard_index, base, bytes);
             self.io.metrics.snapshots_installed.add(1);
             let shard_id = shard.replica.shard();
             info!(

@@ -34,7 +34,7 @@ const STALE_US: u64 = 30_000_000;
 /// An incoming snapshot.
 struct Incoming {
     id: u64,
-    at: usize,
+    shard_index: usize,
     shard: u16,
     term: u64,
     base: Base,
@@ -43,7 +43,7 @@ struct Incoming {
     /// The number of chunks submitted to the job queue, and of those stored.
     queued: u32,
     stored: u32,
-    active_us: u64,
+    last_packet_at_us: u64,
 }
 
 /// The transfers from one site.
@@ -57,7 +57,7 @@ struct Peer {
 
 /// A received snapshot that is durable at this site.
 pub(super) struct Received {
-    pub(super) at: usize,
+    pub(super) shard_index: usize,
     pub(super) from: u64,
     pub(super) term: u64,
     pub(super) base: Base,
@@ -70,22 +70,22 @@ pub(super) struct Receiver {
     /// Indexed by site ID - 1.
     peers: Vec<Peer>,
     /// Transfers that the thread may still write to, and the indexes of their shards.
-    written: Vec<(TransferId, usize)>,
+    writing: Vec<(TransferId, usize)>,
 }
 
 impl Receiver {
     pub(super) fn new(sites: u8) -> Self {
-        Self { peers: (0..sites).map(|_| Peer::default()).collect(), written: Vec::new() }
+        Self { peers: (0..sites).map(|_| Peer::default()).collect(), writing: Vec::new() }
     }
 
     /// Returns the indexes of the shards that are receiving a snapshot.
-    pub(super) fn held(&self) -> impl Iterator<Item = usize> + '_ {
-        self.written.iter().map(|(_, at)| *at)
+    pub(super) fn receiving_shards(&self) -> impl Iterator<Item = usize> + '_ {
+        self.writing.iter().map(|(_, at)| *at)
     }
 
     /// Notes that the thread has stopped writing for a transfer.
-    pub(super) fn ended(&mut self, from: TransferId) {
-        self.written.retain(|(key, _)| *key != from);
+    pub(super) fn on_writing_ended(&mut self, from: TransferId) {
+        self.writing.retain(|(key, _)| *key != from);
     }
 
     pub(super) fn grow(&mut self, sites: u8) {
@@ -111,8 +111,8 @@ impl Receiver {
     ) {
         for (site, peer) in (1..).zip(&mut self.peers) {
             let over = |active: &mut Incoming| {
-                let shard = shards.get(active.at);
-                now_us.saturating_sub(active.active_us) > STALE_US
+                let shard = shards.get(active.shard_index);
+                now_us.saturating_sub(active.last_packet_at_us) > STALE_US
                     || space != Space::Ok
                     || shard.is_some_and(|shard| shard.replica.term() > active.term)
             };
@@ -135,18 +135,18 @@ impl Receiver {
         let ack = |chunks| SnapshotPacket { shard, id: from.id, body: Body::Ack { chunks, since } };
         if let Some(active) = self.active(from) {
             // The announcement was repeated because its acknowledgement was lost.
-            active.active_us = now_us;
+            active.last_packet_at_us = now_us;
             let stored = active.stored;
             return io.send(from.site, &ack(stored));
         }
-        let at = shards.iter().position(|it| it.replica.shard() == shard);
-        let at = at.filter(|at| {
-            shards[*at].replica.would_install(u64::from(from.site), term, &base)
+        let shard_index = shards.iter().position(|it| it.replica.shard() == shard);
+        let shard_index = shard_index.filter(|shard_index| {
+            shards[*shard_index].replica.would_install(u64::from(from.site), term, &base)
                 && bytes <= SNAPSHOT_BYTES_MAX
                 && has_space
-                && !self.is_receiving(*at, from.site)
+                && !self.is_receiving(*shard_index, from.site)
         });
-        let Some(at) = at else {
+        let Some(shard_index) = shard_index else {
             if let Some(shard) = shards.iter_mut().find(|it| it.replica.shard() == shard) {
                 shard.replica.ack_if_installed(u64::from(from.site), term, &base);
             }
@@ -160,13 +160,23 @@ impl Receiver {
             // The sender will announce it again.
             return;
         }
-        self.written.push((from, at));
+        self.writing.push((from, shard_index));
         info!(
             shard,
             "shard {shard}: receiving the snapshot at block {} from site {}", base.index, from.site
         );
         let (id, left, active_us) = (from.id, bytes, now_us);
-        let active = Incoming { id, at, shard, term, base, left, queued: 0, stored: 0, active_us };
+        let active = Incoming {
+            id,
+            shard_index,
+            shard,
+            term,
+            base,
+            left,
+            queued: 0,
+            stored: 0,
+            last_packet_at_us: active_us,
+        };
         if let Some(peer) = self.peer(from.site) {
             peer.active = Some(active);
         }
@@ -176,11 +186,11 @@ impl Receiver {
     /// Whether another site is already sending a snapshot of the shard.
     fn is_receiving(&self, at: usize, site: u8) -> bool {
         let mut peers = (1..).zip(&self.peers).filter(|(other, _)| *other != site);
-        peers.any(|(_, peer)| peer.active.as_ref().is_some_and(|active| active.at == at))
+        peers.any(|(_, peer)| peer.active.as_ref().is_some_and(|active| active.shard_index == at))
     }
 
     /// Handles a received chunk.
-    pub(super) fn chunk<F: Files>(
+    pub(super) fn on_chunk<F: Files>(
         &mut self,
         from: TransferId,
         shard: u16,
@@ -199,7 +209,7 @@ impl Receiver {
                 None => io.send(from.site, &rejection(shard, from)),
             };
         };
-        active.active_us = now_us;
+        active.last_packet_at_us = now_us;
         if seq < active.queued {
             let chunks = active.stored;
             return io.send(from.site, &ack(chunks));
@@ -233,20 +243,20 @@ impl Receiver {
     }
 
     /// Completes a transfer whose snapshot is durable.
-    pub(super) fn received<F: Files>(
+    pub(super) fn on_received<F: Files>(
         &mut self,
         from: TransferId,
         engine: Box<Engine>,
         bytes: u64,
         io: &mut SnapshotIo<F>,
     ) -> Option<Received> {
-        self.ended(from);
+        self.on_writing_ended(from);
         self.on_stored(from, io);
         self.active(from)?;
         let peer = self.peer(from.site)?;
-        let Incoming { id, at, term, base, stored, .. } = peer.active.take()?;
+        let Incoming { id, shard_index, term, base, stored, .. } = peer.active.take()?;
         peer.completed = Some((id, stored));
-        Some(Received { at, from: u64::from(from.site), term, base, engine, bytes })
+        Some(Received { shard_index, from: u64::from(from.site), term, base, engine, bytes })
     }
 
     /// Drops an unusable snapshot and informs the sender.

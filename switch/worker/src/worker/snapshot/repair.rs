@@ -3,8 +3,9 @@
 //!
 //! The site requests a shard's chunks one by one. Any site whose history is complete up to the
 //! gap's end can respond, and keeps no state for the transfer. So the requester can switch sites in
-//! the middle of a shard when one is silent or cannot read a part. Rows that are ahead of this site
-//! do no harm: it leads only once it has applied the records that changed them.
+//! the middle of a shard when one is silent or cannot read a part. A copied row may include changes
+//! that this site has not applied yet. That does no harm, because the site leads only once it has
+//! applied the records that changed them.
 
 use std::sync::Arc;
 
@@ -45,7 +46,8 @@ struct Transfer {
 enum Stage {
     Requesting(RowWriter),
     Writing,
-    /// All rows have arrived; waits for the full count. Reopened payments arrive with the log.
+    /// All rows have arrived. Waits until the history holds as many payments as the engine has
+    /// evicted. Payments that were reopened meanwhile arrive through the log instead.
     Counting,
     Failed,
 }
@@ -68,22 +70,22 @@ impl Repair {
         shard.gap.map_or(covered, |gap| gap.since.min(covered))
     }
 
-    /// Advances the copies, except for shards for which `waits` is true.
+    /// Advances the copies, except those of paused shards.
     pub(super) fn run<F: Files>(
         &mut self,
         shards: &mut [Shard],
-        waits: impl Fn(usize) -> bool,
+        is_paused: impl Fn(usize) -> bool,
         io: &SnapshotIo<F>,
         now_us: u64,
     ) {
         self.transfers.retain_mut(|transfer| {
             let at = usize::from(transfer.shard);
-            let wanted = shards[at].gap.is_some() && !waits(at);
+            let wanted = shards[at].gap.is_some() && !is_paused(at);
             wanted && transfer.advance(&mut shards[at], &*self.history, io, now_us)
         });
         for (shard, gap) in shards.iter().filter_map(|it| Some((it.replica.shard(), it.gap?))) {
             let runs = self.transfers.iter().any(|transfer| transfer.shard == shard);
-            if !runs && !waits(shard.into()) && self.transfers.len() < COPIES_MAX {
+            if !runs && !is_paused(shard.into()) && self.transfers.len() < COPIES_MAX {
                 self.last_id = (self.last_id + 1).max(io.first_id);
                 let (id, site) = (self.last_id, (shard % u16::from(io.cluster_view.sites())) as u8);
                 let stage = Stage::Requesting(RowWriter::new(&self.history, shard, gap.through));
@@ -123,7 +125,7 @@ impl Repair {
     }
 
     /// Continues after the thread has stored a chunk.
-    pub(super) fn written<F: Files>(
+    pub(super) fn on_written<F: Files>(
         &mut self,
         id: u64,
         rows: Result<Option<RowWriter>, HistoryError>,
@@ -186,7 +188,8 @@ impl Transfer {
     /// Sends the request to the next site, unless a response can still be expected.
     fn retry_if_due<F: Files>(&mut self, io: &SnapshotIo<F>, now_us: u64) {
         let route = |site| io.cluster_view.route(site).filter(|route| route.is_up());
-        if self.has_requested && route(self.site).is_some_and(|it| !self.retry.fires(it, now_us)) {
+        if self.has_requested && route(self.site).is_some_and(|it| !self.retry.take_due(it, now_us))
+        {
             return;
         }
         let up = io.cluster_view.others().filter(|site| route(*site).is_some());

@@ -1,7 +1,8 @@
 //! Decides when a snapshot chunk counts as lost and is resent.
 //!
-//! The stream is reliable, so a late chunk is usually still in transit, and a copy would only delay
-//! the next. A timer is needed nevertheless, because a busy receiver drops chunks silently.
+//! The stream is reliable, so a late chunk is usually still in transit, and resending it would only
+//! delay the next chunk. A timer is needed nevertheless, because a busy receiver drops chunks
+//! silently.
 
 use crate::queues::cluster_view::PeerRoute;
 
@@ -32,8 +33,9 @@ impl RetryTimer {
         self.started_us = now_us;
     }
 
-    /// Whether to retry now, because the peer reconnected or nothing has moved for too long.
-    pub(super) fn fires(&mut self, route: &PeerRoute, now_us: u64) -> bool {
+    /// Returns whether to retry now, because the peer reconnected or nothing has moved for too
+    /// long. If so, the timer restarts.
+    pub(super) fn take_due(&mut self, route: &PeerRoute, now_us: u64) -> bool {
         let progress = route.snapshot_progress();
         if std::mem::replace(&mut self.progress, progress) != progress {
             self.postpone(now_us);
@@ -67,7 +69,7 @@ mod tests {
                 90 | 100 => route.set_up(*second == 100),
                 _ => {}
             }
-            timer.fires(route, second * 1_000_000)
+            timer.take_due(route, second * 1_000_000)
         });
         assert_eq!(Vec::from_iter(fired), [2, 6, 14, 30, 46, 96, 100]);
     }

@@ -145,9 +145,9 @@ impl<F: Files> SnapshotJobs<F> {
         self.abandon(from.site);
         let engine = self.engines.iter().find(|engine| engine.shard == shard);
         let engine = engine.ok_or("this site does not serve the shard")?.clone();
-        // The local log need not lead up to this snapshot.
+        // Marks the checkpoint as received, because the local log may end before its block.
         let base = Base { received: true, ..base };
-        // This site may be writing its own checkpoint of the same block.
+        // Avoids a clash with this site's own checkpoint of that block, which may be in progress.
         let created = self.checkpoints.create_beside(base.checkpoint(shard), &base.note());
         let writer = created.map_err(|error| error.to_string())?;
         let (restore, rows) =

@@ -33,7 +33,7 @@ const HOLD_MAX_US: u64 = 600_000_000;
 
 /// A transfer in progress.
 struct Outgoing {
-    at: usize,
+    shard_index: usize,
     shard: u16,
     sending: SnapshotSend,
     id: u64,
@@ -52,7 +52,7 @@ struct Outgoing {
     all_read: bool,
     begun_us: u64,
     announced_us: u64,
-    active_us: u64,
+    last_active_at_us: u64,
     retry: RetryTimer,
 }
 
@@ -86,21 +86,21 @@ impl Sender {
     }
 
     /// Queues a snapshot for a follower of this shard.
-    pub(super) fn enqueue(&mut self, at: usize, sending: SnapshotSend, shard: &mut Shard) {
+    pub(super) fn enqueue(&mut self, shard_index: usize, sending: SnapshotSend, shard: &mut Shard) {
         let peer = u8::try_from(sending.site).ok().and_then(|site| self.peer(site));
         let Some(peer) = peer else { return shard.replica.snapshot_failed(&sending) };
-        peer.waiting.retain(|(other, _)| *other != at);
+        peer.waiting.retain(|(other, _)| *other != shard_index);
         if peer.waiting.len() >= QUEUED_PER_SITE {
             return shard.replica.snapshot_failed(&sending);
         }
-        peer.waiting.push_back((at, sending));
+        peer.waiting.push_back((shard_index, sending));
     }
 
     /// Returns the indexes of the shards whose checkpoints must be kept.
-    pub(super) fn held(&self, now_us: u64) -> impl Iterator<Item = usize> + '_ {
+    pub(super) fn pinned_shards(&self, now_us: u64) -> impl Iterator<Item = usize> + '_ {
         let active = self.peers.iter().filter_map(|peer| peer.active.as_ref());
         let held = active.filter(move |out| now_us.saturating_sub(out.begun_us) < HOLD_MAX_US);
-        held.map(|out| out.at)
+        held.map(|out| out.shard_index)
     }
 
     /// Advances every transfer. `last` returns a shard's newest checkpoint.
@@ -130,15 +130,15 @@ impl Sender {
     fn begin<F: Files>(
         &mut self,
         site: u8,
-        at: usize,
+        shard_index: usize,
         sending: SnapshotSend,
         shards: &mut [Shard],
         last: &impl Fn(usize) -> LastCheckpoint,
         io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
-        let Some(shard) = shards.get_mut(at) else { return };
-        let found = last(at);
+        let Some(shard) = shards.get_mut(shard_index) else { return };
+        let found = last(shard_index);
         if !shard.replica.awaits_snapshot(&sending) {
             return;
         }
@@ -158,7 +158,7 @@ impl Sender {
             "shard {shard_id}: sending the snapshot at block {index} to site {site}"
         );
         let out = Outgoing {
-            at,
+            shard_index,
             shard: shard_id,
             sending,
             id,
@@ -172,7 +172,7 @@ impl Sender {
             all_read: false,
             begun_us: now_us,
             announced_us: now_us,
-            active_us: now_us,
+            last_active_at_us: now_us,
             retry: RetryTimer::new(),
         };
         io.send(site, &out.begin());
@@ -184,7 +184,7 @@ impl Sender {
     fn end<F: Files>(&mut self, site: u8, shards: &mut [Shard], io: &mut SnapshotIo<F>, why: &str) {
         let Some(out) = self.peer(site).and_then(|peer| peer.active.take()) else { return };
         io.submit(Job::Close { to: TransferId { site, id: out.id } });
-        let Some(shard) = shards.get_mut(out.at) else { return };
+        let Some(shard) = shards.get_mut(out.shard_index) else { return };
         let (shard_id, index) = (out.shard, out.sending.base.index);
         if shard.replica.awaits_snapshot(&out.sending) {
             shard.replica.snapshot_failed(&out.sending);
@@ -208,7 +208,7 @@ impl Sender {
     }
 
     /// Sends a chunk that the thread has read. An empty one is the last.
-    pub(super) fn chunk<F: Files>(
+    pub(super) fn send_chunk<F: Files>(
         &mut self,
         to: TransferId,
         chunk: Bytes,
@@ -221,7 +221,7 @@ impl Sender {
         out.read += 1;
         out.all_read = chunk.is_empty();
         // Time spent reading the local disk does not count as the receiver's silence.
-        out.active_us = now_us;
+        out.last_active_at_us = now_us;
         if let Some(route) = io.cluster_view.route(to.site).filter(|_| out.unacked.is_empty()) {
             out.retry.start(route, now_us);
         }
@@ -238,7 +238,7 @@ impl Sender {
         io: &mut SnapshotIo<F>,
     ) {
         let Some(out) = self.active(to) else { return };
-        if let Some(shard) = shards.get_mut(out.at) {
+        if let Some(shard) = shards.get_mut(out.shard_index) {
             shard.replica.withdraw(&out.sending);
             // This makes even an idle shard write a new checkpoint.
             shard.log_bytes = shard.log_bytes.max(1);
@@ -255,7 +255,7 @@ impl Sender {
         // After the last chunk, only the follower's Raft response counts as progress. If that is
         // lost, the snapshot is offered again.
         if !out.is_all_acked() {
-            out.active_us = now_us;
+            out.last_active_at_us = now_us;
         }
         if out.acked < chunks && chunks <= out.read {
             out.acked = chunks;
@@ -307,8 +307,9 @@ impl Outgoing {
         io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
-        let awaited =
-            shards.get(self.at).is_some_and(|it| it.replica.awaits_snapshot(&self.sending));
+        let awaited = shards
+            .get(self.shard_index)
+            .is_some_and(|it| it.replica.awaits_snapshot(&self.sending));
         if !awaited {
             return;
         }
@@ -322,13 +323,13 @@ impl Outgoing {
         }
         let Some(route) = io.cluster_view.route(site).filter(|it| it.is_up()) else { return };
         if self.is_accepted {
-            // The next leader would have to start again.
-            shards[self.at].replica.postpone_rebalancing();
+            // Keeps the leadership here, because a new leader would have to restart the transfer.
+            shards[self.shard_index].replica.postpone_rebalancing();
         } else if now_us >= self.announced_us + ANNOUNCE_US {
             self.announced_us = now_us;
             io.send(site, &self.begin());
         }
-        if self.unacked.is_empty() || !self.retry.fires(route, now_us) {
+        if self.unacked.is_empty() || !self.retry.take_due(route, now_us) {
             return;
         }
         for (seq, bytes) in &self.unacked {
@@ -338,10 +339,11 @@ impl Outgoing {
 
     /// Whether the snapshot has arrived, is no longer needed, or has timed out.
     fn is_over(&self, shards: &[Shard], now_us: u64) -> bool {
-        let awaited =
-            shards.get(self.at).is_some_and(|it| it.replica.awaits_snapshot(&self.sending));
+        let awaited = shards
+            .get(self.shard_index)
+            .is_some_and(|it| it.replica.awaits_snapshot(&self.sending));
         let reads = self.requested > self.read && !self.all_read;
         let stale_us = if self.unacked.is_empty() { STALE_US } else { CHUNK_STALE_US };
-        !awaited || !reads && now_us.saturating_sub(self.active_us) > stale_us
+        !awaited || !reads && now_us.saturating_sub(self.last_active_at_us) > stale_us
     }
 }

@@ -7,7 +7,7 @@ const KIND_OFFSET: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Promise {
-    /// The site's records beyond `ends` will have no earlier time.
+    /// No record that the site logs after `ends` will have a time before this one.
     pub(super) time_ms: u64,
     pub(super) watermark_ms: u64,
     /// The end of the site's log, indexed by shard.

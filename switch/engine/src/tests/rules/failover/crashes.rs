@@ -71,7 +71,7 @@ fn c7_after_a_crash_the_channel_is_queried_first() {
     world.charged("a", 100);
     world.crash_at(world.log.len());
     let query = world.sent(Operation::Query);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.respond(&query, ChannelStatus::NotFound);
     let again = world.sent(Operation::Charge);
     assert_eq!(again.request.charge_no, query.request.charge_no, "the same number");

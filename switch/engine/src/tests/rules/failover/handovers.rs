@@ -90,7 +90,7 @@ fn not_sent_proves_something_only_about_the_only_copy() {
     let (mut world, purchase) = inherited_purchase();
     forward(&mut world, &purchase, Evidence::NotSent, true);
     assert_eq!(world.view("a").state, OrderState::Failed);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 
     let (mut world, purchase) = inherited_purchase();
     forward(&mut world, &purchase, Evidence::NotSent, false);
@@ -115,7 +115,7 @@ fn an_inherited_card_refund_fails_only_if_its_only_copy_is_declined() {
         forward(&mut world, &refund, response(&refund, status), is_only_copy);
         world.advance(60 * SECOND);
         assert_eq!(world.query_refund("a", "r").state, state);
-        world.nothing_sent();
+        world.assert_nothing_sent();
     }
 }
 
@@ -176,7 +176,7 @@ fn a_forwarded_offer_is_shown_and_a_forwarded_decline_is_not_retried() {
             if state.is_final() { response(&charge, Declined) } else { offered(&charge) };
         forward(&mut world, &charge, evidence, true);
         assert_eq!(world.view("a").state, state);
-        world.nothing_sent();
+        world.assert_nothing_sent();
     }
 }
 
@@ -255,7 +255,7 @@ fn a_successor_waits_one_timeout_for_a_card_refund_that_is_still_queued() {
     world.refund("a", "r", 40);
     world.feed(Input::ChannelUp { channel: 1, up: false });
     world.run_until_idle();
-    world.nothing_sent();
+    world.assert_nothing_sent();
     let [queued] = world.engine.first_sends(world.now).try_into().unwrap();
     let timeout_us = world.config.channels[0].reply_timeout_us;
     assert_eq!((queued.is_sent, queued.due_us), (false, world.now.mono_us + timeout_us));

@@ -56,7 +56,7 @@ fn an_input_takes_over_its_payment_first() {
     world.sent(Operation::Reverse);
     world.advance(SECOND);
     assert_eq!(world.engine.stats().in_doubt, 24);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]

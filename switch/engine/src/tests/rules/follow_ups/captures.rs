@@ -106,7 +106,7 @@ fn a_partial_capture_has_one_book_record_and_one_event_and_bounds_refunds() {
     assert_eq!(refund_code(world, "a", "r", 1), Code::OrderNotFinal);
     assert_eq!(code(world, |it| capture(it, 101)), Code::InvalidAmount);
     let request = capture(world, 60);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     responds(world, CAPTURE, Success);
     let reply = world.order_reply(request).unwrap();
     assert_eq!((reply.state, reply.amount, reply.refunded, reply.refunding), (Paid, 60, 0, 0));
@@ -162,7 +162,7 @@ fn an_authorisation_is_neither_queried_nor_in_doubt_until_it_expires() {
     for _ in 0..2 {
         assert_eq!((world.engine.stats().in_doubt, world.engine.doubt_views(9).len()), (0, 0));
         world.advance(290 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         restart_from_checkpoint(world);
     }
     let query = next(world, QUERY);
@@ -222,7 +222,7 @@ fn an_approval_that_its_void_overtakes_needs_no_query_or_alarm() {
     responds(world, REVERSE, Reversed);
     approve(world, &send, 100);
     world.advance(700 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!((state(world).0, world.out.alarms.len()), (Closed, 0));
 }
 
@@ -274,7 +274,7 @@ fn a_card_capture_is_retried_under_one_trace_number_and_then_decided() {
             let provider = next(world, CAPTURE).provider.unwrap();
             let card = provider.card.as_ref().unwrap();
             assert_eq!((card.trace, card.purchase_trace, card.authorised), (9_904, 4, Some(100)));
-            assert_eq!((provider.again, provider.channel_ref.as_str()), (again, "A1/R1"));
+            assert_eq!((provider.may_be_retry, provider.channel_ref.as_str()), (again, "A1/R1"));
             restart_from_checkpoint(world);
         }
         // The acquirer may have booked an earlier copy.
@@ -315,7 +315,7 @@ fn after_a_restore_a_card_authorisation_goes_to_operators_with_its_approval_code
     world.restore_at(world.log.len());
     assert_eq!(code(world, |it| capture(it, 100)), Code::OrderNotFinal);
     world.advance(700 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(is_decided(world, Ruling::Moved(Amount::new(60))));
     let reply = world.query("a");
     assert_eq!((reply.state, reply.amount, reply.channel_ref.as_str()), (Paid, 60, "A1/R1"));
@@ -340,7 +340,7 @@ fn a_void_after_a_restore_never_closes_a_captured_payment() {
     for _ in 0..2 {
         world.close("a");
         world.advance(700 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         assert_eq!(state(world).0, Manual);
     }
 }

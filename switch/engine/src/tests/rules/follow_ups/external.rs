@@ -71,7 +71,7 @@ fn totals_count_once_in_any_order_and_limit_later_refunds() {
     assert_eq!((found.state, found.amount, found.refunded), (RefundState::Success, 30, 50));
     world.crash_at(world.log.len());
     world.advance(60 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(world.out.alarms.is_empty());
 }
 
@@ -237,7 +237,7 @@ fn after_a_restore_a_total_only_alarms_and_a_lost_refund_is_replayed() {
         world.engine.book_record(1, 1).unwrap().refund_no.is_some(),
         "the bill has it under our ID"
     );
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]

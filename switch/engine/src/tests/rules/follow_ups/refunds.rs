@@ -42,7 +42,7 @@ fn c9_a_refund_id_moves_money_once() {
     world.run_until_idle();
     assert_eq!(refund_code(&mut world, "a", "r1", 41), Code::IdempotencyConflict);
     let send = world.sent(Operation::Refund);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.respond(&send, ChannelStatus::Success);
     assert!(!world.refund_reply(first).expect("answered").replayed);
     assert!(world.refund_reply(twin).expect("answered").replayed);
@@ -115,7 +115,7 @@ fn c9_a_paid_order_whose_cancel_was_rejected_is_refunded() {
     assert_eq!((reply.code, reply.replayed, reply.refunded), (Code::Ok, true, 60));
     assert_eq!((reply.state, reply.reason), (OrderState::Paid, Reason::CancelRefused));
     world.run_until_idle();
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.assert_follower_agrees();
 }
 

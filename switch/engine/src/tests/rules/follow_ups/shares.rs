@@ -81,10 +81,10 @@ fn a_share_waits_a_minute_and_has_a_book_record_but_no_event() {
     let world = &mut frozen();
     assert_eq!(share(world, "s", 30), Code::Ok);
     world.advance(59 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(share(world, "f", 0), Code::OrderNotFinal);
     let sent = responds(world, SHARE, Success).provider.unwrap();
-    assert_eq!((sent.receiver.as_deref(), sent.again), (Some(STORE), false));
+    assert_eq!((sent.receiver.as_deref(), sent.may_be_retry), (Some(STORE), false));
     assert_eq!(share(world, "f", 0), Code::Ok);
     assert_eq!(share(world, "t", 1), Code::OrderNotFinal);
     responds(world, FINISH, Success);
@@ -112,7 +112,7 @@ fn a_waiting_share_raises_no_alarm_after_a_failover() {
             responds(world, QUERY_SHARE, NotFound);
         }
         world.advance(3_590 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         responds(world, SHARE, Success);
         assert!(world.out.alarms.is_empty());
     }
@@ -215,7 +215,7 @@ fn shares_of_one_payment_are_sent_three_seconds_apart() {
     for _ in 0..3 {
         responds(world, SHARE, Success);
         world.advance(3 * SECOND - 1);
-        world.nothing_sent();
+        world.assert_nothing_sent();
     }
     assert!(world.out.alarms.is_empty());
 }

@@ -28,7 +28,7 @@ fn refund(id: &str, minor: i64, seen: i64) -> StaffRefund {
         currency: cny(),
         reason: WireReason::EMPTY,
         card_like_reason: false,
-        seen,
+        seen_refunded: seen,
     }
 }
 
@@ -64,7 +64,7 @@ fn a_double_click_and_a_second_clerk_refund_nothing_more() {
     assert!(rejection(&mut world, "r2", 30, 0).starts_with(REFUNDS_CHANGED));
     assert!(rejection(&mut world, "r1", 31, 0).starts_with("IDEMPOTENCY_CONFLICT"));
     assert!(rejection(&mut world, "r2", 71, 30).starts_with("REFUND_EXCEEDS_PAID"));
-    world.nothing_sent();
+    world.assert_nothing_sent();
 
     request(&mut world, "r2", 70, 30);
     assert!(responses(&mut world)[0].is_ok());
@@ -126,5 +126,5 @@ fn a_card_number_in_the_reason_of_a_card_refund_is_rejected_as_such() {
     let refund = StaffRefund { card_like_reason: true, ..refund("r", 30, 0) };
     let why = world.command(AdminCommand::Refund(Box::new(refund))).unwrap_err();
     assert!(why.ends_with(RejectKind::CardNumber.message()), "{why}");
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }

@@ -243,7 +243,7 @@ fn a_charge_that_the_payer_never_confirms_stays_in_doubt_and_is_reversed() {
     assert!(matches!(reply.state, OrderState::Processing | OrderState::Failed));
     let view = world.view("a");
     assert_eq!((view.state, view.reason), (OrderState::Failed, Reason::NotSent));
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(view.attempts.len(), 1, "a payer's code works once");
 }
 
@@ -320,13 +320,13 @@ fn a_rejected_refund_retry_fails_if_a_query_finds_nothing_a_minute_later() {
     world.refund("a", "r", 40);
     world.run_until_idle();
     let first = world.sent(Operation::Refund);
-    assert!(!first.provider.as_ref().unwrap().again);
+    assert!(!first.provider.as_ref().unwrap().may_be_retry);
     world.evidence(first.operation, Evidence::Lost);
     let query = next(&mut world, Operation::QueryRefund);
     world.respond(&query, ChannelStatus::NotFound);
     let second = next(&mut world, Operation::Refund);
     assert_eq!(second.request, first.request, "the same number and amounts");
-    assert!(second.provider.as_ref().unwrap().again);
+    assert!(second.provider.as_ref().unwrap().may_be_retry);
     let rejected_us = world.now.mono_us;
     let reason = Reason::ChannelDeclined.wire();
     world.respond_as(second.operation, &second, ChannelStatus::Unavailable, reason);
@@ -583,7 +583,7 @@ fn an_agreement_number_is_sent_but_not_logged_and_retries_span_the_upgrade() {
         let retry = pay(&mut world, id);
         assert_eq!(world.order_reply(retry).unwrap().state, OrderState::Paid);
     }
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.assert_follower_agrees();
 }
 

@@ -62,7 +62,7 @@ fn pay_by_token(world: &mut World, order_id: &str) -> Send {
 fn card_ids(send: &Send) -> (&str, u32, u32, bool) {
     let provider = send.provider.as_ref().unwrap();
     let card = provider.card.as_ref().unwrap();
-    (&card.token, card.trace, card.purchase_trace, provider.again)
+    (&card.token, card.trace, card.purchase_trace, provider.may_be_retry)
 }
 
 /// Fails over to a leader that has only a checkpoint and the history.
@@ -99,12 +99,12 @@ fn a_timeout_is_reversed_and_the_reversal_retried_on_schedule() {
         assert_eq!(card_ids(&first), ("tok_1", 4, 4, false));
         world.respond(&first, Unavailable);
         world.advance(29 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         let second = next(&mut world, Operation::Reverse);
         assert_eq!(card_ids(&second), ("tok_1", 4, 4, true));
         world.respond(&second, Reversed);
         assert_eq!(world.view("a").state, OrderState::Failed);
-        world.nothing_sent();
+        world.assert_nothing_sent();
     }
 }
 
@@ -114,7 +114,7 @@ fn a_decline_does_not_fail_over() {
     let purchase = world.charged("a", 100);
     world.respond(&purchase, Declined);
     assert_eq!(world.view("a").state, OrderState::Failed);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn an_approval_after_its_reversal_is_never_refunded_and_alarms_unless_undone() {
         let reversal = next(&mut world, Operation::Reverse);
         world.respond(&reversal, status);
         world.respond(&purchase, Success);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         assert_eq!(has_alarm(&world, AlarmKind::Unverified), alarms);
     }
 }
@@ -300,7 +300,7 @@ fn a_partial_approval_after_its_reversal_alarms_unless_undone() {
         }
         world.evidence(purchase.operation, partial);
         world.run_until_idle();
-        world.nothing_sent();
+        world.assert_nothing_sent();
         assert_eq!(has_alarm(&world, AlarmKind::Unverified), status == NotFound);
     }
 }
@@ -334,7 +334,7 @@ fn a_refund_request_is_sent_once_and_doubt_goes_to_operators() {
         }
         assert_eq!(refund_state(&mut world), RefundState::Manual);
         world.advance(10_000 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         world.respond(&sent, Success);
         assert_eq!(refund_state(&mut world), RefundState::Success);
     }
@@ -396,7 +396,7 @@ fn an_automatic_refund_goes_to_operators_in_the_period_of_a_restore() {
     world.engine.start_auto_refund(sequence, kind, 1, 100, world.now, &mut world.out);
     world.run_until_idle();
     world.advance(300 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(has_alarm(&world, AlarmKind::Manual));
     world.assert_follower_agrees();
 }
@@ -419,12 +419,12 @@ fn a_purchase_that_a_restore_finds_open_goes_to_operators_and_is_not_reversed() 
         world.charged("a", 100);
         take_over_held(&mut world);
         world.advance(SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         assert_eq!(world.view("a").state, OrderState::Manual);
         world.decide(None, moved, "ben");
         world.run_until_idle();
         assert_eq!(world.view("a").state, state);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         world.assert_follower_agrees();
     }
 }

@@ -49,7 +49,7 @@ fn another_provider_under_an_old_channel_id_is_not_charged_again() {
     world.paid("b", 100);
     restart_with(&mut world, vec![named(1, "another")]);
     world.advance(60 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     let misfit = world.engine.stats().channels[0].mismatch;
     assert_eq!(misfit, Some(ChannelMismatch::OtherName(short("channel-1"))));
     assert!(!world.engine.channels_match());
@@ -75,7 +75,7 @@ fn a_change_of_api_disables_the_channel_and_no_rename_enables_it() {
         assert_eq!(rename(&mut world, 1, &"n".repeat(30)).is_ok(), before.is_empty());
         rename(&mut world, 1, "new").unwrap();
         world.advance(60 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         assert_eq!(world.engine.stats().channels[0].mismatch, Some(ChannelMismatch::Api));
         restart_with(&mut world, vec![named(1, &format!("new{before}"))]);
         world.sent(Operation::Query);
@@ -125,7 +125,7 @@ fn a_name_is_logged_before_the_first_request_is_sent() {
     world.term += 1;
     world.lead();
     world.pay("a", 100);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.commit();
     assert_eq!(world.sent(Operation::Charge).channel, 2);
     let follower = world.replay(world.log.len());
@@ -138,7 +138,7 @@ fn a_renamed_provider_is_the_same_under_its_new_name_only() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     world.charged("a", 100);
     restart_with(&mut world, vec![named(1, "new-name"), channel(2)]);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     let renamed = "channel 1 is renamed to new-name";
     assert_eq!(rename(&mut world, 1, "new-name"), Ok(renamed.into()));
     world.sent(Operation::Query);
@@ -216,7 +216,7 @@ fn a_payment_at_a_channel_that_is_gone_from_the_configuration_ends() {
     world.advance(61 * SECOND);
     assert!(has_alarm(&world, AlarmKind::InDoubtTooLong));
     world.advance(DAY);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(has_alarm(&world, AlarmKind::Manual));
     assert_eq!(world.view("a").state, OrderState::Manual);
     // Once the channel is configured again, it is queried.

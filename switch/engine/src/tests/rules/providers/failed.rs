@@ -97,7 +97,7 @@ fn a_failure_is_final_at_once_where_nothing_can_be_reversed() {
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, FAILED);
     assert_eq!(outcome(&world), (OrderState::Failed, Reason::ChannelDeclined));
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn an_absent_slow_charge_is_queried_by_its_plan() {
     world.charged("a", 100);
     let query = next(&mut world, Operation::Query);
     world.respond(&query, ChannelStatus::NotFound);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 /// Runs a barcode payment at a wallet whose responses to queries take `delay_s`, until it is paid

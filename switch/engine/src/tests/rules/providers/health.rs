@@ -317,7 +317,7 @@ fn a_payment_that_cannot_be_signed_uses_up_no_trial() {
                 provider_rate: None,
             });
             (1..=2).for_each(|channel| capacity.report(channel, &link, world.now));
-            let signing = LinkSigning { charges: 0, waiting, per_second: 10, overdue_us: 0 };
+            let signing = LinkSigning { charges: 0, waiting, per_second: 10, last_overdue_us: 0 };
             capacity.set_signing([Some(signing); 2].into_iter());
             capacity.count([&mut world.engine].into_iter(), world.now);
         });

@@ -156,7 +156,7 @@ fn an_order_without_an_offer_ends_with_its_response_and_is_closed_once() {
         offer(&mut world, &charge, "late");
         world.respond(&charge, ChannelStatus::Pending);
         world.advance(1_000 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         assert!(world.engine.state.offers.is_empty());
         // If the payer paid all the same, the charge is refunded.
         world.respond(&charge, ChannelStatus::Success);
@@ -220,7 +220,7 @@ fn a_new_leader_abandons_an_attempt_whose_offer_was_never_shown() {
     assert_eq!(world.sent(Operation::Reverse).request.charge_no, charge.request.charge_no);
     let view = world.view("a");
     assert_eq!((view.state, view.reason), (OrderState::Failed, Reason::NotSent));
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn an_unpaid_order_is_queried_after_10_s_then_every_30_s_and_at_expiry() {
     world.respond(&query, ChannelStatus::Reversed);
     let view = world.view("a");
     assert_eq!((view.state, view.reason), (OrderState::Closed, Reason::Expired));
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 /// Expires an order while its payer pays. The close is rejected; returns the query that follows.
@@ -253,7 +253,7 @@ fn a_merely_expired_order_is_paid_if_its_charge_succeeded() {
     let query = paid_at_the_last_moment(&mut world);
     world.respond(&query, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Paid);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.assert_follower_agrees();
 }
 
@@ -292,12 +292,12 @@ fn an_offer_that_arrives_after_a_cancel_is_never_shown() {
     let charge = world.sent(Operation::Charge);
     let closing = world.close("a");
     world.run_until_idle();
-    world.nothing_sent();
+    world.assert_nothing_sent();
     offer(&mut world, &charge, "unseen");
     assert_eq!(reply_to(&mut world, paying), (OrderState::Closed, None));
     assert_eq!(reply_to(&mut world, closing), (OrderState::Closed, None));
     world.sent(Operation::Reverse);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn an_offer_has_these_bytes_in_the_log_and_no_text_in_dumps() {
     let outcome = |offer| Outcome {
         sequence: 7,
         attempt: 1,
-        cancel_result: false,
+        is_reversal: false,
         class: Class::Pending,
         attempt_state: AttemptState::Awaiting,
         order_state: OrderState::WaitPayer,
@@ -363,7 +363,7 @@ fn payments_without_an_offer_are_as_before() {
 }
 
 fn with_details(channel_id: u16) -> ChannelConfig {
-    ChannelConfig { details: true, idempotent_pay: false, ..channel(channel_id) }
+    ChannelConfig { takes_payer_details: true, idempotent_pay: false, ..channel(channel_id) }
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn a_charge_that_cannot_be_reversed_fails_only_when_it_can_no_longer_start() {
         (OrderState::Failed, Reason::NotSent)
     );
     assert!((150..165).contains(&((world.now.mono_us - sent_us) / SECOND)));
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn a_throttled_barcode_is_sent_again_under_its_id_and_account() {
     assert_eq!((retry.operation, retry.request), (first.operation, first.request));
     let request = retry.provider.as_ref().unwrap();
     assert_eq!(
-        (&*request.account, request.again, request.payer.is_some()),
+        (&*request.account, request.may_be_retry, request.payer.is_some()),
         ("1900000109/19", false, true)
     );
     world.respond(&retry, ChannelStatus::Success);
@@ -56,7 +56,7 @@ fn a_charge_waits_five_seconds_for_its_lease() {
         world.engine.set_lacks_lease(true);
         world.run_until_idle();
         world.advance(seconds * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         world.engine.set_lacks_lease(false);
         world.advance(SECOND);
         assert_eq!((world.out.sends.len(), world.view("a").state), (sends, state));

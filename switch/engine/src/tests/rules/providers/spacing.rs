@@ -44,7 +44,7 @@ fn refunds_of_one_alipay_trade_are_sent_three_seconds_apart() {
         world.advance(SECOND / 5);
         world.respond(&refund, status);
         world.advance(3 * SECOND - 1);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         refund = next(&mut world, Operation::Refund);
     }
     // Another payment does not wait.

@@ -40,7 +40,7 @@ fn a_charge_waits_five_seconds_for_its_only_channel_not_counting_stalls() {
         stall(world, 20 * SECOND);
         world.feed(Input::LinkLost { channel: 1 });
         world.advance(seconds * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         set_link(world, 1, true);
         world.advance(SECOND);
         assert_eq!(operations(world), vec![Operation::Charge; sends]);
@@ -56,7 +56,7 @@ fn a_standby_or_a_close_ends_the_wait() {
     world.close("a");
     set_link(world, 1, true);
     world.advance(SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
@@ -69,7 +69,7 @@ fn payments_and_refunds_are_accepted_while_a_stalled_site_reconnects() {
     assert_eq!(refund_code(world, "paid", "r", 40), Code::Ok);
     assert!(admits(world, "a"));
     world.advance(SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     set_link(world, 1, true);
     world.advance(SECOND);
     assert_eq!(operations(world), [Operation::Refund, Operation::Charge]);

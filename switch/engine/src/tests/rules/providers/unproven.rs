@@ -51,7 +51,7 @@ fn unsent_copies_of_a_refund_do_not_make_the_next_one_a_repeat() {
     world.run_until_idle();
     for _ in 0..3 {
         let copy = next(&mut world, Operation::Refund);
-        assert!(!copy.provider.unwrap().again);
+        assert!(!copy.provider.unwrap().may_be_retry);
         world.evidence(copy.operation, Evidence::NotSent);
     }
     // A copy that may have arrived makes all later ones repeats, whatever else stays unsent.
@@ -59,7 +59,7 @@ fn unsent_copies_of_a_refund_do_not_make_the_next_one_a_repeat() {
         [(Evidence::Lost, false), (Evidence::NotSent, true), (Evidence::Lost, true)]
     {
         let copy = next(&mut world, Operation::Refund);
-        assert_eq!(copy.provider.unwrap().again, is_repeat);
+        assert_eq!(copy.provider.unwrap().may_be_retry, is_repeat);
         world.evidence(copy.operation, evidence);
         let unsent = next(&mut world, Operation::QueryRefund);
         world.evidence(unsent.operation, Evidence::NotSent);

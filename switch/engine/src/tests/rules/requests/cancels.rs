@@ -36,7 +36,7 @@ fn c10_a_close_before_begin_is_durable_sends_nothing() {
     let paying = world.pay("a", 100);
     let closing = world.close("a");
     world.run_until_idle();
-    world.nothing_sent();
+    world.assert_nothing_sent();
     for request in [paying, closing] {
         assert_eq!(world.order_reply(request).expect("answered").state, OrderState::Closed);
     }
@@ -73,7 +73,7 @@ fn c10_a_cancel_on_an_irreversible_channel_refunds_the_charge() {
     let charge = world.sent(Operation::Charge);
     let closing = world.close("a");
     world.run_until_idle();
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.respond(&charge, ChannelStatus::Success);
     assert!(world.order_reply(paying).is_none(), "not PAID while the wish stands");
     let refund = world.sent(Operation::Refund);
@@ -89,12 +89,12 @@ fn c10_a_due_query_waits_until_the_cancel_is_durable() {
     let mut world = world_of(|c| c.reversible = false);
     let charge = world.charged("a", 100);
     world.advance(5 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     let closing = world.close("a");
     // The disk is slow, so the first query is due before the cancel is committed.
     world.jump(world.now.mono_us + 2 * SECOND);
     world.feed(Input::Tick);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.run_until_idle();
     world.advance(SECOND);
     let query = world.sent(Operation::Query);
@@ -219,14 +219,14 @@ fn c10_a_reverse_that_races_a_success_refunds_it() {
 fn c10_a_close_that_races_a_success_leaves_the_order_paid() {
     let (world, _) = race(config(vec![channel(1)]), ChannelStatus::Success, false);
     assert_eq!(world.view("a").state, OrderState::Paid);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]
 fn c10_a_close_that_races_a_decline_starts_no_other_charge() {
     let channels = config(vec![channel(1), channel(2)]);
     let (world, _) = race(channels, ChannelStatus::Declined, false);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 

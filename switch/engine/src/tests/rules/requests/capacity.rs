@@ -137,7 +137,8 @@ fn attempts_from_before_a_rate_was_added_do_not_use_it() {
 
 /// Sets each link's charges and requests awaiting a signature, at ten signatures per second.
 fn set_signing(world: &mut World, links: [Option<(u32, u32)>; 2]) {
-    let link = |(charges, waiting)| LinkSigning { charges, waiting, per_second: 10, overdue_us: 0 };
+    let link =
+        |(charges, waiting)| LinkSigning { charges, waiting, per_second: 10, last_overdue_us: 0 };
     let mut capacity = Capacity::default();
     world.engine.swap_capacity(&mut capacity);
     capacity.set_signing(links.into_iter().map(|it| it.map(link)));
@@ -203,7 +204,8 @@ fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_chann
         world.advance(SECOND / 10);
         world.engine.swap_capacity(&mut capacity);
         for waiting in [waiting, 0] {
-            let link = LinkSigning { charges: 20, waiting, per_second: 100, overdue_us };
+            let link =
+                LinkSigning { charges: 20, waiting, per_second: 100, last_overdue_us: overdue_us };
             capacity.set_signing([Some(link)].into_iter());
             capacity.count([&mut world.engine].into_iter(), world.now);
         }

@@ -17,7 +17,7 @@ fn c6_a_duplicate_gets_the_stored_outcome() {
     world.feed(Input::Pay(pay));
     let reply = world.order_reply(pay.origin.waiter.correlation).expect("stored");
     assert_eq!((reply.code, reply.state, reply.replayed), (Code::Ok, OrderState::Paid, true));
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(world.out.block.is_empty() && world.log.len() == blocks);
 }
 
@@ -32,7 +32,7 @@ fn c6_duplicates_of_an_open_payment_wait_and_the_excess_gets_processing() {
     let reply = world.order_reply(above).expect("bounded");
     assert_eq!((reply.state, reply.replayed), (OrderState::Processing, true));
     let send = world.sent(Operation::Charge);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.respond(&send, ChannelStatus::Success);
     for request in [early, later[0], later[1]] {
         assert!(world.order_reply(request).expect("all are answered").replayed);

@@ -107,7 +107,7 @@ fn a_long_tag_needs_level_6_and_leaves_its_order_id_free() {
         rejection.map(|rejection| (rejection.code(), rejection.field_at_fault))
     };
     assert_eq!(pay(&mut world, "a", SUBJECT), Some((Code::InvalidField, Some("tags"))));
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(pay(&mut world, "b", &"x".repeat(128)), None, "its length is no character");
     world.sent(Operation::Charge);
     world.raise(Level::NEWEST);

@@ -29,7 +29,7 @@ fn pays(world: &mut World, order_id: &str, signed_ms: u64) -> bool {
         None => true,
         reply => {
             assert_eq!(reply, CLOSED);
-            world.nothing_sent();
+            world.assert_nothing_sent();
             false
         }
     }
@@ -95,7 +95,7 @@ fn c10_a_pay_that_comes_while_its_cancel_is_only_proposed_waits_for_it() {
     for request in [closing, querying, paying] {
         assert_eq!(reply_to(&mut world, request), CLOSED);
     }
-    world.nothing_sent();
+    world.assert_nothing_sent();
     // The same holds when leadership is lost: no request learns of the cancel.
     let [closing, paying] = [world.close("b"), world.pay("b", 100)];
     world.feed(Input::StepDown);
@@ -121,7 +121,7 @@ fn c10_a_pay_that_was_signed_after_the_cancel_is_a_new_payment() {
     let copy = world.pay("a", 100);
     assert_eq!(reply_to(&mut world, copy), Some((Code::Ok, OrderState::Paid)));
     assert_eq!(world.query("a").state, OrderState::Paid);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.assert_follower_agrees();
 }
 

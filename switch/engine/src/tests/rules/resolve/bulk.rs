@@ -158,7 +158,7 @@ fn waiting_in_the_backlog_does_not_count_as_the_providers_silence() {
     assert!(stats.backlog_age_s > 10_000 && !has_alarm(world, AlarmKind::InDoubtTooLong));
     for _ in 0..40 {
         for send in take(&mut world.out.sends) {
-            assert!(!send.provider.as_ref().unwrap().again, "no copy has ever left");
+            assert!(!send.provider.as_ref().unwrap().may_be_retry, "no copy has ever left");
             world.respond(&send, Success);
         }
         world.advance(SECOND);
@@ -361,7 +361,7 @@ fn queued_in_flight() -> World {
     assert_eq!(world.sent(Operation::Refund).priority, Bulk);
     world.respond(&query, NotFound);
     world.respond(&other, Success);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world
 }
 

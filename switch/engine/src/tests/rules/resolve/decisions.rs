@@ -204,7 +204,7 @@ fn c5_a_decision_to_refund_closes_the_payment() {
         let reply = world.query("a");
         assert_eq!((reply.amount, reply.refunded), (back, back));
         assert_eq!(world.engine.stats().outbox, 1, "the end of the payment, and nothing else");
-        world.nothing_sent();
+        world.assert_nothing_sent();
         world.assert_follower_agrees();
     }
 }

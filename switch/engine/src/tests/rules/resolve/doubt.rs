@@ -42,7 +42,7 @@ fn c3_a_decline_for_funds_does_not_fail_over() {
         ChannelStatus::Declined,
         Reason::InsufficientFunds.wire(),
     );
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.order_reply(request).expect("answered").reason, Reason::InsufficientFunds);
 }
 
@@ -59,7 +59,7 @@ fn c3_a_channel_that_is_down_is_skipped_and_a_lost_link_causes_doubt() {
     let request = world.pay("b", 100);
     assert_eq!(world.order_reply(request).expect("refused").code, Code::ChannelUnavailable);
     world.advance(3 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.feed(Input::ChannelUp { channel: 2, up: true });
     let query = world.sent(Operation::Query);
     world.respond(&query, ChannelStatus::Success);
@@ -228,7 +228,7 @@ fn c11_doubt_about_an_irreversible_charge_counts_from_its_expiry() {
 fn c11_a_payer_who_must_act_is_waited_for_at_a_channel_without_queries() {
     let (mut world, _) = hours_to_pay(|c| (c.queryable, c.idempotent_pay) = (false, false));
     world.advance(3 * HOUR);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.view("a").attempts[0].state, AttemptState::Awaiting);
     world.advance(HOUR);
     let reverse = world.sent(Operation::Reverse);
@@ -259,7 +259,7 @@ fn c11_doubt_at_a_channel_without_queries_is_reversed() {
     in_doubt(&mut world, "a");
     world.advance(SECOND);
     let reverse = world.sent(Operation::Reverse);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.respond(&reverse, ChannelStatus::Reversed);
     assert_eq!(world.sent(Operation::Charge).channel, 2);
 }

@@ -283,7 +283,13 @@ impl Run {
         world.engine.expect_responses(in_flight.iter().map(|it| it.operation));
         world.lead();
         for it in in_flight {
-            world.engine.forwarded(it.operation, &Evidence::Lost, true, world.now, &mut world.out);
+            world.engine.on_forwarded(
+                it.operation,
+                &Evidence::Lost,
+                true,
+                world.now,
+                &mut world.out,
+            );
         }
         world.run_until_idle();
     }

@@ -31,7 +31,7 @@ fn c8_late_success_while_reversing_does_not_stop_the_reversal() {
     world.respond(&send, ChannelStatus::Success);
     world.sent(Operation::Query);
     world.respond(&send, ChannelStatus::Success);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
@@ -44,7 +44,7 @@ fn c8_an_orphan_charge_is_refunded_once_and_the_outcome_stays() {
     world.respond(&send, ChannelStatus::Success);
     assert!(has_alarm(&world, AlarmKind::OrphanSuccess));
     let refund = world.sent(Operation::Refund);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     let refund_id = refund.request.refund_no.expect("numbered");
     assert_eq!(&refund_id.as_str()[26..27], "X");
     world.respond(&refund, ChannelStatus::Success);
@@ -80,7 +80,7 @@ fn c8_a_contradicted_success_alarms_and_is_queried_once() {
     world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
     assert!(has_alarm(&world, AlarmKind::Conflict));
     world.sent(Operation::Query);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.view("a").state, OrderState::Paid);
     world.assert_follower_agrees();
 }
@@ -121,7 +121,7 @@ fn c8_a_charge_that_survives_its_reversal_is_refunded_once() {
     assert!(has_alarm(&world, AlarmKind::Conflict), "but it is no residue of the charge");
     let noted = world.log.len();
     world.respond(&query, ChannelStatus::Success);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.log.len(), noted, "put on record once");
     world.advance(121 * SECOND);
     let query = world.sent(Operation::Query);
@@ -132,7 +132,7 @@ fn c8_a_charge_that_survives_its_reversal_is_refunded_once() {
     world.respond(&query, ChannelStatus::Success);
     world.respond(&refund, ChannelStatus::Success);
     world.advance(600 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     let view = world.view("a");
     assert_eq!((view.state, view.refunded), (OrderState::Closed, 0));
     let refunds: Vec<_> = view.refunds.iter().map(|r| (r.kind, r.state)).collect();
@@ -177,7 +177,7 @@ fn c8_a_reversed_charge_that_the_channel_revoked_is_queried_once() {
     world.respond(&query, ChannelStatus::Reversed);
     world.advance(600 * SECOND);
     world.respond(&send, ChannelStatus::Success);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(world.out.alarms.is_empty());
     assert!(world.view("a").refunds.is_empty());
 }
@@ -196,10 +196,10 @@ fn c8_a_stale_response_to_a_query_refunds_nothing() {
     world.respond(&send, ChannelStatus::Success);
     assert_eq!(world.out.alarms, []);
     let query = world.sent(Operation::Query);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.respond(&query, ChannelStatus::Reversed);
     world.advance(600 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(world.view("a").refunds.is_empty());
     world.assert_follower_agrees();
 }
@@ -212,7 +212,7 @@ fn c8_a_query_without_a_response_is_retried_and_ends_in_an_alarm() {
     world.sent(Operation::Query);
     world.feed(Input::ChannelUp { channel: 1, up: false });
     world.advance(600 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.feed(Input::ChannelUp { channel: 1, up: true });
     world.advance(60 * SECOND);
     let queries = std::mem::take(&mut world.out.sends);
@@ -220,7 +220,7 @@ fn c8_a_query_without_a_response_is_retried_and_ends_in_an_alarm() {
     assert!(queries.iter().all(|send| send.operation.operation == Operation::Query));
     assert!(has_alarm(&world, AlarmKind::Unverified));
     world.advance(600 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     // A response still counts after the alarm.
     world.respond(&queries[0], ChannelStatus::Success);
     world.sent(Operation::Refund);

@@ -81,7 +81,7 @@ fn of_a_retry_and_a_decision_the_first_proposal_wins() {
         }
         world.respond_uncommitted(&query, NotFound);
         world.decide(Some("r"), false, "ben");
-        world.nothing_sent();
+        world.assert_nothing_sent();
         world.run_until_idle();
         assert_eq!((state(world), world.out.sends.is_empty()), (expected, expected == Failed));
     }

@@ -132,7 +132,7 @@ fn c10_an_unpaid_order_is_reversed_only_after_a_query_past_its_expiry() {
     }
     world.advance(SECOND);
     let last = world.sent(Operation::Query);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.respond(&last, ChannelStatus::Pending);
     let reverse = world.sent(Operation::Reverse);
     world.respond(&reverse, ChannelStatus::Reversed);

@@ -31,7 +31,7 @@ fn assert_held(world: &mut World) {
         assert_eq!(world.take_reply(request).map(|it| it.code()), Some(Code::ChannelUnavailable));
     }
     world.run_until_idle();
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 fn assert_refunds(world: &mut World, order_id: &str) {
@@ -78,14 +78,14 @@ fn queries_continue_and_an_automatic_refund_waits_for_the_release() {
     let query = next(&mut world, Operation::Query);
     world.respond(&query, ChannelStatus::Success);
     world.advance(86_400 * SECOND);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.query("a").state, OrderState::Processing);
     drain(&mut world, false);
     for _ in 0..300 {
         world.advance(if world.out.sends.is_empty() { SECOND } else { 0 });
     }
     let refund = world.sent(Operation::Refund);
-    assert!(!refund.provider.as_ref().unwrap().again);
+    assert!(!refund.provider.as_ref().unwrap().may_be_retry);
     world.respond(&refund, ChannelStatus::Success);
     assert_eq!(world.query("a").state, OrderState::Closed);
 }
@@ -110,7 +110,7 @@ fn operators_confirm_a_waiting_refund_that_the_lost_log_has_paid() {
     world.advance(3_600 * SECOND);
     // A query precedes every decision.
     world.sent(Operation::QueryRefund);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(world.query("a").refunded, 100);
     world.assert_follower_agrees();
 }

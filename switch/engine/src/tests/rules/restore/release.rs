@@ -31,7 +31,7 @@ fn assert_closed(world: &mut World) {
     let request = world.pay("a", 100);
     world.run_until_idle();
     assert_eq!(world.take_reply(request).map(|it| it.code()), Some(Code::ChannelUnavailable));
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 fn drained(world: &World) -> [bool; 2] {

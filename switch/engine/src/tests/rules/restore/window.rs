@@ -532,7 +532,7 @@ fn a_sequential_refund_that_the_list_could_have_is_neither_sent_nor_queried() {
     }
     it.world.hand_over(false);
     it.world.advance(600 * SECOND);
-    it.world.nothing_sent();
+    it.world.assert_nothing_sent();
     assert_eq!(it.refund(|world| world.refund("a", "other", 10)).1, RefundState::Success);
     assert_eq!(it.moved.len(), 1);
 }
@@ -676,7 +676,7 @@ fn a_window_ends_only_with_its_providers_list_of_the_whole_lost_period() {
         it.world.command(AdminCommand::ImportLost {
             channel: 1,
             entries: vec![],
-            names: vec![],
+            order_ids: vec![],
             periods,
             accounts: vec![],
             is_complete: true,

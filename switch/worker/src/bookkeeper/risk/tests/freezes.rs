@@ -16,11 +16,11 @@ fn find(watcher: &mut Watcher, merchant: u16, at_ms: u64) -> Outcome {
 fn log(watcher: &mut Watcher, operator: &str, merchant: u16, suspended: bool, at_ms: u64) {
     let (operator, mch_id) = (ShortText::new(operator.as_bytes()).unwrap(), mch(merchant));
     let note = Note::parse("night 30 payments").unwrap();
-    watcher.suspended(shard(mch_id), &Suspend { operator, mch_id, note, suspended }, at_ms);
+    watcher.apply_suspend(shard(mch_id), &Suspend { operator, mch_id, note, suspended }, at_ms);
 }
 
 fn sent(watcher: &mut Watcher, now_ms: u64) -> Vec<MchId> {
-    watcher.due(now_ms, |_| true).freezes.iter().map(|it| it.mch_id).collect()
+    watcher.poll_freezes(now_ms, |_| true).freezes.iter().map(|it| it.mch_id).collect()
 }
 
 fn outcome(watcher: &Watcher, merchant: u16) -> Outcome {
@@ -37,11 +37,14 @@ fn restarted(before: &Watcher) -> Watcher {
 fn a_freeze_stays_pending_until_its_record_is_read() {
     let mut watcher = watcher(FREEZING);
     assert_eq!(find(&mut watcher, 1, NIGHT), Outcome::Pending);
-    assert_eq!(watcher.due(NIGHT, |shard| shard == 0).freezes, [], "another site leads");
+    assert_eq!(watcher.poll_freezes(NIGHT, |shard| shard == 0).freezes, [], "another site leads");
     for read in [7, 8] {
         watcher.mark_read(1, read);
         let note = Note::parse("night 30 payments").unwrap();
-        assert_eq!(watcher.due(NIGHT, |_| true).freezes, [Freeze { mch_id: mch(1), note, read }]);
+        assert_eq!(
+            watcher.poll_freezes(NIGHT, |_| true).freezes,
+            [Freeze { mch_id: mch(1), note, read }]
+        );
     }
     let mut watcher = restarted(&watcher);
     assert_eq!(sent(&mut watcher, NIGHT), [mch(1)]);
@@ -89,7 +92,7 @@ fn a_sale_freezes_no_more_shops_than_the_cap() {
     log(&mut watcher, OPERATOR, 0, true, NIGHT);
     assert_eq!(sent(&mut watcher, NIGHT), [mch(1)], "the one under way counts");
     log(&mut watcher, OPERATOR, 1, true, NIGHT);
-    let Due { freezes, withheld } = watcher.due(NIGHT, |_| true);
+    let Due { freezes, withheld } = watcher.poll_freezes(NIGHT, |_| true);
     assert_eq!((freezes.len(), withheld.len(), outcome(&watcher, 2)), (0, 48, Outcome::Capped));
     // Another leader had already proposed this freeze.
     log(&mut watcher, OPERATOR, 2, true, NIGHT);
@@ -139,7 +142,7 @@ fn a_shard_with_unread_blocks_waits_for_a_day() {
 fn takings_finds_nothing_until_its_means_are_complete() {
     let mut watcher = watcher("takings.days_min = 1");
     watcher.load(1, 9, None, [].iter());
-    watcher.recounted(1, &[at(NOON - DAY_MS, PRICE)], watcher.recount(1).unwrap());
+    watcher.advance_recount(1, &[at(NOON - DAY_MS, PRICE)], watcher.recount(1).unwrap());
     assert_eq!(pay(&mut watcher, times(20, at(NOON, PRICE))), []);
     watcher.end_recount(1, NOON);
     assert_eq!(pay(&mut watcher, [at(NOON, PRICE)]).len(), 1);

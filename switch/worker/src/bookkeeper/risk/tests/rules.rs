@@ -239,7 +239,7 @@ fn card_testing_is_found_by_its_payer() {
     let found = |approvals, payment: &dyn Fn(u16) -> Payment| {
         let mut watcher = watcher("");
         pay(&mut watcher, times(approvals, payment(0)));
-        Vec::from_iter((1..=200).filter(|nth| watcher.declined(1, &payment(*nth)).is_some()))
+        Vec::from_iter((1..=200).filter(|nth| watcher.count_declined(1, &payment(*nth)).is_some()))
     };
     let same = by_card("::ffff:192.0.2.1", "");
     assert_eq!(found(0, &|_| same), [20]);
@@ -287,12 +287,12 @@ fn each_rule_obeys_its_own_mode_and_exceptions() {
             let mut watcher = watcher(&format!("{}.{setting}", rule.name()));
             let mut found = pay(&mut watcher, all.clone());
             found.extend(
-                (0..20).filter_map(|_| watcher.declined(1, &by_card("::ffff:192.0.2.1", ""))),
+                (0..20).filter_map(|_| watcher.count_declined(1, &by_card("::ffff:192.0.2.1", ""))),
             );
             let of = |rule| found.iter().find(|it| it.figures.rule() == rule).map(|it| it.outcome);
             let wanted = |other| if other == rule { expected } else { Some(Outcome::Observed) };
             assert_eq!(Rule::ALL.map(of), Rule::ALL.map(wanted), "{rule:?}: {setting}");
-            assert_eq!(watcher.due(NIGHT, |_| true).freezes, []);
+            assert_eq!(watcher.poll_freezes(NIGHT, |_| true).freezes, []);
         }
     }
 }

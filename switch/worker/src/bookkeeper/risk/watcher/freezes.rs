@@ -1,7 +1,8 @@
 //! Decides when a finding becomes a freeze, which suspends its merchant automatically.
 //!
-//! Every site keeps a freeze pending until it reads its log record. So a new leader sends what the
-//! old one could not, and no site needs the response to its command.
+//! Every site derives the findings, and keeps a freeze pending until it appears in the log. Only
+//! the shard's leader proposes it. So a new leader proposes what the old one could not, and no site
+//! needs the response to its proposal.
 
 use protocol::id::MchId;
 
@@ -44,7 +45,7 @@ pub struct Due {
 
 impl Watcher {
     /// Applies a log record that suspends or resumes a merchant.
-    pub fn suspended(&mut self, shard: u16, record: &Suspend, at_ms: u64) {
+    pub fn apply_suspend(&mut self, shard: u16, record: &Suspend, at_ms: u64) {
         let (mch_id, state) = (Mch(record.mch_id), self.shard(shard));
         let outcome = if !record.suspended {
             state.frozen.remove(&mch_id);
@@ -64,7 +65,8 @@ impl Watcher {
         self.resolve(shard, |finding| (finding.mch_id == mch_id).then_some(outcome));
     }
 
-    /// Ends a shard's recount with a grace period, as unread blocks may have resumed a merchant.
+    /// Ends a shard's recount, and starts a grace period without freezes. A resumed merchant is
+    /// exempt for `GRACE_MS`, and the blocks that the watcher missed may have resumed any merchant.
     pub fn end_recount(&mut self, shard: u16, now_ms: u64) {
         let state = self.shard(shard);
         (state.recount, state.filled_until_ms) = (None, now_ms + GRACE_MS);
@@ -76,7 +78,7 @@ impl Watcher {
     }
 
     /// Abandons the freezes that are no longer allowed, and returns those of the shards led here.
-    pub fn due(&mut self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Due {
+    pub fn poll_freezes(&mut self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Due {
         if self.shards.iter().all(|shard| shard.pending.is_empty()) {
             return Due::default();
         }

@@ -151,7 +151,7 @@ impl Cluster {
         let others = (1..=self.setup.voters).filter(|it| *it != site && self.is_usable(site, *it));
         may_lead
             && (1 + others.count()) * 2 > usize::from(self.setup.voters)
-            && self.down.keys().all(|(at, _)| *at != site)
+            && self.channels_down.keys().all(|(at, _)| *at != site)
     }
 
     /// Whether two sites run, and their connection works within the round-trip cap.

@@ -15,7 +15,7 @@ use crate::worker::snapshot::chunk_position;
 pub(super) struct Bandwidth {
     chunk_us: u64,
     /// The time at which each snapshot stream (from, to) will have delivered its queued chunks.
-    free_us: BTreeMap<(u8, u8), u64>,
+    free_at_us: BTreeMap<(u8, u8), u64>,
     /// The shard and position of every chunk that was sent.
     chunks: Vec<(u16, u64)>,
 }
@@ -23,14 +23,15 @@ pub(super) struct Bandwidth {
 impl Cluster {
     pub(in crate::worker::sim) fn limit_snapshots(&mut self, kbit: u64) {
         let chunk_us = CHUNK_BYTES_MAX as u64 * 8 * MS / kbit;
-        self.bandwidth = Some(Bandwidth { chunk_us, free_us: BTreeMap::new(), chunks: Vec::new() });
+        self.bandwidth =
+            Some(Bandwidth { chunk_us, free_at_us: BTreeMap::new(), chunks: Vec::new() });
     }
 
     pub(super) fn post_snapshot(&mut self, from: u8, to: u8, bytes: Bytes) {
         let now_us = self.now();
         let Some(limit) = &mut self.bandwidth else { return self.send_packet(from, to, bytes) };
         let (chunk, free_us) =
-            (chunk_position(&bytes), limit.free_us.entry((from, to)).or_default());
+            (chunk_position(&bytes), limit.free_at_us.entry((from, to)).or_default());
         *free_us = now_us.max(*free_us) + chunk.map_or(0, |_| limit.chunk_us);
         let after_us = *free_us - now_us + MS;
         limit.chunks.extend(chunk);
@@ -40,7 +41,7 @@ impl Cluster {
     /// Reports chunks in transit, as a site's peer thread does.
     pub(super) fn note_snapshot_progress(&self, site: u8) {
         let Some(process) = &self.sites[usize::from(site) - 1].process else { return };
-        for (&(from, to), free_us) in self.bandwidth.iter().flat_map(|it| &it.free_us) {
+        for (&(from, to), free_us) in self.bandwidth.iter().flat_map(|it| &it.free_at_us) {
             if self.now() < *free_us && [from, to].contains(&site) {
                 let other = if from == site { to } else { from };
                 process.shared.cluster_view.route(other).expect("a site").note_snapshot_progress();

@@ -36,7 +36,7 @@ impl Cluster {
     /// Sometimes kills a leader that has just reported an authorisation or reached the provider.
     pub(super) fn maybe_kill(&mut self, key: usize, site: u8) {
         let all_run = self.sites.iter().all(|site| site.process.is_some());
-        if self.faults && all_run && self.random.percent(6) {
+        if self.faults_enabled && all_run && self.random.percent(6) {
             self.killed_in |= self.checker.view(&self.setup, key).map_or(0, |it| states(&it));
             self.crash(site, Tear::Nothing, 100 * MS, true);
         }

@@ -12,7 +12,7 @@ impl Cluster {
     /// Starts making the sites in the bitmask `voters` the voters. The run waits for it to end.
     pub(in crate::worker::sim) fn start_switch(&mut self, voters: u64) {
         self.member_changes += 1;
-        self.schedule(0, Event::Switch { voters, repeats: false });
+        self.schedule(0, Event::SwitchVoters { voters, repeats: false });
     }
 
     /// Moves the votes to one random set of sites after another.
@@ -25,14 +25,14 @@ impl Cluster {
         let all = (1 << self.setup.sites) - 1;
         let voters = if self.random.percent(30) { all } else { self.random.between(1, all) };
         let after = self.random.between(50 * MS, 700 * MS);
-        self.schedule(after, Event::Switch { voters: voters << 1, repeats: true });
+        self.schedule(after, Event::SwitchVoters { voters: voters << 1, repeats: true });
     }
 
     pub(super) fn continue_switch(&mut self, voters: u64, repeats: bool) {
         if !self.switch_step(voters) {
             let after = self.random.between(MS, 30 * MS);
-            self.schedule(after, Event::Switch { voters, repeats });
-        } else if repeats && self.faults {
+            self.schedule(after, Event::SwitchVoters { voters, repeats });
+        } else if repeats && self.faults_enabled {
             self.plan_next_switch();
         } else {
             self.member_changes -= 1;
@@ -53,7 +53,7 @@ impl Cluster {
 
     /// Runs the switch until shard 0's state has changed `steps` times at any site, and then
     /// abandons it. Returns whether that shard had already been switched.
-    pub(in crate::worker::sim) fn begin_switch(&mut self, voters: u64, steps: u64) -> bool {
+    pub(in crate::worker::sim) fn run_partial_switch(&mut self, voters: u64, steps: u64) -> bool {
         let deadline = self.now() + 5 * SECOND;
         for _ in 0..steps {
             let before = self.switch_states();

@@ -14,7 +14,7 @@ use crate::queues::exchange::Item;
 /// The simulated limits. They last until the run ends, so all work must finish under them.
 pub(super) struct Congestion {
     link: LinkCapacity,
-    /// Requests per second, for each channel and operation.
+    /// The providers' limit in requests per second, for each channel and operation.
     quota: usize,
     /// When the requests of the last second were accepted.
     accepted: BTreeMap<(u16, u8), VecDeque<u64>>,
@@ -45,7 +45,8 @@ impl Cluster {
         (rejected.sum(), self.congestion.as_ref().map_or(0, |it| it.throttled))
     }
 
-    /// Makes a channel's link report its provider's requests per second, or `None` for no queue.
+    /// Makes a channel's link report that requests queue at the provider, which serves `rate` of
+    /// them per second. `None` reports that there is no queue.
     pub(in crate::worker::sim) fn report_queue(
         &mut self,
         site: u8,
@@ -96,8 +97,8 @@ impl Cluster {
         })
     }
 
-    /// Offers 100 payments a second to the shards in turn, or only to shard 0. Returns how many
-    /// were paid, and asserts that all others were rejected without a record.
+    /// Sends 100 payments a second to the shards in turn, or only to shard 0. Returns how many were
+    /// paid, and asserts that all others were rejected without a record.
     pub(in crate::worker::sim) fn sell(&mut self, seconds: u64, is_spread: bool) -> usize {
         self.channels.approves = true;
         self.run_until(self.now().max(3 * SECOND));

@@ -1,4 +1,4 @@
-//! Counts the packets, worker turns, wake-ups and disk writes that a cluster's work costs.
+//! Counts a cluster's packets, worker turns (loop iterations), wake-ups and disk writes.
 
 use protocol::code::OrderState;
 
@@ -30,10 +30,10 @@ impl Cluster {
     pub(in crate::worker::sim) fn cost_of_second(&mut self, sales: u64) -> Cost {
         let mut keys = Vec::new();
         let writes = |it: &Self| it.sites.iter().map(|site| site.disk.writes()).sum::<u64>();
-        let mut before = 0;
+        let mut writes_before = 0;
         // The first second fills the pipeline.
         for _ in 0..2 {
-            (self.cost, before) = (Cost::default(), writes(self));
+            (self.cost, writes_before) = (Cost::default(), writes(self));
             let start_us = self.now();
             for sale in 0..sales {
                 self.run_until(start_us + sale * SECOND / sales);
@@ -42,7 +42,7 @@ impl Cluster {
             }
             self.run_until(start_us + SECOND);
         }
-        let cost = Cost { writes: writes(self) - before, ..self.cost };
+        let cost = Cost { writes: writes(self) - writes_before, ..self.cost };
         self.run_until(self.now() + SECOND);
         for key in keys {
             assert_eq!(self.checker.view(&self.setup, key).unwrap().state, OrderState::Paid);

@@ -18,11 +18,11 @@ pub(super) struct Degraded {
 }
 
 impl Degraded {
-    pub(super) fn slow(&mut self, site: Option<u8>, round_trip_us: u64, until_us: u64) {
+    pub(super) fn add_delay(&mut self, site: Option<u8>, round_trip_us: u64, until_us: u64) {
         self.delays.push((site, round_trip_us, until_us));
     }
 
-    pub(super) fn flap(&mut self, site: u8, during: Range<u64>, down_us: u64, up_us: u64) {
+    pub(super) fn add_flap(&mut self, site: u8, during: Range<u64>, down_us: u64, up_us: u64) {
         self.flaps.push(Flap { site, during, down_us, period_us: down_us + up_us });
     }
 

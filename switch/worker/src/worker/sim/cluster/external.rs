@@ -6,7 +6,7 @@ use protocol::id::{OutRefundNo, ShortText};
 use super::super::client::{CONNECTION, CallAction, FINISH, Next, REFUNDS};
 use super::super::setup::{LATE_US, MS, MSG_LIFE_US, SECOND, START_WALL};
 use super::{Cluster, Event};
-use crate::engine::Existing;
+use crate::engine::IfExists;
 use crate::engine::Input;
 use crate::engine::input::Obstacle;
 use crate::engine::input::{AdminCommand, AdminInput, Evidence, Operation, Ruling};
@@ -24,7 +24,7 @@ impl Cluster {
         for merchant in &unknown {
             let shard = merchant.mch_id.shard(self.setup.shards);
             let command =
-                AdminCommand::PutMerchant { merchant: merchant.clone(), existing: Existing::Kept };
+                AdminCommand::PutMerchant { merchant: merchant.clone(), existing: IfExists::Kept };
             for site in 1..=self.setup.sites {
                 self.command(site, shard, command.clone());
             }
@@ -37,7 +37,7 @@ impl Cluster {
     /// Adds a harmless record to a shard's log.
     pub(super) fn add_record(&mut self, shard: u16) {
         let merchant = self.setup.merchants[usize::from(shard)].clone();
-        let command = AdminCommand::PutMerchant { merchant, existing: Existing::Replaced };
+        let command = AdminCommand::PutMerchant { merchant, existing: IfExists::Replaced };
         for site in 1..=self.setup.sites {
             self.command(site, shard, command.clone());
         }
@@ -98,7 +98,7 @@ impl Cluster {
             self.race_capture(key, site);
         }
         if let Some(offer) = &body.offer {
-            self.show(offer);
+            self.show_offer(offer);
         }
         let next = self.clients.on_response(correlation, site, body, &self.setup, &mut self.random);
         self.checker.check_ledgers(key, &self.channels, &self.setup);
@@ -108,9 +108,9 @@ impl Cluster {
         }
     }
 
-    /// Once an outcome is known, clients query it at every site and request refunds.
+    /// Makes clients query a final payment at every site, and request refunds and shares.
     pub(super) fn follow_up(&mut self, key: usize) {
-        if !self.faults {
+        if !self.faults_enabled {
             return;
         }
         for site in 1..=self.setup.sites {
@@ -130,7 +130,8 @@ impl Cluster {
         }
     }
 
-    /// Races more shares than the amount allows, each sent twice, against a finish and a reversal.
+    /// Requests shares that together exceed the amount, most of them twice. They race against the
+    /// request that finishes sharing, and sometimes against a reversal.
     fn race_shares(&mut self, key: usize) {
         let shares =
             (REFUNDS..=FINISH).chain(REFUNDS..FINISH).map(|id| (CallAction::Share { id }, 80));
@@ -191,8 +192,8 @@ impl Cluster {
     /// Sends channel requests only under the lease, as the network thread does.
     pub(super) fn release_sends(&mut self, site: u8, sends: &[Send]) {
         let now_us = self.now();
-        let at = &mut self.sites[usize::from(site) - 1];
-        let (boot_id, Some(process)) = (at.boot_id, &mut at.process) else { return };
+        let sender = &mut self.sites[usize::from(site) - 1];
+        let (boot_id, Some(process)) = (sender.boot_id, &mut sender.process) else { return };
         for send in sends {
             process.held.push(send);
         }
@@ -229,12 +230,12 @@ impl Cluster {
         let operation = send.operation;
         let is_charge = operation.operation == Operation::Charge;
         if is_charge && self.happens("charge not sent yet", 15) {
-            // These proofs can come late, also after a timeout or a change of leader.
+            // The report that a charge was not sent can arrive after a timeout or a leader change.
             let obstacle = *self.random.pick(&[Obstacle::Busy, Obstacle::Lease]);
             return self.reply(site, boot_id, &send, Evidence::NotSentYet(obstacle));
         }
-        let (copies, reported) = self.draw_delivery(&send);
-        if let Some(evidence) = reported {
+        let (copies, link_report) = self.draw_delivery(&send);
+        if let Some(evidence) = link_report {
             let evidence = Box::new(evidence);
             self.schedule(MS, Event::Evidence { site, boot_id, operation, evidence });
         }
@@ -262,7 +263,7 @@ impl Cluster {
             (1 + u32::from(repeats && channel.cards().is_none()), None)
         } else if is_bulk && self.happens("throttled request", 35) {
             self.throttled += 1;
-            // Only an adapter reports a quota.
+            // Only a wallet's adapter can report that the provider's quota was the cause.
             let is_wallet = send.provider.as_ref().is_some_and(|it| it.card.is_none());
             (0, Some(Evidence::Throttled { by_provider: is_wallet && self.random.percent(50) }))
         } else {
@@ -280,28 +281,28 @@ impl Cluster {
     pub(super) fn arrive(&mut self, site: u8, boot_id: u32, send: &Send) {
         self.checker.check_request(send);
         let wall_ms = (START_WALL + self.now() + self.setup.skew_us / 2) / 1000;
-        let acted = self.channels.handle(
+        let outcome = self.channels.handle(
             send,
             wall_ms,
-            self.setup.terms(send.channel),
-            self.faults,
+            self.setup.provider_setup(send.channel),
+            self.faults_enabled,
             &mut self.random,
         );
         let key = self.key_of(send);
         if self.verbose {
-            println!("{:>10} acts {key} {:?} {:?}", self.now(), send.operation, acted.evidence);
+            println!("{:>10} acts {key} {:?} {:?}", self.now(), send.operation, outcome.evidence);
         }
-        if let Some((after, later)) = acted.later {
+        if let Some((after, later)) = outcome.later {
             self.schedule(after, Event::Later(Box::new(send.clone()), later));
         }
-        if let Evidence::Offered { offer, .. } = &acted.evidence {
-            self.offered(offer, send);
+        if let Evidence::Offered { offer, .. } = &outcome.evidence {
+            self.record_offer(offer, send);
         }
         self.checker.check_ledgers(key, &self.channels, &self.setup);
         let copies = 1 + u64::from(self.happens("duplicate response", 10));
         for _ in 0..copies {
             if !self.happens("lost response", 20) {
-                self.reply(site, boot_id, send, acted.evidence.clone());
+                self.reply(site, boot_id, send, outcome.evidence.clone());
             }
         }
         if self.setup.authorises || self.setup.shares {
@@ -321,7 +322,7 @@ impl Cluster {
         if self.stuck.channel == Some(send.channel) {
             return;
         }
-        let chance = if self.faults { self.setup.late_percent } else { 0 };
+        let chance = if self.faults_enabled { self.setup.late_percent } else { 0 };
         let is_late = chance > 0 && self.random.percent(chance);
         let after = if is_late {
             self.random.below(LATE_US)
@@ -338,7 +339,7 @@ impl Cluster {
     /// Reverses a sale while the responses to its charge and its queries are still in transit.
     pub(in crate::worker::sim) fn overtake_a_query(&mut self) {
         self.run_until(3 * SECOND);
-        (self.faults, self.channels.approves, self.latency_us) = (false, true, 2 * SECOND);
+        (self.faults_enabled, self.channels.approves, self.latency_us) = (false, true, 2 * SECOND);
         let key = self.pay(0);
         self.run_until(self.now() + 200 * MS);
         // A second success counts only once two message lifetimes have passed since the first.
@@ -353,7 +354,8 @@ impl Cluster {
     /// Acts as an operator: decides payments and refunds in the manual state by the provider's
     /// ledger, once no message about them can still be in flight.
     pub(super) fn run_operator(&mut self) {
-        // Without a manual deadline, operators decide only refunds that a query may miss.
+        // `no_manual` runs set no deadline for escalating to operators. They then decide only
+        // refunds on channels whose queries may fail to find a refund.
         let no_manual = self.setup.no_manual;
         if no_manual && !self.setup.channels.iter().any(|it| it.rules.may_miss_refunds) {
             return;
@@ -401,17 +403,11 @@ impl Cluster {
         let key = &self.setup.keys[key];
         let (mch_id, out_trade_no, shard) = (key.mch_id, key.out_trade_no, key.shard);
         let (second, note) = (short("ben"), Note::parse("ledger").unwrap());
-        let finding = if success { Ruling::Moved(None) } else { Ruling::NotMoved };
+        let ruling = if success { Ruling::Moved(None) } else { Ruling::NotMoved };
         for site in 1..=self.setup.sites {
             let notes = Box::new([note; 2]);
-            let decision = AdminCommand::Decide {
-                mch_id,
-                out_trade_no,
-                out_refund_no,
-                ruling: finding,
-                second,
-                notes,
-            };
+            let decision =
+                AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, ruling, second, notes };
             self.command(site, shard, decision);
         }
     }

@@ -1,7 +1,8 @@
 //! Forwards pay requests as the network thread does, with the real [`Copies`] and random delays.
 //!
-//! Meanwhile leadership moves back and forth, and merchants are suspended and resumed. So the
-//! copies of one request reach leaders that decide differently.
+//! A site that is not the leader holds the request, and sends a *copy* to each new leader.
+//! Meanwhile leadership moves back and forth, and merchants are suspended and resumed. So one
+//! leader may accept a copy while another rejects one.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,7 @@ struct HeldRequest {
 }
 
 pub(super) enum Step {
-    /// The forwarding site looks for the leader of a request.
+    /// The forwarding site checks who leads the shard of the request with this correlation ID.
     Poll(u64),
     Arrive {
         site: u8,
@@ -115,7 +116,7 @@ impl Cluster {
             let unknown = Reply::rejection(waiter, Code::NoLeader, 0).body;
             return self.respond_to_client(held.site, waiter.correlation, unknown);
         }
-        let loses_link = self.faults && self.random.percent(1);
+        let loses_link = self.faults_enabled && self.random.percent(1);
         let abandoned = held.sent_to.take_if(|at| loses_link || leader != 0 && leader != *at);
         if abandoned.is_some() && self.setup.flaw != Some(Flaw::ForgetsCopies) {
             held.copies.abandon();
@@ -149,7 +150,7 @@ impl Cluster {
     }
 
     fn send_delayed(&mut self, step: Step) {
-        let is_late = self.faults && self.random.percent(30);
+        let is_late = self.faults_enabled && self.random.percent(30);
         let after = self.random.between(100, if is_late { 2 * SECOND } else { MS });
         self.late_until_us = self.late_until_us.max(self.now() + after);
         self.schedule(after, Event::Forwarding(step));
@@ -157,8 +158,8 @@ impl Cluster {
 
     fn suspend_all(&mut self, suspended: bool) {
         let note = Note::parse("review").unwrap();
-        for at in 0..self.setup.merchants.len() {
-            let mch_id = self.setup.merchants[at].mch_id;
+        for index in 0..self.setup.merchants.len() {
+            let mch_id = self.setup.merchants[index].mch_id;
             for site in 1..=self.setup.sites {
                 let command = AdminCommand::SuspendMerchant { mch_id, note, suspended };
                 self.command(site, mch_id.shard(self.setup.shards), command);

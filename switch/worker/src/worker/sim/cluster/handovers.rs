@@ -17,7 +17,7 @@ const STEPS: u64 = 140;
 #[derive(Debug, Default)]
 pub(in crate::worker::sim) struct LoadResult {
     /// Payments and follow-ups that ended unsuccessfully, or need operators.
-    pub(in crate::worker::sim) lost: usize,
+    pub(in crate::worker::sim) unsuccessful: usize,
     /// Charges that were reversed, or still may be.
     pub(in crate::worker::sim) reversed: usize,
     /// Requests that were rejected because no channel was available.
@@ -59,7 +59,7 @@ impl Cluster {
             self.schedule(500 * MS, Event::Call(call, 0));
             self.run_until(self.now() + STEP_US);
         }
-        (self.faults, self.latency_us) = (false, 0);
+        (self.faults_enabled, self.latency_us) = (false, 0);
         self.run_until(self.now() + SECOND);
         let mut result = LoadResult {
             terms: self.checker.terms() - terms,
@@ -71,15 +71,17 @@ impl Cluster {
     }
 
     fn count(&self, key: usize, result: &mut LoadResult) {
-        let Some(view) = self.checker.view(&self.setup, key) else { return result.lost += 1 };
-        let is_lost =
+        let Some(view) = self.checker.view(&self.setup, key) else {
+            return result.unsuccessful += 1;
+        };
+        let is_unsuccessful =
             matches!(view.state, OrderState::Failed | OrderState::Closed | OrderState::Manual)
                 || view.attempts.iter().any(|it| it.state == AttemptState::Reversing);
         let failed = view
             .refunds
             .iter()
             .filter(|it| matches!(it.state, RefundState::Failed | RefundState::Manual));
-        result.lost += usize::from(is_lost) + failed.count();
+        result.unsuccessful += usize::from(is_unsuccessful) + failed.count();
         result.reversed += view
             .attempts
             .iter()
@@ -91,7 +93,7 @@ impl Cluster {
 
     /// Packets are lost, duplicated and reordered from now on, and providers decline and fail.
     pub(in crate::worker::sim) fn become_unreliable(&mut self) {
-        (self.faults, self.channels.approves) = (true, false);
+        (self.faults_enabled, self.channels.approves) = (true, false);
     }
 
     pub(in crate::worker::sim) fn remove_member(&mut self, site: u8) {

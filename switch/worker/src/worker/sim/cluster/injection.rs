@@ -12,15 +12,17 @@ use crate::engine::Input;
 use crate::engine::input::AdminCommand;
 use crate::queues::exchange::{Item, WakeOn};
 
-/// A native connection's idle timeout, less the time between its keep-alives.
+/// A pause of this length breaks a site's connections to native channels. It is their idle timeout,
+/// less the time between keep-alives.
 const SEVERING_US: u64 = 750 * MS;
 const RECONNECT_US: u64 = 80 * MS;
 
 impl Cluster {
-    /// Whether a response is lost with its connection. Responses over TCP wait in the kernel.
+    /// Whether a provider's response is lost because a long pause broke the site's connection. Runs
+    /// with adapters are exempt: their TCP responses wait in the kernel.
     pub(super) fn is_severed(&self, site: u8) -> bool {
         self.severed_until_us.get(&site).is_some_and(|until_us| self.now() < *until_us)
-            && self.setup.kinds().is_empty()
+            && self.setup.provider_kinds().is_empty()
     }
 
     pub(super) fn victim(&self, victim: Victim) -> u8 {
@@ -36,14 +38,14 @@ impl Cluster {
         }
     }
 
-    pub(super) fn fault(&mut self, fault: Fault) {
+    pub(super) fn inject_if_enabled(&mut self, fault: Fault) {
         self.trace.add(0xfa17);
-        if self.faults {
+        if self.faults_enabled {
             self.inject(fault);
         }
     }
 
-    /// Starts a fault, even in a calm run.
+    /// Starts a fault, even in a run whose random faults are turned off.
     pub(in crate::worker::sim) fn inject(&mut self, fault: Fault) {
         if self.verbose {
             println!("{:>10} {fault:?}", self.now());
@@ -86,17 +88,21 @@ impl Cluster {
                 self.schedule(for_us, Event::FaultEnd(fault, from));
             }
             Fault::SlowSite { victim, round_trip_us, for_us } => {
-                self.degraded.slow(Some(self.victim(victim)), round_trip_us, self.now() + for_us);
+                self.degraded.add_delay(
+                    Some(self.victim(victim)),
+                    round_trip_us,
+                    self.now() + for_us,
+                );
             }
             Fault::SlowLinks { round_trip_us, for_us } => {
-                self.degraded.slow(None, round_trip_us, self.now() + for_us);
+                self.degraded.add_delay(None, round_trip_us, self.now() + for_us);
             }
             Fault::Flap { victim, down_us, up_us, for_us } => {
                 let during = self.now()..self.now() + for_us;
-                self.degraded.flap(self.victim(victim), during, down_us, up_us);
+                self.degraded.add_flap(self.victim(victim), during, down_us, up_us);
             }
             Fault::Storm { loss, for_us } => {
-                self.storms.push(loss);
+                self.loss_percents.push(loss);
                 self.schedule(for_us, Event::FaultEnd(fault, 1));
             }
             Fault::Pause { victim, for_us } => {
@@ -107,7 +113,8 @@ impl Cluster {
                 }
                 if for_us >= SEVERING_US {
                     self.severed_until_us.insert(site, until_us);
-                    // The worker resumes before its links detect the loss.
+                    // The worker resumes before its channels' links detect their broken
+                    // connections.
                     self.schedule(for_us + MS / 4, Event::FaultEnd(fault, site));
                 }
             }
@@ -151,7 +158,7 @@ impl Cluster {
             }
             Fault::ChannelDown { victim, channel, for_us } => {
                 let site = self.victim(victim);
-                *self.down.entry((site, channel)).or_insert(0) += 1;
+                *self.channels_down.entry((site, channel)).or_insert(0) += 1;
                 self.deliver(site, [(0, Item::Input(Input::ChannelUp { channel, up: false }))]);
                 self.schedule(for_us, Event::FaultEnd(fault, site));
             }
@@ -180,7 +187,7 @@ impl Cluster {
             let after = self.random.below(for_us);
             self.schedule(after, Event::Fault(again));
         }
-        self.storms.push(loss);
+        self.loss_percents.push(loss);
         self.schedule(for_us, Event::FaultEnd(fault, 1));
     }
 
@@ -195,10 +202,10 @@ impl Cluster {
         }
     }
 
-    pub(super) fn drain(&mut self, drained: u8, is: bool) {
-        let others = !(1 << drained);
+    pub(super) fn drain(&mut self, target: u8, is_drained: bool) {
+        let others = !(1 << target);
         for site in 1..=self.setup.sites {
-            let command = AdminCommand::SetDrained { site: drained, drained: is, others };
+            let command = AdminCommand::SetDrained { site: target, drained: is_drained, others };
             self.command(site, 0, command);
         }
     }
@@ -217,8 +224,8 @@ impl Cluster {
             Fault::Cut { to, from, .. } => self.cut_off(site, to, from, false),
             Fault::CutLink { from, to, .. } => self.cut(from, to, false),
             Fault::Storm { loss, .. } | Fault::ElectionChaos { loss, .. } => {
-                if let Some(at) = self.storms.iter().position(|known| *known == loss) {
-                    self.storms.remove(at);
+                if let Some(at) = self.loss_percents.iter().position(|known| *known == loss) {
+                    self.loss_percents.remove(at);
                 }
             }
             Fault::Pause { .. } => {
@@ -232,10 +239,10 @@ impl Cluster {
             }
             Fault::Drain { .. } => self.drain(site, false),
             Fault::ChannelDown { channel, .. } => {
-                let times = self.down.entry((site, channel)).or_insert(1);
+                let times = self.channels_down.entry((site, channel)).or_insert(1);
                 *times -= 1;
                 if *times == 0 {
-                    self.down.remove(&(site, channel));
+                    self.channels_down.remove(&(site, channel));
                     self.deliver(site, [(0, Item::Input(Input::ChannelUp { channel, up: true }))]);
                 }
             }
@@ -245,10 +252,10 @@ impl Cluster {
 
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
-        self.faults = false;
+        self.faults_enabled = false;
         self.cuts.clear();
         self.severed_until_us.clear();
-        self.storms.clear();
+        self.loss_percents.clear();
         self.degraded = Degraded::default();
         self.bandwidth = None;
         self.pending_crashes.iter_mut().for_each(|pending| *pending = None);
@@ -256,7 +263,7 @@ impl Cluster {
             !matches!(event, Event::Fault(_) | Event::FaultEnd(..) | Event::Stop { .. })
         };
         self.events.retain(|_, event| is_kept(event));
-        for (site, channel) in std::mem::take(&mut self.down).into_keys() {
+        for (site, channel) in std::mem::take(&mut self.channels_down).into_keys() {
             self.deliver(site, [(0, Item::Input(Input::ChannelUp { channel, up: true }))]);
         }
         for site in 1..=self.setup.sites {

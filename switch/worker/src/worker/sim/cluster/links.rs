@@ -7,7 +7,7 @@ use super::Cluster;
 /// After this much silence a connection is dropped. Each attempt to replace it takes as long.
 const SILENT_US: u64 = 600 * MS;
 
-/// A link whose direct path is cut.
+/// A peer connection whose direct path is cut, and the site that relays it, if any.
 #[derive(Clone, Copy)]
 pub(super) struct Detour {
     via: Option<u8>,

@@ -66,8 +66,8 @@ impl Cluster {
                 continue;
             }
             let Some(left) = self.unattended() else { break };
-            let is_early = self.now() < start_us + FINISH_WITHIN_US;
-            assert!(is_early, "liveness: with {minority:?}, there is still {left}");
+            let in_time = self.now() < start_us + FINISH_WITHIN_US;
+            assert!(in_time, "liveness: with {minority:?}, there is still {left}");
         }
         self.stuck = Stuck::default();
         self.heal();
@@ -149,17 +149,20 @@ impl Cluster {
             0 => view.created_at_ms,
             began_ms => began_ms,
         };
-        // No clock is behind the true time, so no leader may count from a later start.
+        // No site's clock is behind the true time, so the logged start is the latest one from which
+        // a leader may count.
         let began_us = began_ms * MS - START_WALL;
-        let able_us = recovered_us.max(self.checker.elected_us(shard));
-        let is_late = |after_us: u64| self.now() > able_us.max(began_us + after_us) + SLACK_US;
+        let leader_ready_us = recovered_us.max(self.checker.elected_us(shard));
+        let is_late =
+            |after_us: u64| self.now() > leader_ready_us.max(began_us + after_us) + SLACK_US;
         let check = |what: &str, is_missed: bool| {
             let now_us = self.now();
             assert!(!is_missed, "liveness: {key} has no {what} at {now_us} us: {attempt:?}");
         };
         let has_alarmed = self.checker.has_alarmed(shard, view.sequence, attempt.ordinal);
         check("alarm", !has_alarmed && is_late(channel.in_doubt_alarm_us));
-        // While a member is unreachable, a reversal waits for a silent channel (C11).
+        // A channel that does not respond is exempt: while a member is unreachable, reversals wait
+        // until the channel responds again (C11).
         let reverses = channel.reversible
             && channel.reverse_after_us > 0
             && self.stuck.channel != Some(attempt.channel);

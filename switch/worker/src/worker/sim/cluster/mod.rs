@@ -57,7 +57,7 @@ const CALLS: u64 = 90;
 
 /// A scheduled event. A `boot_id` identifies one run of a site's process.
 enum Event {
-    /// A site's worker runs one turn, unless a newer turn has been scheduled.
+    /// A site's worker runs one loop iteration, unless this turn's ID has been superseded.
     Turn(u8, u64),
     /// A packet of replica messages reaches a site.
     Packet {
@@ -107,7 +107,7 @@ enum Event {
     /// A delayed effect of a request happens at its provider.
     Later(Box<Send>, Later),
     /// Operators give the merchants other accounts.
-    Accounts,
+    ChangeAccounts,
     /// The merchants and accounts that are not in the log yet are proposed.
     Bootstrap,
     Fault(Fault),
@@ -138,9 +138,9 @@ enum Event {
         member: bool,
     },
     /// An operator moves the votes to these sites, and retries until that is done.
-    Switch {
+    SwitchVoters {
         voters: u64,
-        /// Another switch follows, for as long as faults happen.
+        /// Whether further changes of voters follow, for as long as faults are enabled.
         repeats: bool,
     },
     /// Site `at` learns that the process of site `about` has exited.
@@ -170,20 +170,20 @@ pub(super) struct Cluster {
     pending_crashes: Vec<Option<PendingCrash>>,
     /// The connections (from, to) that drop everything, with the number of faults that cut each.
     cuts: BTreeMap<(u8, u8), u32>,
-    storms: Vec<u64>,
+    loss_percents: Vec<u64>,
     degraded: Degraded,
     stuck: liveness::Stuck,
     busy: busy::Busy,
     bandwidth: Option<bandwidth::Bandwidth>,
     channels: Channels,
     detours: BTreeMap<(u8, u8), links::Detour>,
-    down: BTreeMap<(u8, u16), u32>,
+    channels_down: BTreeMap<(u8, u16), u32>,
     /// The time until which each site is in a pause that ends its native connections.
     severed_until_us: BTreeMap<u8, u64>,
     flaky: Vec<providers::Flaky>,
     congestion: Option<congestion::Congestion>,
     /// The charges whose offer no payer has seen yet, by the offer's text.
-    unseen: BTreeMap<String, Send>,
+    unseen_offers: BTreeMap<String, Send>,
     /// The time at which the last delayed response arrives.
     late_until_us: u64,
     /// The extra latency of every response from a provider.
@@ -194,7 +194,7 @@ pub(super) struct Cluster {
     manual_since: BTreeMap<usize, u64>,
     checker: Checker,
     trace: Trace,
-    faults: bool,
+    faults_enabled: bool,
     /// The number of membership changes in progress.
     member_changes: u32,
     verbose: bool,
@@ -226,10 +226,10 @@ pub(super) struct Summary {
     /// Histories of shards that had to be copied.
     pub(super) gaps: usize,
     /// Shards whose format level rose during the run.
-    pub(super) raised: u64,
+    pub(super) levels_raised: u64,
     /// How often requests to channels waited for a lease.
     pub(super) held_back: u64,
-    /// Bulk requests that were not executed.
+    /// Requests of bulk priority that were throttled.
     pub(super) throttled: u64,
     /// A bitmask of the capture and share states in which a leader was killed.
     pub(super) killed_in: u8,
@@ -252,18 +252,18 @@ impl Cluster {
             sites: (1..=sites).map(|site| Site::new(site, &setup, &mut random)).collect(),
             pending_crashes: (0..sites).map(|_| None).collect(),
             cuts: BTreeMap::new(),
-            storms: Vec::new(),
+            loss_percents: Vec::new(),
             degraded: Degraded::default(),
             stuck: liveness::Stuck::default(),
             busy: busy::Busy::default(),
             bandwidth: None,
             channels: Channels::new(setup.channels.len(), setup.mix),
             detours: BTreeMap::new(),
-            down: BTreeMap::new(),
+            channels_down: BTreeMap::new(),
             severed_until_us: BTreeMap::new(),
             flaky: Vec::new(),
             congestion: None,
-            unseen: BTreeMap::new(),
+            unseen_offers: BTreeMap::new(),
             late_until_us: 0,
             latency_us: 0,
             clients: Clients::new(&setup),
@@ -271,7 +271,7 @@ impl Cluster {
             manual_since: BTreeMap::new(),
             checker: Checker::new(&setup, verbose),
             trace: Trace::new(),
-            faults: !shape.calm,
+            faults_enabled: !shape.calm,
             member_changes: 0,
             verbose,
             crashes: 0,
@@ -299,9 +299,9 @@ impl Cluster {
         for (at, fault) in faults::draw(&cluster.setup, &mut cluster.random) {
             cluster.schedule(at, Event::Fault(fault));
         }
-        if !cluster.setup.kinds().is_empty() {
+        if !cluster.setup.provider_kinds().is_empty() {
             let at = cluster.random.between(SECOND, HEAL_US - SECOND);
-            cluster.schedule(at, Event::Accounts);
+            cluster.schedule(at, Event::ChangeAccounts);
         }
         if shape.forwards {
             cluster.start_forwarding();
@@ -315,7 +315,7 @@ impl Cluster {
 
     /// Whether a minor fault happens now, at the rate that the seed's mix gives it.
     fn happens(&mut self, name: &str, usual_percent: u64) -> bool {
-        self.faults && self.setup.mix.happens(&mut self.random, name, usual_percent)
+        self.faults_enabled && self.setup.mix.happens(&mut self.random, name, usual_percent)
     }
 
     fn schedule(&mut self, after_us: u64, event: Event) {
@@ -387,7 +387,7 @@ impl Cluster {
             held_back: self.held_back,
             throttled: self.throttled,
             killed_in: self.killed_in,
-            raised: self.checker.raised,
+            levels_raised: self.checker.raised,
             rejected_parts: self.sites.iter().map(Site::rejected_parts).sum(),
             products: self.charged_products(),
         }
@@ -405,7 +405,7 @@ impl Cluster {
             self.add_record(0);
         }
         self.sites[usize::from(site) - 1].slow_down(1);
-        self.checker.elected(site, from_us + SECOND, until_us)
+        self.checker.election_count(site, from_us + SECOND, until_us)
     }
 
     fn run_until(&mut self, end: u64) {
@@ -422,11 +422,12 @@ impl Cluster {
         self.clock.set(end.max(self.now()));
     }
 
-    /// Runs while rejected refunds may be held, and returns the deadline for all work. A hold is
-    /// not logged, so it restarts if a shard returns to its preferred site meanwhile.
+    /// Runs while the engine may still distrust a refund's rejection (`REJECTION_HOLD_US`), and
+    /// returns the deadline for all work. That wait is not logged, so it restarts with each new
+    /// leader, as when a shard returns to its preferred site.
     fn await_holds(&mut self) -> u64 {
         let deadline = self.now() + FINISH_WITHIN_US;
-        if self.setup.kinds().is_empty() {
+        if self.setup.provider_kinds().is_empty() {
             return deadline;
         }
         let held_until = self.now() + REJECTION_HOLD_US;
@@ -551,9 +552,9 @@ impl Cluster {
             }
             Event::Later(_, Later::Payer) if self.stuck.payers => self.schedule(SECOND, event),
             Event::Later(send, later) => self.later(&send, &later),
-            Event::Accounts => self.change_accounts(),
+            Event::ChangeAccounts => self.change_accounts(),
             Event::Bootstrap => self.bootstrap(),
-            Event::Fault(fault) => self.fault(fault),
+            Event::Fault(fault) => self.inject_if_enabled(fault),
             Event::FaultEnd(fault, site) => self.end_fault(fault, site),
             Event::Boot(site) => self.boot(site),
             Event::Stop { site, boot_id, down_us } => self.stop(site, boot_id, down_us),
@@ -566,7 +567,7 @@ impl Cluster {
             }
             Event::Work { site, boot_id } => self.work(site, boot_id),
             Event::ChangeMember { site, member } => self.change_member(site, member),
-            Event::Switch { voters, repeats } => self.continue_switch(voters, repeats),
+            Event::SwitchVoters { voters, repeats } => self.continue_switch(voters, repeats),
             Event::CrashHint { at, about } => {
                 let site = &self.sites[usize::from(at) - 1];
                 if let Some(process) = &site.process {

@@ -14,8 +14,8 @@ use crate::engine::testing::providers::{Later, SimReply};
 
 impl Cluster {
     /// Records a provider's new offer, which no payer has seen yet.
-    pub(super) fn offered(&mut self, offer: &Offer, send: &Send) {
-        self.unseen.insert(offer.text.clone(), send.clone());
+    pub(super) fn record_offer(&mut self, offer: &Offer, send: &Send) {
+        self.unseen_offers.insert(offer.text.clone(), send.clone());
         if let Some(left_us) = self.offer_left_us(send) {
             self.schedule(left_us, Event::Later(Box::new(send.clone()), Later::OfferEnds));
         }
@@ -28,8 +28,8 @@ impl Cluster {
     }
 
     /// A client shows an offer to its payer, who may pay it until it is closed.
-    pub(super) fn show(&mut self, offer: &Offer) {
-        let Some(send) = self.unseen.remove(&offer.text) else { return };
+    pub(super) fn show_offer(&mut self, offer: &Offer) {
+        let Some(send) = self.unseen_offers.remove(&offer.text) else { return };
         self.channels.show_offer(send.channel, send.request.charge_no.as_str());
         if let Some(left_us) = self.offer_left_us(&send) {
             if self.random.percent(50) {
@@ -101,13 +101,13 @@ impl Cluster {
     /// Returns every pair of a shard and a provider kind.
     fn accounts(&self) -> Vec<(u16, ShortText)> {
         let of_kind = |kind| (0..self.setup.shards).map(move |shard| (shard, kind));
-        self.setup.kinds().into_iter().flat_map(of_kind).collect()
+        self.setup.provider_kinds().into_iter().flat_map(of_kind).collect()
     }
 
     fn put_account(&mut self, shard: u16, kind: ShortText, name: &str) {
         for site in 1..=self.setup.sites {
-            let (whose, account) = (AccountOf::Others(shard), name.into());
-            self.command(site, shard, AdminCommand::PutAccount { owner: whose, kind, account });
+            let (owner, account) = (AccountOf::Others(shard), name.into());
+            self.command(site, shard, AdminCommand::PutAccount { owner, kind, account });
         }
     }
 

@@ -1,4 +1,5 @@
-//! Simulates payments for given channels, and sites that fail some while their probes pass.
+//! Simulates sites whose requests to a provider sometimes fail although their probes pass, and a
+//! load that shows whether leadership then moves.
 
 use std::sync::Arc;
 
@@ -43,8 +44,8 @@ impl Cluster {
         outcomes.swap_remove(self.random.below(outcomes.len() as u64) as usize)
     }
 
-    /// Gives shard 0 a payment for each of these channels every second, with no standby. Returns
-    /// its successive leaders.
+    /// Sends shard 0 one payment a second for each of these channels, each on a route without a
+    /// standby channel. Returns the shard's successive leaders.
     pub(in crate::worker::sim) fn leaders_under(
         &mut self,
         channels: &[u8],

@@ -21,7 +21,7 @@ use crate::replica::WantedEntries;
 use crate::worker::snapshot::{chunk_position, is_snapshot};
 use crate::worker::{WorkerError, catchup};
 
-/// A turn takes about this long.
+/// The approximate duration of a turn: one iteration of a worker's loop.
 const TURN_US: u64 = 15;
 
 impl Cluster {
@@ -48,7 +48,7 @@ impl Cluster {
             return;
         }
         // Only site 1 loses its history, because data that a majority has lost cannot be recovered.
-        let may_lose = site_id == 1 && self.setup.flaw.is_none() && self.faults;
+        let may_lose = site_id == 1 && self.setup.flaw.is_none() && self.faults_enabled;
         if may_lose && self.setup.mix.happens(&mut self.random, "lost history", 40) {
             site.history = crate::init::testing::history();
         }
@@ -66,7 +66,7 @@ impl Cluster {
         };
         self.deliver(site_id, [(0, Item::Input(Input::Subscribe { waiter, gateway: 1 }))]);
         for channel in 1..=self.setup.channels.len() as u16 {
-            let up = !self.down.contains_key(&(site_id, channel));
+            let up = !self.channels_down.contains_key(&(site_id, channel));
             self.deliver(site_id, [(0, Item::Input(Input::ChannelUp { channel, up }))]);
         }
         self.schedule_turn(site_id, 0);
@@ -81,10 +81,10 @@ impl Cluster {
         taken
     }
 
-    /// Runs the worker's next turn early after new input, if it listens at level `least` or above.
+    /// Wakes a sleeping worker for new input, if the `WakeOn` that it chose is at least `least`.
     pub(super) fn wake(&mut self, site: u8, least: WakeOn) {
         let process = &self.sites[usize::from(site) - 1].process;
-        if process.as_ref().is_some_and(|process| process.listens >= least) {
+        if process.as_ref().is_some_and(|process| process.wake_on >= least) {
             let after = self.random.between(3, 20);
             self.schedule_turn(site, after);
         }
@@ -130,8 +130,8 @@ impl Cluster {
             Ok(busy) => busy,
             Err(error) => {
                 let forgot = matches!(error, WorkerError::LostBlocks { .. });
-                let again = self.setup.flaw == Some(Flaw::SkipSyncStartAgain);
-                assert!(!forgot || again, "forgotten: site {site_id}: {error}");
+                let loss_is_expected = self.setup.flaw == Some(Flaw::SkipSyncStartAgain);
+                assert!(!forgot || loss_is_expected, "forgotten: site {site_id}: {error}");
                 let is_disk =
                     matches!(error, WorkerError::Log(LogError::Poisoned(_) | LogError::Disk(_)));
                 assert!(is_disk || forgot, "block: site {site_id}: {error}");
@@ -146,8 +146,8 @@ impl Cluster {
         assert!(!wrote || !is_empty, "an empty log: site {site_id} has written to it");
         self.checker.check_site(site_id, process, now_us, &self.setup);
         let read_back = read_back(process);
-        let (rest_us, listens) = process.worker.plan_sleep(clocks);
-        process.listens = listens;
+        let (sleep_us, listens) = process.worker.plan_sleep(clocks);
+        process.wake_on = listens;
         let mut led = process.worker.shards.iter().map(|it| &it.replica).filter(|it| it.leads());
         let view = &process.shared.cluster_view;
         self.cost.without_lease +=
@@ -197,7 +197,7 @@ impl Cluster {
             let turn_us = TURN_US + self.random.below(TURN_US);
             return self.schedule_turn(site_id, turn_us);
         }
-        self.schedule_turn(site_id, rest_us.max(TURN_US));
+        self.schedule_turn(site_id, sleep_us.max(TURN_US));
         if let Some(disk_us) = disk_us {
             self.schedule_turn(site_id, disk_us.max(TURN_US));
         }
@@ -207,7 +207,7 @@ impl Cluster {
     fn schedule_work(&mut self, site_id: u8) {
         let site = &mut self.sites[usize::from(site_id) - 1];
         let boot_id = site.boot_id;
-        if site.process.as_mut().is_some_and(Process::has_work) {
+        if site.process.as_mut().is_some_and(Process::claim_work) {
             let after = self.random.between(20, MS);
             self.schedule(after, Event::Work { site: site_id, boot_id });
         }
@@ -277,16 +277,16 @@ impl Cluster {
     pub(super) fn send_packet(&mut self, from: u8, to: u8, bytes: Bytes) {
         self.trace.add(u64::from(from) << 8 | u64::from(to));
         self.trace.add_bytes(&bytes);
-        let is_lossy = self.faults && self.setup.mix.weight("lost packet") > 0;
-        let loss = self.storms.iter().copied().max().unwrap_or(0) + u64::from(is_lossy);
+        let is_lossy = self.faults_enabled && self.setup.mix.weight("lost packet") > 0;
+        let loss = self.loss_percents.iter().copied().max().unwrap_or(0) + u64::from(is_lossy);
         if self.random.percent(loss) {
             return;
         }
-        let again = self.happens("duplicate packet", 2);
+        let is_duplicated = self.happens("duplicate packet", 2);
         // Chunks share an ordered stream, so only a fault lets one overtake another.
         let is_chunk = is_snapshot(&bytes) && chunk_position(&bytes).is_some();
         let usual = if is_chunk { 150 } else { MS };
-        for _ in 0..1 + u64::from(again) {
+        for _ in 0..1 + u64::from(is_duplicated) {
             let slow = self.random.below(100) < loss * 3;
             let most = if slow { 80 * MS } else { usual };
             let added_us = self.degraded.round_trip_us([from, to], self.now()) / 2;

@@ -49,7 +49,7 @@ fn a_switch_drill_fails_no_payment() {
             }
             _ => {}
         });
-        assert_eq!((served.lost, served.retried), (0, 0), "{served:?}");
+        assert_eq!((served.unsuccessful, served.retried), (0, 0), "{served:?}");
         assert_eq!(cluster.voters(), [ALL; 3]);
         cluster.run();
     }
@@ -92,7 +92,7 @@ fn an_interrupted_switch_holds_under_every_seed() {
                     0 => cluster.start_switch(from),
                     40 => {
                         assert_eq!(cluster.voters(), [from; 3]);
-                        is_complete.set(cluster.begin_switch(to, steps));
+                        is_complete.set(cluster.run_partial_switch(to, steps));
                         interrupt(cluster, seed + steps);
                     }
                     60 => cluster.start_switch(rerun),

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::degraded::{play, steady};
 use crate::worker::sim::faults::{Fault, Victim};
-use crate::worker::sim::level::{NEW, lead, with_merchants};
+use crate::worker::sim::level::{NEW, add_merchants, make_first_lead};
 use crate::worker::sim::manual::{ALL, Sites, round};
 use crate::worker::sim::setup::{MS, SECOND};
 
@@ -47,8 +47,8 @@ fn running(witness: Option<u8>) -> Sites {
         (setup.levels, setup.tail_bytes_max, setup.witness) = (NEW, 1 << 20, witness);
     });
     EVERYONE.into_iter().for_each(|site| sites.process(site).skews_us = (OFF_US, OFF_US));
-    lead(&mut sites);
-    with_merchants(&mut sites);
+    make_first_lead(&mut sites);
+    add_merchants(&mut sites);
     run(&mut sites, &EVERYONE, 3);
     sites
 }

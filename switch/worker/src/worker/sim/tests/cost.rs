@@ -49,7 +49,9 @@ fn only_wallets_wait_for_the_common_tick_and_never_for_a_distant_heartbeat() {
 /// Unlike QUIC, the simulated network never retransmits, and delays three times as many packets.
 #[test]
 fn leases_outlast_packet_loss() {
-    for (shape, loss) in [(steady(), 5), (steady().apart(4 * MS), 2), (steady().mixed(), 2)] {
+    for (shape, loss) in
+        [(steady(), 5), (steady().apart(4 * MS), 2), (steady().with_mixed_timeouts(), 2)]
+    {
         let mut cluster = start(shape);
         cluster.inject(Fault::Storm { loss, for_us: 15 * SECOND });
         let lapses: u64 = (0..5).map(|_| cluster.cost_of_second(0).without_lease).sum();

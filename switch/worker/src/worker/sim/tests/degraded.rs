@@ -320,7 +320,7 @@ fn sites_of_the_highest_priority_share_the_shards() {
 
 #[test]
 fn sites_with_different_timeouts_keep_their_leaders() {
-    play(steady().mixed(), |cluster| {
+    play(steady().with_mixed_timeouts(), |cluster| {
         assert_eq!(cluster.leaders_after(5 * SECOND), SPREAD);
         let impact = run_faults(cluster, &[]);
         assert_eq!((impact.failed, impact.terms), (0, 0));

@@ -55,7 +55,7 @@ fn undisturbed_handovers_lose_nothing() {
         120 => cluster.remove_member(1),
         _ => {}
     };
-    play(&all_shapes(), planned, |it| it.lost + it.retried == 0 && it.terms >= 6);
+    play(&all_shapes(), planned, |it| it.unsuccessful + it.retried == 0 && it.terms >= 6);
 }
 
 /// The successor misses the request to campaign.
@@ -75,7 +75,7 @@ fn an_aborted_handover_loses_nothing() {
         _ => {}
     };
     play(&shapes_of(|it| *it == PURCHASE || it.kind == "wechatpay"), aborted, |it| {
-        it.lost + it.retried == 0
+        it.unsuccessful + it.retried == 0
     });
 }
 
@@ -107,8 +107,10 @@ fn a_crash_loses_card_purchases_but_no_order_with_an_offer() {
             });
         }
     };
-    play(&shapes_of(|it| it.contract.rules.offers), crash, |it| it.lost == 0 && it.retried > 0);
-    play(&shapes_of(|it| *it == PURCHASE), crash, |it| it.lost > 0);
+    play(&shapes_of(|it| it.contract.rules.offers), crash, |it| {
+        it.unsuccessful == 0 && it.retried > 0
+    });
+    play(&shapes_of(|it| *it == PURCHASE), crash, |it| it.unsuccessful > 0);
 }
 
 #[test]
@@ -120,6 +122,6 @@ fn sites_that_freeze_lose_no_wallet_sale() {
                 cluster.inject(Fault::Pause { victim: Victim::Site(site), for_us: 550 * MS });
             }
         };
-        play(&shapes_of(|it| it.kind == "wechatpay"), freeze, |it| it.lost == 0);
+        play(&shapes_of(|it| it.kind == "wechatpay"), freeze, |it| it.unsuccessful == 0);
     }
 }

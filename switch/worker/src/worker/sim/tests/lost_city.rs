@@ -9,7 +9,7 @@ use crate::engine::testing::mix::Mix;
 use crate::engine::testing::providers::{Channels, Charge};
 use crate::queues::exchange::Item;
 use crate::worker::sim::client::{CallAction, item};
-use crate::worker::sim::level::{NEW, lead, with_merchants};
+use crate::worker::sim::level::{NEW, add_merchants, make_first_lead};
 use crate::worker::sim::manual::{ALL, Sites, round};
 use crate::worker::sim::setup::{MS, SECOND, START_WALL};
 use crate::worker::sim::trace::Random;
@@ -47,8 +47,8 @@ impl Cities {
                 channel.manual_after_us = random.between(2 * SECOND, 9 * SECOND);
             }
         });
-        lead(&mut sites);
-        with_merchants(&mut sites);
+        make_first_lead(&mut sites);
+        add_merchants(&mut sites);
         Self { sites, channels: Channels::new(2, Mix::EVEN), random }
     }
 
@@ -82,7 +82,7 @@ impl Cities {
                 }
                 let wall_ms = (START_WALL + sites.clock.get()) / MS;
                 let evidence = channels
-                    .handle(send, wall_ms, sites.setup.terms(send.channel), false, random)
+                    .handle(send, wall_ms, sites.setup.provider_setup(send.channel), false, random)
                     .evidence;
                 if internet == Internet::Up {
                     sites.push(

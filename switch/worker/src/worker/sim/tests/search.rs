@@ -16,7 +16,7 @@ fn shape(seed: u64) -> (&'static str, Shape) {
         7..=8 => ("a witness", three.with_witness()),
         9 => ("five sites", Shape::of(5)),
         10 => ("far apart", three.apart(60 * MS)),
-        11 => ("mixed timeouts", Shape { priorities: &[0, 1, 1], ..three.mixed() }),
+        11 => ("mixed timeouts", Shape { priorities: &[0, 1, 1], ..three.with_mixed_timeouts() }),
         12 => ("forwarding", Shape { forwards: true, ..three }),
         13 => ("captures", three.authorising()),
         14 => ("shares", three.sharing()),

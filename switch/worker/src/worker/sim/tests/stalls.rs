@@ -39,7 +39,7 @@ fn a_freeze_fails_and_rejects_no_payment_at_an_idempotent_provider() {
         (it.idempotent_pay, it.queryable) = (true, true);
         (it.reply_timeout_us, it.reverse_after_us) = (SECOND, 0);
     };
-    freeze(steady(), contract, |it| it.lost + it.unavailable == 0);
+    freeze(steady(), contract, |it| it.unsuccessful + it.unavailable == 0);
 }
 
 #[test]

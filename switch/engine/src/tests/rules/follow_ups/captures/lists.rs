@@ -45,14 +45,14 @@ fn the_successor_takes_the_approval_or_sends_the_original() {
             let world = &mut world;
             let first = next(world, kind);
             freeze(world, 1);
-            world.nothing_sent();
+            world.assert_nothing_sent();
             if was_sent {
                 forward(world, &first, success(&first, first.request.amount.minor()));
             } else {
                 forward(world, &first, Evidence::NotSent);
                 let original = world.sent(Operation::Refund);
                 world.respond(&original, Success);
-                assert!(!original.provider.unwrap().again);
+                assert!(!original.provider.unwrap().may_be_retry);
             }
             assert_eq!(follow_up_state(world), RefundState::Success);
             assert!(world.out.sends.is_empty() && world.out.alarms.is_empty());
@@ -65,7 +65,7 @@ fn an_old_refund_waits_only_if_it_cannot_be_repeated() {
     let world = &mut proposed_refund(CardRefunds::Advice);
     next(world, REFUND);
     freeze(world, 60);
-    assert!(world.sent(Operation::Refund).provider.unwrap().again);
+    assert!(world.sent(Operation::Refund).provider.unwrap().may_be_retry);
 
     let world = &mut proposed_refund(CardRefunds::Request);
     let first = next(world, REFUND);
@@ -74,7 +74,7 @@ fn an_old_refund_waits_only_if_it_cannot_be_repeated() {
     forward(world, &first, Evidence::Lost);
     world.advance(60 * SECOND);
     assert_eq!(follow_up_state(world), RefundState::Manual);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn an_unprocessed_refund_outlasts_the_window_under_any_leader() {
         ] {
             let world = &mut refunding_at(Level::NEWEST, refunds);
             let copy = outlast(world, &result, change);
-            assert_eq!(copy.provider.unwrap().again, !result.is_unsent());
+            assert_eq!(copy.provider.unwrap().may_be_retry, !result.is_unsent());
             assert_eq!(refund_state(world), RefundState::Success);
             assert!(world.log.len() < 100);
         }

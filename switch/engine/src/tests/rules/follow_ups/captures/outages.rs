@@ -81,7 +81,7 @@ fn a_confirmed_void_that_may_have_overtaken_its_authorisation_ends_despite_rejec
 fn a_capture_is_resent_only_after_a_record_has_reopened_it() {
     let world = &mut manual_capture();
     sign_on(world);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert!(!is_decided(world, Ruling::NotMoved));
     responds(world, CAPTURE, Success);
     assert_eq!(state(world), (Paid, Reason::None));
@@ -143,7 +143,7 @@ fn duplicates_card_refunds_and_restored_or_expired_captures_are_not_reopened() {
         world.run_until_idle();
         world.hand_over(false);
         world.advance(300 * SECOND);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         assert_eq!(world.log.len(), blocks);
     }
 }
@@ -193,7 +193,7 @@ fn a_duplicate_that_races_the_manual_record_prevents_the_reopening() {
     world.run_until_idle();
     sign_on(world);
     world.run_until_idle();
-    world.nothing_sent();
+    world.assert_nothing_sent();
     assert_eq!(state(world).0, Manual);
 }
 

@@ -20,7 +20,7 @@ fn staff_capture_once_under_their_name() {
     assert_eq!(send.request.amount.minor(), 60);
     world.respond(&send, Success);
     assert_eq!(world.act("a", Action::Close), Err(RejectKind::AlreadyPaid));
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.assert_follower_agrees();
 }
 

@@ -109,7 +109,7 @@ fn operators_can_fail_such_a_share_and_the_merchant_then_finishes() {
 fn a_first_copys_rejection_is_final_unless_a_retry_was_sent() {
     let world = &mut paid();
     request(world, "s", 30, USER);
-    assert!(!responds(world, SHARE, Declined).provider.unwrap().again);
+    assert!(!responds(world, SHARE, Declined).provider.unwrap().may_be_retry);
     assert_eq!(state(world), RefundState::Failed);
 
     let world = &mut paid();
@@ -129,7 +129,7 @@ fn a_throttled_copy_counts_only_after_a_lost_one() {
         let copy =
             if was_lost { two_copies(world)[1].clone() } else { next(world, Operation::Refund) };
         world.evidence(copy.operation, Evidence::RetryLater { advice: None });
-        assert_eq!(next(world, Operation::Refund).provider.unwrap().again, was_lost);
+        assert_eq!(next(world, Operation::Refund).provider.unwrap().may_be_retry, was_lost);
     }
 }
 
@@ -148,7 +148,7 @@ fn after_a_restore_every_share_is_a_repeat() {
     let world = &mut paid();
     world.restore_at(world.log.len());
     request(world, "s", 30, USER);
-    assert!(responds(world, SHARE, Success).provider.unwrap().again);
+    assert!(responds(world, SHARE, Success).provider.unwrap().may_be_retry);
 }
 
 #[test]

@@ -13,12 +13,12 @@ fn waiting(mut world: World) -> World {
 fn propose_unparking(world: &mut World) {
     world.jump(world.now.mono_us + 60 * SECOND);
     world.feed(Input::Tick);
-    world.nothing_sent();
+    world.assert_nothing_sent();
 }
 
 #[track_caller]
 fn first_copy_fails(world: &mut World) {
-    assert!(!responds(world, SHARE, Declined).provider.unwrap().again);
+    assert!(!responds(world, SHARE, Declined).provider.unwrap().may_be_retry);
     assert_eq!(state(world), RefundState::Failed);
     world.assert_follower_agrees();
 }
@@ -44,7 +44,7 @@ fn an_unparked_share_counts_as_sent_although_the_next_leaders_clock_is_behind() 
     world.now.wall_us -= 50 * SECOND;
     world.hand_over(true);
     responds(world, QUERY_SHARE, NotFound);
-    assert!(responds(world, SHARE, Declined).provider.unwrap().again);
+    assert!(responds(world, SHARE, Declined).provider.unwrap().may_be_retry);
     assert_eq!(state(world), RefundState::Processing);
 }
 
@@ -92,5 +92,5 @@ fn nothing_is_parked_below_level_13() {
     world.raise(Level::NEWEST);
     world.hand_over(false);
     responds(world, QUERY_SHARE, NotFound);
-    assert!(responds(world, SHARE, Success).provider.unwrap().again);
+    assert!(responds(world, SHARE, Success).provider.unwrap().may_be_retry);
 }

@@ -15,7 +15,7 @@ fn query(world: &mut World, payment: &str) -> Code {
         out_refund_no: OutRefundNo::parse(b"s").unwrap(),
         watch: true,
         known_state: None,
-        prepaid: false,
+        rate_counted: false,
     }));
     world.refund_reply(origin.waiter.correlation).unwrap().code
 }
@@ -59,7 +59,7 @@ fn an_unknown_share_of_an_older_payment_is_never_denied() {
             world.command(AdminCommand::FinishRestore { channel }).unwrap();
         }
         assert_eq!(query(world, "a"), Code::ChannelUnavailable);
-        world.nothing_sent();
+        world.assert_nothing_sent();
         request(world, "s", 30, receiver);
         responds(world, SHARE, Success);
         assert_eq!(query(world, "a"), Code::Ok);
@@ -168,5 +168,5 @@ fn without_a_window_the_share_of_a_retried_payment_is_a_repeat() {
     world.respond(&charge, Success);
     assert_eq!(query(world, "a"), Code::ChannelUnavailable);
     request(world, "s", 30, USER);
-    assert!(responds(world, SHARE, Success).provider.unwrap().again);
+    assert!(responds(world, SHARE, Success).provider.unwrap().may_be_retry);
 }

@@ -19,7 +19,7 @@ fn refunding() -> (World, Send) {
 /// Returns the next request, which must be `operation` and be sent after exactly `seconds`.
 fn after(world: &mut World, seconds: u64, operation: Operation) -> Send {
     world.advance(seconds * SECOND - 1);
-    world.nothing_sent();
+    world.assert_nothing_sent();
     world.advance(1);
     world.sent(operation)
 }

@@ -27,7 +27,8 @@ fn is_reported(it: &Restored, channel: u16, order: &str) -> Option<bool> {
 }
 
 fn names(it: &Restored, order: &str) -> Vec<String> {
-    let names = it.world.engine.restore_window().names(order_digest(&mch(), &no(order)));
+    let names =
+        it.world.engine.restore_window().order_id_candidates(order_digest(&mch(), &no(order)));
     names.map(|name| name.to_string()).collect()
 }
 
@@ -55,7 +56,7 @@ fn a_claim_adopts_a_paid_order_once_and_with_its_event() {
         assert!(it.world.engine.state.orders[view.sequence].flags.has(flag));
         assert_eq!([1, 2].map(|channel| is_reported(&it, channel, order)), [Some(true), None]);
         claim(&mut it, order).unwrap();
-        it.world.nothing_sent();
+        it.world.assert_nothing_sent();
         assert_eq!(it.moved, []);
     }
 }
@@ -100,7 +101,7 @@ fn a_claim_does_not_adopt_a_payment_that_is_in_the_history() {
     assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
     it.world.evict();
     claim(&mut it, "a").unwrap();
-    it.world.nothing_sent();
+    it.world.assert_nothing_sent();
 }
 
 #[test]

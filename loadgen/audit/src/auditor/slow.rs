@@ -17,13 +17,13 @@ pub(crate) struct SlowOperations {
     /// The latest time seen in the log or ledger, Unix milliseconds.
     now_ms: u64,
     /// For each payment whose payer had to act, the first such attempt.
-    awaited: HashMap<u32, u8>,
+    payer_attempts: HashMap<u32, u8>,
     /// The attempts that had an offer.
     offered: HashSet<(u32, u8)>,
     /// Payments that were charged before `time_expire`, but are not paid in the log.
-    charged: HashSet<u32>,
-    /// Payments with a confirmed close or reverse that had something to undo.
-    confirmed: HashSet<u32>,
+    charged_in_time: HashSet<u32>,
+    /// Payments whose close or reversal was confirmed to the gateway, so no charge may remain.
+    confirmed_cancels: HashSet<u32>,
 }
 
 impl SlowOperations {
@@ -35,34 +35,36 @@ impl SlowOperations {
 
 impl Auditor {
     /// Notes that the payer must act.
-    pub(super) fn note_awaiting(&mut self, row: u32) {
-        self.checked.waited += u64::from(!self.was_awaited(row));
-        self.late.awaited.entry(row).or_insert(self.table.newest(row));
+    pub(super) fn note_payer_needed(&mut self, row: u32) {
+        self.checked.waited += u64::from(!self.needed_payer(row));
+        self.slow.payer_attempts.entry(row).or_insert(self.table.newest(row));
         self.reopen(row, self.table.newest(row));
     }
 
     /// Notes that the payer must act on an offer.
     pub(super) fn note_offer(&mut self, row: u32) {
-        self.late.offered.insert((row, self.table.newest(row)));
-        self.note_awaiting(row);
+        self.slow.offered.insert((row, self.table.newest(row)));
+        self.note_payer_needed(row);
     }
 
-    /// Whether an operator's decision "moved" pays this order despite its expiry (format level 5).
-    pub(super) fn had_only_expired(&self, row: u32, attempt: u8) -> bool {
+    /// Whether this attempt had an offer, and its payment was cancelled only because it expired.
+    /// From format level 5, such a payment becomes paid if operators decide that its money moved.
+    /// Any other cancelled payment is refunded after that decision.
+    pub(super) fn is_payable_by_decision(&self, row: u32, attempt: u8) -> bool {
         let payment = self.table.get(row);
         payment.cancel == Cancel::Expired
-            && self.late.offered.contains(&(row, attempt))
+            && self.slow.offered.contains(&(row, attempt))
             && self.merchants.level_of(payment.shard) >= 5
     }
 
     /// Whether the log says that the payer had to act.
-    pub(super) fn was_awaited(&self, row: u32) -> bool {
-        self.late.awaited.contains_key(&row)
+    pub(super) fn needed_payer(&self, row: u32) -> bool {
+        self.slow.payer_attempts.contains_key(&row)
     }
 
     /// Whether the payer had to act on this attempt or an earlier one.
-    pub(super) fn was_awaited_by(&self, row: u32, attempt: u8) -> bool {
-        self.late.awaited.get(&row).is_some_and(|first| *first <= attempt)
+    pub(super) fn needed_payer_up_to(&self, row: u32, attempt: u8) -> bool {
+        self.slow.payer_attempts.get(&row).is_some_and(|first| *first <= attempt)
     }
 
     /// Reopens an attempt that waited for an operator, because the channel has responded again.
@@ -77,7 +79,7 @@ impl Auditor {
     pub(crate) fn note_charge(&mut self, row: u32, at_ms: u64) {
         let payment = self.table.get(row);
         if payment.state != State::Paid && !payment.expired(at_ms * 1_000) {
-            self.late.charged.insert(row);
+            self.slow.charged_in_time.insert(row);
         }
     }
 
@@ -90,17 +92,17 @@ impl Auditor {
             _ => false,
         };
         if promises && ack.is_ok() {
-            self.checked.cancels += u64::from(self.late.confirmed.insert(row));
+            self.checked.cancels += u64::from(self.slow.confirmed_cancels.insert(row));
         }
     }
 
     /// Whether a payment may still be open: its payer has time left, or its reversal is pending at
     /// the provider.
-    pub(super) fn may_wait(&self, row: u32) -> bool {
+    pub(super) fn may_stay_open(&self, row: u32) -> bool {
         let payment = self.table.get(row);
-        let wanted = !payment.cancelled() && !self.late.confirmed.contains(&row);
-        let waits = self.table.charge(row, self.table.newest(row)) == Charge::Pending;
-        waits && wanted && !payment.expired(self.late.now_ms * 1_000)
+        let is_uncancelled = !payment.cancelled() && !self.slow.confirmed_cancels.contains(&row);
+        let is_pending = self.table.charge(row, self.table.newest(row)) == Charge::Pending;
+        is_pending && is_uncancelled && !payment.expired(self.slow.now_ms * 1_000)
             || self.is_refund_pending(row, REVERSAL_ORDINAL)
     }
 
@@ -111,28 +113,29 @@ impl Auditor {
     }
 
     /// Checks the slow operations once everything had time to end.
-    pub(super) fn finish_late(&mut self) {
-        let late = std::mem::take(&mut self.late);
+    pub(super) fn finish_slow(&mut self) {
+        let slow = std::mem::take(&mut self.slow);
         let mut broken = Vec::new();
-        for row in &late.charged {
+        for row in &slow.charged_in_time {
             let payment = self.table.get(*row);
             let revoked = match payment.cancel {
                 Cancel::Merchant | Cancel::Operators => false,
                 Cancel::Expired => payment.state.is_final(),
                 // A payment that waits for its payer is not in doubt, so must not be given up.
-                Cancel::GaveUp => payment.state.is_final() && late.awaited.contains_key(row),
+                Cancel::GaveUp => payment.state.is_final() && slow.payer_attempts.contains_key(row),
                 Cancel::None => payment.state == State::Closed,
             };
-            if revoked && !late.confirmed.contains(row) && payment.state != State::Paid {
+            if revoked && !slow.confirmed_cancels.contains(row) && payment.state != State::Paid {
                 let detail =
                     format!("the payer paid in time, but the payment is {:?}", payment.state);
                 broken.push((Rule::PaidInTime, *row, detail));
             }
         }
-        for row in &late.confirmed {
+        for row in &slow.confirmed_cancels {
             let remaining = self.net_charged(*row);
             let reversal = self.refunds.get(&(*row, REVERSAL_ORDINAL)).map(|it| it.state);
-            // A rejected reversal was reported later. An open one is checked as an open refund.
+            // A charge may remain if its reversal failed, which the gateway learns later. A
+            // reversal that is still open is checked with the other open refunds.
             let is_excused = reversal.is_some_and(|state| state != RefundState::Success);
             if remaining > 0 && !is_excused && self.table.get(*row).state.is_final() {
                 let detail =
@@ -140,7 +143,7 @@ impl Auditor {
                 broken.push((Rule::CancelHolds, *row, detail));
             }
         }
-        for (row, attempt) in &late.offered {
+        for (row, attempt) in &slow.offered {
             let is_payable = self.table.charge(*row, *attempt) == Charge::Pending;
             let orphan = (*row, ORPHAN_ORDINAL.saturating_add(*attempt));
             let ended = self.table.attempt(*row, *attempt);
