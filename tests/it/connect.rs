@@ -23,7 +23,7 @@ fn blocks() -> Vec<String> {
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn the_steps_lead_to_a_payment_and_orders_follow() {
-    let [keys, _v2_keys, _v2_channel, code, curl, order, order_curl] = blocks().try_into().unwrap();
+    let [keys, code, curl, order, order_curl] = blocks().try_into().unwrap();
     let deployment = Deployment::init(1);
     let wallet = deployment.wallet(tests::Provider::WeChat, "");
 

@@ -71,7 +71,7 @@ impl Providers {
     pub fn note(&self) -> Option<&'static str> {
         self.0.contains(&&BARCODE).then_some(
             "WeChat Pay enables API v3 barcodes only on request. Without them, add \
-             wechatpay:code-v2 to --provider (docs/providers/wechatpay.md#barcode-payments)",
+             wechatpay:code-v2 to --provider (docs/providers/wechatpay-v2.md)",
         )
     }
 
