@@ -20,7 +20,7 @@ pub(crate) type Digest = [u8; 16];
 /// An entry's order, channel, `is_refund` and ID, and an index among entries that share those.
 pub(crate) type LostKey = (Option<Digest>, u16, bool, ShortText, u32);
 
-/// The merchant, channel, `is_refund`, amount, order and ID of a [guard](LostEntry::guard).
+/// The merchant, channel, `is_refund`, amount, order and ID of a [guard](LostEntry::make_guard).
 type GuardKey = (ShortText, u16, bool, i64, Digest, ShortText);
 
 /// The `account` prefix of an entry that also matches by merchant and amount.
@@ -136,7 +136,7 @@ pub struct RestoreWindow {
     pub(crate) lost: Pages<LostKey, LostEntry>,
     /// Derived: the number of entries at each channel.
     counts: BTreeMap<u16, usize>,
-    /// Derived: the [guarding](LostEntry::guard) entries.
+    /// Derived: the [guarding](LostEntry::make_guard) entries.
     guards: Pages<GuardKey, ()>,
     /// Derived: the guarding entries' orders, by channel, kind and ID.
     guard_orders: Pages<(u16, bool, ShortText, Digest), ()>,

@@ -172,7 +172,7 @@ impl Engine {
     }
 
     /// Checks a card entry's order in its merchant's shard, with that payment in memory. An entry
-    /// whose payment the log lacks is returned as a [guard](LostEntry::guard). `has_charge` means
+    /// whose payment the log lacks is returned as a [guard](LostEntry::make_guard). `has_charge` means
     /// that the same batch has a charge of the order.
     ///
     /// # Errors
@@ -216,7 +216,7 @@ impl Engine {
         Ok(entry)
     }
 
-    /// Returns a merchant's [guards](LostEntry::guard) that no payment has claimed, optionally only
+    /// Returns a merchant's [guards](LostEntry::make_guard) that no payment has claimed, optionally only
     /// those of one amount.
     pub(super) fn unclaimed_guards(
         &self,
