@@ -84,6 +84,8 @@ fn child() {
 /// Returns how many crash points the conversion has.
 fn kill_at_every_point(legacy: &Path) -> u64 {
     let before = content(&open_any(legacy));
+    // Runs a child that is killed at this crash point, and checks the store that it leaves. Returns
+    // true if the child finishes instead, which means that every point has been tried.
     let survives = |point: &u64| {
         let dir = dir();
         copy(legacy, dir.path());
@@ -104,6 +106,8 @@ fn kill_at_every_point(legacy: &Path) -> u64 {
         let history = open_any(dir.path());
         assert!(content(&history) == expected, "converted after the kill at {point}");
         assert!(!history.is_converting() && history.keys_index().view().legacy.is_none());
+        // `scrubbed` counts the bytes that a scrub reads. These stores exceed 1 MiB only with the
+        // legacy saved filter, so a smaller count shows that no such filter is left.
         assert!(scrubbed(&history).unwrap() < 1 << 20, "the saved filter stays after {point}");
         ended.status.success()
     };

@@ -69,7 +69,7 @@ impl ProviderCall<'_> {
     }
 
     /// Whether the charge must be queried first. Profit sharing names a payment only by the
-    /// provider's transaction ID, which is missing if an operator marked the payment as paid.
+    /// provider's transaction ID, which is missing if two operators decided that it was paid.
     pub fn lacks_channel_ref(&self) -> bool {
         self.is_sharing() && self.channel_ref.is_empty()
     }

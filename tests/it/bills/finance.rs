@@ -61,6 +61,8 @@ mod long {
         fails(&run(&["--json"]), 3, "\"unbilled\":[]");
     }
 
+    /// The replicated settings have limited room for operators' acceptances of bill differences.
+    /// Fifty more with long notes push out the first, which must still hold after a restore.
     #[test]
     #[ignore = "slow: .ci/run long"]
     fn an_acceptance_that_the_settings_have_dropped_survives_a_restore() {
@@ -81,6 +83,7 @@ mod long {
     }
 }
 
+/// The timer's key is `certs/bills.key`, the viewer's key that scheduled reconciliations use.
 #[test]
 fn a_site_without_a_staff_key_accepts_locally_and_reconciles_with_the_timers_key() {
     let deployment = Deployment::init(2);

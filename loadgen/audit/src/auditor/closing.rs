@@ -11,6 +11,8 @@ impl Auditor {
     /// Checks every payment's end. If `drained`, everything had time to end, so nothing may be open
     /// or waiting for an operator. `events` says which events must have arrived.
     pub(crate) fn finish(&mut self, drained: bool, events: EventsDue) -> Sums {
+        // A restore may have lost the records of card bookings. Match those bookings to imported
+        // purchases and retried refunds first, so that the checks below count their money.
         self.match_lost_cards();
         let mut sums = Sums::default();
         for row in 0..self.table.len() as u32 {
@@ -57,7 +59,8 @@ impl Auditor {
     }
 
     /// Whether a simulated payer paid an offer that was never shown, as no real payer could, and
-    /// the switch has not begun to refund that charge.
+    /// the switch has not begun to refund that charge. A direct payment (by barcode or agreement)
+    /// is charged without an offer, so it is never excused from the orphan check in this way.
     fn is_phantom_charge(&self, row: u32, attempt: u8) -> bool {
         self.is_unseen_offer(row, attempt)
             && !self.is_direct[row as usize]

@@ -1,6 +1,6 @@
 //! Calls providers for `payswitch try` and `reconcile`, because stored keys never leave a site.
-//! These commands have only a viewer's certificate, and prove with a file that they run on its
-//! host.
+//! These commands have only a viewer's certificate. To prove that it runs on the site's host, a
+//! command creates a file in the site's `data_dir` and names that file in its request.
 
 use crate::api::{BillSigner, ChannelTrial, Done, FetchRequest, StaffRole, TrialRequest};
 use crate::auth::access::Caller;
@@ -23,7 +23,8 @@ pub trait Providers: Send + Sync {
     /// The accounts with stored keys, working ones first. `None` while the keys are being loaded.
     fn bill_signers(&self) -> Option<Vec<BillSigner>>;
 
-    /// Starts downloading a bill into the caller's files.
+    /// Starts downloading a bill. The bill goes to `bill_file` and the outcome to `outcome_file`,
+    /// both of which the calling command has created in the site's `data_dir`.
     ///
     /// # Errors
     /// The request is invalid, or its files cannot be opened.

@@ -172,7 +172,7 @@ impl RequestBuilder<'_> {
         let refund =
             |of: &[(&str, &str)]| post(BACK_PATH, &self.transaction(flow, ["04", "00"], of));
         // `channel_ref` is not always a `queryId`: an orphan charge has its decline code there, and
-        // it is empty if an operator marked the charge as paid.
+        // it is empty if two operators decided that the charge was paid.
         if channel_ref.as_str().len() > codes::LEN {
             return Ok(Call::Send(refund(&[("origQryId", channel_ref.as_str())])));
         }

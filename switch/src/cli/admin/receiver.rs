@@ -29,7 +29,7 @@ pub(super) enum ReceiverCommand {
         mch: String,
         /// TYPE:ACCOUNT.
         receiver: String,
-        /// Alipay: also stop sending it the merchant's new payments with profit_sharing.
+        /// Alipay: also stop routing the merchant's new payments with profit_sharing to Alipay.
         #[arg(long)]
         last: bool,
     },

@@ -146,8 +146,9 @@ impl Engine {
             AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting
         );
         let reversible = self.channel(order.attempt.channel).is_some_and(|c| c.reversible);
-        // No reversal is needed if the charge is unsent (the cancel stops it), if the attempt has
-        // no offer yet (nobody can pay it), or if a proposed cancel already reverses it.
+        // No reversal is needed if the charge is unsent (the cancel stops it), or if a proposed
+        // cancel already reverses it. An attempt that has no offer yet needs none either: it ends
+        // with its response, and `close_unshown` closes any order at the provider.
         let ends_unpaid = order.live.starting
             || self.leader.retries.is_waiting(sequence)
             || self.lacks_offer(sequence);

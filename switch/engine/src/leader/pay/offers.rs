@@ -88,8 +88,8 @@ impl Engine {
         }
     }
 
-    /// Whether the newest attempt still has no offer, so that the payer cannot pay it.
-    /// After a restore that is unknown, because the lost log may have shown one.
+    /// Whether the newest attempt still has no offer. After a restore that is unknown, because the
+    /// lost log may have shown one. Such an attempt can still be payable (`is_payable_unshown`).
     pub(crate) fn lacks_offer(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         let waits = order.attempt.state == AttemptState::Started && !order.live.ending;

@@ -106,7 +106,8 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        // "Not sent" proves nothing about a former leader's charge, which may have other copies.
+        // An inherited charge may have other copies, so "not sent" is proof only if the former
+        // leader forwards it as the result of the only copy.
         let is_proof = self.waits_for_reply(id.sequence, id.ordinal)
             && !self.leader.inherited.contains(&id.pack());
         if is_proof && self.plan_retry(id.sequence, obstacle, now) {

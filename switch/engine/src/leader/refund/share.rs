@@ -57,7 +57,8 @@ impl Engine {
     }
 
     /// Whether this is a share or finish that the provider's queries can miss. "Not found" then
-    /// proves nothing: it has failed only if it was sent once, and that request was rejected.
+    /// proves nothing, so a share fails only if its sole copy is rejected. A finish fails like a
+    /// refund, because a second finish does no harm.
     pub(super) fn may_miss_share(&self, sequence: u64, kind: FollowUpKind) -> bool {
         kind.is_sharing()
             && self.contract(self.state.orders[sequence].attempt.channel).rules.may_miss_shares

@@ -282,7 +282,8 @@ impl Engine {
                 Some(Operation::Query)
             }
             AttemptState::Reversing => Some(Operation::Reverse),
-            // A close is repeated only after a query has found the order still open.
+            // This leader repeats a close only if it was not sent, or if a query has found the
+            // order still open.
             _ if self.wants_close(order) && !open.reversal_sent && !open.query_next => {
                 Some(Operation::Reverse)
             }

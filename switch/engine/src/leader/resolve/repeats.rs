@@ -91,8 +91,8 @@ impl Engine {
         open.undone &= class != Class::Pending;
         let is_charged =
             may_be_captured || !open.undone && (open.charged > 0 || order.attempt.charged > 0);
-        // Some acquirers confirm even a reversal that matches nothing, so each of their
-        // confirmations arrives here as "not found".
+        // Some acquirers confirm even a reversal that matches nothing, so their confirmation of an
+        // authorisation's void arrives here as "not found".
         open.is_unmatched =
             request == AttemptOp::Reverse && (open.is_unmatched || class == Class::NotFound);
         let is_voided =

@@ -2,6 +2,13 @@
 //! *blamed* if the provider rejects its account, and *bad* if it is blamed or fails technically.
 //! Bad charges open the breaker. *Lost* charges, the bad ones that did not succeed later, rank the
 //! channel among other unhealthy ones.
+//!
+//! From narrow to wide, a merchant, its *signer* (the account whose keys sign its requests) and the
+//! channel each have a breaker. A breaker *spreads* only `spread_max` bad charges at a time to the
+//! next wider one, so that one failing merchant or signer cannot open that breaker for all.
+//!
+//! A *hit* is a bad charge in the window `bad`, and a lost charge in the window `lost`. Every other
+//! charge in a window is a *miss*.
 
 use super::report::Report;
 use super::window::Window;

@@ -4,8 +4,9 @@ use super::*;
 use crate::bookkeeper::keeper::Keeper;
 use crate::risk::Rules;
 
-/// Whether the write of a closed file, which `write` must cause, stays under the budget. One more
-/// block with records is committed, but not delivered.
+/// Whether the write of a closed file is throttled as background work to its end, and never
+/// hurried. `write` must cause that write. Before it runs, one more block with records is
+/// committed, but not delivered to the bookkeeper.
 fn is_paced(write: impl FnOnce(&mut Scene, &mut Keeper)) -> bool {
     let cluster = Cluster::new(1);
     let (blocks, mut scene) = (seeded_log(1).0, Scene::new(&cluster));
@@ -48,6 +49,7 @@ fn new_risk_rules_are_not_throttled() {
 #[test]
 fn recovery_is_not_throttled() {
     assert!(!is_paced(|_, keeper| {
+        // A mark without `current` means that the site has not caught up with the log.
         keeper.mark.as_mut().unwrap().current = None;
         keeper.work_once().unwrap();
     }));
