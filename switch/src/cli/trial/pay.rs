@@ -48,7 +48,7 @@ pub(super) struct PayArgs {
     #[arg(long, requires = "pay")]
     scene: Option<String>,
     #[command(flatten)]
-    front: ApiArgs,
+    api: ApiArgs,
 }
 
 impl PayArgs {
@@ -92,7 +92,7 @@ impl<'a> Payment<'a> {
             order_id: order_id
                 .ok_or_else(|| usage("--number: not an order ID that --pay has printed"))?,
             admin: Client::new(trial.config)?,
-            api: ApiClient::new(trial.config, config_path, &args.front)?,
+            api: ApiClient::new(trial.config, config_path, &args.api)?,
         }))
     }
 
