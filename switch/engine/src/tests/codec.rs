@@ -446,6 +446,16 @@ proptest! {
     }
 
     #[test]
+    fn a_record_without_its_body_is_not_of_an_unknown_kind(record in records(b"c")) {
+        let mut block = Vec::new();
+        record.append(1, &mut block);
+        // The block's time and the record's header remain, with a length of zero.
+        block.truncate(16);
+        block[10..12].fill(0);
+        prop_assert_eq!(read(&block), Err(DecodeError::InvalidBody { offset: 8, kind: block[8] }));
+    }
+
+    #[test]
     fn a_split_block_yields_the_same_records(
         list in prop::collection::vec((records(b"c"), 0_u64..9_000_000), 1..12),
         max in 0_usize..2_000,

@@ -640,6 +640,7 @@ mod kind {
     pub(super) const CHANNEL_NAMED: u8 = b'K';
     pub(super) const CHANNEL_DRAIN: u8 = b'D';
     pub(super) const CHANNEL_MAINTENANCE: u8 = b'd';
+    pub(super) const ALL: &[u8] = b"BAEXYFGUeNRaMPLHWOSJCVTZQIKDd";
 }
 
 /// The exclusive upper bound of site IDs, so that a set of sites fits into a `u64`.

@@ -102,7 +102,7 @@ impl<'a> Raw<'a> {
 
     pub(crate) fn error(&self) -> DecodeError {
         let (offset, kind) = (self.offset, self.kind);
-        match is_kind(kind) {
+        match kind::ALL.contains(&kind) {
             true => DecodeError::InvalidBody { offset, kind },
             false => DecodeError::UnknownKind { offset, kind },
         }
@@ -150,37 +150,6 @@ impl<'a> Iterator for Records<'a> {
 /// Whether a block holds a membership change. Only its first record's kind is read.
 pub fn is_members(block: &[u8]) -> bool {
     block.get(STAMP_LEN) == Some(&kind::MEMBERS)
-}
-
-fn is_kind(kind: u8) -> bool {
-    matches!(
-        kind,
-        b'B' | b'A'
-            | b'E'
-            | b'X'
-            | b'Y'
-            | b'F'
-            | b'G'
-            | b'U'
-            | b'e'
-            | b'N'
-            | b'R'
-            | b'M'
-            | b'P'
-            | b'L'
-            | b'H'
-            | b'S'
-            | b'J'
-            | b'C'
-            | b'K'
-            | b'V'
-            | b'W'
-            | b'O'
-            | b'Z'
-            | b'I'
-            | b'Q'
-            | b'a'
-    )
 }
 
 /// Reads fields in order from bytes; `None` when the bytes end or a field is invalid.
