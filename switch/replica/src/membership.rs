@@ -103,8 +103,8 @@ impl Replica {
         if voters.iter().all(|site| self.config.witnesses.contains(site)) {
             return Err(ChangeError::NoLeader);
         }
-        let new = voters.iter().find(|site| !self.members.is_voter(**site));
-        if let Some(site) = new.filter(|site| !self.has_caught_up(**site)) {
+        let mut new = voters.iter().filter(|site| !self.members.is_voter(**site));
+        if let Some(site) = new.find(|site| !self.has_caught_up(**site)) {
             return Err(ChangeError::NotCaughtUp(*site));
         }
         let caught_up = voters.iter().filter(|site| self.has_caught_up(**site)).count();

@@ -93,6 +93,15 @@ fn a_change_that_can_never_finish_is_rejected_at_once() {
 }
 
 #[test]
+fn every_new_voter_must_have_caught_up() {
+    let mut cluster = Cluster::with_more(2);
+    cluster.site(1).replica.change_members(&[1, 2, 3], &[4], BY).unwrap();
+    cluster.ticks(30);
+    let changed = cluster.site(1).replica.change_members(&[1, 2, 3, 4, 5], &[], BY);
+    assert_eq!(changed, Err(ChangeError::NotCaughtUp(5)));
+}
+
+#[test]
 fn a_site_joins_gets_the_whole_log_and_counts() {
     let mut cluster = Cluster::with_more(1);
     cluster.commit(1, b"before");
