@@ -93,7 +93,7 @@ fn gateway_pem(
 ) -> Result<CheckedTls<[Vec<u8>; 3]>, TlsError> {
     let GatewaySection { cert, key, ca } = gateway;
     let read = |what: &'static str, path: &Path| {
-        std::fs::read(path).map_err(|error| TlsError::Pem {
+        crate::text_file::read(path).map_err(|error| TlsError::Pem {
             what,
             path: path.to_owned(),
             source: pem::Error::Io(error),

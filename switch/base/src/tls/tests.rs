@@ -72,6 +72,19 @@ async fn accepted(server: &Endpoint) -> Result<Identity, ConnectionError> {
 }
 
 #[test]
+fn the_api_servers_client_gets_pem_that_was_saved_as_utf_16() {
+    let deployment = deployment();
+    let config = deployment.config.api_server().unwrap();
+    let plain = ApiServerTls::read(&config).unwrap().sites.settings;
+    for path in [&config.gateway.ca, &config.gateway.cert, &config.gateway.key] {
+        let text = format!("\u{feff}{}", std::fs::read_to_string(path).unwrap());
+        let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        std::fs::write(path, bytes).unwrap();
+    }
+    assert!(ApiServerTls::read(&config).unwrap().sites.settings == plain);
+}
+
+#[test]
 fn the_server_sees_the_clients_identity() {
     let deployment = deployment();
     runtime().block_on(async {
