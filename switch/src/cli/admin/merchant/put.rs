@@ -41,11 +41,7 @@ pub(super) fn run<W: Write>(
         if open.len() < before {
             progress_at = Instant::now();
         } else if progress_at.elapsed() > STALL_TIMEOUT {
-            outcome.rejected.push(format!(
-                "{} entries were not confirmed by their shard's leader: rerun the command to \
-                 continue",
-                open.len()
-            ));
+            outcome.unconfirmed = open.len();
             return outcome.report(screen);
         }
         std::thread::sleep(RETRY_DELAY);
@@ -115,6 +111,8 @@ struct Outcome {
     /// Each success message, with its count.
     done: BTreeMap<String, usize>,
     rejected: Vec<String>,
+    /// The number of entries that may or may not have been applied.
+    unconfirmed: usize,
 }
 
 impl Outcome {
@@ -142,15 +140,42 @@ impl Outcome {
         for (what, count) in &self.done {
             screen.done(&Done { done: format!("{count} merchants {what}") })?;
         }
-        let all = self.rejected.len();
-        if all == 0 {
-            return Ok(());
-        }
+        let (all, mut problems) = (self.rejected.len(), Vec::new());
         self.rejected.truncate(LINES_MAX);
         if all > LINES_MAX {
             self.rejected.push(format!("and {} more", all - LINES_MAX));
         }
-        let text = format_args!("{all} entries were rejected:\n  {}", self.rejected.join("\n  "));
-        Err(Failure::new(Exit::Failed, text))
+        if all > 0 {
+            problems
+                .push(format!("{all} entries were rejected:\n  {}", self.rejected.join("\n  ")));
+        }
+        if self.unconfirmed > 0 {
+            problems.push(format!(
+                "{} entries were not confirmed by their shard's leader: rerun the command to \
+                 continue",
+                self.unconfirmed
+            ));
+        }
+        if problems.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(Exit::Failed, problems.join("\n")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unconfirmed_entries_are_reported_apart_from_rejected_ones() {
+        let report = |rejected: usize| {
+            let rejected = vec!["invalid".to_owned(); rejected];
+            let outcome = Outcome { rejected, unconfirmed: 7, ..Outcome::default() };
+            outcome.report(&mut Screen { out: &mut Vec::new(), json: false }).unwrap_err().message
+        };
+        let (alone, both) = (report(0), report(30));
+        assert!(alone.starts_with("7 entries were not confirmed"), "{alone}");
+        assert!(both.starts_with("30 entries were rejected") && both.ends_with(&alone), "{both}");
     }
 }
