@@ -38,6 +38,9 @@ const ORDER_EXPIRY: Duration = Duration::from_secs(150);
 /// A barcode payment that never reached its wallet ends after two minutes, or up to six under a
 /// scarce quota.
 const OPEN_MAX: Duration = Duration::from_secs(360);
+/// The wallet retries a callback that a frozen site has missed within this time. Simulated payers
+/// also pay orders whose QR code was lost, so that retry can start a refund when nothing is open.
+const CALLBACK_RETRY_MAX: Duration = Duration::from_secs(30);
 const FREEZES_MS: [u64; 10] = [1_200, 100, 1_000, 1_200, 400, 1_100, 1_200, 700, 1_000, 1_200];
 const FREEZE_EVERY: Duration = Duration::from_millis(2_500);
 /// Requests per second on the native channel, which are not scored.
@@ -144,6 +147,9 @@ impl Script<'_> {
             }
             self.end(&mut fault, "the round has ended");
             faults.push(fault);
+        }
+        if !options.is_quick {
+            sleep(CALLBACK_RETRY_MAX).await;
         }
         traffic.close((!options.is_quick).then_some(OPEN_MAX)).await?;
         Ok((faults, scores))
