@@ -23,13 +23,15 @@ use std::collections::BTreeMap;
 
 pub const SECOND: u64 = 1_000_000;
 pub const START_WALL: u64 = 1_764_000_000 * SECOND;
-/// How far the clock must advance from its start before a restore can derive IDs from it.
+/// How far the clock must advance before a restore. A restore derives new IDs from the time since
+/// the start of 2026, and `START_WALL` is earlier.
 pub const RESTORABLE: u64 = 50 * 86_400 * SECOND;
 
 pub fn cny() -> Currency {
     Currency::new(*b"CNY").expect("letters")
 }
 
+/// A channel without an adapter that supports retries, queries and reversals.
 pub fn channel(id: u16) -> ChannelConfig {
     ChannelConfig {
         id,
@@ -159,12 +161,14 @@ pub fn lost(id: impl Into<ShortText>, is_refund: bool, amount: i64) -> LostEntry
     }
 }
 
+/// An engine with its log, clock and outputs. Its records collect in an open *block* (one Raft
+/// entry), and take effect only when the test commits that.
 pub struct World {
     pub config: EngineConfig,
     pub engine: Engine,
     pub now: Now,
     pub out: Outputs,
-    /// Committed blocks.
+    /// The committed blocks.
     pub log: Vec<Vec<u8>>,
     pub term: u64,
     last_request: u64,
@@ -190,7 +194,7 @@ impl Store {
         }
     }
 
-    /// Finds the row that an input needs, as the worker does.
+    /// Finds the evicted payment that an input needs, as a real site's worker thread does.
     fn find(&self, engine: &Engine, input: &Input<'_>) -> Option<(u64, &[u8])> {
         let may_contain = |digest: &[u8; 16]| self.by_digest.contains_key(digest);
         let needed = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
@@ -244,7 +248,7 @@ impl World {
         Self::at_level(Level::NEWEST, config, mutation)
     }
 
-    /// A world whose log stays at format level 1.
+    /// A world whose log stays at format level 1, the oldest version of the records.
     pub fn at_level_1(config: EngineConfig) -> Self {
         Self::at_level(Level::FIRST, config, None)
     }
@@ -695,6 +699,7 @@ impl World {
     }
 
     /// Starts from a backup of the first `blocks` blocks, with the records of `payswitch recover`.
+    /// New transaction IDs start at 5,000.
     pub fn restore_at(&mut self, blocks: usize) {
         self.log.truncate(blocks);
         for record in
@@ -707,7 +712,8 @@ impl World {
         self.crash_at(self.log.len());
     }
 
-    /// As [`Self::restore_at`], with `--hold`.
+    /// As [`Self::restore_at`], with `--hold`: payments cannot change until operators resume, and
+    /// the engine then asks providers about unknown order IDs.
     pub fn restore_with_hold(&mut self, blocks: usize) {
         let (operator, channel) = (ShortText::EMPTY, self.config.channels.len() as u16);
         let held = self.config.channels.iter().filter(|it| it.rules.held_after_restore);
@@ -726,7 +732,7 @@ impl World {
             self.log.push(block);
         }
         self.crash_at(self.log.len());
-        // This shard stands in for shard 0.
+        // A site learns of restores from shard 0, and the test's only shard stands in for it.
         self.engine.site.shard0.newest_restore = self.engine.newest_restore();
     }
 
@@ -788,7 +794,7 @@ pub fn charge_no(id: &str, attempt: u8) -> protocol::id::ChannelNo {
     charge_number(&order_digest(&mch(), &no(id)), attempt)
 }
 
-/// Imports a list that covers all time.
+/// Imports a provider's list of the transactions that a restore may have lost, for all time.
 pub fn full_import(channel: u16, entries: Vec<LostEntry>) -> AdminCommand {
     let (provider, account) = (format!("channel {channel}"), String::new());
     let periods = vec![crate::ListPeriod { provider, account, from_ms: 0, to_ms: u64::MAX }];

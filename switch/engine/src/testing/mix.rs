@@ -1,4 +1,4 @@
-//! Swarm testing: each seed disables about half of the things that can happen, and weights the rest.
+//! Swarm testing: each seed disables about half of the named events, and weights the rest.
 //!
 //! With fixed rates, rare events seldom meet, and common ones keep clearing the state that a defect
 //! needs.

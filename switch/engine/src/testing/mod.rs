@@ -1,4 +1,4 @@
-//! Drives an engine in the tests of this crate and of the crates above it.
+//! Drives an engine in the tests of this crate and of the crates that depend on it.
 #![allow(clippy::disallowed_methods, clippy::print_stdout)] // Reason: a search reads its options and prints.
 #![allow(missing_docs, clippy::new_without_default)] // Reason: these are test helpers.
 

@@ -1,5 +1,5 @@
 //! Checks that all replicas of a shard have the same state, however they reached it. The checks run
-//! on every block of some of the model's seeds.
+//! on every block (Raft entry) in some of the model's runs.
 //!
 //! Besides the leader and a follower, a third engine is restored from a checkpoint now and then and
 //! applies the later blocks. A new leader starts from a checkpoint or the log, or is the deposed
@@ -19,7 +19,7 @@ pub struct Replicas {
     is_complete: bool,
 }
 
-/// The evictable payments of an engine that has all of them in memory, as rows.
+/// Encodes the final payments that may leave memory, as history rows. All must still be in memory.
 fn evictable_rows(engine: &Engine) -> Vec<u8> {
     let mut rows = Vec::new();
     for sequence in 1..engine.state.orders.committed {
@@ -125,7 +125,7 @@ impl Replicas {
                 // Blocks may be applied before the rows are durable.
                 self.is_complete = true;
             } else if slice == CheckpointProgress::None {
-                // Abandoned: the level has risen, and the level determines the checkpoint's format.
+                // The checkpoint was abandoned, because the format level has risen meanwhile.
                 let version = u16::from_le_bytes([expected[4], expected[5]]);
                 assert!(version < leader.level().number());
                 self.slicing = None;

@@ -1,4 +1,4 @@
-//! Runs new seeds of a simulation for a given time. `tests/search` starts every test named `search`.
+//! Runs new seeds of a simulation for a given time. `tests/search` runs every test named `search`.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|

@@ -31,6 +31,7 @@ fn pay_result(world: &mut World, id: &str, minor: i64) -> Code {
 
 fn declined(world: &mut World, id: &str, minor: i64) {
     let charge = world.charged(id, minor);
+    // Reason 1 is insufficient funds.
     world.respond_as(charge.operation, &charge, ChannelStatus::Declined, 1);
     assert_eq!(world.view(id).state, OrderState::Failed);
 }
@@ -203,7 +204,8 @@ fn a_briefly_wrong_clock_does_not_use_the_caps_of_many_days() {
     world.assert_follower_agrees();
 }
 
-/// Level 1 frees no amount. A payment begun at level 1 frees its amount if it ends at a later one.
+/// At log format level 1, a failed payment still counts against the cap. A payment that began at
+/// level 1 stops counting if it fails at a later level.
 #[test]
 fn a_level_1_payment_releases_its_amount_after_an_upgrade() {
     let mut world = World::at_level_1(config(vec![channel(1)]));

@@ -1,5 +1,5 @@
-//! Checkpoints are restored whole or rejected, are canonical, and are written in slices while the
-//! state changes. The model checks the same on its seeds (`replicas`).
+//! Tests that checkpoints are restored whole or rejected, are canonical, and are written in slices
+//! while the state changes. The randomised model checks the same in `testing/replicas.rs`.
 
 use super::driver::*;
 use super::replicas::chunks;

@@ -1,4 +1,5 @@
-//! Records survive encoding; damage is an error and never a panic.
+//! Tests that log records survive encoding, and that damage is an error and never a panic. A block
+//! is a batch of records, and a format level is a version of their encoding.
 
 use crate::ChannelName;
 use crate::merchant::*;

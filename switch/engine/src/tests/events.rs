@@ -367,7 +367,7 @@ fn a_restarted_gateway_gets_its_unacknowledged_events_at_once() {
     assert_eq!(take_events(&mut world), [(2, "a".to_owned())]);
     world.feed(Input::Subscribe { waiter: subscriber(3), gateway: 2 });
     assert!(world.out.events.is_empty(), "somebody has it");
-    // The end of a connection whose host died is noticed late.
+    // The end of a connection whose host died is detected late.
     world.feed(Input::ConnectionClosed { connection: 2 });
     world.advance(SECOND);
     assert_eq!(take_events(&mut world), [(3, "a".to_owned())]);
@@ -556,8 +556,7 @@ fn a_late_acknowledgement_takes_an_event_off_the_list() {
     world.assert_follower_agrees();
 }
 
-/// At level 1 the log and the checkpoints are those of the released version: an event that
-/// is given up is gone.
+/// Format level 1 cannot store an event that was given up, so that event is gone.
 #[test]
 fn before_level_2_nothing_is_listed_or_sent_again() {
     let mut config = default_config();

@@ -101,8 +101,9 @@ fn a_payment_that_is_refunded_during_a_checkpoint_is_stored_as_it_was() {
     assert_eq!(Vec::from_iter(rows(&stored)), [(1, &packed[..])]);
 }
 
-/// After a forced quorum the survivor's row may have a refund that only the lost log knew. A new
-/// site reads the whole surviving log, and has the payment in memory without that refund.
+/// A cluster that is restarted from a minority (a forced quorum) can lose its newest records. A
+/// survivor's history may then have a refund that the log lacks. A new site reads the whole
+/// surviving log, and has the payment in memory without that refund.
 #[test]
 fn the_payment_embedded_in_a_refund_record_replaces_the_one_in_memory() {
     let mut lost = World::new();

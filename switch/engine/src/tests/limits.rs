@@ -1,4 +1,5 @@
-//! Tests that merchants' limits are exact at admission, also after a restart (C15).
+//! Tests that merchants' limits are exact at admission, also after a restart
+//! (docs/internals/state-machine.md, C15).
 
 use super::driver::*;
 use crate::input::Input;

@@ -1,10 +1,11 @@
-//! Tests that memory use depends only on the open payments, whatever the channel does (C17).
+//! Tests that memory use depends only on the open payments, whatever the channel does
+//! (docs/internals/state-machine.md, C17).
 
 use super::driver::*;
 use crate::input::{Input, Operation, PayInput};
 use protocol::channel::ChannelStatus;
 
-/// Runs a load in which one block is always being written and each response arrives `times` times.
+/// Runs a load in which a log write is always in progress and each response arrives `times` times.
 /// Returns the peak number of payments in memory, and the number of rejected payments.
 fn steady_load(times: usize) -> (u64, usize) {
     let mut config = config(vec![channel(1)]);
@@ -27,8 +28,8 @@ fn steady_load(times: usize) -> (u64, usize) {
     (peak, rejected)
 }
 
-/// C17: final payments leave memory, whatever is in progress for other payments. A channel may send
-/// any reply twice (WIRE 12), and that must not fill the shard.
+/// Final payments leave memory, whatever is in progress for other payments. A channel may send any
+/// reply twice (docs/reference/quic-protocol.md, section 12), and that must not fill the shard.
 #[test]
 fn final_payments_leave_memory_despite_duplicate_responses() {
     for times in [1, 2] {

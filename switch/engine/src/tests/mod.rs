@@ -1,5 +1,5 @@
-//! Tests of the engine. `driver` simulates its log, channels and clock. Each other module tests one
-//! part of docs/internals/state-machine.md.
+//! Tests of the engine. `driver` simulates its log, channels and clock. Codes such as C15 are
+//! sections of docs/internals/state-machine.md.
 
 mod caps;
 mod checkpoint;

@@ -1,5 +1,5 @@
-//! Runs the randomised model test on fixed seeds, with each rule deliberately broken, and as a
-//! search over new seeds.
+//! Runs the randomised model (`testing/model`) on fixed seeds, with each rule deliberately broken
+//! (a mutation), and as a search over new seeds. A seed's shape is its channels and main failure.
 
 use crate::mutation::Mutation;
 use crate::testing::model::{Product, Shape, run_seed};

@@ -1,4 +1,5 @@
-//! Tests that IDs keep their meaning when a restore loses the end of the log (C18).
+//! Tests that IDs keep their meaning when a restore loses the end of the log
+//! (docs/internals/state-machine.md, C18).
 
 use super::driver::*;
 use crate::config::{ChannelConfig, Rules};

@@ -1,4 +1,5 @@
-//! Tests of the engine's support for risk rules: freezing merchants and logging payers' IPs.
+//! Tests of the engine's support for risk rules: freezing merchants and logging payers' IPs. A
+//! freeze is a suspension by a risk rule, and a release ends it.
 
 use super::driver::*;
 use crate::Engine;
@@ -18,7 +19,8 @@ fn send(world: &mut World, command: AdminCommand) {
     world.feed(Input::Admin(AdminInput { ticket: 3, operator, command }));
 }
 
-/// Requests a freeze based on the log up to block `read`. Returns whether it is accepted.
+/// Requests a freeze by a rule that has read the log up to index `read`. Returns whether it is
+/// accepted, which requires that the rule has seen every suspension and release.
 fn freeze(world: &mut World, read: u64) -> bool {
     send(
         world,

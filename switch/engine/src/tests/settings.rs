@@ -1,4 +1,4 @@
-//! Tests of the `settings` record (O), which changes settings and can create a merchant.
+//! Tests of the `settings` log record, which changes settings and can create a merchant.
 
 use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input};

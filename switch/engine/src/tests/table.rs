@@ -1,5 +1,9 @@
-//! A snapshot of the whole transition table of an attempt, illegal pairs included. A change to a
-//! rule shows which cells move.
+//! Tests of `step`, which decides what a provider's response does to an attempt (one charge on one
+//! channel). Its inputs are the attempt's state, the kind of request, the `Class` of the response,
+//! and `Facts` about the channel and the payment.
+//!
+//! A channel *fences* if it never charges an ID whose reversal it has confirmed. `Step::Fence`
+//! starts a reversal.
 
 use crate::leader::response::transitions::{AttemptOp, Facts, Step, step};
 use crate::order::{AttemptState, Class};
@@ -12,6 +16,9 @@ fn cell(step: Step) -> String {
     }
 }
 
+/// Prints a row for each request and state, and a column for each class of response, impossible
+/// pairs included. `RouteEnded` (no channel is left) and `Noted` (a contradiction) only label log
+/// records, so they get no column.
 fn table(facts: &Facts) -> String {
     let mut text = String::new();
     for operation in [AttemptOp::Charge, AttemptOp::Query, AttemptOp::Reverse] {
@@ -28,14 +35,16 @@ fn table(facts: &Facts) -> String {
     text
 }
 
-/// Columns: SUCCESS DECLINED PENDING NOT_FOUND REVERSED SILENT NOT_SENT
-/// INTEGRITY BUDGET_SPENT.
+/// The snapshot shows which entries a change of the rules affects. Its columns are: success,
+/// declined, pending, not found, reversed, inconclusive (`Silent`), not sent, a success with the
+/// wrong amount, currency or ID (`Integrity`), and no result in time (`BudgetSpent`).
 #[test]
 fn the_table_of_an_idempotent_fencing_channel() {
     let facts = Facts {
         idempotent_pay: true,
         reversible: true,
         fences: true,
+        // The payment is neither cancelled nor expired.
         wanted: true,
         ..Facts::default()
     };
@@ -44,6 +53,7 @@ fn the_table_of_an_idempotent_fencing_channel() {
     assert_eq!(actual, expected, "new table:\n{actual}");
 }
 
+/// Tries every combination of the 13 facts. SUCCEEDED, DECLINED and VOID are definitive.
 #[test]
 fn definitive_states_are_never_left_whatever_the_facts() {
     for bits in 0..8192_u32 {
@@ -53,13 +63,18 @@ fn definitive_states_are_never_left_whatever_the_facts() {
             reversible: bit(1),
             fences: bit(2),
             wanted: bit(3),
+            // The provider responded when the charge could no longer reach it.
             lifetime_over: bit(4),
             reversal_rejected: bit(5),
+            // The provider has acknowledged the charge before.
             known: bit(8),
             reversal_started: bit(6),
+            // A reversal made the attempt VOID, so a report of success may be stale.
             void_by_reversal: bit(7),
             reversal_open: bit(9),
+            // The attempt is MANUAL (left to operators) only for lack of a response.
             reopens: bit(10),
+            // Only the charge's state confirms a reversal, and a deadline decides when to send one.
             final_by_state: bit(11),
             needs_reversal: bit(12),
         };
@@ -77,7 +92,7 @@ fn definitive_states_are_never_left_whatever_the_facts() {
                     if class == Class::Silent {
                         assert!(!matches!(to, Step::To(_)), "{state:?}");
                     }
-                    // Only a fence or time makes our own reversal final.
+                    // Without a fence, a delayed charge can still follow a confirmed reversal.
                     let reversal = state == AttemptState::Reversing && class == Class::Reversed;
                     if reversal && !facts.fences && !facts.lifetime_over {
                         assert_eq!(to, Step::Wait);

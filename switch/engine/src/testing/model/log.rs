@@ -1,4 +1,5 @@
-//! The model's log: blocks commit after a delay, leaders change, and the format level rises.
+//! The model's log: blocks (batches of records) commit after a delay, leaders change, and the log's
+//! format level rises as in an upgrade.
 
 use super::{Event, Model, Outage};
 use crate::input::{AdminCommand, AdminInput, Input, Now};
@@ -23,7 +24,7 @@ impl Model {
         self.append(&block);
         let (index, term) = (self.world.log.len() as u64, self.world.term);
         self.world.feed(Input::Committed { index, term, block: &block });
-        // Alarms name their payments by sequence, and responses must be checked against this block.
+        // The next block can change the payments, so the outputs are checked against this one now.
         self.take_outputs();
         if let Some(replicas) = &mut self.replicas {
             replicas.compare(&mut self.world, &self.follower);
@@ -52,7 +53,7 @@ impl Model {
         self.world.out.admin.pop().expect("a response").1
     }
 
-    /// The level record gets its own block, as it does when the worker proposes it.
+    /// Raises the format level. Its record gets its own block, as it does in a real site.
     pub(super) fn raise_level(&mut self) {
         if self.world.engine.level() < Level::NEWEST {
             self.commit_all();
@@ -113,7 +114,7 @@ impl Model {
             .and_then(|it| it.restart(deposed, &world.log, &mut world.store, &self.follower));
         world.engine = successor.unwrap_or_else(|| world.replay(world.log.len()));
         world.engine.mutation_salt.set(salt);
-        // This shard stands in for shard 0.
+        // A site learns of restores from shard 0, and the model's only shard stands in for it.
         world.engine.site.shard0.newest_restore = world.engine.newest_restore();
         (world.out, world.term) = (Outputs::default(), world.term + 1);
         world.lead();

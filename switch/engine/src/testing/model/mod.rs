@@ -1,17 +1,19 @@
 //! The seeded model of one shard: a shop, its payers, operators and providers around a real engine.
 //!
-//! It has no consensus and jumps from event to event, so a run can afford the real timers. Each seed
-//! draws a [`Shape`] and a [`Mix`]. A violated invariant or promise panics.
+//! The model has no consensus and jumps from event to event, so a run can afford the real timers.
+//! Each seed draws a [`Shape`] (the channels and the main failure) and a [`Mix`] (the rates of
+//! faults and requests). A failed check panics with the number of its invariant or section in
+//! docs/internals/state-machine.md.
 //!
 //! | file | what |
 //! |---|---|
 //! | `shop` | requests, and checks of their responses |
 //! | `network` | the path to the providers, outages, and payers |
-//! | `log` | commits, changes of leader, and format levels |
+//! | `log` | commits, changes of leader, and upgrades of the log's format (its level) |
 //! | `operators` | decisions and accounts |
-//! | `restore` | the loss of the log's end, and the restore window |
-//! | `money` | the ledgers against the log (docs/internals/state-machine.md, C13) |
-//! | `progress` | timers, deadlines, and needless MANUAL cases |
+//! | `restore` | the loss of the log's end, and the search for the payments in it |
+//! | `money` | the providers' ledgers against the log |
+//! | `progress` | timers, deadlines, and payments that are needlessly left to operators |
 
 mod log;
 mod money;
@@ -37,7 +39,7 @@ use network::Outage;
 use shop::{Call, Sale};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Sales (the model's orders) begin within this time from the start of a run.
+/// Sales (one for each order ID) begin within this time from the start of a run.
 const SALES_US: u64 = 120 * SECOND;
 /// Messages are lost and delayed for this long, from the start and again from a restore.
 const FAULTS_US: u64 = 300 * SECOND;
@@ -46,6 +48,7 @@ const HOUR: u64 = 3_600 * SECOND;
 /// A scheduled event. A `usize` is a sale's index, and a `u16` is a channel ID.
 enum Event {
     Request(usize, Call),
+    /// A request reaches its provider.
     Arrival(usize, Send),
     /// A provider's response, with the Raft term in which its request was sent.
     Response(u64, OperationId, Evidence),
@@ -57,7 +60,9 @@ enum Event {
     Recovery(u16),
     LinkLost(u16),
     AccountChange,
+    /// Operators decide what is MANUAL in a sale.
     Decision(usize),
+    /// All sites stop, and the log's end is lost. The next three events are the recovery's steps.
     Disaster,
     Restore,
     Resume,
@@ -68,7 +73,7 @@ struct Model {
     shape: Shape,
     mix: Mix,
     random: Random,
-    /// Future events, by their time and the order in which they were planned.
+    /// Future events, by their time and then by `planned_count`.
     events: BTreeMap<(u64, u64), Box<Event>>,
     planned_count: u64,
     world: World,
@@ -76,7 +81,7 @@ struct Model {
     follower: Engine,
     /// Comparing replicas at each block costs more than all the rest, so few seeds do it.
     replicas: Option<Replicas>,
-    /// Proposed blocks that are not committed yet.
+    /// Proposed blocks (batches of records, one per Raft entry) that are not committed yet.
     proposed: VecDeque<Vec<u8>>,
     is_commit_planned: bool,
     leads_since_us: u64,
@@ -100,7 +105,8 @@ impl Model {
         let follower = world.replay(world.log.len());
         let mut providers = Channels::new(2, mix);
         providers.expects_restore = shape.failure.restores();
-        // Each new leader repeats a refund for `manual_after_us`, and may come after a restore.
+        // An acquirer must recognise a refund's retries for as long as they can arrive. Each new
+        // leader retries for `manual_after_us`, and a restore can add downtime.
         providers.repeat_memory_ms = (world.config.channels[0].manual_after_us + 2 * HOUR) / 1000;
         Self {
             shape,

@@ -1,5 +1,9 @@
-//! Checks the providers' ledgers against the log and the responses. Each message begins with its
-//! invariant or rule in docs/internals/state-machine.md.
+//! Checks the providers' ledgers against the log and the responses. Each message begins with the
+//! number of its invariant or section in docs/internals/state-machine.md.
+//!
+//! A *sale* is the model's record of one order ID. A *stray* is a charge that the switch could not
+//! prevent. A *follow-up* is a later operation, such as a refund or a profit share. The *lost log*
+//! is the log's end, which a restore has dropped.
 
 use super::Model;
 use super::operators::needs_operators;
@@ -22,7 +26,7 @@ impl Model {
         self.providers.charges(&self.sales[sale].prefix)
     }
 
-    /// Counts the charges in effect, except those that the switch can only refund afterwards.
+    /// Counts the charges that hold money, except strays, which the switch can only refund.
     pub(super) fn effective_charges(&self, sale: usize) -> u32 {
         let it = &self.sales[sale];
         let is_stray =
@@ -34,7 +38,7 @@ impl Model {
             .sum()
     }
 
-    /// How often the refund or share of this amount was paid.
+    /// How often a refund or profit share was paid. Its amount identifies it.
     pub(super) fn payouts(&self, sale: usize, amount: i64) -> usize {
         let follow_ups = self.charges(sale).flat_map(|it| it.refunds.values());
         follow_ups.filter(|it| **it == (amount, ChannelStatus::Success)).count()

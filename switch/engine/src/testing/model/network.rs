@@ -1,4 +1,5 @@
-//! Models outages, payers, and a network that loses, delays, duplicates and reorders messages.
+//! Models outages, payers, and a network that loses, delays, duplicates and reorders messages. A
+//! `sale` indexes the model's order IDs, and `disturb` excuses that sale's delays after a fault.
 
 use super::{Business, Event, FailureMode, HOUR, Model};
 use crate::input::{AdminCommand, Discount, Evidence, Input, Obstacle, Operation, OperationId};
@@ -13,7 +14,7 @@ pub(super) enum Outage {
     LinkDown,
     /// Requests vanish.
     Silence,
-    /// A scheduled window in which the provider responds with an error, such as code 91.
+    /// Scheduled maintenance, in which the provider responds with an error (ISO 8583 code 91).
     Maintenance,
 }
 
@@ -26,7 +27,8 @@ impl Model {
         if self.outage(channel).is_some() {
             return;
         }
-        // Hours of queries are slow to simulate, but an acquirer gets no queries.
+        // Long outages are rare where they cause hours of queries, which are slow to simulate. An
+        // acquirer and a disconnected channel get none.
         let is_cheap = outage == Outage::LinkDown || self.channel(channel).cards().is_some();
         let is_long = self.random.percent(if is_cheap { 25 } else { 1 });
         let length_us = SECOND + self.random.below(if is_long { 6 * HOUR } else { 150 * SECOND });
@@ -61,7 +63,7 @@ impl Model {
         hits
     }
 
-    /// A message's transit time. The contract bounds it only for requests.
+    /// Draws a message's transit time, which stays below `bound_us` if the fault delays it.
     fn transit_us(&mut self, sale: usize, fault: &str, bound_us: u64) -> u64 {
         if !self.draw_fault(sale, fault, 20) {
             return self.random.between(1_000, 50_000);
@@ -84,8 +86,8 @@ impl Model {
         self.check_logged(sale, &send);
         let (channel, is_charge) =
             (self.channel(send.channel), send.operation.operation == Operation::Charge);
-        // Only native requests are duplicated, and charges only if idempotent. Otherwise a provider
-        // could execute both copies, or reject one and execute the other.
+        // Only channels without an adapter (native ones) get duplicates, and of charges only if
+        // they are idempotent. A provider could otherwise execute both copies, or reject just one.
         let may_repeat = channel.provider.is_none() && (!is_charge || channel.idempotent_pay);
         let is_overdue = is_charge && self.shape.failure.breaks_contract();
         let life_us = if is_overdue { 400 * SECOND } else { channel.max_msg_life_us - SECOND };
@@ -139,8 +141,8 @@ impl Model {
         };
         self.trace(format_args!("#{sale} provider {}: {evidence:?}", describe(&send)));
         self.check_money(sale);
-        // A charge that arrives after `max_msg_life_us` is revealed only by its response, so keep
-        // it.
+        // Only its response reveals a charge that arrives after `max_msg_life_us`, so runs with
+        // such charges lose no responses.
         let may_be_lost = !self.shape.failure.breaks_contract();
         let copies = 1 + u8::from(self.draw_fault(sale, "duplicate response", 5));
         for _ in u8::from(may_be_lost && self.draw_fault(sale, "lost response", 12))..copies {
@@ -215,7 +217,7 @@ impl Model {
         })
     }
 
-    /// A response to an earlier term arrives only if the same site leads again.
+    /// Delivers a response if its request's sender leads now. Two sites lead in alternate terms.
     pub(super) fn respond(&mut self, term: u64, operation: OperationId, evidence: Evidence) {
         let is_same_site = term % 2 == self.world.term % 2 || self.shape.failure.breaks_contract();
         if is_same_site && !self.is_lost_term(term) {
@@ -227,7 +229,7 @@ impl Model {
         }
     }
 
-    /// For how much longer a payer can pay. An irrevocable offer lasts as long as its contract allows.
+    /// How much longer a payer can pay. An offer that cannot be withdrawn outlasts its expiry.
     fn payable_us(&self, send: &Send) -> u64 {
         let channel = self.channel(send.channel);
         let is_irrevocable = channel.rules.offers && !channel.reversible;
@@ -281,7 +283,7 @@ impl Model {
             }
             Later::Callback => self.send_callback(sale, send),
             Later::PayerOpens => {
-                // No callback reports this, and polls are slow while callbacks work (C27).
+                // No callback reports this, so only the engine's next slow poll may find it.
                 self.sales[sale].clocks.opened_us = self.now() + self.channel(channel).slow_poll_us;
                 self.providers.payer_opens(channel, &id);
             }
@@ -294,7 +296,8 @@ impl Model {
     }
 
     fn note_paid_offer(&mut self, sale: usize, send: &Send, id: String) {
-        // Only a callback or the list reveals a lost irrevocable offer (docs/operate/backup.md).
+        // If a restore has lost an offer that cannot be withdrawn, only a callback or an imported
+        // bill reveals its payment (docs/operate/backup.md).
         let is_lost = self.is_lost_term(send.term) && !self.channel(send.channel).reversible;
         self.sales[sale].is_exempt |= is_lost && !self.has_attempt(sale, send);
         if !self.providers.charge_mut(send.channel, &id).shown {

@@ -1,4 +1,5 @@
-//! The model's operators, who change accounts and decide MANUAL cases by providers' ledgers.
+//! The model's operators. They change the merchant's provider accounts, and decide MANUAL charges
+//! and follow-ups (such as refunds), whose outcome the engine could not find, from the ledgers.
 
 use super::{Business, Event, Model};
 use crate::config::EngineConfig;
@@ -99,7 +100,8 @@ impl Model {
         ));
     }
 
-    /// The ledger's ID of an attempt's charge. An adopted payment does not know the charge's time.
+    /// The ledger's ID of an attempt's charge. The ID can include the charge's time, which a
+    /// payment that was recreated after a restore lacks, so the ledger is searched first.
     fn ledger_id(&self, attempt: &AttemptView) -> String {
         let AttemptView { channel, charge_no, account, began_ms, .. } = attempt;
         let mut entries = self.providers.entries(charge_no.as_str());

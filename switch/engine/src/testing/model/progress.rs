@@ -1,7 +1,11 @@
-//! Checks that the engine makes the progress that users are promised.
+//! Checks that the engine meets its deadlines, and leaves no payment to operators (MANUAL) without
+//! need. C11, C16 and C26 are sections of docs/internals/state-machine.md.
 //!
-//! A fault excuses only the sales that it hits, and only for a while. These checks therefore apply
-//! in the middle of a run, and across changes of leader.
+//! A *sale* is the model's record of one order ID. The engine's record of it is a payment, whose
+//! type is `Order`. A payment makes attempts (charges), and has follow-ups such as refunds.
+//!
+//! An injected fault *disturbs* the sales that it hits, which excuses their delays for a while.
+//! Other sales have no excuse, so the checks apply throughout a run and across changes of leader.
 
 use super::Model;
 use super::restore::Stage;
@@ -13,27 +17,28 @@ use protocol::code::RefundState;
 
 /// The time between two checks.
 const PERIOD_US: u64 = 10 * SECOND;
-/// The time for a few commits, and for requests that wait for their channel's budget.
+/// The margin on each deadline. It allows for a few commits, and for a channel's limit on queries.
 const SLACK_US: u64 = 8 * SECOND;
 
 /// The times of a sale's latest events, in monotonic microseconds.
 #[derive(Default)]
 pub(super) struct Clocks {
-    /// When its latest request or record was made.
+    /// When the engine last sent a request to a provider, or committed a record, for the sale.
     pub(super) active_at_us: u64,
-    /// When its latest fault ends or ended, or 0 if it had none.
+    /// When the sale's latest fault ends or ended, or 0 if it had none.
     disturbed_until_us: u64,
-    /// When its latest record was made.
+    /// When the sale's latest record was committed.
     pub(super) recorded_at_us: u64,
-    /// From when a poll must find that its payer has opened the offer.
+    /// The time by which the engine's polls should find that the payer has opened the offer.
     pub(super) opened_us: u64,
-    /// When its trade was first found open although it is cancelled or abandoned.
+    /// When the provider was first seen to keep a cancelled or abandoned attempt payable.
     unwanted_since_us: Option<u64>,
-    /// The ordinals for which an in-doubt or MANUAL alarm was raised.
+    /// The numbers of the attempts and follow-ups that have raised an in-doubt or MANUAL alarm.
     pub(super) alarms: Vec<u8>,
 }
 
 impl Model {
+    /// Notes that a fault affects a sale for the next `length_us`.
     pub(super) fn disturb(&mut self, sale: usize, length_us: u64) {
         let (until_us, clocks) = (self.now() + length_us, &mut self.sales[sale].clocks);
         clocks.disturbed_until_us = clocks.disturbed_until_us.max(until_us);
@@ -48,12 +53,15 @@ impl Model {
         }
     }
 
-    /// Nothing becomes MANUAL if each of its requests got its response.
+    /// Checks that an undisturbed sale is not MANUAL, because all its requests got responses. Runs
+    /// with a restore, or that began with an older log format (`level`), are exempt.
     pub(super) fn check_doubt(&self, sale: usize, view: &OrderView) {
         let is_certain = self.sales[sale].clocks.disturbed_until_us == 0
             && self.shape.level == Level::NEWEST
             && !self.is_restored();
-        // A payer can take longer than the shortened wait before MANUAL.
+        // `escalates_early` makes attempts MANUAL after a minute, and a payer can take longer. The
+        // refund of an orphan (a charge that succeeded after its attempt ended) is MANUAL if the
+        // provider declines it.
         let is_manual = !self.shape.escalates_early
             && view.attempts.iter().any(|it| it.state == AttemptState::Manual)
             || view
@@ -66,7 +74,8 @@ impl Model {
         );
     }
 
-    /// Checks the open payments before the clock jumps to `at_us`.
+    /// Checks the open payments before the clock jumps to `at_us`, at most once per period. The
+    /// checks pause during commits and changes of leader, and between a disaster and its restore.
     pub(super) fn check_progress(&mut self, at_us: u64) {
         let is_busy = !self.proposed.is_empty() || self.world.engine.is_changing_role();
         if at_us / PERIOD_US == self.now() / PERIOD_US || is_busy || self.stage == Stage::Destroyed
@@ -82,13 +91,14 @@ impl Model {
                 self.check_expiry_alarm(sale, sequence, at_us);
             }
         }
-        // A payment that has ended may have left a trade open too.
+        // Even a final payment may have an attempt that is still payable at its provider.
         if !self.is_restored() {
             (0..self.sales.len()).for_each(|sale| self.check_closes(sale, at_us));
         }
     }
 
-    /// Checks that every unresolved attempt or follow-up has a timer, or waits for operators.
+    /// Checks that each open attempt and follow-up has a timer, unless it is MANUAL. The timer is
+    /// in its *case*, the leader's in-memory task of finding the outcome.
     fn check_timers(&self, sale: usize, sequence: u64) {
         use AttemptState::{Awaiting, Reversing, Unknown};
         let engine = &self.world.engine;
@@ -104,10 +114,11 @@ impl Model {
         }
     }
 
-    /// The alarm and the reversal of a charge in doubt count from its start, whoever leads.
+    /// Checks that an attempt with an unknown outcome raises its alarm and is reversed in time.
+    /// Both deadlines count from the attempt's logged start, so a new leader cannot postpone them.
     fn check_deadlines(&self, sale: usize, attempt: &AttemptView, at_us: u64) {
         let (channel, clocks) = (self.channel(attempt.channel), &self.sales[sale].clocks);
-        // Format level 1 stores no start time for attempts.
+        // The oldest log format stores no start time for attempts, so `began_ms` is 0.
         if attempt.began_ms == 0
             || attempt.state != AttemptState::Unknown
             || at_us < self.leads_since_us + SLACK_US
@@ -121,17 +132,19 @@ impl Model {
             && is_past(began_us + channel.in_doubt_alarm_us);
         assert!(!lacks_alarm, "C11: the alarm of #{sale} is overdue");
         let due_us = clocks.disturbed_until_us.max(began_us + channel.reverse_after_us);
-        // An attempt that returns from MANUAL gets a new clock.
+        // With `escalates_early`, an attempt can become MANUAL and then resume. Its wait for the
+        // reversal then restarts, so the logged start gives no deadline.
         let reverses =
             channel.reversible && channel.reverse_after_us > 0 && !self.shape.escalates_early;
         assert!(!(reverses && is_past(due_us)), "C11: the reversal of #{sale} is overdue");
     }
 
-    /// An attempt that stays open past its expiry raises its alarm, whoever leads.
+    /// Checks that an attempt that stays open past its expiry raises its alarm, under any leader.
     fn check_expiry_alarm(&self, sale: usize, sequence: u64, at_us: u64) {
         let (order, clocks) = (&self.follower.state.orders[sequence], &self.sales[sale].clocks);
         let channel = self.channel(order.attempt.channel);
-        // Waiting in the bulk queue stops the clock, and has its own alarm (C26).
+        // Polls and closes of unpaid offers have low priority (bulk), and queue if capacity is
+        // short. That wait does not count towards this alarm, because it has its own (C26).
         let may_wait = channel.bulk_in_flight_max == 1 || self.mix.weight("throttled") > 0;
         let is_open =
             matches!(order.attempt.state, AttemptState::Awaiting | AttemptState::Reversing);
@@ -146,7 +159,8 @@ impl Model {
         assert!(is_early || has_alarm, "C11: #{sale} has expired, and its alarm is overdue");
     }
 
-    /// A cancelled or abandoned trade stops being payable once its provider works.
+    /// Checks that a working provider soon closes the offer of a cancelled or abandoned attempt. A
+    /// *trade* is the provider's record of that attempt.
     fn check_closes(&mut self, sale: usize, at_us: u64) {
         let Some(view) = &self.sales[sale].view else { return };
         let is_cancelled =

@@ -1,4 +1,9 @@
-//! Models a disaster that loses the log's end, while providers keep their ledgers (C18, C23).
+//! Models a disaster that loses the log's end (the *lost log*), while providers keep their ledgers
+//! (docs/internals/state-machine.md, C18 and C23).
+//!
+//! The restored cluster is on hold until operators resume it. In the *restore window* that follows,
+//! it asks providers about unknown order IDs. Operators end the window by importing each channel's
+//! list of transactions. `BareRestore` has neither a hold nor a window.
 
 use super::operators::needs_operators;
 use super::shop::SHARES;
@@ -9,10 +14,11 @@ use crate::testing::driver::{Store, full_import, lost, mch, no, short};
 use protocol::channel::{ChannelStatus, order_digest};
 use protocol::code::{OrderState, RefundState};
 
+/// How far a run has got in its disaster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// No disaster has happened yet. The first `first_backup` blocks set up the merchant, and are
-    /// never lost.
+    /// No disaster has happened yet. The log's first `first_backup` entries set up the merchant,
+    /// and are never lost.
     Intact {
         first_backup: usize,
     },
@@ -56,7 +62,8 @@ impl Model {
         self.plan(downtime_us, Event::Restore);
     }
 
-    /// Forgets a sale's outcomes, except those that must still hold: moved money and failed shares.
+    /// Forgets the outcomes of one order ID (a sale), except those that must still hold: moved
+    /// money and failed profit shares.
     fn lose_records(&mut self, sale: usize) {
         let it = &mut self.sales[sale];
         let saved = self.follower.order_view(&mch(), &no(&it.order_id));
@@ -85,7 +92,7 @@ impl Model {
             let hold_us = self.any_delay(SALES_US);
             self.plan(hold_us, Event::Resume);
             for sale in 0..self.sales.len() {
-                // Cards need the next period's trace numbers.
+                // A restore uses up this hour's trace numbers, so card requests succeed only later.
                 let pause_us = *self.random.pick(&[2 * SALES_US, HOUR]);
                 self.plan_requests(sale, 0);
                 self.plan_requests(sale, pause_us);
@@ -102,7 +109,8 @@ impl Model {
             }
         }
         self.connect();
-        // Without a window, only level 13 keeps former accounts (docs/operate/upgrade.md).
+        // Without a window, the engine remembers replaced accounts only from format level 13
+        // (docs/operate/upgrade.md).
         if self.shape.failure == FailureMode::BareRestore && self.mix.weight("account change") > 0 {
             self.raise_level();
         }

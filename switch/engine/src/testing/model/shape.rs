@@ -1,4 +1,4 @@
-//! What a seed decides before its run: the products, their timers, and the failure scenario.
+//! The shape of a run, which its seed decides: the channels, their timers, and the main failure.
 
 use crate::Level;
 use crate::config::{
@@ -9,7 +9,8 @@ use crate::testing::Random;
 use crate::testing::driver::{SECOND, channel, config};
 use crate::testing::mix::Mix;
 
-/// An adapter's product. The engine does not depend on the adapters, so callers list them.
+/// A provider's product, such as WeChat Pay's barcode payments, with what it guarantees (its
+/// contract). The engine does not depend on the provider adapters, so callers list the products.
 #[derive(Clone, Copy)]
 pub struct Product {
     pub kind: &'static str,
@@ -23,24 +24,26 @@ impl std::fmt::Debug for Product {
     }
 }
 
-/// The major failure of a run, in addition to the faults that its mix enables.
+/// The main failure of a run, in addition to the random faults that its `Mix` enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureMode {
     Ordinary,
-    /// Only leaders change, so no other fault excuses a delay or a MANUAL case.
+    /// Only leaders change, so no other fault excuses a delay or the need for operators (MANUAL).
     OnlyFailovers,
-    /// No leader lasts as long as a reversal takes to become due.
+    /// The leader changes every 10 to 40 s, so deadlines span several leaders.
     Flapping,
-    /// The end of the log is lost, and a restore window opens.
+    /// A restore loses the log's end. For a time (the window), the engine then asks providers about
+    /// unknown order IDs.
     Restore,
     /// A restore without a window. Only the payments that are open in the backup are protected.
     BareRestore,
-    /// The channels break their contract: a charge can arrive after its message life.
+    /// The channels break their contract: a charge can arrive later than `max_msg_life_us`.
     LateCharges,
     /// The channels charge late, and also confirm reversals that they do not execute.
     FalseReversals,
 }
 
+/// The kind of all payments in a run: plain, with profit sharing, or authorised and then captured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Business {
     Sales,
@@ -50,13 +53,13 @@ pub enum Business {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// The products of both channels. `None` is a native channel.
+    /// The products of both channels. `None` is a native channel, which uses payswitch's protocol.
     pub products: [Option<Product>; 2],
     pub business: Business,
     pub failure: FailureMode,
     /// Whether payments in doubt become MANUAL after a minute instead of two hours.
     pub escalates_early: bool,
-    /// The format level at which the log begins.
+    /// The version of the log's format when the run begins.
     pub level: Level,
 }
 

@@ -1,4 +1,6 @@
-//! The model's merchant, which sends requests at random times and trusts every response.
+//! The model's merchant, which sends requests at random times and checks every response. A share
+//! pays a part of a payment to another receiver, and a finish ends this profit sharing. Messages
+//! begin with the number of an invariant or section in docs/internals/state-machine.md.
 
 use super::progress::Clocks;
 use super::{Business, Event, Model, SALES_US};
@@ -14,10 +16,11 @@ use protocol::message::{OrderReply, RefundReply, kind};
 use protocol::money::Amount;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A refund's or share's amount is also its ID, so the ledger shows how often it was paid.
+/// The possible amounts. Each is also a request's ID, so the ledger shows how often it was paid.
 pub(super) const REFUNDS: [i64; 3] = [31, 42, 53];
 pub(super) const SHARES: [i64; 3] = [11, 17, 28];
 
+/// A merchant's request, with its amount. A finish has only an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Call {
     Pay(i64),
@@ -47,6 +50,7 @@ pub(super) struct Sale {
     pub(super) follow_ups: BTreeMap<i64, RefundState>,
     /// The signing time of the newest cancellation confirmed before the payment arrived.
     pub(super) blocked_ms: Option<u64>,
+    /// The sequence numbers of the events that the shop has received.
     pub(super) events: BTreeSet<u32>,
     /// The charges whose offers no payer has seen yet.
     pub(super) unseen: Vec<Send>,
@@ -54,11 +58,11 @@ pub(super) struct Sale {
     pub(super) strays: Vec<String>,
     /// Whether the shop has requested a reversal.
     pub(super) reversal_requested: bool,
-    /// Whether it was PAID in the part of the log that a restore has lost.
+    /// Whether the payment was PAID in the part of the log that a restore has lost.
     pub(super) was_paid_in_lost_log: bool,
     /// Whether the providers have refunds or shares that the log may lack.
     pub(super) has_lost_follow_ups: bool,
-    /// Whether the model skips its money checks, because the manual leaves it to operators.
+    /// Whether money checks are skipped, because the documentation leaves the sale to operators.
     pub(super) is_exempt: bool,
     pub(super) clocks: Clocks,
 }
@@ -137,7 +141,7 @@ impl Model {
                 correlation
             }
         };
-        // Repeating a failed share after a restore requests a new try.
+        // The restored log may lack a share's failure, so the retry of that share may succeed.
         if let Call::Share(minor) = call
             && self.is_restored()
         {

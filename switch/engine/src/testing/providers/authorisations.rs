@@ -1,5 +1,6 @@
-//! A simulated provider that authorises, captures and voids. It asserts invariants 28 and 29 on
-//! what arrives, although a real one would only decline.
+//! A simulated provider that authorises, captures and voids. It asserts that there is at most one
+//! capture, and never both a capture and a void, although a real provider would only decline.
+//! Messages begin with the number of an invariant or section in docs/internals/state-machine.md.
 
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Pending, Success};
 use protocol::channel::kind;

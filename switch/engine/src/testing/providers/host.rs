@@ -1,5 +1,6 @@
-//! A simulated acquirer's host, as the engine sees it through the channel's link. It supports no
-//! queries, books every request, and identifies transactions only by trace number and time.
+//! A simulated card acquirer (host), as the engine sees it. It supports no queries, books every
+//! request, and identifies transactions only by trace number (STAN) and time. C19 is the section of
+//! docs/internals/state-machine.md on cards.
 
 use std::collections::BTreeMap;
 

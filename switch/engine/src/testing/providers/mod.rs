@@ -1,8 +1,8 @@
 //! Simulated honest providers with ledgers, for the engine's model and the cluster simulation.
 //!
-//! They act on every request that arrives, even a repeated or late one. They pay out any refund,
-//! also of a charge that they have reversed, so only the switch keeps a payer from being repaid
-//! twice. Native channels are here, wallets in `wallet`, and acquirers in `host`.
+//! They act on every request that arrives, even a repeated or late one. They even refund a charge
+//! that they have reversed, so only the switch keeps a payer from being repaid twice. Wallets are
+//! in `wallet`, acquirers in `host`, and native channels (payswitch's own protocol) here.
 
 mod authorisations;
 mod host;
@@ -41,7 +41,7 @@ pub struct Charge {
     pub began_ms: u64,
     /// When the charge and each refund began, by ID, according to their first request.
     pub times_ms: BTreeMap<String, u64>,
-    /// Whether an irrevocable offer is payable, although the provider knows no order yet.
+    /// Whether an offer that cannot be withdrawn is payable, before the provider has an order.
     pub offered: bool,
     /// Whether a payer has seen the offer.
     pub shown: bool,
@@ -50,12 +50,13 @@ pub struct Charge {
     /// Whether an operator found the charge paid, so that an acquirer rejects later reversals.
     pub confirmed: bool,
     authorisation: Authorisation,
-    /// The entries of `refunds` that are shares or finishes, with their receivers.
+    /// The entries of `refunds` that are profit shares, with their receivers. A finish, which ends
+    /// the sharing, has no receiver.
     pub shares: BTreeMap<String, Option<Arc<str>>>,
 }
 
 impl Charge {
-    /// Whether the ID can never be charged.
+    /// Whether the ID can never be charged. A provider that `fences` blocks every reversed ID.
     fn is_blocked(&self, fences: bool) -> bool {
         self.blocked || fences && self.state == Some(ChannelStatus::Reversed)
     }
@@ -406,6 +407,7 @@ impl Channels {
             None => SimReply::Status(native(channel, charge, &mut request)),
         });
         let reply = if is_busy { SimReply::Status(ChannelStatus::Unavailable) } else { reply };
+        // The reason for a decline: 1 is insufficient funds, and 4 is a plain decline.
         let detail = if request.does("blame the payer", 10) { 1 } else { 4 };
         let mut evidence = reply.evidence(&send.request, detail);
         // A query for a transaction that a restore has lost lacks the amount, so use the ledger's.
@@ -508,7 +510,8 @@ fn native(contract: &ChannelConfig, charge: &mut Charge, request: &mut Request) 
     }
 }
 
-/// Checks invariants 8 and 10 of a payment in the log.
+/// Checks that a payment's refunds stay within its amount, and exclude a reversal. These are
+/// invariants 8 and 10 of docs/internals/state-machine.md.
 pub fn check_follow_ups(key: usize, view: &OrderView) {
     let live = view.refunds.iter().filter(|it| it.state != RefundState::Failed);
     let held: i64 = live.filter(|it| it.kind.reduces_payment()).map(|it| it.amount).sum();

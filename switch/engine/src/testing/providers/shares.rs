@@ -1,6 +1,6 @@
-//! Simulated profit sharing, and its invariants 30 and 31. The provider pays any share whose ID is
-//! new, so only the switch can prevent a double payout. Each share of a payment has its own
-//! receiver.
+//! Simulated profit sharing, with invariants 30 and 31 of docs/internals/state-machine.md. The
+//! provider freezes a payment's funds, each *share* pays a part to a different receiver, and a
+//! *finish* releases the rest. Any new share ID is paid, even if it duplicates a payout.
 
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::RefundState;

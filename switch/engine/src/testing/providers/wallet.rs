@@ -1,5 +1,5 @@
-//! A simulated wallet provider, as the engine sees it through an adapter. It follows the product's
-//! contract, and does nothing for the switch that the contract does not promise.
+//! A simulated wallet provider, as the engine sees it through an adapter. It does only what its
+//! product guarantees (the contract). C16 is a section of docs/internals/state-machine.md.
 
 use protocol::channel::ChannelStatus;
 use protocol::code::Method;

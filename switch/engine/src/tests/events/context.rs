@@ -1,4 +1,5 @@
-//! Tests of the payment details in events, and of who receives the checkout's events (C24).
+//! Tests of the payment details in events, and of who receives the events of payment links and
+//! collection codes (docs/internals/state-machine.md, C24).
 
 use super::*;
 use crate::input::{Discount, Evidence, PayInput};

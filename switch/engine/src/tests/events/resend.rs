@@ -1,4 +1,5 @@
-//! Tests of staff resending events that were already delivered (C25).
+//! Tests of staff resending events that were already delivered (docs/internals/state-machine.md,
+//! C25).
 
 use super::*;
 use crate::{Action, Level, RejectKind};

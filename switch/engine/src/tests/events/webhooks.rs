@@ -1,4 +1,5 @@
-//! Tests of delivery to stored webhooks, and of manual retries.
+//! Tests of events for merchants whose settings have a webhook, and of manual retries. Such events
+//! go to an HTTP API server, which calls the webhook, instead of a subscribed gateway.
 
 use super::*;
 use crate::settings::{Change, Edit, Kind, Owner};

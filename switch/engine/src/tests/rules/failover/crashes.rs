@@ -1,4 +1,4 @@
-//! Tests of a crash at each step of a payment (C7).
+//! Tests of a crash at each step of a payment (docs/internals/state-machine.md, C7).
 
 use super::*;
 use crate::Input;

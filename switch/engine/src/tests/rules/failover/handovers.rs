@@ -1,5 +1,6 @@
-//! Tests of requests in flight when the leader changes (C7). The old leader lists them for its
-//! successor, and forwards their responses, or proof that they were never sent.
+//! Tests of requests in flight when the leader changes (docs/internals/state-machine.md, C7). The
+//! old leader lists them for its successor, and forwards their responses, or proof that they were
+//! never sent.
 
 use super::adapters::{next, provider, world_with};
 use super::cards;
@@ -46,6 +47,7 @@ fn acquirer() -> World {
     cards::world_with(vec![host(1, CardRefunds::Request)])
 }
 
+/// Returns a card purchase that was in flight during a planned change of leader.
 fn inherited_purchase() -> (World, Send) {
     let mut world = acquirer();
     let purchase = world.charged("a", 100);

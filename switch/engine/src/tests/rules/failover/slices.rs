@@ -1,4 +1,5 @@
-//! Tests that a new leader takes over open payments in slices, one per step (C7).
+//! Tests that a new leader takes over open payments in slices, one per step
+//! (docs/internals/state-machine.md, C7).
 
 use super::adapters::world_with;
 use super::polls::{unpaid, wallet};
@@ -31,6 +32,7 @@ fn each_step_takes_over_one_slice() {
 #[test]
 fn a_step_down_clears_one_slice_a_step_and_the_rest_before_it_leads_again() {
     let (mut world, _) = with_unpaid(35, 10);
+    // A payment's case is the leader's task of finding its outcome. `u32::MAX` means none.
     let with_case = |it: &World| {
         (1..=35).filter(|at| it.engine.state.orders[*at].live.case != u32::MAX).count()
     };

@@ -1,11 +1,13 @@
-//! Tests of late provider responses that a leader is still processing when it steps down (C8).
+//! Tests of late provider responses that a leader is still processing when it steps down
+//! (docs/internals/state-machine.md, C8). An orphan is a charge that succeeds after its attempt has
+//! ended, and must be refunded.
 
 use super::*;
 use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, RefundState};
 
-/// Returns each alarm's kind, payment sequence, and attempt or refund ordinal.
+/// Returns each alarm's kind, its payment's number, and the number of its attempt or refund.
 fn alarms(world: &World) -> Vec<(AlarmKind, u64, u8)> {
     world.out.alarms.iter().map(|alarm| (alarm.kind, alarm.sequence, alarm.ordinal)).collect()
 }

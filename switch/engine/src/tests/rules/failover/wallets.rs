@@ -13,6 +13,7 @@ use protocol::code::OrderState;
 enum CrashPoint {
     Unsent,
     InFlight,
+    /// The response has arrived, but its record is not committed.
     Unrecorded,
     Recorded,
 }
@@ -29,6 +30,7 @@ enum Charge {
 /// A mock provider that holds the state of one payment.
 #[derive(Default)]
 struct MockWallet {
+    /// Whether the payment is a QR code order, and not a barcode payment.
     is_order: bool,
     charge: Charge,
     refunded: i64,

@@ -1,4 +1,5 @@
-//! Tests of external refunds: money returned in the provider's own app, or by chargeback (C9).
+//! Tests of external refunds: money returned in the provider's own app, or by chargeback
+//! (docs/internals/state-machine.md, C9).
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};

@@ -1,4 +1,4 @@
-//! Tests of follow-ups, the operations after a charge: refunds, captures and shares.
+//! Tests of follow-ups, the operations after a charge: refunds, captures and profit shares.
 
 pub(super) mod captures;
 mod external;

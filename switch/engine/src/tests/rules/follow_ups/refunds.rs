@@ -1,4 +1,4 @@
-//! Tests of refunds (C9).
+//! Tests of refunds (docs/internals/state-machine.md, C9).
 
 use super::*;
 use crate::input::{Input, Waiter};

@@ -1,5 +1,6 @@
-//! Tests of profit sharing (C21). The provider freezes a payment's funds, a share pays a part of
-//! them to another receiver, and a finish releases the rest to the merchant.
+//! Tests of profit sharing (docs/internals/state-machine.md, C21). The provider freezes a payment's
+//! funds, a share pays a part of them to another receiver, and a finish releases the rest to the
+//! merchant.
 
 pub(crate) mod alipay;
 mod parked;

@@ -1,4 +1,6 @@
-//! Tests of refunds by staff (C9).
+//! Tests of refunds by staff (docs/internals/state-machine.md, C9). Each names the refunded sum
+//! that its sender has `seen`, and is rejected if that has changed, so that two clerks cannot
+//! refund one complaint twice.
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};

@@ -1,5 +1,6 @@
-//! Tests of providers behind adapters, as opposed to native channels (C16): accounts, payer
-//! details, and reversals that only a query of the charge's state confirms.
+//! Tests of providers behind adapters, as opposed to native channels, which use payswitch's own
+//! protocol (docs/internals/state-machine.md, C16): accounts, payer details, and reversals that
+//! only a query confirms.
 
 mod stuck_refunds;
 

@@ -12,8 +12,9 @@ use protocol::code::{Method, OrderState, RefundState};
 use switch_channel::iso8583::PURCHASE;
 use switch_contract::testing::content;
 
-/// A shard count that leaves each shard 100 trace numbers. The test driver runs shard 3.
+/// Shards divide the trace numbers (STANs) among them, and this count leaves each shard 100.
 const SHARDS: u16 = 9_900;
+/// The first trace numbers of shard 3, which the test driver runs.
 const TRACES: [u32; 3] = [4, 9_904, 19_804];
 
 pub(crate) fn host(channel_id: u16, refunds: CardRefunds) -> ChannelConfig {

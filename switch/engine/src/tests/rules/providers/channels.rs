@@ -1,4 +1,4 @@
-//! Tests that the log binds each channel ID to a name (C14).
+//! Tests that the log binds each channel ID to a name (docs/internals/state-machine.md, C14).
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
@@ -165,7 +165,7 @@ fn an_invalid_rename_is_rejected_with_the_reason() {
     assert!(rejection.contains("needs format level 2"), "{rejection}");
 }
 
-/// The released version knows no names: at its level nothing is written or compared.
+/// Format level 1 has no channel names, so none is written or compared.
 #[test]
 fn at_level_1_channel_ids_have_no_names() {
     let mut world = World::at_level_1(config(vec![channel(1)]));

@@ -1,4 +1,5 @@
-//! Tests of failed charges that the provider requires to be reversed (C16).
+//! Tests of failed charges that the provider requires to be reversed
+//! (docs/internals/state-machine.md, C16).
 
 use super::adapters::{next, provider, world_with};
 use super::*;

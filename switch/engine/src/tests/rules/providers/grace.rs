@@ -1,4 +1,5 @@
-//! Tests of the grace period: a wallet's response is overdue after 5 s, but counts for 15 s (C11).
+//! Tests of the grace period: a wallet's response is overdue after 5 s, but counts for 15 s
+//! (docs/internals/state-machine.md, C11).
 
 use super::adapters::{next, provider, world_with};
 use super::offers::{orders, qr_code};

@@ -1,4 +1,5 @@
-//! Tests of orders with an offer: the QR code, link or SDK parameters that the payer needs (C16).
+//! Tests of orders with an offer: the QR code, link or SDK parameters that the payer needs
+//! (docs/internals/state-machine.md, C16).
 
 mod abandoned;
 mod checkout;

@@ -1,5 +1,5 @@
-//! Tests of the contracts of product `charge` in `docs/providers/own-service.md`, in cases for
-//! which the system tests would have to wait for minutes.
+//! Tests of what a company's own provider guarantees for the product `charge`
+//! (docs/providers/own-service.md), where the system tests would have to wait for minutes.
 
 use super::adapters::{next, provider, world_with};
 use super::*;

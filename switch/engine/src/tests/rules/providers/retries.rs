@@ -1,4 +1,5 @@
-//! Tests of retrying charges that provably were not sent, and offers that were lost (C3, C16).
+//! Tests of retrying charges that provably were not sent, and offers that were lost
+//! (docs/internals/state-machine.md, C3, C16).
 
 use super::adapters::{next, provider, world_with};
 use super::offers::orders;

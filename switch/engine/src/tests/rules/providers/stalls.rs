@@ -1,4 +1,6 @@
-//! Tests of lost channel connections, with or without a stall (a pause) of this site (C3).
+//! Tests of lost channel connections, with or without a stall (a pause) of this site
+//! (docs/internals/state-machine.md, C3). A stall can itself break a connection, so the channel is
+//! not blamed for a while afterwards.
 
 use super::adapters::{next, world_with};
 use super::*;

@@ -6,6 +6,7 @@ use protocol::channel::ChannelStatus::{self, Declined, Reversed, Success, Unavai
 use protocol::code::OrderState;
 use switch_channel::wechatpay::BARCODE_V2;
 
+/// A status and its detail. The constants below, except `NOTHING`, are WeChat Pay's trade states.
 type Response = (ChannelStatus, u16);
 const NOTHING: Response = (Unavailable, 0);
 const USERPAYING: Response = (Unavailable, Evidence::FOUND);

@@ -1,4 +1,4 @@
-//! Tests of close, reverse and query requests (C10).
+//! Tests of close, reverse and query requests (docs/internals/state-machine.md, C10).
 
 use super::*;
 use crate::EngineConfig;

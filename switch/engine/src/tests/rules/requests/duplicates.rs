@@ -1,4 +1,5 @@
-//! Tests of duplicates (C6), and of requests about a payment that is not durable yet.
+//! Tests of duplicates (docs/internals/state-machine.md, C6), and of requests about a payment that
+//! is not durable yet.
 
 use super::*;
 use crate::Input;

@@ -1,4 +1,5 @@
-//! Tests of the invariant checks (C13). Each corrupts the leader's state or skips its validation.
+//! Tests of the invariant checks (docs/internals/state-machine.md, C13). Each corrupts the leader's
+//! state or skips its validation.
 
 use super::*;
 use crate::order::FollowUpKind;

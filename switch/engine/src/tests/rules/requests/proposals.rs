@@ -1,4 +1,5 @@
-//! Tests that no response depends on an uncommitted proposal, and that no cancel is lost (C4).
+//! Tests that no response depends on an uncommitted proposal, and that no cancel is lost
+//! (docs/internals/state-machine.md, C4).
 
 use super::*;
 use crate::Input;

@@ -1,4 +1,5 @@
-//! Tests of non-ASCII tags, refund reasons and operators' notes, before and from format level 6.
+//! Tests of non-ASCII tags, refund reasons and operators' notes, before and from version 6 of the
+//! log's format (level 6).
 
 use super::adapters::{next, provider, world_with};
 use super::*;

@@ -1,4 +1,5 @@
-//! Tests of cancels that arrive before their pay request, and so block its order ID (C10).
+//! Tests of cancels that arrive before their pay request, and so block its order ID
+//! (docs/internals/state-machine.md, C10).
 
 use super::*;
 use crate::merchant::{Limits, Merchant};

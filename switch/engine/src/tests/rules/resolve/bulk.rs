@@ -1,5 +1,6 @@
 //! Tests of request priorities, and of the backlog in which bulk work (polls and batches of
-//! refunds) waits. The window limits the bulk requests in flight (C26).
+//! refunds) waits. The window limits the bulk requests in flight (docs/internals/state-machine.md,
+//! C26).
 
 use super::adapters::{next, provider, world_with};
 use super::offers::orders;

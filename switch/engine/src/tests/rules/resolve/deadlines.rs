@@ -1,5 +1,5 @@
-//! Tests of deadlines across changes of leader (C11). The reversal is due after 45 s, and the alarm
-//! after 60 s.
+//! Tests of deadlines across changes of leader (docs/internals/state-machine.md, C11). The reversal
+//! is due after 45 s, and the alarm after 60 s.
 
 use super::adapters::{next, provider, world_with};
 use super::polls::{unpaid, wallet};
@@ -16,6 +16,7 @@ fn barcode(reversible: bool) -> World {
     world
 }
 
+/// Responds that the provider has the charge, but no outcome yet.
 fn unconfirmed(world: &mut World, query: &Send) {
     inconclusive(world, query, Evidence::FOUND);
 }

@@ -1,4 +1,5 @@
-//! Tests of operators' decisions on whether a MANUAL payment or refund has moved money (C5).
+//! Tests of operators' decisions on whether a MANUAL payment or refund has moved money
+//! (docs/internals/state-machine.md, C5).
 
 use super::adapters::provider;
 use super::offers::{orders, qr_code};

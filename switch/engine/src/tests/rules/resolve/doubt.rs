@@ -1,4 +1,5 @@
-//! Tests of charges in doubt: what counts as proof (C3), queries, and escalation to MANUAL (C11).
+//! Tests of charges in doubt: what counts as proof (docs/internals/state-machine.md, C3), queries,
+//! and escalation to MANUAL (C11).
 
 use super::*;
 use crate::Input;

@@ -1,4 +1,5 @@
-//! Tests that every operation ends, under every provider's contract (C11).
+//! Tests that every operation ends, under every provider's contract
+//! (docs/internals/state-machine.md, C11).
 //!
 //! A provider has one fault for a day. The operation must then be final, or wait where operators
 //! can decide it. After the recovery it must be final, unless only people can resolve it. Operators
@@ -30,6 +31,7 @@ enum Task {
     Capture,
     Refund,
     Reverse,
+    /// A profit share, which pays a part of a payment to another receiver. `Finish` ends sharing.
     Share,
     Finish,
 }
@@ -128,6 +130,7 @@ struct Run {
     /// Whether the provider executes charges and follow-ups whose responses are inconclusive.
     executes_silently: bool,
     was_manual: bool,
+    /// How often the operation has left MANUAL without ending.
     reopened: u32,
 }
 

@@ -1,4 +1,6 @@
-//! Tests that reversals wait while a site is unreachable and the channel does not respond (C11).
+//! Tests that reversals wait while a site is unreachable and the channel does not respond
+//! (docs/internals/state-machine.md, C11). This leader may be the one that is cut off. Operators
+//! may have restarted the cluster without it, and reported the charge as paid.
 
 use super::adapters::{provider, world_with};
 use super::throttled::{inconclusive, serve};

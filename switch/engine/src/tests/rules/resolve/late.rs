@@ -1,4 +1,5 @@
-//! Tests of late responses from providers (C8).
+//! Tests of late responses from providers (docs/internals/state-machine.md, C8). An orphan is a
+//! charge that succeeds after its attempt has ended, and is refunded automatically.
 
 use super::*;
 use crate::input::{Input, OperationId};

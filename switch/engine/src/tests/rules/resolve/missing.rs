@@ -1,4 +1,5 @@
-//! Tests of refunds that stay MANUAL because their requests fail and no query finds them (C11).
+//! Tests of refunds that stay MANUAL because their requests fail and no query finds them
+//! (docs/internals/state-machine.md, C11).
 
 use super::adapters::{provider, world_with};
 use super::*;

@@ -1,4 +1,5 @@
-//! Tests of responses that arrive out of order. Each is only as recent as its request (C3, C8).
+//! Tests of responses that arrive out of order. Each is only as recent as its request
+//! (docs/internals/state-machine.md, C3, C8).
 
 use super::*;
 use crate::input::{OperationId, Phase};

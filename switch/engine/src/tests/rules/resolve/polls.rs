@@ -1,4 +1,5 @@
-//! Tests of when unpaid offers are polled (C27). The plan is the schedule in `payer_plan_us`.
+//! Tests of when unpaid offers are polled (docs/internals/state-machine.md, C27). The plan is the
+//! schedule in `payer_plan_us`. Polls slow down while the provider's callbacks work.
 
 use super::adapters::world_with;
 use super::offers::{orders, qr_code};

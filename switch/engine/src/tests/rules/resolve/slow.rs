@@ -251,7 +251,7 @@ fn c11_after_an_outage_the_channel_is_queried_at_once_and_payments_end() {
     }
 }
 
-/// Before its level rises a shard writes no record that the released version rejects.
+/// Format level 1 cannot record that a payment leaves MANUAL without an outcome.
 #[test]
 fn c11_at_level_1_operators_decide_what_no_response_resolves() {
     let mut world = World::at_level_1(config(vec![defaults(1)]));

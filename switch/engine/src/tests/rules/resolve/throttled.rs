@@ -1,4 +1,5 @@
-//! Tests of queries about charges in doubt at a provider that throttles them (C11).
+//! Tests of queries about charges in doubt at a provider that throttles them
+//! (docs/internals/state-machine.md, C11).
 
 use super::adapters::{provider, world_with};
 use super::*;

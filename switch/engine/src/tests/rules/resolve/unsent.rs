@@ -1,4 +1,4 @@
-//! Tests of requests that expire in our own queue, as they do under a provider's limit.
+//! Tests of requests that expire unsent in our own queue, as under a provider's rate limit.
 
 use super::adapters::{next, provider, world_with};
 use super::throttled::{inconclusive, serve};
@@ -14,6 +14,7 @@ fn barcode() -> World {
     world
 }
 
+/// Responds that the provider has the charge, but no outcome yet.
 fn unconfirmed(world: &mut World, send: &Send) {
     inconclusive(world, send, Evidence::FOUND);
 }

@@ -1,4 +1,6 @@
-//! Tests of held channels, which get no charges or refunds after a restore until released (C18).
+//! Tests of held channels, which get no charges or refunds after a restore until operators release
+//! them (docs/internals/state-machine.md, C18). Their providers would not recognise the retry of a
+//! request that the restore has lost.
 
 use super::adapters::{next, provider, world_with};
 use super::*;

@@ -1,4 +1,4 @@
-//! Tests of the release of all channels after `payswitch restore`.
+//! Tests of the release of all channels, which `payswitch restore` drains (takes out of use).
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};

@@ -1,4 +1,5 @@
-//! Tests of payments that a restore finds open (C18).
+//! Tests of payments that are open in a restored backup (docs/internals/state-machine.md, C18). The
+//! lost end of the log may have reported them as paid, so they are only queried.
 
 use super::adapters::{next, provider, world_with};
 use super::*;

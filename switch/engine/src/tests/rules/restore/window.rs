@@ -1,6 +1,6 @@
-//! Tests of the restore window (C23): the time in which an unknown order may be one that a restore
-//! lost. The leader probes (queries) providers for it, or consults their imported lists of lost
-//! charges, and adopts (records) what it finds.
+//! Tests of the restore window (docs/internals/state-machine.md, C23): the time in which an unknown
+//! order may be one that a restore lost. The leader probes (queries) providers for it, or consults
+//! their imported lists of lost charges, and adopts (records) what it finds.
 
 mod account_sets;
 mod checkout;
@@ -34,6 +34,7 @@ const MANUAL: (Code, OrderState) = (Code::Ok, OrderState::Manual);
 /// A restored shard, and mock providers that remember what the restore lost.
 struct Restored {
     world: World,
+    /// The status and amount of each charge and refund, by channel and ID.
     ledger: BTreeMap<(u16, ChannelNo), (ChannelStatus, i64)>,
     /// The charges and refunds sent since the restore.
     moved: Vec<ChannelNo>,
@@ -50,6 +51,7 @@ fn refund_id(id: &str) -> ChannelNo {
     )
 }
 
+/// Returns the provider's ID for a refund of this kind that the switch itself makes for order "a".
 fn own_id(kind: FollowUpKind) -> ChannelNo {
     kind.provider_id(&order_digest(&mch(), &no("a")), kind.ordinal(0, 0, 1))
 }
@@ -62,6 +64,7 @@ fn with_payment(channel: ChannelConfig) -> World {
 }
 
 impl Restored {
+    /// Restores the whole log. The shard is on hold, and changes no payment, until `RESUME`.
     fn held(mut world: World) -> Self {
         world.jump(RESTORABLE.max(world.now.mono_us + SECOND));
         world.restore_with_hold(world.log.len());

@@ -1,5 +1,6 @@
-//! Tests of card refunds and captures (follow-ups) whose leader freezes, so that its list of
-//! requests in flight reaches the successor late (C7).
+//! Tests of card refunds and captures (follow-ups) whose leader freezes
+//! (docs/internals/state-machine.md, C7). An old leader sends its successor a list of the requests
+//! in flight and forwards their responses, but here too late for the election.
 
 use super::*;
 use protocol::code::RefundState;

@@ -1,4 +1,6 @@
-//! Tests of card refunds and captures in a maintenance window of six hours (C11).
+//! Tests of card refunds and captures while the acquirer has six hours of scheduled maintenance,
+//! the window (docs/internals/state-machine.md, C11). A refund advice may be retried, but a refund
+//! request is sent only once.
 
 use super::*;
 use crate::input::AdminCommand;

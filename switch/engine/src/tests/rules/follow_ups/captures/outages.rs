@@ -2,6 +2,7 @@
 
 use super::*;
 
+/// Returns a world whose acquirer may still book a request that arrives after its reversal.
 fn without_fence() -> World {
     let host = authorising(host(1, CardRefunds::Advice));
     world_with(vec![ChannelConfig { fence_on_cancel: false, ..host }])

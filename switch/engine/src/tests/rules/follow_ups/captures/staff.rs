@@ -1,4 +1,4 @@
-//! Tests of captures and voids by staff (C25).
+//! Tests of captures and voids by staff (docs/internals/state-machine.md, C25).
 
 use super::*;
 use crate::{Action, AdminError, RejectKind};

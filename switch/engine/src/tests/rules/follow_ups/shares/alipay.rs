@@ -1,4 +1,4 @@
-//! Tests of shares at Alipay, whose queries cannot prove that a share does not exist.
+//! Tests of profit shares at Alipay, whose queries cannot prove that a share does not exist.
 
 use super::*;
 use crate::input::AdminCommand;

@@ -1,4 +1,6 @@
-//! Tests of parked shares, which the log proves to be unsent.
+//! Tests of parked profit shares (docs/internals/state-machine.md, C21). A share is logged as
+//! parked while it waits, and a record unparks it just before it is sent. A new leader therefore
+//! knows that a parked share is unsent.
 
 use super::alipay::{USER, paid, paid_at, state};
 use super::*;
@@ -16,6 +18,7 @@ fn propose_unparking(world: &mut World) {
     world.assert_nothing_sent();
 }
 
+/// Declines the share. That is final, because no earlier request (copy) can have been paid.
 #[track_caller]
 fn first_copy_fails(world: &mut World) {
     assert!(!responds(world, SHARE, Declined).provider.unwrap().may_be_retry);

@@ -1,4 +1,4 @@
-//! Tests of shares after a restore.
+//! Tests of profit shares after a restore, which may have lost the record of a paid share.
 
 use super::alipay::{USER, paid, paid_at, serve_queries, state};
 use super::*;
@@ -20,7 +20,7 @@ fn query(world: &mut World, payment: &str) -> Code {
     world.refund_reply(origin.waiter.correlation).unwrap().code
 }
 
-/// Restores the whole log, and releases the held channels.
+/// Restores the whole log, and lets operators resume the cluster.
 fn restore(world: &mut World) {
     world.run_until_idle();
     world.restore_with_hold(world.log.len());

@@ -1,4 +1,5 @@
-//! Tests of refunds that a provider rejects temporarily, or cannot finish (C9).
+//! Tests of refunds that a provider rejects temporarily, or cannot finish
+//! (docs/internals/state-machine.md, C9).
 
 use super::*;
 use crate::Progress;

@@ -1,4 +1,5 @@
-//! Scores routing in virtual time, for each incident at all rates, merchant counts and seeds.
+//! Scores the circuit breakers in virtual time, for each incident at the first of two channels and
+//! at all rates, merchant counts and seeds.
 //!
 //! A score is the completed sales, in percent of what always using the better channel would give.
 //! The sales are barcode payments, which have one attempt. `--nocapture` prints the worst scores.
@@ -52,7 +53,7 @@ pub(super) struct Incident {
     pub(super) unscored_rejections: u64,
     /// The shortest run that shows the incident, in seconds.
     length_s: u64,
-    /// From this merchant on, a sale at the standby counts as lost.
+    /// Merchants from this number on are healthy, so their sales at the standby count as lost.
     unmoved_from: u64,
     /// Whether the first channel stays healthy for this sale's shop.
     pub(super) spares: fn(&Sale) -> bool,

@@ -1,7 +1,8 @@
-//! Generates a random test case from a seed, and scores how well routing handles it.
+//! Generates a random test case from a seed, and scores how well the circuit breakers handle it.
 //!
-//! Each case has a healthy start, an incident, and a recovery. `--nocapture` prints the worst
-//! cases.
+//! Each case has a healthy start, an incident at the first of two channels, and a recovery. A sale
+//! is a barcode payment, a shop is a merchant, and a signer is a set of provider keys that shops
+//! share. `--nocapture` prints the worst cases.
 
 use super::SECOND;
 use super::grid::SaleResult::{self, Blocked, Error, NoMoney, Paid, Slow, Throttled};
@@ -28,7 +29,7 @@ struct Case {
     length: u64,
     declined_percent: u64,
     throttled_percent: u64,
-    /// The share of shops that the first channel rejects permanently once the incident starts.
+    /// The percentage of shops that the first channel rejects permanently once the incident starts.
     blocked_percent: u64,
 }
 

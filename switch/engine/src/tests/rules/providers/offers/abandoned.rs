@@ -1,4 +1,6 @@
-//! Tests of Alipay trades that a payer can pay although their offer was lost (C16).
+//! Tests of attempts that the switch abandons because their offer was lost
+//! (docs/internals/state-machine.md, C16). The payer may still find Alipay's order (the trade) in
+//! the wallet, so the switch must close or refund it.
 
 use super::*;
 use crate::Level;

@@ -1,4 +1,5 @@
-//! Tests of payment links and collection codes (C22). A try is one of the payments behind them.
+//! Tests of payment links and collection codes (merchants' printed QR codes). A try is one of the
+//! payments behind them (docs/internals/state-machine.md, C22).
 
 mod codes;
 mod conflicts;
@@ -74,6 +75,7 @@ fn start(
     }
 }
 
+/// Starts a try, and gives it an offer.
 fn show(world: &mut World, order_id: &str, minor: i64, by: Checkout) -> Result<(), Code> {
     start(world, order_id, minor, Some(by)).map(|charge| offer(world, &charge, order_id))
 }

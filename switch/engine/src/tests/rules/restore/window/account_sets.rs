@@ -1,4 +1,5 @@
-//! Tests of a restore window in which a merchant has two accounts at one kind of provider.
+//! Tests of the search for payments that a restore has lost, if a merchant has two accounts at one
+//! kind of provider. Each channel uses one named set of accounts, such as `wechatpay:b`.
 
 use super::super::adapters::{assign, in_set};
 use super::*;

@@ -1,4 +1,5 @@
-//! Tests of collection code scans and payment links in a restore window.
+//! Tests of payment links and scans of collection codes while the leader looks for payments that a
+//! restore has lost (the restore window). A try is one of their payments, such as "a*1".
 
 use super::*;
 use crate::order::PayFlags;
@@ -57,6 +58,7 @@ fn first_try(it: &mut Restored, link: &str, role: CheckoutRole) -> Code {
     reply.0
 }
 
+/// Returns the ID of a scan whose suffix proves that it began after the restore.
 fn scan(it: &Restored) -> String {
     format!("QAAAAAAAAAAAAAAAA{}", restore_stamp(it.world.engine.restored_ms()))
 }

@@ -1,4 +1,6 @@
-//! Tests of claims, which adopt listed charges of the lost log that no merchant retries.
+//! Tests of claims (docs/internals/state-machine.md, C23). After a restore, callbacks and imports
+//! list the charges that the log has lost. If no merchant retries one, a claim queries the provider
+//! and recreates (adopts) it.
 
 use super::super::adapters::assign;
 use super::checkout::{restored_at, with_wallets};
@@ -20,6 +22,7 @@ fn claim(it: &mut Restored, order: &str) -> Result<String, String> {
     it.world.command(AdminCommand::Claim { mch_id: mch(), out_trade_no: no(order) })
 }
 
+/// Whether the merchant can know of the order's charge, or `None` if no payment in memory has it.
 fn is_reported(it: &Restored, channel: u16, order: &str) -> Option<bool> {
     let digest = order_digest(&mch(), &no(order));
     let entry = LostEntry { order: Some(digest), ..lost(charge_no(order, 1), false, 100) };

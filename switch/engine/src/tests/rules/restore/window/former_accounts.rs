@@ -1,4 +1,5 @@
-//! Tests of provider accounts that change around a restore.
+//! Tests of provider accounts that are replaced around a restore. A payment that the restore has
+//! lost may have used a former account, so the leader must query those too.
 
 use super::super::adapters::assign;
 use super::*;

@@ -1,4 +1,6 @@
-//! Tests of imported lists of lost charges: with typing errors, of several accounts, and huge.
+//! Tests of the lists of charges that operators import from providers after a restore: with typing
+//! errors, of several accounts, and huge. A channel's restore window (its search for lost payments)
+//! can finish only when the lists span the lost time for every account.
 
 use super::*;
 use crate::merchant::Merchant;

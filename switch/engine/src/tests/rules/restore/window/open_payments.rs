@@ -1,4 +1,4 @@
-//! Tests of payments that were open in the backup.
+//! Tests of payments that are open in a restored backup, and may have been paid since it was taken.
 
 use super::checkout::with_wallets;
 use super::*;

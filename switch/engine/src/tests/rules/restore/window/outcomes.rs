@@ -1,4 +1,5 @@
-//! Tests that outcomes survive a failover, a second restore, a late list or a misleading query.
+//! Tests that the outcomes of payments that a restore has lost survive a failover, a second
+//! restore, a late import or a misleading query. An adoption recreates such a payment in the log.
 
 use super::*;
 

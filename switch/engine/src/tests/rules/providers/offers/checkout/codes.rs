@@ -1,4 +1,5 @@
-//! Tests of payments by collection code (scans): their share of the limits, and their tags.
+//! Tests of scans, the payments to a merchant's printed collection code: how much of the merchant's
+//! limits they may use, and their tags.
 
 use super::*;
 use std::net::Ipv6Addr;

@@ -1,5 +1,5 @@
-//! Tests of logged payment links (C22). A marker is the record of a link or of its close, and a try
-//! is one of the link's payments, with an order ID such as "a*1".
+//! Tests of logged payment links (docs/internals/state-machine.md, C22). A marker is the record of
+//! a link or of its close, and a try is one of the link's payments, with an order ID such as "a*1".
 
 use super::*;
 use crate::{Action, RejectKind, StaffLink};

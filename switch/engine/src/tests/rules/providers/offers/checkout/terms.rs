@@ -1,4 +1,5 @@
-//! Tests of payment links and collection codes under wrong clocks, other settings and low memory.
+//! Tests of payment links and collection codes under wrong clocks, other settings and low memory. A
+//! try is one of their payments, such as "a*1". A marker is the record of a link or of its close.
 
 use super::*;
 
