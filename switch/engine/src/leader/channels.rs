@@ -1,11 +1,13 @@
 //! Validates and proposes changes to channels: names, drains, maintenance windows, and their
-//! release after a restore. A hold is a drain that a recovery has set, and a release ends it.
+//! release after a restore. A drained channel gets no new payments. A hold is a drain that a
+//! recovery has set, and a release ends it. An account set is a named group of merchants' provider
+//! accounts.
 
 use crate::record::{ChannelDrain, ChannelMaintenance, ChannelNamed, Record};
 use crate::{ChannelName, Engine, Now, Outputs, RECOVERY, RESTORE, RejectKind, Rejection};
 use protocol::id::ShortText;
 
-/// The ticket of a record whose result nobody waits for.
+/// The ticket (command ID) of a record whose result nobody waits for.
 const NO_TICKET: u64 = 0;
 /// The maximum number of maintenance windows per channel.
 const WINDOWS_MAX: usize = 64;
@@ -26,7 +28,8 @@ impl Engine {
         }
     }
 
-    /// Proposes the name of a channel that is new to the log, or was renamed in shard 0.
+    /// Proposes the name of a channel that is new to the log, or was renamed in shard 0, which
+    /// records the cluster's settings.
     fn name_channel(&mut self, index: usize, now: Now, out: &mut Outputs) {
         let channel = &self.config.channels[index];
         let shard0 = self.site.shard0.names.of(channel.id).copied();
@@ -124,7 +127,7 @@ impl Engine {
     }
 
     /// Proposes the records of a release except the last, which it returns. The last opens all
-    /// channels, so a release is atomic even if its block is split.
+    /// channels, so a release is atomic even if its log block is split.
     pub(super) fn release_channels(
         &mut self,
         operator: ShortText,

@@ -1,4 +1,6 @@
-//! The last check before the leader proposes a refund or another attempt (invariants 7 and 8).
+//! The last check before the leader proposes a refund or another charge attempt
+//! (docs/internals/state-machine.md, C13, invariants 7 and 8). An ordinal is the number of an
+//! attempt or refund within its payment.
 //!
 //! Only a bug can fail it, so it derives its facts again instead of trusting its callers. It runs
 //! in release builds, and rejects one operation: a committed violation would move money wrongly, or
@@ -28,7 +30,7 @@ impl Engine {
         amount.ok_or_else(|| violated(sequence, ordinal, out))
     }
 
-    /// What is left of a charge after all its refunds, including proposed ones.
+    /// The most that a new refund, capture or profit share may take, counting proposed ones.
     fn refundable(&self, sequence: u64, kind: FollowUpKind, attempt: u8) -> i128 {
         let order = &self.state.orders[sequence];
         let refunds = self.refunds_of(sequence).map(|(_, refund)| refund);

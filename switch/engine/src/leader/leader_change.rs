@@ -70,8 +70,9 @@ impl Engine {
         self.state.orders.find(&order_digest(mch_id, id), self.state.merchants.find(mch_id)?, id)
     }
 
-    /// The limits on authorisations and collection code payments count the open ones, so new ones
-    /// wait for the scan. Sites and clients retry `NOT_LEADER` by themselves.
+    /// Rejects new authorisations and payments of collection codes (printed QR codes) until all
+    /// payments are resumed, because their limits count the open ones. Sites and clients retry
+    /// `NOT_LEADER` by themselves.
     pub(super) fn require_counts(&self, pay: &PayInput<'_>) -> Result<(), Code> {
         let is_counted = pay.flags.has(PayFlags::AUTHORISE) || pay.flags.has(PayFlags::CODE);
         if is_counted && !self.leader.to_resume.is_empty() { Err(Code::NotLeader) } else { Ok(()) }

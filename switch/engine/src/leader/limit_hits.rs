@@ -15,6 +15,7 @@ const PERIODS_MIN: u32 = 3;
 /// The periods in which a limit has rejected a merchant's requests.
 #[derive(Default)]
 pub(crate) struct Hits {
+    /// The period of the latest rejection.
     newest: u64,
     /// Bit `n` is period `newest - n`.
     periods: u64,

@@ -2,8 +2,9 @@
 //!
 //! Handlers read the committed state and the leader's own proposals. They change [`Leader`], the
 //! site's counters and the outputs. To change the state they propose a record; `state/apply/` calls
-//! them again once it commits. A follow-up is a refund, capture or share, and a case is the
-//! leader's work to resolve one open attempt or follow-up.
+//! them again once it commits. An order is a payment, and its sequence is its number in the shard.
+//! An attempt is one charge on one channel, and a follow-up is a refund, capture or profit share. A
+//! case is the leader's work to resolve one open attempt or follow-up.
 
 mod cancel;
 mod channels;
@@ -51,7 +52,7 @@ use staff::merchants::ProposedEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use waiter::Waiters;
 
-/// An attempt's key in maps and timers: its payment's sequence, and its ordinal.
+/// An attempt's key: its payment's sequence, and its ordinal (its number within the payment).
 pub(crate) type AttemptKey = (u64, u8);
 
 /// The leader's volatile state. A step-down replaces it whole, so that no field is forgotten.
@@ -59,6 +60,7 @@ pub(crate) type AttemptKey = (u64, u8);
 pub(super) struct Leader {
     pub(super) waiters: Waiters,
     pub(super) resolver: Resolver,
+    /// The searches at providers for payments that a restore may have lost.
     pub(super) probes: Probes,
     /// The open payments that this leader has yet to take over.
     pub(super) to_resume: Snapshot,
@@ -89,8 +91,9 @@ pub(super) struct Leader {
     pub(super) edits: VecDeque<Option<MchId>>,
     /// Merchants' entries that are proposed, in log order.
     pub(super) entries: VecDeque<ProposedEntry>,
+    /// The proposed cancellations of order IDs that have no payment, by the order ID's digest.
     pub(super) tombstones: BTreeMap<[u8; 16], ProposedTombstone>,
-    /// The tickets of the operators' commands that await their commit, in log order.
+    /// The IDs of the operators' commands that await their commit, in log order.
     pub(super) tickets: VecDeque<u64>,
     /// Responses that might contradict a proposed outcome of their attempt or refund.
     pub(super) deferred: Vec<Deferred>,
@@ -100,8 +103,9 @@ pub(super) struct Leader {
     /// payment has no open refund.
     pub(super) refunded_totals: BTreeMap<u64, i64>,
     pub(super) contradictions: Contradictions,
+    /// The providers' orders that are being closed because their attempt has ended.
     pub(super) abandoned: Abandoned,
-    /// The trace numbers that are taken, proposals included.
+    /// The trace numbers (STANs) that card requests have taken, proposals included.
     pub(super) traces: Traces,
     /// The payments that have recently taken a trace number, oldest first.
     pub(super) at_acquirer: VecDeque<u64>,
@@ -158,7 +162,7 @@ impl Engine {
         self.leader.traces = self.state.traces.clone();
         self.propose_channel_names(now, out);
         self.begin_resuming(now, out);
-        // A new leader does not know who has which event: all of them are offered.
+        // A new leader does not know which subscriber has which event, so it sends them all.
         self.rescan_events();
         self.run_due(now, out);
     }
@@ -196,7 +200,7 @@ impl Engine {
             .extend(ended.tickets.into_iter().map(|ticket| (ticket, Err(AdminError::NotLeader))));
     }
 
-    /// The merchant's index in the directory. Fails unless this replica leads in the request's term.
+    /// Returns the merchant's index. Fails unless this replica leads in the request's term.
     pub(super) fn merchant_of(&self, origin: &Origin) -> Result<u32, Rejected> {
         // A forwarded request executes only in its own term. A leader since then may have rejected
         // another copy of it, and so told the caller that no money moved.
@@ -226,9 +230,9 @@ impl Engine {
         found.ok_or(Code::OrderNotFound.into())
     }
 
-    /// Proposes a higher level. Its record must be alone in its block, and nothing
-    /// else may be proposed until it is applied: what was decided by the rules of
-    /// one level is never applied by those of another.
+    /// Proposes a higher format level. Its record must be alone in its log block, and nothing else
+    /// may be proposed until it is applied: what was decided by the rules of one level is never
+    /// applied by those of another.
     pub fn raise_level(&mut self, level: Level, namespace: Namespace, now: Now, out: &mut Outputs) {
         debug_assert!(out.block.is_empty(), "a new level is alone in its block");
         self.propose(now, &Record::Level(level.number(), namespace), out);
@@ -275,7 +279,7 @@ impl Engine {
         self.expire_waits(now, out);
         self.run_reply_timeouts(now, out);
         self.send_due_retries(now, out);
-        // This comes first, because a backlog of polls would leave it no budget.
+        // This comes first, or a backlog of polls would use up the channels' request budgets.
         self.close_abandoned(now, out);
         self.run_due(now, out);
         self.query_contradictions(now, out);

@@ -22,13 +22,13 @@ pub(crate) enum Postponed {
     Share(ShareInput),
     StaffRefund(PendingRefund),
     StaffAction(PendingAction),
-    /// A request about a payment link whose marker is not committed yet.
+    /// A request about a payment link whose log record (marker) is not committed yet.
     Marker(u64, Requester),
     /// A reverse of a paid payment.
     Reverse(OrderInput),
     /// A reverse that was waiting when the payment became paid.
     WaitingReverse(u64, Wait),
-    /// The refund of an orphan charge: payment and attempt.
+    /// The refund of a charge that succeeded after its attempt had ended: payment and attempt.
     Orphan((u64, u8)),
     /// A payment, and the sum of its refunds according to the provider.
     RefundedTotal(u64, i64),

@@ -1,4 +1,6 @@
-//! Requests to a channel about an attempt.
+//! Sends requests about an attempt, which is one charge of a payment on one channel. A sequence
+//! identifies the payment, and an ordinal the attempt. A request's phase says whether the charge
+//! could still reach the provider when the request was sent.
 
 use crate::Engine;
 use crate::input::{Operation, OperationId, Phase};

@@ -23,10 +23,12 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy)]
 pub(crate) struct Wait {
     pub(crate) waiter: Waiter,
+    /// Whether the request is a retry of an earlier one.
     pub(crate) replayed: bool,
     /// Whether to respond as soon as the awaited record is durable.
     pub(crate) overdue: bool,
     owner: Owner,
+    /// The index of the owner's next waiter.
     next: u32,
 }
 
@@ -264,7 +266,7 @@ impl Engine {
         }
     }
 
-    /// The reply about a follow-up. A reverse or capture gets the payment's state instead.
+    /// The reply about a refund or profit share. A reverse or capture gets the payment's state.
     pub(super) fn follow_up_body(&self, slot: u32, request: u8, replayed: bool) -> ReplyBody {
         match self.state.orders.refunds.get(slot) {
             Some(it) if matches!(request, kind::REVERSE | kind::CAPTURE) => {

@@ -1,8 +1,9 @@
 //! Cancellation: close, reverse and expiry (docs/internals/state-machine.md, C10).
 //!
 //! A cancel is durable before the leader sends anything for it. It never changes an outcome that
-//! was already reported: a paid order is refunded under a separate ID, and stays PAID. This folder
-//! owns the proposed cancels and tombstones.
+//! was already reported: a paid payment is refunded under a separate ID, and stays PAID. An order
+//! is a payment, and an attempt is one of its charges. A close cancels only an unpaid payment,
+//! whereas a reverse also undoes a paid one.
 
 pub(crate) mod tombstones;
 
@@ -41,6 +42,7 @@ impl Engine {
             return self.close_for_payer(merchant, input, now, out);
         }
         let Ok(sequence) = self.find_order(merchant, &input.order, &input.digest) else {
+            // A permanent close from the hosted checkout ends a payment link.
             if input.origin.checkout.is_some_and(|it| it.time_ms == Checkout::FOREVER) {
                 return self.close_link(merchant, input, now, out);
             }
@@ -66,13 +68,13 @@ impl Engine {
         }
         self.check_cancellable(sequence)?;
         let is_first_cancel = !self.must_refund(order, order.effective_cancel());
-        // After a restore, an order that looks open may have been paid in the lost log, and a
+        // After a restore, a payment that looks open may have been paid in the lost log, and a
         // cancel would refund it. A reverse requests such a refund, but a close must never cause
         // one.
         if is_first_cancel && waiter.kind == kind::CLOSE && self.may_hide_payment(sequence) {
             return Err(Code::OrderNotFinal.into());
         }
-        // If a proposed outcome ends the order, there is nothing to cancel: the caller gets that
+        // If a proposed outcome ends the payment, there is nothing to cancel: the caller gets that
         // outcome.
         let finalizing = order.live.finalizing;
         let durable = self.is_durable(owner) && self.cancel_is_durable(sequence);
@@ -100,13 +102,13 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether the order's cancel or final state is committed, so that a crash cannot lose it.
+    /// Whether the payment's cancel or final state is committed, so that a crash cannot lose it.
     pub(super) fn cancel_is_durable(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         self.must_refund(order, order.cancel) || order.state.is_final()
     }
 
-    /// Counts a request towards the rate limit that refunds and reversals of paid orders share.
+    /// Counts a request towards the rate limit that refunds and reversals of paid payments share.
     pub(super) fn take_refund_rate(&mut self, merchant: u32, now: Now) -> Result<(), Rejected> {
         let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
@@ -119,7 +121,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Proposes the cancel record of an order that is not final. No rate limit applies: each
+    /// Proposes the cancel record of a payment that is not final. No rate limit applies: each
     /// admitted payment is cancelled only once, and rejecting the cancel would let its payer be
     /// charged.
     pub(super) fn start_cancel(
@@ -162,7 +164,7 @@ impl Engine {
         self.propose(now, &Record::CancelStart(record), out);
     }
 
-    /// Reverses a paid order by a full refund with its own ID.
+    /// Reverses a paid payment by a full refund with its own ID.
     fn reverse_paid(
         &mut self,
         sequence: u64,
@@ -219,7 +221,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Responds to the requests that wait for the order, once it is final, WAIT_PAYER or MANUAL.
+    /// Responds to the requests that wait for the payment, once it is final, WAIT_PAYER or MANUAL.
     pub(crate) fn reply_to_waiters(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let state = self.state.orders[sequence].state;
         if state == OrderState::Processing {
@@ -242,7 +244,7 @@ impl Engine {
         }
     }
 
-    /// Handles a reverse that was waiting when the order became paid.
+    /// Handles a reverse that was waiting when the payment became paid.
     pub(super) fn resume_reverse(
         &mut self,
         sequence: u64,
@@ -284,7 +286,7 @@ impl Engine {
     }
 
     /// Starts the cancel for a close or reverse that arrived while an outcome was proposed, if that
-    /// outcome left the order open.
+    /// outcome left the payment open.
     pub(super) fn cancel_if_requested(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
         let undecided =

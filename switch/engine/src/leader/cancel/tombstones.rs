@@ -30,9 +30,9 @@ const PER_MINUTE_MIN: u32 = 60;
 pub(crate) enum CancelBefore {
     /// There was no cancel.
     None,
-    /// This pay, or one that cannot be distinguished from it.
+    /// The cancel was for this pay request, or one that cannot be distinguished from it.
     OfThis,
-    /// An earlier pay, which never came.
+    /// The cancel was for an earlier pay request, which never arrived.
     OfEarlier,
 }
 
@@ -45,6 +45,7 @@ fn cancel_applies(cancel_ms: u64, pay_ms: u64) -> bool {
 /// The proposed, uncommitted cancels of one order ID.
 pub(crate) struct ProposedTombstone {
     pub(crate) out_trade_no: OutTradeNo,
+    /// The newest cancel's signing time, or 0 if the tombstone blocks every pay request.
     pub(crate) signed_ms: u64,
     until_ms: u64,
     /// The number of records that are not applied yet.
@@ -100,7 +101,7 @@ impl Caller {
 
 impl Tombstones {
     /// Checks that one more tombstone fits. Proposals are not counted: the excess is bounded by
-    /// what the merchants' rates admit while a block is written.
+    /// what the merchants' rates admit while a log block is written.
     fn check_space(&self, merchant: u32, now: Now) -> Result<(), Rejected> {
         let own = self.counts.get(&merchant).copied().unwrap_or(0);
         let full = self.by_digest.len() >= PER_SHARD_MAX || own >= PER_MERCHANT_MAX;

@@ -1,5 +1,6 @@
 //! Creates payment links for merchants (LINK requests) and staff. A link is logged as a marker: a
-//! record that occupies an order ID but is not a payment.
+//! record that occupies an order ID but is not a payment. The link's payments ("tries") have the
+//! order IDs `ID*1` to `ID*9`.
 
 use super::links::{NewMarker, Requester, encode_tags, tags_of};
 use crate::input::{Now, Origin, PayInput};

@@ -19,7 +19,7 @@ use protocol::message::{Checkout, LinkTerms, LinkValidity, Marker, OrderRef, Tag
 use protocol::money::{Amount, Currency};
 
 /// How long a try that a restore has lost may stay payable. Some providers learn of a try only when
-/// its payer acts, so this is the try's lifetime of three minutes plus a grace period (C16).
+/// its payer acts, so this is the try's lifetime of three minutes plus a grace period.
 pub(crate) const LOST_TRY_MS: u64 = 300_000;
 
 /// A request that gets its response from a committed marker.
@@ -29,8 +29,9 @@ pub(crate) enum Requester {
         waiter: Waiter,
         replayed: bool,
     },
-    /// The ticket of an operator's command.
+    /// An operator's command, by its ID.
     Staff(u64),
+    /// Any other request for the marker's order ID.
     Other(Waiter),
 }
 
@@ -148,8 +149,8 @@ impl Engine {
         out.replies.push(reply);
     }
 
-    /// Adds the terms of the link that a profile query names. Unlike other queries, a profile query
-    /// never goes to a provider after a restore.
+    /// Adds the terms of the link that a query for the merchant's profile names. Unlike other
+    /// queries, this one never goes to a provider after a restore.
     pub(crate) fn with_link(&self, mut reply: Reply, query: &OrderInput) -> Reply {
         let merchant = self.merchant_of(&query.origin);
         let found = merchant.and_then(|it| self.find_order(it, &query.order, &query.digest));
@@ -277,6 +278,7 @@ impl Engine {
             return Err(Rejected(Code::ChannelUnavailable, 10_000));
         }
         self.check_marker_space()?;
+        // The record needs an amount. XXX is the ISO 4217 code for "no currency".
         let money = Amount::new(1).zip(Currency::new(*b"XXX")).ok_or(Code::Internal)?;
         let marker = NewMarker { id, money, expire_ms: 0, tags: Tags::default(), operator };
         Ok(self.propose_marker(merchant, origin, &marker, now, out))
@@ -333,7 +335,7 @@ impl Engine {
     }
 }
 
-/// Builds the response for a closed link's unused try, as for a blocked order ID (C10).
+/// Builds the response for a closed link's unused try, as for an order ID cancelled in advance.
 fn closed_reply(marker: &Order, waiter: Waiter) -> Reply {
     let code = match waiter.kind {
         kind::LINK => Code::IdempotencyConflict,

@@ -1,5 +1,6 @@
-//! Handles requests of the hosted checkout (docs/internals/state-machine.md, C22). A try is one of
-//! the payments behind a payment link or a collection code ("code").
+//! Handles requests of the hosted checkout (docs/internals/state-machine.md, C22). A collection
+//! code ("code") is a merchant's printed QR code, and a scan is one of its payments. A try is one
+//! of the payments behind a payment link or code: each choice of a wallet starts one.
 //!
 //! Anybody can cause these requests, so they do not count towards the merchant's API rate limits
 //! and never lead to a refund.
@@ -243,7 +244,7 @@ impl Engine {
             && !self.state.ids.predates_restore(sequence)
     }
 
-    /// The response to a query for the merchant's profile.
+    /// Returns the merchant's profile: what the payment page needs, such as its name and wallets.
     pub(super) fn profile(
         &mut self,
         query: &OrderInput,

@@ -1,4 +1,5 @@
-//! Limits on scans: open payments of collection codes, which anybody can start and leave unpaid.
+//! Limits on scans: open payments of collection codes, which are merchants' printed QR codes.
+//! Anybody can start a scan and leave it unpaid.
 //!
 //! Scans count towards the merchant's daily cap until their wallets have closed them, because each
 //! may still be paid. Strangers could therefore use up the cap without paying. To prevent that, an

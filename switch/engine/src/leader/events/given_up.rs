@@ -1,6 +1,6 @@
 //! Given-up events (the dead-letter list). The leader gives up an event after a day without an
-//! acknowledgement, or when the outbox is full. From level 2 on the newest stay in the state, and
-//! operators can send them again.
+//! acknowledgement, or when the outbox is full. From format level 2 on the newest stay in the
+//! state, and operators can send them again.
 
 use super::PER_CALL;
 use crate::output::{Alarm, AlarmKind, Outputs};

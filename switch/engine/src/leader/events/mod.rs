@@ -47,11 +47,11 @@ const TAG_BYTES_PER_EVENT: usize = 128;
 /// This site's subscribers, and the leader's progress in serving them.
 #[derive(Default)]
 pub(crate) struct Delivery {
-    /// The subscribers, by [`Audience`]. They are kept across changes of leader.
+    /// The subscribers, by [`Audience`] (gateways or webhooks). They outlast changes of leader.
     pub(crate) subscribers: [Subscribers; 2],
     /// The outbox slots of the events that have not been offered yet.
     pub(crate) fresh: VecDeque<u32>,
-    /// Counts the changes to subscriptions and to merchants' allowed gateways.
+    /// The number of changes to subscriptions and to merchants' allowed gateways.
     epoch: u32,
     /// The rescans after such a change, by [`Audience`]. Each waits while its audience is paused.
     scans: [Scan; 2],
@@ -303,7 +303,7 @@ impl Engine {
         self.propose(now, &Record::Delivered { event_id, acked: true }, out);
     }
 
-    /// Offers new events, within the budget of one call.
+    /// Offers new events, up to the limit for one call.
     pub(super) fn deliver_new(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..PER_CALL {
             let Some(slot) = self.delivery.fresh.pop_front() else { break };

@@ -1,4 +1,5 @@
-//! The gateways that may receive an event.
+//! The gateways that may receive an event. A checkout event is about a payment that a payer started
+//! on the hosted payment page, so no gateway of the merchant has created it.
 
 use super::webhooks::Audience;
 use crate::EngineConfig;

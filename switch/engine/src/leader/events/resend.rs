@@ -32,11 +32,12 @@ impl Engine {
             .ended_refunds(sequence)
             .filter(|it| it.state == RefundState::Success && it.finished_ms <= finished_ms);
         let refunded = counted.map(|it| it.amount).sum();
+        // Event 1 is about the payment itself.
         Ok(PastEvent { number: at as u32 + 2, refund: ordinal, refunded })
     }
 
     /// Returns the refunds behind the payment's second and later events, or `None` if only some
-    /// external refunds had an event, because the merchant's option changed between them.
+    /// external refunds (such as chargebacks) had an event, because the merchant's option changed.
     pub(crate) fn refunds_with_events(&self, sequence: u64) -> Option<Vec<&FollowUp>> {
         let count = self.state.orders[sequence].events.saturating_sub(1) as usize;
         let mut refunds: Vec<_> = self.ended_refunds(sequence).collect();

@@ -2,11 +2,12 @@
 //!
 //! Each channel uses one set of accounts, in which a merchant has at most one. A merchant uses the
 //! set's default account only if it has no account at that kind of provider in any set. An attempt
-//! keeps the account that was current when it started, and every later request about it goes there.
+//! (one charge on one channel) keeps the account that was current when it started, and every later
+//! request about it goes there.
 //!
-//! The leader keeps the payer details in memory until the payment ends. Followers keep them too, for
-//! a later attempt or a charge that the leader fails to send, unless the payment begins at a card
-//! channel or the log omits its token.
+//! The leader keeps the payer details in memory until the payment ends. Followers keep them too,
+//! for a later attempt or a charge that the leader fails to send, unless the payment begins at a
+//! card channel or the log omits its token.
 
 use crate::config::{ChannelConfig, ProviderConfig};
 use crate::input::{Now, Operation, PayInput};
@@ -58,12 +59,12 @@ impl Engine {
         })
     }
 
-    /// Returns the channel's provider settings, or `None` for a native channel.
+    /// Returns the channel's provider settings, or `None` if it uses payswitch's own protocol.
     pub(crate) fn provider(&self, channel_id: u16) -> Option<&ProviderConfig> {
         self.contract(channel_id).provider.as_ref()
     }
 
-    /// The account and client address for the B record, if the payment may be charged at a
+    /// The account and client address for the BEGIN record, if the payment may be charged at a
     /// provider, on its first channel or a later one, or if a risk rule needs the address.
     pub(super) fn provider_data(
         &self,
@@ -200,7 +201,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Below level 12, replacing an account during a restore window would hide its lost charges.
+    /// Rejects the replacement of an account that is still searched for charges that a restore
+    /// lost. Below format level 12, only the current account is searched.
     pub(crate) fn check_replacement(
         &self,
         owner: Option<MchId>,

@@ -2,7 +2,7 @@
 //!
 //! Only the leader that accepted a payment sends its first charge, and no other request needs the
 //! number. So the number, which is the request's payer token, is left out rather than encrypted.
-//! The fingerprint still covers it.
+//! The request's fingerprint, a hash that identifies its retries, still covers it.
 
 use crate::payer::encode_without_token;
 use crate::record::{Begin, Record};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// What a leader has left out of its proposals.
 #[derive(Default)]
 pub(crate) struct Unlogged {
-    /// The full content by sequence, until the record is applied.
+    /// Each payment's payer details, including the token, until its record is applied.
     contents: BTreeMap<u64, Box<[u8]>>,
     buffer: Vec<u8>,
 }

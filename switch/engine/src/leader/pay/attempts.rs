@@ -1,4 +1,5 @@
-//! The leader's next step once an attempt or its outcome is committed: send, fail over or end.
+//! The leader's next step once an attempt or its outcome is committed: send, fail over or end. An
+//! attempt is one charge on one channel. A MANUAL one waits for the operators' decision.
 
 use crate::input::Obstacle;
 use crate::leader::{Owner, Statement};
@@ -18,6 +19,7 @@ impl Engine {
         if !up && self.plan_retry(sequence, Obstacle::Connection, now) {
             return;
         }
+        // The records that a restore lost may have sent this charge already.
         let may_be_paid = self.may_have_been_paid(sequence);
         if unwanted || !up || may_be_paid {
             self.set_charge_in_flight(sequence, false);
@@ -93,7 +95,7 @@ impl Engine {
         }
     }
 
-    /// Proposes the next record of an order that is between attempts, or cancelled but charged.
+    /// Proposes the next record of a payment that is between attempts, or cancelled but charged.
     pub(crate) fn advance(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
         if order.live.ending || order.live.starting || order.state != OrderState::Processing {

@@ -1,7 +1,7 @@
 //! Authorisations: payments that only reserve their amount (docs/internals/state-machine.md, C20).
 //!
-//! An authorised attempt is AWAITING, so close, reverse and expiry void it like any unpaid attempt.
-//! `leader/refund/capture.rs` takes the money.
+//! An authorised attempt has the state AWAITING, like a charge that waits for its payer. So close,
+//! reverse and expiry void it in the same way. `leader/refund/capture.rs` takes the money.
 
 use crate::config::ChannelConfig;
 use crate::input::Evidence;
@@ -77,8 +77,9 @@ impl Engine {
             && !self.case_is_known(self.state.orders[sequence].live.case)
     }
 
-    /// Whether a restored card authorisation has yet to become MANUAL. A void must wait: the host
-    /// may respond "not found" because a lost capture has taken the money.
+    /// Whether a card authorisation that was open at a restore has yet to go to operators (MANUAL).
+    /// A void must wait: the acquirer may respond "not found" because a lost capture has taken the
+    /// money.
     pub(crate) fn void_may_hide_capture(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         order.is_authorisation()

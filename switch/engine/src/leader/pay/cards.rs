@@ -1,9 +1,10 @@
 //! Card channels: when they accept a purchase or refund, and what any leader needs to reverse one
-//! (docs/internals/state-machine.md, C19). From format level 7 on.
+//! (docs/internals/state-machine.md, C19). Each purchase and refund takes a trace number (STAN),
+//! which must be unique within a configured period. Cards need format level 7.
 //!
-//! An acquirer's host cannot be queried, so a leader that leaves in the middle of a purchase makes
-//! its successor reverse it. Before a handover to a site that accepts no forwarded responses, the
-//! leader therefore winds down: it starts no new card requests.
+//! An acquirer's system (its "host") cannot be queried, so a leader that leaves in the middle of a
+//! purchase makes its successor reverse it. Before a handover to a site that accepts no forwarded
+//! responses, the leader therefore winds down: it starts no new card requests.
 
 use crate::config::{CardConfig, CardRefunds};
 use crate::leader::Rejected;
@@ -35,7 +36,7 @@ impl Engine {
         })
     }
 
-    /// Sets whether the leader winds down, and so starts no new card requests.
+    /// Sets whether the leader starts no new card requests, because a handover is due.
     pub fn wind_down(&mut self, winds_down: bool) {
         self.leader.winds_down = winds_down;
     }

@@ -27,7 +27,7 @@ impl Engine {
         reply
     }
 
-    /// Returns a field in which the request differs. Texts are kept only as a fingerprint.
+    /// Returns a field in which the request differs. Texts are kept only as a hash.
     fn differing_field(&self, sequence: u64, pay: &PayInput<'_>) -> Option<&'static str> {
         let order = &self.state.orders[sequence];
         let fields = [

@@ -1,5 +1,6 @@
 //! Admits new payments: checks for duplicates, checks the merchant and its limits, chooses a
-//! channel, and proposes the BEGIN record. The submodules run the payment's attempts.
+//! channel, and proposes the BEGIN record. The submodules run the payment's attempts (each is one
+//! charge on one channel). An order is a payment, and its sequence is its number in the shard.
 //!
 //! A rejection writes no record and leaves the order ID free. The checks run in a fixed order: the
 //! duplicate check first (a known payment's outcome must not depend on limits), the rate limit last
@@ -57,8 +58,9 @@ impl<T: Into<Rejected>> From<T> for PayError {
 
 impl Engine {
     pub(crate) fn pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
-        // If no channel can share profits, an API caller's sharing tag is only a label. A checkout
-        // payment always keeps the flag.
+        // A tag on the request sets `SHARING`, which has the provider freeze the money for profit
+        // sharing. If no channel supports that, an API request proceeds as an ordinary payment. A
+        // payment from the hosted checkout keeps the flag, so that routing rejects it.
         if pay.flags.has(PayFlags::SHARING)
             && !pay.flags.has(PayFlags::CHECKOUT)
             && !self.has_sharing_channel()
@@ -74,6 +76,7 @@ impl Engine {
     }
 
     fn try_pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) -> Result<(), PayError> {
+        // A marker is a payment link's record, which occupies an order ID but is not a payment.
         if pay.flags.has(PayFlags::MARKER) {
             return self.create_link(pay, now, out);
         }
@@ -85,6 +88,7 @@ impl Engine {
             }
             return Ok(self.replay_pay(sequence, pay, now, out)?);
         }
+        // A cancellation may have overtaken this request, which then gets the response CLOSED.
         let before = self.cancel_before(pay, now);
         if before == CancelBefore::OfThis {
             return Ok(self.reply_already_closed(
@@ -95,7 +99,8 @@ impl Engine {
                 out,
             )?);
         }
-        // These follow the duplicate check, so an accepted payment stays accepted on a retry.
+        // The configuration may forbid card numbers in tokens and tags. These checks follow the
+        // duplicate check, so that an accepted payment stays accepted on a retry.
         if pay.forbidden_token {
             return Err(PayError::invalid("payer_token"));
         }
@@ -117,10 +122,13 @@ impl Engine {
         if pay.currency.exponent().is_none() {
             return Err(PayError::invalid("currency"));
         }
+        // If unpaid payments of the merchant's printed QR codes ("scans") fill its daily cap,
+        // `retry_after_scans` may close some of them, and asks the caller to retry soon.
         self.check_merchant(merchant, pay.amount.minor(), pay.currency, pay.second_signature, now)
             .inspect_err(|rejected| self.note_amount_limit(merchant, rejected.0, now))
             .map_err(|rejected| self.retry_after_scans(merchant, rejected, pay, now, out))?;
         if let Some(checkout) = &pay.origin.checkout {
+            // A checkout payment (a "try") needs a valid payment link or printed QR code.
             self.check_terms(merchant, pay, checkout)?;
             self.admit_try(merchant, pay, checkout, now)
                 .inspect_err(|code| self.note_amount_limit(merchant, *code, now))?;
@@ -132,6 +140,7 @@ impl Engine {
         self.require_lease()?;
         self.require_counts(pay)?;
         let mut choice = self.first_choice(merchant, &RoutingInput::of(pay));
+        // An occasional payment tests whether an unhealthy channel has recovered.
         let trial = self.offer_trial(&mut choice, merchant, &pay.digest);
         self.skip_full_channels(&mut choice, merchant, pay);
         let Some(channel) = self.pick_channel(&choice, merchant, &pay.digest) else {
@@ -209,7 +218,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether a tag needs the long text encoding, which the format level does not allow yet.
+    /// Whether a tag needs the long text encoding, which the log's format level does not allow yet.
     fn lacks_level_for(&self, pay: &PayInput<'_>) -> bool {
         let details = || PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
         !self.state.level.keeps_texts() && details().is_some_and(|details| !details.tags.is_plain())
@@ -226,6 +235,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Checks the merchant's status and amount limits. Large amounts may need a second signature.
     #[inline]
     pub(super) fn check_merchant(
         &mut self,

@@ -1,14 +1,13 @@
-//! Orders with an offer: the provider responds to a charge with a QR code text, a URL or wallet
+//! Payments with an offer: the provider responds to a charge with a QR code text, a URL or wallet
 //! parameters, and the payer acts on that (docs/internals/state-machine.md, C16).
 //!
-//! A payer can pay such an order only through its offer, and the switch shows only offers that are
-//! in the log. So an attempt without a logged offer is never in doubt: it becomes VOID once its
-//! response is overdue. The provider can close an unpaid order, but not undo a paid one.
+//! A payer can pay the provider's order only through its offer, and the switch shows only offers
+//! that are in the log. So an attempt (one charge) without a logged offer is never in doubt: it
+//! ends unpaid (VOID) once its response is overdue. The provider can close an unpaid order, but not
+//! undo a paid one.
 //!
 //! A provider that cannot reverse cannot withdraw an offer either, and knows no order until the
 //! payer acts. Such an offer is *irrevocable*: "no such order" proves nothing before it expires.
-//!
-//! Few payments have an offer, so offers are kept apart from the orders.
 
 use crate::input::{Now, Operation, Phase};
 use crate::leader::{Facts, Statement, Step};
@@ -63,8 +62,8 @@ impl Engine {
         Facts { lifetime_over: has_ended, known: false, ..facts }
     }
 
-    /// Whether the order is cancelled while its irrevocable offer is open. A close ends the order
-    /// if the payer has opened the offer.
+    /// Whether the payment is cancelled while its irrevocable offer is open. A close ends the
+    /// provider's order if the payer has opened the offer.
     pub(crate) fn wants_close(&self, order: &Order) -> bool {
         let awaits = order.attempt.state == AttemptState::Awaiting;
         awaits && order.cancel.is_cancel() && self.is_irrevocable(order.attempt.channel)
@@ -97,7 +96,8 @@ impl Engine {
     }
 
     /// Whether the newest attempt ends with no offer shown: its response had none, or came too
-    /// late. `step` is the step that an attempt at any other channel would take.
+    /// late. `step` is the step that an attempt at any other channel would take. `wanted` means
+    /// that the payment is neither cancelled nor expired.
     pub(crate) fn ends_unshown(
         &self,
         sequence: u64,

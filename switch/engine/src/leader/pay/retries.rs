@@ -14,7 +14,7 @@ use std::ops::Range;
 
 /// The pause before each retry. Together they usually outlast a provider's one-second quota.
 const PAUSES_US: [Range<u64>; 2] = [100_000..500_000, 500_000..1_500_000];
-/// How long a charge waits for its site's lease or its channel's connection, and how often it checks.
+/// How long a charge waits for the leader's lease or a connection, and how often it checks.
 const WAIT_US: u64 = 5_000_000;
 const CHECK_US: u64 = 20_000;
 
@@ -51,6 +51,7 @@ struct Retry {
     stage: Stage,
     /// The number of retries, not counting the waits for a lease or connection.
     count: usize,
+    /// The time at which the wait for a lease or connection ends.
     deadline_us: Option<u64>,
 }
 
@@ -106,8 +107,8 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        // An inherited charge may have other copies, so "not sent" is proof only if the former
-        // leader forwards it as the result of the only copy.
+        // A charge inherited from a former leader may have other copies, so "not sent" is proof
+        // only if the former leader forwards it as the result of the only copy.
         let is_proof = self.waits_for_reply(id.sequence, id.ordinal)
             && !self.leader.inherited.contains(&id.pack());
         if is_proof && self.plan_retry(id.sequence, obstacle, now) {

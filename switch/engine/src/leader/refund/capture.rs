@@ -65,7 +65,7 @@ impl Engine {
         let capture =
             NewFollowUp::new(sequence, FollowUpKind::Capture, attempt, input.amount.minor());
         let slot = self.propose_refund(by, capture, None, false, now, out)?;
-        // Closing the attempt's case stops its timers, so that it cannot expire.
+        // Closing the case (the leader's timers and queries) keeps the authorisation from expiring.
         self.close_case(self.state.orders[sequence].live.case);
         Ok(slot)
     }

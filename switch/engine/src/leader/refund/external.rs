@@ -1,8 +1,8 @@
 //! External refunds: money that was returned to the payer without a request in this log
 //! (docs/internals/state-machine.md, C9).
 //!
-//! Callbacks, responses, bills and operators share no ID for such a refund. Each states a total, and
-//! only the increase is recorded, so they may repeat and overtake each other.
+//! Callbacks, responses, bills and operators share no ID for such a refund. Each states a total,
+//! and only the increase is recorded, so they may repeat and overtake each other.
 
 use crate::leader::Postponed;
 use crate::leader::refund::NewFollowUp;
@@ -100,7 +100,7 @@ impl Engine {
         }
     }
 
-    /// Retries a waiting total after the block that has changed one of the payment's follow-ups.
+    /// Retries a waiting total after the log block that has changed one of the payment's refunds.
     pub(crate) fn resume_refunded_total(&mut self, sequence: u64) {
         if let Some(total) = self.leader.refunded_totals.remove(&sequence) {
             // The total goes first, so that it also limits the postponed refunds.
@@ -284,7 +284,7 @@ impl Engine {
         self.refunds_of(sequence).any(|(_, it)| it.kind.reduces_payment() && it.is_open())
     }
 
-    /// Gates the option for external refund events. Below level 9, new merchants go without it.
+    /// Gates the option for external refund events. Below format level 9, new merchants lack it.
     pub(crate) fn gate_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
         let is_option = |it: &Change| {
             (it.setting().kind, it.setting().name) == (Kind::Policy, EXTERNAL_REFUND_EVENTS)

@@ -1,7 +1,9 @@
 //! Refunds (docs/internals/state-machine.md, C9). A durable record reserves the amount before the
 //! refund is sent, and the amount stays reserved until the channel reports the outcome. Captures
-//! and shares use the same mechanism, and all three are called follow-ups. Each send of a
-//! follow-up's request is a "copy", and its "case" is the leader's work to learn the outcome.
+//! and profit shares use the same mechanism, and all three are called follow-ups. Each send of a
+//! follow-up's request is a "copy", and its "case" is the leader's work to learn the outcome. An
+//! ordinal numbers a follow-up or charge attempt within its payment. A MANUAL follow-up waits for
+//! the operators' decision.
 
 mod capture;
 pub(crate) mod external;
@@ -31,6 +33,7 @@ pub(super) struct NewFollowUp<'a> {
     sequence: u64,
     kind: FollowUpKind,
     attempt: u8,
+    /// The amount, in minor units.
     minor: i64,
     /// A share's receiver; otherwise empty.
     receiver: &'a str,
@@ -225,7 +228,9 @@ impl Engine {
         })
     }
 
-    /// Whether the refunds of an attempt that begins at this channel get hashed IDs.
+    /// Whether the refunds of an attempt that begins at this channel get provider IDs that are
+    /// hashed from the merchant's refund ID. The provider then recognises a retry even after a
+    /// restore.
     pub(super) fn hashes_refunds(&self, channel: u16) -> bool {
         self.state.level.survives_restores() && self.contract(channel).rules.hashed_refund_ids
     }
@@ -471,7 +476,7 @@ impl Engine {
             }
             let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
             let may_miss = may_miss_share || self.contract(channel).rules.may_miss_refunds;
-            // A second finish does no harm, so the merchant can simply request one.
+            // Finishing profit sharing twice does no harm, so the merchant can simply retry.
             if may_miss && kind != FollowUpKind::Finish {
                 let unproven = Statement::plain(Class::NotFound, reason);
                 return self.conclude_refund(slot, RefundState::Manual, &unproven, now, out);

@@ -1,8 +1,9 @@
 //! Profit sharing (docs/internals/state-machine.md, C21).
 //!
 //! A share pays part of a frozen payment to another receiver, and a finish unfreezes the rest. Both
-//! are follow-ups, which are sent and resolved like refunds. The provider moves the money, and they
-//! change neither a payment's state nor its refundable amount.
+//! are follow-ups, which are sent and resolved like refunds. Each takes one of the payment's
+//! limited follow-up numbers (ordinals), and each send of its request is a copy. The provider moves
+//! the money, so shares and finishes change neither a payment's state nor its refundable amount.
 
 use crate::config::{FINISHES_MIN, REFUNDS_MAX_WITH_SHARING, SHARES_MAX};
 use crate::input::{Now, ShareInput};
@@ -32,7 +33,7 @@ impl ShareInput {
 }
 
 impl Engine {
-    /// Whether any channel can share. If not, the sharing tag is only a label, as it used to be.
+    /// Whether any channel supports profit sharing. If not, an API request's tag has no effect.
     #[cold]
     pub(crate) fn has_sharing_channel(&self) -> bool {
         self.config.channels.iter().any(|channel| channel.sharing)
@@ -65,7 +66,7 @@ impl Engine {
     }
 
     /// Whether a restore may have lost an earlier copy of a share that queries can miss. The
-    /// merchant can retry the share long after the restore window has closed.
+    /// merchant can retry the share long after operators have finished the restore.
     pub(super) fn may_repeat_lost_share(&self, share: &FollowUp) -> bool {
         self.may_miss_share(share.sequence, share.kind)
             && (self.has_lost_records(share.sequence)
@@ -83,8 +84,8 @@ impl Engine {
     /// have no shares, and Alipay's queries can miss one, so only the merchant's retry reveals it.
     pub(super) fn may_lack_shares(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        // After a recovery without a restore window, the retry of a lost payment looks like a new
-        // payment. Such retries can arrive until every lost payment has expired.
+        // After a recovery that does not search for lost payments, the retry of a lost payment
+        // looks like a new payment. Such retries can arrive until every lost payment has expired.
         let may_be_retry = self.has_unlisted_losses()
             && order.created_ms < self.restored_ms() + self.config.expire_max_us / 1000;
         // A payment that is reversed after the restore may have been paid and shared before it.
@@ -153,7 +154,7 @@ impl Engine {
         self.admit_follow_up(sequence)?;
         self.take_refund_rate(self.state.orders[sequence].merchant, now)?;
         let order = &self.state.orders[sequence];
-        // Record F needs an amount. Only the provider knows how much a finish unfreezes.
+        // The record needs an amount. Only the provider knows how much a finish unfreezes.
         let payout = input.payout.as_ref().map(|(amount, _, to)| (amount.minor(), &**to));
         let (minor, receiver) = payout.unwrap_or((order.effective_amount(), ""));
         let spec = NewFollowUp::new(sequence, input.kind(), order.attempt.ordinal, minor);

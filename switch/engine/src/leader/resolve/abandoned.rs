@@ -3,8 +3,8 @@
 //! in the payer's wallet, where the payer can still pay it.
 //!
 //! Each round sends a close and a query, until the trade is closed, absent, expired or being
-//! refunded. Until a record says so, the attempt is VOID with the class `Pending`, which keeps its
-//! payment open for every leader.
+//! refunded. Until a record says so, the log shows the trade's attempt (its charge) as VOID with
+//! the response class `Pending`, which keeps the payment open for every leader.
 
 use crate::Engine;
 use crate::collections::Heap;

@@ -19,8 +19,9 @@ const GROWTH: u64 = 32;
 /// The follow-ups that a merchant may have in flight before further ones are bulk work.
 const DIRECT_MAX: u32 = 4;
 
-/// A lane's kind of work. Providers have separate quotas for follow-ups and queries, and anybody
-/// can flood payment links and collection codes.
+/// A lane's kind of work. The first three poll and close unpaid offers: those of API requests,
+/// payment links and collection codes (printed QR codes). They are separate because anybody can
+/// flood the last two. Providers have separate quotas for follow-ups and their queries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Work {
     Offers,
@@ -40,6 +41,7 @@ pub(super) type Entry = (u64, u32);
 struct Lane {
     waiting: BTreeSet<Entry>,
     in_flight: u32,
+    /// Whether the lane has an entry in `Backlog::turns`.
     scheduled: bool,
     /// The minimum time between two requests, and the time at which the next may be sent.
     gap_us: u64,
@@ -59,7 +61,7 @@ pub(crate) struct Backlog {
     /// The numbers of bulk requests and of direct requests in flight.
     bulk: u32,
     direct: u32,
-    /// The limit on `bulk`, times [`GROWTH`].
+    /// The limit on `bulk`, times [`GROWTH`]. The limit grows up to `max`.
     window: u64,
     max: u32,
 }

@@ -1,7 +1,9 @@
 //! Decides which requests are bulk work, and may wait (docs/internals/state-machine.md, C26).
 //!
-//! A case is the leader's work on one open attempt or refund, and its deadlines count on its own
-//! clock. A wait in our backlog says nothing about the provider, so it pauses that clock.
+//! A case is the leader's work on one open charge attempt or follow-up (such as a refund), and its
+//! deadlines count on its own clock. Bulk work waits in the channel's backlog, which has one queue
+//! (lane) for each merchant and kind of work. That wait says nothing about the provider, so it
+//! pauses the case's clock.
 
 use super::backlog::{Backlog, LaneId, Work};
 use super::{Case, Subject};
@@ -15,7 +17,7 @@ use protocol::code::{Code, RefundState};
 
 const BACKLOG_FULL: Rejected = Rejected(Code::ChannelUnavailable, 1_000);
 /// After this many throttled requests in a row, a case's clock runs again. A lane slows to the
-/// provider's quota within seconds, so the provider must be throttling this one order.
+/// provider's quota within seconds, so the provider must be throttling this one payment.
 const THROTTLED_MAX: u8 = 12;
 
 /// A case's state in its channel's backlog.
@@ -46,7 +48,7 @@ struct Slot {
 }
 
 /// Whether follow-ups may wait in the backlog. A new leader must assume that every open follow-up
-/// was sent. One that was only queued could then become MANUAL, unless a query can prove it absent.
+/// was sent. One that was only queued could then need an operator, unless queries prove it absent.
 fn follow_ups_may_wait(channel: &ChannelConfig) -> bool {
     channel.queryable && !channel.rules.may_miss_refunds
 }
@@ -103,7 +105,7 @@ impl Engine {
         Some((open, &mut channel.backlog))
     }
 
-    /// Rejects a merchant's refund or share that could be neither sent nor queued.
+    /// Rejects a merchant's refund or profit share that could be neither sent nor queued.
     pub(crate) fn admit_follow_up(&self, sequence: u64) -> Result<(), Rejected> {
         let key = |it: u64| (self.state.orders[it].attempt.channel, self.state.orders[it].merchant);
         let (channel_id, merchant) = key(sequence);
@@ -127,8 +129,8 @@ impl Engine {
         match self.waiting_lane(case, now) {
             None => Some(false),
             Some(lane @ (_, Work::FollowUps)) if backlog.is_among_first(lane, 0) => Some(false),
-            // Queued follow-ups are limited by the query budget, but a native channel can take
-            // more.
+            // Queued follow-ups are limited by the query budget, but a channel without an adapter
+            // can take more.
             Some((_, Work::FollowUps)) if self.contract(channel).provider.is_none() => {
                 backlog.has_space().then_some(true)
             }
@@ -277,8 +279,8 @@ impl Engine {
         case.unwrap_or(crate::collections::NIL)
     }
 
-    /// Requeues a request that was not executed. At first it waits outside its lane, so that an
-    /// order which is always throttled blocks no other.
+    /// Requeues a request that was not executed. At first it waits outside its lane, so that a
+    /// payment which is always throttled blocks no other.
     fn requeue(&mut self, case: u32, due_us: u64, now: Now) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         let pause_us = 2 * self.contract(channel).overdue_us();

@@ -1,5 +1,6 @@
-//! Deadlines of cases, which are open attempts and refunds (docs/internals/state-machine.md, C10
-//! and C11): alarms, reversals that the switch starts itself, and escalation to operators.
+//! Deadlines of cases, which are open charge attempts and refunds (docs/internals/state-machine.md,
+//! C10 and C11): alarms, reversals that the switch starts itself, and escalation to operators
+//! (MANUAL). A case's clock measures its time in doubt, and its plan is its schedule of queries.
 //!
 //! Once a reversal is due, the leader queries the channel before it reverses: a payer who paid in
 //! time has paid, however late the switch learns of it.
@@ -15,7 +16,7 @@ use protocol::code::{Reason, RefundState};
 impl Case {
     /// The part of the delay before a reversal or alarm that was left when the case began.
     fn remaining_us(&self, delay_us: u64) -> u64 {
-        // Once a follow-up's clock has restarted, its age before this case no longer counts.
+        // Once a refund's clock has restarted, its age before this case no longer counts.
         let has_restarted = matches!(self.subject, Subject::Refund(_))
             && (self.known
                 || self.repeat_us > 0
@@ -93,6 +94,7 @@ impl Engine {
             // due if the provider stops responding.
             return now.mono_us + channel.in_doubt_alarm_us.max(1_000_000);
         }
+        // A provider's maintenance window can stop the clock too.
         let window_us = self.window_due_us(open, now);
         if let Some(due_us) = window_us.filter(|_| open.window.stops_clock) {
             return due_us;
@@ -162,7 +164,7 @@ impl Engine {
         start_us.max(listed_us)
     }
 
-    /// The order's expiry on the monotonic clock.
+    /// The payment's expiry on the monotonic clock.
     fn expiry_mono(&self, sequence: u64, now: Now) -> u64 {
         let expire_us = self.state.orders[sequence].time_expire_ms.saturating_mul(1000);
         now.mono_us.saturating_add(expire_us).saturating_sub(now.wall_us)
@@ -343,7 +345,7 @@ struct DueReversal {
     from_us: u64,
     /// Whether that query was made, so that the reversal may start.
     may_start: bool,
-    /// Whether the reversal waits for the provider to respond. This site may be cut off, while a
-    /// forced quorum in another city has already reported the charge as paid.
+    /// Whether the reversal waits for the provider to respond. This site may be cut off, while the
+    /// other city's sites, restarted without it, have already reported the charge as paid.
     is_postponed: bool,
 }

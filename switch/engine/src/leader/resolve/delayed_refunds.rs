@@ -1,8 +1,9 @@
 //! Refunds that a provider rejects temporarily, is still processing, or cannot finish without human
 //! help (docs/internals/state-machine.md, C9).
 //!
-//! This state is only in the refund's case, in the leader's memory. A new leader queries each open
-//! refund, resends those that the provider does not know, and gets the same responses.
+//! This state is only in the refund's case, which is the leader's in-memory state for resolving it.
+//! A new leader queries each open refund, resends those that the provider does not know, and gets
+//! the same responses.
 
 use super::{Case, Resolver};
 use crate::{Engine, Now, Progress};
@@ -20,7 +21,7 @@ impl Resolver {
         self.advice.len()
     }
 
-    /// Whether a follow-up is rejected again and again, and no copy is in flight. Operators may
+    /// Whether a refund is rejected again and again, and no request is in flight. Operators may
     /// decide it, because the account may never work again.
     pub(crate) fn is_always_rejected(&self, case: u32) -> bool {
         let open = self.cases.get(case);
@@ -47,7 +48,7 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let times = open.soft_rejects.saturating_add(1);
         let is_too_often = times >= SOFT_REJECTS_MAX;
-        // The plan's steps are for accepted, temporarily rejected and stuck refunds, in that order.
+        // The first three pauses are for accepted, temporarily rejected and stuck refunds.
         let plan = &self.contract(open.channel).refund_plan_us;
         let pause_us = plan.get(1 + usize::from(is_too_often)).or(plan.last());
         let repeat_us = now.mono_us.saturating_add(pause_us.copied().unwrap_or(RETRY_PAUSE_US));
@@ -89,8 +90,8 @@ impl Engine {
         now: Now,
     ) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
-        // Acceptance restarts only a refund plan. A native channel without queries gets the refund
-        // again at every step, so its delays would never grow.
+        // Acceptance restarts only a refund plan. A channel without queries gets the refund again
+        // at every step, so its delays would never grow.
         let begins = accepts && !self.contract(channel).refund_plan_us.is_empty();
         let resolver = &mut self.leader.resolver;
         let Some(open) = resolver.cases.get_mut(case) else { return };

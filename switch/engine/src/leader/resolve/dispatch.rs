@@ -1,5 +1,7 @@
 //! Sends the next request of each case that is due. A *case* is the leader's state for one open
-//! attempt or refund. Due cases queue at their channel until it has capacity and query budget.
+//! charge attempt or refund, and its *plan* is its schedule of queries. Due cases queue at their
+//! channel until it has capacity and *budget* (its limit on queries and retries per second). *Bulk*
+//! work, such as routine polls, waits in a separate backlog.
 
 use super::{FirstCopy, REJECTIONS_MAX, Subject};
 use crate::config::ChannelConfig;
@@ -258,8 +260,8 @@ impl Engine {
                 if refund.live.ending || !refund.is_open() || self.refund_is_unsendable(case) {
                     return None;
                 }
-                // Only query: operators may be about to declare a MANUAL refund failed, and a share
-                // may have failed in the records that a restore lost.
+                // Only query: operators may be about to declare a MANUAL refund failed, and a
+                // profit share may have failed in the records that a restore lost.
                 if refund.state == RefundState::Manual || self.is_restored_share(refund) {
                     return channel.queryable.then_some(Operation::QueryRefund);
                 }

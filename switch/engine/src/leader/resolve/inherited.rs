@@ -2,7 +2,8 @@
 //!
 //! The former leader lists these requests and forwards their responses, so the new leader treats
 //! them as in flight instead of in doubt. That only delays queries and reversals, so an outdated
-//! list is harmless. A *copy* is one transmission of a request.
+//! list is harmless. A *copy* is one transmission of a request, and a *case* is the leader's state
+//! for one open charge attempt or refund.
 
 use super::{Copies, Subject};
 use crate::collections::NIL;
@@ -30,6 +31,7 @@ pub struct FirstSend {
 /// What a leader knows about the charge of an attempt in doubt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FirstCopy {
+    /// A leader may have sent the charge.
     MaybeSent,
     /// This leader found the attempt STARTED, and has sent no copy.
     WithPredecessor,

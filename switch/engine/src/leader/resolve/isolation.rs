@@ -1,8 +1,9 @@
 //! Detects that this site's city may be cut off from the network (docs/operate/cities.md).
 //!
-//! Operators may then force a quorum in the other city, which may report an open barcode payment as
-//! paid. If this city had logged a reversal meanwhile, it would undo that payment once the provider
-//! is reachable. So lost queries lead to no reversal while isolation could explain them.
+//! Operators may then restart the cluster from the other city's sites alone, which may report an
+//! open barcode payment as paid. If this city had logged a reversal meanwhile, it would undo that
+//! payment once the provider is reachable. So lost queries lead to no reversal while isolation
+//! could explain them.
 
 use super::Case;
 use crate::input::{Evidence, Operation};
@@ -11,7 +12,7 @@ use protocol::channel::ChannelStatus;
 
 /// If this many queries are lost while the channel responds to others, the network is not at fault.
 const IGNORED_QUERIES_MIN: u8 = 2;
-/// After a channel has been silent for this long, a case's count of ignored queries is reset.
+/// A channel's silence of this length resets each open charge's count of ignored queries.
 const OUTAGE_US: u64 = 30_000_000;
 /// After a member is reachable again, a new query has this long to replace the lost ones.
 const GRACE_US: u64 = 60_000_000;
@@ -31,7 +32,7 @@ impl Engine {
         }
     }
 
-    /// Notes a response such as `USERPAYING`, which is inconclusive but comes from the provider.
+    /// Notes an inconclusive response that shows the provider is reachable, such as `USERPAYING`.
     #[inline]
     pub(crate) fn note_unconfirmed(
         &mut self,

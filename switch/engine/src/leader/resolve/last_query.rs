@@ -8,6 +8,7 @@ use super::Case;
 use crate::Engine;
 use crate::input::{Now, Operation};
 
+/// The queries of one case, which is the leader's state for a charge in doubt.
 #[derive(Default)]
 pub(super) struct Queries {
     /// The number of queries that may still get a response.

@@ -1,9 +1,10 @@
-//! Follow-ups (refunds, captures and shares) during a provider's maintenance window
+//! Follow-ups (refunds, captures and profit shares) during a provider's maintenance window
 //! (docs/internals/state-machine.md, C11).
 //!
-//! A follow-up is retried until its deadline, and then becomes MANUAL. A window pauses that clock
-//! only where a late retry is safe: for a capture, and for a follow-up that the provider has not
-//! processed. An acquirer may not recognise a late retry of any other refund, and pay it twice.
+//! A follow-up is retried until its deadline, and then goes to operators (MANUAL). A window pauses
+//! that deadline's clock only where a late retry is safe: for a capture, and for a follow-up that
+//! the provider has not processed. An acquirer may not recognise a late retry of any other refund,
+//! and pay it twice. A case is the leader's state for one follow-up.
 //!
 //! A new leader must know which card refunds are unprocessed, so the log marks them as *parked*
 //! (`parking.rs`).
@@ -15,7 +16,7 @@ use crate::order::{Class, FollowUp, FollowUpKind};
 use crate::{Engine, LinkHealth, Outputs};
 use protocol::code::{Code, RefundState};
 
-/// "Issuer or switch inoperative" in the two editions of ISO 8583.
+/// The response codes for "issuer or switch inoperative" in the two editions of ISO 8583.
 const INOPERATIVE: [&str; 2] = ["91", "907"];
 /// How often cases and callers recheck, because windows can be added or cancelled at any time.
 const RECHECK_MS: u32 = 60_000;
@@ -42,6 +43,7 @@ pub(super) enum Copies {
     Unprocessed,
     /// As `Unprocessed`, except that the newest copy has no response yet.
     InFlight,
+    /// The provider may have processed a copy.
     #[default]
     MaybeBooked,
 }
@@ -81,7 +83,7 @@ impl Engine {
         }
     }
 
-    /// Whether a channel is in a window, and its probes or its latest follow-ups have failed.
+    /// Whether a channel is in a window, and its health checks or latest follow-ups have failed.
     fn fails_in_window(&self, channel: u16, now: Now) -> bool {
         self.is_in_maintenance(channel) && self.is_up(channel) && {
             let live = &self.site.channels[usize::from(channel) - 1];

@@ -1,7 +1,9 @@
 //! When an operation stays in MANUAL, and when it leaves (docs/internals/state-machine.md, C11).
 //!
-//! An operation that became MANUAL in an outage resumes afterwards. One that fails at a working
-//! provider must stay MANUAL, or operators could never decide it.
+//! A MANUAL charge attempt or follow-up (such as a refund) waits for the operators' decision. One
+//! that became MANUAL in an outage resumes ("reopens") afterwards. One that fails at a working
+//! provider must stay MANUAL, or operators could never decide it. A case is the leader's state for
+//! one such operation.
 
 use super::{Case, Subject};
 use crate::input::{Now, Operation};
@@ -84,8 +86,8 @@ impl Engine {
             && !self.has_lost_records(follow_up.sequence)
     }
 
-    /// Returns the class to log when a follow-up becomes MANUAL. Later leaders read from the class
-    /// which event may reopen the follow-up.
+    /// Returns the response class to log when a follow-up becomes MANUAL. Later leaders read from
+    /// the class which event may reopen the follow-up.
     pub(super) fn class_in_manual(&self, case: u32) -> Class {
         let stays_missing = |open: &Case| open.query_misses > 1 && self.is_up(open.channel);
         if self.state.level.keeps_moved_amount() && self.case_is_known(case) {

@@ -1,5 +1,6 @@
-//! Trials: single resends of MANUAL follow-ups (such as refunds) that the provider's queries never
-//! found (docs/internals/state-machine.md, C11).
+//! Trials: single resends of follow-ups (such as refunds) that wait for operators (MANUAL) because
+//! the provider's queries never found them (docs/internals/state-machine.md, C11). A case is the
+//! leader's state for one follow-up.
 //!
 //! The provider responds to queries, so either its endpoint for the follow-up had an outage, or
 //! this request always fails. Only a resend can tell which. Trials are rare and short, because
@@ -73,7 +74,7 @@ impl Engine {
         }
     }
 
-    /// Starts a trial if one is due. The caller then proposes the record that reopens the follow-up.
+    /// Starts a trial if one is due. The caller then proposes the record that ends MANUAL.
     pub(crate) fn start_trial(&mut self, case: u32, now: Now) -> bool {
         let due_us = self
             .case_follow_up(case)
@@ -85,7 +86,8 @@ impl Engine {
         starts
     }
 
-    /// Whether a query did not find a request that must not be resent: a trial or a restored share.
+    /// Whether a query did not find a request that must not be resent: a trial, or a profit share
+    /// that was open at a restore.
     pub(crate) fn last_copy_is_missing(&self, case: u32) -> bool {
         self.case_follow_up(case).is_some_and(|(open, it)| {
             open.query_misses > 1 && (open.is_on_trial || self.is_restored_share(it))

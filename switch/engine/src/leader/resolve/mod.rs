@@ -1,9 +1,11 @@
 //! The resolver, which drives open operations to an outcome (docs/internals/state-machine.md, C11).
 //!
-//! A *case* is the leader's in-memory state for one open attempt or follow-up (such as a refund).
-//! Its *plan* is the channel's schedule of queries. A due case queues at its channel, oldest first,
-//! and sends its request when the channel is up and has capacity and budget. Routine work queues in
-//! the channel's backlog instead. Deadlines are in `deadline.rs`.
+//! A *case* is the leader's in-memory state for one open attempt (a charge on one channel) or
+//! follow-up (a refund, capture or profit share). Its *plan* is the channel's schedule of queries.
+//! A due case queues at its channel, oldest first, and sends its request when the channel is up and
+//! has capacity and budget (its limit on queries and retries per second). Routine work queues in
+//! the channel's backlog instead. A case that stays unresolved becomes MANUAL, and waits for the
+//! operators' decision (`deadline.rs`).
 
 mod abandoned;
 mod backlog;
@@ -134,11 +136,11 @@ pub(crate) struct Case {
     soft_rejects: u8,
     /// How many queries in a row did not find the refund.
     query_misses: u8,
-    /// How often this leader has reopened the follow-up.
+    /// How often this leader has taken the follow-up out of MANUAL.
     reopened: u32,
-    /// Whether the follow-up was reopened for one resend, although queries never found it.
+    /// Whether the follow-up has left MANUAL for one resend, although queries never found it.
     is_on_trial: bool,
-    /// The best sign of a recovery since the follow-up or reversal was last sent.
+    /// The best sign of the channel's recovery since the follow-up or reversal was last sent.
     recovery: Option<Recovery>,
     /// The provider responds, but the reversal has had no effect.
     is_stalled: bool,
@@ -156,14 +158,15 @@ pub(crate) struct Case {
     /// Whether the case waits in its channel's `ready` queue, or in a lane of its backlog.
     queued: bool,
     bulk: bulk::Bulk,
+    /// The effect of the provider's maintenance windows on the case.
     window: maintenance::WindowState,
-    /// Whether a record that parks or unparks the follow-up is proposed.
+    /// Whether a record is proposed that marks the follow-up as unsent ("parked"), or ends that.
     is_parking: bool,
     backoff: throttled::Backoff,
     first_copy: FirstCopy,
     /// Until when polls are skipped while callbacks work.
     skip_until_us: u64,
-    /// Until when no poll is skipped, because a caller has queried the order.
+    /// Until when no poll is skipped, because a caller has queried the payment.
     wanted_until_us: u64,
     /// Whether the payer has an offer and still has time to pay, so that nothing is in doubt.
     is_unpaid: bool,
@@ -442,7 +445,7 @@ impl Engine {
         }
     }
 
-    /// A query has found a cancelled trade still open, so the plan's next step is another close.
+    /// A query has found a cancelled payment's order still open, so the next step is another close.
     pub(super) fn allow_another_close(&mut self, sequence: u64) {
         let order = &self.state.orders[sequence];
         if self.wants_close(order)

@@ -1,9 +1,10 @@
-//! The log's proof that a provider has not processed a follow-up (docs/internals/state-machine.md,
-//! C11 and C21).
+//! The log's proof that a provider has not processed a follow-up, such as a refund or profit share
+//! (docs/internals/state-machine.md, C11 and C21).
 //!
-//! An open follow-up of class `NotSent` is *parked*: it is not sent until a refund state record (G)
-//! has unparked it. A card refund is parked during a maintenance window. A share is parked from its
-//! first record (F) on, so that every leader can trust the rejection of its first request.
+//! An open follow-up whose logged response class is `NotSent` is *parked*: it is not sent until
+//! another record has unparked it. A card refund is parked during a maintenance window. A share is
+//! parked from its first record on, so that every leader knows which request is the first, and can
+//! trust its rejection. A case is the leader's state for one follow-up.
 
 use super::bulk::Turn;
 use super::{Copies, Subject};
@@ -19,7 +20,7 @@ impl FollowUp {
 }
 
 impl Engine {
-    /// Parks a share or finish again if it must wait after all, and no request can still execute.
+    /// Parks a profit sharing request again if it must wait after all, and none can still execute.
     pub(crate) fn park_unsent_share(&mut self, case: u32, now: Now, out: &mut Outputs) {
         let waits = self.case_follow_up(case).is_some_and(|(open, it)| {
             it.kind.is_sharing()
@@ -36,8 +37,8 @@ impl Engine {
         let Some((open, _)) = self.case_follow_up(case).filter(|(_, it)| it.is_parked()) else {
             return false;
         };
-        // Stay parked while the provider is silent in its window. A request without a response may
-        // have been processed, so the deadline clock would run again.
+        // Stay parked while the provider is silent in its maintenance window. A request without a
+        // response may have been processed, so the deadline clock would run again.
         if open.window.stops_clock
             && self.site.channels[usize::from(open.channel) - 1].health.is_silent
         {

@@ -1,7 +1,8 @@
 //! When unpaid offers are polled (docs/internals/state-machine.md, C27).
 //!
 //! An offer keeps its polling schedule ("plan"), but skips polls while the account's callbacks
-//! work. So the plan applies again as soon as callbacks fail, or a caller queries the order.
+//! work. So the plan applies again as soon as callbacks fail, or a caller queries the payment. A
+//! case is the leader's state for one open payment.
 
 use super::{Case, Subject};
 use crate::collections::NIL;
@@ -12,13 +13,13 @@ use protocol::channel::ChannelStatus;
 
 /// How long one callback counts as proof that the account's callbacks work.
 const CALLBACK_TRUST_US: u64 = 1_800_000_000;
-/// How long no poll is skipped after a caller queries the order. Some shops query once a minute.
+/// How long no poll is skipped after a caller queries the payment. Some shops query once a minute.
 const WANTED_US: u64 = 120_000_000;
 const SCORE_MAX: i8 = 6;
 /// The score penalty if one of the plan's first polls finds the payment before its callback. The
 /// penalty is small, because such a poll may merely have overtaken the callback.
 const EARLY_MISS_PENALTY: i8 = 3;
-/// The most orders that may be polled at once without being spread out.
+/// The most payments that may be polled at once without being spread out.
 const BURST_MAX: u32 = 8;
 
 /// How reliable one account's callbacks have been.
@@ -29,8 +30,8 @@ pub(super) struct CallbackScore {
     last_callback_us: u64,
 }
 
-/// Returns the time from `now_us` to an order's next poll at this period. Every leader computes the
-/// same times, so that repeated handovers cannot postpone them.
+/// Returns the time from `now_us` to a payment's next poll at this period. Every leader computes
+/// the same times, so that repeated handovers cannot postpone them.
 fn until_next_poll(order: &Order, period_us: u64, now_us: u64) -> u64 {
     let [a, b, c, d, e, f, ..] = order.digest;
     let (phase, period_us) = (u64::from_le_bytes([a, b, c, d, e, f, 0, 0]), period_us.max(1));
@@ -48,7 +49,7 @@ impl Engine {
         order.attempt.state == AttemptState::Awaiting && self.has_offers(order.attempt.channel)
     }
 
-    /// Brings the count of unpaid orders up to date for a case.
+    /// Brings the count of unpaid payments up to date for a case.
     pub(super) fn count_unpaid(&mut self, case: u32, now: Now) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let is_unpaid = (self.unpaid_offer(open))
@@ -85,6 +86,7 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let is_early = usize::from(open.step) <= self.contract(open.channel).payer_plan_us.len();
         let change = match operation {
+            // A callback arrives as a response to the charge.
             Operation::Charge => 1,
             // Callers refresh right after the payer pays, so their query can beat a good callback.
             _ if open.is_extra_query => return,
@@ -98,7 +100,7 @@ impl Engine {
         }
     }
 
-    /// Stops skipping an order's polls for a while, because a lost callback would delay its caller.
+    /// Stops skipping a payment's polls for a while, as a lost callback would delay its caller.
     pub(crate) fn keep_polling(&mut self, sequence: u64, now: Now) {
         if let Some(open) =
             self.leader.resolver.cases.get_mut(self.state.orders[sequence].live.case)
@@ -146,7 +148,7 @@ impl Engine {
         }
     }
 
-    /// Whether an order's poll is routine, and would be part of a burst if all were due at once.
+    /// Whether a payment's poll is routine, and would be part of a burst if all were due at once.
     pub(super) fn is_poll_spread(&self, sequence: u64, now: Now) -> bool {
         let order = &self.state.orders[sequence];
         let burst = BURST_MAX.min(self.contract(order.attempt.channel).bulk_in_flight_max);
@@ -157,7 +159,7 @@ impl Engine {
             && self.state.orders.busy.count() > u64::from(burst)
     }
 
-    /// Opens a new leader's case for an unpaid offer, due at the order's own offset within one
+    /// Opens a new leader's case for an unpaid offer, due at the payment's own offset within one
     /// interval of its plan. Returns `false` if it should be queried at once.
     pub(super) fn resume_polls(&mut self, sequence: u64, now: Now) -> bool {
         let order = &self.state.orders[sequence];

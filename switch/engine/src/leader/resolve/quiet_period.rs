@@ -10,7 +10,7 @@ use crate::input::{Now, Operation, Phase};
 pub(super) struct QuietPeriod {
     /// When the charge was last sent, or may have been.
     last_send_us: u64,
-    /// Whether a request in [`Phase::Quiet`] was sent since then.
+    /// Whether a request was sent after the quiet period. Its phase is [`Phase::Quiet`].
     queried: bool,
     /// The number of such requests without a response.
     pending: u32,

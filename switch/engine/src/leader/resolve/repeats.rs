@@ -2,6 +2,7 @@
 //! (docs/internals/state-machine.md, C19).
 //!
 //! Each transmission is a *copy*. Copies are not logged, so a new leader assumes that one was sent.
+//! A *case* is the leader's state for one open purchase or refund.
 
 use super::Subject;
 use crate::Engine;
@@ -35,7 +36,7 @@ impl Engine {
         let Some(follow_up) = self.state.orders.refunds.get(slot) else { return false };
         self.cards(open.channel).is_some_and(|cards| match cards.refunds {
             _ if follow_up.trace.is_none() => true,
-            // A capture is always an advice.
+            // A capture is always an advice, which is booked once however often it is sent.
             _ if follow_up.kind == FollowUpKind::Capture => false,
             CardRefunds::Advice => false,
             CardRefunds::Request => open.sent,

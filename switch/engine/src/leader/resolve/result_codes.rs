@@ -1,7 +1,7 @@
 //! Passes a provider's result code to the caller, as the `channel_ref` of an unsuccessful request.
 //!
-//! An inconclusive code stays in the leader's memory, with the attempt's case. It is logged when
-//! the attempt ends without a charge, so a change of leader before then loses it.
+//! An inconclusive code stays in the leader's in-memory state for the charge attempt (its case). It
+//! is logged when the attempt ends without a charge, so a change of leader before then loses it.
 
 use crate::Engine;
 use crate::input::{Evidence, Operation};
@@ -66,8 +66,9 @@ impl Engine {
         }
     }
 
-    /// Returns the `channel_ref` to log with the attempt's new state `to`. A MANUAL attempt stores
-    /// no code: operators may declare it paid, and its refunds would send the code as an ID.
+    /// Returns the `channel_ref` to log with the attempt's new state `to`. An attempt that waits
+    /// for operators (MANUAL) stores no code: operators may declare it paid, and its refunds would
+    /// send the code as an ID.
     #[inline]
     pub(crate) fn reference_to_record(
         &self,

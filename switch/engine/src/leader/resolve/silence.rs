@@ -1,4 +1,6 @@
-//! Requests without a response: timeouts, lost connections, and channel outages and recoveries.
+//! Requests without a response: timeouts, lost connections, and channel outages and recoveries. A
+//! case is the leader's state for one open charge attempt or refund, and its plan is its schedule
+//! of queries. A link is a channel's connection.
 
 use super::{Case, Recovery, Subject};
 use crate::collections::NIL;
@@ -29,7 +31,7 @@ impl Engine {
         }
     }
 
-    /// Counts an overdue charge against its channel. During a grace period it stays in flight.
+    /// Counts an overdue charge against its channel's health. In a grace period it stays in flight.
     fn on_overdue(
         &mut self,
         index: usize,
@@ -205,7 +207,8 @@ impl Engine {
         self.end_outage(channel_id, Recovery::Responded, now);
     }
 
-    /// Updates the link's health. This can end an outage: a card link stays up without its vault.
+    /// Updates the link's health. This can end an outage: a card link stays up while the vault of
+    /// card tokens is down.
     pub(crate) fn set_health(&mut self, channel_id: u16, health: LinkHealth, now: Now) {
         let Some(channel) = self.live_channel(channel_id) else { return };
         let has_recovered = channel.health.is_down && !health.is_down;

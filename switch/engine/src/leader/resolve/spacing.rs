@@ -1,4 +1,5 @@
-//! The pauses that providers demand before a reversal or share, and between a payment's follow-ups.
+//! The pauses that providers demand before a reversal or profit share, and between a payment's
+//! refunds or shares. A case is the leader's state for one open charge, refund or share.
 //!
 //! The exact send time is unknown, because a request may wait for its commit and in the channel's
 //! send queue. So a pause counts from the request's response or timeout, or from a failover.
@@ -68,7 +69,7 @@ impl Engine {
             return Some(now.wall_us.saturating_sub((refund.finished_ms + 1) * 1000));
         }
         let open = self.leader.resolver.cases.get(refund.live.case)?;
-        // A refund that is being unparked is about to be sent.
+        // A refund is about to be sent while the record that permits that ("unparks" it) commits.
         if open.pending == Some(Operation::Refund) || open.is_parking && refund.is_parked() {
             return Some(0);
         }

@@ -1,5 +1,6 @@
 //! Keeps queries about charges in doubt from using up a provider's rate limit ("quota"), which they
-//! share with new charges (docs/internals/state-machine.md, C11).
+//! share with new charges (docs/internals/state-machine.md, C11). A case is the leader's state for
+//! one such charge.
 
 use super::Subject;
 use crate::Engine;

@@ -22,7 +22,7 @@ impl Engine {
         open.has_arrived |= is_found && !may_be_reversed;
     }
 
-    /// Counts a reversal as tried once the provider reports that it needs no retry.
+    /// Counts a reversal as tried once the provider reports that it needs no retry ("recall").
     pub(crate) fn note_recall(&mut self, case: u32, evidence: &Evidence) {
         if matches!(*evidence, Evidence::Response { detail: Evidence::NO_RECALL, .. })
             && let Some(open) = self.leader.resolver.cases.get_mut(case)

@@ -2,7 +2,7 @@
 //! processed after its commit, because they may contradict it (docs/internals/state-machine.md,
 //! C8).
 //!
-//! Only the leader's memory holds them.
+//! An attempt is one charge on one channel. Only the leader's memory holds these responses.
 
 use crate::Engine;
 use crate::input::{Evidence, Now, OperationId};
@@ -65,7 +65,7 @@ impl Engine {
         let is_relevant = match class {
             Class::Success => becomes != Some(RefundState::Success),
             Class::Declined => becomes != Some(RefundState::Failed),
-            // A "duplicate" response forbids a reopening.
+            // After a "duplicate" response, a refund that waits for operators must not be resent.
             _ if matches!(evidence, Evidence::Duplicate) => !is_last_chance,
             _ => class == Class::Integrity,
         };

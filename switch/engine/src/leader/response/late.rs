@@ -1,11 +1,13 @@
 //! Late responses about final attempts (docs/internals/state-machine.md, C8). The leader records
-//! them, verifies them by query, or refunds the charge. None changes an outcome.
+//! them, verifies them by query, or refunds the charge. None changes an outcome. An attempt is one
+//! charge on one channel, and an orphan is a charge that succeeds after its attempt has ended
+//! unpaid.
 //!
 //! A response is only as recent as its request. So one that may predate the provider's final result
 //! only starts a query, and only that query's response counts.
 //!
-//! The state of these queries is volatile, bounded, and kept apart from the orders: contradictions
-//! are rare, and a new leader begins without any. A leader that drops one raises an alarm.
+//! The state of these queries is volatile, bounded, and separate: contradictions are rare, and a
+//! new leader begins without any. A leader that drops one raises an alarm.
 
 use super::Statement;
 use super::transitions::{AttemptOp, Facts, Step, step};
@@ -143,7 +145,7 @@ impl Engine {
                 raise(out, AlarmKind::Unverified, sequence, ordinal);
             }
             Step::Residue => self.verify_reversal(key, request, statement, now, out),
-            // The payer cannot pay an offer that was never shown, or its trade is being closed.
+            // The payer cannot pay an offer that was never shown, or its order is being closed.
             Step::Watch if attempt.class == Class::Silent || attempt.is_abandoned() => {}
             // A confirmed void has overtaken this approval, and no payer can complete it.
             Step::Watch
@@ -207,8 +209,8 @@ impl Engine {
         }
     }
 
-    /// Watches an ended attempt that the payer can still pay. Until the order expires, every
-    /// "pending" response to these queries renews their budget.
+    /// Watches an ended attempt that the payer can still pay. Until the payment expires, every
+    /// "pending" response to these queries restarts their count.
     fn watch(&mut self, key: AttemptKey, phase: Phase, now: Now, out: &mut Outputs) {
         let Some(stale_us) = self.stale_period_us(key) else { return };
         if self.leader.contradictions.track(key, now.mono_us.saturating_add(stale_us), out) {

@@ -1,8 +1,10 @@
 //! Providers' responses: what they prove, and the log record that follows.
 //!
-//! A response is first compared with its request (charge ID, amount, currency). Then the transition
-//! table picks the next step, and the outcome is proposed. This module stores only the responses
-//! that wait for a commit or for a query.
+//! A response is first compared with its request (charge ID, amount, currency). That gives its
+//! class, such as success or declined; `Silent` is inconclusive, and `Integrity` is a mismatch.
+//! Then the transition table picks the next step, and the outcome is proposed. An attempt is one
+//! charge on one channel, and its case is the leader's work to learn its outcome. `Evidence` is a
+//! response, or a report that there is none.
 
 pub(crate) mod deferred;
 pub(crate) mod late;
@@ -29,7 +31,7 @@ pub(crate) struct Statement {
     pub(crate) channel_ref: ShortText,
     /// The offer that the payer must act on.
     pub(crate) offer: Option<Arc<Offer>>,
-    /// The attempt's phase when the request was sent.
+    /// Whether the charge could still arrive, or had ended, when the request was sent.
     pub(crate) phase: Phase,
     /// Whether the provider requires the declined charge to be reversed.
     pub(crate) needs_reversal: bool,
@@ -37,7 +39,7 @@ pub(crate) struct Statement {
     pub(crate) has_code: bool,
     /// The charge was paid, and then refunded in full.
     pub(crate) is_refunded: bool,
-    /// See [`Evidence::REVOKED`].
+    /// Whether a query reports the charge as reversed. See [`Evidence::REVOKED`].
     pub(crate) is_revoked: bool,
     /// Whether a barcode payment awaits its payer's confirmation. Unlike an offer, it is in doubt.
     pub(crate) is_unconfirmed: bool,
@@ -130,7 +132,7 @@ impl Engine {
         if newest {
             self.score_callbacks(sequence, operation.operation, evidence, now);
         }
-        // Other leaders may have sent copies of an inherited charge.
+        // A charge inherited from a former leader may have been sent more than once.
         let is_inherited = self.take_inherited(operation);
         let is_first_send = newest && self.end_in_flight(operation, evidence, now) && !is_inherited;
         if !matches!(evidence, Evidence::Lost | Evidence::NotSent) {
@@ -441,8 +443,8 @@ impl Engine {
             }
             Step::Ignore => {
                 self.record_manual_result(sequence, statement, now, out);
-                // Follow the plan, or the request's timeout would start the next query too soon for
-                // the wallet's rate limit.
+                // Follow the query schedule, or the request's timeout would start the next query
+                // too soon for the wallet's rate limit.
                 if self.contract(self.state.orders[sequence].attempt.channel).queries_reversals() {
                     self.next_step(case, now);
                 }
@@ -530,7 +532,7 @@ impl Engine {
         if self.is_irrevocable(channel.id) { self.facts_of_offer(facts, phase) } else { facts }
     }
 
-    /// Proposes the attempt's new state and what it means for the order.
+    /// Proposes the attempt's new state and what it means for the payment.
     pub(super) fn conclude(
         &mut self,
         sequence: u64,
@@ -581,7 +583,7 @@ impl Engine {
         }
     }
 
-    /// The order's state and reason after its newest attempt becomes `to`.
+    /// The payment's state and reason after its newest attempt becomes `to`.
     fn order_after(
         &self,
         sequence: u64,
@@ -594,7 +596,7 @@ impl Engine {
         match to {
             AttemptState::Awaiting => (OrderState::WaitPayer, Reason::None),
             AttemptState::Manual => (OrderState::Manual, statement.reason),
-            // The order is cancelled but was charged: the refund comes first.
+            // The payment is cancelled but was charged: the refund comes first.
             AttemptState::Succeeded if self.must_refund(order, cancel) => {
                 (OrderState::Processing, Reason::None)
             }

@@ -1,8 +1,12 @@
-//! The transition table of an attempt: one pure function from state, event and facts to the next
-//! step (docs/internals/state-machine.md, C3 and C8).
+//! The transition table of an attempt (one charge on one channel): one pure function from state,
+//! event and facts to the next step (docs/internals/state-machine.md, C3 and C8).
 //!
-//! A provider has a *fence* if it never charges an ID whose reversal it has confirmed.
-//! `tests/table.rs` compares the whole table, illegal pairs included, with a snapshot.
+//! A provider has a *fence* if it never charges an ID whose reversal it has confirmed. An attempt
+//! is AWAITING while its payer must act, MANUAL while operators must decide, and VOID if it ended
+//! without a charge or decline. A response's class is `Silent` if it is inconclusive, and
+//! `Integrity` for a success that differs from the request. `BudgetSpent` means that the time to
+//! resolve the attempt is over. `tests/table.rs` compares the whole table, illegal pairs included,
+//! with a snapshot.
 
 use crate::order::{AttemptState, Class};
 
@@ -30,7 +34,7 @@ pub(crate) struct Facts {
     pub(crate) reversible: bool,
     /// After a confirmed reversal, the charge ID can never be charged.
     pub(crate) fences: bool,
-    /// The order is neither cancelled nor expired.
+    /// The payment is neither cancelled nor expired.
     pub(crate) wanted: bool,
     /// The provider responded when the charge could no longer reach it.
     pub(crate) lifetime_over: bool,
@@ -60,9 +64,9 @@ pub(crate) enum Step {
     Ignore,
     /// Propose this state.
     To(AttemptState),
-    /// Mark the attempt as in doubt and follow the query plan.
+    /// Mark the attempt as in doubt and start to query it.
     Doubt,
-    /// There is no result yet: continue with the query plan.
+    /// There is no result yet: keep querying.
     Wait,
     /// The provider charged a different amount or currency while the reversal is in progress: raise
     /// the alarm, and let the reversal finish.

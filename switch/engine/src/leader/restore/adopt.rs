@@ -1,5 +1,6 @@
 //! Adoption: recreates a payment whose charge exists at the provider, but whose log records a
-//! restore has lost. The charge is never sent again.
+//! restore has lost. The charge is never sent again. A *probe* has found it, by querying the
+//! providers or in the *list* of lost charges that imports and callbacks build.
 
 use super::UNAVAILABLE;
 use super::links::flags_by_id;
@@ -76,7 +77,7 @@ impl Engine {
         let (channel, origin) = (found.query.channel, probe.request.as_ref().map(|it| it.origin));
         let (contract, (method, scene, currency)) =
             (self.contract(channel), self.typical_payment(channel));
-        // Only a payment link's closed try can stay without an amount.
+        // Only a closed payment of a payment link can stay without an amount.
         let (amount, currency) =
             found.money.unwrap_or((Amount::new(1).expect("positive"), currency));
         let is_authorised = found.state == State::Authorised;
@@ -182,7 +183,7 @@ impl Engine {
             }
     }
 
-    /// Whether a pay request is a retry of an adopted payment, which has no fingerprint.
+    /// Whether a pay request is a retry of an adopted payment, which has no content hash.
     pub(crate) fn repeats_adopted(&self, sequence: u64, pay: &PayInput<'_>) -> bool {
         let order = &self.state.orders[sequence];
         let is_captured = pay.flags.has(PayFlags::AUTHORISE) && !order.is_authorisation();

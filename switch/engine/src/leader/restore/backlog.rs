@@ -1,5 +1,6 @@
-//! Limits the outstanding queries of restore probes at one channel. Every retry starts a new probe,
-//! so without a limit, a slow provider would only respond to queries whose probes have timed out.
+//! Limits the outstanding queries of probes at one channel. A probe searches the providers for a
+//! payment that a restore may have lost. Every retry of a request starts a new probe, so without a
+//! limit, a slow provider would only respond to queries whose probes have timed out.
 
 use std::collections::BTreeMap;
 

@@ -11,9 +11,10 @@ use protocol::channel::order_digest;
 use protocol::code::{OrderState, Reason};
 use protocol::id::{ChannelNo, MchId, OutTradeNo, ShortText};
 
-/// The most claims in progress in a shard. Merchants' requests need the other probes.
+/// The most claims in progress in a shard. Merchants' requests need the rest of the query capacity.
 const CLAIMS_MAX: usize = 4;
-/// The most candidate order IDs that callbacks can supply for one order.
+/// The most order IDs that callbacks can suggest for one order. The list knows an order only by a
+/// digest of its merchant and ID.
 const CANDIDATES_MAX: usize = 4;
 
 /// A charge ID, and a candidate for its order ID.
@@ -37,8 +38,8 @@ impl Engine {
                 .attempts
                 .iter()
                 .any(|it| self.matches_listed(view.sequence, it, channel, entry));
-        // The merchant never learns of a payment that was adopted without a request or an event. A
-        // MANUAL one counts as reported, because operators see it.
+        // The merchant never learns of a payment that was adopted without a request or an event.
+        // One that awaits the operators' decision counts as reported, because they see it.
         let order = &self.state.orders[view.sequence];
         let is_silent = self.is_adopted(view.sequence)
             && (order.gateway, order.notify) == (0, false)

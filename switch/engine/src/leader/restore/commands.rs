@@ -1,4 +1,6 @@
-//! Inputs that change a restore window: operators' commands, and callbacks about unknown charges.
+//! Operators' commands after a restore, and callbacks about unknown charges. Imports and such
+//! callbacks build the *list* of lost charges. A channel's *window* is the time from the restore
+//! until operators finish that channel, and a *held* channel gets no charges or refunds.
 
 use super::import::LOST_MAX;
 use super::probe::{NO_PAYMENT, PROBE_ORDINAL};
@@ -32,7 +34,7 @@ pub fn stray_callback(shard: u16, sequence: u64) -> OperationId {
     OperationId { shard, sequence, operation, ordinal: PROBE_ORDINAL, phase }
 }
 
-/// Returns the ordinal of the attempt that a charge ID belongs to.
+/// Returns the ordinal (the number within its payment) of the attempt that has this charge ID.
 pub(crate) fn ordinal_of(id: &[u8]) -> Option<u8> {
     let digest = parse_digest(id)?;
     (1..=ATTEMPTS_MAX).find(|ordinal| charge_number(&digest, *ordinal).as_bytes() == id)

@@ -1,6 +1,6 @@
 //! Checks that a transaction list imported after a restore belongs to its channel, and covers the
 //! lost period at every account. A wrong or partial list would be taken as proof that nothing was
-//! lost.
+//! lost. An account is named `SIGNER` or `SIGNER/SUB_MERCHANT`, where the signer holds the keys.
 
 use crate::settings::Kind;
 use crate::state::restore::for_accounts;
@@ -70,7 +70,7 @@ impl Engine {
         account.ends_with('/') || account.contains('/') && !self.has_sellers(channel)
     }
 
-    /// Whether the channel is finished, or its imports cover the account up to this time.
+    /// Whether the channel's restore is finished, or its imports cover the account up to this time.
     pub(super) fn has_list(&self, channel: u16, account: &str, until_ms: u64) -> bool {
         let (window, signer) = (self.restore_window(), signer(account));
         let holder = if self.has_sellers(channel) { account } else { signer.as_str() };
@@ -115,7 +115,7 @@ impl Engine {
     ) -> Result<(Vec<RestoreStep>, u64), Rejection> {
         let window = &self.state.restore;
         let Some(start_ms) = window.covered_ms(channel, "") else { return Ok((Vec::new(), 0)) };
-        // payswitch does not know the accounts behind a native channel.
+        // payswitch does not know the accounts behind a channel without an adapter.
         let is_native = self.is_configured(channel)
             && self.config.channels[usize::from(channel) - 1].provider.is_none();
         let (mut common, mut named) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());

@@ -1,5 +1,6 @@
 //! Payments that a restore found open, and whose last known attempt ended unpaid. The lost records
-//! may have failed over to another channel. If probes rule that out, no operator has to decide.
+//! may have failed over to another channel. If a probe (a round of queries to those channels) rules
+//! that out, no operator has to decide.
 
 use super::probe::Probe;
 use super::verdict::{State, UNKNOWN, Verdict};
@@ -27,8 +28,7 @@ impl Engine {
     }
 
     /// Whether the lost records may hold a failover, or `None` before probing begins. The result is
-    /// `true` during probing, so that a new expiry or cancellation is not taken as proof against
-    /// it.
+    /// `true` during probing, so that a new expiry or cancellation does not rule it out.
     pub(crate) fn suspects_failover(&self, sequence: u64) -> Option<bool> {
         self.leader.probes.failovers.get(&sequence).map(|result| result.unwrap_or(true))
     }
@@ -43,7 +43,7 @@ impl Engine {
         let own = self.state.orders.charge_id(sequence, order.attempt.ordinal);
         let lacks_list = |&channel: &u16| {
             let mut accounts = self.possible_accounts(order.merchant, channel);
-            // After a release, the list may never come.
+            // Once operators have released the channel, its list of lost charges may never come.
             let is_released = self.restore_window().is_open(channel) && !self.awaits_list(channel);
             self.is_unqueryable(channel) && is_released
                 || accounts.any(|it| self.unassigned_entries(channel, it, now).next().is_some())

@@ -8,7 +8,7 @@ use crate::order::Class;
 use crate::{Engine, Now};
 use protocol::code::OrderState;
 
-/// The state of an attempt at its provider. A stale response cannot lower it.
+/// The state of an attempt (one charge) at its provider. A stale response cannot lower it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
     /// The attempt is still open, so the lost records hold no later one.
@@ -63,7 +63,8 @@ impl Engine {
                 || self.finding(sequence) != Some(Finding::Unpaid))
     }
 
-    /// Whether the attempt is final at the provider, but the outcome needs an imported list.
+    /// Whether the attempt is final at the provider, but the outcome depends on a channel without
+    /// queries, whose list of lost charges operators have yet to import.
     pub(crate) fn outcome_awaits_list(&self, sequence: u64) -> bool {
         let awaits = |channel| self.is_unqueryable(channel) && self.awaits_list(channel);
         match self.finding(sequence) {

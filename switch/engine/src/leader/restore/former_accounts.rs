@@ -1,7 +1,8 @@
-//! Tracks failing queries at merchants' former accounts. After a restore, a new payment may repeat
-//! a lost one, so the leader first looks for its order at every account that the merchant may have
-//! used. If a former account fails these queries, the merchant's new payments are rejected, so
-//! operators must learn which account it is.
+//! Tracks failing queries at former accounts: provider accounts that a merchant no longer uses.
+//! After a restore, a new payment may repeat a lost one, so the leader first looks for its order at
+//! every account that the merchant may have used (a *probe*). If a former account fails these
+//! queries, the merchant's new payments are rejected, so operators must learn which account it is.
+//! They can then import a *list* of its lost charges, which replaces the queries.
 
 use super::probe::Probe;
 use super::verdict::State;

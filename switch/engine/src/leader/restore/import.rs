@@ -1,5 +1,6 @@
-//! Validates the lost charges and refunds that operators import after a restore. An entry that
-//! could never match a payment must not count as imported.
+//! Validates the list of lost charges and refunds that operators import after a restore. An entry
+//! (row) that could never match a payment must not count as imported. An *adopted* payment is one
+//! that was recreated from a lost charge.
 
 use super::commands::ordinal_of;
 use crate::order::AttemptState;
@@ -91,6 +92,8 @@ impl Engine {
         }
         let is_ours = match entry.is_refund {
             true => {
+                // After the order's 26-character digest come the kind (refund, reversal or refund
+                // of a late charge) and a 2-character number, or `R` and a 5-character hash.
                 matches!(id.get(26..), Some([b'R' | b'V' | b'X', _, _] | [b'R', _, _, _, _, _]))
                     && !id.iter().any(u8::is_ascii_lowercase)
             }
@@ -172,7 +175,8 @@ impl Engine {
     }
 
     /// Checks a card entry's order in its merchant's shard, with that payment in memory. An entry
-    /// whose payment the log lacks is returned as a [guard](LostEntry::make_guard). `has_charge` means
+    /// whose payment the log lacks is returned as a [guard](LostEntry::make_guard), which also
+    /// matches the merchant's other payments in case its order ID is mistyped. `has_charge` means
     /// that the same batch has a charge of the order.
     ///
     /// # Errors
@@ -216,8 +220,8 @@ impl Engine {
         Ok(entry)
     }
 
-    /// Returns a merchant's [guards](LostEntry::make_guard) that no payment has claimed, optionally only
-    /// those of one amount.
+    /// Returns a merchant's [guards](LostEntry::make_guard) that no payment explains, optionally
+    /// only those of one amount.
     pub(super) fn unclaimed_guards(
         &self,
         merchant: u32,

@@ -1,4 +1,6 @@
-//! Payment links after a restore: those that are provably new, and those that the log has lost.
+//! Payment links after a restore: those that are provably new, and those that the log has lost. A
+//! *try* is one of a link's payments, and each scan of a collection code (a printed QR code) gets
+//! its own link. A *probe* searches the providers for an order that the log may have lost.
 
 use super::probe::{Probe, ProbeQuery, Topic};
 use super::verdict::{State, UNKNOWN, Verdict};
@@ -12,7 +14,7 @@ use protocol::code::Code;
 use protocol::id::OutTradeNo;
 use protocol::message::CheckoutRole;
 
-/// The length of the link ID that a scan of a collection code gets.
+/// The length of the link ID that a scan of a collection code gets. The ID begins with `Q`.
 const SCAN_ID_LENGTH: usize = 25;
 
 /// Returns the suffix of every scan's link ID after this restore. An HTTP API server learns it only
@@ -45,7 +47,7 @@ impl Engine {
         else {
             return false;
         };
-        // Only our own server sends this role, and it takes the ID from a sealed URL.
+        // Only our HTTP API server sends this role, and it takes the ID from a tamper-proof URL.
         if checkout.role == CheckoutRole::Code {
             // The two times differ if this restore's clock was behind an earlier restore's.
             let restored_ms = self.restored_ms();
@@ -96,7 +98,7 @@ impl Engine {
             charges.iter().map(move |it| ProbeQuery { topic: Topic::NextTry(*digest), ..*it })
         });
         let queries: Vec<_> = queries.collect();
-        // From level 10, a try that is paid later is refunded instead.
+        // From format level 10, a try that is paid later is refunded instead.
         let may_be_paid = !self.state.level.claims_lost_charges()
             && probe.began_us < (self.state.restore.since_ms + LOST_TRY_MS) * 1000
             && queries.iter().any(|it| self.is_irrevocable(it.channel));

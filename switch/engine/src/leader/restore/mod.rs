@@ -1,7 +1,8 @@
 //! Requests after a restore, when providers know more than the log
 //! (docs/internals/state-machine.md, C18 and C23). The *lost log* is the records that the backup
 //! lacks. The *list* holds their charges and refunds, from imports and callbacks. A channel's
-//! *window* lasts until operators finish its restore.
+//! *window* lasts until operators finish its restore. Requests may move money only after operators
+//! *resume* payments. An *adopted* payment was recreated from a lost charge.
 //!
 //! `screen` holds a request back, `probe` queries the providers, `verdict` interprets the results,
 //! and `adopt` records a lost charge. `claims` starts probes without a request, and `links` and
@@ -29,7 +30,7 @@ use crate::order::PayFlags;
 use crate::{ChannelName, Engine, LostEntry, Now};
 use protocol::code::Code;
 
-/// The response while an outcome cannot be known.
+/// The response while an outcome cannot be known, with a retry delay in milliseconds.
 const UNAVAILABLE: Rejected = Rejected(Code::ChannelUnavailable, 1_000);
 
 impl Engine {
@@ -50,7 +51,7 @@ impl Engine {
             && (self.state.ids.predates_restore(sequence) || self.is_adopted(sequence))
     }
 
-    /// Whether no query finds what a lost log has sent to the channel.
+    /// Whether queries cannot find what the lost log has sent to the channel.
     pub(crate) fn is_unqueryable(&self, channel: u16) -> bool {
         let config = self.config.channels.get(usize::from(channel).wrapping_sub(1));
         config.is_none_or(|it| !it.queryable || it.rules.held_after_restore)
@@ -58,7 +59,8 @@ impl Engine {
 
     /// Whether requests that depend on the channel's list must wait for it.
     fn awaits_list(&self, channel: u16) -> bool {
-        // Up to version 0.5.0, `undrain` could end the hold within a window.
+        // Such a channel is held (unused) until its list arrives, but up to version 0.5.0 `undrain`
+        // could end that hold early.
         let is_undrained =
             self.contract(channel).rules.held_after_restore && !self.is_held(channel);
         self.restore_window().channels.get(&channel).is_some_and(|it| !it.is_released)

@@ -1,8 +1,8 @@
-//! Payments that a restore or forced quorum finds open (rule C18 of the state machine).
+//! Payments that are open after a restore, or after a restart from a minority of the sites
+//! (docs/internals/state-machine.md, C18). Both lose the end of the log.
 //!
-//! The lost end of the log may have reported such a payment as PAID, by its last known attempt or
-//! by a later one. So the leader only queries it, and leaves what it cannot prove to operators.
-//! Only the leader applies these rules, so they need no format level.
+//! The lost log may have reported such a payment as PAID, by its last known attempt (charge) or by
+//! a later one. So the leader only queries it, and leaves what it cannot prove to operators.
 
 use crate::leader::{Facts, Statement};
 use crate::order::{AttemptState, CancelCause, Class};
@@ -11,7 +11,7 @@ use crate::{Engine, Mutation, Now};
 use protocol::code::Reason;
 
 impl Engine {
-    /// Whether an open payment was already open at a restore, or is adopted.
+    /// Whether an open payment was already open at a restore, or was recreated after one.
     #[inline]
     pub(crate) fn may_have_been_paid(&self, sequence: u64) -> bool {
         self.has_lost_records(sequence) && !self.mutated(Mutation::RestoreIsFailover)
@@ -132,7 +132,7 @@ impl Engine {
             return self.mark_in_doubt(sequence, 0, now, out);
         }
         raise(out, AlarmKind::Manual, sequence, self.state.orders[sequence].attempt.ordinal);
-        // Its channel and time are guesses. Under this class, "not found" does not resolve it.
+        // Its channel and time are guesses. Logged as `Silent`, it is not ended by "not found".
         let unknown = Statement::plain(Class::Silent, Reason::BudgetSpent);
         self.conclude(sequence, AttemptState::Manual, &unknown, now, out);
     }

@@ -1,5 +1,7 @@
 //! Probes: queries to providers about orders and refunds that a restore may have lost. They write
-//! no record, and end when their leader steps down.
+//! no record, and end when their leader steps down. The *lost log* is the records that the backup
+//! lacks, and the *list* holds its charges and refunds, from imports and callbacks. *Adoption*
+//! recreates a lost payment.
 
 use super::UNAVAILABLE;
 use super::backlog::{QueryLimiter, is_within_share};
@@ -20,9 +22,9 @@ use protocol::money::Amount;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The ordinal that marks probes and callbacks about lost charges. No attempt or follow-up has it.
+/// The attempt number that marks probes and callbacks about lost charges. No real request has it.
 pub(super) const PROBE_ORDINAL: u8 = 127;
-/// The bit that marks a sequence as belonging to no payment.
+/// The bit that marks an operation ID's payment number (sequence) as belonging to no payment.
 pub(super) const NO_PAYMENT: u64 = 1 << 43;
 /// The most probes of one merchant in a shard.
 const PROBES_MAX: usize = 4_096;
@@ -46,7 +48,7 @@ pub(super) enum Topic {
     Close,
     /// Queries the charge again after the close.
     Recheck,
-    /// Queries the charge of another try of a payment link.
+    /// Queries the charge of another of a payment link's payments, by its digest.
     NextTry(Digest),
     Refund(ChannelNo),
 }
@@ -61,9 +63,9 @@ pub(super) struct Probe {
     pub(super) failover_of: Option<u64>,
     /// The request that started the probe, or `None` if the leader did.
     pub(super) request: Option<HeldRequest>,
-    /// Whether the order ID comes only from the provider's data.
+    /// Whether the order ID comes from an import or callback, and not from a merchant's request.
     pub(super) is_claim: bool,
-    /// Later requests for the order. Each is screened by itself afterwards.
+    /// Later requests for the order. Each is checked again when the probe ends.
     pub(super) waiting: Vec<HeldRequest>,
     /// The charge whose adoption is being committed.
     pub(super) adopted: Option<ProbeResult>,
@@ -126,20 +128,21 @@ pub(crate) struct Probes {
     pub(super) open: BTreeMap<Digest, Probe>,
     deadlines: BTreeSet<(u64, Digest)>,
     pending: BTreeMap<u64, (Digest, ProbeQuery, ChannelNo)>,
-    /// Unsent queries, by channel. Their separate budget keeps probes and open payments from
+    /// Unsent queries, by channel. Their separate rate limit keeps probes and open payments from
     /// starving each other.
     queues: BTreeMap<u16, (Budget, VecDeque<Send>)>,
     /// Outstanding queries, by channel.
     limiters: BTreeMap<u16, QueryLimiter>,
     /// Open payments that the lost log has not refunded.
     pub(super) unreversed: BTreeSet<u64>,
-    /// Open payments whose charge the lost log has refunded as an orphan.
+    /// Open payments whose charge the lost log has refunded as an orphan (a late success).
     pub(super) orphans: BTreeSet<u64>,
     /// Whether a lost attempt may be paid, by open payment; `None` while it is being probed.
     pub(super) failovers: BTreeMap<u64, Option<bool>>,
     /// What providers have reported, by payment sequence and attempt ordinal.
     pub(super) findings: BTreeMap<(u64, u8), Finding>,
-    /// The former accounts whose latest probe has failed, by channel, with that probe's merchant.
+    /// The accounts that merchants have left and whose latest probe has failed, by channel, with
+    /// that probe's merchant. The merchant's new payments are rejected while its probes fail.
     pub(super) failing_accounts: BTreeMap<(u16, Arc<str>), u32>,
     next_id: u32,
     next_sweep_us: u64,

@@ -1,5 +1,6 @@
-//! Refunds whose records a restore may have lost. None is reported as unknown before the provider
-//! or the imported list was consulted, and none is sent where the provider would pay it again.
+//! Refunds whose records a restore may have lost. None is reported as unknown before a query to the
+//! provider (a *probe*) or the imported *list* of lost transactions has ruled it out. None is sent
+//! where the provider would pay it again.
 
 use super::UNAVAILABLE;
 use super::probe::{Probe, ProbeQuery, Topic};
@@ -132,7 +133,7 @@ impl Engine {
         (refund.kind.is_refund() && self.has_lost_records(sequence)).then_some(())?;
         let attempt = self.state.orders.attempt(sequence, refund.attempt)?;
         let is_card = self.cards(attempt.channel).is_some();
-        // A MANUAL refund may have been unsent since an earlier restore.
+        // A refund that awaits operators (MANUAL) may have been unsent since an earlier restore.
         let reuses_id = refund.kind == FollowUpKind::Merchant
             && !attempt.hashed_refunds
             && (refund.created_ms >= self.state.restore.since_ms
@@ -141,7 +142,8 @@ impl Engine {
             (self.state.orders.refund_id(refund), self.lost_refunds(sequence, now));
         let manual = (RefundState::Manual, Statement::plain(Class::Silent, Reason::BudgetSpent));
         if is_card || reuses_id {
-            // An adopted purchase has neither the trace number nor the token that a refund needs.
+            // A card purchase that was recreated after the restore has neither the trace number nor
+            // the token that a refund needs.
             let is_unsendable = is_card && self.is_adopted(sequence);
             let may_match = listed.any(|it| it.id == id.into() || it.amount == refund.amount);
             let is_in_doubt = is_card && self.has_unmatched_entry(refund);

@@ -1,5 +1,6 @@
 //! Payments that a restore found open, and that the lost records had cancelled and refunded. Most
-//! providers still report their charge as a success.
+//! providers still report their charge as a success, so a *probe* queries the refund before the
+//! payment becomes PAID.
 
 use super::probe::{Probe, ProbeQuery, Topic};
 use super::verdict::{State, UNKNOWN, Verdict};

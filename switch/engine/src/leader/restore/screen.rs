@@ -1,4 +1,5 @@
-//! Intercepts a restored shard's requests, in case they concern records that the restore lost.
+//! Intercepts a restored shard's requests, in case they concern records that the restore lost. Such
+//! a request waits while a *probe* queries the providers about its payment.
 
 use super::UNAVAILABLE;
 use super::probe::{PROBE_ORDINAL, Probe};

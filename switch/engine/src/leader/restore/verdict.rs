@@ -1,5 +1,6 @@
 //! Decides what to do about an order that a restore may have lost, from the results of provider
-//! queries (a *probe*) and from the *list* of lost charges.
+//! queries (a *probe*) and from the *list* of lost charges, which imports and callbacks build. The
+//! *lost log* is the records that the backup lacks. A *try* is one of a payment link's payments.
 //!
 //! A verdict has no side effects, and is recomputed whenever a probe has all its results. `Err`
 //! holds a verdict that is reached early.
@@ -24,11 +25,13 @@ use std::collections::BTreeSet;
 /// The next step for a request.
 pub(super) enum Verdict {
     Query(Vec<ProbeQuery>),
+    /// Recreate the payment of this lost charge.
     Adopt(ProbeResult),
+    /// Record a lost refund of this payment.
     RecordRefund(u64, ExternalRefund),
     /// Repeat the lost cancellation of this payment.
     Cancel(u64),
-    /// The lost log has refunded this payment's charge as an orphan.
+    /// The lost log has given up this payment's charge, and refunded its late success.
     Orphan(u64),
     /// Whether a lost attempt of this payment may be paid.
     Failover(u64, bool),
@@ -386,6 +389,7 @@ impl Engine {
         channel: u16,
         input: Option<&Input<'_>>,
     ) -> Result<State, Verdict> {
+        // The 27th character of an ID gives its kind, and `R` is a merchant's refund.
         let is_merchants = |it: &LostEntry| it.is_refund && it.id.as_bytes().get(26) == Some(&b'R');
         if self.restore_window().entries(Some(probe.digest)).any(|(_, it)| is_merchants(it)) {
             return Ok(State::Paid);

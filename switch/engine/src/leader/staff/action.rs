@@ -43,7 +43,8 @@ pub enum Action {
     },
     /// Check that the ID belongs to a payment link that can be closed.
     CheckLink,
-    /// Close a payment link at this try. On [`RejectKind::TryExists`], close the try and use the next.
+    /// Close a payment link by occupying the order ID of its next payment ("try"). On
+    /// [`RejectKind::TryExists`], close that payment and repeat with the following ID.
     CloseLink,
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct PendingAction {
     pub(crate) request: StaffAction,
     pub(crate) operator: ShortText,
     pub(crate) ticket: u64,
-    /// The response, once this request has proposed a follow-up.
+    /// The response, once this request has proposed a capture or the end of profit sharing.
     pub(crate) accepted: Option<String>,
 }
 
@@ -60,7 +61,7 @@ enum Step {
     Respond(String),
     /// Try again after the next commit.
     Wait,
-    /// The ticket gets its response with a record's commit.
+    /// The command gets its response when its record commits.
     Queued,
 }
 
@@ -174,15 +175,15 @@ impl Engine {
         if self.cancel_is_durable(sequence) {
             return Ok(Step::Respond("the payment is being closed".into()));
         }
-        // Two operators may decide that a MANUAL payment is paid. A close by a single operator
-        // would turn that decision into a refund.
+        // A MANUAL payment waits for two operators, who may decide that it is paid. A close by a
+        // single operator would turn that decision into a refund.
         if state == OrderState::Manual {
             return Err(RejectKind::NeedsDecision.into());
         }
         if self.may_hide_payment(sequence) {
             return Err(RejectKind::NotFinal.into());
         }
-        // Log the operator before the cancellation, because a block can be split and lose its end.
+        // Log the operator first, because a log block can be split and lose its end.
         self.propose(now, &Record::Staff(pending.record(sequence)), out);
         self.start_cancel(sequence, CancelCause::Merchant, now, out);
         Ok(Step::Wait)

@@ -1,8 +1,9 @@
-//! Operators' decisions about MANUAL attempts and refunds (docs/internals/state-machine.md, C5):
-//! each is checked against the provider's last response, then applied.
+//! Operators' decisions about charge attempts and refunds whose outcome payswitch could not
+//! establish (MANUAL; docs/internals/state-machine.md, C5). A decision says whether money moved,
+//! and is checked against the provider's last response.
 //!
 //! The leader rejects a decision that would lose money, says what to do instead, and queries the
-//! provider once more. The response may resolve the case, or make the decision acceptable.
+//! provider once more. The response may end the doubt, or make the decision acceptable.
 
 use crate::input::{Now, Operation, Ruling};
 use crate::leader::Statement;
@@ -26,7 +27,7 @@ impl Attempt {
 }
 
 impl FollowUp {
-    /// The class of the provider's last response. Format level 1 stores only a reason.
+    /// The kind of the provider's last response. Format level 1 stores only a reason.
     fn last_class(&self) -> Class {
         let is_mismatch = self.class == Class::Silent && self.reason == Reason::Integrity;
         if is_mismatch { Class::Integrity } else { self.class }
@@ -34,8 +35,8 @@ impl FollowUp {
 }
 
 impl Engine {
-    /// Finds the attempt or refund that a decision is about. It must be MANUAL, or a follow-up that
-    /// is held or always rejected.
+    /// Finds the attempt or refund that a decision is about. The subject must be MANUAL, or a
+    /// refund that a restore has put on hold or that the provider keeps rejecting.
     pub(crate) fn find_undecided(
         &self,
         mch_id: &MchId,
@@ -108,7 +109,7 @@ impl Engine {
         }
     }
 
-    /// Checks a decision against the known facts and returns its amounts; `None` before level 2.
+    /// Checks a decision against the known facts. Returns its amounts, from format level 2 on.
     pub(crate) fn check_decision(
         &self,
         subject: Subject,
@@ -234,7 +235,7 @@ impl Engine {
             Class::Reversed => 0,
             _ => return,
         };
-        // Keep the class `BudgetSpent`, so that a later response can still reopen the attempt.
+        // Keep the class `BudgetSpent` (timed out), so that a later response can still end MANUAL.
         let class = match (known.class, statement.class) {
             (Class::BudgetSpent, Class::Success | Class::Reversed) => Class::BudgetSpent,
             (_, class) => class,

@@ -158,8 +158,8 @@ impl Engine {
         Ok(already)
     }
 
-    /// Rejects a freeze that is based on outdated state: a suspension record is proposed, or was
-    /// applied after block `read`, the last one that the caller has read.
+    /// Rejects a freeze (a risk rule's suspension) that is based on outdated state: a suspension
+    /// record is proposed, or was applied after log block `read`, the caller's latest.
     pub(crate) fn check_freeze(&self, read: u64) -> Result<(), Rejection> {
         let is_current = self.leader.suspensions == 0 && read >= self.state.last_suspension;
         if is_current { Ok(()) } else { Err(RejectKind::UnreadSuspension.into()) }

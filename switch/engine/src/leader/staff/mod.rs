@@ -218,8 +218,8 @@ impl Engine {
                 notes.iter().try_for_each(|note| self.state.level.check_note(note))?;
                 let subject =
                     self.find_undecided(&mch_id, &out_trade_no, out_refund_no.as_ref())?;
-                // "Not moved" is a decision about money too: it frees a reservation, or reports
-                // FAILED to a merchant who then pays under another order ID.
+                // The decision that no money moved needs two operators too: it frees a refund's
+                // amount, or reports FAILED to a merchant who then pays under another order ID.
                 if second.is_empty() || second == operator {
                     return Err(RejectKind::SecondOperator.into());
                 }
@@ -274,8 +274,8 @@ impl Engine {
         self.state.level.require(2).map_err(why)
     }
 
-    /// Level 1 records only complete sets of limits: the permanent set and one temporary set. A
-    /// permanent change writes the temporary set again.
+    /// Format level 1 records only complete sets of limits: the permanent set and one temporary
+    /// set. A permanent change writes the temporary set again.
     fn put_whole_limits(
         &mut self,
         ticket: u64,

@@ -32,9 +32,9 @@ pub struct StaffRefund {
     pub reason: WireReason,
     /// Whether the reason contains a card number.
     pub card_like_reason: bool,
-    /// The payment's refunded and reserved sum as the sender saw it. The refund is rejected if the
-    /// sum has changed. Two clerks who handle one complaint use different refund IDs, so only this
-    /// check stops the second refund.
+    /// The sum of the payment's successful and open refunds, as the sender saw it. The refund is
+    /// rejected if the sum has changed. Two clerks who handle one complaint use different refund
+    /// IDs, so only this check stops the second refund.
     pub seen_refunded: i64,
 }
 

@@ -1,7 +1,9 @@
-//! Validates edits of a merchant's or the cluster's settings, and proposes their records (O).
+//! Validates edits of a merchant's or the cluster's settings, and proposes their records. The log's
+//! format level must support each setting.
 //!
-//! One record holds a new merchant's entry, accounts and settings, because blocks can be split
-//! between records. A merchant without its accounts would be paid into the default account.
+//! One record holds a new merchant's entry (keys and limits), accounts and settings, because log
+//! blocks can be split between records. A merchant without its accounts would be paid into the
+//! default account.
 
 use super::merchants::{Effect, IfExists, ProposedEntry};
 use crate::keys::{ACCOUNTS_MAX, account_of};
@@ -12,7 +14,7 @@ use crate::{Engine, Level, Now, Outputs, RejectKind, Rejection};
 use protocol::id::ShortText;
 
 impl Engine {
-    /// Proposes an edit. The ticket gets its response when the record commits.
+    /// Proposes an edit. The command with this ticket gets its response when the record commits.
     pub(super) fn edit_settings(
         &mut self,
         mut edit: Edit,
