@@ -1,4 +1,7 @@
 //! `payswitch backup`, `backup verify` and `restore`, as docs/operate/backup.md describes them.
+//!
+//! A payment that the backup lacks is *adopted*: the restored site finds it at its provider, and
+//! records it again under a new transaction ID.
 
 mod events;
 mod offsite;
@@ -66,7 +69,7 @@ fn found(deployment: &Deployment, order_id: &str) -> Option<TransactionId> {
     reply.transaction_id
 }
 
-/// The objects that a manifest lists for `rows` or `blocks`.
+/// The files that backup `number` has for the history (`rows`) or for the log (`blocks`).
 fn objects(deployment: &Deployment, number: u64, kind: &str) -> Vec<PathBuf> {
     let bytes = fs::read(deployment.file(&format!("backups/manifests/{number:010}.json"))).unwrap();
     let manifest: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
@@ -153,7 +156,7 @@ fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
 #[test]
 fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
     let deployment = &Deployment::init(2);
-    // A log of the first level, which the restore must raise.
+    // The log gets the first format level, which the restore must raise.
     deployment.unset("log.first_level");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();

@@ -1,4 +1,7 @@
 //! Sites 1 and 2 in one city, and site 3 in another.
+//!
+//! `switch to` moves all votes to the named sites. A *forced quorum* restarts a survivor as the
+//! only member, without the others' consent, and can lose the newest records.
 
 use std::fs;
 

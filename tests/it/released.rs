@@ -1,5 +1,5 @@
-//! Data directories of released versions (`tests/released`): they are opened whole, served
-//! from, raised to the newest format level, and opened again.
+//! Opens data directories that released versions wrote (`tests/released`), serves from them, raises
+//! them to the newest *format level* (the version of the log's records), and opens them again.
 
 mod cards;
 mod forced;
@@ -79,7 +79,6 @@ fn owner(deployment: &Deployment, mch: MchId) -> Merchant {
     (0..2).map(|at| merchant(deployment, at)).find(|merchant| merchant.id == mch).unwrap()
 }
 
-/// The state of each payment, and the amount refunded.
 fn query_all(
     deployment: &Deployment,
     payments: &[(MchId, OutTradeNo)],
@@ -104,7 +103,6 @@ fn in_memory(deployment: &Deployment) -> u64 {
     (0..SHARDS).map(held).sum()
 }
 
-/// Raises the format level to the newest.
 fn raise(deployment: &Deployment) {
     let output = done(&deployment.admin(&["level", "raise"]));
     assert!(
@@ -159,10 +157,10 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
     assert_eq!(query_all(&deployment, &old), before, "nothing of before is told otherwise");
 }
 
-/// The data of the release that brought history and archives.
+/// The data of the release that introduced the history and compressed log segments (archives).
 fn with_history() -> Deployment {
     let deployment = released("level-4.tar.gz");
-    // Its payments grow older with every day.
+    // The archived payments age with the real clock, and must stay refundable.
     deployment.set("history.recent_mib", 0);
     deployment.set("engine.refund_window_h", 87_600);
     deployment
@@ -183,7 +181,7 @@ fn refund(deployment: &Deployment, (mch, no): (MchId, OutTradeNo), refund_no: &s
     })
 }
 
-/// The payment that the log's first refund is of, among the oldest.
+/// The payment of the log's first refund, which is one of the oldest.
 fn first_refunded(deployment: &Deployment) -> (MchId, OutTradeNo) {
     let first = records(deployment, "refund").remove(0);
     let is_its = |begin: &&Value| ["shard", "sequence"].iter().all(|key| begin[key] == first[key]);

@@ -34,7 +34,8 @@ pub(crate) fn restore(deployment: &Deployment) -> String {
     done(&deployment.configured(1, "recover", &["--restored"]))
 }
 
-/// Ends the restore of the first channels, which have lost nothing. `admin` runs a command line.
+/// Ends the restore of the channels 1 to `channels`. For each, it imports an empty list of lost
+/// transactions, whose `period` row declares it complete for all time. `admin` runs a command line.
 pub(crate) fn finish(deployment: &Deployment, channels: u16, admin: impl Fn(&str)) {
     let list = deployment.file("nothing-lost.csv");
     for channel in 1..=channels {

@@ -1,8 +1,9 @@
 //! `loadgen demo` and `loadgen soak`: put real processes under load, kill a site with SIGKILL in
 //! the middle, and audit at the end.
 //!
-//! Both run the same round: load, a kill under it, a restart, the drain and the audit. The demo is
-//! one narrated round; the soak repeats it with kills at random times.
+//! Both run the same round: load, a kill under it, a restart, a wait until all payments are final
+//! (the *drain*), and the audit. The demo is one narrated round; the soak repeats it with kills at
+//! random times.
 
 use crate::drill::{self, ScenarioResult};
 use crate::space::{self, Workload};

@@ -34,13 +34,10 @@ pub(crate) fn for_payments(payments: f64, sites: u8) -> f64 {
     f64::from(sites) * site + payments * (ACK_BYTES + LEDGER_BYTES / 2.0)
 }
 
-/// The workload of a scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Workload<'a> {
-    /// The total number of requests.
     pub(crate) requests: f64,
     pub(crate) mix: Mix,
-    /// The duration of the load.
     pub(crate) seconds: f64,
     /// The number of sites that share the disk.
     pub(crate) sites: u8,

@@ -1,6 +1,8 @@
 //! [`Stage`]: a running test deployment under load, into which drills and the demo inject faults.
 //!
-//! The stage owns the site and simulator processes, and the load generator's gateway session.
+//! The stage owns the site and simulator processes, and the load generator's gateway session. The
+//! *native channel* is the simulated provider on payswitch's own QUIC protocol, which every stage
+//! has. A *relay* is a proxy that can delay or drop the sites' packets.
 
 mod processes;
 
@@ -34,7 +36,7 @@ const RUN_ID_STREAM: u64 = 400;
 pub(crate) const MERCHANTS: u32 = 200;
 /// The default request mix: payments, queries and refunds.
 pub(crate) const MIX: Mix = Mix::of(80, 15, 5);
-/// The name of the native channel's fault plan.
+/// The name of the native channel's *fault plan*, the file with its simulator's options.
 const CHANNEL: &str = "channel";
 /// How long a process may take to reload after SIGHUP.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -140,6 +142,7 @@ pub(crate) struct Extras<'a> {
 
 pub(crate) struct Stage {
     pub(crate) session: Session,
+    /// The load plan, which defines every request of the run.
     pub(crate) plan: Rc<Plan>,
     evidence: Evidence,
     pub(crate) ca: Option<Ca>,

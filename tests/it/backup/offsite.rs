@@ -1,4 +1,8 @@
-//! Continuous backup to a real rclone `crypt` remote, as docs/operate/offsite-backup.md describes it.
+//! Continuous backup to a real rclone `crypt` remote, as docs/operate/offsite-backup.md describes
+//! it.
+//!
+//! To *ship* is to upload. *Tails* hold the changes since a full backup. The modification times of
+//! the *stamp* files `last-backup` and `last-tail` show how far each reaches.
 
 use std::os::unix::fs::PermissionsExt;
 

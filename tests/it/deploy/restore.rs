@@ -1,4 +1,5 @@
-//! Runs the commands of docs/operate/offsite-backup.md, and those of backup.md up to the resume.
+//! Runs the commands of docs/operate/offsite-backup.md, and those of backup.md until the restored
+//! cluster takes payments again.
 
 use std::fs;
 use std::process::Command;
@@ -12,7 +13,8 @@ use crate::documents::{blocks, page, steps};
 const OFFSITE: &str = "docs/operate/offsite-backup.md";
 const BACKUP: &str = "docs/operate/backup.md";
 const SHIP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/payswitch-ship");
-/// More stand-ins. The bucket is a directory, and the test itself runs the continuous backup.
+/// Shell functions that stand in for the guides' commands, in addition to those of `deploy.rs`. The
+/// bucket is a directory, and the test itself runs the continuous backup.
 const SHELL: &str = r#"PATH=$UNITS/..:$PATH
 apt() { :; }
 rclone() {
@@ -65,7 +67,8 @@ fn ship_tails(world: &World) {
     });
 }
 
-/// `pay` makes a payment that only the tails have, and `is_paid` looks for it.
+/// `pay` makes a payment that only the continuous backup has (its *tails*), and `is_paid` looks for
+/// it.
 pub(super) fn all_sites_are_lost_and_rebuilt(
     world: &mut World,
     pay: impl Fn(&World),

@@ -24,7 +24,7 @@ fn with_cards() -> Deployment {
     let config = fs::read_to_string(deployment.file("released/site-1.toml")).unwrap();
     let ports = format!("127.0.0.1:{}", deployment.port_base() / 100);
     fs::write(deployment.site_file(1), config.replace("127.0.0.1:275", &ports)).unwrap();
-    // Its payments grow older with every day.
+    // The archived payments age with the real clock, and must stay refundable.
     deployment.set("engine.refund_window_h", 87_600);
     let (host, listen) = (deployment.file("iso8583.toml"), format!("--listen={ports}40"));
     let config = format!("--config={}", host.display());
@@ -80,7 +80,7 @@ fn released_books_and_card_payments_are_opened_whole_raised_and_refunded_from() 
     assert!(in_memory(&deployment) < 150, "most are only in the history");
     assert_books_are_whole(&deployment);
 
-    // The open purchases keep their trace numbers through the level change and a crash.
+    // The open purchases keep their trace numbers through the rise of the format level and a crash.
     raise(&deployment);
     wait_until("every shard has followed", || is_at_newest_level(&deployment));
     switch.kill();
@@ -103,7 +103,8 @@ fn released_books_and_card_payments_are_opened_whole_raised_and_refunded_from() 
     assert_eq!(query_all(&deployment, &old), before);
     assert_books_are_whole(&deployment);
     assert_eq!(exported(&deployment, &["--out-refund-no=after-the-rise"]).len(), 1);
-    // The books have resumed from the release's state: a backfill would lack blocks and tags.
+    // The books continue the release's. Books rebuilt from the history would lack `block` and
+    // `tags`.
     let all = exported(&deployment, &["--from", DAY, "--kind=payment"]);
     assert_eq!(all.len(), old.len());
     assert!(all.iter().all(|line| line["block"].is_u64() && line["tags"].is_object()));

@@ -1,5 +1,8 @@
-//! The deployment of 0.7.0, with stored keys, former accounts, and Alipay's shares and agreements.
-//! `tests/released/make-keys.sh` describes it.
+//! Continues a deployment of version 0.7.0, which `tests/released/make-keys.sh` made.
+//!
+//! The cluster stores its providers' keys, and has profit shares and agreements for recurring
+//! charges at Alipay. A restore has lost each merchant's order `lost`, which was paid at a WeChat
+//! Pay account that a partner's account has since replaced.
 
 use std::fs;
 
@@ -12,8 +15,9 @@ use super::sets::{drop_checkpoints, total};
 use super::shops::{World, assert_includes};
 
 fn world() -> World {
+    // The archive has format level 12, and uses the ports 412xx.
     let mut world = World::unpack("level-12.tar.gz", 412);
-    // The open trade has a callback URL.
+    // An open trade in the ledger has a callback URL, whose port `read` moves.
     let ledger = "data/channel/alipay.jsonl";
     fs::write(world.deployment.file(ledger), world.read(ledger) + "\n").unwrap();
     world.start_provider("iso8583", "");
@@ -21,7 +25,7 @@ fn world() -> World {
     world
 }
 
-/// Waits until the version that the release had in this slot is the account's current one.
+/// Waits until the keys that the release left `pending` or `proposed` (the `slot`) are current.
 fn await_current(world: &World, account: &str, slot: &str) {
     let expected = saved(world, slot);
     let current = wait_for(&format!("the {slot} keys take over"), || {
@@ -61,7 +65,7 @@ fn trade_at_wechat(world: &World) {
 fn trade_at_alipay(world: &World) {
     let [early, _] = world.shops();
     early.assert_responses("responses");
-    // Without the stored receiver, this has no route.
+    // A payment with profit sharing has a route only if the stored receiver has survived.
     assert_eq!(early.outcome("PUT", "new-frozen", &saved(world, "frozen").to_string()), "PAID");
     let share = saved(world, "share").to_string();
     for id in ["old", "new"] {
@@ -69,7 +73,7 @@ fn trade_at_alipay(world: &World) {
     }
     assert_eq!(total(world, "alipay", &json!({ "did": "share", "state": "PROCESSING" })), 200);
 
-    // Only the stored tag reveals a wrong scene.
+    // The agreement's scene is a stored tag of the payment. Only that tag reveals a wrong one.
     for (scene, expected) in [("OTHER", "INVALID_FIELD"), ("MOBILE", "ENDED")] {
         let path = format!("signed/agreement/cancel?sign_scene=INDUSTRY%7C{scene}");
         assert_eq!(early.outcome("POST", &path, ""), expected);

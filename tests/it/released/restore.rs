@@ -1,5 +1,10 @@
-//! The deployment of 0.4.0, its off-site backup, and a site that it left in the middle of a restore.
-//! `tests/released/make-restore.sh` describes them.
+//! Continues three states that version 0.4.0 left: a site, its off-site backup, and a site in the
+//! middle of a restore from that backup. `tests/released/make-restore.sh` made them.
+//!
+//! The merchant `early` is in the full backup, `late` only in its *tails* (the later changes), and
+//! the payments `lost-*` in neither. A restored channel has a *window*, in which it checks unknown
+//! orders at its provider. Operators import a list of the provider's transactions, and then
+//! *finish* the channel, which closes the window.
 
 use std::fs;
 
@@ -15,6 +20,7 @@ const NET: i64 = 2_000 - 600;
 const LOST_NET: i64 = 2_000 - 100;
 
 fn world() -> World {
+    // The archive has format level 9, and uses the ports 215xx.
     World::unpack("level-9.tar.gz", 215)
 }
 
@@ -70,7 +76,8 @@ fn assert_preserved(world: &World) {
     }
 }
 
-/// Refunds what the external refunds have left. The wallet finds the order only by the namespace.
+/// Refunds what is left after the refunds made outside payswitch. That needs the log's *namespace*,
+/// a random value that is mixed into the IDs which the wallet knows.
 fn refund_the_rest(world: &World) {
     for shop in world.shops() {
         assert_eq!(refund(&shop, "order/refunds/excess", 401), "REFUND_EXCEEDS_PAID");
@@ -93,7 +100,7 @@ fn retry_the_lost(world: &World) {
     assert_eq!((before, ledger_totals(world)), ([6_000, 300], before));
 }
 
-/// Finishes the native channel, which has lost nothing, and then the wallet.
+/// Finishes channel 1, which has lost nothing, and then the wallet's channel 2.
 fn finish(world: &World) {
     crate::restore::finish(&world.deployment, 1, |line| drop(admin(world, line)));
     admin(world, "restore finish 2");
@@ -210,7 +217,7 @@ fn a_restore_that_a_release_left_unfinished_is_finished_after_the_level_rises() 
     assert_unfinished();
     let [_, late] = world.shops();
     late.assert_responses("restored-responses");
-    // Without a window, only the release's list says that `lost-listed` was paid.
+    // Once the window is closed, only the imported list says that `lost-listed` was paid.
     finish(&world);
     assert_eq!(late.outcome("GET", "lost-listed", ""), "PAID");
     retry_the_lost(&world);

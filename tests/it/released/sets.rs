@@ -1,5 +1,8 @@
-//! The deployment of 0.6.0, with account sets, maintenance windows and CSV bills.
-//! `tests/released/make-sets.sh` describes it.
+//! Continues a deployment of version 0.6.0 from three states: its checkpoints, its log alone, and
+//! its backup. `tests/released/make-sets.sh` made them.
+//!
+//! The deployment has CSV bills, channels with maintenance *windows*, and named *account sets*,
+//! which give a merchant separate accounts for channels of one kind.
 
 use std::fs;
 use std::process::Command;
@@ -13,6 +16,7 @@ use super::restore::{admin, ledger_totals, refund, saved};
 use super::shops::{World, assert_includes};
 
 fn world() -> World {
+    // The archive has format level 11, and uses the ports 211xx.
     let mut world = World::unpack("level-11.tar.gz", 211);
     world.start_provider("iso8583", "");
     world
@@ -91,7 +95,8 @@ fn trade(world: &World) {
         }
     }
 
-    // Approving the proposal moves new payments, but no refunds, away from the partner.
+    // A second operator approves a proposed change of account. New payments then leave the former
+    // account, which is a WeChat Pay partner's, but refunds of its payments stay there.
     let ([early, _], account) = (world.shops(), world.read("saved/account"));
     done(&world.admin_as("bob", &format!("account early wechatpay:second {account} --propose")));
     assert_eq!(early.outcome("PUT", "moved", &saved(world, "order").to_string()), "PAID");
@@ -123,7 +128,7 @@ fn raise_and_trade(world: &World) -> Process {
 fn released_sets_windows_and_bills_continue_from_their_checkpoints() {
     let world = world();
     let _site = raise_and_trade(&world);
-    // The release's upload state has an unconfirmed manifest.
+    // The release uploaded a backup without confirming its arrival. Uploads must still continue.
     done(&world.payswitch("backup backups --ship ./ship"));
     let verified = done(&world.payswitch("backup verify offsite --scratch ."));
     assert!(verified.starts_with("backup 3 ") && verified.contains(": 10 payments"), "{verified}");
@@ -133,7 +138,8 @@ fn released_sets_windows_and_bills_continue_from_their_checkpoints() {
 fn released_sets_windows_and_bills_continue_from_their_log() {
     let world = world();
     drop_checkpoints(&world);
-    // The recovery's lost period begins with the last request before it.
+    // The release ran `recover --restored`, so everything after the log's last request may be lost.
+    // That request closed an unknown order (`shut`), and the step `unlisted` records its time.
     let [tombstone, loss] =
         ["shut", "restore"].map(|kind| records(&world.deployment, kind).remove(0));
     let from_ms = tombstone["at_us"].as_u64().unwrap() / 1_000;

@@ -1,4 +1,5 @@
-//! The deployment and backup of 0.3.0, with tokens, staff, codes, links, captures and shares.
+//! Continues the deployment and backup of version 0.3.0, with tokens, staff, collection codes,
+//! payment links, captures and profit shares. The tests of later versions reuse `World`.
 //!
 //! Links, authorisations and certificates expire, so every process runs with its clock set to the
 //! time at which the archive was made.
@@ -18,10 +19,12 @@ use super::{sum, unpack};
 const MERCHANTS: [&str; 2] = ["early", "late"];
 const SHARDS: u64 = 12;
 
+/// An unpacked archive of `tests/released`, with its simulated providers running.
 pub(super) struct World {
     providers: Vec<Process>,
     pub(super) deployment: Deployment,
     pub(super) config: &'static str,
+    /// The offset of the processes' clocks from the real time.
     ahead_s: i64,
     /// The archive's ports begin with these digits.
     port_prefix: u16,
@@ -29,6 +32,7 @@ pub(super) struct World {
 
 impl World {
     fn new() -> Self {
+        // The archive has format level 8, and uses the ports 246xx.
         Self::unpack("level-8.tar.gz", 246)
     }
 
@@ -160,7 +164,7 @@ impl World {
         }
     }
 
-    /// The books have these sums of captures, shares and so on.
+    /// Checks the books' sum of profit shares, and their sum of payments less refunds.
     pub(super) fn assert_totals(&self, shared: i64, net: i64) {
         let now = now_ms().cast_signed() + self.ahead_s * 1_000;
         wait_until("the books are complete", || {
@@ -237,8 +241,8 @@ impl Shop<'_> {
         response["code"].as_str().or(response["state"].as_str()).unwrap().to_owned()
     }
 
-    /// Captures and refunds the authorisation `n`, shares the payment `n`, and pays a collection
-    /// code.
+    /// Captures and refunds the authorisation `held-n`, pays profit shares of `frozen-n`, and pays
+    /// a collection code.
     fn trade(&self, n: u8) {
         let capture = |n: u8| {
             self.outcome("POST", &format!("held-{n}/capture"), r#"{"amount":700,"currency":"CNY"}"#)
@@ -271,7 +275,7 @@ impl Shop<'_> {
         self.world.pay(crate::checkout::actions_path(&scanned).expect("a payment page"), "18.00");
     }
 
-    /// Pays the link `n`. The paid link starts no second try.
+    /// Pays the link `n`. Link 0 is already paid, and must start no second payment.
     fn pay_links(&self, n: u8) {
         for n in [0, n] {
             self.world.pay(&self.saved(&format!("link-{n}")), "10.00");

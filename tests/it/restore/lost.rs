@@ -1,4 +1,9 @@
-//! The responses that shops get about payments that were made after the last backup.
+//! The responses that shops get about *lost* payments, which were made after the last backup.
+//!
+//! A restored site is on *hold*, and moves no money, until `restore resume`. It then queries the
+//! providers about each unknown order, and *adopts* (records again) the payments that they have.
+//! UnionPay and acquirers cannot be queried, so their requests wait until operators import a *list*
+//! of the provider's transactions and *finish* the channel. See docs/reference/restore-window.md.
 //!
 //! Site and providers share a clock, which the tests advance to skip the waits.
 
@@ -35,7 +40,7 @@ struct World {
     caller: Caller,
     deployment: Deployment,
     noon_ms: u64,
-    /// Whether the shop retries [`UNAVAILABLE`], which any slow probe causes.
+    /// Whether the shop retries [`UNAVAILABLE`], which any slow query of a provider causes.
     retries: Cell<bool>,
 }
 
@@ -44,7 +49,6 @@ impl World {
         Self::with(providers, |_| {})
     }
 
-    /// `prepare` may change the providers' files.
     fn with(providers: &[Provider], prepare: fn(&Deployment)) -> Self {
         let deployment = Deployment::init(1);
         deployment.share_clock();
@@ -159,7 +163,7 @@ impl World {
         })
     }
 
-    /// Appends a period of all time to a list, in the columns that it has.
+    /// Appends a `period` row to a list, which declares it complete for this account at all times.
     fn add_period(&self, file: &str, provider: &str, account: &str) {
         let list = self.deployment.read(file);
         let cells = list.lines().next().unwrap().split(',').map(|column| match column {

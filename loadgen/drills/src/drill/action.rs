@@ -1,6 +1,7 @@
 //! The faults that a drill can inject, and their prerequisites.
 //!
-//! The names match those in plan files.
+//! *The channel* is the native one: the simulated provider on payswitch's own QUIC protocol. The
+//! *relay* is a proxy that delays or drops the sites' packets.
 
 use super::inject::slow_disk::SlowDisk;
 use loadgen_cluster::{Provider, ProviderSetup, shim};
@@ -55,9 +56,9 @@ pub(super) enum Action {
     Rotate,
     /// A site's certificate expires.
     Expire,
-    /// Faults of the channel.
+    /// The channel's simulator runs with these fault options.
     Channel(Vec<String>),
-    /// A share of the channel's responses has a wrong amount, which two operators resolve.
+    /// This percentage of the channel's responses has a wrong amount, which two operators resolve.
     WrongAmount(String),
     /// The channel alternates between responding and silence.
     Flap,
@@ -91,7 +92,6 @@ pub(super) const SITE_FLAP: [Duration; 2] =
 /// Minimum number of silent periods.
 const FLAPS_MIN: u32 = 2;
 
-/// The prerequisites of an action.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Needs {
     /// The relay between the sites.
@@ -102,7 +102,7 @@ pub(super) struct Needs {
     pub(super) witness: bool,
     /// The gateway reaches only site 1.
     pub(super) local_gateway: bool,
-    /// The fault injection library.
+    /// The preloaded library that fakes disk errors and clock steps.
     pub(super) shim: bool,
     /// A spare site that can replace another.
     pub(super) spare: bool,
@@ -226,7 +226,6 @@ impl Needs {
 pub(super) enum Target {
     /// A random site that leads a shard.
     Random,
-    /// The site with this ID.
     Site(u8),
 }
 
@@ -237,9 +236,7 @@ pub(super) struct PlannedFault {
     pub(super) at: Duration,
     /// Duration of the fault.
     pub(super) hold: Duration,
-    /// The site to hit.
     pub(super) target: Target,
-    /// The fault to inject.
     pub(super) action: Action,
 }
 
@@ -260,7 +257,7 @@ pub(super) enum Sequence {
     Upgrade,
     /// Merchants trigger the risk rules, and a site is killed between detection and freeze.
     Risk,
-    /// Captures, voids and shares, and a kill in each of their states.
+    /// Captures, voids and profit shares, and a kill in each of their states.
     Lifecycle,
     /// One of two acquirers fails, and both bills are reconciled.
     TwoAcquirers,
@@ -276,7 +273,6 @@ pub(super) enum Sequence {
     Planned {
         /// The faults, which may overlap.
         faults: Vec<PlannedFault>,
-        /// How long the load lasts.
         length: Duration,
         /// The load's shape, in the syntax of `--arrival`.
         shape: String,

@@ -33,7 +33,6 @@ struct Summary {
     drills: Vec<Report>,
 }
 
-/// Runs the catalogue.
 pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     args.check()?;
     if args.hlog.is_some() {
@@ -81,7 +80,6 @@ fn bytes(args: &DrillArgs) -> Result<f64, Failure> {
     Ok(sum)
 }
 
-/// One drill's arguments.
 fn args_for(args: &DrillArgs, entry: &Drill) -> DrillArgs {
     let mut own_args = args.clone();
     own_args.scenario.dir = args.scenario.dir.as_ref().map(|dir| dir.join(&entry.name));

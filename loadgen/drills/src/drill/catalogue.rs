@@ -1,4 +1,8 @@
 //! The catalogue: what each drill does, what it measures and when it passes.
+//!
+//! *The channel* is the simulated provider on payswitch's own QUIC protocol. Options such as
+//! `--late` are faults of a simulator (`loadgen channel --help`). `Mix::of` takes the weights of
+//! payments, queries and refunds.
 
 use super::DrillArgs;
 use super::action::{Action, Needs, PlannedFault, Sequence, Target};
@@ -25,9 +29,9 @@ const CHANNEL_FAULTS: [&str; 3] = ["--drop-reply=0.2%", "--late=0.2%:300", "--du
 const OVERLOAD_LATENCY_MS: u64 = 50;
 /// The overload, as a multiple of the full load.
 const OVERLOAD: f64 = 3.0;
-/// Share of the full load that drills send by default.
+/// The fraction of the full load (`--rate`) that drills send by default.
 pub(super) const DEFAULT_SHARE: f64 = 0.5;
-/// Share of the requests that wait for the channel.
+/// The fraction of the requests that wait for the channel.
 const CHARGING_SHARE: f64 = 0.85;
 
 /// Payers who must act: some do so in time, some just before the payment expires, and some never.
@@ -43,7 +47,8 @@ const LATE_PAYERS: [&str; 5] = [
 const PAYER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The request mix with late payers: gateways close or reverse some payments.
 const LATE_MIX: Mix = Mix { close: 4, reverse: 2, ..Mix::of(74, 15, 5) };
-/// Responses that arrive after their payment is final, from a provider that pays every refund.
+/// *Stragglers* are responses that arrive after their payment is final. This provider also pays
+/// every refund without validation.
 const STRAGGLERS: [&str; 2] = ["--stragglers=40%:uniform:1s..8s", "--unchecked-refunds=100%"];
 /// How long that fault lasts. The load continues until the last late response has arrived.
 const STRAGGLERS_FOR: Duration = Duration::from_secs(7);
@@ -126,11 +131,9 @@ const REPLAY_MAX: u64 = 500_000;
 /// payments.
 const CHECKPOINT_MIB: u32 = 128;
 
-/// The definition of a drill.
 #[derive(Clone, Debug)]
 pub(super) struct Drill {
     pub(super) name: String,
-    /// One-line description.
     pub(super) about: String,
     /// Its measurements, beyond those of every drill.
     pub(super) measures: &'static str,
@@ -138,9 +141,8 @@ pub(super) struct Drill {
     pub(super) needs: Needs,
     /// Channel faults that are active throughout.
     pub(super) channel: Vec<String>,
-    /// Share of the full load that the drill sends.
+    /// The fraction of the full load that the drill sends.
     pub(super) share: f64,
-    /// The pass criteria.
     pub(super) targets: Targets,
     pub(super) preparation: Preparation,
     /// The request mix.
@@ -470,7 +472,6 @@ fn apply_args(mut drill: Drill, args: &DrillArgs) -> Drill {
     drill
 }
 
-/// The drill of this name.
 pub(super) fn named(name: &str, mut drills: Vec<Drill>) -> Result<Drill, Failure> {
     let at = drills.iter().position(|drill| drill.name == name).ok_or_else(|| {
         Failure::usage(format_args!("unknown drill {name:?}: see `loadgen drill list`"))

@@ -1,7 +1,8 @@
 //! A drill's measurements per shard and per request, as clients see them, and the verdict on its
 //! targets.
 //!
-//! A target without data never passes.
+//! A *target* is a pass criterion, such as a bound on unavailability. One without data never
+//! passes.
 
 mod conclusion;
 mod outage;
@@ -150,7 +151,6 @@ pub(super) struct Report {
     /// The number of charges that a provider approved and then had to reverse.
     #[serde(skip_serializing_if = "Option::is_none")]
     reversed_approvals: Option<u64>,
-    /// The results of the preparation.
     #[serde(flatten)]
     pub(super) prepared: Prepared,
     errors_by_code: Counts,
@@ -365,7 +365,6 @@ impl Report {
         self.load_rate
     }
 
-    /// Prints the summary.
     pub(super) fn print(&self) {
         if let Some(spread) = self.unavailability {
             println!("unavailable {spread} over {} shards and repetitions", spread.count);

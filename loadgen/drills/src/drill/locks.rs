@@ -6,7 +6,6 @@
 use super::action::{Action, Resource};
 use tokio::sync::{Mutex, MutexGuard};
 
-/// One lock for each site, the network and the channel.
 pub(super) struct FaultLocks {
     /// Indexed by site ID minus 1.
     sites: Vec<Mutex<()>>,
@@ -20,7 +19,6 @@ pub(super) struct FaultGuard<'a> {
 }
 
 impl FaultLocks {
-    /// Locks for a cluster of `sites` sites.
     pub(super) fn new(sites: usize) -> Self {
         let sites = std::iter::repeat_with(Mutex::default).take(sites).collect();
         Self { sites, network: Mutex::default(), channel: Mutex::default() }

@@ -1,8 +1,9 @@
-//! Counts a site drill's failed sales, by type.
+//! Counts the failed sales of a drill that disrupts a site, by payment method.
 //!
-//! A sale fails unless its merchant learns within [`PAYER_WAIT`] that it is paid or payable. A
-//! count of failed requests misses these, because a FAILED payment is reported with code OK. No
-//! money or record is lost, but the released JSON format calls them `lost`.
+//! A sale fails unless its merchant learns within [`PAYER_WAIT`] that it is paid, or *payable*: it
+//! has an offer for the payer. A count of failed requests misses these, because a FAILED payment is
+//! reported with code OK. No money or record is lost, but the released JSON format calls them
+//! `lost`.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,8 @@ use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// From this format level on, sites hand over their wallet payments in flight.
+/// From this format level (version of the log's records) on, sites hand over their wallet payments
+/// in flight.
 const HANDOVER_LEVEL: u16 = 9;
 /// A failing leader may still accept payments for this long: the longest pause that a crash drill
 /// allows.
@@ -65,7 +67,7 @@ impl LossGoal {
         match (self, payment.method) {
             (Self::Crash, Method::Card | Method::Micropay) => payment.was_hit_by_crash(faults),
             (Self::Upgrade, Method::QrCode | Method::Micropay) => {
-                // The rise of the level is the only step without a site.
+                // The rise of the format level is the only step that is recorded with site 0.
                 faults.iter().any(|fault| fault.site == 0 && payment.begun < fault.at)
             }
             _ => self == Self::Degraded,
@@ -101,7 +103,7 @@ impl Payment {
     }
 }
 
-/// The payments of one type.
+/// The payments of one method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
     pub(super) sent: u64,

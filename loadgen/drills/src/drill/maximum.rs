@@ -2,7 +2,8 @@
 //!
 //! Each step is an open loop of one or two seconds at a fixed offered rate. The result is the
 //! highest goodput at any offered rate, because overloaded sites shed the excess and serve the
-//! rest.
+//! rest. To measure a WAN's effect, the search is repeated while the *relay*, a proxy between the
+//! sites, adds delay.
 
 use super::stopped;
 use crate::stage::Stage;
@@ -36,7 +37,6 @@ const MEASURED_MIN: f64 = 0.9;
 /// A relay that uses more of a core may be the limit.
 const RELAY_CORES_MAX: f64 = 0.9;
 
-/// One offered rate and its result.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(super) struct Step {
     /// Requests per second.

@@ -1,7 +1,8 @@
 //! `loadgen drill`: injects faults into a real cluster under load, heals it and audits it.
 //!
 //! `script` injects and heals, and `figures` evaluates. The verdict rests on what clients saw: the
-//! outcome and timing of each shard's requests, to the millisecond.
+//! outcome and timing of each shard's requests, to the millisecond. The *audit* compares the sites'
+//! logs with the clients' responses and the providers' ledgers.
 
 mod action;
 mod all;
@@ -58,7 +59,8 @@ const AUDIT_FACTOR: u32 = 3;
 /// Length of a step of the search for the maximum.
 const STEP: Duration = Duration::from_secs(2);
 const QUICK_STEP: Duration = Duration::from_millis(1_000);
-/// Approximate time that a repetition adds to its duration: lead, recovery and tail.
+/// Approximate time that a repetition adds to its duration: the recovery, and the load before and
+/// after the faults.
 const OVERHEAD: Duration = Duration::from_secs(5);
 /// The limit of `--minutes`: a day.
 const MINUTES_MAX: f64 = 1_440.0;
@@ -177,7 +179,6 @@ impl DrillArgs {
         Ok(())
     }
 
-    /// Whether the whole catalogue is run.
     fn is_all(&self) -> bool {
         self.name.as_deref() == Some("all")
     }
@@ -186,7 +187,6 @@ impl DrillArgs {
         self.wallets || self.sweep
     }
 
-    /// The full load.
     fn full_rate(&self) -> f64 {
         if self.quick { QUICK_RATE } else { self.rate }
     }
@@ -657,9 +657,7 @@ async fn under_load<T>(
 
 /// The result of a demo scenario.
 pub(crate) struct ScenarioResult {
-    /// The load's outcome.
     pub(crate) outcome: Outcome,
-    /// The load.
     pub(crate) phase: Phase,
     /// The faults and the shards they affected.
     pub(crate) events: FaultHistory,
@@ -670,7 +668,6 @@ pub(crate) struct ScenarioResult {
 }
 
 impl ScenarioResult {
-    /// The result of a scenario that ended early.
     pub(crate) fn aborted(outcome: Outcome, phase: Phase, why: Failure) -> Self {
         Self { outcome, phase, events: FaultHistory::default(), not_final: 0, failure: Some(why) }
     }

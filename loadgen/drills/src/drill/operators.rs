@@ -1,4 +1,5 @@
-//! A drill's operators: they list payments in doubt, and two of them decide each.
+//! A drill's operators. They list the payments *in doubt*, whose outcome at the provider is
+//! unknown, and two of them decide whether the money moved.
 
 use loadgen_cluster::Deployment;
 use loadgen_common::Failure;
@@ -26,6 +27,7 @@ pub(crate) struct InDoubtEntry {
 /// The channel's last response, if the log keeps it.
 #[derive(Debug, Deserialize)]
 pub(crate) struct LastResponse {
+    /// The amount that the provider reported.
     pub(crate) moved: Option<i64>,
 }
 

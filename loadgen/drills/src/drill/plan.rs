@@ -1,5 +1,5 @@
-//! Custom drills: a TOML file with load phases, timed faults and goals. The parser reports every
-//! mistake, one line each.
+//! Custom drills. A *plan* is a TOML file with load phases, timed faults and goals. The parser
+//! reports every mistake, one line each.
 
 use super::action::{Action, PlannedFault, Resource, Sequence, Target};
 use super::catalogue::Drill;
@@ -23,26 +23,21 @@ const LENGTH_MAX_S: f64 = 480.0;
 const HOLD_S: f64 = 2.0;
 /// Most phases, and most faults.
 const ENTRIES_MAX: usize = 100;
-/// Names of faults.
 const NAMES: &str = "kill, kill-in-recovery, pause, drain, restart, isolate, one-way, wan, \
                      slow-disk, fsync-error, full-disk, clock-step, torn-tail, damaged-middle, \
                      rotate-certificates, expire-certificate, channel, channel-flap, \
                      wrong-amounts, reconnects, transfers, cut-provider, cut-link, slow-site, \
                      flap-site";
 
-/// A custom drill.
 #[derive(Debug)]
 pub(super) struct PlanFile {
-    /// The drill that the file describes.
     pub(super) drill: Drill,
-    /// Number of sites.
     pub(super) sites: u8,
     /// Requests per second where the phases' factor is 1.
     pub(super) rate: f64,
 }
 
 impl PlanFile {
-    /// Reads a plan.
     pub(super) fn load(path: &Path) -> Result<Self, Failure> {
         let failed = |reason: &dyn std::fmt::Display| {
             Failure::usage(format_args!("cannot read {}: {reason}", path.display()))

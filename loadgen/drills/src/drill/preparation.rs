@@ -28,7 +28,6 @@ const POLL: Duration = Duration::from_millis(20);
 const STEPS: f64 = 12.0;
 const HISTORY_RATE: f64 = 2_000.0;
 
-/// The preparation before a drill's load.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) enum Preparation {
     #[default]
@@ -37,13 +36,12 @@ pub(super) enum Preparation {
     History(u64),
     /// Measure the maximum throughput, and use it as the load.
     Maximum,
-    /// Measure the maximum throughput without and with this relay setting.
+    /// Measure the maximum throughput without and with this delay between the sites.
     WanDelay(String),
-    /// Offer multiples of the peak. No repetition follows.
+    /// Offer multiples of the highest rate of sales that the sites complete. No repetition follows.
     Sweep(sweep::Options),
 }
 
-/// The results of the preparation.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Prepared {
     #[serde(skip_serializing_if = "Option::is_none")]

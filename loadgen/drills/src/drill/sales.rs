@@ -1,7 +1,8 @@
 //! Counts a drill's sales for its verdict.
 //!
 //! Polling the open payments would add load during the fault, so their outcomes come from the
-//! events and responses in the acknowledgement log.
+//! events and responses in the acknowledgement log, where the generator records all that it
+//! receives. A payment is *payable* once it has an offer for the payer.
 
 use crate::peak::Counts;
 use crate::stage::Stage;

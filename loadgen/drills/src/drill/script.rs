@@ -1,7 +1,8 @@
 //! Schedules a drill's faults while the load runs.
 //!
 //! The seed decides times and target sites. Every script undoes its faults; an error ends the drill
-//! and all its processes. `inject` injects the faults.
+//! and all its processes. `inject` injects the faults into the `stage`, the running test
+//! deployment.
 
 use super::action::{Action, PlannedFault, Sequence, Target};
 use super::locks::FaultLocks;
@@ -41,7 +42,6 @@ pub(super) const POLL: Duration = Duration::from_millis(50);
 /// The record of one injected fault.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
-    /// A short description.
     pub(super) what: String,
     /// The site that it hit; 0 when none in particular.
     pub(super) site: u8,
@@ -78,7 +78,7 @@ impl Fault {
         self.healed + self.catch_up.unwrap_or_default()
     }
 
-    /// The later of [`Self::over`] and the time when the site led a shard again.
+    /// The later of `ended_at` and the time when the site led a shard again.
     pub(super) fn failback_at(&self) -> Instant {
         match self.failback {
             Failback::After(after) => self.ended_at().max(self.healed + after),
@@ -87,7 +87,6 @@ impl Fault {
     }
 }
 
-/// The record of a script that has run.
 pub(super) struct ScriptRecord {
     pub(super) faults: Vec<Fault>,
     /// The leader of each shard at the end.
@@ -100,19 +99,17 @@ pub(super) struct ScriptRecord {
 pub(super) struct ScenarioData {
     /// The scenario's own sales. Those of the load are added when it has ended.
     pub(super) sales: Sales,
-    /// How often leaders changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) changes: Option<LeaderChanges>,
     /// The failed sales, by type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) losses: Option<Losses>,
-    /// Disk and memory use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sizes: Option<Sizes>,
     /// Where the wallets' payments went.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) wallets: Option<Rerouting>,
-    /// The risk rules' patterns, until they are evaluated.
+    /// The findings and freezes that the drill `risk` expects, until they are evaluated.
     #[serde(skip)]
     pub(super) planted: Option<Planted>,
     /// Whom the risk rules have frozen.
@@ -139,7 +136,7 @@ pub(super) struct ScenarioData {
     /// The goals that the scenario has measured itself.
     #[serde(skip)]
     pub(super) goals: Vec<super::scenarios::peak_day::Goal>,
-    /// The scorecard.
+    /// The score of each scenario of `bad-days`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) bad_days: Vec<super::scenarios::bad_days::Score>,
 }
@@ -430,7 +427,7 @@ impl<'a> Script<'a> {
         self.await_catch_up_of(fault.site, fault).await
     }
 
-    /// As [`Self::level`], for a site that replaces another.
+    /// As `await_catch_up`, for a site that replaces another.
     pub(super) async fn await_catch_up_of(
         &self,
         site: u8,

@@ -1,4 +1,5 @@
-//! `overload --wallets` and `--sweep`: fills the sites' own cores with multiples of their peak.
+//! `overload --wallets` and `--sweep`: confines the sites to a few cores, and offers them multiples
+//! of their peak. That series of steps is a *sweep*.
 //!
 //! The *peak* is the rate of sales that the sites complete when just overloaded. Short probes raise
 //! the rate until the sites fall behind, and a full step slightly above that measures it.
@@ -32,7 +33,8 @@ const PROBE_SHARE: f64 = 0.85;
 const PROBES_MAX: usize = 30;
 /// Sales must be back to normal this long after the overload.
 const RECOVERY: Duration = Duration::from_secs(2);
-/// The small merchants' part of the peak, in every step.
+/// Large merchants cause the overload. The small ones offer this fraction of the peak in every
+/// step.
 const SMALL_SHARE: f64 = 0.1;
 /// A simulator that runs, or waits for a core, for more of a step may be the bottleneck.
 const BUSY_MAX: f64 = 0.9;

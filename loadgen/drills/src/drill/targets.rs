@@ -29,7 +29,7 @@ pub(super) struct Targets {
     pub(super) no_failure: bool,
     /// No request of a shard that is led elsewhere fails.
     pub(super) no_failure_elsewhere: bool,
-    /// The only codes that requests may fail with.
+    /// The only error codes that requests may fail with. `None` allows any.
     pub(super) only: Option<Vec<String>>,
     /// Minimum throughput during the fault, as a share of the throughput before.
     pub(super) throughput: Option<f64>,
@@ -47,21 +47,22 @@ pub(super) struct Targets {
     pub(super) catch_up_ms: Option<f64>,
     /// The other wallet takes the QR orders of one that is down, and nothing else.
     pub(super) wallets: bool,
-    /// Which payments may be lost. A drill with this goal also uses the slow providers.
+    /// Which sales may fail. This goal also adds slow providers, so that payments are in flight.
     pub(super) losses: Option<LossGoal>,
     /// What must become of the purchases by card.
     pub(super) cards: Option<CardGoal>,
-    /// Each planted merchant is frozen once, and no other is found.
+    /// Each merchant that the drill makes trigger a risk rule is frozen once, and no other is
+    /// flagged.
     pub(super) freezes: bool,
     /// A restore keeps what was backed up, moves no money wrongly, and reports no wrong outcome.
     pub(super) restores: bool,
     /// No payment link is paid twice, and each paid one stays PAID and is reported.
     pub(super) links: bool,
-    /// Sales avoid a degraded acquirer, and reconciliation finds exactly what was planted.
+    /// Sales avoid a degraded acquirer, and reconciliation finds exactly the falsified rows.
     pub(super) two_acquirers: bool,
     /// The goals of each phase of a peak day.
     pub(super) peak_day: bool,
-    /// The targets of each scenario of the scorecard.
+    /// The targets of each scenario of the drill `bad-days`.
     pub(super) bad_days: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The switch's side of an examination: builds and sends the five calls, and records every ID.
+//! The switch's side of `loadgen examine`, which tests a provider's guarantees in *trials*. This
+//! module builds and sends the provider's API calls, and records every ID.
 
 use super::response::{Response, Status};
 use super::target::{Call, Target};

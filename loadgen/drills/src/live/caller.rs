@@ -1,4 +1,7 @@
-//! Sends a plan's payments and later queries them, over HTTP or QUIC.
+//! Sends a live drill's payments and later queries them, over HTTP or QUIC.
+//!
+//! The `Plan` defines each payment by its index `k`. The *acknowledgement log* records every
+//! response for the audit.
 
 use super::LiveArgs;
 use loadgen_common::config::{GatewayFile, Merchant};

@@ -1,4 +1,5 @@
-//! Keeps checking at every site that the drill can move no real money, and notes who leads.
+//! Keeps checking at every site that the drill can move no real money, and notes who leads. The
+//! test merchants' routes must lead only to the drill's simulated provider.
 //!
 //! A site that does not respond may be down, which is the point of a drill. That is tolerated after
 //! the start, unless there is evidence that the site still processes payments.

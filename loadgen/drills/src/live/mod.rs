@@ -101,7 +101,7 @@ struct LiveReport {
 struct LiveDrill<'a> {
     args: &'a LiveArgs,
     plan: Rc<Plan>,
-    /// For each merchant, a plan of which only the first payment is sent.
+    /// For each merchant, a load plan for the one payment that tests the setup.
     probes: Vec<Rc<Plan>>,
     simulator: Rc<Simulator>,
     guard: Rc<Guard>,

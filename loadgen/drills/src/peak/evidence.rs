@@ -23,7 +23,7 @@ pub(super) struct WalletView {
     pub(super) confirmed_ms: Option<u64>,
 }
 
-/// The wallets' view of each payment, by its digest.
+/// The wallets' view of each payment, by the hash of its merchant and order ID.
 pub(super) type Evidence = HashMap<[u8; 16], WalletView>;
 
 pub(super) fn read(dir: &Path) -> Result<Evidence, Failure> {

@@ -30,8 +30,8 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until, timeout};
 
-/// The plan's `lag`. With a `reach` of 1, it makes the first requests all payments, and request
-/// `k + REFUND_OFFSET` the refund of payment `k`.
+/// Request `k + REFUND_OFFSET` of the load plan is the refund of payment `k`, and all earlier
+/// requests are payments. The plan gets this as its `lag`, with a `reach` of 1.
 const REFUND_OFFSET: u64 = 1 << 32;
 /// Bystanders, the merchants that take no part in the surge, refund one sale in this many.
 const REFUNDED_ONE_IN: u64 = 20;

@@ -46,7 +46,8 @@ const WALLET_ARGS: [&str; 5] = [
     loadgen_cluster::MANUAL_PAYERS,
 ];
 const ACQUIRER_ARGS: [&str; 2] = ["--latency=exp:30ms", "--test-values"];
-/// The native channel never responds to a charge of this amount. No other payment is so large.
+/// The native channel, a simulated provider on QUIC, never responds to a charge of this amount. No
+/// other payment is so large.
 const IN_DOUBT_AMOUNT: i64 = 444_444;
 /// The mix of a gateway that sends one request per second alongside the shops. The audit compares
 /// its responses with the logs.

@@ -20,7 +20,8 @@ const SETTINGS: [(&str, &str); 15] = [
     // A site that waits for a core is neither dead nor overloaded.
     ("[replication]", "[replication]\nelection_ms = 500"),
     ("[worker]", "[worker]\nqueue_delay_max_ms = 10000"),
-    // The bank's payment in doubt goes to operators after seconds instead of hours.
+    // A payment with an unknown outcome at the native (QUIC) provider goes to operators after
+    // seconds instead of hours.
     (
         "kind = \"native\"",
         "kind = \"native\"\nauthorise_max_h = 168\nreverse_after_ms = 0\n\
@@ -54,7 +55,8 @@ pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     let edit = |file: &str, from: &str, to: &str| {
         deployment.write(file, &deployment.read(file)?.replace(from, to))
     };
-    // This acquirer declines some refunds, so its code 94 does not prove that one was booked.
+    // This acquirer declines some refunds, so its code 94 (duplicate) does not prove that one was
+    // booked.
     for (dialect, _) in acquirer::PROFILES {
         let profile = format!("channels/acquirer-authorise-{dialect}.toml");
         edit(&profile, "\nduplicate_refund_booked = true", "")?;
@@ -107,7 +109,7 @@ pub(super) async fn assign_accounts(stage: &Stage) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives a merchant its first receiver at Alipay.
+/// Gives a merchant its first receiver of profit shares at Alipay.
 pub(crate) async fn share_at_alipay(
     deployment: &Deployment,
     merchant: &str,

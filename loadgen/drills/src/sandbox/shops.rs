@@ -91,8 +91,8 @@ pub(super) async fn set_limits(deployment: &Deployment) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives each shop a stored webhook. A webhook in a file would compete with QUIC subscribers for
-/// the application's events.
+/// Gives each shop a webhook that the cluster stores. One in the configuration file would compete
+/// with QUIC subscribers for the application's events.
 pub(super) async fn subscribe(
     deployment: &Deployment,
     webhook: &Webhook,

@@ -1,4 +1,7 @@
 //! `payswitch backup --follow`: saves a *tail*, the log's newest changes, every second.
+//!
+//! To *ship* is to upload off-site. The modification time of the *stamp* file tells the site how
+//! far the tails reach, so that it can raise an alarm when they lag.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,6 @@
-//! Downloads and prunes the off-site backup.
+//! Downloads and prunes the off-site backup. Each *folder* of the remote storage holds the uploads
+//! of one local backup directory: full backups (manifests and objects), and *tails* of newer
+//! changes.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Runs the program that `--ship` names.
+//! Runs the program that `--ship` names, which transfers, lists and deletes off-site backup files.
+//! A *folder* is the part of the remote storage that belongs to one local backup directory.
 
 use std::io::{self, Seek, Write};
 use std::os::unix::process::CommandExt;
@@ -25,7 +26,7 @@ pub(super) struct Program<'a> {
     pub(super) path: &'a Path,
     /// Replaces `RCLONE_CONFIG`.
     pub(super) rclone_config: Option<PathBuf>,
-    /// Whether runs have a time limit. Otherwise they stay in our process group, and Ctrl-C ends them.
+    /// Whether runs have a time limit. Untimed runs stay in our process group, so Ctrl-C ends them.
     pub(super) is_timed: bool,
 }
 

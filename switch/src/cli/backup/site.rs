@@ -1,4 +1,5 @@
-//! The running site as a backup sees it, through the admin API.
+//! Reads what a backup needs from the running site, through the admin API: each shard's log
+//! position, and rows of the history.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -37,8 +38,9 @@ impl RunningSite {
             with_retries(|| self.client.get(POSITIONS))
         } else {
             let no_address = || format!("the [[sites]] entry of site {site} has no `admin`");
-            // Payments continue soon after a leader is lost, so tails must too. A leader that is
-            // only slow gets longer with each attempt.
+            // The timeout starts short: a dead leader must not stall the continuous backup while
+            // its successor takes payments. It grows with `waited`, so that a slow leader can
+            // respond.
             let timeout = waited.clamp(LEADER_TIMEOUT_MIN, CATCH_UP_TIMEOUT);
             self.client.at(site).ok_or_else(no_address)?.with_timeout(timeout).get(POSITIONS)
         };

@@ -1,4 +1,5 @@
-//! A merchant with two WeChat Pay accounts.
+//! A restore loses a payment of a merchant that has two WeChat Pay accounts: one for channel 2, and
+//! one in the *account set* `b`, which channel 4 uses.
 
 use super::*;
 

@@ -1,4 +1,6 @@
-//! A partner's bill with an unknown sub-merchant. A lost onboarding looks like another cell.
+//! After a restore, a WeChat Pay partner's bill has a sub-merchant whose onboarding was lost. It
+//! could belong to another cell, so its charges are listed as `foreign`. Once the merchant is
+//! created again, the site *adopts* them (records them again).
 
 use super::*;
 

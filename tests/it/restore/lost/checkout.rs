@@ -1,4 +1,9 @@
-//! Collection codes and payment links across a restore.
+//! Collection codes and payment links across a restore. Each choice of a wallet starts a payment,
+//! called a *try*, whose order ID the merchant does not know.
+//!
+//! Nobody retries a lost try, so the site *adopts* it (records it again) from a callback or an
+//! imported list. A charge stays *unclaimed* while its merchant may not know of it, until operators
+//! *name* its order ID or *dismiss* it.
 
 use super::*;
 use crate::checkout::actions_path;
@@ -137,7 +142,7 @@ fn an_imported_charge_is_adopted_by_its_name_or_else_listed_with_an_alarm() {
     assert!(!world.run("admin restore dismiss 4 typo").status.success());
     world.admin(&format!("restore dismiss 4 {dismissed}"));
     assert_eq!(world.unclaimed().len(), 1);
-    // One of these is its order, and the others change nothing.
+    // One of these order IDs belongs to the charge `named`, and the others change nothing.
     for order in orders.iter().filter_map(Value::as_str).filter(|it| it.contains('*')) {
         let list = format!("kind,id,amount,currency,out_trade_no\ncharge,{named},1000,CNY,{order}");
         world.deployment.write("named.csv", &list);
@@ -195,7 +200,7 @@ fn new_scans_and_staff_links_do_not_wait_for_unionpays_list() {
     let created = send(&admin, "POST", path, &[("Authorization", &bearer)], &terms.to_string());
     let created = created.unwrap().json();
     let link = created["url"].as_str().unwrap_or_else(|| panic!("{created}"));
-    // The proof that the link is new outlasts the leader.
+    // The link's ID is generated, so it cannot repeat a lost link. That must hold after a restart.
     world.site.take().unwrap().stop();
     world.site = Some(world.deployment.serve_providers());
     world.pay_link(link, WECHAT);

@@ -1,4 +1,8 @@
 //! A merchant's account changes around a restore.
+//!
+//! A lost charge may be at a *former* (replaced) account, so the restored site queries those too,
+//! and rejects payments while such a query fails. `restore period` makes it rely on the imported
+//! list of charges instead. A listed charge is *unclaimed* if no payment accounts for it.
 
 use super::*;
 
@@ -17,7 +21,8 @@ fn retries_find_a_replaced_account_and_bills_find_a_forgotten_one() {
     world.restore();
     assert!(text(&world.run("admin status")).contains("account assignments"));
     world.admin("restore resume");
-    // The operator repeats the assignment too late for these.
+    // The restore has lost the assignment, so these retries go to the old account and miss their
+    // charges.
     assert_eq!(world.pay("after-qr", None), "PAID");
     // A real wallet declines the used barcode.
     world.wallet(WECHAT).replan("--time-lapse=600\n--bill-early\n--decline=100%");

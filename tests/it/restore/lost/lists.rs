@@ -1,5 +1,8 @@
-//! Importing transaction lists after a restore: of several accounts, of sellers, and of an
-//! acquirer.
+//! Imports of the *lists* of what providers have charged and refunded since a restored backup.
+//!
+//! Operators can *finish* a channel, which ends its restore, only when the lists *cover* each of
+//! its accounts from the backup to the restore. `restore bills` makes such lists from the wallets'
+//! bills. A *seller* is an Alipay account that trades through a partner's application.
 
 use super::*;
 
@@ -97,7 +100,8 @@ fn the_bills_of_sellers_that_the_books_do_not_know_are_imported() {
     world.move_to(21);
     world.admin("restore resume");
 
-    // The other application is idle, which no bill can say yet.
+    // The other Alipay application is idle. Its missing bill could still be late, so `skip`
+    // declares that it had no transactions.
     let skip = |account: &str| {
         world.deployment.write("idle.csv", "kind,id,amount,currency,account,from,to\n");
         world.add_period("idle.csv", "alipay", account);
@@ -219,7 +223,8 @@ fn a_card_row_with_a_typo_is_rejected_or_makes_the_retry_manual() {
     }
     assert_eq!(world.deployment.status().unwrap()["restore"]["lost"], 0);
 
-    // A former account, and a refund that is more than a batch away from its lost charge.
+    // The import accepts a refund at a replaced account. It also accepts that the refund's lost
+    // charge is in another batch of the import.
     let known = "refund,a,7,CNY,0007/0008/5732,M000001,other;charge,-,9,CNY,,M000001,other;";
     let typos =
         "refund,636412000001,3,CNY,,M000001,000123;charge,636412000002,3400,CNY,,M000001,456;";
@@ -227,7 +232,7 @@ fn a_card_row_with_a_typo_is_rejected_or_makes_the_retry_manual() {
     let imported = text(&world.run("admin restore import 2 cards.csv"));
     assert!(imported.contains("charges: 1102 (45.09 CNY), refunds: 2 (0.10 CNY)"), "{imported}");
     crate::restore::finish(&world.deployment, 2, |line| drop(world.admin(line)));
-    // The channel has trace numbers again in the next hour.
+    // The lost log may have used any trace number of its period, so the channel waits for the next.
     world.start_at(130);
     assert_eq!(requests(&world), ["MANUAL", "MANUAL"]);
     assert_eq!(purchase(&world, "new", 3_500), "PAID");

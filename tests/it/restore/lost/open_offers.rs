@@ -1,4 +1,5 @@
-//! Offers that are open in the backup.
+//! An offer that is unpaid in the backup is then paid, and refunded in the wallet's own portal. The
+//! restore loses both.
 
 use super::*;
 

@@ -17,7 +17,7 @@ pub(super) struct Outage {
     pub(super) ms: f64,
     /// New payments from the first fault on.
     payments: usize,
-    /// The payments that their response did not report as paid or payable.
+    /// The payments whose response reported neither PAID nor an offer for the payer.
     unpaid: usize,
     /// Mean time between the payments of the quietest shard.
     spacing_ms: f64,

@@ -1,4 +1,5 @@
-//! The figures of one repetition of a drill, computed from the outcome of every request.
+//! The figures of one repetition of a drill, computed from its *trace*: the outcome of every
+//! request. A *gap* is a time in which a shard did not respond.
 
 use super::super::script::{Failback, Fault, ScenarioData, ScriptRecord};
 use super::outage::Outage;
@@ -17,13 +18,13 @@ use std::time::{Duration, Instant};
 
 /// The very end of the load is ignored: requests due then were never sent.
 const END_SLACK: Duration = Duration::from_millis(100);
-/// The baseline excludes the start, while the driver still learns the leaders.
+/// The baseline excludes the start, while the load generator still learns the leaders.
 const WARM_UP_NS: u64 = 500_000_000;
 
 /// The baseline ends this early, because a fault's gaps begin with requests sent just before it.
 const BASELINE_END_NS: u64 = 100_000_000;
 
-/// Length of the final period, over which `answered_at_end` is measured.
+/// Length of the final period, over which `goodput_at_end` is measured.
 const END_NS: u64 = 1_000_000_000;
 
 /// Shorter gaps between responses are not drawn in the report.
@@ -39,7 +40,6 @@ pub(super) const SAMPLES_MIN: f64 = 2.0;
 /// The start and end of a period, in nanoseconds since the load began.
 pub(super) type Span = (u64, u64);
 
-/// One repetition.
 #[derive(Serialize)]
 pub(in crate::drill) struct Repetition {
     /// Sites that were hit, in order; 0 for none in particular.
@@ -86,6 +86,7 @@ pub(in crate::drill) struct Repetition {
     pub(super) second_responses: u64,
     #[serde(rename = "differing_answers")]
     pub(super) differing_responses: u64,
+    /// How often the generator found a link to a site silent.
     pub(super) silences: u64,
     pub(super) generator_late_ms_p99: f64,
     pub(super) host: Host,
@@ -106,7 +107,6 @@ pub(in crate::drill) struct Repetition {
     pub(super) began: Instant,
 }
 
-/// One affected shard.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(super) struct Affected {
     pub(super) shard: u16,
@@ -288,7 +288,7 @@ impl fmt::Display for Repetition {
     }
 }
 
-/// The requests that measure pauses and latency. Waits for a slow provider would hide both.
+/// The requests that measure gaps and latency. Waits for a slow provider would hide both.
 fn timed(trace: &[TraceEntry], found: &ScenarioData) -> Vec<TraceEntry> {
     let is_prompt = |done: &&TraceEntry| done.method == Method::Wallet || done.op == Op::Query;
     trace.iter().filter(|done| found.losses.is_none() || is_prompt(done)).copied().collect()

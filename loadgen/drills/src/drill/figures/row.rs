@@ -15,14 +15,12 @@ pub(in crate::drill) struct Row {
     pub(in crate::drill) gap_ms: Option<[f64; 2]>,
     /// Failed sales, if the drill counts them.
     pub(in crate::drill) lost: Option<u64>,
-    /// Requests that failed.
     pub(in crate::drill) failed: u64,
     /// Latency before, during and after the fault, or `None` if fewer than 99 % succeeded.
     pub(in crate::drill) p99_ms: [Option<f64>; 3],
 }
 
 impl Report {
-    /// Returns this drill's row of the summary table.
     pub(in crate::drill) fn row(&self) -> Row {
         let missed = self.targets.iter().find(|target| target.fails());
         let verdict = match (&self.ended, missed) {

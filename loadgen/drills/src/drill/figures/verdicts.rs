@@ -1,4 +1,6 @@
-//! Compares a drill's measurements with its targets.
+//! Compares a drill's measurements with its targets. A *sweep* offers multiples of the sites'
+//! *peak*, the highest rate of sales that they complete. `--waive-timing` excuses only `timing`
+//! verdicts.
 
 use super::super::losses::LossGoal;
 use super::super::maximum::WanComparison;
@@ -11,9 +13,10 @@ use crate::drill::scenarios::restore;
 use crate::drill::sweep::{FAILED_PER_MILLE, Sweep};
 use loadgen_load::measure::Latency;
 
-/// With a lower share of its throughput at the end, a cluster is not slow but has not recovered.
+/// Below this fraction of its earlier throughput, a cluster has not recovered, which is never
+/// waived.
 const RECOVERED_MIN: f64 = 0.5;
-/// With a lower share of its peak, an overloaded cluster is not slow but has collapsed.
+/// Below this fraction of its peak, an overloaded cluster has collapsed, which is never waived.
 const OVERLOADED_MIN: f64 = 0.2;
 const SEE_LOGS: &str = "run it with --dir, and read the sites' logs";
 

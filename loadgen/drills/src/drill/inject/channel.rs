@@ -1,4 +1,5 @@
-//! Channel faults: the drill replaces the channel's fault plan while it runs.
+//! Faults of the native channel, the simulated provider on payswitch's own QUIC protocol. The drill
+//! changes the simulator's options while it runs. Each fault lasts for `hold`.
 
 use super::super::action::FLAP;
 use super::super::operators::{MANUAL, list_in_doubt};

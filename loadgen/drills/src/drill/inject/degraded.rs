@@ -1,4 +1,5 @@
-//! Faults that leave a site partly working.
+//! Faults that leave a site partly working, for the time `hold`. A *relay* is a proxy that delays
+//! or drops the site's packets, and `evidence` checks that it did.
 
 use super::super::action::SITE_FLAP;
 use super::super::scenarios::steady::Baseline;
@@ -71,8 +72,8 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// Isolates a site repeatedly. Does not wait for it to lead again: it should long stay a
-    /// follower.
+    /// Isolates a site repeatedly. There is no wait for it to lead again, because a site that keeps
+    /// failing must stay a follower for a long time.
     pub(super) async fn flap_site(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let (relay, scope) = (self.stage.site_relay()?, CutScope::Both(site));
         let baseline = Baseline::take(self.stage).await;
@@ -82,7 +83,8 @@ impl Script<'_> {
             evidence::check_cut(scope, &relay.cut(scope, isolated).await?)?;
             tokio::time::sleep(connected).await;
         }
-        // A plan may kill another site meanwhile. A goal for the count then fails for lack of data.
+        // A custom drill may kill another site meanwhile. The leader changes are then unknown, and
+        // a goal for them fails for lack of data.
         if let Ok(baseline) = baseline {
             self.flapped.set(baseline.changes(self.stage).await.ok());
         }

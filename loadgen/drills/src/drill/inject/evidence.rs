@@ -1,5 +1,5 @@
 //! Checks, by independent observation, that a fault took effect. A fault without effect would let
-//! every drill pass.
+//! every drill pass. The *relay* is the proxy between the sites that cuts or delays their links.
 
 use super::super::maximum::{is_measured, median_ms, round_trip_ms};
 use super::slow_disk::WRITES_PER_SECOND;
@@ -83,7 +83,6 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// Parses them from a metrics page.
     pub(super) fn read(page: &str) -> Option<Self> {
         let count = total(page, "payswitch_fsync_seconds_count")?;
         let seconds = values(page, "payswitch_fsync_seconds_sum").next()?;

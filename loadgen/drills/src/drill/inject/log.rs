@@ -1,4 +1,5 @@
-//! Damages the data of a killed site: a torn tail, a flipped bit, a lost history.
+//! Damages the data of a killed site: a *torn tail* (an incomplete last write to the log), a
+//! flipped bit, or a deleted history.
 
 use super::super::script::{Fault, POLL, Script};
 use loadgen_common::admin::total;

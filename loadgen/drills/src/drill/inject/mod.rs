@@ -1,4 +1,5 @@
-//! Injects faults and undoes them.
+//! Injects faults into the `stage`, the running test deployment, and undoes them. `Action`
+//! describes each fault.
 
 mod certificates;
 mod channel;
@@ -59,13 +60,16 @@ impl Script<'_> {
             Action::TornTail => self.torn_tail(site, hold).await,
             Action::DamagedMiddle => self.damaged_middle(site, hold).await,
             Action::LostHistory => self.lost_history(site).await,
+            // Certificates: every site gets a new one, or this site's expires.
             Action::Rotate => return self.rotate(hold).await,
             Action::Expire => self.expire(site, hold).await,
             Action::Channel(faults) => self.channel_faults(faults, hold).await,
             Action::WrongAmount(share) => self.wrong_amounts(share, hold).await,
+            // The provider alternates between responding and silence.
             Action::Flap => self.flap(hold).await,
             Action::WalletDown(mode) => self.wallet_down(mode, hold).await,
             Action::Reconnect => self.reconnect(hold).await,
+            // The shards' leadership moves from site to site.
             Action::Transfers => self.transfers(hold).await,
             Action::Load(times) => self.load(*times, hold).await,
         };

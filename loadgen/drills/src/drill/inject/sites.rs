@@ -1,4 +1,5 @@
-//! Faults of a site's process and network.
+//! Faults of a site's process and network, which last for `hold`. The *relay* is the proxy between
+//! the sites, and a *failback* is a healed site's return to leading a shard.
 
 use super::super::script::{Fault, Script};
 use super::evidence;

@@ -7,7 +7,6 @@ use loadgen_common::Failure;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The throttle's limit.
 pub(super) const WRITES_PER_SECOND: u32 = 20;
 
 /// A control group that throttles writes, and is removed when dropped.

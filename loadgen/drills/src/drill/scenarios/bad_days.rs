@@ -1,8 +1,8 @@
 //! The drill `bad-days`: a scorecard of the sales that the switch completes while providers, shops
 //! or sites have an incident.
 //!
-//! Each scenario has its own merchants, channels and simulators. So several run side by side, and
-//! none inherits what the sites have learnt from another.
+//! Each scenario has its own merchants, channels and simulators. So several run side by side in a
+//! *round*, and none inherits what the sites have learnt from another.
 
 mod score;
 mod table;
@@ -43,7 +43,7 @@ const OPEN_MAX: Duration = Duration::from_secs(360);
 const CALLBACK_RETRY_MAX: Duration = Duration::from_secs(30);
 const FREEZES_MS: [u64; 10] = [1_200, 100, 1_000, 1_200, 400, 1_100, 1_200, 700, 1_000, 1_200];
 const FREEZE_EVERY: Duration = Duration::from_millis(2_500);
-/// Requests per second on the native channel, which are not scored.
+/// Requests per second of the background load on the native (QUIC) channel, which is not scored.
 pub(crate) const NATIVE_RATE: f64 = 2.0;
 const REFUNDS_PER_SECOND: f64 = 50.0;
 
@@ -61,7 +61,8 @@ pub(crate) struct Options {
     pub(crate) is_quick: bool,
 }
 
-/// A scenario with its shards and route, which do not depend on which other scenarios run.
+/// One scenario of a round, with its shards and route, which do not depend on which other scenarios
+/// run.
 struct Lane {
     scenario: &'static Scenario,
     run_id: u64,

@@ -1,4 +1,5 @@
-//! The card drills' request mixes, faults of the acquirer's host, and goals.
+//! The card drills' request mixes and goals, and the faults of the acquirer's simulated server, the
+//! *host*. `Mix::of` takes the weights of other payments, queries and refunds.
 
 use crate::drill::action::{Action, Needs};
 use loadgen_audit::Purchases;
@@ -12,9 +13,9 @@ pub(crate) const CANCELLING_MIX: Mix = Mix { card: 64, close: 3, reverse: 3, ..M
 pub(crate) const CALM_MIX: Mix = Mix { card: 80, ..Mix::of(0, 15, 5) };
 /// A working host. It is so slow that each leader always has purchases in flight.
 pub(crate) const SLOW: [&str; 1] = ["--latency=uniform:100ms..400ms"];
-/// Faults of the host and the card vault. Sites reverse after 2 s, and assume that no request
-/// travels for 4 s. The vault knows every token: without its card, only operators could resolve a
-/// purchase that a kill interrupts.
+/// Faults of the host and of the *vault*, which turns tokens into card numbers. Sites reverse after
+/// 2 s, and assume that no request travels for 4 s. The vault knows every token: without its card,
+/// only operators could resolve a purchase that a kill interrupts.
 pub(crate) const FAULTS: [&str; 18] = [
     SLOW[0],
     "--decline=3%",
@@ -35,8 +36,8 @@ pub(crate) const FAULTS: [&str; 18] = [
     "--vault-error=1%",
     "--vault-late=0.5%:3500",
 ];
-/// The listed states of a purchase in doubt and of an open refund. A kill during a purchase shows
-/// as its reversal by another site.
+/// The states that `admin in-doubt` lists for a purchase in doubt and for an open refund. A kill
+/// during a purchase shows as its reversal by another site.
 pub(super) const OPEN_STATES: [&str; 2] = ["REVERSING", "PROCESSING"];
 
 /// What must become of the purchases.

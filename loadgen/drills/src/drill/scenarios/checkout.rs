@@ -49,6 +49,7 @@ pub(crate) struct LinkChecks {
     reopened: Count,
 }
 
+/// How many links a check applied to, and how many failed it.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Count {
     pub(crate) of: u64,

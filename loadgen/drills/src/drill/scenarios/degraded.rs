@@ -1,6 +1,8 @@
 //! The drills in which a site is only partly broken.
 //!
 //! Each fault lasts much longer than its goal allows, so a cluster that waits for the repair fails.
+//! The *native* provider is the simulator on payswitch's own QUIC protocol. A drill's `share` is
+//! the fraction of the full load that it sends.
 
 use crate::drill::action::{Action, PlannedFault, Sequence, Target};
 use crate::drill::catalogue::{Drill, drill, planned};

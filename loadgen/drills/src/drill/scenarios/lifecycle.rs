@@ -1,7 +1,9 @@
-//! The drill `lifecycle`: captures, voids and shares, while their leader is killed in each state.
+//! The drill `lifecycle`: kills the leader in each state of authorisations and of profit sharing.
 //!
-//! `shops` sends the requests over HTTP. The log shows which states each kill has hit, and the audit
-//! checks the money.
+//! An authorisation is captured or voided. A *share* pays a part of a wallet payment to another
+//! receiver, and a *finish* then releases the rest to the merchant. `shops` sends these requests
+//! over HTTP to the `stage`, the running test deployment. The log shows which states each kill has
+//! hit, and the audit checks the money.
 
 mod shops;
 
@@ -18,7 +20,8 @@ use shops::Shops;
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// All providers are slow, so that every state lasts. Late responses come after the timeout.
+/// The options of all simulated providers. They are slow, so that every state lasts, and their late
+/// responses come after the timeout.
 const FAULTS: [&str; 5] = [
     "--latency=uniform:300ms..800ms",
     "--drop-request=3%",
@@ -26,7 +29,9 @@ const FAULTS: [&str; 5] = [
     "--late=3%:5500",
     "--duplicate=5%",
 ];
+/// For channel 1, the provider on payswitch's own QUIC protocol. It pays any refund unchecked.
 const NATIVE_FAULTS: [&str; 2] = ["--decline=8%", "--unchecked-refunds=100%"];
+/// For WeChat Pay. `--time-lapse` divides a wallet's waiting times, as between callbacks, by 600.
 const WALLET_FAULTS: [&str; 3] = ["--time-lapse=600", "--system-error=5%", "--refund-closed=10%"];
 /// Alipay's queries miss a paid share, so the share is resent and rejected.
 const ALIPAY_FAULTS: [&str; 5] = [
@@ -36,15 +41,16 @@ const ALIPAY_FAULTS: [&str; 5] = [
     "--sharing=query-error",
     "--sharing=rejects-repeats",
 ];
+/// For the card acquirer's server, the *host*, which approves some amounts only in part.
 const HOST_FAULTS: [&str; 3] = ["--decline=3%", "--host-partial=3%", "--system-error=3%"];
-/// The time before each kill. A sale must reach the end of its sharing, after two shares three
-/// seconds apart.
+/// How long the shops sell before each kill. A payment must have time to reach its finish, after
+/// two shares that are sent three seconds apart.
 const LEAD: Duration = Duration::from_secs(10);
 const DOWN: Duration = Duration::from_secs(2);
 /// The most kills in a drill. About every second kill hits the shortest state.
 const KILLS_MAX: usize = 15;
 
-/// The state of a payment, with its channel ID.
+/// The state of a payment, with its channel ID. In `finishing`, its finish is in progress.
 type State = (&'static str, u16);
 
 fn faults(own: &[&str]) -> Vec<String> {
@@ -58,10 +64,11 @@ pub(crate) fn drill() -> Drill {
          killed in each of their states",
         "whether each capture and share moves money once",
     ];
+    // Requests may fail only with this error code.
     let targets =
         Targets { only: Some(vec!["CHANNEL_UNAVAILABLE".to_owned()]), ..Targets::default() };
     let base = catalogue::drill(about, Sequence::Lifecycle, targets);
-    // The shops are the load that matters.
+    // This `share` is the fraction of the usual background load, which matters less than the shops.
     Drill { share: 0.0025, channel: faults(&NATIVE_FAULTS), ..base }
 }
 
@@ -110,7 +117,8 @@ impl Script<'_> {
         let _server = self.stage.deployment.start_api_server().await?;
         let (mut untested, mut faults, mut victim) = (all_states(), Vec::new(), 0);
         while !untested.is_empty() && faults.len() < KILLS_MAX {
-            // The last victim leads everything if the other sites count as flapping.
+            // A site that was killed repeatedly must wait before it leads again. So the last victim
+            // may be the only leader, and is then killed again.
             let site = self.pick(&self.stable_leaders().await?, victim).unwrap_or(victim);
             let (fault, hit) = self.kill_during_sales(site).await?;
             (untested, victim) = (&untested - &hit, fault.site);
@@ -128,8 +136,9 @@ impl Script<'_> {
         }
     }
 
-    /// Returns the states that the kill has hit. All sales end first: a card's void needs one leader
-    /// for twice `max_msg_life_ms`, so frequent kills would leave every shop waiting for one.
+    /// Returns the states that the kill has hit, once all sales have ended. A card's void needs the
+    /// same leader for twice `max_msg_life_ms`, so faster kills would leave every shop waiting for
+    /// a void.
     async fn kill_during_sales(&self, site: u8) -> Result<(Fault, BTreeSet<State>), Failure> {
         let deployment = &self.stage.deployment;
         let selling = self.shards_of(site).await?;

@@ -15,9 +15,9 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-/// The ID of the native channel.
+/// The ID of the native channel, whose simulator uses payswitch's own QUIC protocol.
 const NATIVE: &str = "1";
-/// The states that are open at a provider: three of attempts, then one of refunds.
+/// The states that are open at a provider: three of charges, then one of refunds.
 const OPEN_STATES: [&str; 4] = ["AWAITING", "UNKNOWN", "REVERSING", "PROCESSING"];
 /// The longest time that a kill waits for these states.
 const STATES_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,8 +1,8 @@
 //! The drill `peak-day`: ordinary wallet traffic, while one busy merchant, a provider or a site
 //! causes one incident after another. The other merchants are the *bystanders*.
 //!
-//! A small host cannot fill a default connection pool, so the rate follows the host's RSA speed,
-//! and WeChat Pay's pools follow the rate.
+//! A small machine (the *host*) cannot fill a default connection pool to a wallet, so the rate of
+//! sales follows the host's RSA speed, and WeChat Pay's pools follow the rate.
 
 use crate::drill::action::{Needs, Sequence};
 use crate::drill::catalogue::{self, Drill};
@@ -73,7 +73,7 @@ pub(crate) fn drill() -> Drill {
     ];
     let targets = Targets { peak_day: true, ..Targets::default() };
     let base = catalogue::drill(about, Sequence::PeakDay(Options::default()), targets);
-    // The wallets' sales are the load that matters.
+    // The gateway's background load is tiny, because the wallets' sales are what matters.
     Drill { share: 0.001, mix: Mix { wallet: 1, ..Mix::of(0, 0, 0) }, channel: Vec::new(), ..base }
 }
 
@@ -86,11 +86,13 @@ pub(crate) fn needs() -> Needs {
 /// The drill's rates, per second.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Scale {
+    /// The bystanders' sales.
     ordinary: f64,
     /// Each site's connections for WeChat Pay's barcodes. Its QR orders get twice as many.
     connections: u32,
     /// The charge rate of these connections at the usual latency. Alipay gets it as its rate limit.
     capacity: f64,
+    /// The quota that the provider enforces in the phase `quota`.
     quota: f64,
 }
 

@@ -1,8 +1,11 @@
-//! The drill `restore`: all sites are destroyed under load, and rebuilt from the shipped backup.
+//! The drill `restore`: all sites are destroyed under load, and rebuilt from the *shipped*
+//! (uploaded) backup, which lacks the last seconds.
 //!
-//! `shops` keep sending requests over HTTP, and `operators` follow the manual's restore guide. The
-//! usual audit needs a complete log, so it covers only the old cluster. `checks` compares every
-//! outcome that either cluster has reported with the providers' `ledgers`.
+//! The new cluster is on *hold*, and moves no money, until operators *resume* it. They later
+//! *import* the providers' lists of the lost transactions. `shops` keep sending requests over HTTP,
+//! and `operators` follow the manual's restore guide. The usual audit needs a complete log, so it
+//! covers only the old cluster. `checks` compares every outcome that either cluster has reported
+//! with the providers' `ledgers`.
 
 mod checks;
 mod collection_code;
@@ -31,9 +34,10 @@ use shops::Shops;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
 
-/// The gateway's load, which stays on the native channel.
+/// The gateway's load, which stays on the native channel: the simulated provider on QUIC.
 const MIX: Mix = Mix { wallet: 80, ..Mix::of(0, 5, 15) };
-/// Slow payers and refunds are open at any time, and declined orders stay unpaid.
+/// The simulated wallets' options. Slow payers and refunds are open at any time, and declined
+/// orders stay unpaid.
 const WALLET: [&str; 7] = [
     MANUAL_PAYERS,
     "--latency=exp:20ms",
@@ -48,14 +52,14 @@ const UNIONPAY: [&str; 3] = ["--latency=exp:20ms", "--time-lapse=600", "--bill-e
 const BACKUPS_MIN: u32 = 4;
 const BACKUP_TRIES: u32 = 4;
 const PAUSE: Duration = Duration::from_secs(1);
-/// Time from the last backup until shipping stops. Only the shipped log tails cover it.
+/// Time from the last full backup until shipping stops. Only the continuous backup covers it.
 const TAILS_ONLY: Duration = Duration::from_secs(3);
 /// Shipping stops this long before the disaster, so that every kind of sale is lost.
 const UNSHIPPED: Duration = Duration::from_secs(5);
 /// The goal for the age of the shipped copy.
 pub(crate) const LAG_MAX_S: f64 = 5.0;
-/// The time from the resume to the import. Without `--quick`, it outlasts the wallets'
-/// `max_msg_life_ms`.
+/// The time from the resume to the import. Without `--quick`, it outlasts the time for which a lost
+/// request could still reach a wallet (`max_msg_life_ms`).
 const WINDOW: Duration = Duration::from_secs(70);
 const QUICK_WINDOW: Duration = Duration::from_secs(8);
 const OUTCOMES_TIMEOUT: Duration = Duration::from_secs(200);

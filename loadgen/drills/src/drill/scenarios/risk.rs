@@ -1,4 +1,6 @@
 //! The drill `risk`: triggers each risk rule among ordinary merchants, in observe and freeze mode.
+//! The drill *plants* a *pattern* of payments that a rule must report as a *finding*. In freeze
+//! mode, a finding also suspends (*freezes*) the merchant.
 //!
 //! A leader freezes a merchant too quickly for a kill to fall between detection and freeze. So the
 //! site to be killed is set only to raise alarms, while the others wait for its freezes. It
@@ -51,13 +53,13 @@ fn hit((shop, pattern): &(MchId, Pattern)) -> Hit {
 
 /// Lines of the sites' configurations, and their replacements.
 pub(crate) fn settings() -> Vec<(String, String)> {
-    // An election on a busy machine would freeze before the kill.
+    // After an election on a busy machine, the new leader would freeze merchants before the kill.
     let long_lease = "[replication]\nround_trip_ms = 60".to_owned();
     vec![("[books]".to_owned(), rules("observe")), ("[replication]".to_owned(), long_lease)]
 }
 
-/// Returns `[risk]` with the default bounds, but with a night that never ends and a mean of one
-/// day. The ordinary load has no amount that counts as small.
+/// Returns `[risk]` with the default bounds, but the rule `night` applies all day, and `takings`
+/// needs only one earlier day for its mean. The ordinary load has no amount that counts as small.
 fn rules(mode: &str) -> String {
     let device = if mode == "freeze" { "alarm" } else { mode };
     format!(

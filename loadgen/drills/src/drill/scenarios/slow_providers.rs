@@ -1,8 +1,8 @@
-//! The cards, QR orders and barcodes that site drills add to their load.
+//! The cards, QR orders and barcodes that are added to the load of drills which disrupt a site.
 //!
-//! The native channel responds at once, so a change of leader finds almost none of its payments in
-//! flight. These providers are as slow as real ones. They decline nothing, so every unpaid payment
-//! is due to the drill's fault.
+//! The usual provider, on the native (QUIC) channel, responds at once, so a change of leader finds
+//! almost none of its payments in flight. These providers are as slow as real ones. They decline
+//! nothing, so every unpaid payment is due to the drill's fault.
 
 use crate::drill::action::{Action, Sequence};
 use crate::drill::catalogue::Drill;
@@ -23,7 +23,8 @@ const QR_ORDERS: u32 = 30;
 const BARCODES: u32 = 10;
 /// The fewest cards in flight over a repetition's handovers: 100, with a margin for chance.
 const CARDS_IN_FLIGHT: u32 = 140;
-/// Cards grow with the load, until a single handover among three sites meets over 100.
+/// Cards are this fraction of the load, up to `CARDS_MAX` a second. At that rate, over 100 are in
+/// flight when one of three sites hands over its shards.
 const CARD_SHARE: f64 = 0.04;
 const CARDS_MAX: u32 = 400;
 /// The number of shards that `payswitch init` configures.

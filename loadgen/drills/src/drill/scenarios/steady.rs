@@ -23,7 +23,6 @@ const COUNTERS: [&str; 4] = [
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 
-/// How often leaders changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct LeaderChanges {
     /// Times that a site stood for election.
@@ -158,7 +157,6 @@ async fn counters(stage: &Stage) -> Result<[u64; 4], Failure> {
     Ok(sums)
 }
 
-/// Measures disk and memory use.
 pub(crate) fn sizes(stage: &Stage) -> Sizes {
     let deployment = &stage.deployment;
     let processes = || deployment.sites().filter_map(|site| stage.process_id(site).ok());

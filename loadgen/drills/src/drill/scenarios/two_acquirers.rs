@@ -24,7 +24,7 @@ pub(crate) const GOALS: &str = "both acquirers complete sales and refunds, sales
     one and return, both bills match the books, exactly the planted differences are found";
 /// The name of each acquirer's simulator and bill, and its channel ID.
 const ACQUIRERS: [(&str, u16); 2] = [(KIND.name, 2), (SECOND_ACQUIRER, 3)];
-/// The host books each purchase but reports an error, so its bill has reversals.
+/// The second acquirer books each purchase but reports an error, so its bill has reversals.
 const DEGRADED: &str = "--system-error=100%";
 /// Each phase, and the percentage of its sales that each acquirer must complete. An even split
 /// varies by chance, and a few sales try an unhealthy channel.
@@ -81,7 +81,7 @@ impl Script<'_> {
         Ok((fault, [healthy, degraded, self.requests(PHASE_REQUESTS, length).await]))
     }
 
-    /// Waits for at least `count` requests and `time`. Returns their indices in the plan.
+    /// Waits for at least `count` requests and `time`. Returns their indices in the load.
     async fn requests(&self, count: u64, time: Duration) -> Range<u64> {
         let first = self.stage.session.planned();
         tokio::time::sleep(time).await;
@@ -108,7 +108,7 @@ impl Script<'_> {
     }
 }
 
-/// Counts one kind of entry in the hosts' ledgers, for each acquirer's account.
+/// Counts one kind of entry in the simulators' ledgers, for each acquirer's account.
 fn bookings(stage: &Stage, wanted: BookingKind) -> Result<[u32; 2], Failure> {
     let mut counts = [0; 2];
     ledger::read(&stage.deployment.gateway.channel_ledger_dir, |entry| {
@@ -139,7 +139,7 @@ pub(crate) async fn evaluate(stage: &Stage, phases: [Range<u64>; 3]) -> Result<V
             ));
         }
     }
-    // The hosts decline nothing but each other's accounts.
+    // The acquirers decline nothing but each other's accounts.
     let declined: u32 = bookings(stage, BookingKind::Declined)?.iter().sum();
     goals.push(none("purchases with the other acquirer's account".to_owned(), declined.into()));
     goals.extend(bills::evaluate(&stage.deployment).await?);

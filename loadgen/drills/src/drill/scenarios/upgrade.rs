@@ -1,5 +1,6 @@
 //! A rolling upgrade under load. The sites are upgraded one by one, one is rolled back and upgraded
-//! again, and then the format level rises. A last restart tests handovers at the new level.
+//! again, and then the *format level*, the version of the log's records, rises. A last restart
+//! tests the handover of leadership at the new level.
 
 use crate::drill::action::Action;
 use crate::drill::script::{Fault, Script};

@@ -1,7 +1,8 @@
 //! The drill `wallet-down`: the preferred wallet fails at all its addresses, and the other one must
 //! take its QR orders.
 //!
-//! The generator's plan says what each payment is, and the log says where it went.
+//! The generator's load plan says what each payment is, and the log says where it went. A *trial*
+//! is an order that the switch sends to the failed wallet to test whether it has recovered.
 
 use crate::drill::script::{Fault, Script};
 use crate::stage::Stage;

@@ -1,4 +1,5 @@
-//! Counts the sales of one step of a sweep, which offers a fixed rate.
+//! Counts the sales of one step of an overload sweep. Each step offers a fixed multiple of the
+//! sites' peak rate. The *small* merchants are those that do not cause the overload.
 
 use crate::peak::{Sample, SampleOutcome};
 use loadgen_load::measure::sales::Sales;

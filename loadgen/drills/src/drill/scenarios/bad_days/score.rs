@@ -1,4 +1,6 @@
-//! Plans a scenario's sales, and compares their outcomes with what an ideal switch completes.
+//! Plans a scenario's sales, and compares their outcomes with the *possible* sales, which an ideal
+//! switch completes. A *standby* is a second channel, and a *trial* is a sale that the switch sends
+//! to a bad channel to test it.
 
 use super::table::{Extra, Limit, Scenario, Standby, Step, TARGET};
 use crate::drill::scenarios::peak_day::Goal;
@@ -69,6 +71,7 @@ fn used_standby((_, receipt): &Sale) -> bool {
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Count {
     possible: u64,
+    /// The fewest completed sales that meet the target, allowing for bad luck and trials.
     needed: u64,
     admitted: u64,
     completed: u64,

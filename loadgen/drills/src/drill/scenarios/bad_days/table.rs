@@ -21,6 +21,7 @@ pub(super) enum Limit {
 /// A part of an incident: its length in seconds, the simulator's faults, and their effect.
 pub(super) type Step = (u32, &'static str, Limit);
 
+/// The route's second channel.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Standby {
     None,

@@ -1,4 +1,5 @@
-//! The merchants of the drill: they create links, and learn the outcomes by API and stored webhook.
+//! The merchants of the drill `checkout`: they create payment links, and learn the outcomes by API
+//! and webhook. A link's payments are its *tries*, with the order IDs `ID*1` to `ID*9`.
 
 use super::SHOPS;
 use crate::stage::Stage;

@@ -1,5 +1,5 @@
 //! The browser tabs that one impatient payer has open on a payment link. Each choice of a wallet
-//! starts a payment, called a *try*.
+//! starts a payment, called a *try*. A link's tries are numbered from 1 to 9 by their *ordinal*.
 
 use super::Shared;
 use bytes::Bytes;
@@ -18,6 +18,7 @@ const POLL: Duration = Duration::from_millis(400);
 /// About the time that a close needs to reach the wallet.
 const RACE_MS: usize = 40;
 
+/// One link, and what all its tabs share.
 pub(super) struct Race<'a> {
     shared: &'a Shared,
     path: &'a str,

@@ -1,4 +1,5 @@
-//! Shops that authorise, capture, void and share over HTTP, and send conflicting requests at once.
+//! Shops that authorise, capture, void and pay profit shares over HTTP, and send conflicting
+//! requests at once.
 //!
 //! The audit does not see their responses, so they query every final one again at the end.
 
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// The native channel, cards, WeChat Pay and Alipay.
+/// The provider on payswitch's own QUIC protocol, cards, WeChat Pay and Alipay.
 const PROVIDERS: usize = 4;
 const SHOPS: usize = 12 * PROVIDERS;
 /// A lost barcode payment takes minutes to close, which a till does not wait for.

@@ -1,4 +1,9 @@
 //! Checks the guarantees of a restore, for one payment at a time.
+//!
+//! A *lost* payment is newer than the backup. The new cluster *adopts* it (records it again) from
+//! its provider. During the *hold*, until operators resume the cluster, no money may move. `moved`
+//! is what the provider has charged and refunded for a sale, and `FollowUp` is its shop's next
+//! request.
 
 use super::ledgers::{Movement, count, net};
 use super::operators::{ADOPTED, Findings};
@@ -70,7 +75,7 @@ impl RestoreReport {
         ]
     }
 
-    /// Checks a sale just before the resume.
+    /// Checks, just before the resume, that the hold has let no request about a sale move money.
     pub(super) fn check_held(&mut self, sale: &Sale, moved: &[Movement]) {
         let holds = match sale.follow_up() {
             _ if sale.is_new => moved.is_empty(),
@@ -81,7 +86,8 @@ impl RestoreReport {
         self.held.count(&(sale, moved), holds);
     }
 
-    /// Checks the reconciliation. The backup has everything until `end_ms`, and nothing after
+    /// Checks that reconciliation reports what was lost, as `only_there` (only in the bill) or as
+    /// adopted, and nothing else. The backup has everything until `end_ms`, and nothing after
     /// `cut_ms`.
     pub(super) fn check_findings(
         &mut self,

@@ -1,5 +1,5 @@
-//! A collection code whose offers are lost, and paid after the restore. No shop knows their order
-//! IDs, so nobody queries them.
+//! A merchant's printed QR code is scanned just before the disaster. The restore loses the
+//! resulting offers, which are then paid. No shop knows their order IDs, so nobody queries them.
 
 use super::ledgers::Ledgers;
 use super::shops::CODE_MERCHANT;

@@ -1,4 +1,5 @@
-//! Queries the new cluster for every payment that the old one reported to the gateway as PAID.
+//! Queries the new cluster for every payment that the old one reported to the gateway as PAID. An
+//! `Ack` is a response that the gateway recorded, and `end_ms` is the end of the backup.
 
 use super::ledgers::{Ledgers, count, net};
 use super::{PAUSE, RestoreReport, now_ms};
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The most rounds of queries. The sites' probes of providers are rate-limited, so some fail.
+/// The most rounds of queries. A restored site asks the provider about each unknown order at a
+/// limited rate, so some queries fail.
 const ROUNDS_MAX: u32 = 30;
 
 pub(super) async fn check(

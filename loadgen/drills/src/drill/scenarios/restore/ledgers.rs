@@ -30,7 +30,9 @@ pub(super) fn count(movements: &[Movement], amount: i64) -> usize {
 
 #[derive(Default)]
 pub(super) struct Ledgers {
+    /// By the hash of merchant and order ID, which the IDs sent to providers contain.
     by_digest: HashMap<[u8; 16], Vec<Movement>>,
+    /// By the purchase's amount, which is unique to each sale. Acquirers see no order ID.
     cards_by_amount: HashMap<i64, Vec<Movement>>,
 }
 

@@ -1,5 +1,6 @@
-//! The operators' work after a restored cluster resumes: importing and deciding lost payments. The
-//! simulators' ledgers stand in for the providers' portals.
+//! The operators' work after a restored cluster resumes. They import each provider's list of the
+//! transactions since the backup, *finish* its channels (declare the list complete), and decide the
+//! payments that became MANUAL. The simulators' ledgers stand in for the providers' portals.
 
 use super::ledgers::{Ledgers, Movement, count};
 use super::now_ms;
@@ -17,10 +18,10 @@ use std::path::Path;
 /// While shops trade, today's bill can be ahead of the books.
 const RECONCILE_TRIES: u32 = 5;
 
-/// The class of a lost charge that the new cluster has recorded before the import.
+/// The drill's own finding for a lost charge that the new cluster recorded again before the import.
 pub(super) const ADOPTED: &str = "adopted";
 
-/// The class of each finding, by our ID at the provider.
+/// Each difference that reconciliation found, such as `only_there`, by our ID at the provider.
 pub(super) type Findings = HashMap<String, String>;
 
 /// Part of the output of `payswitch reconcile --json`.

@@ -1,4 +1,6 @@
-//! Shops that retry as a response's `again` field says, and follow up each sale after the disaster.
+//! Shops that retry as a response's `again` field says. After the *disaster*, the loss of all
+//! sites, they *follow up* each sale with one more request, to see how the restored cluster treats
+//! it.
 
 use super::{PAUSE, now_ms};
 use crate::stage::Stage;
@@ -46,13 +48,15 @@ const PRODUCTS: [(&str, &str, &str, &str); 9] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FollowUp {
     Retry,
+    /// Retries the payment after its `time_expire`.
     RetryExpired,
     Query,
     Close,
     Reverse,
     Refund,
     RetryRefund,
-    /// As `RetryRefund`, but the shop is silent until the import, so only the bill shows a loss.
+    /// As `RetryRefund`, but the shop is silent until operators have imported the providers' lists,
+    /// so only the bill shows a loss.
     AfterImport,
 }
 

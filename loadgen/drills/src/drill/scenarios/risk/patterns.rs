@@ -1,4 +1,5 @@
-//! The payments that each risk rule must find, at merchants that the load leaves alone.
+//! The payments that each risk rule must find, at merchants that the load leaves alone. To *plant*
+//! a pattern is to make those payments. docs/back-office/risk.md has the rules' thresholds.
 
 use loadgen_cluster::Deployment;
 use loadgen_common::key::Key;
@@ -16,6 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The number of merchants kept out of the load: enough for a site that leads one shard.
 pub(in crate::drill) const SHOPS: u32 = 200;
+/// The rules count within fixed windows of this length.
 const WINDOW_S: u64 = 600;
 /// The time that one pattern may take, seconds.
 const PATTERN_S: u64 = 20;
@@ -25,6 +27,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// An amount that the night rule does not count as small.
 const PRICE: i64 = 5_000;
 
+/// In order: 30 small payments at night, twice the usual daily sales, payments from 30 networks,
+/// and one device that pays more than five merchants.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pattern {
     Night,
