@@ -7,8 +7,9 @@ use protocol::id::ShortText;
 
 /// WeChat Pay's limit on the profit shares of one payment, not counting failed ones.
 pub const SHARES_MAX: u8 = 20;
-/// How many of a payment's follow-up numbers (ordinals) are reserved for finishes: the requests
-/// that end its profit sharing. A further finish is needed only after one has failed.
+/// How many of a payment's ordinals are reserved for finishes, the requests that end its profit
+/// sharing. Ordinals number a payment's refunds, shares and finishes. A further finish is needed
+/// only after one has failed.
 pub const FINISHES_MIN: u8 = 5;
 /// The most refunds per payment that still leave ordinals for all shares and finishes.
 pub const REFUNDS_MAX_WITH_SHARING: u8 =
@@ -24,14 +25,14 @@ pub struct EngineConfig {
     /// How long a pay, close, reverse or refund may wait for its outcome before the response is
     /// PROCESSING, in microseconds.
     pub sync_wait_us: u64,
-    /// The maximum number of payments held. Further ones are rejected with CAPACITY_REACHED.
+    /// The maximum number of payments in memory. Further ones are rejected with CAPACITY_REACHED.
     pub orders_max: u64,
     /// How long a payment read from the history stays in memory, microseconds.
     pub history_cache_us: u64,
-    /// Whether to assert that the copy of a payment in a record equals the replica's own. For tests
-    /// only, because the two may differ after a forced quorum.
+    /// Whether to assert that the copy of a payment in a record equals the replica's own. Only
+    /// tests set this, because the two may differ once a recovery has lost the newest records.
     pub verifies_copies: bool,
-    /// The maximum number of requests that wait for one order.
+    /// The maximum number of requests that wait for one payment's outcome.
     pub waiters_per_order_max: u8,
     /// The maximum number of refunds per payment.
     pub refunds_per_order_max: u8,
@@ -42,7 +43,7 @@ pub struct EngineConfig {
     /// How long an order ID stays blocked after a cancel overtook its pay request, in microseconds.
     /// It covers the time in which any site may still accept a copy of that request.
     pub tombstone_us: u64,
-    /// How far in the future `time_expire` may be, in microseconds (7 days).
+    /// How far in the future `time_expire` may be, in microseconds.
     pub expire_max_us: u64,
     /// The maximum number of undelivered events. Above it the leader gives up the oldest event of
     /// the merchant that has the most.
@@ -54,12 +55,11 @@ pub struct EngineConfig {
     pub event_tries_max: u8,
     /// The maximum batch of backlogged events. All shards share a subscriber's buffer.
     pub event_batch_max: usize,
-    /// The most delivery attempts of stored webhooks that the leader keeps.
+    /// How many webhook delivery attempts the leader remembers, for display to operators.
     pub webhook_attempts_max: usize,
     /// The number of open payments that a new leader takes over in one step.
     pub leader_change_batch: usize,
-    /// Names of the gateways, indexed by `Origin::gateway` - 1: merchants name
-    /// the gateways that get their events.
+    /// The gateways' names, indexed by `Origin::gateway` - 1. Merchants refer to them by name.
     pub gateways: Vec<ShortText>,
     /// The gateways that want the events of payment links and collection codes.
     pub checkout_gateways: Vec<u16>,
@@ -71,7 +71,7 @@ pub struct EngineConfig {
     pub default_route: Vec<u16>,
 }
 
-/// A channel's contract and budgets (docs/internals/state-machine.md, C11).
+/// A channel's guarantees, timeouts and rate limits (docs/internals/state-machine.md, C11).
 #[derive(Clone, Debug)]
 pub struct ChannelConfig {
     /// The channel's ID, from 1. Log records refer to it.
@@ -116,23 +116,23 @@ pub struct ChannelConfig {
     pub manual_after_us: u64,
     /// The maximum number of outstanding requests on this channel, per shard.
     pub in_flight_max: u32,
-    /// The limit on low-priority (bulk) requests, itself at most a quarter of `in_flight_max`.
+    /// The limit on bulk (low-priority) requests in flight: at most a quarter of `in_flight_max`.
     pub bulk_in_flight_max: u32,
-    /// The budget for queries and retries, per second and shard.
+    /// The limit on queries and retries, per second and shard.
     pub resolver_per_second: u32,
     /// Delays between queries about a refund, microseconds; the last repeats. If empty, those of
     /// `query_plan_us` apply, and grow while the channel works on the refund.
     pub refund_plan_us: Vec<u64>,
     /// How the channel's responses are interpreted.
     pub rules: Rules,
-    /// The provider's settings, or `None` for a native channel.
+    /// The provider's settings, or `None` for a native channel, which speaks payswitch's protocol.
     pub provider: Option<ProviderConfig>,
     /// Whether this native channel receives payer details.
     pub takes_payer_details: bool,
 }
 
 impl ChannelConfig {
-    /// Applies a provider product's contract, and keeps the channel's timeouts and budgets. `set`
+    /// Applies a provider product's contract, and keeps the channel's timeouts and limits. `set`
     /// names its set of accounts, and `keys` their key file.
     pub fn under_contract(self, set: &str, contract: &Contract, keys: String) -> Self {
         let [kind, set] = [crate::kind_of_set(set), set]
@@ -202,7 +202,7 @@ pub struct ProviderConfig {
 /// What a card channel adds to its contract (docs/internals/state-machine.md, C19).
 #[derive(Clone, Debug)]
 pub struct CardConfig {
-    /// The number of shards that share the trace numbers.
+    /// The number of shards that divide the ISO 8583 trace numbers (STANs) among them.
     pub shards: u16,
     /// The period in which no trace number may repeat.
     pub period: TracePeriod,

@@ -1,5 +1,6 @@
 //! The engine's inputs. They are plain values: the runtime builds them from frames, channel replies
-//! and operator requests.
+//! and operator requests. A field `digest` is the hash of merchant ID and order ID, by which
+//! payments are indexed.
 
 pub use switch_contract::{Discount, Evidence, Obstacle, Operation, OperationId, Phase};
 
@@ -28,9 +29,9 @@ pub struct Waiter {
     pub connection: u64,
     /// Stream index within the connection.
     pub stream: u32,
-    /// Request kind ([`protocol::message::kind`]), so that the reply frame can be built.
+    /// The request's kind ([`protocol::message::kind`]), from which the reply frame is built.
     pub kind: u8,
-    /// Correlation id of the request.
+    /// The correlation ID of the request.
     pub correlation: u64,
 }
 
@@ -46,7 +47,7 @@ pub struct Origin {
     pub gateway: u16,
     /// How long the caller waits from `Now`, in microseconds, or 0 for the engine's maximum.
     pub wait_us: u64,
-    /// The only term in which a forwarded request may execute, or 0 for any.
+    /// The only Raft term in which a request from another site may execute, or 0 for any.
     pub term: u64,
     /// Set for requests of the hosted checkout.
     pub checkout: Option<Checkout>,
@@ -62,8 +63,7 @@ pub struct PayInput<'a> {
     /// First 16 bytes of SHA-256(mch_id, 0x00, out_trade_no): the index key, from which charge IDs
     /// derive (`protocol::channel::order_digest`).
     pub digest: [u8; 16],
-    /// Fingerprint of the immutable content (docs/internals/state-machine.md, C1): first 16
-    /// bytes of SHA-256 over its encoding.
+    /// The hash of the immutable content, which a retry must match: the first 16 bytes of SHA-256.
     pub fingerprint: [u8; 16],
     /// Amount.
     pub amount: Amount,
@@ -85,7 +85,7 @@ pub struct PayInput<'a> {
     pub notify: bool,
     /// Marks special payments, such as authorisations.
     pub flags: PayFlags,
-    /// Whether the request has a valid second signature.
+    /// Whether the request has a valid second signature, which large amounts may require.
     pub second_signature: bool,
     /// The caller's time of signing, in Unix milliseconds, or 0 if the request is unsigned.
     pub signed_ms: u64,
@@ -93,8 +93,7 @@ pub struct PayInput<'a> {
     pub forbidden_token: bool,
     /// Whether a card payment has a card number in a tag, and the deployment forbids that.
     pub forbidden_tags: bool,
-    /// Encoded remaining content (notify target, payer token, device id, tags):
-    /// kept in the log, not read by the engine.
+    /// The remaining fields, encoded as in the log: notify target, payer token, device ID and tags.
     pub content: &'a [u8],
 }
 
@@ -118,7 +117,8 @@ pub struct OrderInput {
     pub rate_counted: bool,
     /// As [`PayInput::signed_ms`].
     pub signed_ms: u64,
-    /// Whether a signed cancel also blocks pays signed later. No signature covers this flag.
+    /// Whether a close or reverse that precedes its payment also blocks pay requests that are
+    /// signed later. No signature covers this flag.
     pub blocks_order: bool,
 }
 
@@ -158,7 +158,7 @@ pub struct RefundInput {
     pub card_like_reason: bool,
 }
 
-/// A request to pay out a share, or to finish profit sharing.
+/// A profit-sharing request: a *share* pays a receiver, and a *finish* unfreezes the rest.
 #[derive(Clone, Debug)]
 pub struct ShareInput {
     /// The fields common to all requests.
@@ -240,7 +240,7 @@ pub enum AdminCommand {
     PutAccount {
         /// The merchants that the account is for.
         owner: AccountOf,
-        /// The kind of provider.
+        /// The set of accounts: the kind of provider, optionally followed by `:SET`.
         kind: ShortText,
         /// The account, or empty to remove it.
         account: Box<str>,
@@ -323,12 +323,12 @@ pub enum AdminCommand {
         /// The windows.
         periods: Vec<crate::Period>,
     },
-    /// Release the channels that a restore has drained or held, together. Kept by shard 0.
+    /// Release the channels that a restore has drained, all at once. Kept by shard 0.
     ReleaseChannels {
-        /// Whether held channels stay held.
+        /// Whether the channels that cannot recognise a retry (UnionPay, cards) stay blocked.
         keep_held: bool,
     },
-    /// Change the list of lost charges and refunds. Kept by shard 0.
+    /// Change the list of charges and refunds that a restore may have lost. Kept by shard 0.
     ImportLost {
         /// The channel that made them.
         channel: u16,
@@ -343,7 +343,7 @@ pub enum AdminCommand {
         /// Whether this is the last batch.
         is_complete: bool,
     },
-    /// End a channel's restore window. Kept by shard 0.
+    /// End a channel's restore window, and so its checks for lost payments. Kept by shard 0.
     FinishRestore {
         /// The channel's ID.
         channel: u16,
@@ -355,14 +355,14 @@ pub enum AdminCommand {
         /// The order.
         out_trade_no: OutTradeNo,
     },
-    /// Stop reporting a listed charge as unclaimed. Kept by shard 0.
+    /// Stop reporting that a listed lost charge has no payment. Kept by shard 0.
     DismissCharge {
         /// The channel whose list has the charge.
         channel: u16,
         /// The charge's ID in that list.
         id: ShortText,
     },
-    /// Decide a MANUAL attempt or refund. Either result is about money and needs a second operator.
+    /// Decide a MANUAL attempt or refund. Every ruling needs two operators.
     Decide {
         /// The merchant.
         mch_id: MchId,
@@ -479,7 +479,7 @@ pub enum Input<'a> {
         /// The subscription that acknowledges it.
         waiter: Waiter,
     },
-    /// The site stops: respond to the queries that wait for a change.
+    /// The site is stopping: respond to the queries that wait for a change.
     EndWatches,
     /// A gateway connection ended: forget its waiters and subscriptions.
     ConnectionClosed {

@@ -7,7 +7,9 @@
 //! against that state *plus its own proposals*, which it rolls back on step-down. Responses that
 //! promise durability, and sends to channels, are emitted when their record is applied.
 //!
-//! A channel is down until [`Input::ChannelUp`] says otherwise.
+//! The code also calls a payment an *order*, and identifies it by its *sequence*: its position in
+//! the shard. A *block* is one Raft entry, with several records. A channel is down until
+//! [`Input::ChannelUp`] says otherwise.
 //!
 //! | folder | what |
 //! |---|---|
@@ -17,11 +19,11 @@
 //! | `codec/` | the bytes of records and checkpoints; format levels |
 //! | `query/` | response bodies, views, searches and the books' records |
 //!
-//! The rules are written in docs/internals/state-machine.md. Tested in `tests/`: the rules one by
-//! one, replay at every log prefix, and a seeded model with faults that must catch every mutated
-//! rule.
+//! The rules are sections C1, C2 and so on of docs/internals/state-machine.md. `tests/` checks them
+//! one by one, replays every log prefix, and runs a seeded model with faults that must catch every
+//! mutated rule.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
-// A running site's logging must never block on a reader: see `messages`.
+// A running site's logging must never block on a reader, as printing can.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cell;
@@ -113,11 +115,13 @@ pub struct Engine {
     state: State,
     leader: Leader,
     site: Site,
+    /// The subscribers, and the progress of sending events to them.
     delivery: Delivery,
     /// The term in which this replica leads, or `None` if it does not.
     term: Option<u64>,
     /// The time of the last input, for routing.
     now: Now,
+    /// The rule that a test has deliberately broken.
     mutation: Option<Mutation>,
     mutation_salt: std::cell::Cell<u8>,
 }

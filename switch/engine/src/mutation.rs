@@ -17,17 +17,22 @@ pub enum Mutation {
     DoubtDropsReservation,
     CancelIgnoresRefunds,
     NewIdOnRefundRetry,
+    /// A late copy of a pay request is accepted, although its order ID was cancelled.
     CopyIsNew,
     StepDownKeepsProposals,
     ReadWithoutBarrier,
+    /// Applied payments do not count towards limits, so a new leader grants them again.
     LimitsStayUnused,
     SendWithoutLease,
     /// A leader on slow links keeps its shards and accepts payments.
     LeadsWithoutLease,
     /// A lease is extended beyond what the successor allows for.
     LeaseOutlivesPromise,
+    /// A replica leads before it has applied all earlier records.
     LeadsTooEarly,
+    /// A payment leaves memory before the history has its newest state.
     LeavesUnstored,
+    /// A refund does not wait for a proposed outcome that lets its payment leave memory.
     RefundsDoNotWait,
     CapturesTwice,
     CaptureIgnoresVoid,
@@ -47,9 +52,9 @@ pub enum Mutation {
     ShownOfferEndsUnseen,
     /// "No such order" ends an offer that cannot be withdrawn, although the payer may still use it.
     UnknownOrderIsUnpayable,
-    /// As after a forced quorum: a stored row holds a change that no record has.
+    /// The history holds a change that no record has, as after a recovery that lost records.
     RowAheadOfLog,
-    /// A merchant's retry of a share is recorded as another share.
+    /// A merchant's retry of a profit share is recorded as another share.
     SharesTwice,
     /// A new share is checked only against the shares that have succeeded.
     OpenSharesDoNotCount,
@@ -69,7 +74,7 @@ impl Engine {
         cfg!(debug_assertions) && self.mutation == Some(rule)
     }
 
-    /// Returns an unused ordinal, for the mutation that gives each refund retry a new ID.
+    /// Returns an unused refund number, for the mutation that gives each refund retry a new ID.
     pub(super) fn next_salt(&self) -> u8 {
         self.mutation_salt.set(self.mutation_salt.get().wrapping_add(1));
         64 | (self.mutation_salt.get() & 63)

@@ -17,16 +17,16 @@ use std::sync::Arc;
 
 /// Outputs of one or more `handle` calls.
 ///
-/// `block` holds proposed records: the runtime hands it to the replica when it can take the next
-/// block and then clears it. Everything else may be sent at once: the engine emits replies, sends
-/// and events only when the record that they depend on, if any, is committed.
+/// `block` is the next Raft entry: the runtime proposes it when Raft can take one, and then clears
+/// it. Everything else may be sent at once: the engine emits replies, sends and events only when
+/// the record that they depend on, if any, is committed.
 #[derive(Default)]
 pub struct Outputs {
     /// The encoded records that were proposed since the runtime last took the block.
     pub block: Vec<u8>,
     /// Number of records in `block`.
     pub block_records: u32,
-    /// The shortest delay of those records. Meaningless while there are none.
+    /// The shortest wait that any of those records allows. It is meaningless without records.
     pub block_delay: Delay,
     /// Responses to gateways.
     pub replies: Vec<Reply>,
@@ -38,7 +38,7 @@ pub struct Outputs {
     pub merchants: Vec<Merchant>,
     /// Responses to operators' commands, by ticket.
     pub admin: Vec<(u64, AdminResult)>,
-    /// Alarms for the operator: in-doubt too long, integrity, orphan success.
+    /// Alarms for the operators.
     pub alarms: Vec<Alarm>,
     /// How long records of some payments took to become durable, microseconds.
     pub stages: Vec<(Stage, u64)>,
@@ -49,7 +49,7 @@ pub struct Outputs {
 /// How long a record may wait for others, to share their write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Delay {
-    /// No delay: for cards, native channels and commands.
+    /// No delay: for cards, commands, and channels that speak payswitch's own protocol.
     #[default]
     None,
     /// A short delay, because the payment's provider takes far longer.
@@ -124,7 +124,7 @@ pub enum AdminError {
 /// A stage of a payment that ends with a durable record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// From the decision to admit a pay to its durable BEGIN.
+    /// From the decision to admit a pay to its first durable record.
     Begin,
     /// From the provider's final response to the attempt's durable outcome.
     End,
@@ -222,9 +222,9 @@ pub struct RareParts {
     pub code_tags: Option<CodeTags>,
     /// The wallets that the profile's page does not offer in a phone's browser.
     pub without_h5: WithoutH5,
-    /// The profile's applications for payments inside WeChat, if they are known.
+    /// The WeChat apps (appids) in which the profile's page can take payments, if they are known.
     pub page_apps: Option<PageApps>,
-    /// What the order ID holds instead of a payment.
+    /// The payment link, or its close, that the order ID holds instead of a payment.
     pub marker: Option<Marker>,
     /// The payment with which the request conflicts.
     pub existing: Option<ReplyBody>,
@@ -286,7 +286,7 @@ impl From<Fields> for ReplyBody {
 }
 
 impl ReplyBody {
-    /// Why a text in its long form is rejected.
+    /// Why a text is rejected that fits only the newer, longer encoding.
     pub const LONG_TEXT: &str = "is too long below format level 6, where each byte that is not \
         printable ASCII counts as three (`payswitch admin level raise`)";
 
@@ -366,9 +366,9 @@ impl ReplyBody {
 pub struct Alarm {
     /// The kind of problem.
     pub kind: AlarmKind,
-    /// Payment sequence.
+    /// The payment's sequence number in its shard.
     pub sequence: u64,
-    /// Attempt or refund ordinal.
+    /// The number of the attempt or refund within the payment.
     pub ordinal: u8,
 }
 

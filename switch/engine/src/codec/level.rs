@@ -24,13 +24,14 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// The first level that [survives restores](Self::survives_restores).
     pub const RESTORES: Self = Self(5);
-    /// Sites that can read this level respond to other sites' probes.
+    /// Sites that can read this level respond to other sites' health probes.
     pub const PROBES: Self = Self(8);
     /// Sites that can read this level hand over their requests in flight, and report their health.
     pub const HANDOVERS: Self = Self(9);
     /// The first level at which channels can be drained, or held after a restore.
     pub const DRAINS: Self = Self(6);
-    /// The first level with restore windows, in which providers may know more than the log.
+    /// The first level with restore windows: periods after a restore in which providers may know
+    /// more than the log.
     pub const WINDOWS: Self = Self(9);
     /// The first level that [remembers forced removals](Self::remembers_forced_removals). Moving
     /// the votes to another city needs this level too, because a site that was downgraded to an
@@ -131,7 +132,8 @@ impl Level {
         self.0 >= 4
     }
 
-    /// A site's history may have a cold run and volumes, which earlier versions cannot read.
+    /// A site's history may have a cold run and volumes (docs/internals/history.md), which earlier
+    /// versions cannot read.
     pub fn folds_history(self) -> bool {
         self.0 >= 8
     }
@@ -197,7 +199,7 @@ impl Level {
         self >= Self::RESTORES
     }
 
-    /// Card channels work: records allocate trace numbers, and a purchase stores its token.
+    /// Card channels work: records allocate trace numbers (STANs), and purchases store their token.
     pub(crate) fn has_cards(self) -> bool {
         self.0 >= 7
     }
@@ -271,7 +273,7 @@ impl Level {
         self.0 >= 8
     }
 
-    /// Record B may be a payment link's marker, and checkpoints count the markers.
+    /// Record B may be a *marker*, which records a payment link instead of a payment.
     pub(crate) fn records_links(self) -> bool {
         self.0 >= 9
     }
@@ -282,7 +284,8 @@ impl Level {
         self.0 >= 9
     }
 
-    /// A MANUAL follow-up that cannot be queried records whether it resumes after an outage.
+    /// A MANUAL follow-up (refund, capture or profit share) that cannot be queried records whether
+    /// it resumes after an outage.
     pub(crate) fn resumes_without_queries(self) -> bool {
         self.0 >= 9
     }
@@ -304,13 +307,13 @@ impl Level {
         self.0 >= 11
     }
 
-    /// The state says which sites a forced quorum has removed.
+    /// The state says which sites `recover --force-quorum` has removed.
     pub(crate) fn remembers_forced_removals(self) -> bool {
         self >= Self::FORCED_REMOVALS
     }
 
-    /// The list of lost charges keeps order IDs and dismissals. A lost try that is adopted
-    /// (recreated) reserves its payment link's ID, and is cancelled if that ID is cancelled.
+    /// The list of lost charges keeps order IDs and dismissals. A payment link's lost payment that
+    /// is recreated reserves the link's ID, and is cancelled if that ID is cancelled.
     pub(crate) fn claims_lost_charges(self) -> bool {
         self.0 >= 10
     }
@@ -349,7 +352,8 @@ impl Level {
         self.0 >= 12
     }
 
-    /// A payment can sign an agreement. An earlier version would fail it over to another wallet.
+    /// A payment can sign an agreement to recurring charges. An earlier version would fail it over
+    /// to another wallet.
     pub(crate) fn signs_agreements(self) -> bool {
         self.0 >= 12
     }
@@ -369,7 +373,8 @@ impl Level {
         self.0 >= 13
     }
 
-    /// A share or finish starts [parked](Self::parks_refunds), and a G record can park it again.
+    /// A profit share or its finish starts [parked](Self::parks_refunds), and a G record can park
+    /// it again.
     pub(crate) fn parks_shares(self) -> bool {
         self.0 >= 13
     }

@@ -1,6 +1,6 @@
-//! Encodes the steps of a restore (record Q), and the restore window in checkpoints. During that
-//! window providers may know more than the log, and operators import a list of the lost charges. A
-//! list "covers" the period for which it is complete.
+//! Encodes the steps of a restore from a backup (record Q), and the restore window in checkpoints.
+//! That window is the time in which providers may know more than the log, and operators import a
+//! list of the lost charges. A list "covers" the period for which it is complete.
 
 use super::checkpoint::{Chunks, Kind, Sink};
 use super::record::{Body, put_text, put_u16, put_u64};
@@ -58,9 +58,9 @@ pub enum RestoreStep {
         /// The time up to which the channel's imports have no gap, in Unix milliseconds.
         covered_ms: u64,
     },
-    /// Ends a window.
+    /// Ends a channel's restore window.
     Finish,
-    /// Records one account's progress, before [`Self::Imported`]. From level 10 on.
+    /// Records one account's progress, before [`Self::Imported`]. From format level 10 on.
     Covered {
         /// An account whose lost charges must be imported.
         account: Box<str>,
@@ -69,9 +69,9 @@ pub enum RestoreStep {
     },
     /// Adds a possible order ID for a lost order, of which the list has only this digest.
     Named([u8; 16], OutTradeNo),
-    /// Stops reporting that no payment has claimed the lost charge with this ID.
+    /// Stops reporting that the lost charge with this ID has no payment.
     Dismissed(ShortText),
-    /// Records losses since this Unix time in ms, without opening a window. From level 11 on.
+    /// Records losses since this Unix time in ms, without opening a window. From format level 11.
     Unlisted(u64),
 }
 

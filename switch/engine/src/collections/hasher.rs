@@ -2,8 +2,7 @@
 
 use std::hash::Hasher;
 
-/// Folds eight bytes at a time. Only operators create keys of the map, so clients cannot flood it
-/// with collisions.
+/// Folds eight bytes at a time. Clients choose no keys, so they cannot cause collisions.
 #[derive(Default)]
 pub struct FoldHasher(u64);
 

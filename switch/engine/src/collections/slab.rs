@@ -140,7 +140,6 @@ impl<T> Default for Slab<T> {
 }
 
 impl<T> Slab<T> {
-    /// Returns the number of records.
     pub(crate) fn used(&self) -> u32 {
         self.used
     }

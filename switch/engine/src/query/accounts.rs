@@ -22,8 +22,8 @@ pub struct AccountInSet {
     pub is_used: bool,
     /// Whether the owner's profit-sharing receivers must be added again at this account.
     pub needs_receivers: bool,
-    /// The owner's former accounts that are still queried for orders that a restore may have lost.
-    /// While such a query fails, the owner's new payments are rejected.
+    /// The owner's replaced accounts that are still queried after a restore, because a new payment
+    /// may repeat a lost one there. While such a query fails, new payments are rejected.
     pub still_queried: BTreeSet<String>,
 }
 
@@ -84,7 +84,8 @@ impl Engine {
         &self.state.keys
     }
 
-    /// Whether an assigned account, an open payment or a restore window needs a signer's keys.
+    /// Whether the keys with this ID are needed by an assigned account, by an open payment, or to
+    /// query for payments that a restore has lost.
     pub fn uses_keys(&self, kind: &str, id: ShortText) -> bool {
         let is_of_kind =
             |channel| self.provider(channel).is_some_and(|it| it.kind.as_str() == kind);

@@ -1,4 +1,5 @@
-//! Finds the attempts in which a payer may have signed an agreement. Only the provider knows.
+//! Finds the attempts in which a payer may have signed an agreement to recurring charges. Only the
+//! provider knows whether the payer did.
 
 use super::view::AttemptView;
 use crate::Engine;
@@ -8,15 +9,15 @@ use std::sync::Arc;
 
 /// An attempt that may have signed an agreement.
 pub struct AgreementAttempt {
-    /// The account that it used, which the merchant may have replaced since.
+    /// The account that the attempt used, which the merchant may have replaced since.
     pub account: Arc<str>,
-    /// The seller's authorisation token, encrypted.
+    /// The Alipay token with which the merchant authorises requests for that account, encrypted.
     pub grant: Option<Arc<[u8]>>,
     /// The charge ID that was sent to the provider.
     pub charge_no: ChannelNo,
     /// Whether this attempt made the payment PAID.
     pub is_paid: bool,
-    /// The agreement's scene, or `None` if there is none or a restore has lost the payment's tags.
+    /// Alipay's `sign_scene` of the agreement, or `None` if it has none or a restore has lost it.
     pub scene: Option<String>,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A final record never changes: whatever happens to a final payment later is a refund of some
 //! kind, with its own record. So it does not matter when a record is read from the state. The state
-//! has no tags or block indexes, so the bookkeeper adds them.
+//! has no tags or log indexes, so the thread that writes the books adds them.
 
 use crate::Engine;
 use crate::order::{Attempt, AttemptState, FollowUp, FollowUpKind};
@@ -13,9 +13,9 @@ use protocol::id::{MchId, ShortText};
 /// A payment or refund that has become final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// The payment's sequence.
+    /// The payment's sequence number in its shard.
     pub sequence: u64,
-    /// The refund's ordinal, or 0 for the payment itself.
+    /// The refund's number within the payment, or 0 for the payment itself.
     pub ordinal: u8,
 }
 
@@ -101,7 +101,8 @@ impl Engine {
         let order = self.state.orders.committed(refund.sequence).filter(|_| !refund.proposed)?;
         let amount = refund.reported_amount();
         let moved = if refund.state == RefundState::Success { amount } else { 0 };
-        // Orphans and cancelled payments never counted as paid, so their refunds subtract nothing.
+        // A cancelled payment, or a charge that succeeded after its attempt ended (an orphan),
+        // never counted as paid. Its refund therefore subtracts nothing.
         let counted = refund.kind.reduces_payment() && order.state == OrderState::Paid;
         let record = BookRecord {
             kind: match refund.kind {

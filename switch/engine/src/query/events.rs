@@ -1,4 +1,5 @@
-//! A payment's events, for subscribers and operators.
+//! A payment's events, for subscribers and operators. The *outbox* holds the events that no
+//! subscriber has acknowledged.
 
 use crate::Engine;
 use crate::leader::events::webhooks::Audience;

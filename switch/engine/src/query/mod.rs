@@ -18,8 +18,8 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::sync::Arc;
 
 impl Engine {
-    /// The committed merchants, in no particular order. A restore does not report them through
-    /// [`crate::Outputs::merchants`].
+    /// The committed merchants, in no particular order. Loading a checkpoint does not report them
+    /// through [`crate::Outputs::merchants`].
     pub fn merchants(&self) -> impl Iterator<Item = &Merchant> {
         self.state.merchants.entries().iter().map(|entry| &entry.merchant)
     }
@@ -45,12 +45,12 @@ impl Engine {
         self.state.drained_sites
     }
 
-    /// Sites whose last membership change was a forced removal, as one bit per site ID.
+    /// The sites that `recover --force-quorum` removed and nobody has changed since, one bit each.
     pub fn forced_out(&self) -> u64 {
         self.state.forced_out
     }
 
-    /// Index of the last block applied.
+    /// The index of the last log entry applied.
     pub fn applied(&self) -> u64 {
         self.state.applied
     }
@@ -76,7 +76,7 @@ impl Engine {
             .map(|tombstone| tombstone.until_ms)
     }
 
-    /// An owner's committed settings, or `None` if there is no such merchant.
+    /// A merchant's or the shard's committed settings, or `None` if there is no such merchant.
     pub fn settings(&self, owner: Owner) -> Option<&Settings> {
         self.owned_by(owner).map(|(settings, _)| settings)
     }

@@ -1,5 +1,6 @@
 //! Read-only searches for operators: payments by any of their IDs, and merchants with the usage of
-//! their limits. They run on the worker's thread, so none scans all payments or all merchants.
+//! their limits. They run on the worker's thread, so none scans all payments or all merchants. A
+//! *digest* is the hash of merchant ID and order ID.
 
 use crate::merchant::Merchant;
 use crate::order::Order;
@@ -23,14 +24,14 @@ pub struct MerchantUse {
     pub accounts: Vec<AccountUse>,
     /// Today's sums, by currency.
     pub today: Vec<DailyUse>,
-    /// When its next day begins, Unix milliseconds.
+    /// When the merchant's next day begins, Unix milliseconds.
     pub day_ends_ms: u64,
 }
 
 /// An account at a kind of provider.
 #[derive(Clone, Debug)]
 pub struct AccountUse {
-    /// The kind of provider.
+    /// The set of accounts: the kind of provider, optionally followed by `:SET`.
     pub kind: ShortText,
     /// The account.
     pub account: Arc<str>,
@@ -41,7 +42,7 @@ pub struct AccountUse {
 /// Today's sum in one currency, as the daily cap counts it; minor units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DailyUse {
-    /// The currency, or `None` for a sum of format level 1, which counts for every currency.
+    /// The currency, or `None` for a sum from format level 1, which counts for every currency.
     pub currency: Option<Currency>,
     /// The sum of accepted payments, except those that ended unpaid.
     pub used: i64,
@@ -119,7 +120,7 @@ impl Engine {
         Some(LinkTerms { validity, ..self.link_terms(sequence) })
     }
 
-    /// When a link was closed at the try with this digest.
+    /// When a payment link was closed, given the digest of the order ID that records the close.
     pub fn link_closed_ms(&self, digest: &[u8; 16]) -> Option<u64> {
         let (_, order) = self.committed_by_digest(digest)?;
         (order.is_marker() && !order.is_link()).then_some(order.created_ms)
@@ -177,7 +178,7 @@ impl Engine {
         own.chain(self.state.default_accounts.iter()).map(|(_, it)| Arc::clone(it)).collect()
     }
 
-    /// The settings that may have a proposed account: the shard's, and those of some merchants.
+    /// The settings in which an account may await approval: the shard's, and some merchants'.
     pub fn settings_with_proposals(&self) -> Vec<(Owner, Settings)> {
         let merchants = self.state.merchants.with_proposals.iter().map(|index| {
             let merchant = &self.state.merchants.at(*index).merchant;

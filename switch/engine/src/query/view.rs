@@ -1,4 +1,5 @@
-//! Read-only views of the state: reply bodies, statistics, the explain view.
+//! Read-only views of the state: reply bodies, statistics, and payments as operators see them. An
+//! *ordinal* numbers an attempt or refund within its payment. MANUAL ones await a human decision.
 
 use crate::input::{Origin, Waiter};
 use crate::leader::{CANNOT_WAIT, Owner, Rejected};
@@ -15,9 +16,9 @@ use std::sync::Arc;
 /// The statistics of one shard's engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Committed payments and markers.
+    /// The committed order IDs: payments, plus `markers`.
     pub orders: u64,
-    /// Committed markers: order IDs that hold a payment link or its close instead of a payment.
+    /// The committed order IDs that record a payment link, or its closing, instead of a payment.
     pub markers: u64,
     /// Payments in memory. Every 300 bytes of their tags count as one more.
     pub held: u64,
@@ -31,9 +32,10 @@ pub struct Stats {
     pub unpaid: u64,
     /// MANUAL attempts and refunds.
     pub manual: u64,
-    /// Refunds that cannot go on without a person. Only a leader knows them.
+    /// Refunds that the provider rejects until a person acts. Only a leader knows them.
     pub stuck_refunds: u64,
-    /// Polls, closes, refunds and shares that wait for their turn at a channel that is up.
+    /// Low-priority requests that are queued at channels that are up: polls and closes of unpaid
+    /// offers, refunds and profit shares.
     pub backlog: u64,
     /// How long the oldest request in the backlog has waited, in seconds.
     pub backlog_age_s: u64,
@@ -41,15 +43,15 @@ pub struct Stats {
     pub backlog_overdue: u64,
     /// Requests that wait for an outcome.
     pub waiters: u64,
-    /// Events not delivered.
+    /// Events that await delivery.
     pub outbox: u64,
     /// Since when the oldest undelivered event waits, in Unix milliseconds, or 0 if there is none.
     pub outbox_since_ms: u64,
     /// Undelivered events that no subscriber may receive. Only a leader counts them.
     pub events_unsubscribed: u64,
-    /// Events that were given up.
+    /// Events whose delivery was abandoned.
     pub events_given_up: u64,
-    /// Refunds and other follow-ups in memory.
+    /// The refunds, captures and profit-sharing operations in memory.
     pub refunds: u64,
     /// Committed records that did not fit the state and changed nothing.
     pub ignored_records: u64,
@@ -59,8 +61,9 @@ pub struct Stats {
     pub limit_hits: crate::LimitHits,
     /// The statistics of each channel, in the order of the configuration.
     pub channels: Vec<ChannelStats>,
-    /// The former accounts whose failing queries make this leader reject payments, each with its
-    /// channel and the merchant that was last affected.
+    /// The replaced accounts that block new payments, each with its channel and the merchant last
+    /// affected. After a restore a new payment may repeat a lost one, so the leader first queries
+    /// every account that the merchant may have used, and rejects the payment if a query fails.
     pub failing_accounts: Vec<(u16, Arc<str>, MchId)>,
 }
 
@@ -69,7 +72,7 @@ pub struct Stats {
 pub struct ChannelStats {
     /// The channel ID.
     pub id: u16,
-    /// Whether it takes requests.
+    /// Whether the channel takes requests.
     pub up: bool,
     /// Requests that await their response.
     pub in_flight: u32,
@@ -77,9 +80,12 @@ pub struct ChannelStats {
     pub charges: u32,
     /// Whether this leader has an open payment or refund there.
     pub has_work: bool,
-    /// Whether the channel's restore window still blocks payments, although they were resumed.
+    /// Whether the channel blocks new payments although operators have resumed them after a
+    /// restore. The channel is down or takes no queries, so a repeat of a lost payment cannot be
+    /// ruled out.
     pub is_blocking: bool,
-    /// The mismatch with the log's channel names, if any. This site then sends nothing over it.
+    /// How the channel's configured name differs from the one that the log has for its ID. The ID
+    /// may then mean another provider, so this site sends nothing to the channel.
     pub mismatch: Option<ChannelMismatch>,
 }
 
@@ -102,7 +108,7 @@ pub struct OrderView {
     pub method: Method,
     /// Where the payment happens.
     pub scene: Scene,
-    /// What sets it apart from an ordinary payment.
+    /// The flags of a special payment, such as an authorisation.
     pub flags: PayFlags,
     /// The requested amount, in minor units.
     pub amount: i64,
@@ -171,19 +177,19 @@ pub struct AttemptView {
     pub ordinal: u8,
     /// The channel ID.
     pub channel: u16,
-    /// The account that receives the money; empty at native channels.
+    /// The account that receives the money; empty if the channel has no accounts.
     pub account: Arc<str>,
     /// The charge ID that is sent to the provider.
     pub charge_no: ChannelNo,
-    /// Its trace number, at a card channel.
+    /// The ISO 8583 trace number (STAN), at a card channel.
     pub trace: Option<u32>,
-    /// When it began, Unix milliseconds.
+    /// When the attempt began, Unix milliseconds.
     pub began_ms: u64,
     /// The attempt's state.
     pub state: AttemptState,
     /// The reason for that state.
     pub reason: Reason,
-    /// The class of the provider's last recorded response.
+    /// The classification of the provider's last recorded response.
     pub class: Class,
     /// The amount charged according to that response, in minor units, or 0 if none is recorded.
     pub charged: i64,
@@ -196,15 +202,16 @@ pub struct AttemptView {
 pub struct ChargeView {
     /// The channel ID.
     pub channel: u16,
-    /// The account that receives the money; empty at native channels.
+    /// The account that receives the money; empty if the channel has no accounts.
     pub account: Arc<str>,
     /// The charge ID that is sent to the provider.
     pub charge_no: ChannelNo,
-    /// When it began, Unix milliseconds.
+    /// When the attempt began, Unix milliseconds.
     pub began_ms: u64,
     /// The log says that the payer paid, or that the charge has a refund.
     pub is_paid: bool,
-    /// How much of the provider's refund total is recorded, or `None` if no more ever will be.
+    /// The recorded refunds, for comparison with the provider's total, or `None` if no external
+    /// refund can be recorded for this charge.
     pub refunded: Option<i64>,
 }
 
@@ -219,17 +226,17 @@ pub struct RefundView {
     pub out_refund_no: OutRefundNo,
     /// The merchant's reason, as written.
     pub reason_text: Option<Arc<str>>,
-    /// The receiver of a share.
+    /// The receiver of a profit share.
     pub receiver: Option<Arc<str>>,
     /// The refund ID that is sent to the provider.
     pub refund_no: ChannelNo,
-    /// Its trace number, at a card channel.
+    /// The ISO 8583 trace number (STAN), at a card channel.
     pub trace: Option<u32>,
     /// The refund's state.
     pub state: RefundState,
     /// The reason for that state.
     pub reason: Reason,
-    /// The class of the provider's last recorded response.
+    /// The classification of the provider's last recorded response.
     pub class: Class,
     /// The provider's ID of the refund, or its result code.
     pub channel_ref: ShortText,
@@ -325,7 +332,7 @@ impl Engine {
             return reply;
         };
         if !self.is_durable(Owner::Order(sequence)) {
-            // Never reveal a payment that a crash could still lose.
+            // Never reveal a payment that a crash could still lose, as the 3xx result codes would.
             let reveals_it = matches!(code.wire(), 300..=399);
             return if reveals_it { CANNOT_WAIT.reply(origin.waiter) } else { reply };
         }

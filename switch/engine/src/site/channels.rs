@@ -3,12 +3,12 @@
 //! The log identifies a payment's channel by its ID in the configuration. If an edit gave that ID
 //! to another provider, the leader would query a charge at the wrong provider and repeat it there.
 //! So the leader logs the name of every ID before any record that uses the ID. A site whose
-//! configuration has another name there treats the channel as missing (C14 in
-//! docs/internals/state-machine.md). Addresses may differ: they do not identify a provider.
+//! configuration has another name there treats the channel as missing
+//! (docs/internals/state-machine.md, C14). Addresses may differ: they do not identify a provider.
 //!
-//! Each shard keeps its own names, because no other log is ordered with its payments. Shard 0 is
-//! the reference for the others: an ID that is new to a shard is checked against its names, and a
-//! rename in shard 0 is copied to every shard.
+//! Each shard keeps its own names, because records in different logs have no defined order. Shard 0
+//! is the reference for the others: an ID that is new to a shard is checked against its names, and
+//! a rename in shard 0 is copied to every shard.
 
 use crate::config::ChannelConfig;
 use crate::order::AttemptState;
@@ -29,7 +29,7 @@ pub struct ChannelUse {
 }
 
 /// The settings for a payment whose channel cannot be used here. Nothing is sent; after the usual
-/// delays the alarm is raised and the payment becomes MANUAL.
+/// delays the alarm is raised and operators must decide the payment (MANUAL).
 pub(crate) fn fallback_contract() -> ChannelConfig {
     const MINUTE_US: u64 = 60_000_000;
     ChannelConfig {
@@ -161,7 +161,7 @@ impl Engine {
         (1..).zip(self.site.channels.iter_mut().map(|it| std::mem::take(&mut it.found_by_poll)))
     }
 
-    /// The contract of a channel, or the fallback if the channel cannot be used here.
+    /// The settings of a channel, or the fallback if the channel cannot be used here.
     pub(crate) fn contract(&self, id: u16) -> &ChannelConfig {
         self.channel(id).unwrap_or(&self.site.fallback_contract)
     }

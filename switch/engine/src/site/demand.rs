@@ -17,6 +17,7 @@ const TARGETS_MAX: usize = 1_024;
 const DECAY_PER_SECOND: f64 = 0.988_514;
 /// Targets are dropped below this weight, which is what remains of one request after an hour.
 const WEIGHT_MIN: f64 = 1e-18;
+/// The length of `Demand::counted`.
 const RETRY_SLOTS: usize = 8_192;
 /// A request that is still retried counts again after this many seconds.
 const RETRY_MEMORY_S: u64 = 600;
@@ -24,8 +25,8 @@ const RETRY_MEMORY_S: u64 = 600;
 #[derive(Default)]
 pub(crate) struct Demand {
     weights: BTreeMap<Target, f64>,
-    /// Fingerprints of counted orders. Callers retry rejections, which would otherwise make the
-    /// payments that a site cannot serve outweigh those that it can.
+    /// Short hashes of the payments counted. Callers retry rejections, which would otherwise make
+    /// the payments that a site cannot serve outweigh those that it can.
     counted: Vec<u16>,
     age_s: u64,
 }
@@ -101,7 +102,7 @@ impl Engine {
         }
     }
 
-    /// Counts a refund, capture, share or reversal, whether or not it is accepted.
+    /// Counts a refund, capture, profit share or reversal, whether or not it is accepted.
     pub(crate) fn count_follow_up(&mut self, sequence: u64) {
         let order = &self.state.orders[sequence];
         let account = || Some(&**self.state.accounts.text(order.attempt.account));

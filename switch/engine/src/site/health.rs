@@ -1,4 +1,6 @@
 //! The health of this site's channels, which decides where payments go and where shards are led.
+//! Charges feed the circuit breakers (`breaker/`). A *lost* charge is one that failed and did not
+//! succeed later, and a *trial* is a payment that tests a channel whose breaker is open.
 
 use super::breaker::{Breakers, Outcome, Payment, Scope, Trip, Verdict};
 use super::capacity::Capacity;
@@ -12,12 +14,12 @@ use protocol::id::{MchId, ShortText};
 /// The failure rate of something that serves no request, in percent.
 pub const ALL_FAIL: u8 = 100;
 
-/// What the probes of a channel's link have found.
+/// What the health probes on a channel's connection have found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkHealth {
     /// Requests have failed, and probes after them too. New payments are rejected.
     pub is_down: bool,
-    /// The session is open, but the acquirer does not respond.
+    /// A card channel's session is open, but the acquirer does not respond.
     pub is_silent: bool,
 }
 
@@ -264,7 +266,8 @@ impl Engine {
         })
     }
 
-    /// The signers in demand for which this site has no confirmed keys, at channels that are up.
+    /// The recently needed signers (accounts with keys) for which this site has no confirmed keys,
+    /// at channels that are up.
     pub fn unconfirmed_demand(&self) -> impl Iterator<Item = Target> {
         self.demand().map(|(target, _)| target).filter(|(id, signer)| {
             let channel = &self.site.channels[usize::from(*id) - 1];

@@ -38,7 +38,7 @@ impl Engine {
         }
     }
 
-    /// Rechecks the late successes after a block, which may hold an outcome that contradicts them.
+    /// Rechecks the late successes after a log entry, which may hold a contradicting outcome.
     pub(crate) fn recheck_late_successes(&mut self, out: &mut Outputs) {
         for _ in 0..self.site.late_successes.len() {
             let Some(id) = self.site.late_successes.pop_front() else { return };
@@ -62,6 +62,8 @@ impl Engine {
                 let Some(attempt) = attempt else { return false };
                 let is_unpaid =
                     matches!(attempt.state, AttemptState::Declined | AttemptState::Void);
+                // A success may predate the reversal, unless it was queried after the attempt
+                // ended.
                 let is_overtaken = attempt.class == Class::Reversed && id.phase != Phase::Ended;
                 let is_known = is_overtaken || self.has_orphan_refund((sequence, ordinal));
                 (!attempt.state.is_definitive(), is_unpaid && !is_known)

@@ -38,24 +38,25 @@ pub(crate) struct Site {
     pub(crate) channels: Vec<Channel>,
     /// The settings for payments whose channel cannot be used here.
     fallback_contract: ChannelConfig,
-    /// The site-wide capacity, while the worker lends it to this shard.
+    /// The site-wide capacity, while the worker thread lends it to this shard.
     capacity: Capacity,
     demand: Demand,
     pub(crate) skips: RecentSkips,
-    /// The payers of open payments that a provider may still charge. Checkpoints omit them.
+    /// The payer details of payments that may still be charged, by sequence. Checkpoints omit them.
     pub(crate) payers: HashMap<u64, Arc<Payer>>,
     /// Successes for open operations that arrived while this replica did not lead.
     pub(crate) late_successes: VecDeque<OperationId>,
-    /// What has become final, in the bookkeeper's engine. `None` in one that serves requests.
+    /// The newly final payments and refunds, in the engine that writes the books; otherwise `None`.
     pub(crate) ended: Option<Vec<Ended>>,
-    /// The term in which this engine last led, and its charges that committed too late to be sent.
+    /// The term in which this engine last led.
     pub(crate) last_term: Option<u64>,
+    /// That term's requests whose records committed too late for this engine to send them.
     pub(crate) unsent: Vec<FirstSend>,
     /// Responses about payments that do not exist here.
     pub(crate) unmatched: u64,
     /// How far the site clock is known to be behind.
     clock_lag_us: u64,
-    /// When this site's last stall ended, in monotonic microseconds.
+    /// When the process last resumed after a stall, in monotonic microseconds.
     resumed_at_us: Option<u64>,
     /// Until when a cluster member was unreachable, or `u64::MAX` while one is.
     pub(crate) member_missing_until_us: u64,
@@ -127,7 +128,7 @@ pub(crate) struct Channel {
     /// Whether the provider responds, as far as the channel's link can tell.
     pub(crate) is_reachable: bool,
     pub(crate) health: LinkHealth,
-    /// The undrains that this site has applied. Each closes the breakers.
+    /// How often operators have undrained the channel. Each time closes its circuit breakers.
     pub(crate) undrains: u64,
     pub(crate) signers: Signers,
     /// Since when the channel has not responded, in monotonic microseconds.
@@ -144,14 +145,16 @@ pub(crate) struct Channel {
     pub(crate) charges: u32,
     /// Attempts after a payment's first that the site's capacity has not counted yet.
     pub(crate) later_attempts: u32,
-    /// Time-outs of first sends.
+    /// When each attempt's first charge becomes overdue, with its payment sequence and attempt.
     pub(crate) reply_deadlines: Fifo<(u64, u8)>,
-    /// The ends of overdue charges' grace periods.
+    /// When the overdue charges finally time out.
     pub(crate) grace_deadlines: Fifo<(u64, u8)>,
     pub(crate) retry_budget: RetryBudget,
-    /// The open operations that are due to send a request, longest in doubt first.
+    /// The open operations due to send a request, longest in doubt first: (slot, generation).
     pub(crate) ready: Heap<(u32, u32)>,
+    /// The queued low-priority requests.
     pub(crate) backlog: Backlog,
+    /// The rate limit on queries and retries.
     pub(crate) budget: Budget,
     /// How much of `budget` this leader has used.
     pub(crate) spent: u64,
@@ -166,7 +169,7 @@ pub(crate) struct Channel {
 }
 
 impl Engine {
-    /// Sets how far the site clock is behind, as after a pause of its machine.
+    /// Sets how far the site's wall clock is behind, as after a pause of its machine.
     #[inline]
     pub fn set_clock_lag(&mut self, lag_us: u64) {
         self.site.clock_lag_us = lag_us;

@@ -1,17 +1,18 @@
 //! This site's copies of what shard 0 decides for all shards: channel names, drains and the restore
-//! window.
+//! window (the time after a restore in which providers may know more than the log). A *drained*
+//! channel gets no new charges. One that a recovery has *held* gets no refunds either.
 
 use crate::{ChannelNames, Drain, Engine, Now, Outputs, RECOVERY, RESTORE, RestoreWindow};
 use std::sync::Arc;
 
 impl Engine {
-    /// Adopts the channel names of shard 0 as the reference.
+    /// Copies the channel names of shard 0, as the reference.
     pub fn sync_channel_names(&mut self, names: &Arc<ChannelNames>, now: Now, out: &mut Outputs) {
         self.site.shard0.names = Arc::clone(names);
         self.propose_channel_names(now, out);
     }
 
-    /// Adopts the drains and the restore window of shard 0.
+    /// Copies the drains and the restore window of shard 0.
     pub fn sync_drains(&mut self, shard0: &Self) {
         let drains = &shard0.state.drains;
         self.site.shard0.newest_restore = shard0.state.ids.newest_restore();
@@ -48,12 +49,12 @@ impl Engine {
         own.max(shard0) - now_ms
     }
 
+    /// Whether operators have yet to release the channels after a restore. None is used until then.
     pub(crate) fn awaits_release(&self) -> bool {
         let (own, shard0) = (&self.state.drains, &self.site.shard0.drains);
         self.awaits_resume() || own.by(RESTORE).chain(shard0.by(RESTORE)).next().is_some()
     }
 
-    /// Whether the channel gets neither charges nor refunds.
     pub(crate) fn is_held(&self, channel: u16) -> bool {
         // A site may lead this shard before its shard 0 has reached the same restore and its holds.
         let may_be_held = || {

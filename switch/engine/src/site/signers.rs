@@ -1,9 +1,9 @@
 //! Tracks the provider accounts for which this site has working keys. A *signer* owns a set of
 //! keys, which several accounts may share.
 //!
-//! Each site probes its own keys, so nothing here is replicated. A site that lacks keys which its
-//! shard needs starts nothing under that account, and lets another site lead. The same holds while
-//! the provider has not confirmed the site's keys, after a restart for example.
+//! Each site checks its own keys with the provider, so nothing here is replicated. A site that
+//! lacks keys which its shard needs starts nothing under that account, and lets another site lead.
+//! The same holds while the provider has not confirmed the site's keys, as after a restart.
 
 use crate::merchant::MerchantStatus;
 use crate::payer::PayerDetails;
@@ -25,9 +25,9 @@ pub struct KeyVerdicts {
     pub unsupported: BTreeSet<ShortText>,
     /// Checks whether an account can charge a payer, according to the loaded keys file.
     pub payer_check: Option<Arc<AccountPayerCheck>>,
-    /// Finds the appid under which an account looks up a payer's openid, in the keys file.
+    /// Finds the WeChat app (appid) in which an account looks up a payer's ID (openid).
     pub appid: Option<Arc<AccountAppid>>,
-    /// The applications whose openids an account accepts, each with whether its AppSecret is known.
+    /// The WeChat apps whose openids an account accepts, each with whether its AppSecret is known.
     pub page_apps: Option<Arc<AccountApps>>,
 }
 

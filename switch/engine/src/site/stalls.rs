@@ -1,9 +1,10 @@
 //! Keeps a stall of this site from counting against channels (docs/internals/state-machine.md, C3).
 //!
 //! A *stall* is a time in which the process did not run. If it lasts half the timeout of a
-//! channel's link, it can end the link's connection and time out its requests. Until the link has
-//! had time to reconnect, the channel is *excused*: missing responses do not count against it, and
-//! it takes requests without a connection. None of this proves anything about a charge.
+//! channel's link (its transport), it can end the link's connection and time out its requests.
+//! Until the link has had time to reconnect, the channel is *excused*: missing responses do not
+//! count against it, and it takes requests without a connection. None of this proves anything about
+//! a charge.
 
 use crate::{Engine, Now};
 use std::ops::Range;

@@ -1,14 +1,14 @@
 //! Writes a checkpoint while the state changes. `codec/checkpoint/` defines the format.
 //!
-//! A large shard must not stall the worker. [`Engine::begin_checkpoint`] freezes the state and
+//! A large shard must not stall its thread. [`Engine::begin_checkpoint`] freezes the state and
 //! writes the head. [`Engine::checkpoint_slice`] writes a few merchants at a time
-//! (`merchants/frozen.rs`), then the tombstones, then a few payments at a time; from format level 4
-//! on it also yields the history's rows for evictable payments. The rest is copy-on-write: before a
-//! record changes a payment that is not written yet, the engine saves the payment's bytes and
-//! writes those in its turn. Every record is about one payment, so the cost is one check per record
-//! while no checkpoint runs, and one encoding per *touched* payment while one does. Memory: about
-//! 250 bytes per payment that is older than the checkpoint and changes before its turn. Payments
-//! begun after the checkpoint are ignored.
+//! (`merchants/frozen.rs`), then the tombstones (blocked order IDs), then a few payments at a time;
+//! from format level 4 on it also yields the history's rows for *evictable* payments: final ones
+//! without open work. The rest is copy-on-write: before a record changes a payment that is not
+//! written yet, the engine saves the payment's bytes and writes those in its turn. Every record is
+//! about one payment, so the cost is one check per record while no checkpoint runs, and one
+//! encoding per *touched* payment while one does. Memory: about 250 bytes per payment that is older
+//! than the checkpoint and changes before its turn. Later payments are ignored.
 
 use super::eviction::PREFETCH_AHEAD;
 use super::keys::FrozenKeys;
@@ -39,7 +39,7 @@ pub(crate) struct Freeze {
     chunks: Chunks,
     window: FrozenWindow,
     keys: FrozenKeys,
-    /// The tombstones of closed order IDs, until they are written.
+    /// The tombstones, until they are written.
     tombstones: Vec<([u8; 16], Tombstone)>,
     /// Older payments that the history lacks, ascending. They are written before `next`.
     older: std::vec::IntoIter<u64>,
@@ -226,7 +226,7 @@ impl Engine {
             Record::Delivered { acked: false, .. } => self.state.inner.outbox.oldest_given_up(),
             _ => None,
         };
-        // A restore marks all open follow-ups.
+        // This record follows a restore, and marks all open refunds, captures and profit shares.
         let open = matches!(record, Record::FirstId(_)).then(|| self.state.orders.busy.ones());
         let others = pushed_off.into_iter().chain(open.into_iter().flatten());
         for sequence in record.sequence().into_iter().chain(others) {

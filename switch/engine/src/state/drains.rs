@@ -101,7 +101,6 @@ impl Drains {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote.
     pub(crate) fn read(level: Level, b: &mut Body<'_>) -> Option<Self> {
         let mut all = Self { in_force: read(b)?, ..Self::default() };
         if level.separates_drains() {

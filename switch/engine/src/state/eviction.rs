@@ -1,13 +1,15 @@
 //! Evicts final payments from memory. They stay in the site's history (the *store*), and are loaded
 //! again for a request or a refund (docs/internals/state-machine.md, C17).
 //!
-//! A payment is *evictable* when its order is final, none of its refunds is open, and it has no
-//! event that waits or can be sent again. From format level 4 on a checkpoint holds only the other
-//! payments; the evictable ones go to the store with it, as [`rows`]. Each replica decides by
-//! itself when to evict a payment. So a record about a payment that another replica may have
-//! evicted either carries a copy of the payment, or changes nothing on any replica.
+//! A payment is *evictable* when it is final, none of its refunds or attempts is open at a
+//! provider, and it has no event that waits or can be sent again. From format level 4 on a
+//! checkpoint holds only the other payments; the evictable ones go to the store with it, as
+//! [`rows`]. Each replica decides by itself when to evict a payment. So a record about a payment
+//! that another replica may have evicted either carries a copy of the payment, or changes nothing
+//! on any replica.
 //!
-//! The worker owns the store.
+//! The worker thread owns the store. A *row* is one encoded payment in it. Payments from the
+//! *floor* on are in an array by sequence, and older ones in memory are in a map.
 
 use super::Replicated;
 use super::checkpoint::HistoryBatch;
@@ -329,8 +331,8 @@ impl Engine {
     }
 
     /// Replaces an evictable payment in memory with the record's copy, to match replicas that
-    /// evicted it. The two differ only after a forced quorum: the leader's row may have a refund of
-    /// the lost log, which a replica that has read the surviving log lacks.
+    /// evicted it. The two differ only after `recover --force-quorum`: the leader's row may have a
+    /// refund whose record was lost, which a replica that has read the surviving log lacks.
     fn replace_payment(&mut self, sequence: u64, state: &[u8]) -> bool {
         let own = self.copy_for_record(sequence);
         if self.config.verifies_copies && !self.mutated(Mutation::RowAheadOfLog) {
@@ -368,9 +370,9 @@ impl Engine {
         Some(true)
     }
 
-    /// Makes this the bookkeeper's engine, which notes what becomes final and must take no request.
-    /// It drops the index of order IDs: its blocks have passed a serving engine's duplicate check,
-    /// and records name payments by sequence. The replicated state stays the same.
+    /// Makes this the engine that writes the books, which notes what becomes final and must take no
+    /// request. It drops the index of order IDs: its blocks have passed a serving engine's
+    /// duplicate check, and records name payments by sequence. The replicated state stays the same.
     pub fn keep_books(&mut self) {
         self.site.ended.get_or_insert_default();
         self.state.inner.orders.index = Index::disabled();

@@ -1,8 +1,8 @@
 //! The externally visible transaction IDs and event IDs (docs/internals/state-machine.md, C18).
 //!
-//! They derive from a payment's sequence until a part of the log is lost. Sequences are then
-//! reused, so a `FirstId` record moves all later IDs beyond any that the lost part can have issued.
-//! Records still identify payments and events by sequence.
+//! They derive from a payment's sequence (its position in the shard) until a restore, when a part
+//! of the log is lost. Sequences are then reused, so a `FirstId` record moves all later IDs beyond
+//! any that the lost part can have issued. Records still identify payments and events by sequence.
 
 use crate::Engine;
 use crate::record::{Body, put_u16, put_u64};
@@ -37,7 +37,7 @@ struct Run {
 pub(crate) struct Ids {
     /// Sorted by both fields. Payments before the first run have their sequence as ID.
     runs: Vec<Run>,
-    /// The next event's ID, or 0 while event IDs derive from the payment and an ordinal.
+    /// The next event's ID, or 0 while event IDs derive from the payment and the event's number.
     next_event: u64,
 }
 
@@ -90,7 +90,7 @@ impl Ids {
     }
 
     /// Allocates a new event's external ID, or returns 0 if it needs none. An old payment may have
-    /// had an event with the same ordinal in the lost log, so events have their own counter.
+    /// had an event with the same number in the lost log, so events have their own counter.
     #[inline]
     pub(crate) fn take_alias(&mut self) -> u64 {
         let alias = self.next_event;
@@ -136,7 +136,7 @@ impl Engine {
         own.is_some_and(|own| self.state.ids.sequence(own).is_none())
     }
 
-    /// The first ID after the newest restore or forced quorum, or 0 if there was none.
+    /// The first ID after the newest restore or recovery, or 0 if there was none.
     pub fn newest_restore(&self) -> u64 {
         self.state.ids.newest_restore()
     }

@@ -1,7 +1,7 @@
 //! The encrypted keys of provider accounts, in shard 0. From format level 12 on.
 //!
 //! `SettingsPut` records change them as cluster settings, named `KIND/ID/SLOT`. They are stored
-//! separately, by account, because thousands would not fit into one owner's settings.
+//! separately, by account, because thousands would exceed the size limit of settings.
 
 use crate::codec::checkpoint::{self, Chunks, Sink};
 use crate::record::Body;
@@ -11,7 +11,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 pub(crate) const ACCOUNTS_MAX: usize = 20_000;
-/// The bytes of keys that count as one item of a checkpoint slice: about a payment's size.
+/// The bytes of keys that count as one item when a checkpoint is written in steps: about a
+/// payment's size.
 const ITEM_BYTES: usize = 256;
 
 /// The rollout stage of a version of keys. An account has at most one version in each.

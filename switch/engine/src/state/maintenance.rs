@@ -1,7 +1,8 @@
-//! Maintenance windows: periods in which a channel counts as drained. From format level 11 on.
+//! Maintenance windows: periods in which a channel gets no new charges. From format level 11 on.
 //!
 //! No record marks a window's start or end. Each leader compares it with the site clock, so a
-//! failover cannot miss either, and the end cannot lift a drain or a hold.
+//! failover cannot miss either, and the end cannot lift a block that an operator or a recovery has
+//! set.
 
 use crate::record::{Body, ChannelMaintenance, put_text, put_u16, put_u64};
 use protocol::id::ShortText;

@@ -59,7 +59,7 @@ pub(crate) struct State {
     stored: Stored,
     /// The checkpoint being written.
     freeze: Option<Box<Freeze>>,
-    /// The payments whose `live` fields are left over from this replica's last leadership.
+    /// The payments whose leader-only (`live`) fields remain from this replica's last leadership.
     uncleared: Snapshot,
 }
 
@@ -67,6 +67,7 @@ pub(crate) struct State {
 pub(crate) struct Replicated {
     pub(crate) merchants: Directory,
     pub(crate) orders: Orders,
+    /// The order IDs that are blocked because their cancel came before their payment.
     pub(crate) tombstones: Tombstones,
     pub(crate) outbox: Outbox,
     pub(crate) counters: Counters,
@@ -81,6 +82,7 @@ pub(crate) struct Replicated {
     pub(crate) channel_names: Arc<ChannelNames>,
     /// Channels that get no new charges; kept in shard 0.
     pub(crate) drains: Arc<Drains>,
+    /// What providers may know that a restore has lost.
     pub(crate) restore: Arc<RestoreWindow>,
     /// The interned account names that attempts refer to.
     pub(crate) accounts: AccountNames,
@@ -93,9 +95,9 @@ pub(crate) struct Replicated {
     pub(crate) keys: keys::KeyStore,
     /// Offers, such as QR codes, of payments that wait for their payer.
     pub(crate) offers: HashMap<u64, Arc<Offer>>,
-    /// The trace numbers that committed records have taken.
+    /// The card trace numbers (STANs) that committed records have taken.
     pub(crate) traces: Traces,
-    /// Index of the last block applied.
+    /// Index of the last block (Raft entry) applied.
     pub(crate) applied: u64,
     /// No block after this index has a `Suspend` record. Starts at a loaded checkpoint's index.
     pub(crate) last_suspension: u64,
@@ -126,6 +128,7 @@ pub(crate) struct Counters {
     pub(crate) ignored_records: u64,
     pub(crate) manual_attempts: u64,
     pub(crate) manual_refunds: u64,
+    /// The order IDs that record a payment link, or its closing, instead of a payment.
     pub(crate) markers: u64,
 }
 

@@ -1,9 +1,9 @@
 //! The IDs that providers see (docs/operate/production.md#shared-provider-accounts).
 //!
-//! They derive from the order's digest. Two deployments that share a provider account would
-//! therefore act on each other's payments, unless each masks the digest with a random value of its
-//! own. Unlike a salted hash, XOR is reversible, so the digest, by which the index and the history
-//! find a payment, can be recovered from an ID.
+//! They derive from the order's digest, a hash of merchant ID and order ID. Two deployments that
+//! share a provider account would therefore act on each other's payments, unless each masks the
+//! digest with a random value of its own. Unlike a salted hash, XOR is reversible, so the digest,
+//! by which the index and the history find a payment, can be recovered from an ID.
 
 use super::orders::Orders;
 use crate::Engine;
@@ -42,8 +42,8 @@ impl Namespace {
         (u128::from_be_bytes(*digest) ^ self.0).to_be_bytes()
     }
 
-    /// The digest in an attempt's IDs. Native channels have no accounts, and their protocol
-    /// specifies the unmasked digest.
+    /// The digest in an attempt's IDs. Channels without accounts speak payswitch's own protocol,
+    /// which specifies the unmasked digest.
     #[inline]
     pub fn provider_digest(self, order_digest: &[u8; 16], has_account: bool) -> [u8; 16] {
         if has_account { self.mask(order_digest) } else { *order_digest }
@@ -85,15 +85,16 @@ impl Engine {
         self.state.orders.namespace
     }
 
-    /// Whether the shard's next level record can still set a namespace. Existing merchants' IDs at
-    /// providers must never change.
+    /// Whether the next rise of the format level can still set a namespace. Existing merchants' IDs
+    /// at providers must never change.
     pub fn accepts_namespace(&self) -> bool {
         !self.state.level.has_namespace() && self.state.merchants.entries().is_empty()
     }
 }
 
 impl Orders {
-    /// The digest in the IDs of an attempt and its follow-ups. Every ID derives from this.
+    /// The digest in the IDs of an attempt and its refunds, captures and profit shares. Every ID
+    /// derives from this.
     #[inline]
     pub(crate) fn provider_digest(&self, sequence: u64, attempt: u8) -> [u8; 16] {
         let has_account = self.attempt(sequence, attempt).is_some_and(|it| it.account != 0);

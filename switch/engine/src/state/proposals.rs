@@ -1,7 +1,8 @@
 //! What the leader may change in the state: its proposals, and its own embedded fields.
 //!
-//! Proposed orders and follow-ups are stored with the committed ones, so that a second request
-//! finds them. Nothing here reaches a checkpoint or the state's hash.
+//! Proposed payments and follow-ups (refunds, captures and profit shares) are stored with the
+//! committed ones, so that a second request finds them. Nothing here reaches a checkpoint or the
+//! state's hash.
 
 use super::{Entry, Gcra, State, Usage};
 use crate::leader::limit_hits::Hits;
@@ -27,7 +28,7 @@ impl State {
         self.inner.orders.push(order_of(begin, merchant))
     }
 
-    /// As [`Self::propose_order`], for a payment link's marker with its encoded tags.
+    /// As [`Self::propose_order`], for the entry that records or closes a payment link.
     pub(crate) fn propose_link(&mut self, begin: &Begin<'_>, merchant: u32, tags: Box<[u8]>) {
         let sequence = self.propose_order(begin, merchant);
         self.inner.orders.put_marker(sequence, tags);

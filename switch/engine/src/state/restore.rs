@@ -3,9 +3,9 @@
 //!
 //! Every shard records the window's opening. Shard 0 records all later steps and *the list* of
 //! charges and refunds that the log may lack. Its state applies to all shards of a site. To *adopt*
-//! a lost payment is to recreate it in the log. A period is *covered* if the log or an imported
-//! list has all of its transactions. *Twins* are different charges with one ID, at different
-//! accounts.
+//! a lost payment is to recreate it in the log; its listed charge is then *claimed*. A period is
+//! *covered* if the log or an imported list has all of its transactions. *Twins* are different
+//! charges with one ID, at different accounts.
 
 use crate::collections::Pages;
 use crate::leader::restore::commands::ordinal_of;
@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) type Digest = [u8; 16];
-/// An entry's order, channel, `is_refund` and ID, and an index among entries that share those.
+/// An entry's order digest, channel, `is_refund` and ID, and an index among entries that share
+/// those.
 pub(crate) type LostKey = (Option<Digest>, u16, bool, ShortText, u32);
 
 /// The merchant, channel, `is_refund`, amount, order and ID of a [guard](LostEntry::make_guard).
@@ -31,7 +32,7 @@ const NAMED_MAX: usize = 10;
 /// A charge or refund that a provider has made, and that the log may lack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostEntry {
-    /// The order's digest. Acquirers do not know it.
+    /// The hash of merchant ID and order ID, if known. Acquirers do not know it.
     pub order: Option<Digest>,
     /// Whether this is a refund rather than a charge.
     pub is_refund: bool,
@@ -41,7 +42,7 @@ pub struct LostEntry {
     pub amount: i64,
     /// Currency.
     pub currency: Currency,
-    /// Without `order`, the prefix of the accounts concerned. With it, see [`Self::make_guard`].
+    /// The prefix of the accounts concerned, or `@MERCHANT` after [`Self::make_guard`].
     pub account: Box<str>,
     /// The provider's transaction ID, which may be empty.
     pub reference: ShortText,
@@ -105,7 +106,9 @@ pub fn are_twins(id: &str, one: ChargeSource<'_>, other: ChargeSource<'_>) -> bo
 /// The open window of one channel.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChannelWindow {
+    /// Whether the last batch of an import has arrived.
     pub(crate) is_imported: bool,
+    /// Whether operators have let requests proceed without waiting for the channel's list.
     pub(crate) is_released: bool,
     /// The Unix time up to which the log and imports are complete, even for unknown accounts.
     pub(crate) covered_ms: u64,
@@ -126,7 +129,7 @@ pub struct RestoreWindow {
     /// When the earliest loss of a restore without a window began, in Unix milliseconds, or 0 if
     /// unknown. It is stored in a checkpoint's head, because it can exist without any window.
     pub(crate) unlisted_from_ms: u64,
-    /// Whether any lost log may have sent sequential refund IDs for a payment that is adopted.
+    /// Whether any lost log may have numbered refund IDs in sequence, instead of hashing them.
     pub(crate) has_sequential_refunds: bool,
     pub(crate) channels: BTreeMap<u16, ChannelWindow>,
     /// As [`ChannelWindow::covered_ms`], for the accounts of a channel. From level 10 on.

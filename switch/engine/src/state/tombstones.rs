@@ -1,19 +1,20 @@
-//! Order IDs that were cancelled before their payment arrived (docs/internals/state-machine.md,
-//! C10).
+//! Tombstones: order IDs that were cancelled before their payment arrived
+//! (docs/internals/state-machine.md, C10).
 
 use crate::Now;
 use protocol::id::OutTradeNo;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A payment's key, as `order_digest` makes it.
+/// A payment's key: the hash of merchant ID and order ID.
 pub(crate) type Digest = [u8; 16];
 
-/// The marker of a closed order ID, which blocks a pay request that arrives late.
+/// A closed order ID, which blocks a pay request that arrives late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     /// Merchant's index in the directory.
     pub(crate) merchant: u32,
-    /// When the newest cancel was signed, in Unix milliseconds, or 0 to block every payment.
+    /// When the newest cancel was signed, in Unix milliseconds. Pay requests that were signed later
+    /// are not blocked, unless this is 0.
     pub(crate) signed_ms: u64,
     /// When the order ID was closed, in Unix milliseconds.
     pub(crate) since_ms: u64,
@@ -35,18 +36,16 @@ pub(crate) struct Tombstones {
     /// The order IDs that were closed since a restore and have no payment. A lost charge that turns
     /// up under one is refunded.
     pub(crate) since_restore: BTreeMap<Digest, OutTradeNo>,
-    /// The payment links with a payment that was adopted after a restore. Their IDs get no
-    /// tombstone, even if their markers are lost.
+    /// The payment links with a payment that was recreated after a restore. Their IDs get no
+    /// tombstone, even if the links' own records are lost.
     pub(crate) lost_links: BTreeSet<Digest>,
 }
 
 impl Tombstones {
-    /// Iterates in order of digest.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Digest, &Tombstone)> {
         self.by_digest.iter()
     }
 
-    /// The highest digest.
     pub(crate) fn last(&self) -> Option<&Digest> {
         self.by_digest.last_key_value().map(|(digest, _)| digest)
     }

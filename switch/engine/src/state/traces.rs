@@ -1,8 +1,8 @@
 //! ISO 8583 trace numbers (STANs) of card channels (docs/internals/state-machine.md, C19).
 //!
-//! Each shard cycles through its own share of the numbers. The replicated state counts the numbers
-//! that records have taken, and notes the count at the start of an hour and of a day. A number
-//! repeats within such a period only if more than a share was taken since.
+//! Each shard cycles through its own *share* (part) of the numbers. The replicated state counts the
+//! numbers that records have taken, and notes the count at the start of an hour and of a day. A
+//! number repeats within such a period only if more than a share was taken since.
 //!
 //! The log holds each channel's range. It changes only before a shard's first number of a period.
 
@@ -103,7 +103,8 @@ pub struct TraceUsage {
 }
 
 impl TraceUsage {
-    /// The usage in a period at which a shard stops starting purchases.
+    /// The usage in a period at which a shard stops starting purchases: 90% of its share, or half
+    /// of that if each may need a capture.
     pub fn purchases_max(self) -> u64 {
         self.share * if self.has_captures { 45 } else { 90 } / 100
     }
@@ -186,7 +187,6 @@ impl Traces {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote.
     pub(crate) fn read(level: Level, b: &mut Body<'_>) -> Option<Self> {
         let mut all = BTreeMap::new();
         for _ in 0..b.u16()? {

@@ -1,5 +1,6 @@
-//! Restores a checkpoint. Every length, value and reference is validated, so that only a complete
-//! and unaltered checkpoint is accepted.
+//! Loads a checkpoint; "restore" here does not mean a restore from a backup. Every length, value
+//! and reference is validated, so that only a complete and unaltered checkpoint is accepted.
+//! "Level" means the format level.
 
 use super::{CHUNK_BYTES_MAX, HASHED_LEN, HEADER_LEN, Kind, MAGIC, chunk_hash};
 use crate::collections::NIL;
@@ -77,6 +78,7 @@ pub struct Restore {
     stage: Stage,
     next_chunk: u32,
     hash: [u8; 32],
+    /// The number of merchants that the checkpoint's head announces.
     merchant_count: u32,
     /// The number of payments ever begun. Up to level 3 the checkpoint holds all of them.
     payments: u64,
@@ -84,7 +86,7 @@ pub struct Restore {
     open: BTreeSet<u64>,
 }
 
-/// The namespace in a checkpoint's first chunk, for readers that have no configuration.
+/// Reads the mask of provider IDs from a first chunk, for readers that have no configuration.
 pub fn checkpoint_namespace(first_chunk: &[u8]) -> Option<Namespace> {
     /// The length in bytes of the head item at format level 1.
     const FIXED_LEN: usize = 44;
@@ -400,7 +402,7 @@ impl Replicated {
             if !(1..=attempts).contains(&refund.attempt) || refund.amount <= 0 {
                 return None;
             }
-            // Follow-ups are numbered and counted in a `u8`, so a payment has at most 255.
+            // A payment's refunds and similar operations are counted in a `u8`.
             if slots.len() >= usize::from(u8::MAX) {
                 return None;
             }

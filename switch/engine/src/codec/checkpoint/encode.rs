@@ -1,4 +1,5 @@
-//! Encodes the items of a checkpoint. `decode.rs` reads the same fields in the same order.
+//! Encodes the items of a checkpoint. `decode.rs` reads the same fields in the same order. Which
+//! fields exist depends on the format level. "Refunds" include captures and profit shares.
 
 use crate::Level;
 use crate::merchant::{Merchant, Suspension};

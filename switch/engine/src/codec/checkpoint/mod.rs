@@ -1,6 +1,6 @@
 //! Checkpoints: the committed state of a shard, serialised and restored.
 //!
-//! The encoding is canonical: all replicas that applied the same log blocks write the same chunks,
+//! The encoding is canonical: all replicas that applied the same log entries write the same chunks,
 //! whether they led, restarted or were restored. The last chunk's hash is therefore the state's
 //! hash. A checkpoint holds none of the leader's volatile data, such as proposals, waiting
 //! requests, scheduled queries and deliveries, or uncommitted use of limits.
@@ -28,19 +28,20 @@
 //! the channel names after a count (u16). Level 3 adds the default accounts, level 5 the ID offsets
 //! from `I` records, and level 6 the drained channels after a count (u16). Level 7 adds the counts
 //! of trace numbers, and level 8 the settings, here and in each merchant. Then follow the merchants
-//! in order of creation, the tombstones by digest (from level 2 on), the payments by sequence (from
-//! level 4 on only open ones, each after its sequence, u64), the given-up events, oldest first
-//! (from level 2 on), and an empty end chunk. An item never crosses a chunk: the first item that
-//! does not fit closes the chunk. `encode.rs` writes the items and `decode.rs` reads them, field by
-//! field in the same order. Undelivered events are stored with their payment. The key index and all
-//! other derived data are rebuilt on restore.
+//! in order of creation, the tombstones (blocked order IDs) by digest (from level 2 on), the
+//! payments by sequence (from level 4 on only open ones, each after its sequence, u64), the
+//! given-up events, oldest first (from level 2 on), and an empty end chunk. An item never crosses a
+//! chunk: the first item that does not fit closes the chunk. `encode.rs` writes the items and
+//! `decode.rs` reads them, field by field in the same order. Undelivered events are stored with
+//! their payment. The key index and all other derived data are rebuilt on restore.
 //!
-//! From level 9 on, the namespace (16 bytes) follows the drained sites, at a fixed offset. A
-//! restored log has its window between the head and the merchants (`codec/restore.rs`). Level 10
-//! adds the forcibly removed sites (u64) before the count of given-up events. Level 11 follows the
-//! drained channels with the drains of held channels, the maintenance windows and
-//! `unlisted_from_ms` (u64). Level 12 adds the former accounts to the window, and the provider keys
-//! after it. From level 13 on, the top bit of a follow-up's class marks it as restored.
+//! From level 9 on, the namespace (the 16-byte mask of provider IDs) follows the drained sites at a
+//! fixed offset, and then the count of payment link entries (u64). A restored log has its restore
+//! window between the head and the merchants (`codec/restore.rs`). Level 10 adds the forcibly
+//! removed sites (u64) before the count of given-up events. Level 11 follows the drained channels
+//! with the drains of held channels, the maintenance windows and `unlisted_from_ms` (u64). Level 12
+//! adds the replaced accounts to the restore window, and the provider keys after it. From level 13
+//! on, the top bit of `FollowUp::class` marks an operation that was open at a restore.
 
 pub(crate) mod decode;
 pub(crate) mod encode;
@@ -57,7 +58,6 @@ const HASHED_LEN: usize = 32;
 /// Receives the chunks.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]);
 
-/// The kind of items in a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {

@@ -12,13 +12,13 @@ use protocol::id::MchId;
 use std::fmt::Write;
 
 impl Stamped<'_> {
-    /// Appends the record as one JSON object for dumps and timelines. Payer token, content, the
-    /// text of an offer and key material never appear.
+    /// Appends the record as one JSON object for dumps and timelines. Offers' texts and key
+    /// material never appear.
     pub fn to_json(&self, out: &mut String) {
         self.to_json_in(Namespace::NONE, out);
     }
 
-    /// As [`Self::to_json`], for a log with this namespace. Only a B record's `charge_no` differs.
+    /// As [`Self::to_json`], with this mask of provider IDs. Only `charge_no` differs.
     pub fn to_json_in(&self, namespace: Namespace, out: &mut String) {
         // Writing to a String cannot fail.
         let _ = write!(out, "{{\"at_us\":{},\"kind\":\"{}\"", self.at_us, self.record.name());
@@ -256,7 +256,7 @@ fn write_decision_json(r: &Decision, out: &mut String) -> std::fmt::Result {
     )
 }
 
-/// A record that creates a merchant has all fields of a P record. Secrets are left out.
+/// A record that creates a merchant has all fields of `MerchantPut`. Secrets are left out.
 fn write_settings_json(r: &SettingsPut, out: &mut String) -> std::fmt::Result {
     let (operator, second) = (Escaped(r.operator.as_str()), Escaped(r.second.as_str()));
     let mch_id = r.mch_id.as_ref().map_or("*", MchId::as_str);
@@ -298,6 +298,7 @@ fn write_members_json(r: &Members<'_>, out: &mut String) -> std::fmt::Result {
     Ok(())
 }
 
+/// Writes a record that creates a payment link or, if it has no expiry, closes one.
 fn write_marker_json(r: &Begin<'_>, out: &mut String) -> std::fmt::Result {
     write!(out, ",\"mch_id\":\"{}\",\"out_trade_no\":\"{}\"", r.mch_id, r.out_trade_no)?;
     if r.time_expire_ms > 0 {

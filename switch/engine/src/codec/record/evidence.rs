@@ -1,4 +1,5 @@
-//! A provider's response as bytes, for forwarding between sites. It is never stored.
+//! A provider's response as bytes, for forwarding between sites. It is never stored. *Evidence* is
+//! any result of a request, including its loss.
 
 use super::{Body, put_text, put_u16, put_u64};
 use crate::input::{Discount, Evidence};

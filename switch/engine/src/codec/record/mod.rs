@@ -12,7 +12,7 @@
 //!
 //! Integers are little endian, and texts begin with a length byte. A record's kind is an ASCII
 //! letter, by which comments name it ("record B"). "Level" means the format level, and an ordinal
-//! numbers an attempt or refund within its payment.
+//! numbers an attempt or refund within its payment. "Order" and "payment" mean the same.
 
 mod dump;
 mod evidence;
@@ -131,7 +131,7 @@ pub struct ProviderData<'a> {
     pub account: &'a str,
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
-    /// The trace number of the first attempt, at a card channel. From level 7 on.
+    /// The first attempt's ISO 8583 trace number (STAN), at a card channel. From level 7 on.
     pub trace: Option<u32>,
 }
 
@@ -207,7 +207,7 @@ pub struct TombstonePut {
     pub until_ms: u64,
 }
 
-/// Record F: a refund, capture or share was accepted. A refund's amount is now reserved.
+/// Record F: a *follow-up* (refund, capture or profit share) starts. A refund reserves its amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefundStart<'a> {
     /// Payment sequence.
@@ -241,7 +241,7 @@ pub struct RefundStart<'a> {
 }
 
 /// The member of staff who requested a refund. The payment is identified too, because it may have
-/// left memory when the change history is written.
+/// left memory when the audit trail of staff actions is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefundedBy<'a> {
     /// The member of staff.
@@ -252,7 +252,7 @@ pub struct RefundedBy<'a> {
     pub out_trade_no: &'a str,
     /// The payment's currency.
     pub currency: Currency,
-    /// Set for an external refund, which takes two operators. From level 9 on.
+    /// Set for a refund made outside payswitch, which takes two operators. From level 9 on.
     pub confirmation: Option<Confirmation<'a>>,
 }
 
@@ -587,7 +587,7 @@ pub enum Record<'a> {
         range: TraceRange,
     },
     /// V: this format level applies from here on. The record is alone in its block. From level 9
-    /// on, it may set the namespace of a new log.
+    /// on, it may set a new log's namespace: the mask of the IDs that providers see.
     Level(u16, Namespace),
     /// Z: a blocked order ID.
     Tombstone(TombstonePut),

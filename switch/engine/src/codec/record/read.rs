@@ -1,4 +1,4 @@
-//! Decodes the records of a log block, and validates every length and value.
+//! Decodes the records of a log block (one Raft entry), and validates every length and value.
 
 use super::{
     AccountPut, Begin, CancelStart, ChannelDrain, ChannelMaintenance, ChannelNamed, Confirmation,
@@ -228,7 +228,6 @@ impl<'a> Body<'a> {
         self.u32().filter(|trace| (1..=TRACE_MAX).contains(trace))
     }
 
-    /// A vault's token.
     pub(crate) fn token(&mut self) -> Option<&'a str> {
         str::from_utf8(self.text()?).ok()
     }
@@ -261,6 +260,7 @@ impl<'a> Body<'a> {
     }
 }
 
+/// The mask of the flag bits that each kind of record uses. `write.rs` shows their meanings.
 fn known_flags(kind: u8) -> u8 {
     match kind {
         kind::BEGIN => 127,
@@ -278,7 +278,7 @@ fn known_flags(kind: u8) -> u8 {
     }
 }
 
-/// Decodes the kinds of records other than B, E and Y.
+/// Decodes the kinds of records other than `Begin` and `Outcome`.
 fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
     let record = match kind {
         kind::NEXT_ATTEMPT => Record::NextAttempt(NextAttempt {

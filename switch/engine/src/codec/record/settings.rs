@@ -25,7 +25,7 @@ pub struct SettingsPut {
     pub accounts: Vec<(ShortText, Box<str>)>,
     /// Changes to the settings.
     pub changes: Vec<Change>,
-    /// The merchant's signing keys, if the record only rewraps secrets. From level 9 on.
+    /// The merchant's signing keys, if the record only re-encrypts secrets. From format level 9 on.
     pub rewrapped_keys: Option<Vec<MerchantKey>>,
 }
 

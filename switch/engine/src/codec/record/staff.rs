@@ -1,10 +1,10 @@
-//! The log record (kind `a`) for staff who close a payment or resend its event. From level 9 on.
+//! The record (kind `a`) of staff who close a payment or resend its event. From format level 9 on.
 
 use super::{Body, put_text, put_u64};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 
 /// A staff action. It repeats the payment's IDs, because the payment may have left memory when the
-/// change history is written.
+/// audit trail of staff actions is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StaffRecord<'a> {
     /// Payment sequence.
@@ -21,12 +21,12 @@ pub struct StaffRecord<'a> {
     pub payment_copy: &'a [u8],
 }
 
-/// What is needed, besides its payment, to rebuild an event that has left the outbox.
+/// What is needed, besides its payment, to rebuild an event that was already delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastEvent {
     /// The event's position among its payment's events, from 1.
     pub number: u32,
-    /// The ordinal of the event's refund, or 0 if the event is about the payment.
+    /// The refund's number within the payment, or 0 if the event is about the payment.
     pub refund: u8,
     /// The payment's refunded total at the time.
     pub refunded: i64,

@@ -1,4 +1,4 @@
-//! Encodes records into a log block.
+//! Encodes records into a log block (one Raft entry). `mod.rs` describes the layout.
 
 use super::{Begin, HEADER_LEN, Record, RefundStart, STAMP_LEN, kind};
 use crate::ChannelName;
@@ -370,7 +370,6 @@ fn put_option(b: &mut Vec<u8>, value: Option<u64>) {
     value.into_iter().for_each(|value| put_u64(b, value));
 }
 
-/// Writes a merchant with the given `limits`.
 pub(crate) fn write_merchant(b: &mut Vec<u8>, merchant: &Merchant, limits: &Limits) {
     put_text(b, merchant.mch_id.as_bytes());
     b.push(merchant.status as u8);

@@ -1,4 +1,4 @@
-//! A channel's circuit breakers at one site. They count charges, so the rate of sales is irrelevant.
+//! A channel's circuit breakers at one site. They count charges, so the traffic rate is irrelevant.
 //!
 //! A merchant, its signer (the account whose keys sign its requests) and the channel each have a
 //! breaker. The narrowest open one decides about a payment, and hides its charge from the wider
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use window::Window;
 
 const BREAKERS_MAX: usize = 4_096;
-/// The shortest outage. A channel that is down for less may only be losing most of its probes.
+/// The shortest outage. A channel that is down for less may only be losing most health probes.
 const OUTAGE_MIN_US: u64 = 3_000_000;
 /// The number of charges or payments that represent the channel's current traffic.
 const RECENT_TRAFFIC: u32 = 32;
@@ -82,10 +82,13 @@ pub(super) enum Outcome {
 pub(super) enum Payment {
     /// The payment would take another channel anyway.
     Ignores,
+    /// The payment takes another channel because of the breaker.
     Avoids,
+    /// The payment tests whether the channel has recovered.
     Trial {
         timeout_us: u64,
     },
+    /// The payment takes the channel because it has no better one.
     LastResort,
 }
 
@@ -94,7 +97,7 @@ pub(super) enum Payment {
 pub(super) struct Scope {
     /// A shard, and a merchant's index in it.
     pub(super) merchant: Option<(u16, u32)>,
-    /// Empty at a channel without keys.
+    /// The account whose keys sign the charges; empty for the whole channel, or if it has no keys.
     pub(super) signer: ShortText,
 }
 
@@ -131,7 +134,7 @@ pub(super) struct Breakers {
     affected: Window,
     charges: u64,
     down_since_us: Option<u64>,
-    /// The channel's count of undrains at the last [`Self::sync_drain`].
+    /// How often operators had undrained the channel at the last [`Self::sync_drain`].
     undrains: u64,
 }
 

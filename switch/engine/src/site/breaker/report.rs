@@ -8,8 +8,8 @@ use super::{Owner, Verdict};
 
 /// The failures that start a report, if they come from several merchants.
 const FAILURES_MIN: u32 = 5;
-/// The failures in a row that start a merchant's report: one more than open its breaker, because a
-/// single payer's retries can cause those.
+/// The failures in a row that start a merchant's report: one more than the five that open its
+/// breaker, because a single payer's retries can cause five.
 const MERCHANT_FAILURES_IN_A_ROW: u32 = 6;
 /// The failures that start a merchant's report, if other charges succeed between them.
 const MERCHANT_FAILURES_MIN: u32 = 8;
@@ -25,6 +25,7 @@ pub(super) struct Report {
     failed: Window,
     /// The failure rate, or 0 if there is no report.
     percent: u8,
+    /// Whether payments had no better channel, so that the fault makes them fail.
     costs_sales: bool,
     renewed_at_us: u64,
     /// An index into [`LIFETIMES_S`].

@@ -1,4 +1,4 @@
-//! A sliding window of events.
+//! A sliding window of yes-or-no events. A *hit* is a yes, and a *miss* a no.
 
 /// Whether each of the last 64 events was a hit. The newest is in the lowest bit.
 #[derive(Clone, Copy, Default)]

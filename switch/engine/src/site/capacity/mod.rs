@@ -1,8 +1,8 @@
 //! Admission of new payments by what their channel can carry (docs/providers/capacity.md).
 //!
-//! A site has one [`Capacity`] for all of its shards. The worker lends it to an engine for each pay
-//! request. Admission is the leader's decision alone, and applies only to new payments: whatever is
-//! in the log must be able to end.
+//! A site has one [`Capacity`] for all of its shards. The worker thread lends it to an engine for
+//! each pay request. Admission is the leader's decision alone, and applies only to new payments:
+//! whatever is in the log must be able to end. A limit is divided among merchants in *fair shares*.
 
 mod fair_shares;
 mod quota;
@@ -31,14 +31,15 @@ use std::sync::Arc;
 /// A channel counts as full for this long after it has lacked capacity, microseconds.
 const FULL_US: u64 = 10_000_000;
 /// The retry delay of a payment that no channel can carry, milliseconds. It is longer than for a
-/// channel that is down, because retries add to the traffic. The checkout tells the two apart by it.
+/// channel that is down, because retries add to the traffic. The checkout recognises this value.
 pub const FULL_RETRY_MS: u32 = 500;
 /// The most merchants or accounts that a [`ChannelLoad`] lists.
 const LISTED_MAX: usize = 5;
 /// The part of a fair share that is admitted even when a limit is reached. The remainder is left
 /// free, so that the load can fall back below the limit.
 const GUARANTEED: f32 = 0.9;
-/// The part of a rate's reserve that is open to merchants who request more than their share.
+/// The part of a rate's reserve (its allowance above the limit) that is open to merchants who
+/// request more than their fair share.
 const FLOOD_RESERVE: f32 = 0.25;
 
 /// What limits a channel.
@@ -46,7 +47,7 @@ const FLOOD_RESERVE: f32 = 0.25;
 pub enum Bottleneck {
     /// The channel's connections, at the provider's current response time.
     Connections,
-    /// The throughput of the site's signer threads.
+    /// The throughput of the site's threads that sign requests.
     Signing,
     /// The provider's quota for an account.
     Quota,
@@ -108,7 +109,7 @@ pub struct ChannelLoad {
     pub provider_rate: Option<u32>,
     /// Payments that the channel has rejected since the start, by [`Bottleneck`].
     pub rejected: [u64; Bottleneck::NAMES.len()],
-    /// The busiest accounts that have a learnt quota, with that quota per second.
+    /// The busiest accounts with a quota learnt from the provider's throttling, per second.
     pub quotas: Vec<(Arc<str>, u32)>,
     /// Some of the accounts whose learnt quota is not enforced at present.
     pub suspended_quotas: Vec<Arc<str>>,
@@ -140,6 +141,7 @@ struct Limits {
     quotas: BTreeMap<Arc<str>, Quota>,
     shares: FairShares,
     rejected: [u64; Bottleneck::NAMES.len()],
+    /// The limit that last made the channel full, and when, in monotonic microseconds.
     last_full: Option<(Bottleneck, u64)>,
 }
 

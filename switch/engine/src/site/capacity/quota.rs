@@ -23,7 +23,7 @@ const PROBE_US: (u64, u64) = (3_000_000, 6_500_000);
 const PROBE_LATENCIES: u64 = 5;
 /// The rate rises with this power of a probe's progress.
 const STEEPNESS: i32 = 8;
-/// Up to this part of a probe, the rate has hardly risen.
+/// The *plateau*: up to this part of a probe, the rate has hardly risen.
 const PLATEAU: f32 = 0.8;
 /// The quota is dropped after this many probe durations, when the rate is over ten times as high.
 const PROBES_MAX: f32 = 2.0;

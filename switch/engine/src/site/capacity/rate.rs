@@ -15,7 +15,7 @@ pub(super) struct Rate {
     per_second: f32,
     /// Whether only the window applies, and not the bucket.
     pub(super) allows_bursts: bool,
-    /// The level of the leaky bucket, in charges.
+    /// The content of the leaky bucket, in charges.
     debt: f32,
     /// The charges of the last second.
     window: [u32; SLOTS],

@@ -1,8 +1,9 @@
-//! The site's limit on work for the signer threads, which all HTTPS channels share.
+//! The site's limit on work for the threads that sign requests, which all HTTPS channels share.
 //!
 //! The *backlog* is the requests at those threads, plus the admitted charges that have yet to reach
-//! their link. A payment is admitted if the threads, at their measured speed, clear the backlog
-//! within [`BURST_S`], or within [`TARGET_S`] while the queue is standing (as in CoDel).
+//! their channel's *link* (its connection to the provider). A payment is admitted if the threads,
+//! at their measured speed, clear the backlog within [`BURST_S`], or within [`TARGET_S`] while the
+//! queue is standing (as in CoDel).
 //!
 //! Beyond that, a merchant is admitted within its fair share. At low speeds a share is less than
 //! one payment, so merchants with few requests also have a common reserve of half the speed.
@@ -26,7 +27,7 @@ const FEW_REQUESTS: f32 = 2.5;
 pub struct LinkSigning {
     /// The charges that the channel's link has received and not finished.
     pub charges: u32,
-    /// The link's requests at the threads, except bulk work.
+    /// The link's requests at the threads, except low-priority ones.
     pub waiting: u32,
     /// The threads' speed, for all links together.
     pub per_second: u32,

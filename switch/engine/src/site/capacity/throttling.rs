@@ -1,4 +1,4 @@
-//! Measures how many charges a provider accepted before it throttled one. Each channel's link
+//! Measures how many charges a provider accepted before it throttled one. Each channel's connection
 //! reports this to admission control, which learns the accounts' quotas from it.
 
 use std::collections::{BTreeMap, VecDeque};

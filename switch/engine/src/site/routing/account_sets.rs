@@ -12,7 +12,8 @@ use protocol::id::ShortText;
 type ChannelAccount<'a> = (&'a ShortText, u16, &'a str);
 
 impl Engine {
-    /// Checks that the payer's openid or agreement is valid at this account.
+    /// Checks that the payer's token is valid at this account. The token is an openid (the payer's
+    /// ID within one WeChat app, or *appid*) or an agreement to recurring charges.
     ///
     /// Unless the tag `appid` says otherwise, the token was issued for the merchant's first
     /// account: that of the unnamed set, or else of the lowest channel ID. Routes and health must

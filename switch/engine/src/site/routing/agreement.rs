@@ -1,4 +1,4 @@
-//! Routing of a payment that also signs an agreement.
+//! Routing of a payment that also signs an agreement: the payer's consent to recurring charges.
 //!
 //! Such a payment goes only to the account that later recurring charges will use. Any other channel
 //! would take the money without creating a usable agreement.
@@ -26,7 +26,7 @@ pub(crate) fn requests_agreement(content: &[u8]) -> bool {
     tags_of(content).is_some_and(has_terms)
 }
 
-/// Skips the three strings before the tags unparsed, because this runs for every payment.
+/// Finds the tags. For speed, it skips the notify target, payer token and device ID unparsed.
 #[inline]
 fn tags_of(content: &[u8]) -> Option<Tags<'_>> {
     let rest = (0..3).try_fold(content, |rest, _| rest.get(1 + usize::from(*rest.first()?)..))?;

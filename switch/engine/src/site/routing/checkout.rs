@@ -8,8 +8,8 @@ use protocol::message::{PageApp, PageApps, WalletRoute};
 use protocol::money::Currency;
 
 impl Engine {
-    /// The channel's wallet, if the checkout may use the channel. One without offers might charge
-    /// at once, or undo a payment that its payer abandons.
+    /// The channel's wallet, if the checkout may use the channel. A channel without offers might
+    /// charge at once, or undo a payment that its payer abandons.
     pub(super) fn checkout_wallet(&self, channel: u16) -> Option<ShortText> {
         self.wallet(channel).filter(|_| self.has_offers(channel))
     }
@@ -29,8 +29,8 @@ impl Engine {
         routes
     }
 
-    /// The applications in which the merchant can be paid inside WeChat. `None` if a channel of
-    /// that wallet may accept any, because it is a bridge or this site does not know its keys.
+    /// The WeChat apps (appids) in which the merchant can be paid. Returns `None` if a channel of
+    /// that wallet may accept any, because it has no built-in adapter or this site lacks its keys.
     pub(crate) fn page_apps(&self, merchant: u32, currency: Currency) -> Option<PageApps> {
         let may_exchange = self.state.level.check_service_accounts().is_ok();
         let (mut all, mut listed, mut unlisted) = (PageApps::default(), None, Vec::new());

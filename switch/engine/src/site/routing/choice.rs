@@ -16,7 +16,7 @@ pub enum SkipReason {
     Unwanted,
     /// The payer's token has none of the prefixes that the channel accepts.
     OtherPayer,
-    /// The payment is bound to another wallet.
+    /// The payment may use only one wallet, and the channel's is another.
     OtherWallet,
     /// The merchant has no account at the channel.
     NoAccount,
@@ -28,16 +28,16 @@ pub enum SkipReason {
     Drained,
     /// Only a maintenance window drains the channel. Counted as [`Self::Drained`].
     Maintenance,
-    /// The channel's link, provider or vault is down, or the account's keys are unconfirmed.
+    /// The connection, provider or card vault is down, or the account's keys are unconfirmed.
     Down,
     /// The channel has too many requests in flight.
     Full,
     /// The channel fails this percentage of its charges, and is chosen only if no better one is
     /// left. Holds the open breaker, or `None` if all of the channel's addresses fail.
     Unhealthy(u8, Option<Trip>),
-    /// The shard has used up this period's trace numbers for card purchases.
+    /// The shard has used up this period's trace numbers (STANs) for card purchases.
     NoTrace,
-    /// A handover is imminent, and the new leader would reverse an open card purchase.
+    /// The leader is about to change, and the new one would reverse an open card purchase.
     Handover,
     /// The channel lacks the operation, such as authorisation. The text is for the merchant.
     Unsupported(&'static str),
@@ -137,7 +137,7 @@ pub struct Choice {
     pub rule: Option<usize>,
     candidates: [Candidate; ROUTE_MAX],
     len: usize,
-    /// An unhealthy channel that is due for a trial charge, used if the others are full.
+    /// An unhealthy channel that is due for a test charge, and is used if the others are full.
     pub(crate) overflow_trial: Option<u16>,
 }
 

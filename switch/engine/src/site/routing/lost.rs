@@ -1,5 +1,6 @@
 //! Finds the channels and accounts to which the lost log may have sent an order. The *lost log* is
-//! the newest records, which a restore or a forced quorum has discarded.
+//! the newest records, which a restore, or a restart without the majority, has discarded. An
+//! account *set* names the accounts that a channel uses.
 
 use super::wallets::Wallets;
 use super::{RoutingContext, RoutingInput, SkipReason};
@@ -72,7 +73,8 @@ impl Engine {
         unassigned.map(|(channel, _)| channel)
     }
 
-    /// The channels that could have taken an unknown order, whatever their health.
+    /// The channels that could have taken an unknown order, whatever their health. `is_try` means
+    /// that the order is a payment of the hosted checkout.
     pub(crate) fn possible_channels(
         &self,
         merchant: u32,

@@ -1,7 +1,7 @@
 //! Chooses the channel for each attempt of a payment (docs/providers/routing.md).
 //!
-//! The first matching rule lists the channels. Each is checked independently, and the order digest
-//! picks among the eligible ones. Nothing here is random or allocates.
+//! The first matching rule lists the channels. Each is checked independently, and a hash of the
+//! order ID (the *digest*) picks among the eligible ones. Nothing here is random or allocates.
 
 mod account_sets;
 pub(crate) mod agreement;
@@ -31,7 +31,7 @@ use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 use wallets::Wallets;
 
-/// The maximum number of attempts per order. Reconciliation searches no further.
+/// The maximum number of attempts per payment. Reconciliation searches no further.
 pub(crate) const ATTEMPTS_MAX: u8 = 8;
 
 /// The fields of a payment that routing depends on.
@@ -136,8 +136,9 @@ impl Engine {
                 || self.next_choice(sequence).is_some_and(|choice| choice.has_channel()))
     }
 
-    /// The channels to which a lost log could have failed over, with those of today's route first.
-    /// Routes are not in the log and may have changed, so every real channel that fits counts.
+    /// The channels to which the records that a restore lost could have failed over, with those of
+    /// today's route first. Routes are not in the log and may have changed, so every real channel
+    /// that fits counts.
     #[cold]
     pub(crate) fn untried_channels(&self, sequence: u64) -> Vec<u16> {
         let Some(choice) = self.next_choice(sequence) else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! A second attempt at the same channel, for an order whose offer was lost.
+//! A second attempt at the same channel, for a payment whose offer was lost before it was logged.
 //!
 //! Nobody has seen the first offer, so nobody can pay it. Only first attempts are retried, so that
 //! after a restore there are few charge IDs that the lost records can have used.

@@ -1,4 +1,4 @@
-//! The channels that recent attempts have skipped, for `explain`.
+//! The channels that recent attempts have skipped, for `payswitch admin explain`.
 //!
 //! Only the site that routed an attempt knows them, because they are not in the log.
 

@@ -46,7 +46,7 @@ pub struct RouteRule {
     pub channels: Vec<u16>,
     /// The weight of each channel, with 0 for a standby. If empty, the channels' order decides.
     pub weights: Vec<u16>,
-    /// Whether any wallet may serve, because callers show which wallet a QR code is for.
+    /// Whether a QR code payment may use any wallet, because callers show which one it is for.
     pub any_wallet: bool,
 }
 

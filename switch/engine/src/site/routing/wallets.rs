@@ -12,6 +12,7 @@ pub const WALLETS_TAG: &str = "wallets";
 /// The wallets that one payment may use.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Wallets<'a> {
+    /// The value of the tag `wallets`.
     tag: Option<&'a str>,
     /// The only wallet that the payment may use, if it is bound to one.
     bound: Option<&'a ShortText>,
@@ -30,7 +31,7 @@ impl<'a> Wallets<'a> {
         // Tags are UTF-8. If one were not, it would name no wallet.
         let tag = tag.map(|tag| str::from_utf8(tag).unwrap_or("?"));
         let is_bound = match payer.method {
-            // An agreement's terms determine the wallet.
+            // The terms of an agreement to recurring charges determine the wallet.
             _ if super::agreement::has_terms(payer.tags) => false,
             Method::Micropay => true,
             // A token identifies the payer at one wallet, and the caller needs each wallet's SDK.

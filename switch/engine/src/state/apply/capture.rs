@@ -1,4 +1,4 @@
-//! Applies the records of a capture to its payment.
+//! Applies the records of a capture to its payment. A capture uses the same records as a refund.
 
 use super::{Applied, ApplyError, Stamp};
 use crate::order::{AttemptState, Class};

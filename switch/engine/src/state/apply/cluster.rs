@@ -1,4 +1,5 @@
-//! Applies the records about sites, channels and restores.
+//! Applies the records about sites, channels and restores. A *drained* channel gets no new charges,
+//! and a *held* one no refunds either. `state/restore.rs` explains restore windows.
 
 use super::Stamp;
 use crate::leader::resolve::Recovery;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 const EXPIRE_MAX_MS: u64 = 168 * 3_600_000;
 
 impl Engine {
-    /// Tracks which sites were forced out; consensus has already made the change. Any later change
-    /// clears a site's mark, because a restored cluster reuses site IDs.
+    /// Tracks which sites were removed without a majority; Raft has already made the change. Any
+    /// later change clears a site's mark, because a restored cluster reuses site IDs.
     pub(super) fn apply_members(&mut self, change: &Members<'_>) {
         if !self.state.level.remembers_forced_removals() {
             return;

@@ -1,4 +1,4 @@
-//! Applies operators' decisions about MANUAL attempts and refunds.
+//! Applies operators' decisions about MANUAL attempts and refunds, whose outcome is unknown.
 
 use super::{Applied, Stamp};
 use crate::order::{AttemptState, CancelCause, Class};

@@ -1,4 +1,5 @@
-//! Creates events, and applies the records that acknowledge, give up or resend them.
+//! Creates events, and applies the records that acknowledge, give up or resend them. Events wait in
+//! the *outbox* until they are acknowledged. To *give up* an event is to stop delivering it.
 
 use super::{Applied, ApplyError, Stamp};
 use crate::order::PayFlags;

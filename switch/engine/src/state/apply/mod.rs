@@ -1,9 +1,9 @@
 //! Applies committed records to the state, identically on every replica.
 //!
-//! A stale record (its attempt became definitive meanwhile) is ignored and counted, by rules that
-//! every replica shares. A record that no rule allows is an error: the replica must stop. After
-//! applying a record, the leader sends requests, responds and proposes the next record, but only
-//! for blocks of its own term.
+//! A stale record (its attempt has ended meanwhile) is ignored and counted, by rules that every
+//! replica shares. A record that no rule allows is an error: the replica must stop. After applying
+//! a record, the leader sends requests, responds and proposes the next record, but only for blocks
+//! (Raft entries) of its own term.
 
 mod capture;
 mod cluster;
@@ -34,7 +34,7 @@ pub enum ApplyError {
         /// Index found.
         found: u64,
     },
-    /// A BEGIN record is not the next payment.
+    /// A record that begins a payment does not have the next sequence number.
     #[error("log record out of sequence: expected payment {expected}, found {found}")]
     SequenceGap {
         /// The payment sequence that the state expects next.
@@ -58,7 +58,7 @@ pub enum ApplyError {
     UnknownPayment {
         /// The payment's sequence.
         sequence: u64,
-        /// The ordinal of the attempt or refund, or 0 for the payment itself.
+        /// The attempt's or refund's number within the payment, or 0 for the payment itself.
         ordinal: u8,
     },
     /// A record names a merchant that does not exist.

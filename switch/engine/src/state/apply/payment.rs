@@ -1,4 +1,5 @@
 //! Applies the records of a payment: its beginning, its attempts, their outcomes, its cancel.
+//! "Order" means the payment. An *adopted* payment was lost in a restore and is recreated.
 
 use super::{Applied, ApplyError, Stamp};
 use crate::leader::Owner;
@@ -75,7 +76,7 @@ impl Engine {
             let token = token_of(begin.content).into();
             self.state.inner.orders.purchases.insert(sequence, Purchase { trace, token });
         }
-        // Keep an agreement's tags: cancelling it works only under the scene that they name.
+        // Keep a recurring agreement's tags, because cancelling it needs their `sign_scene`.
         let signs = || self.state.level.signs_agreements() && requests_agreement(begin.content);
         if begin.notify && self.state.level.keeps_context() || signs() {
             self.state.inner.orders.keep_labels(begin);
@@ -228,8 +229,8 @@ impl Engine {
         (order.state, order.reason) = (state, reason);
         if state.is_final() {
             order.finished_ms = at.us / 1000;
-            // Unpaid checkout tries get no event. Anyone can start them, and could otherwise fill
-            // the outbox until real events are given up.
+            // Unpaid checkout payments get no event. Anyone can start them, and could otherwise
+            // fill the outbox until real events are given up.
             let has_event = state == OrderState::Paid || !order.flags.has(PayFlags::CHECKOUT);
             if at.leads {
                 self.leader.payer_usage.ended(order);
@@ -407,7 +408,7 @@ impl Replicated {
         Ok(())
     }
 
-    /// Finishes applying the BEGIN record of a marker, which stands for a payment link.
+    /// Finishes applying the BEGIN record of a *marker*, which records or closes a payment link.
     #[cold]
     fn apply_marker(&mut self, begin: &Begin<'_>) {
         let marker = &mut self.orders[begin.sequence];

@@ -1,4 +1,5 @@
 //! Applies the records of a refund: its start reserves the amount, its outcome releases it.
+//! Captures and profit shares use the same records; all of these are *follow-ups*.
 
 use super::{Applied, ApplyError, Stamp};
 use crate::leader::Owner;
@@ -107,7 +108,7 @@ impl Engine {
         }
     }
 
-    /// An external refund ends with the record that starts it.
+    /// Applies a refund made outside payswitch, which ends with the record that starts it.
     fn apply_external(
         &mut self,
         start: &RefundStart<'_>,

@@ -1,4 +1,5 @@
-//! Merchants' accounts at providers, and the interned names that attempts refer to.
+//! Merchants' accounts at providers, and the interned names that attempts refer to. Each channel
+//! uses one named *set* of accounts, and a merchant has at most one account in each set.
 
 pub use switch_contract::ACCOUNT_MAX;
 
@@ -20,7 +21,7 @@ pub fn kind_of_set(set: &str) -> &str {
 /// A provider's kind, and its ID of the terminal or seller that receives an account's money.
 pub(crate) type Payee<'a> = (&'a str, &'a str);
 
-/// Reduces an account to its terminal or seller, dropping the category, partner or app.
+/// Reduces an account to its terminal or seller, without the category code, partner or app.
 pub(crate) fn payee<'a>(set: &'a ShortText, account: &'a str) -> Payee<'a> {
     let kind = kind_of_set(set.as_str());
     let id = match kind {

@@ -34,7 +34,7 @@ pub(crate) fn until_tomorrow_ms(wall_us: u64, limits: &Limits) -> u32 {
     (day_start(now_ms, limits.utc_offset_min) + DAY_MS).saturating_sub(now_ms) as u32
 }
 
-/// A merchant's daily totals, in the form that the shard's format level requires.
+/// A merchant's daily totals, in the form that the shard's format level ("level") requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DailyTotals {
     /// One total for all currencies, at level 1.

@@ -14,6 +14,7 @@ use protocol::id::MchId;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
+/// A merchant and its usage.
 pub(crate) struct Entry {
     pub(crate) merchant: Merchant,
     /// The merchant's accounts at providers.
@@ -40,9 +41,10 @@ impl Entry {
 pub(crate) struct Directory {
     by_id: HashMap<MchId, u32, BuildHasherDefault<FoldHasher>>,
     entries: Vec<Entry>,
-    /// The entries that have a proposed account. Derived from their settings.
+    /// The entries whose new account awaits a second operator, as derived from their settings.
     pub(crate) with_proposals: BTreeSet<u32>,
-    /// An index of (payee hash, entry index), for entries that have or had such an account.
+    /// An index of (payee hash, entry index), for current and past accounts. A payee is a terminal
+    /// or seller.
     by_account: BTreeSet<(u32, u32)>,
     /// Present while a checkpoint writes the merchants.
     pub(crate) frozen: Option<FrozenMerchants>,

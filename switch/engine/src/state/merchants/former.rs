@@ -1,7 +1,7 @@
-//! Accounts that were replaced or removed after a restore. Payments that the restore has lost may
-//! have used them. Needs format level 12.
+//! *Former* accounts: those that were replaced or removed after a restore. Payments that the
+//! restore has lost may have used them, so the leader queries them too. Needs format level 12.
 //!
-//! Only shard 0 knows when the restore windows are finished, so each shard keeps all former
+//! Only shard 0 knows when the search for lost payments is over, so each shard keeps all former
 //! accounts, and readers skip those of earlier restores.
 
 use protocol::id::{MchId, ShortText};

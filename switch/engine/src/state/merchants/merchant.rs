@@ -60,8 +60,8 @@ pub enum KeyKind {
     Ed25519 = 2,
 }
 
-/// One key of a merchant. Secrets are wrapped by the deployment's key-encryption
-/// key before they get here: the engine and the log never hold them in clear.
+/// One key of a merchant. Secrets are wrapped (encrypted) by the deployment's key-encryption key
+/// before they get here: the engine and the log never hold them in clear.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MerchantKey {
     /// Key id on the wire; never 0.
@@ -88,7 +88,7 @@ pub struct Limits {
     pub pay_per_minute: u32,
     /// Queries (and refund queries) per minute.
     pub query_per_minute: u32,
-    /// Refunds, shares and reversals of paid payments per minute.
+    /// Refunds, profit shares and reversals of paid payments per minute.
     pub refund_per_minute: u32,
     /// How many operations may arrive at once before the rate applies.
     pub burst: u32,
@@ -330,8 +330,7 @@ impl Merchant {
         }
     }
 
-    /// Sets complete limits, as level 1 records carry them. Any earlier temporary limits are
-    /// dropped.
+    /// Sets complete limits, as in records of format level 1, and drops any temporary limits.
     pub(crate) fn put_limits(&mut self, limits: Limits, until_ms: u64) {
         self.temporary.clear();
         match until_ms {

@@ -46,7 +46,7 @@ impl ContextFlags {
     }
 }
 
-/// A payment's collection code ID as a string, followed by its tags in their wire form.
+/// A payment's *labels*: its collection code ID as a string, then its tags in their wire form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Labels(Option<Arc<[u8]>>);
 

@@ -2,7 +2,8 @@
 //!
 //! Each is durable before it is sent, is retried under one ID, is never reversed, and goes to
 //! operators if necessary. `leader/refund/` has that mechanism. Every match here is exhaustive, so
-//! that a new kind cannot be mistaken for a refund.
+//! that a new kind cannot be mistaken for a refund. An *ordinal* numbers a follow-up within its
+//! payment, and "level" means the format level.
 
 use protocol::channel::{NumberKind, charge_number, kind, refund_number};
 use protocol::id::ChannelNo;
@@ -28,7 +29,7 @@ pub enum FollowUpKind {
     Orphan,
     /// Takes all or part of an authorised amount. From level 8 on.
     Capture,
-    /// Pays a part of a frozen payment to a receiver. From level 8 on.
+    /// Pays a profit share: a part of a frozen payment, for a receiver. From level 8 on.
     Share,
     /// Unfreezes what has not been shared. From level 8 on.
     Finish,
@@ -68,7 +69,7 @@ impl FollowUpKind {
         if let Self::External(origin) = self { Some(origin) } else { None }
     }
 
-    /// Whether neither the merchant nor the provider knows it by an ID of ours.
+    /// Whether it is a refund that payswitch never sent, so that nobody knows it by an ID of ours.
     pub fn is_foreign(self) -> bool {
         self.origin().is_some_and(|origin| origin != RefundOrigin::Lost)
     }
@@ -155,7 +156,7 @@ impl FollowUpKind {
         }
     }
 
-    /// The follow-up's ID at the provider, unless hashed IDs are used.
+    /// The follow-up's ID at the provider, unless that is hashed from the merchant's refund ID.
     pub(crate) fn provider_id(self, digest: &[u8; 16], ordinal: u8) -> ChannelNo {
         let letter = match self {
             Self::Merchant | Self::External(_) | Self::Share | Self::Finish => NumberKind::Refund,

@@ -1,4 +1,4 @@
-//! The index from order digest to payment sequence.
+//! The index from a payment's digest (the hash of merchant ID and order ID) to its sequence.
 //!
 //! Open addressing in 32 sub-tables chosen by the first digest byte, so that growing one moves 1/32
 //! of the keys and never stalls the shard. The tables fill at the same rate and would all grow

@@ -1,4 +1,5 @@
-//! The payments in memory, with their attempts and follow-ups.
+//! The payments (*orders*) in memory, with their attempts and *follow-ups*: refunds, captures and
+//! profit shares. Names with "refund" cover all follow-ups.
 //!
 //! A payment's *sequence* is its position in the shard, and also its slot here, so a transaction ID
 //! or an operation ID leads to it without a look-up.
@@ -33,14 +34,16 @@ pub(crate) struct Orders {
     pub(crate) committed: u64,
     /// Orders that are not final, or have an open refund or an ended but still payable attempt.
     pub(crate) busy: Bitmap,
-    /// The encoded tags of every payment link's marker in memory, including proposed ones. A hash
-    /// map would stall the shard whenever it grows.
+    /// The encoded tags of every *marker* in memory, including proposed ones: an entry that records
+    /// or closes a payment link. A hash map would stall the shard whenever it grows.
     pub(crate) markers: BTreeMap<u64, Box<[u8]>>,
     marker_bytes: usize,
+    /// The attempts that a later one has replaced.
     pub(crate) earlier: Slab<EarlierAttempt>,
     pub(crate) refunds: Slab<FollowUp>,
     /// The uncommitted follow-ups, as payment sequence and slab index, in log order.
     pub(crate) proposed_refunds: VecDeque<(u64, u32)>,
+    /// The payments' tags and discounts.
     pub(crate) contexts: Contexts,
     /// The trace number and token of each payment whose last attempt is at a card channel.
     pub(crate) purchases: HashMap<u64, Purchase, BuildHasherDefault<FoldHasher>>,
@@ -80,7 +83,6 @@ impl Orders {
         self.slots.len()
     }
 
-    /// The number of payments in memory.
     pub(crate) fn resident_count(&self) -> u64 {
         // Slot 0 holds no payment.
         self.slots.len() - self.floor.max(1) + self.older.len() as u64
@@ -107,7 +109,8 @@ impl Orders {
     /// Raises the floor by one payment, which leaves memory unless it `stays`.
     pub(crate) fn raise_floor(&mut self, stays: bool) {
         let sequence = self.floor;
-        // These are cold. Prefetch many at once, so that their cache misses overlap.
+        // These payments have left the CPU cache. Prefetch many at once, so that their cache misses
+        // overlap.
         const AHEAD: u64 = 16;
         if sequence.is_multiple_of(AHEAD) {
             let soon = (sequence..sequence + AHEAD).filter_map(|soon| self.slots.get(soon));

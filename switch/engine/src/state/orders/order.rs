@@ -1,7 +1,8 @@
 //! The in-memory form of payments, their attempts, and their follow-ups, such as refunds.
 //!
-//! An order is one fixed-size struct. Fields under `live` are the leader's view of what is proposed
-//! or in progress: they are volatile, never hashed and never decide how a record is applied.
+//! An *order* is a payment, in one fixed-size struct. Fields under `live` are the leader's view of
+//! what is proposed or in progress: they are volatile, never hashed and never decide how a record
+//! is applied. "Level" means the format level.
 
 pub use super::follow_up::FollowUpKind;
 pub(crate) use super::follow_up::REVERSAL_ORDINAL;
@@ -87,7 +88,7 @@ pub enum Class {
     Pending = 3,
     /// The provider does not know the ID.
     NotFound = 4,
-    /// Reversed. The ID is fenced against a late charge.
+    /// The provider reports the charge as reversed.
     Reversed = 5,
     /// Inconclusive about money: the provider was busy, or the response invalid, lost or late.
     Silent = 6,
@@ -95,7 +96,7 @@ pub enum Class {
     NotSent = 7,
     /// Money moved, but the amount, currency or ID differs from the request.
     Integrity = 8,
-    /// No definitive response arrived within the time budget.
+    /// No definitive response arrived before the time allowed in doubt ran out.
     BudgetSpent = 9,
     /// Not a response: the route has no channel left, and the order ends with its attempts
     /// unchanged.
@@ -153,7 +154,7 @@ pub enum CancelCause {
     Merchant = 1,
     /// `time_expire` passed.
     Expired = 2,
-    /// The resolver gave up waiting for this attempt; the order itself is not cancelled.
+    /// The leader gave up waiting for this attempt; the order itself is not cancelled.
     GaveUp = 3,
     /// Operators decided to refund the money. Never appears in a `CancelStart` record.
     Operators = 4,
@@ -237,7 +238,7 @@ pub(crate) struct EarlierAttempt {
 pub(crate) struct Live {
     /// The head of the list of requests that wait for a response.
     pub(crate) waiters: u32,
-    /// The newest attempt's open case: the resolver's task of finding its outcome.
+    /// The slab index of the newest attempt's *case*: the leader's task of finding its outcome.
     pub(crate) case: u32,
     pub(crate) waiter_count: u8,
     /// The cause of a proposed cancel.
@@ -367,8 +368,8 @@ impl Order {
         }
     }
 
-    /// The effective amount: the amount charged if operators decided a different one, else the
-    /// amount requested. Refunds never exceed it.
+    /// The amount charged, if a partial capture or the operators' decision has changed it, or else
+    /// the amount requested. Refunds never exceed it.
     #[inline]
     pub(crate) fn effective_amount(&self) -> i64 {
         let charged = self.attempt.charged;
@@ -395,7 +396,7 @@ impl Order {
     }
 }
 
-/// One refund, capture, share or finish.
+/// One refund, capture, profit share, or finish of profit sharing.
 pub(crate) struct FollowUp {
     pub(crate) sequence: u64,
     pub(crate) amount: i64,
@@ -431,7 +432,7 @@ pub(crate) struct FollowUpLive {
     pub(crate) ending: bool,
     /// The state in the proposed outcome, unless operators have decided it.
     pub(crate) next_state: Option<RefundState>,
-    /// The resolver's open case.
+    /// As `Live::case`.
     pub(crate) case: u32,
     /// The head of the list of requests that wait for a response.
     pub(crate) waiters: u32,

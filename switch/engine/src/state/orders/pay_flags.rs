@@ -1,4 +1,4 @@
-//! The flags of special payments, stored in the second flag byte of the BEGIN record.
+//! The flags of special payments, stored in the second flag byte of a payment's first record.
 
 use protocol::message::{Checkout, CheckoutRole, Share, Tags};
 
@@ -17,14 +17,14 @@ impl PayFlags {
     pub const LINK: Self = Self(4);
     /// The payment was started from a collection code.
     pub const CODE: Self = Self(8);
-    /// Lost in a restore, and recreated from a provider's response or list. From level 9 on.
+    /// Lost in a restore, and recreated from a provider's response or list. From format level 9.
     pub const ADOPTED: Self = Self(16);
     /// The payment is [`Self::ADOPTED`], and a query of its charge alone would give a wrong
-    /// outcome.
+    /// outcome, as when it was paid twice.
     pub const AMBIGUOUS: Self = Self(32);
-    /// Not a payment: the entry records or closes a payment link. From level 9 on.
+    /// Not a payment: the entry records or closes a payment link. From format level 9 on.
     pub const MARKER: Self = Self(64);
-    /// Either source of the hosted checkout, for [`Self::has`].
+    /// A payment link or a collection code, for [`Self::has`].
     pub const CHECKOUT: Self = Self(Self::LINK.0 | Self::CODE.0);
 
     /// The names in dumps, lowest bit first.

@@ -1,6 +1,6 @@
 //! The outbox: events about outcomes that no gateway has acknowledged. Each is waiting, or its
 //! delivery was given up. `leader/events/` delivers them, and can change them only through
-//! `schedule.rs`. To *offer* an event is to send it to a subscriber.
+//! `schedule.rs`. To *offer* an event here means to send it to a subscriber.
 
 pub(crate) mod list;
 pub(crate) mod queues;
@@ -14,7 +14,7 @@ use schedule::BACKOFF_STEPS;
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 
-/// An event's key: its payment's sequence, and its ordinal.
+/// An event's key: its payment's sequence, and its ordinal (position) within that payment.
 type EventKey = (u64, u32);
 
 /// An event's delivery stage. Only `GivenUp` is replicated; the other stages are local to the
@@ -59,7 +59,7 @@ pub(crate) struct UndeliveredEvent {
     /// The gateway and subscription to which the event was last offered.
     pub(crate) gateway: u16,
     pub(crate) subscription: u32,
-    /// The subscription epoch when the event was last offered.
+    /// The *epoch* (the count of changes to subscriptions) when the event was last offered.
     pub(crate) offer_epoch: u32,
     /// When the event was last offered, in monotonic microseconds.
     pub(crate) offered_at_us: u64,
@@ -109,6 +109,7 @@ pub(crate) struct Outbox {
     /// The most events that may wait. Above this, the leader gives up the oldest.
     max: usize,
     pub(crate) events: Slab<UndeliveredEvent>,
+    /// Maps each event's ID in the log to its slab index.
     pub(crate) slots: HashMap<u64, u32, BuildHasherDefault<FoldHasher>>,
     /// Maps the external ID of each event that has an alias to its ID in the log.
     aliases: HashMap<u64, u64, BuildHasherDefault<FoldHasher>>,
@@ -325,7 +326,6 @@ pub(crate) fn oldest_held(events: u32) -> u32 {
     events.saturating_sub(1023).max(1)
 }
 
-/// The payment that an event id belongs to.
 pub(crate) fn event_payment(event_id: u64) -> u64 {
     event_id & ((1 << 44) - 1)
 }

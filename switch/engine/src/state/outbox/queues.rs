@@ -18,11 +18,12 @@ pub(crate) struct EventQueue {
     /// How many of the events are from payment links and collection codes.
     checkout_count: u32,
     rank: u32,
-    /// The gateway that last acknowledged an event, indexed by `Receivers::is_opt_in`.
+    /// The gateway that last acknowledged an event: an ordinary one, and one that only gateways
+    /// with `checkout_events` receive.
     pub(crate) last_gateways: [Option<u16>; 2],
-    /// The subscription epoch in which no subscriber could receive these events.
+    /// The *epoch* (count of changes to subscriptions) in which nobody could receive these events.
     pub(crate) unserved_epoch: u32,
-    /// A rescan retries this merchant's events last offered before this subscription epoch.
+    /// The merchant's events that were last sent before this epoch are due for a retry.
     pub(crate) retry_epoch: u32,
     /// When an event was last given up, in Unix milliseconds.
     pub(crate) given_up_ms: u64,
@@ -39,7 +40,6 @@ pub(crate) struct EventQueues {
 }
 
 impl EventQueues {
-    /// The number of waiting events of all merchants.
     pub(crate) fn total(&self) -> usize {
         self.total
     }
@@ -62,7 +62,6 @@ impl EventQueues {
         &mut self.queues[merchant as usize]
     }
 
-    /// How many events of a merchant wait.
     pub(crate) fn count(&self, merchant: u32) -> u32 {
         self.queues.get(merchant as usize).map_or(0, |queue| queue.count)
     }

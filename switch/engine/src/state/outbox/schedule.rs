@@ -1,5 +1,5 @@
-//! The leader's fields in the outbox: to whom and when each event is offered. Nothing here adds,
-//! removes or gives up an event.
+//! The leader's fields in the outbox: to whom and when each event is *offered* (sent). Nothing here
+//! adds, removes or gives up an event.
 
 use super::list::{BY_STAGE, EventList};
 use super::queues::EventQueue;

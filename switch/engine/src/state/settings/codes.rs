@@ -1,4 +1,4 @@
-//! How a collection code is stored as a merchant's setting.
+//! How a collection code (a reusable, printed QR code) is stored as a merchant's setting.
 //!
 //! The setting's secret is the code's 128 random bits. They are not encrypted, because they are
 //! printed for the public. Its value is `[request=ID ][tags=NAME=VALUE&... ]TERMS`, or

@@ -1,4 +1,4 @@
-//! An operator's change to one owner's settings and accounts.
+//! An operator's change to the settings and accounts of one *owner*: a merchant or a shard.
 
 use super::{BYTES_MAX, Change, Owner, Settings};
 use crate::merchant::{Merchant, MerchantKey};
@@ -18,7 +18,7 @@ pub struct Edit {
     pub second: ShortText,
     /// The entry with which to create the merchant, if it is new.
     pub entry: Option<Merchant>,
-    /// The owner must still have exactly these settings. For keys, they are the account's slots.
+    /// The settings that the owner must still have. For provider keys, those of the one account.
     pub seen: Settings,
     /// The owner must still have this account at this provider, or none if it is empty.
     pub seen_account: Option<(ShortText, Box<str>)>,
@@ -26,7 +26,7 @@ pub struct Edit {
     pub accounts: Vec<(ShortText, Box<str>)>,
     /// Changes to the settings.
     pub changes: Vec<Change>,
-    /// Present if the edit only rewraps secrets.
+    /// Present if the edit only re-encrypts secrets.
     pub rewrapped: Option<RewrappedKeys>,
 }
 

@@ -1,4 +1,5 @@
-//! A merchant's option to keep a wallet's H5 payments off its checkout page. From level 9.
+//! A merchant's option to keep a wallet's H5 (mobile browser) payments off its checkout page. From
+//! format level 9.
 
 use super::{Change, Kind, Settings};
 use protocol::message::WithoutH5;

@@ -1,4 +1,5 @@
-//! Settings: named values of a merchant, or of the cluster. From format level 8 on.
+//! Settings: named values of a merchant, or of the cluster. From format level 8 on. "Level" below
+//! means the format level, and the *change history* is the audit trail of staff actions.
 //!
 //! Only a `SettingsPut` record changes settings, so replacing a merchant's entry keeps them.
 
@@ -73,11 +74,11 @@ pub enum Kind {
     Staff = 6,
     /// A rule for operators, or a merchant's option.
     Policy = 7,
-    /// The latest request to change a merchant's receivers, for the change history. From level 9.
+    /// The latest request to change profit-sharing receivers, for the change history. From level 9.
     ReceiverRequest = 8,
     /// A store with a shopkeeper's page. From level 9.
     Store = 9,
-    /// An accepted day of reconciliation. From level 9.
+    /// A day whose reconciliation differences staff have accepted. From level 9.
     Acceptance = 13,
     /// A receiving account that waits for a second operator. From level 9.
     AccountProposal = 14,

@@ -1,7 +1,7 @@
 //! Whether a merchant uses profit sharing at Alipay. From format level 12.
 //!
 //! Channels serve all merchants. A merchant that has receivers only at WeChat Pay must not have its
-//! money frozen at Alipay, where it could not share it.
+//! money frozen at Alipay, where it could not share it. A *receiver* is a party that gets a share.
 
 use super::{Change, Kind, Settings};
 

@@ -1,6 +1,6 @@
 //! A merchant's stores. Each has a secret that opens its shopkeeper's page.
 //!
-//! A store's name is the value of its payments' tag `store`. Its setting holds the secret's SHA-256.
+//! A store's name is the value of its payments' tag `store`. Its setting holds the secret's hash.
 
 use super::{Change, Kind, Setting, Settings};
 use crate::text::Printable;
