@@ -1,4 +1,4 @@
-//! Copies committed blocks from the log of a running site.
+//! Copies committed blocks (Raft entries) from the log of a running site.
 //!
 //! The log on disk also holds uncommitted blocks that a later leader replaced. When an index
 //! appears again, the copy drops its blocks from that index on. It ends when its hash chain equals
@@ -18,7 +18,7 @@ const BUFFER_BYTES: usize = 64 << 20;
 /// The pause after each MiB of log, which leaves the disk to the site's own writes.
 const PAUSE: Duration = Duration::from_millis(4);
 
-/// Where the log is read from.
+/// Where reading starts: at a log file, or at a position that an earlier read has saved.
 #[derive(Clone, Copy)]
 pub(super) enum Start {
     Segment(u64),

@@ -1,4 +1,5 @@
-//! Backs up the books' files, because their tags and audit trail are not in the history.
+//! Backs up the books' files, because their tags (merchants' labels on payments) and audit trail
+//! are not in the history.
 //!
 //! `state/` is omitted. Without it, a restored site checks the files against its payments, seals
 //! (signs) those that were still growing, and backfills the remaining records.
@@ -40,9 +41,9 @@ pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Res
         } else if metadata.is_file() {
             let version = version(&metadata);
             let file = match previous.get(&name) {
-                // Reuse an unchanged file's copy, unless it was stored as increments and the file
-                // has since been sealed. The seal signs the exact bytes, which increments do not
-                // preserve.
+                // Reuse an unchanged file's copy, unless it was stored as increments (batches of
+                // records) and the file has since been sealed. The seal signs the exact bytes,
+                // which increments do not preserve.
                 Some(known)
                     if known.version == version
                         && !(known.increments.is_some() && growing::is_sealed(&path)) =>

@@ -1,8 +1,9 @@
 //! Takes a backup of a running site.
 //!
-//! The order matters: books, checkpoints, history rows, and last the log's blocks. Books and rows
-//! may be newer than the checkpoint, so the blocks must extend past both. Otherwise a restored site
-//! would hold payments that its log lacks, and reuse their sequence numbers.
+//! The order matters: books, checkpoints, history rows (final payments), and last the log's blocks
+//! (Raft entries). Books and rows may be newer than the checkpoint, so the blocks must extend past
+//! both. Otherwise a restored site would hold payments that its log lacks, and reuse their sequence
+//! numbers. A backup consists of immutable files (*objects*), which its *manifest* lists.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Continuous backup: writes a running site's new log blocks to small files, called tails.
+//! Continuous backup: writes a running site's new log blocks (Raft entries) to small files, called
+//! tails. A *snapshot* here is only each shard's applied position. A *head* is a manifest that only
+//! marks where a backup ends.
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;

@@ -1,6 +1,6 @@
 //! Backs up the books' files that are still growing, and so are not sealed (signed) yet. The site
-//! sorts and rewrites each one every ten minutes, so successive copies would share no objects. A
-//! backup therefore stores only the new records, as small files of the same format.
+//! sorts and rewrites each one every ten minutes, so successive copies would share no objects (the
+//! backup's files). A backup therefore stores only the new records, in small files of that format.
 
 use std::path::Path;
 
@@ -13,7 +13,6 @@ use super::repository::{Repository, Store};
 /// The records per part. They fit into one object, even with the longest tags.
 const PART_RECORDS: usize = 4096;
 
-/// Parses a path relative to the books' directory.
 fn parse(name: &str) -> Option<FileName> {
     let (day, file) = name.strip_prefix("lines/day=")?.split_once('/')?;
     FileName::parse(day.parse().ok()?, file)
@@ -30,7 +29,7 @@ pub(super) fn is_sealed(path: &Path) -> bool {
     path.with_file_name(format!("_{file}.jws")).exists()
 }
 
-/// Stores the records that `known` lacks, and returns all parts.
+/// Stores the records that `known`, the previous backup's copy, lacks, and returns all parts.
 pub(super) fn copy(
     repository: &Repository,
     file: &GrowingFile,

@@ -1,4 +1,5 @@
-//! The index: the part of a manifest that grows with the history, as a tree of objects.
+//! The index: the part of a manifest that grows with the history, as a tree of *pages*. A manifest
+//! lists the *objects* (immutable files) of one backup, and each page is an object too.
 //!
 //! A page ends after an entry whose first hash byte is a multiple of `PAGE_ENTRIES`. So a new entry
 //! changes only one page on each level, and successive backups share all the others.

@@ -13,13 +13,12 @@ use crate::replica::Base;
 /// A file's length and modification time (seconds, nanoseconds). Manifests store it as an array.
 pub(super) type FileVersion = (u64, i64, i64);
 
-/// The newest backup format. Tails, and backups below format level 10, use format 1.
+/// The newest backup format. Continuous backups, and those of a log below format level 10, use 1.
 const FORMAT: u32 = 2;
 const PREFIX: &str = "{\"sha256\":\"";
 const INFIX: &str = "\",\"backup\":";
 const SUFFIX: &str = "}\n";
 
-/// A SHA-256 value, written in hex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(super) struct Sha(pub(super) [u8; 32]);
@@ -61,7 +60,7 @@ pub(super) struct Object {
     pub(super) bytes: u64,
 }
 
-/// A committed block of a shard's log.
+/// A committed block (Raft entry) of a shard's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The block's index.
@@ -103,18 +102,17 @@ pub(super) struct Shard {
     pub(super) base: Position,
     /// The checkpoint's objects. Empty if the site had no checkpoint.
     pub(super) checkpoint: Vec<Object>,
-    /// The history's rows, oldest first. A later row replaces an earlier one of its payment.
+    /// The history's rows (final payments), oldest first. A payment's last row counts.
     pub(super) rows: Vec<Object>,
     /// No row is newer than this block.
     pub(super) newest_row: u64,
-    /// Identifies the cache of fingerprints that matches `rows`.
+    /// The hash of the cache file that tells the next backup which rows are stored already.
     pub(super) fingerprints: Option<Sha>,
     /// The log's blocks, from `base` or earlier up to `end`.
     pub(super) blocks: Vec<Blocks>,
     pub(super) end: Position,
 }
 
-/// A file of the books.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BookFile {
     /// The file's version before it was read.

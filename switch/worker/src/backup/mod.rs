@@ -1,8 +1,8 @@
 //! Backups of a running site, and restoring from them (docs/operate/backup.md).
 //!
-//! A backup is a snapshot transfer written to files. For each shard it holds a checkpoint, the
-//! final payments that the checkpoint leaves to the history, and the committed blocks after it.
-//! Shards need no common instant, because no payment spans two.
+//! For each shard, a backup holds a checkpoint, the final payments that the checkpoint leaves to
+//! the history, and the committed blocks (Raft entries) after it. Continuous backup adds later
+//! blocks in small files (*tails*). Shards need no common instant, because no payment spans two.
 //!
 //! | file | purpose |
 //! |---|---|

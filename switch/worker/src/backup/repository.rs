@@ -1,4 +1,4 @@
-//! A directory of backups.
+//! A directory of backups. Each is a *manifest* and the files (*objects*) that it lists.
 //!
 //! | path | content |
 //! |---|---|
@@ -33,7 +33,6 @@ const ZSTD_LEVEL: i32 = 1;
 /// Begins a zstd frame of eight bytes that decoders skip.
 const SKIPPED_FRAME: [u8; 8] = [0x50, 0x2a, 0x4d, 0x18, 8, 0, 0, 0];
 
-/// Storage for objects.
 pub(super) trait Store {
     fn put(&self, content: &[u8]) -> Result<Object, Error>;
     fn get(&self, object: &Object) -> Result<Vec<u8>, Error>;
@@ -68,9 +67,9 @@ impl Repository {
         Ok(Self { _lock: Some(super::lock(dir)?), ..Self::reader(dir) })
     }
 
-    /// Begins a backup of format 2. The backup's number is appended to each new object, and so
-    /// changes its hash. A name that one backup has dropped thus never returns, even if the content
-    /// does. Pruning a remote relies on that.
+    /// Begins a backup of format 2, the newest. The backup's number is appended to each new object,
+    /// and so changes its hash. A name that one backup has dropped thus never returns, even if the
+    /// content does. Pruning a remote relies on that.
     pub(super) fn begin(&mut self, number: u64) {
         self.salt = Some(number);
     }

@@ -1,8 +1,8 @@
 //! Rebuilds a site's data from a full backup and its tails (the files with the log blocks that
-//! follow it), one shard and one object at a time.
+//! follow it), one shard and one file at a time.
 //!
-//! The result is that of a site which has just received snapshots: a history, checkpoints marked
-//! `received`, and an empty log that begins after them.
+//! The result is that of a site which has just received Raft snapshots: a history, checkpoints
+//! marked `received`, and an empty log that begins after them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -277,7 +277,6 @@ impl Restored {
     }
 }
 
-/// A shard that is being rebuilt.
 struct Replay {
     engine: Engine,
     position: Position,

@@ -103,7 +103,6 @@ fn fingerprint(sequence: u64, state: &[u8]) -> Fingerprint {
     (u128::from(sequence) << 64 | u128::from(hasher.finish())).to_be_bytes()
 }
 
-/// Writes a shard's rows to a history.
 pub(super) fn load(
     repository: &Repository,
     shard_id: u16,

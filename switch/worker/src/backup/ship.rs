@@ -1,4 +1,5 @@
-//! Uploads ("ships") the files that the off-site copy lacks, in a safe order.
+//! Uploads ("ships") the files that the off-site copy lacks, in a safe order: first a backup's data
+//! files (*objects*), then the *manifest* that lists them. *Tails*, with later log blocks, follow.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io::ErrorKind;
@@ -21,7 +22,7 @@ const STEP_MS: u64 = 20_000;
 struct State {
     /// The remote folder. Each directory has its own, because all number their manifests from 1.
     folder: String,
-    /// The [`Manifest::head`] of the last full backup that was uploaded completely.
+    /// The number and end positions of the last full backup that was uploaded completely.
     head: Option<Manifest>,
     /// The number of an earlier manifest whose presence on the remote could not be checked yet. The
     /// next successful listing must show it, or the manifest of `head` if this is `None`.

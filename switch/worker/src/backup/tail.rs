@@ -1,8 +1,10 @@
-//! Tails: files with the blocks that all shards committed between two snapshots.
+//! Tails: the files of a continuous backup. Each has the blocks (Raft entries) that all shards
+//! committed in one period.
 //!
-//! A tail is a series of objects, each preceded by its SHA-256 and its length (u32, little endian).
-//! The last is a manifest without checkpoints, rows or books. The file is named by
-//! [`Manifest::progress`], so names sort in log order whatever the clock does.
+//! A tail is a series of compressed objects, each preceded by its SHA-256 and its length (u32,
+//! little endian). The last is a manifest without checkpoints, rows or books. The file is named by
+//! [`Manifest::progress`], the total block count, so names sort in log order whatever the clock
+//! does.
 //!
 //! A tail continues from a log position, not from a particular full backup. So tails and full
 //! backups can be written independently.

@@ -1,4 +1,5 @@
-//! Backups of a shard with a real log, checkpoints and books, fed by the engine's model.
+//! Backups of a shard with a real log, checkpoints and books, fed with the blocks (Raft entries) of
+//! a seeded run of the engine. *Rows* are the history's final payments.
 
 mod offsite;
 mod size;
@@ -23,6 +24,7 @@ thread_local! {
     static STEPS_LEFT: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
+/// Fails once `STEPS_LEFT` disk changes have been made, which simulates a kill.
 pub(super) fn count_down() -> Result<(), Error> {
     STEPS_LEFT.set(STEPS_LEFT.get().checked_sub(1).ok_or_else(|| Error::unavailable("killed"))?);
     Ok(())
@@ -70,7 +72,7 @@ impl Site for Fixture {
             let rest = &self.blocks[self.applied()..];
             meanwhile(&mut self.scene.borrow_mut(), rest);
         }
-        // This mimics a small history on disk, which has one epoch.
+        // This mimics a small history on disk, which cannot tell old rows from new ones.
         let query = RowQuery { since: 0, ..query };
         Ok(read_rows(&*self.scene.borrow().history, query)?.to_vec())
     }

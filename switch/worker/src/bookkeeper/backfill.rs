@@ -1,5 +1,5 @@
-//! Backfill: when the log no longer has the blocks that the books need, the missing records are
-//! rebuilt from the site's checkpoint and history.
+//! Backfill: when the log no longer has the blocks (Raft entries) that the books need, the missing
+//! records are rebuilt from the site's checkpoint and history.
 //!
 //! A shard of the books that cannot follow the log is "detached". It loads the site's newest
 //! checkpoint as its ledger (its state in memory), and backfills that checkpoint's payments at
@@ -46,8 +46,8 @@ impl Backfill {
     }
 }
 
-/// History rows that wait until the ledger has applied all blocks committed before they were read.
-/// Otherwise a record could be backfilled, and then booked again from its block.
+/// History rows (final payments) that wait until the ledger has applied all blocks committed before
+/// they were read. Otherwise a record could be backfilled, and then booked again from its block.
 pub(super) struct PendingRows {
     /// The time at which the read ended, monotonic microseconds.
     read_at_us: u64,

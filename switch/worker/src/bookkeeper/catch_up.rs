@@ -1,4 +1,5 @@
-//! Reads blocks from the log and its archives when the bookkeeper's queue no longer has them.
+//! Reads blocks (Raft entries) from the log and its archives when the bookkeeper's queue no longer
+//! has them. To *book* a block is to turn it into records of the books.
 //!
 //! A log also holds blocks that were replaced before they were committed. A [`Recovering`] filters
 //! them out, as it does when a site starts.

@@ -1,7 +1,7 @@
 //! The audit trail, `changes/MONTH.jsonl`: who changed what, when and why. It outlives the log.
 //!
-//! Each line is a log record as `payswitch log dump` prints it, so it holds no key. Blocks are read
-//! again after a crash, so a line is appended only if its month's file lacks it.
+//! Each line is a log record as `payswitch log dump` prints it, so it holds no key. Blocks (Raft
+//! entries) are read again after a crash, so a line is appended only if its month's file lacks it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::{self, Write as _};
@@ -25,7 +25,6 @@ const DIR: &str = "changes";
 /// The approximate size of the parts in which another site copies the audit trail.
 const PART_BYTES: u64 = if cfg!(test) { 300 } else { 1 << 20 };
 
-/// An entry of the audit trail.
 pub(super) struct Change {
     position: Position,
     /// The entry as JSON, with a trailing newline.
@@ -87,7 +86,7 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
         Record::Resent { operator, .. } => !operator.as_bytes().is_empty(),
         Record::RefundStart(start) => start.by.is_some(),
         Record::AccountPut(put) => put.mch_id.is_some() || shard == 0,
-        // Rewrapping keys changes nothing that is visible to the merchant or to staff.
+        // Encrypting keys anew changes nothing that is visible to the merchant or to staff.
         Record::SettingsPut(put) if put.rewrapped_keys.is_some() => false,
         Record::SettingsPut(put) => put.mch_id.is_some() || shard == 0,
         Record::Restore(it) => {
@@ -115,7 +114,6 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
     }
 }
 
-/// The name of the file for a time.
 fn file_name(at_us: u64) -> String {
     let day = Day::of(at_us / 1000).to_string();
     format!("{}.jsonl", day.rsplit_once('-').map_or(&*day, |(month, _)| month))

@@ -1,4 +1,5 @@
-//! Copies from another site what a backfill cannot recover: tags and the audit trail.
+//! Copies tags (merchants' labels on payments) and the audit trail from another site. They are
+//! missing after a *backfill*, which rebuilds the books from the history when the log is gone.
 //!
 //! The admin server fetches them, and the writer thread stores them. Both only add what is missing,
 //! so any step can be repeated.
@@ -99,7 +100,7 @@ pub(super) fn reset(site: &Site) -> Result<(), Error> {
     }
 }
 
-/// Returns the path of a marker that names the file being resealed, so a restart can finish.
+/// Returns the path of a marker that names the file being signed again, so a restart can finish.
 pub(super) fn resealing_path(site: &Site, shard: u16) -> PathBuf {
     site.state_path(shard).with_extension("resealing")
 }

@@ -33,7 +33,6 @@ pub(super) enum Error {
 }
 
 impl Error {
-    /// Adds a path to an I/O error.
     pub(super) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Io { path: path.to_owned(), source }
     }

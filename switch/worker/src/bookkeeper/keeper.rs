@@ -1,7 +1,7 @@
-//! The bookkeeper's main loop. The worker queues deliveries: the blocks that it has applied, and a
-//! mark (each shard's log position at that time). Each round books them, which turns the blocks
-//! into records in memory, and then does one piece of slow work, such as writing a shard to disk.
-//! Booking continues during an ordinary write, unless full files pile up.
+//! The bookkeeper's main loop. The worker queues deliveries: the blocks (Raft entries) that it has
+//! applied, and a mark (each shard's log position at that time). Each round books them, which turns
+//! the blocks into records in memory, and then does one piece of slow work, such as writing a shard
+//! to disk. Booking continues during an ordinary write, unless full files pile up.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ use crate::queues::books::{Blocks, Delivery, Mark, Position};
 /// How long records may stay only in memory, microseconds.
 const WRITE_INTERVAL_US: u64 = 600_000_000;
 const DISK_CHECK_INTERVAL_US: u64 = 1_000_000;
-/// The delay before a finished day's files are sealed, in case a leader's clock is late.
+/// The delay before a finished day's files are sealed (signed), in case a leader's clock is late.
 const AFTER_MIDNIGHT_MS: u64 = 60_000;
 
 const DIVERGED: &str = "the log differs from the blocks already recorded in the books";
@@ -35,7 +35,7 @@ pub(super) struct Keeper {
     /// The mark of the last delivery that was booked.
     pub(super) mark: Option<Mark>,
     backlog: Backlog,
-    /// The first segment whose archive is held for the books.
+    /// The first log segment whose archive must be kept, because a restart would read it.
     held_segment: Option<u64>,
     disk_check_due_us: u64,
     /// Shards with unwritten changes older than this are due for a write, monotonic microseconds.
@@ -81,7 +81,6 @@ impl Keeper {
         self.disk_check_due_us = 0;
     }
 
-    /// Whether any delivery has been booked.
     pub(super) fn has_booked(&self) -> bool {
         self.mark.is_some()
     }

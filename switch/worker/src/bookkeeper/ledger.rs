@@ -1,5 +1,6 @@
-//! A ledger is a shard of the books in memory: an engine that follows the log, the tags that the
-//! engine does not keep, and the records of the files that are not sealed (signed) yet.
+//! A ledger is a shard of the books in memory: an engine that follows the log, the tags (merchants'
+//! labels on payments) that the engine does not keep, and the records of the files that are not
+//! sealed (signed) yet.
 
 use books::{BookRecord, ChainPosition, Day, FileName, GrowingFile, Part, Tags};
 use protocol::text::decode;
@@ -15,15 +16,16 @@ use crate::engine::{ApplyError, Ended, Engine, EngineConfig, Now, Outputs};
 use crate::queues::books::Block;
 use crate::replica::{Base, Members};
 
-/// The minimum number of new payments between two evictions.
+/// The minimum number of new payments between two evictions of final payments from memory.
 const EVICT_AFTER: u64 = if cfg!(test) { 2 } else { 1 << 14 };
 
 pub(super) struct Ledger {
     pub(super) engine: Engine,
-    /// The last block that was applied.
+    /// The last block (Raft entry) that was applied.
     pub(super) base: Base,
     /// The unsealed files, oldest first. A day has at most one that still grows.
     pub(super) files: Vec<UnsealedFile>,
+    /// The running totals of stores whose shopkeeper's page is open.
     pub(super) tallies: Tallies,
     /// The tags of recent payments, and of unfinished ones whose first record was seen.
     tags: TagCache,
@@ -43,13 +45,14 @@ pub(super) struct UnsealedFile {
 /// The effects of one applied block. The buffers are reused for the next block.
 #[derive(Default)]
 pub(super) struct Applied {
+    /// The payments and refunds that have become final.
     pub(super) ended: Vec<Ended>,
     /// One record for each entry of `ended`, with the tags that are in memory.
     pub(super) records: Vec<BookRecord>,
     pub(super) changes: Vec<Change>,
     /// The payments for which the block has started a refund.
     pub(super) refunded: Vec<u64>,
-    /// The new payments whose source is known.
+    /// The new payments whose source (the payer's device or network) is known.
     pub(super) sources: Vec<(u64, Source)>,
     /// Merchants' suspensions and resumptions, with their times in Unix milliseconds.
     pub(super) suspensions: Vec<(Suspend, u64)>,

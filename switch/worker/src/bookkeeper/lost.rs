@@ -1,7 +1,7 @@
 //! Removes records from the books that the site no longer has, for example after a restore.
 //!
 //! A record is valid if the site's state yields the same record. A log can lose only its newest
-//! blocks, so the search goes backwards from the newest file, and stops at valid files.
+//! blocks (Raft entries), so the search goes back from the newest file, and stops at valid files.
 
 use std::cell::RefCell;
 
@@ -17,8 +17,8 @@ use crate::engine::Engine;
 const VALID_DAYS: usize = 2;
 
 /// Moves a shard's lost records to `lost/`, and returns a block up to which none was lost. The
-/// ledger and the history together must hold every payment of the site. `booked`, the block up to
-/// which the books were complete, labels the moved files.
+/// ledger (the books' own engine) and the history together must hold every payment of the site.
+/// `booked`, the block up to which the books were complete, labels the moved files.
 pub(super) fn remove_lost(
     site: &Site,
     shard: u16,
@@ -40,7 +40,7 @@ pub(super) fn remove_lost(
     };
     site.before_write()?;
     let chain = site.view.ledger(shard).chain();
-    // A crash leaves the shard detached with the same block, so a repeat has the same label.
+    // After a crash, this runs again with the same `booked`, so a repeat has the same label.
     let label = format!("s{shard:03}-{booked:012}");
     let scope = LossScope { shard, since, label: &label, chain };
     let lines = site.books.move_lost(&scope, is_lost, site.view.receipt_key())?;

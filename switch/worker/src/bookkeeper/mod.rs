@@ -1,9 +1,10 @@
-//! The bookkeeper: derives the books (docs/reference/books-format.md) from the blocks that the site
-//! has applied.
+//! The bookkeeper: derives the books (docs/reference/books-format.md) from the blocks (Raft
+//! entries) that the site has applied.
 //!
-//! It applies them to engines of its own, so no payment logic is duplicated. It never changes a
-//! payment, and no payment waits for it: its threads have a low priority, and their failure only
-//! raises an alarm. After a failure it starts again from its files, as after a crash.
+//! The bookkeeper applies them to engines (payment state machines) of its own, so no payment logic
+//! is duplicated. It never changes a payment, and no payment waits for it: its threads have a low
+//! priority, and their failure only raises an alarm. After a failure it starts again from its
+//! files, as after a crash.
 //!
 //! | file | what |
 //! |---|---|

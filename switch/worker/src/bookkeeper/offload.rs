@@ -1,5 +1,5 @@
-//! The thread that encodes and writes the books' files, throttled by the site's background budget.
-//! The bookkeeper keeps applying blocks meanwhile, so risk rules and queries do not wait.
+//! The thread that encodes and writes the books' files, throttled so that it does not delay
+//! payments. The bookkeeper keeps applying blocks meanwhile, so risk rules and queries do not wait.
 
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};

@@ -32,7 +32,7 @@ const PAGE_MAX: Duration = Duration::from_millis(200);
 /// How long an export that filters by tag first scans for records whose tags are missing. If it
 /// finds such a record only later, the export is aborted midway.
 const TAGS_CHECK_MAX: Duration = Duration::from_secs(1);
-/// A long query yields after this time, at the end of its current row group.
+/// A long query yields after this time, at the end of its current Parquet row group.
 const SLICE: Duration = Duration::from_millis(5);
 /// A missing record may still arrive until the books are complete this far beyond its time, because
 /// its timestamp is the leader's and its block may still be in transit.

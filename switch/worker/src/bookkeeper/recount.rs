@@ -1,5 +1,6 @@
-//! Recount: rebuilds the merchants' daily mean takings from the books' files. This is needed when
-//! the risk rules have missed log blocks, as after a backfill.
+//! Recount: rebuilds the merchants' daily mean takings (paid sums and counts) from the books'
+//! files. This is needed when the risk rules have missed log blocks, as after a *backfill*, which
+//! rebuilds the books from the history.
 //!
 //! Each step reads one file, once the shard is backfilled. The progress is saved with the sums, so
 //! a crash counts no payment twice.

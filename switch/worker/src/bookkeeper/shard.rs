@@ -1,5 +1,5 @@
-//! The writer thread's state for one shard of the books: how it books a block (turns it into
-//! records), and what it writes. The shard's data in memory is its ledger. A finished file is
+//! The writer thread's state for one shard of the books: how it books a block (turns a Raft entry
+//! into records), and what it writes. The shard's data in memory is its ledger. A finished file is
 //! sealed (signed); a "stray" is an unsealed file that is not in the saved state.
 //!
 //! **The state file is written first, and holds the records of all unsealed files.** So no file is
@@ -30,7 +30,7 @@ pub(super) struct Shard {
     pub(super) booked: u64,
     /// Set while the shard cannot follow the log. Records after this block may be missing.
     pub(super) detached: Option<u64>,
-    /// Set while records are backfilled from the history.
+    /// Set while missing records are rebuilt (backfilled) from the history.
     pub(super) backfill: Option<Backfill>,
     pub(super) rows: Option<PendingRows>,
     /// When the ledger was replaced, monotonic microseconds. Log positions that the worker reported

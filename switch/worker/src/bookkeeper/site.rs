@@ -40,7 +40,7 @@ const STATE_DIR: &str = "state";
 const STOPPED_FILE: &str = "stopped.json";
 
 /// Whether the files may lack records that their site had applied. Only a completed stop rules that
-/// out. A copy without `state/` counts as an archive of finished days, unless a file is unsealed.
+/// out. A copy without `state/` counts as an archive of finished days, unless a file is unsigned.
 pub fn may_be_incomplete(books: &Books) -> bool {
     let state_dir = books.dir().join(STATE_DIR);
     if state_dir.exists() {

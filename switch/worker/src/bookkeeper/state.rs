@@ -1,8 +1,8 @@
 //! The state file, `state/sNNN`, from which a shard of the books resumes after a restart.
 //!
 //! The file is a series of parts, each preceded by its length (u32), and ends with the CRC-32C of
-//! all earlier bytes. The first part is [`Head`] as JSON. The records of each unsealed file follow,
-//! and then the chunks of the engine's checkpoint.
+//! all earlier bytes. The first part is [`Head`] as JSON. The records of each unsealed (not yet
+//! signed) file follow, and then the chunks of the engine's checkpoint.
 
 use books::{ChainPosition, Day, FileName, GrowingFile, Part, Tags};
 use bytes::Bytes;
@@ -15,9 +15,9 @@ use crate::replica::{Base, Members};
 
 const MAGIC: &[u8] = b"payswitch books 1\n";
 
-/// The content of a state file.
 pub(super) enum State {
-    /// The shard follows the log. The string is the risk rules' saved state.
+    /// The shard follows the log: its data in memory, its progress in rebuilding missing records,
+    /// and the risk rules' saved state.
     Following(Box<Ledger>, Option<Backfill>, Option<String>),
     /// The shard must restart from a checkpoint. Records after this block may be missing.
     Detached(u64),
@@ -91,7 +91,7 @@ impl Snapshot {
         }
     }
 
-    /// Omits the files that are closed.
+    /// Omits the files that no longer grow.
     pub(super) fn forget_closed(&mut self) {
         if let SavedState::Follows(saved) = &mut self.head.place {
             saved.files.retain(|file| file.end.is_none());

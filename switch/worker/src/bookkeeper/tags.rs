@@ -1,4 +1,4 @@
-//! The tags of payments, which the engine does not keep.
+//! The tags of payments (merchants' labels, such as the store), which the engine does not keep.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasherDefault;

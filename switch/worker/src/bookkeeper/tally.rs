@@ -1,8 +1,9 @@
 //! Tallies: two days' totals and the latest entries of each store whose shopkeeper's page is open.
 //!
-//! A tally is opened at the ledger's current block. The writer thread adds the records of later
-//! blocks, and two scans (of today and of yesterday) add the earlier ones, so each record counts
-//! once. A restore or backfill replaces the ledger, which discards its tallies too.
+//! A tally is opened at the current block (Raft entry) of the *ledger*, a shard of the books in
+//! memory. The writer thread adds the records of later blocks, and two scans (of today and of
+//! yesterday) add the earlier ones, so each record counts once. Rebuilding the books replaces the
+//! ledger, which discards its tallies too.
 
 mod reader;
 mod sums;
@@ -27,7 +28,6 @@ const IDLE_MAX_MS: u64 = 5 * 60_000;
 /// A payment made just before midnight stays listed this long.
 const LISTED_MIN_MS: u64 = 10 * 60_000;
 
-/// The tallies of one shard.
 #[derive(Default)]
 pub(super) struct Tallies {
     by_merchant: HashMap<MchId, HashMap<String, OpenTally>>,

@@ -1,4 +1,6 @@
-//! Tests the books of seeded logs, with crashes, backfills and restores of the bookkeeper.
+//! Tests the books of seeded logs, with crashes, backfills and restores of the bookkeeper. A
+//! *ledger* is a shard of the books in memory, which applies blocks (Raft entries). A *backfill*
+//! rebuilds records from the history when their blocks are gone.
 
 mod adopted;
 mod budget;

@@ -1,4 +1,5 @@
-//! The shared view of the books that queries read: the files, and the records only in memory.
+//! The shared view of the books that queries read: the files, and the records only in memory. A
+//! *ledger* is one shard's part in memory. *Open* records are unfinished payments and refunds.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,10 @@
-//! Feeds the risk rules with the blocks that are booked, and shares their watcher.
+//! Feeds the risk rules with the blocks (Raft entries) that the books apply, and shares the
+//! *watcher*, which holds the rules' state. A *finding* is a triggered rule, and a *freeze* the
+//! automatic suspension that may follow.
 //!
-//! Lock order: a ledger first, then the watcher. No disk I/O happens under the watcher's lock, but
-//! the bookkeeper may stall while holding it, so no thread that serves payments may take it.
+//! Lock order: a ledger (a shard of the books) first, then the watcher. No disk I/O happens under
+//! the watcher's lock, but the bookkeeper may stall while holding it, so no thread that serves
+//! payments may take it.
 
 use std::hash::RandomState;
 use std::sync::atomic::{AtomicBool, Ordering};

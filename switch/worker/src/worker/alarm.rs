@@ -1,4 +1,4 @@
-//! Logs an alarm with its payment, the amounts, and the command that shows the payment's history.
+//! Logs an alarm with its payment, the amounts, and the command that explains the payment.
 
 use std::path::Path;
 
@@ -40,7 +40,6 @@ pub(super) fn log_alarm(alarm: &Alarm, engine: &Engine, config: &Path) {
     );
 }
 
-/// Quotes `text` for a shell, if necessary.
 fn shell_quote(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./,:+@%=".contains(&byte);
     match text.bytes().all(plain) {

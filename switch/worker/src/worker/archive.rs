@@ -1,8 +1,8 @@
 //! Compresses log segments before their deletion, which is called a release.
 //!
-//! A low-priority thread does the work, within the site's background budget. If compression fails,
-//! the segments are kept and compression is retried, unless the disk is full and archives may be
-//! dropped.
+//! A low-priority thread does the work, throttled so that it does not delay payments. If
+//! compression fails, the segments are kept and compression is retried, unless the disk is full and
+//! the archives have a size limit, which permits their loss.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -48,7 +48,6 @@ impl<D: Disk> Archiver<D> {
         Self::with_jobs(JobQueue::inline(compressor, 1), max_bytes)
     }
 
-    /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Compressor<D>> {
         &mut self.jobs
@@ -58,7 +57,6 @@ impl<D: Disk> Archiver<D> {
         Self { jobs, max_bytes, waiting: None, is_working: false, not_before_us: 0 }
     }
 
-    /// Whether the archiver can accept a release.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_working && self.waiting.is_none()
     }
@@ -69,7 +67,7 @@ impl<D: Disk> Archiver<D> {
         self.waiting = Some(Box::new(release));
     }
 
-    /// Does one turn's work. Returns a release that is ready to run.
+    /// Advances the work. Returns a release whose segments may now be deleted.
     pub(super) fn run(&mut self, space: Space, now: Now) -> Option<LogRelease<D>> {
         if let Some((release, result)) = self.jobs.take() {
             self.is_working = false;

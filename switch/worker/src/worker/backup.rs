@@ -6,7 +6,7 @@
 //! when that history is lost.
 //!
 //! Each run verifies the whole copy, so that damage is found while a new copy can still be made
-//! from the site's history. The site may delete log archives only once the copy has passed.
+//! from the site's history. The site may delete log archives only after that verification.
 
 use std::fs;
 use std::io;

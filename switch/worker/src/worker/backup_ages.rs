@@ -1,8 +1,8 @@
-//! Exchanges the ages of backups with the other sites.
+//! Exchanges with the other sites how old each site's last full and continuous (`tail`) backup is.
 //!
 //! A packet is little endian: the length of the rest (u32), the kind (u8), both [`Ages`] (u64 each,
-//! or `u64::MAX` for none), and the CRC-32C of all earlier bytes. It is repeated every second, so
-//! the worker skips one rather than wait for the lock.
+//! or `u64::MAX` for none), and the CRC-32C of all earlier bytes. A report is sent every second, so
+//! the worker skips one rather than wait for the metrics' lock.
 
 use super::Shared;
 use super::shard::Shard;

@@ -1,6 +1,7 @@
-//! Hands applied blocks to the bookkeeper, with the time up to which they are complete.
+//! Hands applied blocks (Raft entries) to the bookkeeper, the thread that writes the books. Each
+//! *delivery* also states the time up to which the blocks are complete.
 //!
-//! Nothing here blocks the worker.
+//! The worker never waits for the bookkeeper, except when it stops.
 
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ pub(super) struct Horizon {
     current: Option<Now>,
     /// The time since which every shard has had a leader, monotonic microseconds.
     led_since_us: Option<u64>,
-    /// The next value of `current`, once the shards have applied `targets`.
+    /// The next value of `current`, once the shards have applied the commit indexes in `targets`.
     next: Option<Now>,
     targets: Vec<u64>,
 }

@@ -1,5 +1,5 @@
-//! Reads old blocks from the log files for lagging followers. A separate thread reads them, so that
-//! the worker never waits for the disk.
+//! Reads old blocks (Raft entries) from the log files for lagging followers. A separate thread
+//! reads them, so that the worker never waits for the disk.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,7 +32,6 @@ struct ReadResult {
     entries: Vec<Entry>,
 }
 
-/// Reads in progress.
 pub(super) struct CatchUp {
     requests: SyncSender<Request>,
     results: Arc<ArrayQueue<ReadResult>>,

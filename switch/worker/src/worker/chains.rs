@@ -1,4 +1,5 @@
-//! Extends the hash chains of all shards together, on CPUs where that is faster.
+//! Extends the hash chains of all shards together, on CPUs where that is faster. A chain links each
+//! block (Raft entry) of a shard to its predecessor.
 
 use hashing::{Batch, Message};
 

@@ -1,4 +1,4 @@
-//! Divides the channels' configured rates among the sites that lead shards.
+//! Divides the channels' configured rates (charges per second) among the sites that lead shards.
 //!
 //! Each leader may always use an equal part of a rate. It may also borrow what the other leaders do
 //! not need, judging by the demand that they have recently reported.

@@ -2,9 +2,10 @@
 //! share packets, log writes and wake-ups.
 //!
 //! A wallet provider takes hundreds of milliseconds, so a short delay matters little, and such
-//! records are too rare for `rounds` to batch them. They wait for the tick, and travel with its
-//! heartbeats. A record that must not wait is proposed at once, with all waiting ones. Safety is
-//! unaffected: nothing is sent or acknowledged before its record commits.
+//! records are too rare for the batching of a busy cluster (`rounds`). They wait for the tick, and
+//! travel with its heartbeats. A record that must not wait is proposed at once, with all waiting
+//! ones. Safety is unaffected: nothing is sent or acknowledged before its record commits. A shard's
+//! waiting records are its *open block*.
 
 use crate::engine::output::Delay;
 

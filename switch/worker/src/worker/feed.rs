@@ -1,4 +1,6 @@
-//! Routes items from the inbox to the engines, or rejects them.
+//! Routes the items in the worker's inbox (requests, providers' responses and commands) to the
+//! shards' engines, or rejects them. An engine adds records to its *open block*, the Raft entry
+//! that it will propose next. A *turn* is one iteration of the worker's loop.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +24,8 @@ const BATCHES_PER_TURN: usize = 64;
 const STORAGE_RETRY_MS: u32 = 1_000;
 /// Items prefetched at once: few enough that their data is still in the cache when it is needed.
 const PREFETCH_ITEMS: usize = 16;
-/// A gap of this length counts as a stall. It is twice the worker's longest sleep.
+/// A gap of this length between turns counts as a stall of the process. It is twice the worker's
+/// longest sleep.
 const STALL_US: u64 = 100_000;
 
 impl<D: Disk> Worker<D> {
@@ -30,7 +33,8 @@ impl<D: Disk> Worker<D> {
     pub(super) fn drain_inbox(&mut self, now: Now) -> usize {
         let exchange = Arc::clone(&self.shared.exchange);
         let mut taken = 0;
-        // A shard that cannot propose must not block the others.
+        // Input waits while the open blocks are large. A shard that cannot propose is not counted,
+        // or it would hold up the others.
         let free = self.shards.iter().filter(|shard| !shard.cannot_propose());
         let open: usize = free.map(|shard| shard.out.block.len()).sum();
         let has_capacity = open < self.settings.blocks_bytes_max / 2;

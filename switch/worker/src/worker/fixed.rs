@@ -77,8 +77,8 @@ fn describe_other_founders(others: u64) -> String {
     }
 }
 
-/// Blocks of shards that the configuration does not have. If they concern no merchant, the site
-/// only ran with too many shards for a while, and `shards` may be set back.
+/// Log entries (blocks) of shards that the configuration does not have. If they concern no
+/// merchant, the site only ran with too many shards for a while, and `shards` may be set back.
 #[derive(Default)]
 pub(super) struct ExtraShards {
     /// The last block of each shard, or `None` if any block concerns merchants or is missing.

@@ -11,19 +11,14 @@ use crossbeam::queue::ArrayQueue;
 
 use crate::queues::exchange::Exchange;
 
-/// Runs the jobs of a queue.
 pub(super) trait Runner {
-    /// A unit of work.
     type Job;
-    /// The result of a job.
     type Done;
     /// Added to the nice value of its thread.
     const NICE: i32 = 0;
-    /// Runs one job.
     fn run(&mut self, job: Self::Job) -> Option<Self::Done>;
 }
 
-/// Why a job was not accepted.
 #[derive(Debug)]
 pub(super) enum SubmitError<O> {
     /// The queue is full. The caller gets the job back and can submit it again.
@@ -42,7 +37,6 @@ enum Executor<L: Runner> {
     },
 }
 
-/// A queue of jobs and a queue of their results.
 pub(super) struct JobQueue<L: Runner> {
     executor: Executor<L>,
     done: Arc<ArrayQueue<L::Done>>,
@@ -123,7 +117,6 @@ impl<L: Runner> JobQueue<L> {
         }
     }
 
-    /// The next result.
     pub(super) fn take(&mut self) -> Option<L::Done> {
         self.done.pop()
     }

@@ -1,8 +1,9 @@
-//! What a leader does when its lease has expired (a lapse), so it cannot send to providers.
+//! What a leader does during a *lapse* of its lease. The lease is the short time after a majority's
+//! response in which a leader may send to providers.
 //!
-//! It first rejects new payments as a non-leader would, so that they wait for the lease or the next
-//! leader without using up their order IDs. If the lease does not return, it hands the shard over.
-//! Time is counted in ticks, so a pause of this process is no lapse.
+//! The leader first rejects new payments as a non-leader would, so that they wait for the lease or
+//! the next leader without using up their order IDs. If the lease does not return, it hands the
+//! shard over. Time is counted in Raft ticks, so a pause of this process is no lapse.
 
 use tracing::warn;
 
@@ -11,7 +12,7 @@ use crate::engine::Now;
 use crate::engine::mutation::Mutation;
 use crate::replica::Timing;
 
-/// The lease gate holds outgoing requests through a lapse of up to this many heartbeats.
+/// Requests to providers simply wait through a lapse of up to this many heartbeats.
 const BRIDGED_HEARTBEATS: u64 = 2;
 /// The length of a lapse that causes a handover.
 const HAND_OVER_US: u64 = 300_000;

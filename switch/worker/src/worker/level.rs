@@ -1,5 +1,6 @@
 //! Tracks which format levels every site can read, and decides when the shards' level rises
-//! (docs/internals/log.md#format-levels). `raise_level` makes the change in a shard.
+//! (docs/internals/log.md#format-levels). A format level is the version of the log's records.
+//! `raise_level` makes the change in a shard.
 //!
 //! Every site announces the highest level that it can read, and all sites draw the same conclusion
 //! from the announcements. The leader of shard 0 decides. The other shards follow the level that
@@ -77,14 +78,13 @@ impl fmt::Display for LevelReport {
 /// The announcements exchanged with one other site.
 #[derive(Clone, Copy, Default)]
 struct Peer {
-    /// The peer's readable level, when it was announced, and the connection's loss count at that
-    /// time. After a lost connection, the peer may be running another version.
+    /// The peer's readable level, when it was announced, and how often the connection had been lost
+    /// by then. After a lost connection, the peer may be running another version.
     received: Option<(u16, u64, u64)>,
     /// When this site last announced to the peer, and the connection's loss count at that time.
     sent: Option<(u64, u64)>,
 }
 
-/// Tracks the sites' readable levels; see the module documentation.
 pub(super) struct Levels {
     settings: LevelSettings,
     cluster_view: Arc<ClusterView>,
@@ -94,7 +94,7 @@ pub(super) struct Levels {
     report: LevelReport,
     /// A higher level that all members can read, and the time since which they can.
     since: Option<(Level, u64)>,
-    /// The tickets of the operators' commands that wait for the next level.
+    /// The IDs of the operators' commands that wait for the next level.
     tickets: Vec<u64>,
 }
 

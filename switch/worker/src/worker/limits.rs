@@ -10,18 +10,17 @@ const WARN_PERCENT: u128 = 80;
 /// Usage below which the warning is cleared, percent.
 const CLEAR_PERCENT: u128 = 75;
 
-/// A limited resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Limit {
     /// The log's disk, without what is reserved, bytes.
     Disk,
-    /// Payments of a shard.
+    /// Payments in a shard's memory.
     Orders(u16),
-    /// A shard's unacknowledged events.
+    /// A shard's events that merchants have not acknowledged.
     OutboxEvents(u16),
     /// Outstanding operations at a channel, in the shard that has the most.
     ChannelInFlight(u16),
-    /// A card channel's trace numbers for purchases, in the shard that has used the most.
+    /// A card channel's ISO 8583 trace numbers for purchases, in the shard that has used the most.
     TraceNumbers(u16),
     /// Connections of gateways.
     Connections,
@@ -63,7 +62,6 @@ impl Limit {
 pub(super) enum LimitEvent {
     /// Usage has reached the warning threshold.
     Near,
-    /// Nothing is left.
     Reached,
     /// Usage has dropped enough to clear the warning.
     Cleared,

@@ -2,7 +2,8 @@
 //!
 //! An accepted payment waits for the worker and the log, goes to its channel, and waits for both
 //! again. The site estimates a new payment's wait from the number of payments ahead of it and the
-//! log's throughput. It rejects new payments once that estimate exceeds the callers' wait.
+//! log's throughput. It rejects new payments once that estimate exceeds the longest permitted wait,
+//! called the callers' wait.
 //!
 //! A burst may use the callers' whole wait, so a brief stall rejects nothing. Under a standing
 //! queue, however, a payment queues twice: for its first record, and for its outcome. Each of the
@@ -20,10 +21,9 @@ const SPAN_US: u64 = 100_000;
 const OVERLOAD_SPANS: u8 = 5;
 /// Initial estimate of the log's throughput, payments per second.
 const INITIAL_RATE: u64 = 100_000;
-/// This many payments may always wait: one turn of the worker handles as many.
+/// This many payments may always wait: one iteration of the worker's loop handles as many.
 const ALLOWED_MIN: u64 = 256;
 
-/// The limit on waiting payments.
 #[derive(Clone, Debug)]
 pub(super) struct LoadLimit {
     /// How long callers wait, microseconds.

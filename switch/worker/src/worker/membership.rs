@@ -15,8 +15,9 @@ pub(super) fn publish_removals(shards: &[Shard], view: &ClusterView) {
     let (mut removed, mut forced_out) = (0, 0);
     for Shard { engine, replica, .. } in shards {
         removed |= replica.members().removed;
-        // After a restore, `forced_out` also lists sites of the old cluster, whose IDs may now
-        // belong to other sites. So only IDs that this cluster has removed count.
+        // `forced_out` lists the sites that a forced quorum has excluded. After a restore it
+        // includes the old cluster's, whose IDs may now belong to other sites. So only IDs that
+        // this cluster has removed count.
         forced_out |= replica.members().removed & engine.forced_out();
     }
     view.publish_removed(removed);

@@ -1,11 +1,14 @@
-//! The worker: one OS thread that owns shards, their engines and replicas, and one log. A payment's
-//! path takes no lock.
+//! The worker: one OS thread that owns shards, their engines and replicas, and one log. Each shard
+//! has an *engine* (the payments' state machine) and a *replica* (its Raft node). A payment's path
+//! takes no lock.
 //!
-//! In one turn the worker takes finished log writes and other sites' messages, applies committed
-//! blocks, feeds the inbox to the engines, and runs due timers. Once the last log write is done, it
-//! proposes the open blocks. It then passes frames to the log and messages to the peer connections,
-//! and releases the outputs that are ready. Network and clocks stay outside: the seeded cluster
-//! simulation (`sim`) drives these same turns, and the system tests drive real processes.
+//! A *block* is one Raft entry, a batch of records; a shard's *open block* is not proposed yet. In
+//! one *turn* (loop iteration) the worker takes finished log writes and other sites' messages,
+//! applies committed blocks, feeds the inbox to the engines, and runs due timers. Once the last log
+//! write is done, it proposes the open blocks. It then passes frames to the log and messages to the
+//! peer connections, and releases the outputs that are ready. Network and clocks stay outside: the
+//! seeded cluster simulation (`sim`) drives these same turns, and system tests drive real
+//! processes.
 //!
 //! | file | what |
 //! |---|---|
@@ -178,7 +181,7 @@ pub struct WorkerSettings {
     pub tail_bytes_max: usize,
     /// Log growth between two checkpoints in bytes, or 0 for no checkpoints.
     pub checkpoint_bytes: u64,
-    /// The bytes of log kept although checkpoints cover them, or 0 to keep all.
+    /// The bytes of log kept although checkpoints have made them obsolete, or 0 to keep all.
     pub keep_bytes: u64,
     /// The bytes of compressed log to keep, 0 to keep all, or `None` to compress nothing.
     pub archive_bytes: Option<u64>,
@@ -215,7 +218,6 @@ impl WorkerSettings {
         }
     }
 
-    /// Settings of a shard's replica.
     pub(crate) fn replica(&self, shard: u16) -> ReplicaConfig {
         ReplicaConfig {
             shard,
@@ -229,7 +231,6 @@ impl WorkerSettings {
         }
     }
 
-    /// Whether there is no other site.
     fn is_alone(&self) -> bool {
         self.sites == 1
     }
@@ -316,8 +317,9 @@ pub struct Worker<D: Disk = FileDisk> {
     rounds: Rounds,
     common_tick: CommonTick,
     load: LoadLimit,
-    /// The last [`LoadLimit::pressure`].
+    /// How long payments wait, as a fraction of how long they may ([`LoadLimit::pressure`]).
     pressure: f32,
+    /// Exempts the background jobs from throttling while disk space is low.
     low_disk_hurry: Option<[storage::pace::HurryGuard; 4]>,
     /// The channels' capacity, which is lent to an engine for each pay request.
     capacity: Capacity,

@@ -1,4 +1,5 @@
-//! Extends the worker's tables when a reload appends sites. Membership changes only through the log.
+//! Extends the worker's per-site tables when a reload of the configuration appends sites.
+//! Membership changes only through the log.
 
 use storage::disk::Disk;
 

@@ -1,5 +1,9 @@
-//! Routes the engines' output: blocks to consensus, frames to the log, messages to the other sites,
-//! and released results to the network thread.
+//! Routes the engines' output: blocks to Raft, frames to the log, messages to the other sites, and
+//! committed results to the network thread.
+//!
+//! A *block* is a Raft entry, *open* until it is proposed, and a *frame* is an item of the log
+//! file. To share disk writes, leaders propose together: in *rounds* when the cluster is busy, and
+//! otherwise at a *common tick*. `alone` means that there is no other site.
 
 use std::sync::atomic::Ordering;
 
@@ -46,7 +50,7 @@ impl<D: Disk> Worker<D> {
             self.rounds.note_proposal(records, now.mono_us);
             self.await_other_leaders(now);
         }
-        // Barriers and proposals leave for the other sites before the disk works.
+        // Read barriers and proposals leave for the other sites before the disk works.
         self.advance(now)?;
         self.peer_outbox.send(&mut self.shards);
         self.schedule_write();

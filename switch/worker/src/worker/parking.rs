@@ -1,15 +1,15 @@
 //! Parks requests about payments that have left memory until the payment is loaded from the site's
-//! history (docs/internals/state-machine.md, C17).
+//! history (docs/internals/state-machine.md, section C17).
 //!
 //! Separate threads do the lookups. A result is valid only if the history has not changed since:
 //! the payment may have been loaded, changed and evicted again meanwhile. If the history cannot be
 //! read, requests get INTERNAL, because nothing was started. Providers' responses are kept, and
 //! their lookup is retried.
 //!
-//! Pay requests have their own lane of threads and limits. So a new payment that the history's
-//! filter mistakes for an old one never waits behind queries. Once the history has a cold run (old
-//! keys without a filter in memory), every new payment takes that lane, so it reuses its buffers
-//! and does constant work per request.
+//! Pay requests have their own *lane*: separate threads and limits. So a new payment that the
+//! history's probabilistic filter mistakes for an old one never waits behind queries. Once the
+//! history has a cold run (old keys without a filter in memory), every new payment takes that lane,
+//! so it reuses its buffers and does constant work per request.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -77,7 +77,6 @@ pub(super) struct Parking {
     spare_contents: Vec<Vec<u8>>,
 }
 
-/// What waits in one lane of a shard.
 #[derive(Default)]
 struct LaneQueue {
     /// Number of parked gateway requests.
@@ -98,7 +97,7 @@ impl Parking {
         }
     }
 
-    /// Whether a payment with this digest may be in the history.
+    /// Whether a payment with this digest (hash of merchant and order ID) may be in the history.
     pub(super) fn may_be_stored(&self, digest: &[u8; 16]) -> bool {
         self.history.may_contain(digest)
     }
@@ -349,7 +348,6 @@ fn copy_item(item: &Item, arena: &[u8], spares: &mut Vec<Vec<u8>>) -> Option<Par
     Some((kept, Vec::new()))
 }
 
-/// A lookup in the history.
 pub(super) struct Lookup {
     shard_index: usize,
     lane: Lane,
@@ -362,7 +360,6 @@ pub(super) struct Lookup {
 /// A lookup's result: the payment's sequence, and its state, empty if the history has none.
 type Row = Option<(u64, Vec<u8>)>;
 
-/// The job runner of a lookup thread.
 pub(super) struct Reader(Arc<dyn History>);
 
 impl Reader {
@@ -392,7 +389,6 @@ impl Runner for Reader {
     }
 }
 
-/// The threads of a lane.
 struct Readers {
     lane: Lane,
     queues: Vec<JobQueue<Reader>>,
@@ -445,7 +441,6 @@ impl Readers {
     }
 }
 
-/// The lookups of a worker's shards.
 pub(super) struct Lookups {
     lanes: [Readers; 2],
     /// Failed lookups, and when they are retried.

@@ -1,4 +1,5 @@
-//! Replica messages of one turn, gathered into packets per site.
+//! Gathers the Raft messages of one *turn* (iteration of the worker's loop) into packets per site.
+//! Blocks (log entries) go into a *bulk* packet, so that they do not delay the *urgent* one.
 
 use std::sync::Arc;
 
@@ -13,7 +14,6 @@ const PACKET_BYTES: usize = 4 << 20;
 /// The most memory that an empty packet starts with, bytes.
 const RESERVED_MAX: usize = 64 << 10;
 
-/// Packets being filled.
 pub(super) struct PeerOutbox {
     cluster_view: Arc<ClusterView>,
     open: Vec<OpenPackets>,
@@ -41,7 +41,6 @@ impl Defer {
     }
 }
 
-/// The open packets for one site.
 #[derive(Default)]
 struct OpenPackets {
     /// The urgent packet and the bulk packet.
@@ -50,7 +49,7 @@ struct OpenPackets {
     is_due: bool,
     /// Whether blocks were dropped in this turn.
     dropped: bool,
-    /// The peer connection's loss count at the last check.
+    /// How often the peer connection had been lost at the last check.
     losses: u64,
 }
 
@@ -72,7 +71,6 @@ impl PeerOutbox {
         self.open.resize_with(sites.into(), OpenPackets::default);
     }
 
-    /// Adds a shard's messages.
     pub(super) fn add(&mut self, shard: u16, messages: &mut Vec<Message>) {
         for message in messages.drain(..) {
             let site = message.to as usize;

@@ -1,4 +1,4 @@
-//! Raises one shard's format level (`level` decides when).
+//! Raises one shard's format level, the version of its log's records (`level` decides when).
 //!
 //! A record decided under one level must not be applied under another. So the shard first commits
 //! and applies all its proposals, and then proposes the level record on its own. Meanwhile the
@@ -18,7 +18,6 @@ const FIRST_LEVEL_WAIT_US: u64 = 10_000_000;
 const DRAIN_MAX_US: u64 = 100_000;
 const RETRY_DELAY_US: u64 = 1_000_000;
 
-/// The progress of a level change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LevelChange {
     /// No change is in progress, and none starts before `until_us`.
@@ -39,7 +38,8 @@ impl LevelChange {
     }
 }
 
-/// The first level record of a shard, in a log that has a namespace for its provider IDs.
+/// The first level record of a shard, in a log that has a *namespace*: the deployment's mask for
+/// the IDs that it sends to providers.
 #[derive(Clone, Copy)]
 pub(super) enum FirstLevel {
     Known(Level, Namespace),

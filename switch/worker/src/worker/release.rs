@@ -1,4 +1,5 @@
-//! Log compaction: deletes the oldest segments once checkpoints cover them.
+//! Log compaction: deletes the oldest segments once checkpoints include all their blocks (Raft
+//! entries). One such deletion is a *release*.
 //!
 //! Compaction stops at the older of a shard's two checkpoints, because the newest may turn out to
 //! be damaged. It deletes only log beyond the configured size. The worker plans it from memory. The
@@ -18,12 +19,11 @@ use crate::engine::Now;
 pub(super) const SEGMENTS_PER_RUN: u64 = 16;
 const CHECK_INTERVAL_US: u64 = 1_000_000;
 
-/// Decides when to compact the log.
 pub(super) struct Compactor {
     /// How many segments are kept even if checkpoints cover them, or `None` to keep all.
     keep: Option<u64>,
     next_check_us: u64,
-    /// For each shard, the segment in which it last rewrote its hard state and advanced by a block.
+    /// For each shard, the segment in which it last rewrote its Raft hard state and added a block.
     rewritten_in: Vec<u64>,
     segment_bytes: u64,
     /// Each shard's last checkpoint index, and the log's written bytes when that was first seen.
@@ -48,7 +48,7 @@ impl Compactor {
 
     /// Requests checkpoints when the log has grown by half of the kept size, or of the checkpoints'
     /// size. The usual trigger counts only the shards' blocks, and would be too late at low rates,
-    /// when nearly all of the log is padding.
+    /// when nearly all of the log is the padding of small disk writes.
     fn request_checkpoints(
         &mut self,
         shards: &mut [Shard],

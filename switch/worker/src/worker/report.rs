@@ -38,7 +38,7 @@ pub struct Report {
     pub drained_channels: Arc<Drains>,
     /// The time that decides which maintenance windows are active, in Unix milliseconds.
     pub wall_ms: u64,
-    /// The restore window.
+    /// The newest restore, after which providers may know payments that the log has lost.
     pub window: Arc<RestoreWindow>,
     /// The cluster's settings, or `None` before the worker's first report.
     pub settings: Option<Settings>,
@@ -46,7 +46,7 @@ pub struct Report {
     pub settings_current_us: Option<u64>,
     /// The status of the format levels.
     pub levels: LevelReport,
-    /// The namespace of provider IDs, if all shards have it.
+    /// The deployment's mask for the IDs that it sends to providers, if all shards have it.
     pub namespace: Option<Namespace>,
     /// The sites' current leadership priorities.
     pub priorities: replica::Priorities,
@@ -101,9 +101,10 @@ pub struct ShardReport {
     pub candidates: u64,
     /// While this site leads, a bitmask of the sites to which it would not hand the shard over.
     pub unfit_successors: u64,
-    /// Whether the site is stopping while a charge or follow-up awaits its provider's response.
+    /// Whether the site is stopping while a request, such as a charge, awaits its provider's
+    /// response.
     pub awaits_provider: bool,
-    /// The active format level.
+    /// The active format level, which is the version of the log's records.
     pub level: u16,
     /// Highest committed index.
     pub committed: u64,
@@ -146,7 +147,6 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Refreshes the report periodically.
     pub(super) fn refresh_report(&mut self, now: Now) {
         if now.mono_us < self.report_due_us {
             return;

@@ -13,15 +13,12 @@ use super::WorkerSettings;
 use crate::engine::{ApplyError, Engine, EngineConfig, Restore, RestoreError};
 use crate::replica::Base;
 
-/// A shard restored from its checkpoint.
 pub(super) struct Restored {
     pub(super) engine: Engine,
     pub(super) base: Base,
-    /// The checkpoint's size.
     pub(super) bytes: u64,
 }
 
-/// Why a checkpoint is skipped.
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
     #[error(transparent)]

@@ -2,8 +2,8 @@
 //!
 //! A log write and a packet cost nearly the same whatever they carry. Leaders that propose
 //! independently split the load into many small batches, each with its own writes, packets and
-//! wake-ups. In a round, every leader proposes once, and every site writes all those blocks
-//! together. Two local rules bring that about, without any message:
+//! wake-ups. In a round, every leader proposes one block (Raft entry) per shard, and every site
+//! writes all those blocks together. Two local rules bring that about, without any message:
 //!
 //! - A write waits for the blocks of the sites that contributed to the last two writes.
 //! - A proposal waits for the previous one to commit, and for the records that follow from it.
@@ -61,7 +61,8 @@ impl Rounds {
         self.write_bytes >= self.busy_bytes
     }
 
-    /// Ends the rounds, because the common tick now aligns the leaders, whatever the write size.
+    /// Ends the rounds, because the timer in `common_tick` now aligns the leaders at any write
+    /// size.
     pub(super) fn end(&mut self) {
         self.write_bytes = 0;
     }

@@ -1,4 +1,6 @@
-//! Writes final payments (*rows*) to the site's history, and reads them for other sites.
+//! Writes final payments (*rows*) to the site's history, and reads them for other sites. A row's
+//! *sequence* is its payment's number in the shard. A history is *covered* up to a block (Raft
+//! entry) if it has all payments that were final by then.
 //!
 //! A chunk of rows consists of the magic `rows`, a block index that no row is newer than (u64), and
 //! the rows in the format that [`rows`] reads.

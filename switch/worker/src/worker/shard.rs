@@ -1,4 +1,6 @@
-//! One shard at this site: its engine, its replica, and the queues between them.
+//! One shard at this site: its engine (the payments' state machine), its replica (the Raft node),
+//! and the queues between them. A *block* is one Raft entry, a batch of records. A *read barrier*
+//! has a majority confirm that this site still leads, before a query is served.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,10 +36,9 @@ const BARRIERS_MAX: usize = 4;
 pub(super) struct Shard {
     pub(super) engine: Engine,
     pub(super) replica: Replica,
-    /// The engine's pending outputs.
     pub(super) out: Outputs,
-    /// The replica's pending outputs.
     pub(super) raft_out: replica::Outputs,
+    /// When the engine's next timer is due.
     pub(super) due_us: Option<u64>,
     /// Whether Raft rejected the last block because too much is uncommitted.
     pub(super) rejected: bool,
@@ -48,8 +49,8 @@ pub(super) struct Shard {
     reads: Reads,
     /// Items that wait for payments to be loaded from the history.
     pub(super) parking: Parking,
-    /// The gap in the site's history. While it exists the site does not lead: it could mistake a
-    /// used order ID for a new one.
+    /// The payments that the site's history lacks. While there are any, the site does not lead: it
+    /// could mistake a used order ID for a new one.
     pub(super) gap: Option<Gap>,
     /// The progress of a format level change.
     pub(super) level_change: LevelChange,

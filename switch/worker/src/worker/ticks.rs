@@ -55,7 +55,6 @@ impl Ticks {
         if self.is_quiet { u64::from(self.timing.heartbeat_ticks - 1 - self.phase) } else { 0 }
     }
 
-    /// Returns when the worker must wake up.
     pub(super) fn wake_us(&self) -> u64 {
         self.due_us + self.skippable() * self.timing.tick_us
     }

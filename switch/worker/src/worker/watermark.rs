@@ -79,7 +79,7 @@ impl Watermark {
         if self.sites.len() == 1 || exchanges_promises(shards) {
             return self.ms;
         }
-        // At this format level sites exchange no promises. So this site uses its own, and
+        // In a log of an older format, sites exchange no promises. So this site uses its own, and
         // `SKEW_MAX_MS` must allow for the other leaders' commit delay as well as their clocks.
         let own_ms = self.sites.iter().map(|site| site.promised_ms).max().unwrap_or(0);
         let current_ms = current.map_or(0, |current| current.wall_us / 1000);

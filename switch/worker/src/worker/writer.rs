@@ -1,4 +1,6 @@
-//! Queues the frames of all shards for the log, in order, and paces the writes.
+//! Queues all shards' *frames* for the site's one log, in order, and limits the rate of writes. A
+//! frame holds a block (a Raft entry), a hard state (term, vote and commit index) or a snapshot's
+//! position. The frames of one disk write are a *batch*.
 
 use std::collections::VecDeque;
 
@@ -14,8 +16,8 @@ use crate::replica::{self, Append};
 const WRITE_AT_ONCE_BYTES: usize = 64 * 1024;
 /// The number of writes that may follow each other without a pause after a quiet period.
 const BURST: u64 = 4;
-/// A single site's minimum interval between writes, in halves of the measured write time. A slow
-/// disk, such as a shared one, thus gets fewer writes.
+/// A single site's minimum interval between writes, in halves of the measured write time (1.5
+/// times). A slow disk, such as a shared one, thus gets fewer writes.
 const WRITE_HALVES: u64 = 3;
 /// Replaces `WRITE_HALVES` in a cluster, where every payment waits for several disks twice.
 const CLUSTER_WRITE_HALVES: u64 = 8;
@@ -113,7 +115,6 @@ impl Pacer {
     }
 }
 
-/// The queue of frames to append to the log.
 pub(super) struct Writer {
     /// The items to append, in order, each with the index of its shard.
     queue: VecDeque<(usize, Append)>,
@@ -141,7 +142,6 @@ impl Writer {
         }
     }
 
-    /// Queues a replica's pending appends.
     pub(super) fn enqueue(&mut self, shard_index: usize, out: &mut replica::Outputs) {
         self.urgent |= std::mem::take(&mut out.urgent);
         for append in out.appends.drain(..) {
@@ -178,7 +178,6 @@ impl Writer {
         !self.is_empty() && (self.urgent || !self.pace.is_early(now, self.queued_bytes))
     }
 
-    /// Returns the time until the next write is due.
     pub(super) fn wait_us(&self, now: Now) -> u64 {
         if self.urgent { 0 } else { self.pace.due_us.saturating_sub(now.mono_us) }
     }

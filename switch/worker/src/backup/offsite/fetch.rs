@@ -1,4 +1,6 @@
-//! Downloads what one restore needs: a manifest, its objects, and the tails after it.
+//! Downloads what one restore needs: a manifest, the files (*objects*) that it lists, and the
+//! *tails* (files with the log's later blocks). The remote has a *folder* for each backup
+//! directory. A manifest's *root* is its own file, without the index pages that it refers to.
 
 use std::collections::HashSet;
 use std::fs;
@@ -42,7 +44,7 @@ struct Candidate<'a> {
     root: Manifest,
     /// How far its tails reach without a gap.
     head: Manifest,
-    /// The [`Manifest::progress`] of its last tail, which may follow a gap.
+    /// The [`Manifest::progress`] (total block count) of its last tail, which may follow a gap.
     listed_progress: u64,
 }
 

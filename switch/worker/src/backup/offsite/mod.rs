@@ -76,7 +76,8 @@ pub fn folders(remote: &dyn Remote, dir: &Path, only: Option<&str>) -> Result<Ve
     Ok(names)
 }
 
-/// Lists a folder's objects. An incomplete one has the wrong length, so it matches no manifest.
+/// Lists a folder's objects (the backups' data files). An incomplete one has the wrong length, so
+/// it matches no manifest.
 pub(super) fn stored_objects(
     remote: &dyn Remote,
     folder: &str,

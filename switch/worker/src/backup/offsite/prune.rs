@@ -1,4 +1,5 @@
-//! Deletes old backups from a remote folder, while its site may be uploading.
+//! Deletes old backups from a remote folder, while its site may be uploading. A backup is a
+//! *manifest* and the files (*objects*) that it lists. *Tails* hold the log's later blocks.
 //!
 //! There is no lock, because an uploader need not be able to read, and either side can stall for
 //! any time. Instead, a backup of format 2 lists only its predecessor's objects, and new ones with
@@ -84,6 +85,7 @@ pub fn prune(
 
 #[derive(Default)]
 struct Plan {
+    /// The objects at the remote.
     stored: HashSet<Object>,
     cutoff_ms: u64,
     /// The number of kept backups that are known to be complete.
@@ -92,9 +94,10 @@ struct Plan {
     covers_period: bool,
     incomplete: Vec<u64>,
     kept: Vec<u64>,
-    /// The head of the kept backup that ends first in the log.
+    /// The log positions of the kept backup that ends first.
     oldest: Manifest,
     kept_objects: HashSet<Object>,
+    /// The manifests to delete.
     retired: Vec<PathBuf>,
     retired_objects: HashSet<Object>,
 }

@@ -1,4 +1,5 @@
-//! Rejects a stale folder that an old configuration or an explicit backup number has selected.
+//! Rejects a stale remote folder (one site's backups) that an old configuration or an explicit
+//! backup number has selected.
 
 use std::path::Path;
 
@@ -42,7 +43,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Whether two backups share a cell and a key. A restore keeps both, but not the cluster ID.
+/// Whether two backups share a cell and a key-encryption key. A restore keeps both, unlike the
+/// cluster ID.
 fn is_related(one: &Manifest, other: &Manifest) -> bool {
     let cell = |it: &Manifest| u64::from_str_radix(&it.origin.cluster, 16).map(Cell::of_cluster);
     cell(one) == cell(other)

@@ -1,4 +1,4 @@
-//! Fetching and pruning the off-site copy.
+//! Tests of downloading the off-site copy of the backups, and of deleting old backups from it.
 
 use std::collections::HashSet;
 
@@ -9,7 +9,6 @@ use super::*;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 const FOLDER: &str = "a";
 
-/// Remote storage in a directory.
 pub(super) struct Bucket {
     pub(super) to: tempfile::TempDir,
     /// How many more file transfers and listings succeed.

@@ -1,4 +1,5 @@
-//! Tests that a backup's size depends on the new data, not on the amount of old data.
+//! Tests that a backup's size depends on the new data, not on the amount of old data. A backup is a
+//! *manifest* and the files (*objects*) that it lists. A long list becomes a tree, the *index*.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Continuous backup and the off-site copy.
+//! Tests of *tails*, the small files with the log's blocks after a full backup, and of their
+//! upload. `advance(n)` commits the first n eighths of a fixed log.
 
 use super::super::blocks::{self, Start};
 use super::super::manifest::Shard;

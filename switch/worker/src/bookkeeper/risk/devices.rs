@@ -2,7 +2,7 @@
 //! set-associative.
 //!
 //! Callers choose device IDs, so the table has a fixed size and a keyed hash. A full table can miss
-//! a finding, but never causes a false one.
+//! a suspicious device, but never reports an innocent one.
 
 use std::hash::{BuildHasher, RandomState};
 

@@ -1,4 +1,5 @@
-//! The risk rules' state for one merchant, in at most 2 kB.
+//! The risk rules' state for one merchant, in at most 2 kB. *Takings* are the sum and count of paid
+//! payments. A *finding* is a triggered rule, and a *freeze* an automatic suspension.
 
 use serde::{Deserialize, Serialize};
 

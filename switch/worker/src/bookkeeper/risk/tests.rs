@@ -1,4 +1,5 @@
-//! Test helpers: a watcher of two shards, and payments to feed it.
+//! Test helpers: a watcher (which applies the risk rules) of two shards, and payments to feed it. A
+//! *finding* is a triggered rule. Some rules count payments in *windows* of ten minutes.
 
 mod freezes;
 mod rules;

@@ -1,10 +1,12 @@
-//! Payments that were adopted after a restore.
+//! Tests of *adopted* payments: those that a restore lost, and that were recreated from a
+//! provider's data, without the merchant's request.
 
 use super::*;
 use crate::engine::order::PayFlags;
 use crate::engine::record::{Begin, Record};
 
-/// Otherwise its store's page and reports would show a total without it as complete.
+/// A payment's tags name its store. If they counted as empty instead of unknown, that store's page
+/// and reports would show a total without the payment as complete.
 #[test]
 fn a_payment_whose_request_was_lost_has_unknown_tags() {
     let cluster = Cluster::new(1);

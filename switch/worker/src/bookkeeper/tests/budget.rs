@@ -1,11 +1,11 @@
-//! Which writes wait for the budget of background work, and what continues meanwhile.
+//! Tests which writes of the books are throttled in favour of payments, and what runs meanwhile.
 
 use super::*;
 use crate::bookkeeper::keeper::Keeper;
 use crate::risk::Rules;
 
-/// Whether the write of a closed file is throttled as background work to its end, and never
-/// hurried. `write` must cause that write. Before it runs, one more block with records is
+/// Whether the write of a closed (complete) file is throttled as background work to its end, and
+/// never hurried. `write` must cause that write. Before it runs, one more block with records is
 /// committed, but not delivered to the bookkeeper.
 fn is_paced(write: impl FnOnce(&mut Scene, &mut Keeper)) -> bool {
     let cluster = Cluster::new(1);
@@ -39,7 +39,7 @@ fn queries_see_records_that_arrive_during_a_paced_write() {
 fn new_risk_rules_are_not_throttled() {
     assert!(!is_paced(|_, keeper| {
         keeper.site.view.watch().set_rules(Rules { freezes_per_hour_max: 7, ..Rules::default() });
-        // A round would see the rules before it begins the write.
+        // The main loop would see the rules before it begins the write.
         keeper.write_throttled(0).unwrap();
         assert!(!keeper.site.was_throttled.get());
         assert!(keeper.work_once().unwrap(), "the rules need a write of their own");
@@ -49,7 +49,8 @@ fn new_risk_rules_are_not_throttled() {
 #[test]
 fn recovery_is_not_throttled() {
     assert!(!is_paced(|_, keeper| {
-        // A mark without `current` means that the site has not caught up with the log.
+        // The mark is the site's last reported position. Without `current`, it means that the site
+        // has not caught up with the log.
         keeper.mark.as_mut().unwrap().current = None;
         keeper.work_once().unwrap();
     }));

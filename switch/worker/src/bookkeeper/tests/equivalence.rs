@@ -1,4 +1,5 @@
-//! Compares the bookkeeper's reduced engine with a full one, as used to serve payments.
+//! Compares the bookkeeper's reduced engine, which is part of its `Ledger`, with a full one, as
+//! used to serve payments.
 
 use super::*;
 use crate::engine::{Engine, Now, Outputs};

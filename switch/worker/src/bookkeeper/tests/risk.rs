@@ -1,4 +1,6 @@
-//! The risk rules count each paid record once, whatever happens to the books.
+//! The risk rules count each paid record once, whatever happens to the books. The *watcher* applies
+//! the rules, and keeps merchants' daily *means*. A *recount* rebuilds those from the books' files,
+//! as after a *backfill* of missing records from the history.
 
 use super::*;
 use crate::bookkeeper::risk::Source;

@@ -1,4 +1,5 @@
-//! A site of one shard as its bookkeeper sees it: a real log, checkpoints, a history and deliveries.
+//! A site of one shard as its bookkeeper sees it: a real log, checkpoints, a history, and
+//! deliveries of applied blocks (Raft entries).
 
 use std::fs;
 use std::sync::Arc;
@@ -57,7 +58,6 @@ fn tagged(block: &[u8]) -> Vec<u8> {
     tagged
 }
 
-/// The simulated site that feeds a bookkeeper.
 pub(crate) struct Scene {
     pub(crate) config: Config,
     pub(crate) history: Arc<MemoryHistory>,
@@ -65,7 +65,7 @@ pub(crate) struct Scene {
     pub(super) wall_us: u64,
     /// Whether the site has run with that time for a day.
     pub(super) is_clock_confirmed: bool,
-    /// How far the watermark trails that time.
+    /// How far the time up to which all records are applied trails `wall_us`.
     pub(super) watermark_lag_ms: u64,
     pub(crate) base: Base,
     log: Log,
@@ -234,7 +234,6 @@ impl Scene {
         });
     }
 
-    /// Delivers until the books are complete.
     pub(super) fn run_until_idle(&mut self, keeper: &mut Keeper) -> Result<(), Error> {
         for _ in 0..100 {
             keeper.site.view.metrics().as_of_ms.set(0);

@@ -1,4 +1,5 @@
-//! A store's tally equals the books, whenever it is opened and loaded.
+//! Tests that a store's *tally*, the running totals on its shopkeeper's page, equals the books. A
+//! tally is opened by its first poll, and loads the earlier records with a scan.
 
 use super::*;
 use crate::bookkeeper::View;

@@ -37,7 +37,7 @@ impl Fixture {
             fixture.advance();
             assert_eq!(fixture.copy().unwrap(), 200);
         }
-        // No copy retains from segment 0, so any release of archives changes this value.
+        // A successful copy lets the site delete ("release") archives by raising this value from 0.
         fixture.whole_log().keep_archives_from(0).unwrap();
         fixture
     }
@@ -95,7 +95,8 @@ fn flip(file: &Path, at: usize) {
 #[test]
 fn a_damaged_table_is_named_and_the_site_keeps_its_archives() {
     let mut fixture = Fixture::new();
-    // A start reads the end of the pages, and all keys.
+    // The history stores pages of payments and their keys in separate keyspaces. Opening it reads
+    // the end of the pages, and all keys.
     for keyspace in [1, 3] {
         let table = fixture.files(&format!("history/store/keyspaces/{keyspace}/tables")).remove(0);
         for at in [50, fs::metadata(&table).unwrap().len() as usize - 1] {

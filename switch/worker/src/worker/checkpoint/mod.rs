@@ -1,4 +1,6 @@
-//! Writes the shards' checkpoints in the background, one at a time.
+//! Writes the shards' checkpoints in the background, one at a time. A checkpoint is a shard's state
+//! at one block (Raft entry), and *covers* the log up to it. Writing one also moves final payments
+//! to the history.
 //!
 //! The engine serializes a slice of payments at intervals ([`PAYMENTS_PER_SLICE`],
 //! [`SLICE_EVERY_US`]). The chunks go through a short queue to a writer thread, and only that
@@ -49,7 +51,6 @@ const RETRY_US: u64 = 10_000_000;
 /// so that large states do not cost more writing than the log.
 const SIZE_DIVISOR: u64 = 2;
 
-/// A job for the writer thread.
 pub(super) enum Job<D: Disk> {
     Begin(u16, Base, Level),
     Chunk(Vec<u8>),
@@ -60,7 +61,6 @@ pub(super) enum Job<D: Disk> {
     Release(Box<LogRelease<D>>),
 }
 
-/// The result of a job.
 pub(super) enum Done<D: Disk> {
     Checkpoint(CheckpointResult),
     /// The result of deleting segments. Holds the release if it failed and must be retried.
@@ -82,7 +82,6 @@ struct Written {
     kept: Vec<u64>,
 }
 
-/// Why a checkpoint was not written.
 #[derive(Debug, thiserror::Error)]
 enum WriteError {
     #[error(transparent)]
@@ -102,6 +101,7 @@ pub struct LastCheckpoint {
     pub duration_us: u64,
     /// Bytes of its file.
     pub(super) bytes: u64,
+    /// The Raft position and members at that block.
     pub(super) base: Option<Base>,
     /// Whether the checkpoint is a snapshot from another site, and older data does not lead up to
     /// it. If it were damaged, the shard's state could not be recovered from this disk.
@@ -109,7 +109,6 @@ pub struct LastCheckpoint {
 }
 
 impl LastCheckpoint {
-    /// A checkpoint that was loaded at start-up.
     pub(super) fn loaded(base: Base, bytes: u64) -> Self {
         let (at_us, duration_us, is_sole_copy) = (0, 0, base.received);
         Self { index: base.index, at_us, duration_us, bytes, base: Some(base), is_sole_copy }
@@ -137,7 +136,6 @@ struct Active<D: Disk> {
     delays_snapshot: bool,
 }
 
-/// Checkpoints of one worker's shards.
 pub(super) struct Checkpointer<D: Disk = FileDisk> {
     jobs: JobQueue<WriteRunner<D>>,
     metrics: Arc<Metrics>,
@@ -238,7 +236,6 @@ impl<D: Disk> Checkpointer<D> {
         }
     }
 
-    /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<WriteRunner<D>> {
         &mut self.jobs
@@ -307,7 +304,6 @@ impl<D: Disk> Checkpointer<D> {
         (active.waiting.is_empty() && !active.is_serialized).then_some(self.next_slice_us)
     }
 
-    /// Does one turn's work.
     pub(super) fn run(&mut self, shards: &mut [Shard], appended: u64, space: Space, now: Now) {
         while let Some(done) = self.jobs.take() {
             match done {
@@ -535,7 +531,6 @@ impl<D: Disk> Active<D> {
     }
 }
 
-/// The job runner of the writer thread.
 pub(super) struct WriteRunner<D: Disk> {
     checkpoints: Checkpoints<D::Files>,
     current: Option<(u16, u64, CheckpointWriter<D::Files>)>,

@@ -1,4 +1,5 @@
-//! The worker's checkpoints on a log of real files: written, restored, failing.
+//! The worker's checkpoints on a log of real files: written, restored, failing. A checkpoint is
+//! serialized in *slices* of a few hundred payments, with pauses between them.
 
 use super::*;
 use crate::engine::{Engine, EngineConfig};
@@ -7,7 +8,6 @@ use crate::replica::{ReplicaConfig, SnapshotSend, Timing};
 use crate::worker::restore::{Ownership, restore_all};
 use storage::{LogConfig, Notify};
 
-/// The simulated time between two turns.
 const STEP_US: u64 = 100_000;
 
 struct Fixture {

@@ -1,5 +1,6 @@
 //! The new leader's side of a handover. A former leader sends a list of its in-flight provider
-//! requests, and later forwards their responses, which the new leader waits for.
+//! requests, and later forwards their responses, which the new leader waits for. A request is the
+//! *only copy* if it was never resent: only then does "not sent" prove that the provider lacks it.
 //!
 //! A former leader that has stalled sends its list late. A card purchase without a response would
 //! be reversed, so such purchases wait for the list, unless that leader's process has exited.
@@ -10,7 +11,7 @@ use super::packet::Entry;
 use crate::engine::input::{Evidence, OperationId};
 use crate::engine::{Engine, Input, Now};
 
-/// The limit per shard. Further requests are in doubt, as after a crash.
+/// The most listed requests per shard. Further ones have an unknown outcome, as after a crash.
 const LISTED_MAX: usize = 1 << 18;
 /// How often timeouts are checked. A last-moment response also gets this long to arrive.
 const SWEEP_US: u64 = 100_000;

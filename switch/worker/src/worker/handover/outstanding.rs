@@ -1,4 +1,5 @@
-//! A former leader's side of a handover: its requests that have no result in the log yet.
+//! A former leader's side of a handover: its requests to providers that have no result in the log
+//! yet. It reports them, and their responses (`Evidence`), to the other sites.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ const REPEAT_US: u64 = 200_000;
 struct Request {
     send: FirstSend,
     term: u64,
+    /// Whether the request is known to have been sent no more than once.
     is_only_copy: bool,
     response: Option<Evidence>,
 }
@@ -77,7 +79,6 @@ impl Outstanding {
         }
     }
 
-    /// The entries to report now.
     pub(super) fn take_due(&mut self, engine: &Engine, now: Now) -> Vec<Entry> {
         if now.mono_us >= self.repeat_due_us {
             self.repeat_due_us = now.mono_us + REPEAT_US;

@@ -1,5 +1,5 @@
-//! A list of requests as packets, little endian: the length of the rest (u32), the kind (u8), the
-//! entries, and the CRC-32C of all earlier bytes.
+//! The packets in which a former leader lists its in-flight requests to providers, little endian:
+//! the length of the rest (u32), the kind (u8), the entries, and the CRC-32C of all earlier bytes.
 //!
 //! An entry is the operation ID and the term (u64 each), the time left (u32), flags (u8), and the
 //! response preceded by its length (u32, or 0 if there is none yet).

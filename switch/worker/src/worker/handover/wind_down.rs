@@ -11,7 +11,7 @@ use crate::engine::input::Origin;
 use crate::engine::output::Reply;
 use crate::worker::shard::Shard;
 
-/// The longest delay of a rejection. Card hosts respond to most purchases sooner.
+/// The longest delay of a rejection. Acquirers respond to most purchases sooner.
 const REJECTION_WAIT_US: u64 = 2_000_000;
 /// The most rejections that may be delayed. Further ones are sent at once.
 const REJECTIONS_MAX: usize = 1_024;

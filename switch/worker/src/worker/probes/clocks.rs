@@ -1,7 +1,8 @@
 //! Compares this site's clock with the other voters' (docs/operate/production.md#clocks). A site
-//! whose clock disagrees with the majority should not lead. Each site reports the site clock, which
-//! payswitch uses, and its host's clock. Another clock's "side" is whether it is behind, level
-//! with, or ahead of this site's. Ties go by seniority, which derives from a site's running time.
+//! whose clock disagrees with the majority should not lead. Each site reports its host's clock, and
+//! the *site clock*, which payswitch uses and slews towards the host's. Another clock's "side" is
+//! whether it is behind, level with, or ahead of this site's. Ties go by seniority, which derives
+//! from a site's running time.
 
 use std::cmp::Ordering;
 
@@ -18,7 +19,8 @@ const SKEW_MAX_US: i64 = SKEW_MAX_MS as i64 * 1_000;
 const REMEMBERED_US: u64 = 60_000_000;
 /// Sites that started within this time of each other have equal seniority.
 const SAME_START_US: u64 = 2_000_000;
-/// How far apart machines may boot after a power cut. An unconfirmed clock's seniority excludes it.
+/// How far apart machines may boot after a power cut. This is subtracted from a site's seniority
+/// until a majority has confirmed its clock, so that booting first wins no tie.
 const BOOT_SPREAD_US: u64 = 300_000_000;
 
 /// How far another site's clocks are ahead of this site's clock, at least.

@@ -79,6 +79,7 @@ impl Peer {
 pub(super) struct Probes {
     site: u64,
     timing: Timing,
+    /// What this site reports about itself.
     own: Condition,
     slowness: Slowness,
     /// Indexed by site ID - 1.
@@ -93,6 +94,7 @@ pub(super) struct Probes {
     due_us: u64,
     /// A bitmask of the sites whose version responds to probes.
     responders: u64,
+    /// Whether this site has compared its clock with a majority since its start.
     is_clock_compared: bool,
     /// Whether this site's clock agreed with the last majority of clocks, if there was one.
     is_clock_confirmed: Option<bool>,

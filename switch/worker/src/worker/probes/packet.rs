@@ -1,4 +1,5 @@
-//! The wire format of a probe: one per packet, little endian. Readers skip appended fields.
+//! The wire format of a probe, with which sites measure round trips and compare clocks: one per
+//! packet, little endian. Readers skip appended fields.
 //!
 //! | offset | field | type |
 //! |---|---|---|
@@ -18,6 +19,7 @@ const LEN: usize = 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Condition {
     pub(super) priority: u8,
+    /// The site's round trip to a majority.
     pub(super) majority_us: Option<u32>,
     /// Whether another site reaches a majority much faster.
     pub(super) slow: bool,
@@ -33,7 +35,8 @@ pub(super) struct Condition {
     pub(super) has_capacity: bool,
 }
 
-/// A simultaneous reading of a site's clocks.
+/// A simultaneous reading of a site's running time (its seniority, which breaks ties between
+/// clocks), the clock that payswitch uses, and the host's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ClockReading {
     pub(super) seniority_us: u64,

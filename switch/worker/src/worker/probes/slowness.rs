@@ -1,4 +1,5 @@
-//! Decides when a site counts as slow, and for how long it then avoids leading. Does no I/O.
+//! Decides when a site counts as slow, and for how long it then avoids leading. Does no I/O. Time
+//! is counted in rounds of probes, which are 50 ms apart.
 //!
 //! Slow network links count almost at once. A lack of CPU counts only if it lasts: each site is
 //! briefly busy with background work, and a handover would just make the next leader busy.

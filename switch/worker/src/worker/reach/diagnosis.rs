@@ -1,4 +1,5 @@
-//! Diagnoses why the connection to another site (a *link*) is faulty. Does no I/O.
+//! Diagnoses why the connection to another site (a *link*) is faulty. Does no I/O. Sites talk over
+//! QUIC, directly or through a relay site, and detect crashes over a separate TCP connection.
 
 use crate::metrics::PeerMetrics;
 use crate::queues::reach::{LinkFault, Path};

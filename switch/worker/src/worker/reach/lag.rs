@@ -1,4 +1,4 @@
-//! Replication lag: the age of the oldest committed block that a site lacks. Does no I/O.
+//! Replication lag: the age of the oldest committed block (Raft entry) that a site lacks. No I/O.
 //!
 //! Sites report their applied index, which is never beyond their disk. Each site measures the
 //! others against its own log, and shares the results. The highest one counts, because an observer
@@ -43,7 +43,7 @@ pub(super) struct Position {
     pub(super) stamp_us: u64,
 }
 
-/// The replication progress that a site appends to its row of the reachability table.
+/// The replication progress that a site appends to its periodic report of what it can reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) disk_hung: bool,
@@ -53,7 +53,6 @@ pub(super) struct Progress {
     pub(super) lags_s: Vec<Option<u32>>,
 }
 
-/// Measures another site's lag.
 #[derive(Default)]
 pub(super) struct LagMeter {
     /// The site's last report, or `None` if it has sent none or runs an older version.

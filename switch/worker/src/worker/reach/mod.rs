@@ -43,6 +43,7 @@ const FAILING_SIGNERS_MAX: usize = 1_024;
 pub(super) struct Excluded {
     /// The sites that are drained or stopping.
     pub(super) withdrawn: u64,
+    /// The sites that must wait because they have failed repeatedly.
     pub(super) in_backoff: u64,
 }
 
@@ -117,8 +118,8 @@ impl Reachability {
         self.table.0.resize(sites.into(), None);
     }
 
-    /// Whether leaders take this site's keys and acquirers into account. Just after a start they
-    /// may still have the row of the previous process.
+    /// Whether leaders take this site's health (missing keys and failing channels) into account.
+    /// Just after a start they may still have the row of the previous process.
     pub(super) fn is_health_known(&self, now: Now) -> bool {
         self.ranks_by_demand && self.started_us.is_some_and(|it| now.mono_us > it + ROW_EXPIRES_US)
     }

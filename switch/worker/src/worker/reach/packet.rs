@@ -1,5 +1,5 @@
-//! The wire format of reachability rows and of demand, little endian. Readers skip appended fields
-//! and unknown causes.
+//! The wire format, little endian, of a *row* (what one site can reach) and of *demand* (a shard's
+//! recent payments by target). Readers skip appended fields, and unknown causes of link faults.
 //!
 //! | field of a row | type |
 //! |---|---|
@@ -17,8 +17,8 @@
 //! | for each site: lag in seconds (all ones: unknown) | list of u32 |
 //!
 //! A demand packet has the length, kind 146, the shard (u16) and a list of (target, f32). A list
-//! starts with its count (u16). A target is a channel (u16), and a signer prefixed by its length
-//! (u8).
+//! starts with its count (u16). A target is a channel (u16), and a signer (the account whose keys
+//! sign requests) prefixed by its length (u8).
 
 use super::lag::{Position, Progress};
 use crate::engine::{ALL_FAIL, Target};

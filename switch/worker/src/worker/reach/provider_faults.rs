@@ -26,7 +26,7 @@ pub(in crate::worker) struct ProviderFaults {
 }
 
 impl ProviderFaults {
-    /// Records what a channel's link has learnt about its provider.
+    /// Records what a channel's connection has learnt about its provider.
     pub(in crate::worker) fn record_capacity(&mut self, channel: u16, report: &LinkReport) {
         match report {
             LinkReport::Capacity(LinkCapacity { provider_rate: Some(rate), .. }) => {

@@ -84,7 +84,7 @@ fn order(is_better: bool, is_worse: bool) -> Ordering {
     }
 }
 
-/// The history of the comparisons with one site, for one shard.
+/// The recent comparisons with one site, for one shard.
 #[derive(Default)]
 pub(super) struct Ranking {
     better_since_us: Option<u64>,
@@ -95,7 +95,8 @@ pub(super) struct Ranking {
 }
 
 impl Ranking {
-    /// Only a lost channel starts a probation: keys do not flap, and failure rates expire slowly.
+    /// Only a lost channel starts `PROBATION_US`: keys do not flap, and failure rates expire
+    /// slowly.
     pub(super) fn update(&mut self, theirs: Ordering, lacks_channel: bool, now_us: u64) {
         self.better_since_us = theirs.is_gt().then(|| self.better_since_us.unwrap_or(now_us));
         self.mostly_better_us.take_if(|(_, last_us)| has_lasted(Some(*last_us), now_us));

@@ -1,4 +1,5 @@
-//! Rebuilds the shards' state by replaying the worker's log.
+//! Rebuilds the shards' state by replaying the worker's log. Each *frame* of the log holds a block
+//! (a Raft entry), a hard state (term, vote and commit index) or a base (a snapshot's position).
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,5 @@
-//! Tests of recovery from a log and checkpoints that do not match.
+//! Tests of recovery from a log and checkpoints that do not match. The log writes blocks (Raft
+//! entries) in *batches*. A *seal* is an empty batch, which proves that the one before is complete.
 
 use bytes::Bytes;
 use storage::disk::{SimDisk, Tear};

@@ -1,5 +1,15 @@
-//! Tests of backpressure in a worker: a shard that cannot propose, the pace of proposals, the load
-//! limit, and a full disk.
+//! Tests of backpressure in a worker, the thread that runs a site's shards: a shard that cannot
+//! propose, the rate limit on proposals, the load limit, and a full disk.
+//!
+//! `Sites` is a simulated cluster that the test steps by hand. `turn` runs one iteration of one
+//! worker's loop and delivers no messages; `run_until` runs all sites and delivers all. `push`
+//! queues (shard, input) pairs in a worker's `exchange`, which holds its input and output queues.
+//! `records` makes inputs that each log one record. Sites are indexed from 0, but their Raft IDs
+//! start at 1.
+//!
+//! A *block* is one Raft entry, a batch of records. A shard collects records in its *open block*
+//! (`out.block`) until it proposes them. `is_blocked` is unrelated to that noun: it means that the
+//! shard cannot propose and has collected too much, so it rejects requests.
 
 use protocol::code::Code;
 use storage::{Log, LogConfig, Notify, Space};
@@ -38,8 +48,8 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
         sites.run_until(|sites| sites.process(0).worker.shards[shard].engine.applied() > last);
     }
 
-    // Shard 0 transfers leadership to a site that does not respond, and its open block grows past
-    // the limit.
+    // Shard 0 cannot propose while it transfers leadership. The transfer never ends, because only
+    // site 0 runs from here on. Meanwhile 600 records take its open block past the size limit.
     assert!(sites.process(0).worker.shards[0].replica.transfer(2));
     sites.process(0).worker.shards[0].replica.start_planned_transfer();
     let many = sites.records(0, 600);
@@ -63,6 +73,7 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
             Fields::Refund(_) => None,
         })
         .collect();
+    // Shard 0 rejects its payment (request 7), so that its open block stops growing.
     assert_eq!(rejected, [(7, Code::Overloaded)], "what it gathers is bounded");
     sites.turn(0);
     let shard = &sites.process(0).worker.shards[1];
@@ -95,6 +106,7 @@ fn a_block_that_waits_for_the_disk_lets_the_worker_sleep() {
     let mut sites = idle_sites();
     let quiet_us = sites.clock.get() + 20_000;
     sites.run_until(|sites| sites.clock.get() > quiet_us);
+    // The rate limiter for proposals now holds every block back.
     sites.process(0).worker.proposals.due_us = u64::MAX;
     let record = sites.records(0, 1);
     sites.push(0, record);
@@ -104,11 +116,13 @@ fn a_block_that_waits_for_the_disk_lets_the_worker_sleep() {
     let now = process.clocks(now_us);
     process.worker.proposals.due_us = 0;
     assert_eq!(process.worker.plan_sleep(now).0, 0, "it is due");
-    // As if the writer's queue were full.
+    // This makes the queue of log writes count as full, so the due block must wait for the disk.
     process.worker.settings.blocks_bytes_max = 0;
     assert!(process.worker.plan_sleep(now).0 > 0);
 }
 
+/// Site 0 would never propose by its own rate limiter. It proposes when it is about to write site
+/// 1's block to its log, so that one disk write carries both.
 #[test]
 fn a_block_shares_the_write_of_another_sites_block() {
     let mut sites = idle_sites();
@@ -121,10 +135,12 @@ fn a_block_shares_the_write_of_another_sites_block() {
     sites.run_until(|sites| last(sites, 0) > before);
     let worker = &sites.process(0).worker;
     assert!(worker.writer.is_empty(), "it is in the same write");
+    // The next proposal is due together with the next log write, which `writer.pace` schedules.
     assert_eq!(worker.proposals.due_us, worker.writer.pace.due_us);
 }
 
-/// If the rate were undercounted, one slow period would shrink the capacity for good.
+/// The load limit follows the log's estimated throughput. That estimate falls during an overload,
+/// and recovers only to the rate of counted payments. If some went uncounted, it would stay low.
 #[test]
 fn the_limit_on_load_counts_every_payment() {
     let mut sites = Sites::new(1, LevelSettings::default());
@@ -135,13 +151,14 @@ fn the_limit_on_load_counts_every_payment() {
     sites.run_until(|sites| sites.process(0).worker.load.counted() == 1);
 }
 
-/// Needs a worker on real files, because only that has `update_budget`. The worker takes no turn,
-/// so the process-wide pressure stays zero.
+/// A `HurryGuard` exempts one kind of background job from throttling. The test builds a worker on
+/// real files, because a simulated one has no `update_budget`. That worker never runs, so it sets
+/// no throttle for the other tests in this process.
 #[test]
 fn a_full_disk_stops_throttling_background_jobs() {
     let all =
         "Some([HurryGuard(Books), HurryGuard(Checkpoint), HurryGuard(Merge), HurryGuard(Archive)])";
-    // No disk has space for the second reserve, so it is never allocated.
+    // The log sets `reserve_bytes` aside for emergencies. 2^60 never fit, so the disk looks full.
     for (reserve_bytes, space, held) in [(0, Space::Ok, "None"), (1 << 60, Space::Reserve, all)] {
         let dir = tempfile::tempdir().unwrap();
         let config = LogConfig::new(dir.path(), 1, 0);

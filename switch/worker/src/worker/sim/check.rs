@@ -1,5 +1,5 @@
-//! Checks the numbered invariants of `docs/internals/state-machine.md` throughout a simulation,
-//! against the providers' ledgers, all sites' committed logs and every response.
+//! Checks the numbered invariants of `docs/internals/state-machine.md` (section C13) throughout a
+//! simulation, against the providers' ledgers, all sites' committed logs and every response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::engine::record::{Begin, Record, Records};
 use crate::engine::testing::providers::{Channels, Charge, check_follow_ups, shares};
 use crate::engine::{Engine, Now, OrderView};
 
-/// A block of a shard's log that some site has applied.
+/// A block (Raft entry) of a shard's log that some site has applied.
 struct Block {
     term: u64,
     chain: [u8; 32],
@@ -44,7 +44,7 @@ pub(super) struct Checker {
     shards: Vec<Shard>,
     /// The elected site by shard and term, and when the election was seen.
     leaders: BTreeMap<(u16, u64), (u8, u64)>,
-    /// The charge IDs whose BEGIN record is committed.
+    /// The charge IDs whose BEGIN record, which starts a payment, is committed.
     began: BTreeSet<String>,
     /// The requests whose BEGIN is committed, and those whose response said that no money moved.
     executed: BTreeSet<u64>,
@@ -65,7 +65,8 @@ pub(super) struct Checker {
     pub(super) accounts: BTreeSet<(u16, ShortText)>,
     /// The texts of the committed offers. Each text is the ID of its charge.
     offers: BTreeSet<String>,
-    /// The attempts and follow-ups that were reported as in doubt: shard, payment and ordinal.
+    /// The attempts and follow-ups (such as refunds) whose unknown outcome raised an alarm: the
+    /// shard, the payment's sequence, and the number within the payment.
     alarmed: BTreeSet<(usize, u64, u8)>,
     /// Whether to print the log as it grows, for debugging one seed.
     verbose: bool,
@@ -270,7 +271,8 @@ impl Checker {
         }
     }
 
-    /// Checks a payment's attempts against the contracts of their products (C16).
+    /// Checks a payment's attempts against the contracts of their products
+    /// (docs/internals/state-machine.md, section C16).
     fn check_contracts(&self, key: usize, view: &OrderView, setup: &Setup) {
         for attempt in &view.attempts {
             let Some(product) = setup.product(attempt.channel) else { continue };

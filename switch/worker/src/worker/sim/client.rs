@@ -26,10 +26,9 @@ pub(super) const CONNECTION: u64 = 7;
 /// A call is abandoned after this many requests, unless it is persistent.
 const TRIES_MAX: u32 = 12;
 pub(super) const REFUNDS: u8 = 3;
-/// The ID of the request that finishes sharing. The IDs of shares follow those of refunds.
+/// The ID of the request that ends profit sharing. The shares' IDs follow those of refunds.
 pub(super) const FINISH: u8 = REFUNDS + 3;
 
-/// The kind of request about a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallAction {
     Pay { minor: i64 },
@@ -42,7 +41,6 @@ pub(super) enum CallAction {
     Share { id: u8 },
 }
 
-/// The acknowledged facts about a payment.
 #[derive(Clone, Copy, Default)]
 struct Acknowledged {
     exists: bool,
@@ -69,7 +67,6 @@ struct Request {
     known: Acknowledged,
 }
 
-/// A client's next step.
 pub(super) enum Next {
     Nothing,
     /// Retries a call: its index, the site (or 0 for any), and the delay in microseconds.

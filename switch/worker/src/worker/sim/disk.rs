@@ -19,7 +19,6 @@ use super::trace::Random;
 /// A disk's speed, shared with the fault that slows it down.
 pub(super) struct DiskSpeed {
     pub(super) random: Random,
-    /// The maximum duration of a write.
     pub(super) write_us: u64,
     /// Writes are confirmed this long before they are durable.
     pub(super) early_ack_us: u64,

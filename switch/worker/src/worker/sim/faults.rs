@@ -5,7 +5,7 @@ use storage::disk::Tear;
 use super::setup::{HEAL_US, MS, SECOND, Setup};
 use super::trace::Random;
 
-/// The point in a worker's turn at which its process crashes.
+/// The point in a worker's turn (loop iteration) at which its process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CrashPhase {
     /// Before its next turn.
@@ -18,7 +18,6 @@ pub(super) enum CrashPhase {
     After,
 }
 
-/// The site that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victim {
     Site(u8),
@@ -26,7 +25,8 @@ pub(super) enum Victim {
     Leader(u16),
 }
 
-/// A fault to inject. With `hint`, the other sites learn at once that the victim has exited.
+/// A fault to inject. With `hint`, the other sites learn at once that the victim has exited. `tear`
+/// says how much of the disk write in flight survives.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
     /// A process crashes after `writes` more disk writes, and restarts.
@@ -70,7 +70,6 @@ pub(super) enum Fault {
     ChannelLost { victim: Victim, channel: u16 },
 }
 
-/// Draws the faults of a run, and their times.
 pub(super) fn draw(setup: &Setup, random: &mut Random) -> Vec<(u64, Fault)> {
     // Some runs have no other faults than disrupted elections.
     if random.percent(15) {
@@ -103,7 +102,7 @@ pub(super) fn draw(setup: &Setup, random: &mut Random) -> Vec<(u64, Fault)> {
     faults
 }
 
-/// Draws one of the faults that the seed's mix enables.
+/// Draws one of the faults that the seed has enabled.
 fn fault(setup: &Setup, random: &mut Random) -> Option<Fault> {
     let for_us = match random.below(3) {
         0 => random.between(20 * MS, 300 * MS),

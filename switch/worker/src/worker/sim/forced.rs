@@ -1,5 +1,6 @@
-//! Tests a forced quorum at each step of a change of voters (a *switch*), after which the other
-//! sites return with their old logs.
+//! Tests a *forced quorum*, in which operators restart one site as the only member. It happens at
+//! each step of a change of voters (a *switch*), and then the other sites return with their old
+//! logs.
 //!
 //! In production the peer connections would stop the returning sites. They are not simulated, so
 //! those sites keep running, as an older release would. The *survivor*, at which the quorum was

@@ -1,4 +1,7 @@
-//! Tests handovers with an open card purchase, to a site of this version or an earlier one.
+//! Tests handovers (planned changes of leader) with an open card purchase, to a site of this
+//! version or an earlier one. The old leader forwards the acquirer's response to a site that can
+//! read format level 9. For an older one, it must *wind down*: start no purchase, and wait for the
+//! open ones.
 
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
@@ -18,7 +21,7 @@ use crate::worker::snapshot::Capabilities;
 
 const TIMEOUT_US: u64 = 3 * SECOND;
 
-/// Returns three sites, and the purchase that site 1 has sent.
+/// Returns three sites, and the purchase that site 1 (index 0) has sent.
 fn purchasing(level: Level) -> (Sites, Send) {
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
         let (period, refunds) = (TracePeriod::Day, CardRefunds::Advice);

@@ -21,7 +21,8 @@ use crate::engine::output::{Fields, Send};
 use crate::queues::exchange::Item;
 use crate::worker::parking::Lane;
 
-/// A store that can be made to fail. Like the real one it writes keys before states.
+/// A store that can be made to fail. Like the real one, it writes the index of order IDs (`keys`)
+/// before the payments (`rows`).
 #[derive(Default)]
 struct FaultyHistory {
     rows: MemoryHistory,
@@ -33,7 +34,7 @@ struct FaultyHistory {
     fails_at_step: AtomicI64,
 }
 
-/// Shard and sequence by digest.
+/// Each payment's shard and sequence number, by the hash of its merchant and order ID.
 type Keys = HashMap<[u8; 16], (u16, u64)>;
 
 impl FaultyHistory {

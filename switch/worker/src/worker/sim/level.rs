@@ -1,4 +1,5 @@
-//! Tests of format levels: a new log's first level, and how requests wait during a change.
+//! Tests of format levels (versions of the log's records): a new log's first level, and how
+//! requests wait during a change.
 
 use protocol::id::ShortText;
 
@@ -15,6 +16,7 @@ use crate::replica::{ChangeOrigin, Stage};
 pub(super) const NEW: LevelSettings =
     LevelSettings { first: Level::NEWEST, namespace: Namespace::NONE, after_us: 0 };
 const OLD: LevelSettings = LevelSettings { first: Level::FIRST, ..NEW };
+/// A deployment's mask for the IDs that it sends to providers. It must precede all merchants.
 const NAMESPACE: Namespace = Namespace::from_bytes([7; 16]);
 const PRODUCTION: LevelSettings = LevelSettings { namespace: NAMESPACE, ..NEW };
 

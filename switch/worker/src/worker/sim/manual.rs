@@ -1,4 +1,5 @@
-//! Sites whose turns a test drives by hand, without faults or random choices.
+//! A simulated cluster that a test steps by hand, without faults or random choices. A *turn* is one
+//! iteration of a site's worker loop. Sites are indexed from 0, but their IDs start at 1.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -25,7 +26,7 @@ use crate::queues::exchange::{Item, OutBatch, Packet};
 use crate::worker::snapshot::is_snapshot;
 
 const STEP_US: u64 = 250;
-/// Every kind of traffic between sites.
+/// All traffic between workers. `Bulk` carries log blocks, and `Urgent` the other Raft messages.
 pub(super) const ALL: [Traffic; 3] = [Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots];
 
 pub(super) struct Sites {
@@ -37,7 +38,7 @@ pub(super) struct Sites {
 }
 
 impl Sites {
-    /// Starts sites with payments in shards 0 and 1.
+    /// Starts `count` sites, whose setup has order IDs for payments in shards 0 and 1.
     pub(super) fn new(count: u8, levels: LevelSettings) -> Self {
         Self::with_voters(count, count, levels)
     }
@@ -133,6 +134,7 @@ impl Sites {
         }
     }
 
+    /// Queues inputs for a site's worker, each with its shard ID.
     pub(super) fn push(&mut self, site: usize, items: Vec<(u16, Item)>) {
         let now_us = self.clock.get();
         assert!(self.process(site).push(now_us, items));

@@ -3,9 +3,9 @@
 //! Sites with their real workers, engines, replicas and logs on simulated disks run in one thread
 //! in virtual time. One seed decides everything: client requests, network loss, delay, duplication
 //! and partitions, slow or failing disks, power loss, process deaths in the middle of a turn, and
-//! the providers' responses. Throughout, the checker tests the invariants against the providers'
-//! ledgers, the committed logs and every response. Then all faults end, and all work must finish
-//! within bounded time.
+//! the providers' responses. Throughout, the checker (`check`) tests the invariants against the
+//! providers' ledgers, the committed logs and every response. Then all faults end, and all work
+//! must finish within bounded time.
 //!
 //! The simulation drives the real loop iterations (*turns*) of [`super::Worker`] and replaces only
 //! the network thread, the disk and the clock. It is inside the crate because it breaks rules on

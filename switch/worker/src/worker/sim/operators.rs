@@ -1,4 +1,5 @@
-//! Tests of operators' commands on evicted payments (docs/internals/state-machine.md, C17).
+//! Tests of operators' commands on payments that have moved from memory to the history
+//! (docs/internals/state-machine.md, section C17).
 
 use protocol::id::ShortText;
 
@@ -10,7 +11,7 @@ use crate::engine::text::Note;
 use crate::init::testing::history;
 use crate::queues::exchange::Item;
 
-/// A decision that comes too late gets the payment's state, never "no such payment".
+/// A manual decision on a payment that is already final gets its state, never "no such payment".
 #[test]
 fn operators_get_the_state_of_an_evicted_payment() {
     let [operator, second] = [b"ann", b"lee"].map(|name| ShortText::new(name).unwrap());

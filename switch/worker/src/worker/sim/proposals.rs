@@ -1,4 +1,6 @@
-//! Tests of proposing blocks that are split for a write, rejected by Raft, or unreadable.
+//! Tests of proposing blocks (Raft entries) that are split for a write, rejected by Raft, or
+//! unreadable. A shard's *open block* holds the records that it has not proposed yet. `round` runs
+//! one loop iteration at the given sites, and returns those that stopped with an error.
 
 use super::client::{CallAction, item};
 use super::level::{NEW, add_merchants, make_first_lead};

@@ -1,5 +1,6 @@
 //! Tests of the end of a leadership. A replaced leader never responds definitively from stale
-//! state, and a stopping one raises an alarm for providers' responses that it has not verified.
+//! state, and a stopping one raises an alarm for providers' responses that it has not verified. The
+//! old leader is site 0; `round` and `next_output` run only the listed sites.
 
 use protocol::channel::ChannelStatus;
 use protocol::code::Code;

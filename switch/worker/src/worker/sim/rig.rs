@@ -1,5 +1,5 @@
-//! Test hooks that make Raft reject blocks early, and keep a shard's alarms for the checker. In
-//! production, blocks are rejected once 64 MiB are uncommitted, which no seed reaches.
+//! Test hooks that make Raft reject blocks (its entries) early, and keep a shard's alarms for the
+//! checker. In production, blocks are rejected once 64 MiB are uncommitted, which no seed reaches.
 
 use crate::engine::output::Alarm;
 use crate::replica::Replica;
@@ -19,7 +19,6 @@ pub(in crate::worker) struct Rig {
 }
 
 impl Rig {
-    /// Whether the next block is rejected.
     pub(in crate::worker) fn rejects(&mut self, replica: &Replica, is_part: bool) -> bool {
         let uncommitted = replica.last() - replica.committed();
         let rejects = self.uncommitted_max.is_some_and(|max| uncommitted >= max);

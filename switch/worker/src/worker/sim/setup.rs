@@ -54,7 +54,7 @@ pub(super) struct Shape {
     pub(super) forwards: bool,
     /// Whether every payment is an authorisation.
     pub(super) authorises: bool,
-    /// Whether every payment is frozen for profit sharing.
+    /// Whether the provider holds every payment's funds for profit sharing.
     pub(super) shares: bool,
     /// Whether a minority stays faulty after the other faults have ended.
     pub(super) faulty_minority: bool,
@@ -66,7 +66,8 @@ pub(super) struct Shape {
     pub(super) varied: bool,
     /// The index in [`products`] of the product that every channel uses, if it is fixed.
     pub(super) product: Option<usize>,
-    /// A fixed format level. With one, the log also has exactly three shards.
+    /// A fixed format level (version of the log's records). With one, the log also has exactly
+    /// three shards.
     pub(super) level: Option<Level>,
     /// Whether logs are compacted, whatever the seed.
     pub(super) compacts: bool,

@@ -30,7 +30,6 @@ use crate::worker::{Recovering, Report, Shared, Worker};
 /// The maximum duration of a write on a healthy disk.
 const WRITE_US: u64 = 700;
 
-/// A running process.
 pub(super) struct Process {
     pub(super) worker: Worker<TimedDisk>,
     pub(super) shared: Arc<Shared>,
@@ -38,12 +37,13 @@ pub(super) struct Process {
     /// The wall clock's error when the process starts, and the error of the host's clock. As in
     /// `SlewedClock`, the first approaches the second by a tenth of the elapsed time.
     pub(super) skews_us: (u64, u64),
-    /// The time and event ID of the next turn. `wake_on` decides which input brings it forward.
+    /// The time and event ID of the worker's next turn (loop iteration). `wake_on` decides which
+    /// input brings it forward.
     pub(super) next_turn: (u64, u64),
     pub(super) wake_on: WakeOn,
     /// The process is paused until this time.
     pub(super) paused_until_us: u64,
-    /// Requests to channels that wait for a lease.
+    /// Requests to channels that wait until the leader has its lease.
     pub(super) held: LeaseGate,
     /// For each shard, the last applied index that the checker has checked.
     pub(super) checked: Vec<u64>,
@@ -90,6 +90,7 @@ pub(super) struct Site {
     /// The number of starts so far, which identifies the current process.
     pub(super) boot_id: u32,
     pub(super) process: Option<Process>,
+    /// Counts from earlier processes: installed snapshots, history lookups, rejected split blocks.
     installed: u64,
     lookups: u64,
     rejected_parts: u64,

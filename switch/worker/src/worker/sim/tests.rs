@@ -1,4 +1,5 @@
-//! Runs the cluster simulation with many seeds. All invariants must hold for each.
+//! Runs the cluster simulation with many seeds. All invariants must hold for each. A `Shape` fixes
+//! a test's parameters, such as the number of sites, and the seed picks the rest.
 
 use std::time::Instant;
 

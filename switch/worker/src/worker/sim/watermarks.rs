@@ -1,4 +1,5 @@
-//! Tests that no site applies a record whose time is before one of its earlier watermarks.
+//! Tests that no site applies a record whose time is before one of its earlier watermarks. A
+//! *watermark* is a time up to which a site claims to have applied all records.
 
 use super::level::NEW;
 use super::manual::{ALL, Sites, round};
@@ -9,7 +10,7 @@ use crate::queues::cluster_view::Traffic;
 use crate::worker::watermark::SKEW_MAX_MS;
 
 const EVERYONE: [usize; 3] = [0, 1, 2];
-/// All traffic except blocks, so that blocks get timestamps but do not commit.
+/// All traffic except blocks (Raft entries), so that records get timestamps but do not commit.
 const NO_BLOCKS: [Traffic; 2] = [Traffic::Urgent, Traffic::Snapshots];
 
 struct Watched {

@@ -2,8 +2,8 @@
 //! unreachable for long or has just been added.
 //!
 //! The leader sends its newest checkpoint in bounded chunks on a separate stream at the lowest
-//! priority, so that it delays neither blocks nor other sites. A thread at the receiver writes the
-//! chunks to a checkpoint file and builds the engine from them. When the file is durable, the
+//! priority, so that it delays neither log entries nor other sites. A thread at the receiver writes
+//! the chunks to a checkpoint file and builds the engine from them. When the file is durable, the
 //! worker informs Raft, the log restarts at the snapshot, and the new engine replaces the old one.
 //!
 //! | file | what |
@@ -157,7 +157,6 @@ impl<F: Files> Snapshots<F> {
         Self::with_jobs(JobQueue::inline(runner, JOBS_MAX), cluster_view, metrics, history)
     }
 
-    /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<SnapshotJobs<F>> {
         &mut self.io.jobs

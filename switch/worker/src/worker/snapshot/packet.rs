@@ -1,5 +1,6 @@
 //! The wire format of snapshot transfers and format level announcements between sites. One message
-//! per packet, little endian, fixed layout.
+//! per packet, little endian, fixed layout. *Rows* are final payments from the history, and a *gap*
+//! is the range of blocks (Raft entries) whose rows a site lacks.
 //!
 //! | offset | field | type |
 //! |---|---|---|
@@ -45,7 +46,6 @@ pub(super) struct SnapshotPacket {
     pub(super) body: Body,
 }
 
-/// The message in a packet.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Body {
     /// Announces a snapshot of this many bytes.
@@ -77,13 +77,12 @@ pub(in crate::worker) struct Capabilities {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::worker) struct Unreadable;
 
-/// Whether a packet from another site is a [`SnapshotPacket`].
+/// Whether a packet's kind is 128 or above. Other modules' kinds match too: check them first.
 pub(in crate::worker) fn is_snapshot(packet: &[u8]) -> bool {
     packet.get(KIND_OFFSET).is_some_and(|kind| *kind >= BEGIN)
 }
 
 impl Capabilities {
-    /// Encodes the announcement as a packet.
     pub(in crate::worker) fn packet(self) -> Vec<u8> {
         SnapshotPacket { shard: 0, id: 0, body: Body::Capabilities(self) }.encode()
     }

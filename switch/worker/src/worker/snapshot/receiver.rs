@@ -31,7 +31,6 @@ const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// A transfer is dropped after this long without a packet.
 const STALE_US: u64 = 30_000_000;
 
-/// An incoming snapshot.
 struct Incoming {
     id: u64,
     shard_index: usize,
@@ -65,7 +64,6 @@ pub(super) struct Received {
     pub(super) bytes: u64,
 }
 
-/// The receiving end of snapshot transfers.
 pub(super) struct Receiver {
     /// Indexed by site ID - 1.
     peers: Vec<Peer>,
@@ -189,7 +187,6 @@ impl Receiver {
         peers.any(|(_, peer)| peer.active.as_ref().is_some_and(|active| active.shard_index == at))
     }
 
-    /// Handles a received chunk.
     pub(super) fn on_chunk<F: Files>(
         &mut self,
         from: TransferId,
@@ -231,7 +228,6 @@ impl Receiver {
         }
     }
 
-    /// Acknowledges a stored chunk.
     pub(super) fn on_stored<F: Files>(&mut self, from: TransferId, io: &mut SnapshotIo<F>) {
         let Some(active) = self.active(from) else { return };
         active.stored += 1;

@@ -1,5 +1,5 @@
 //! Repairs a history that is lost, or older than the checkpoints, by copying the missing final
-//! payments (*rows*) from other sites.
+//! payments (*rows*) from other sites. The *gap* is the range of log blocks whose rows are missing.
 //!
 //! The site requests a shard's chunks one by one. Any site whose history is complete up to the
 //! gap's end can respond, and keeps no state for the transfer. So the requester can switch sites in
@@ -47,7 +47,7 @@ enum Stage {
     Requesting(RowWriter),
     Writing,
     /// All rows have arrived. Waits until the history holds as many payments as the engine has
-    /// evicted. Payments that were reopened meanwhile arrive through the log instead.
+    /// evicted from memory. Payments that have changed since arrive through the log instead.
     Counting,
     Failed,
 }

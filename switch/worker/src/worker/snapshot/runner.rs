@@ -21,11 +21,10 @@ pub(in crate::worker) struct TransferId {
     pub(super) id: u64,
 }
 
-/// A job for the snapshot thread.
 pub(in crate::worker) enum Job {
     /// Opens a checkpoint for sending. Replaces any earlier transfer to that site.
     Open { to: TransferId, shard: u16, index: u64 },
-    /// Reads the next chunk. Rows that are no newer than `since` are skipped.
+    /// Reads the next chunk. Skips rows (final payments) that are no newer than block `since`.
     Read { to: TransferId, since: u64 },
     /// Ends an outgoing transfer.
     Close { to: TransferId },
@@ -37,7 +36,7 @@ pub(in crate::worker) enum Job {
     Finish { from: TransferId },
     /// Discards an incoming snapshot.
     Drop { from: TransferId },
-    /// Reads rows (final payments) for a gap in another site's history.
+    /// Reads rows for a gap in another site's history.
     ReadRows { to: TransferId, shard: u16, since: u64, from: u64 },
     /// Writes a chunk of rows for a gap in this site's history.
     WriteRows { id: u64, rows: RowWriter, chunk: Bytes, is_last: bool },
@@ -45,7 +44,6 @@ pub(in crate::worker) enum Job {
     Free { engine: Box<Engine> },
 }
 
-/// The result of a job.
 pub(in crate::worker) enum Done {
     /// A chunk to send. An empty one is the last.
     Chunk { to: TransferId, chunk: Bytes },

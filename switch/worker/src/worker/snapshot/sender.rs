@@ -31,7 +31,6 @@ const BACKOFF_US: u64 = 1_000_000;
 /// The longest time for which a transfer pins its checkpoint and the log after it.
 const HOLD_MAX_US: u64 = 600_000_000;
 
-/// A transfer in progress.
 struct Outgoing {
     shard_index: usize,
     shard: u16,
@@ -65,7 +64,6 @@ struct Peer {
     paused_until_us: u64,
 }
 
-/// The sending end of snapshot transfers.
 pub(super) struct Sender {
     /// Indexed by site ID - 1.
     peers: Vec<Peer>,

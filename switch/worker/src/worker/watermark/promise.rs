@@ -1,6 +1,9 @@
-//! The wire format of a site's watermark promise, little endian: the length of the rest (u32), the
-//! kind (u8), the promised time and the watermark (u64 each), each shard's term and index (u64
-//! each; index 0 if the site does not lead), and the CRC-32C of all preceding bytes.
+//! A *promise* is a time before which a site will stamp no more records. Its *watermark* is the
+//! time up to which it has applied all sites' records.
+//!
+//! The wire format is little endian: the length of the rest (u32), the kind (u8), the promised time
+//! and the watermark (u64 each), each shard's term and index (u64 each; index 0 if the site does
+//! not lead), and the CRC-32C of all preceding bytes.
 
 const KIND: u8 = 150;
 const KIND_OFFSET: usize = 4;

@@ -1,4 +1,5 @@
-//! Tests of when a finding becomes a freeze, and of everything that prevents one.
+//! Tests of when a finding (a triggered risk rule) becomes a freeze (an automatic suspension of the
+//! merchant), and of everything that prevents one. A *release* is an operator's resumption.
 
 use protocol::id::ShortText;
 
@@ -8,6 +9,7 @@ use crate::engine::text::Note;
 
 const FREEZING: &str = "night.mode = 'freeze'\nfreezes_per_hour_max = 2\n";
 
+/// Triggers the rule `night` with 30 small payments, and returns the finding's outcome.
 fn find(watcher: &mut Watcher, merchant: u16, at_ms: u64) -> Outcome {
     pay(watcher, times(30, Payment { mch_id: mch(merchant), ..at(at_ms, 1) }))[0].outcome
 }

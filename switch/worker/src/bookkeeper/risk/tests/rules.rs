@@ -1,4 +1,6 @@
-//! Tests each rule's defaults: at its threshold, at midnight, and with a clock that steps back.
+//! Tests each risk rule's defaults: at its threshold, at midnight, and with a clock that steps
+//! back. A *finding* is a triggered rule. `takings` compares a day's sum and count with the
+//! merchant's daily mean, and `night` counts small payments at night.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Decides when a finding becomes a freeze, which suspends its merchant automatically.
+//! Decides when a finding (a triggered risk rule) becomes a freeze, which suspends its merchant.
 //!
 //! Every site derives the findings, and keeps a freeze pending until it appears in the log. Only
 //! the shard's leader proposes it. So a new leader proposes what the old one could not, and no site
@@ -65,8 +65,9 @@ impl Watcher {
         self.resolve(shard, |finding| (finding.mch_id == mch_id).then_some(outcome));
     }
 
-    /// Ends a shard's recount, and starts a grace period without freezes. A resumed merchant is
-    /// exempt for `GRACE_MS`, and the blocks that the watcher missed may have resumed any merchant.
+    /// Ends a shard's recount of missed payments, and starts a grace period without freezes. A
+    /// resumed merchant is exempt for `GRACE_MS`, and the blocks that the watcher missed may have
+    /// resumed any merchant.
     pub fn end_recount(&mut self, shard: u16, now_ms: u64) {
         let state = self.shard(shard);
         (state.recount, state.filled_until_ms) = (None, now_ms + GRACE_MS);

@@ -1,5 +1,6 @@
 //! Checks availability during a fault: once a site that may lead has reached every routed channel
-//! and a majority (within the round-trip cap) for 15 s, new payments must succeed.
+//! and a majority (within the longest round trip that timeouts adapt to) for 15 s, new payments
+//! must succeed.
 //!
 //! Reachability is taken from the simulated network, never from what the sites believe.
 

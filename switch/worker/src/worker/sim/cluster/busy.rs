@@ -1,4 +1,5 @@
-//! Simulates workers that are short of CPU, while their liveness threads still ping on time.
+//! Simulates workers that are short of CPU, while their sites' TCP pings, which bypass the worker,
+//! stay on time. A *turn* is one iteration of a worker's loop.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -43,7 +43,7 @@ impl Cluster {
     }
 }
 
-/// Returns flags, from bit 0: authorising, authorised, capturing, voiding, sharing, finishing.
+/// Returns bits, from 0: authorising, authorised, capturing, voiding, profit sharing, ending it.
 fn states(view: &OrderView) -> u8 {
     let is = |state| view.attempts.last().is_some_and(|it| it.state == state);
     let has_open =

@@ -45,8 +45,8 @@ impl Cluster {
         (rejected.sum(), self.congestion.as_ref().map_or(0, |it| it.throttled))
     }
 
-    /// Makes a channel's link report that requests queue at the provider, which serves `rate` of
-    /// them per second. `None` reports that there is no queue.
+    /// Makes a channel's link (its connection) report that requests queue at the provider, which
+    /// serves `rate` of them per second. `None` reports that there is no queue.
     pub(in crate::worker::sim) fn report_queue(
         &mut self,
         site: u8,

@@ -26,7 +26,7 @@ impl Cluster {
         self.run_until(7 * SECOND);
     }
 
-    /// Returns the cost of a second in which `sales` payments begin. All must succeed.
+    /// Returns the cost of a second in which this many payments begin. All must succeed.
     pub(in crate::worker::sim) fn cost_of_second(&mut self, sales: u64) -> Cost {
         let mut keys = Vec::new();
         let writes = |it: &Self| it.sites.iter().map(|site| site.disk.writes()).sum::<u64>();
@@ -50,7 +50,8 @@ impl Cluster {
         cost
     }
 
-    /// Makes a payment, and returns how long its records waited for the common tick.
+    /// Makes a payment, and returns how long its records waited for the common tick, at which all
+    /// sites propose together.
     pub(in crate::worker::sim) fn delay_of_sale_us(&mut self) -> u64 {
         let (key, mut waited_us) = (self.pay(0), 0);
         while self.checker.view(&self.setup, key).is_none_or(|it| it.state != OrderState::Paid) {
@@ -60,7 +61,7 @@ impl Cluster {
                 100 * u64::from(workers.any(|it| it.worker.common_tick.awaited_us().is_some()));
             self.run_until(self.now() + 100);
         }
-        // The delivery of this sale's event must not count for the next sale.
+        // The delivery of this payment's event must not count for the next payment.
         self.run_until(self.now() + 203 * MS);
         waited_us
     }

@@ -108,7 +108,7 @@ impl Cluster {
         }
     }
 
-    /// Makes clients query a final payment at every site, and request refunds and shares.
+    /// Makes clients query a final payment at every site, and request refunds and profit shares.
     pub(super) fn follow_up(&mut self, key: usize) {
         if !self.faults_enabled {
             return;

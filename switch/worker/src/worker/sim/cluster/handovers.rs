@@ -13,10 +13,9 @@ const LATENCY_US: u64 = 200 * MS;
 const STEP_US: u64 = 25 * MS;
 const STEPS: u64 = 140;
 
-/// The outcome of the load.
 #[derive(Debug, Default)]
 pub(in crate::worker::sim) struct LoadResult {
-    /// Payments and follow-ups that ended unsuccessfully, or need operators.
+    /// Payments and follow-ups (refunds, captures, profit shares) that failed, or need operators.
     pub(in crate::worker::sim) unsuccessful: usize,
     /// Charges that were reversed, or still may be.
     pub(in crate::worker::sim) reversed: usize,
@@ -34,7 +33,7 @@ impl Cluster {
         self.setup.channels.iter_mut().for_each(change);
     }
 
-    /// Pays at shard 0, then captures, shares or refunds. Calls `disturb` before each step.
+    /// Pays at shard 0, then captures, shares profit or refunds. Calls `disturb` before each step.
     pub(in crate::worker::sim) fn run_load(
         &mut self,
         disturb: impl Fn(&mut Self, u64),

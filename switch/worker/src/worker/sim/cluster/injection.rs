@@ -12,14 +12,14 @@ use crate::engine::Input;
 use crate::engine::input::AdminCommand;
 use crate::queues::exchange::{Item, WakeOn};
 
-/// A pause of this length breaks a site's connections to native channels. It is their idle timeout,
-/// less the time between keep-alives.
+/// A pause of this length breaks a site's connections to native channels (payswitch's own QUIC
+/// protocol). It is their idle timeout, less the time between keep-alives.
 const SEVERING_US: u64 = 750 * MS;
 const RECONNECT_US: u64 = 80 * MS;
 
 impl Cluster {
     /// Whether a provider's response is lost because a long pause broke the site's connection. Runs
-    /// with adapters are exempt: their TCP responses wait in the kernel.
+    /// with real providers' protocols are exempt: their TCP responses wait in the kernel.
     pub(super) fn is_severed(&self, site: u8) -> bool {
         self.severed_until_us.get(&site).is_some_and(|until_us| self.now() < *until_us)
             && self.setup.provider_kinds().is_empty()

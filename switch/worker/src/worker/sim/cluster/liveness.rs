@@ -162,7 +162,7 @@ impl Cluster {
         let has_alarmed = self.checker.has_alarmed(shard, view.sequence, attempt.ordinal);
         check("alarm", !has_alarmed && is_late(channel.in_doubt_alarm_us));
         // A channel that does not respond is exempt: while a member is unreachable, reversals wait
-        // until the channel responds again (C11).
+        // until the channel responds again (docs/internals/state-machine.md, section C11).
         let reverses = channel.reversible
             && channel.reverse_after_us > 0
             && self.stuck.channel != Some(attempt.channel);

@@ -111,7 +111,8 @@ impl Cluster {
         }
     }
 
-    /// Returns a bitmask of the products that took money, by index in [`channel::products`].
+    /// Returns a bitmask of the products (providers' payment methods) that took money, by index in
+    /// [`channel::products`].
     pub(super) fn charged_products(&self) -> u64 {
         let channels = self.setup.channels.iter().map(|channel| channel.id);
         let charged = channels.filter(|channel| self.channels.has_taken(*channel));

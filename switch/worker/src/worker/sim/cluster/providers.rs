@@ -23,7 +23,7 @@ impl Cluster {
         assert!(self.deliver(site, [(0, Item::Input(input))]));
     }
 
-    /// Makes a site choose its shards' leaders like version 0.3.
+    /// Makes a site choose its shards' leaders like version 0.3, which knows no failure rates.
     pub(in crate::worker::sim) fn omit_health(&mut self, site: u8) {
         let process = self.sites[usize::from(site) - 1].process.as_mut().expect("it runs");
         process.worker.reach.omits_health = true;

@@ -1,4 +1,5 @@
-//! Tests of sites that are short of CPU.
+//! Tests of sites that are short of CPU, so that each *turn* (iteration of the worker's loop) is
+//! slow. `leaders_after` returns each shard's leader; `SPREAD` means that site n leads shard n - 1.
 
 use super::degraded::{SPREAD, play, slow_site, steady};
 use crate::worker::sim::cluster::Cluster;

@@ -13,6 +13,7 @@ use crate::worker::sim::cluster::Cluster;
 use crate::worker::sim::faults::{CrashPhase, Fault, Victim};
 use crate::worker::sim::setup::{MS, Shape};
 
+/// Sets of voters, one bit per site ID: the third site alone, and all three.
 const THIRD: u64 = 0b1000;
 const ALL: u64 = 0b1110;
 const INTERRUPTIONS: u64 = 6;

@@ -1,4 +1,5 @@
-//! Tests of sites whose clocks are hours off.
+//! Tests of sites whose clocks are hours off. Of two sites that disagree, the *older* is the one
+//! that has run longer.
 
 use std::sync::atomic::Ordering;
 

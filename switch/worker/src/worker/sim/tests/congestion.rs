@@ -29,7 +29,7 @@ fn a_configured_rate_holds_for_the_whole_cluster_wherever_the_traffic_is() {
         if drains {
             cluster.inject(Fault::Drain { site: 1, for_us: 2 * SECOND });
         }
-        // The sites' shares of the rate follow the demand of the last seconds.
+        // The sites' parts of the rate follow the demand of the last seconds.
         assert!(cluster.sell(2, is_spread) <= 3 * 30);
         let paid = cluster.sell(6, is_spread);
         assert!((6 * 25..=7 * 30).contains(&paid), "{paid} of {is_spread} {drains}");

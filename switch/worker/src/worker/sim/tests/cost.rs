@@ -1,4 +1,5 @@
-//! Bounds on packets, wake-ups and writes, which are most of a quiet cluster's CPU time.
+//! Bounds on packets, wake-ups and writes, which are most of a quiet cluster's CPU time. To share
+//! them, all sites propose wallet payments' records at one *common tick*. A "sale" is a payment.
 
 use super::degraded::{SPREAD, steady};
 use crate::channel::{Product, alipay, iso8583, products};

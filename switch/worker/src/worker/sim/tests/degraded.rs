@@ -9,8 +9,10 @@ use crate::worker::sim::cluster::{Cluster, FaultImpact, LONG_FAULT_US};
 use crate::worker::sim::faults::{CrashPhase, Fault, Victim};
 use crate::worker::sim::setup::{MS, SECOND, Shape};
 
+/// The leaders of shards 0 to 2 in a healthy cluster.
 pub(super) const SPREAD: [u8; 3] = [1, 2, 3];
 
+/// Returns the parameters of three sites without random faults or requests.
 pub(super) fn steady() -> Shape {
     Shape::of(3).steady(Level::NEWEST)
 }
@@ -86,7 +88,7 @@ fn a_slow_site_hands_over_until_it_has_recovered() {
     }
 }
 
-/// At the first level no site can get a lease over such links.
+/// At the first format level, no site can get the lease for sending to providers over such links.
 #[test]
 fn a_leader_without_a_lease_uses_up_no_order_id() {
     play(Shape::of(3).steady(Level::FIRST), |cluster| {

@@ -1,4 +1,5 @@
 //! Each test injects one bug (a *flaw*), and searches for a seed at which the checker finds it.
+//! Texts such as "2:" name invariants in docs/internals/state-machine.md, section C13.
 
 use super::degraded::{depose_a_distant_leader, slow_site};
 use super::{outcome, violation};
@@ -15,8 +16,8 @@ fn found(flaw: Flaw, by: &[&str]) {
     found_in(Shape::of(3), flaw, by);
 }
 
-/// Like `found`, in clusters of this shape. `SIM_SEEDS` does not bound the search, which would then
-/// prove nothing.
+/// Like `found`, in clusters with these parameters. `SIM_SEEDS` does not bound the search, which
+/// would then prove nothing.
 fn found_in(shape: Shape, flaw: Flaw, by: &[&str]) {
     search(flaw, by, |seed| outcome(seed, shape.with(flaw)).err());
 }

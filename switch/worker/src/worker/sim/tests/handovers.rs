@@ -1,4 +1,5 @@
-//! Tests changes of leader with requests in flight, for every provider product.
+//! Tests changes of leader with requests in flight, for every *product* (a provider's payment
+//! method). A `Shape` holds the parameters of a simulated cluster.
 
 use storage::disk::Tear;
 

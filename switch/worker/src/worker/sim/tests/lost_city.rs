@@ -1,4 +1,5 @@
-//! Tests a city that is isolated but keeps running, while the second city forces a quorum.
+//! Tests a city that is isolated but keeps running, while the second city forces a quorum: its one
+//! site restarts as the only member.
 
 use protocol::code::OrderState;
 

@@ -1,4 +1,5 @@
-//! Tests of sites that are cut off from providers, or from one other site.
+//! Tests of sites that are cut off from providers, or from one other site. `leaders_after` returns
+//! each shard's leader; `SPREAD` is the healthy placement, `[1, 2, 3]`.
 
 use super::degraded::{SPREAD, play, run_faults, slow_site, steady};
 use crate::channel::{products, wechatpay};
@@ -15,6 +16,7 @@ fn cut_link(a: u8, b: u8) -> [Fault; 2] {
     [(a, b), (b, a)].map(|(from, to)| Fault::CutLink { from, to, for_us: LONG_FAULT_US })
 }
 
+/// Returns a cluster at format level 7, whose sites do not yet share a table of what they reach.
 fn without_table() -> Shape {
     Shape::of(3).steady(Level::known(7).unwrap())
 }

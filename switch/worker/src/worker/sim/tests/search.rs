@@ -1,4 +1,5 @@
-//! The search for new failures, which `tests/search` starts. Each seed also draws its shape.
+//! The search for new failures, which `tests/search` starts. Each seed also draws its `Shape`, the
+//! cluster's parameters. The *canary* is a deliberate bug that the search must find.
 
 use crate::channel::products;
 use crate::engine::mutation::Mutation;
