@@ -95,8 +95,16 @@ fn append() -> Vec<u8> {
 
 fn seeds() -> Vec<Vec<u8>> {
     let (ticket, kind, body) = (1, 0x10, &b"body"[..]);
-    let request =
-        Request { ticket, term: 2, auth_hash: 3, wait_ms: 4, gateway: 5, kind, second: true, body };
+    let request = Request {
+        ticket,
+        term: 2,
+        auth_hash: 3,
+        wait_ms: 4,
+        gateway: 5,
+        kind,
+        second_signed: true,
+        body,
+    };
     let mut seeds = vec![
         prefixed(0, &append()),
         prefixed(1, &append()),

@@ -26,7 +26,7 @@ impl Error {
     }
 }
 
-pub fn names(dir: &Path) -> Result<Vec<String>, Error> {
+pub fn file_names(dir: &Path) -> Result<Vec<String>, Error> {
     let entries = fs::read_dir(dir).map_err(Error::io(dir))?;
     Ok(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect())
 }
