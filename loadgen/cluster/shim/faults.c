@@ -30,7 +30,7 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Words of the plan, as src/cluster/shim.rs and tests/src/faults.rs write them. */
+/* Words of the plan, as ../src/shim.rs writes them. */
 struct plan {
     int64_t clock_offset_ns; /* added to CLOCK_REALTIME */
     int64_t capacity;        /* bytes of the directory's file system; 0: the real one */

@@ -25,10 +25,7 @@ pub(crate) const LOST_TRY_MS: u64 = 300_000;
 /// A request that gets its response from a committed marker.
 pub(crate) enum Requester {
     /// A LINK request whose terms match the marker's.
-    Creator {
-        waiter: Waiter,
-        replayed: bool,
-    },
+    Creator { waiter: Waiter, replayed: bool },
     /// An operator's command, by its ID.
     Staff(u64),
     /// Any other request for the marker's order ID.

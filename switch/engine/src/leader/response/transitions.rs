@@ -5,8 +5,8 @@
 //! is AWAITING while its payer must act, MANUAL while operators must decide, and VOID if it ended
 //! without a charge or decline. A response's class is `Silent` if it is inconclusive, and
 //! `Integrity` for a success that differs from the request. `BudgetSpent` means that the time to
-//! resolve the attempt is over. `tests/table.rs` compares the whole table, illegal pairs included,
-//! with a snapshot.
+//! resolve the attempt is over. `tests/table.rs` compares the table for one set of facts,
+//! illegal pairs included, with a snapshot.
 
 use crate::order::{AttemptState, Class};
 

@@ -85,9 +85,7 @@ pub(super) enum Payment {
     /// The payment takes another channel because of the breaker.
     Avoids,
     /// The payment tests whether the channel has recovered.
-    Trial {
-        timeout_us: u64,
-    },
+    Trial { timeout_us: u64 },
     /// The payment takes the channel because it has no better one.
     LastResort,
 }
