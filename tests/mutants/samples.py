@@ -3,11 +3,14 @@
 import hashlib
 import re
 import subprocess
+import sys
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
 from source import Mutant, find
+
+RENAMES = Path(".git-blame-ignore-revs")
 
 
 @dataclass(frozen=True)
@@ -53,12 +56,17 @@ def files(modules: str) -> list[str]:
 
 
 def changed_lines(file: str, since: str) -> set[int]:
-    diff = subprocess.check_output(["git", "diff", "--unified=0", since, "--", file], text=True)
-    return {
-        int(first) + offset
-        for first, count in re.findall(r"^@@ \S+ \+(\d+),?(\d*) @@", diff, re.MULTILINE)
-        for offset in range(int(count or 1))
-    }
+    """Skips the commits that only renamed things, which would make most old lines look new."""
+    options = ["-l", "-s", f"--ignore-revs-file={RENAMES}", f"^{since}"]
+    blame = subprocess.run(
+        ["git", "blame", *options, "--", file], capture_output=True, text=True, check=False
+    )
+    if blame.returncode != 0:
+        sys.exit(f"{blame.stderr}Check --since, and add new files to git.")
+    renames = RENAMES.read_text().split()
+    commits = (line.split()[0] for line in blame.stdout.split("\n")[:-1])
+    # Git marks the lines that are older than `since` with "^".
+    return {line for line, it in enumerate(commits, 1) if it[0] != "^" and it not in renames}
 
 
 def shuffled(part: Part, seed: int, since: str) -> list[tuple[str, Mutant]]:

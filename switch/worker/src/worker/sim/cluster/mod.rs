@@ -372,6 +372,11 @@ impl Cluster {
                 assert!(site.has_whole_log(), "site {} lost a part of its log", at + 1);
             }
         }
+        if self.verbose {
+            // Two builds behave alike for this seed if they print the same line.
+            let states = (0..self.setup.shards).map(|it| self.checker.shadow(it).state_hash());
+            println!("final: {:x?}, states {:02x?}", self.trace, Vec::from_iter(states));
+        }
         Summary {
             trace: self.trace,
             virtual_us: self.now(),
