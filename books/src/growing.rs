@@ -37,7 +37,7 @@ impl GrowingFile {
     /// As [`Self::push`].
     pub fn extend(&mut self, records: &[BookRecord]) {
         for record in records {
-            assert!(record.state.is_final(), "an open line for {}", self.name);
+            assert!(record.state.is_final(), "a record for {} is not final", self.name);
             assert_eq!(record.day(), self.name.day);
             assert_eq!(record.transaction_id.shard(), self.name.shard);
         }
@@ -81,7 +81,8 @@ impl GrowingFile {
         for (i, group) in index.groups.iter().enumerate() {
             records.extend(index.group(i, data).records(&Vec::from_iter(0..group.rows))?);
         }
-        // Searches skip chunks by time.
+        // A search skips each chunk (batch of records) whose time range it does not need. Sorting
+        // by time keeps those ranges narrow.
         records.sort_by_cached_key(BookRecord::position);
         Ok(Self { name, chunks: chunk::pack(&records) })
     }

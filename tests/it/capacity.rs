@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tests::caller::{Caller, barcode, payment};
 use tests::{Deployment, Process, Settings, Wallet, done, text, wait_until};
 
-use crate::code_payments::add_till;
+use crate::code_payments::add_barcode_channel;
 
 const BYSTANDER: &str = "M000002/bystander";
 
@@ -13,7 +13,7 @@ const BYSTANDER: &str = "M000002/bystander";
 /// account.
 fn shop(plan: &str, configure: impl FnOnce(&Settings)) -> (Deployment, Wallet, Process) {
     let deployment = Deployment::init(2);
-    let (wallet, channel) = add_till(&deployment, plan);
+    let (wallet, channel) = add_barcode_channel(&deployment, plan);
     configure(&channel);
     deployment.set("engine.sync_wait_ms", 10);
     let site = deployment.serve_providers();

@@ -9,7 +9,7 @@ use protocol::message::Pay;
 use tests::cluster::Cluster;
 use tests::{Deployment, Process, text, wait_until};
 
-use crate::cluster::{connect, one_of_each_shard, paid, same_pay, wait_spread};
+use crate::cluster::{connect, one_of_each_shard, paid, same_pay, wait_for_balanced_leaders};
 use crate::run;
 
 /// Adds a second provider as channel 2, at each of these sites.
@@ -84,7 +84,7 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
     std::fs::write(&plan, "--drop-reply=100%\n").unwrap();
     let first = cluster.deployment.channel(&["--plan", plan.to_str().unwrap()]);
     cluster.start();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;

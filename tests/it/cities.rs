@@ -20,7 +20,7 @@ const BETWEEN_CITIES: [&str; 4] = ["1>3", "3>1", "2>3", "3>2"];
 
 /// A running cluster with a round trip of 30 ms between its cities, and its relay and provider.
 fn two_cities() -> (Cluster, [Process; 2]) {
-    let mut cluster = Cluster::init(3, MERCHANTS).with_quick_returns();
+    let mut cluster = Cluster::init(3, MERCHANTS).with_fast_failback();
     let deployment = &cluster.deployment;
     deployment.set("sites[0].leader_priority", 1).set("sites[1].leader_priority", 1);
     let [one, two, three] = [1, 11, 21].map(|offset| deployment.local(offset));
@@ -122,7 +122,7 @@ fn a_site_without_a_vote_takes_over_and_the_single_voter_stops_when_the_cities_m
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_channel_that_no_payment_uses_does_not_stop_a_switch() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
     cluster.deployment.site(3).set("channels[0].address", cluster.deployment.local(89));
     let _provider = cluster.deployment.channel(&[]);
     cluster.sites().for_each(|site| cluster.start_site(site));
@@ -137,7 +137,7 @@ fn a_channel_that_no_payment_uses_does_not_stop_a_switch() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_stopping_single_voter_awaits_its_provider_but_no_successor() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
     cluster.deployment.set("engine.sync_wait_ms", 100).set("channels[0].reply_timeout_ms", 20_000);
     let provider = cluster.deployment.channel(&["--latency", "5s"]);
     cluster.start();
@@ -189,7 +189,7 @@ fn a_forced_quorum_on_hold_is_undone_without_a_loss() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_cut_off_server_rejects_only_what_it_has_not_forwarded() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
     cluster.deployment.set("engine.sync_wait_ms", 10_000);
     let _provider = cluster.deployment.channel(&["--latency", "5s"]);
     cluster.start();

@@ -118,7 +118,9 @@ fn requests_are_checked_by_the_stepped_clock_and_no_deadline_moves() {
             // Requests by the new clock are served.
             let mut order = Pay { wait_ms: 1, ..timely(&by_host, &name("after")) };
             if step > 0 {
-                // As after a pause of the machine: only new payments expire by the host's clock.
+                // A step forward looks like a pause of the machine, in which the hour has really
+                // passed. A new payment's expiry is therefore checked against the host's clock,
+                // while a payment that was already accepted keeps its remaining time.
                 let late = gateway.order(&signed_pay(&by_host, &order, 1)).await;
                 assert_eq!(late.code, Code::Expired);
                 let before = Pay { auth: order.auth, ..before };
@@ -160,7 +162,7 @@ fn requests_are_checked_by_the_stepped_clock_and_no_deadline_moves() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_site_with_a_skewed_clock_reports_it_and_does_not_lead() {
-    let mut cluster = Cluster::init(3, 40).with_quick_returns();
+    let mut cluster = Cluster::init(3, 40).with_fast_failback();
     let _channel = cluster.deployment.channel(&[]);
     (2..=3).for_each(|site| cluster.start_site(site));
     (2..=3).for_each(|site| cluster.wait_ready(site));

@@ -79,17 +79,17 @@ pub(crate) fn three_sites() -> (Cluster, Process) {
 
 /// Like `three_sites`, for tests in which shards leave a site and return.
 fn three_quick_sites() -> (Cluster, Process) {
-    spread(Cluster::init(3, MERCHANTS).with_quick_returns())
+    spread(Cluster::init(3, MERCHANTS).with_fast_failback())
 }
 
 fn spread(cluster: Cluster) -> (Cluster, Process) {
     let (cluster, channel) = cluster.serve();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     (cluster, channel)
 }
 
-/// Waits until every site leads its share, as the site `observer` sees it.
-pub(crate) fn wait_spread(cluster: &Cluster, observer: u8) {
+/// Waits until each of three sites leads four shards, as the site `observer` sees it.
+pub(crate) fn wait_for_balanced_leaders(cluster: &Cluster, observer: u8) {
     wait_until("every site leads its share", || cluster.leads(observer) == [0, 4, 4, 4]);
 }
 
@@ -116,7 +116,7 @@ fn a_site_dies_under_load_and_nothing_acknowledged_is_lost_or_paid_twice() {
         }
         assert_eq!(cluster.leads(1)[2], 0);
         cluster.bring_up(2);
-        wait_spread(&cluster, 2);
+        wait_for_balanced_leaders(&cluster, 2);
         for merchant in &merchants {
             assert_eq!(queried(&client, merchant, "after").await.state, OrderState::Paid);
         }
@@ -136,12 +136,12 @@ fn a_site_whose_worker_hangs_beside_its_peer_thread_fails_no_request() {
 }
 
 fn pay_while_a_worker_hangs(peer_thread: bool) {
-    let mut cluster = Cluster::init(3, MERCHANTS).with_quick_returns();
+    let mut cluster = Cluster::init(3, MERCHANTS).with_fast_failback();
     cluster.deployment.site(1).set("worker.peer_thread", peer_thread);
     let faults = cluster.deployment.with_faults();
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    wait_spread(&cluster, 2);
+    wait_for_balanced_leaders(&cluster, 2);
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;
@@ -152,7 +152,7 @@ fn pay_while_a_worker_hangs(peer_thread: bool) {
         }
         wait_until("the others lead", || cluster.leads(2)[..2] == [0, 0]);
         faults.hold_worker(false).unwrap();
-        wait_spread(&cluster, 1);
+        wait_for_balanced_leaders(&cluster, 1);
         for merchant in &merchants {
             assert!(paid(&client, merchant, "hung").await.replayed);
         }
@@ -196,7 +196,7 @@ fn a_site_that_keeps_crashing_raises_an_alarm() {
 #[test]
 fn two_sites_and_a_witness_survive_either_of_the_two() {
     let setup = Setup { founders: 3, witness: true, merchants: MERCHANTS, ..Setup::default() };
-    let (mut cluster, _channel) = Cluster::of(setup).with_quick_returns().serve();
+    let (mut cluster, _channel) = Cluster::of(setup).with_fast_failback().serve();
     let is_spread = |cluster: &Cluster, observer| cluster.leads(observer) == [0, 6, 6, 0];
     wait_until("both lead their share", || is_spread(&cluster, 3));
     let merchants = one_of_each_shard(&cluster);
@@ -286,11 +286,11 @@ fn a_drained_site_leads_nothing_until_it_is_let_back() {
     assert_eq!(cluster.leads(1)[3], 0);
     assert_eq!(cluster.status(1)["drained"], serde_json::json!([3]));
     cluster.admin(3, &["undrain", "3"]);
-    wait_spread(&cluster, 3);
+    wait_for_balanced_leaders(&cluster, 3);
     let moved = cluster.admin(1, &["transfer", "0", "2"]);
     assert!(moved.contains("transferring leadership of shard 0 to site 2"), "{moved}");
     wait_until("shard 0 has moved", || cluster.leader(3, 0) == 2);
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
 }
 
 #[test]
@@ -305,14 +305,14 @@ fn a_rolling_restart_and_a_stopped_process_fail_no_request() {
                 paid(&client, merchant, &format!("stopped-{site}")).await;
             }
             cluster.bring_up(site);
-            wait_spread(&cluster, site);
+            wait_for_balanced_leaders(&cluster, site);
         }
         cluster.process(3).signal("STOP");
         for merchant in &merchants {
             paid(&client, merchant, "frozen-3").await;
         }
         cluster.process(3).signal("CONT");
-        wait_spread(&cluster, 3);
+        wait_for_balanced_leaders(&cluster, 3);
         for merchant in &merchants {
             assert_eq!(queried(&client, merchant, "frozen-3").await.state, OrderState::Paid);
         }
@@ -336,6 +336,6 @@ mod long {
             let [own, other] = [3, 1].map(|site| cluster.deployment.of_shards(site, "applied"));
             own.len() == usize::from(SHARDS) && own == other
         });
-        wait_spread(&cluster, 3);
+        wait_for_balanced_leaders(&cluster, 3);
     }
 }

@@ -16,7 +16,7 @@ use tests::cluster::Cluster;
 use tests::gateway::{Gateway, Merchant, by_id, merchant, pay, signed_pay, signed_refund};
 use tests::{Deployment, Process, Provider, Settings, Wallet, done, text, wait_until};
 
-use crate::cluster::{connect, wait_spread};
+use crate::cluster::{connect, wait_for_balanced_leaders};
 use crate::run;
 
 /// A simulated provider, and a deployment that has it as its second channel.
@@ -32,7 +32,7 @@ impl World {
     }
 
     fn over(deployment: Deployment, plan: &str) -> Self {
-        Self { wallet: add_till(&deployment, plan).0, deployment }
+        Self { wallet: add_barcode_channel(&deployment, plan).0, deployment }
     }
 
     /// Starts the switch, and waits until the provider has confirmed the keys.
@@ -43,7 +43,7 @@ impl World {
 }
 
 /// Routes barcode payments to a simulated WeChat Pay. Returns it, and its channel.
-pub fn add_till(deployment: &Deployment, plan: &str) -> (Wallet, Settings) {
+pub fn add_barcode_channel(deployment: &Deployment, plan: &str) -> (Wallet, Settings) {
     let wallet = deployment.wallet(Provider::WeChat, plan);
     let channel = deployment.connect(&wallet, "code");
     channel.set("reverse_after_ms", 15_000).set("refund_plan_ms", [500]);
@@ -99,8 +99,8 @@ fn an_account_without_keys_is_rejected_and_one_that_loses_them_raises_an_alarm()
 
 #[test]
 fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let _wallet = add_till(&cluster.deployment, "");
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
+    let _wallet = add_barcode_channel(&cluster.deployment, "");
     let m = merchant(&cluster.deployment, 0);
     let shard = m.id.shard(12);
     // The site that would lead the merchant's shard, and another site.
@@ -130,8 +130,8 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
 
 #[test]
 fn a_site_that_starts_leads_only_when_the_provider_has_confirmed_its_keys() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let (wallet, _) = add_till(&cluster.deployment, "");
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "");
     cluster.start();
     cluster.deployment.wait_providers();
     let m = merchant(&cluster.deployment, 0).id;
@@ -240,7 +240,7 @@ pub(crate) fn released_cluster() -> Cluster {
     if !cluster.deployment.site(1).get("log.first_level").is_null() {
         cluster.deployment.unset("log.first_level");
     }
-    cluster.with_quick_returns()
+    cluster.with_fast_failback()
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn three_upgraded_sites_get_the_provider_under_load_and_it_works_once_the_level_
         wait_for_load(&cluster);
         cluster.upgrade(site);
     }
-    let (wallet, _) = add_till(&cluster.deployment, "");
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "");
     for site in cluster.sites() {
         wait_for_load(&cluster);
         cluster.stop(site);
@@ -265,7 +265,7 @@ fn three_upgraded_sites_get_the_provider_under_load_and_it_works_once_the_level_
             cluster.status(site)["channels"][1]["up"] == true
         });
     }
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     let mchid = wallet.account(0);
     let name = ["account", "*", "wechatpay", &mchid];
     wait_until("the account is refused for the level", || {

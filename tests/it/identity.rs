@@ -50,7 +50,7 @@ mod long {
             assert!(check.contains(advice), "{check}");
         }
         until(deployment, "payswitch admin level raise && echo raised", "raised\n");
-        crate::cluster::wait_spread(&cluster, 1);
+        crate::cluster::wait_for_balanced_leaders(&cluster, 1);
         let [issue, replace, list, enforce]: [String; 4] =
             crate::documents::steps(PAGE, "Enforce the list").try_into().unwrap();
         let adapted = |commands: &str| {

@@ -12,7 +12,7 @@ use tests::cluster::Cluster;
 use tests::http::{Response, get};
 use tests::{Deployment, Process, binaries, json_of, text, wait_for, wait_until};
 
-use crate::code_payments::{add_till, released_cluster, retry_admin};
+use crate::code_payments::{add_barcode_channel, released_cluster, retry_admin};
 use crate::http::{Caller, order};
 use crate::shop::Shop;
 
@@ -112,11 +112,11 @@ fn assert_nothing_leaks(cluster: &mut Cluster, servers: &[String], created: &Val
 #[ignore = "slow: .ci/run tests"]
 fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_token() {
     let (mut cluster, shop) = (Cluster::init(3, 1), Shop::open());
-    let (wallet, _) = add_till(&cluster.deployment, "");
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "");
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     cluster.deployment.wait_providers();
-    crate::cluster::wait_spread(&cluster, 1);
+    crate::cluster::wait_for_balanced_leaders(&cluster, 1);
     let deployment = &cluster.deployment;
     let (_processes, servers): (Vec<_>, Vec<_>) =
         [6, 16].into_iter().map(|port| start_server(deployment, port)).unzip();
@@ -197,7 +197,7 @@ fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
 #[test]
 fn with_approval_on_only_two_operators_change_an_account() {
     let deployment = &Deployment::init(1);
-    let (wallet, _) = add_till(deployment, "");
+    let (wallet, _) = add_barcode_channel(deployment, "");
     let switch = deployment.serve();
     let [cert, key] = ["pem", "key"].map(|it| deployment.file(&format!("certs/admin-2.{it}")));
     let second = format!("--cert {} --key {}", cert.display(), key.display());

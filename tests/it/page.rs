@@ -11,7 +11,7 @@ mod support;
 mod work;
 
 use crate::browser::Browser;
-use crate::cluster::wait_spread;
+use crate::cluster::wait_for_balanced_leaders;
 use tests::browser;
 use tests::cluster::Cluster;
 use tests::wait_until;
@@ -50,10 +50,10 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
     let counted = || cluster.deployment.labelled_metric("channel_outcomes_total", &approved);
     wait_until("the first site has approvals", || counted() > 0);
 
-    wait_spread(&cluster, 2);
+    wait_for_balanced_leaders(&cluster, 2);
     let before = page.text(".events");
     // On busy cores the site may have lost its shards for a moment meanwhile.
-    wait_spread(&cluster, 2);
+    wait_for_balanced_leaders(&cluster, 2);
     let killed = std::time::Instant::now();
     cluster.kill(3);
     wait_until("the dead site is named", || {

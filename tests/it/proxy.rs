@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tests::caller::{barcode, payment, with};
 use tests::{Deployment, Process, done, wait_until};
 
-use crate::code_payments::add_till;
+use crate::code_payments::add_barcode_channel;
 use crate::http::Caller;
 use crate::shop::{Shop, pay};
 use crate::webhooks::{Reloader, signed};
@@ -47,7 +47,7 @@ fn pay_by_barcode(caller: &Caller, order_id: &str) -> Value {
 #[ignore = "needs tinyproxy: .ci/run tests"]
 fn payments_and_webhooks_go_through_a_proxy_and_a_rejected_tunnel_is_not_sent() {
     let deployment = Deployment::init(1);
-    let (wallet, channel) = add_till(&deployment, "");
+    let (wallet, channel) = add_barcode_channel(&deployment, "");
     let (shop, caller) = (Shop::with_tls(&deployment), Caller::new(&deployment));
     let (port, provider) = (deployment.port_base() + 41, wallet.url.rsplit(':').next().unwrap());
     let both = [shop.port, provider.parse().unwrap()];

@@ -9,7 +9,7 @@ use tests::cluster::Cluster;
 use tests::gateway::signed_pay;
 use tests::{Deployment, Process, wait_until};
 
-use crate::cluster::{MERCHANTS, one_of_each_shard, same_pay, wait_spread};
+use crate::cluster::{MERCHANTS, one_of_each_shard, same_pay, wait_for_balanced_leaders};
 
 /// Offsets from the deployment's first port.
 const WIRE: u16 = 60;
@@ -49,7 +49,7 @@ fn wait_for_status(cluster: &Cluster, site: u8, text: &str) {
 #[ignore = "slow: .ci/run tests"]
 fn a_witness_relays_between_two_sites_whose_link_is_cut() {
     let setup = Setup { founders: 3, witness: true, merchants: MERCHANTS, ..Setup::default() };
-    let mut cluster = Cluster::of(setup).with_quick_returns();
+    let mut cluster = Cluster::of(setup).with_fast_failback();
     let [one, two] = [1, 11].map(|offset| local(&cluster.deployment, offset));
     let _wire = wire(&cluster.deployment, &[(1, 2, &two), (2, 1, &one)]);
     let _channel = cluster.deployment.channel(&[]);
@@ -79,8 +79,8 @@ fn a_witness_relays_between_two_sites_whose_link_is_cut() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn an_idle_site_that_loses_a_wallet_gives_up_its_shards_until_it_is_back() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let (wallet, channel) = crate::code_payments::add_till(&cluster.deployment, "");
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
+    let (wallet, channel) = crate::code_payments::add_barcode_channel(&cluster.deployment, "");
     // The others probe only when site 1 reports a loss.
     channel.set("idle_probe_ms", 3_600_000);
     cluster.deployment.site(1).set("channels[1].idle_probe_ms", 2_000);
@@ -89,11 +89,11 @@ fn an_idle_site_that_loses_a_wallet_gives_up_its_shards_until_it_is_back() {
     cluster.start();
     let lacking = || cluster.status(2)["reach"][0]["unreachable_channels"].as_array().map(Vec::len);
     wait_until("site 1 reaches the wallet", || lacking() == Some(1));
-    wait_spread(&cluster, 2);
+    wait_for_balanced_leaders(&cluster, 2);
     control(&cluster, "cut 1-9");
     wait_until("the others lead", || lacking() == Some(2) && cluster.leads(2)[..2] == [0, 0]);
     control(&cluster, "heal");
-    wait_spread(&cluster, 2);
+    wait_for_balanced_leaders(&cluster, 2);
     wallet.process.kill();
     wait_until("site 3 notices an outage long before its next probe", || {
         cluster.status(3)["reach"][2]["unreachable_channels"][1].is_string()

@@ -6,7 +6,7 @@ use tests::cluster::Cluster;
 use tests::gateway::{Gateway, Merchant, by_id, merchant, pay, signed_order, signed_pay};
 use tests::{Deployment, Process, done, http, text, wait_until};
 
-use crate::cluster::wait_spread;
+use crate::cluster::wait_for_balanced_leaders;
 use crate::full_disk::{is_full, used_bytes};
 use crate::run;
 
@@ -121,7 +121,7 @@ fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     let faults = cluster.deployment.with_faults();
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    wait_spread(&cluster, 2);
+    wait_for_balanced_leaders(&cluster, 2);
     faults.disk_capacity(Some(used_bytes(&cluster.deployment))).unwrap();
     wait_until("the full disk is noticed", || is_full(&cluster.deployment));
     wait_until("site 1 leads nothing", || cluster.leads(1)[..2] == [0, 0]);

@@ -42,7 +42,7 @@ fn cluster() -> Cluster {
         let text = (30_u16..40).fold(fs::read_to_string(&path).unwrap(), moved);
         fs::write(path, text).unwrap();
     }
-    cluster.with_quick_returns()
+    cluster.with_fast_failback()
 }
 
 /// One request without retries, which must report the payment as paid.

@@ -35,7 +35,7 @@ async fn pay_until(cluster: &Cluster, client: &Client, what: &str, holds: impl F
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
     let faults = cluster.deployment.with_faults();
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
@@ -105,7 +105,7 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_site_without_a_vote_has_a_lag_too() {
-    let (mut cluster, _channel) = Cluster::init(3, 1).with_quick_returns().serve();
+    let (mut cluster, _channel) = Cluster::init(3, 1).with_fast_failback().serve();
     cluster.admin(3, &["switch", "to", "3", "--single-voter"]);
     let lag_s = |cluster: &Cluster, viewer| first_site(cluster, viewer)["lag_s"].as_u64();
     let is_current = |cluster: &Cluster| cluster.sites().all(|it| lag_s(cluster, it) == Some(0));
@@ -124,7 +124,7 @@ fn a_site_without_a_vote_has_a_lag_too() {
 
 /// Only site 1 reaches the channel. It may be drained until a payment has used that channel.
 fn one_site_reaches_a_used_channel() -> (Cluster, Process) {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
     for site in [2, 3] {
         cluster.deployment.site(site).set("channels[0].address", cluster.deployment.local(89));
     }

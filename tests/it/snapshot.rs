@@ -10,7 +10,7 @@ use tests::gateway::Merchant;
 use tests::{Provider, done, text, wait_until};
 
 use crate::books::durability::wait_booked;
-use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_spread};
+use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_for_balanced_leaders};
 use crate::code_payments::stored_keys::StoredAccount;
 use crate::history::{damage_page, tables};
 use crate::reload::reload;
@@ -28,7 +28,7 @@ fn sites(sites: u8, voters: u8) -> Cluster {
         Cluster::of(Setup { founders: voters, spares, merchants: MERCHANTS, ..Setup::default() });
     cluster.deployment.set("log.checkpoint_mib", 1).set("log.keep_mib", 1);
     cluster.deployment.set("history.recent_mib", 0).set("history.generation_keys", 16_000);
-    cluster.with_quick_returns()
+    cluster.with_fast_failback()
 }
 
 fn first_segment_is_gone(cluster: &Cluster, site: u8) -> bool {
@@ -87,7 +87,7 @@ async fn check_each(client: &Client, merchants: &[Merchant], no: &str, ids: &[Tr
 #[ignore = "slow: .ci/run tests"]
 fn a_site_that_is_behind_the_compacted_logs_catches_up_and_leads_again() {
     let (mut cluster, _channel) = sites(3, 3).serve();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;
@@ -99,7 +99,7 @@ fn a_site_that_is_behind_the_compacted_logs_catches_up_and_leads_again() {
         wait_caught_up(&cluster, 3, 1);
         let installed = cluster.deployment.site_metric(3, "snapshots_installed_total");
         assert!(installed > 0, "{}", cluster.process(3).printed());
-        wait_spread(&cluster, 3);
+        wait_for_balanced_leaders(&cluster, 3);
         // As the only leader, site 3 gives the same responses.
         cluster.admin(3, &["drain", "1"]);
         cluster.admin(3, &["drain", "2"]);
@@ -112,7 +112,7 @@ fn a_site_that_is_behind_the_compacted_logs_catches_up_and_leads_again() {
         // The same holds after a restart from its own disk.
         cluster.kill(3);
         cluster.bring_up(3);
-        wait_spread(&cluster, 3);
+        wait_for_balanced_leaders(&cluster, 3);
         wait_caught_up(&cluster, 3, 2);
         check_each(&client, &merchants, "after", &after).await;
     });
@@ -125,7 +125,7 @@ fn a_site_that_is_behind_the_compacted_logs_catches_up_and_leads_again() {
 #[test]
 fn a_site_killed_during_a_snapshot_transfer_restarts_or_resumes_it() {
     let (mut cluster, _channel) = sites(3, 3).serve();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;
@@ -141,7 +141,7 @@ fn a_site_killed_during_a_snapshot_transfer_restarts_or_resumes_it() {
         }
         cluster.bring_up(3);
         wait_caught_up(&cluster, 3, 1);
-        wait_spread(&cluster, 3);
+        wait_for_balanced_leaders(&cluster, 3);
         check_each(&client, &merchants, "before", &before).await;
     });
 }
@@ -304,7 +304,7 @@ mod long {
         let _wire = wire(&cluster.deployment, &links);
         let _channel = cluster.deployment.channel(&[]);
         cluster.start();
-        wait_spread(&cluster, 1);
+        wait_for_balanced_leaders(&cluster, 1);
         cluster.kill(3);
         (0..4).for_each(|_| load_until_compacted(&cluster, &[1, 2]));
         let payments: u64 = states(&cluster, 1).iter().map(|(_, orders)| orders).sum();
@@ -330,6 +330,6 @@ mod long {
             panic!("the snapshots never arrive");
         });
         wait_caught_up(&cluster, 3, 1);
-        wait_spread(&cluster, 3);
+        wait_for_balanced_leaders(&cluster, 3);
     }
 }

@@ -13,7 +13,7 @@ use crate::run;
 #[test]
 fn a_wiped_site_is_rejected_and_its_successor_takes_its_place() {
     let setup = Setup { founders: 3, spares: 1, merchants: 40, ..Setup::default() };
-    let mut cluster = Cluster::of(setup).with_quick_returns();
+    let mut cluster = Cluster::of(setup).with_fast_failback();
     let _channel = cluster.deployment.channel(&[]);
     (1..=3).for_each(|site| cluster.start_site(site));
     (1..=3).for_each(|site| cluster.wait_ready(site));

@@ -19,9 +19,10 @@ impl Cluster {
         Self { running: (0..deployment.sites).map(|_| None).collect(), deployment }
     }
 
-    /// For tests that wait for shards to return to their preferred site. That takes 12.5 election
-    /// timeouts, so this shortens them, at the price of an election after a stall of half a second.
-    pub fn with_quick_returns(self) -> Self {
+    /// For tests that wait for failback: the return of a shard's leadership to its preferred site.
+    /// That takes 12.5 election timeouts, so this shortens them, at the price of an election after
+    /// a stall of half a second.
+    pub fn with_fast_failback(self) -> Self {
         self.deployment.set("replication.election_ms", 500);
         self
     }

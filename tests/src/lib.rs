@@ -90,7 +90,7 @@ const LONG_TIMEOUTS: [(&str, u32); 4] = [
 ];
 
 /// Long enough that a stalled host causes no election. The first election takes this long, but a
-/// killed site is detected at once. See also [`cluster::Cluster::with_quick_returns`].
+/// killed site is detected at once. See also [`cluster::Cluster::with_fast_failback`].
 const ELECTION_MS: u32 = 1_500;
 
 /// Sites with one simulated channel. Settings apply to all sites. Other methods that name no site

@@ -25,7 +25,7 @@ fn restored() -> Vec<Vec<u8>> {
     held.rules.held_after_restore = true;
     let mut world = World::with(config(vec![held]));
     world.jump(RESTORABLE);
-    world.charged("open", 100);
+    world.pay_until_sent("open", 100);
     world.request_action("open", Action::Close);
     world.run_until_idle();
     world.restore_with_hold(world.log.len());

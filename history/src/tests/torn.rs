@@ -1,4 +1,13 @@
 //! Tests torn copies of a store: every file is intact, but the files are of different ages.
+//!
+//! A store has *keys*, which lead from an order ID's digest to its payment, and the payments'
+//! states. States are in *pages* of consecutive payments, or in *late rows* if they were written
+//! after later payments. All three are written in size-limited *epochs*. Merging *seals* the keys
+//! of finished epochs into sorted files in `generations`, and packs old states into `volumes-*`.
+//! In a *folded* store, the oldest key files are merged into one *cold* run.
+//!
+//! The file `covered` claims up to which log block the store is complete. That file also records
+//! the *progress*: how far pages, late rows and keys had been written.
 
 use std::fs;
 use std::ops::Range;
@@ -12,9 +21,11 @@ use crate::progress::Progress;
 use crate::{Damage, DiskHistory, History, HistoryError, covered};
 
 const KEYS: &str = "keyspaces/3";
+/// The parts whose ages can differ. Keyspaces 1 to 4 hold pages, late rows, keys and legacy data.
 const PARTS: [&str; 6] =
     ["keyspaces/1", "keyspaces/2", KEYS, "keyspaces/4", "generations", "covered"];
 
+/// Stores these payments of shard 0 as of log block `block`, and records that block as covered.
 fn checkpoint(dir: &Path, block: u8, sequences: Range<u64>, merges: bool) {
     let history = open(dir);
     history.put(0, block.into(), &mut sequences.map(|n| payment(0, n, block))).unwrap();
@@ -24,6 +35,7 @@ fn checkpoint(dir: &Path, block: u8, sequences: Range<u64>, merges: bool) {
     }
 }
 
+/// Opens a store, and checks that its newest states have their keys.
 fn open_checked(dir: &Path) -> Result<DiskHistory, HistoryError> {
     let history = DiskHistory::open_with(dir, CLUSTER, SMALL)?;
     history.with_checked_keys(|state| state[2..].first_chunk().copied())
@@ -49,7 +61,8 @@ fn torn(old: &Path, new: &Path, parts: &[&str]) -> tempfile::TempDir {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn every_mix_of_two_ages_is_damaged_or_has_what_it_claims() {
-    // New payments, new and changed ones over several epochs, and changes alone.
+    // The second checkpoint adds payments, adds and changes enough for several epochs, or only
+    // changes some.
     for (second, merges) in [(40..80, false), (20..400, true), (10..20, true)] {
         let (old, new) = (dir(), dir());
         checkpoint(new.path(), 1, 0..40, merges);
@@ -65,7 +78,9 @@ fn every_mix_of_two_ages_is_damaged_or_has_what_it_claims() {
                 Ok(history) if history.extent(0).covered == 2 => {
                     assert!(content(&history) == whole, "{parts:?}");
                 }
-                // The site sees a gap. Its repair skips stored rows, so those need their keys.
+                // The store claims only block 1, so the site sees that it is behind the log and
+                // repairs it. The repair skips payments whose state is stored, so each of those
+                // must already have its key.
                 Ok(history) => {
                     let stored = (0..400).filter(|n| matches!(history.state(0, *n), Ok(Some(_))));
                     for n in stored {
@@ -79,7 +94,7 @@ fn every_mix_of_two_ages_is_damaged_or_has_what_it_claims() {
 }
 
 #[test]
-fn older_keys_are_found_in_a_store_that_recorded_no_progress() {
+fn outdated_keys_are_reported_as_damage_even_without_recorded_progress() {
     // The second checkpoint writes only pages, only late rows, or enough to seal some keys.
     for second in [80..120, 0..40, 80..400] {
         let (old, new) = (dir(), dir());

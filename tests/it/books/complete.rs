@@ -9,7 +9,7 @@ use tests::{Deployment, wait_until};
 
 use super::durability::{paid, refunded, wait_booked};
 use super::merchants::{assert_error, file};
-use crate::cluster::wait_spread;
+use crate::cluster::wait_for_balanced_leaders;
 use crate::http::{Caller, order};
 use crate::reach::{control, local, wire};
 
@@ -54,7 +54,7 @@ fn a_site_that_is_cut_off_returns_no_incomplete_report() {
     cluster.start();
     let _server = cluster.deployment.api_server();
     let (caller, from) = (Caller::new(&cluster.deployment), now_ms() - 60_000);
-    wait_spread(&cluster, 2);
+    wait_for_balanced_leaders(&cluster, 2);
     pay(&caller, 0);
     wait_booked(&cluster.deployment, 1);
 
@@ -87,7 +87,7 @@ fn polling_from_the_last_as_of_misses_no_payment() {
     cluster.start();
     let (deployment, caller) = (&cluster.deployment, Caller::new(&cluster.deployment));
     let _server = deployment.api_server();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     wait_booked(deployment, 1);
     let (mut from, mut seen, mut end) = (now_ms(), BTreeSet::new(), u64::MAX);
     std::thread::scope(|scope| {

@@ -8,7 +8,7 @@ use tests::cluster::Cluster;
 use tests::gateway::{Gateway, Merchant, merchant, now_ms, pay, signed_pay};
 use tests::{Caller, Provider, Wallet, wait_until};
 
-use crate::cluster::wait_spread;
+use crate::cluster::wait_for_balanced_leaders;
 use crate::run;
 
 const MERCHANTS: usize = 12;
@@ -37,7 +37,7 @@ impl World {
         deployment.set("gateway.connections_per_identity_max", 512);
         cluster.start();
         cluster.deployment.wait_providers();
-        wait_spread(&cluster, 1);
+        wait_for_balanced_leaders(&cluster, 1);
         cluster.deployment.assign("*", &wallet);
         let mut shops = (0..MERCHANTS).map(|at| merchant(&cluster.deployment, at));
         let shop = shops.find(|shop| cluster.leader(1, shop.id.shard(12)) == 2).unwrap();

@@ -152,7 +152,7 @@ fn a_blocked_account_is_named_with_its_code_until_a_payment_succeeds() {
 #[test]
 fn a_revoked_certificate_is_one_ticket_until_it_stops_most_payments() {
     let mut cluster = Cluster::init(3, 1);
-    let (wallet, _) = add_till(&cluster.deployment, "");
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "");
     cluster.start();
     cluster.deployment.wait_providers();
     let m = merchant(&cluster.deployment, 0);

@@ -36,8 +36,8 @@ fn a_payment_for_a_provider_that_is_down_is_rejected_and_keeps_its_order_id() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_shard_follows_its_wallet_to_sites_that_lack_an_unused_channel() {
-    let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let (wallet, _) = add_till(&cluster.deployment, "");
+    let mut cluster = Cluster::init(3, 1).with_fast_failback();
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "");
     let _channel = cluster.deployment.channel(&[]);
     let shard = merchant(&cluster.deployment, 0).id.shard(12);
     let [home, second, third] = [0, 1, 2].map(|turn| ((shard + turn) % 3) as u8 + 1);
@@ -48,7 +48,7 @@ fn a_shard_follows_its_wallet_to_sites_that_lack_an_unused_channel() {
     cluster.start();
     cluster.deployment.assign("*", &wallet);
     pay_until(&cluster.deployment, Code::Ok, |n| format!("before-{n}"));
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     cluster.sites().for_each(|site| control(&cluster, &format!("cut {site}-9")));
     wait_until("every site has its alarm", || {
         let status = cluster.admin(1, &["status"]);

@@ -136,11 +136,11 @@ async fn until<T: std::fmt::Debug>(
 #[test]
 fn a_follower_forwards_signed_shares_and_captures() {
     let mut cluster = Cluster::init(3, 1);
-    let (wallet, _) = add_till(&cluster.deployment, "--time-lapse 600");
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "--time-lapse 600");
     let _native = cluster.deployment.channel(&[]);
     allow_sharing(&cluster.deployment).set("channels[0].authorise_max_h", 168);
     cluster.start();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     cluster.deployment.assign("*", &wallet);
     let m = merchant(&cluster.deployment, 0);
     let follower = cluster.leader(1, m.id.shard(12)) % 3 + 1;
@@ -244,7 +244,7 @@ fn after_a_restore_the_query_of_an_unknown_share_requires_its_put() {
 #[ignore = "slow: .ci/run tests"]
 fn waiting_shares_change_their_leader_during_an_upgrade_and_are_parked_after_it() {
     let cluster = released_cluster();
-    let (wallet, channel) = add_till(&cluster.deployment, "--time-lapse 600");
+    let (wallet, channel) = add_barcode_channel(&cluster.deployment, "--time-lapse 600");
     channel.set("sharing", true).set("share_after_ms", 3_000);
     cluster.deployment.set("log.first_level", 12);
     let (mut cluster, _native) = cluster.serve();

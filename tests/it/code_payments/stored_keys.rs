@@ -86,7 +86,7 @@ fn files_with(path: &Path, secrets: &[Vec<u8>]) -> Vec<PathBuf> {
 #[test]
 fn stored_keys_reach_every_site_survive_rotations_and_never_appear_in_clear() {
     let mut cluster = Cluster::init(3, 1);
-    let (wallet, _) = add_till(&cluster.deployment, "");
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "");
     let keys = StoredAccount::take_from(&cluster.deployment, &wallet);
     cluster.start();
     cluster.stop(3);
@@ -204,7 +204,7 @@ fn stored_keys_stay_while_they_are_needed_and_are_restored() {
 #[test]
 fn revoked_keys_can_be_removed_despite_refundable_payments_once_every_site_sees_it() {
     let mut cluster = Cluster::init(3, 1);
-    let (wallet, _) = add_till(&cluster.deployment, "");
+    let (wallet, _) = add_barcode_channel(&cluster.deployment, "");
     let keys = StoredAccount::take_from(&cluster.deployment, &wallet);
     cluster.start();
     keys.put(&cluster.deployment);
@@ -346,7 +346,7 @@ fn shorten_platform_certificate(deployment: &Deployment) {
 #[test]
 fn a_merchant_that_stops_its_migration_changes_keys_and_sees_the_certificate_expiry() {
     let deployment = &Deployment::init(1);
-    let (wallet, _) = add_till(deployment, "");
+    let (wallet, _) = add_barcode_channel(deployment, "");
     let keys = StoredAccount::take_from(deployment, &wallet);
     let _site = deployment.serve();
     keys.put(deployment);

@@ -296,7 +296,7 @@ mod long {
     #[test]
     #[ignore = "a long drill: .ci/run long"]
     fn it_stops_when_a_site_leads_but_cannot_be_checked() {
-        let (mut cluster, _provider) = cluster(3).with_quick_returns().serve();
+        let (mut cluster, _provider) = cluster(3).with_fast_failback().serve();
         let mut drill = start(&cluster.deployment, QUIC);
         wait_for_charges(&cluster.deployment, &mut drill, 5);
         cluster.kill(2);

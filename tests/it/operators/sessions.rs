@@ -9,7 +9,7 @@ use tests::gateway::{Merchant, pay, signed_pay};
 use tests::http::{self, Response};
 use tests::{Deployment, done, wait_until};
 
-use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_spread};
+use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_for_balanced_leaders};
 use crate::{run, send_one};
 
 /// A browser that has logged in.
@@ -74,11 +74,11 @@ impl Tab {
 
 #[test]
 fn sessions_at_three_sites() {
-    let mut cluster = Cluster::init(3, 40).with_quick_returns();
+    let mut cluster = Cluster::init(3, 40).with_fast_failback();
     // This channel leaves every payment to operators.
     let channel = cluster.deployment.channel(&["--wrong-amount", "100%"]);
     cluster.start();
-    cluster.sites().for_each(|site| wait_spread(&cluster, site));
+    cluster.sites().for_each(|site| wait_for_balanced_leaders(&cluster, site));
     let merchants = one_of_each_shard(&cluster);
     a_code_works_once_and_at_its_site(&cluster.deployment);
     a_session_works_at_no_other_cluster(&cluster.deployment);
@@ -204,7 +204,7 @@ fn a_drain_under_load_fails_no_request(cluster: &Cluster, merchants: &[Merchant]
     for site in cluster.sites() {
         wait_until("the channel is back", || cluster.status(site)["channels"][0]["up"] == true);
     }
-    wait_spread(cluster, 2);
+    wait_for_balanced_leaders(cluster, 2);
     let tab = Tab::open(&cluster.deployment, "admin", &[]).at(&cluster.deployment, 2);
     let rounds = AtomicUsize::new(0);
     let goes_on = || {
@@ -240,7 +240,7 @@ fn a_drain_under_load_fails_no_request(cluster: &Cluster, merchants: &[Merchant]
 }
 
 fn a_change_waits_for_the_next_leader(cluster: &mut Cluster, merchant: &Merchant) {
-    wait_spread(cluster, 1);
+    wait_for_balanced_leaders(cluster, 1);
     let tab = Tab::open(&cluster.deployment, "admin", &[]);
     assert_eq!(cluster.leader(1, merchant.id.shard(12)), 3);
     cluster.kill(3);

@@ -9,7 +9,7 @@ use tests::gateway::now_ms;
 use tests::{Process, browser, wait_until};
 
 use crate::browser::{Browser, Tab};
-use crate::cluster::wait_spread;
+use crate::cluster::wait_for_balanced_leaders;
 use crate::http::Caller;
 
 /// Markup that the console must show as plain text. A note has at most 32 characters.
@@ -47,7 +47,7 @@ impl Desk {
         std::fs::write(&plan, "").unwrap();
         let channel = cluster.deployment.channel(&["--plan", plan.to_str().unwrap()]);
         cluster.start();
-        wait_spread(&cluster, 1);
+        wait_for_balanced_leaders(&cluster, 1);
         let (_api_server, caller) =
             (cluster.deployment.api_server(), Caller::new(&cluster.deployment));
         let downloads = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@ use tests::cluster::Cluster;
 use tests::{Caller, Deployment, Provider, Wallet, done, wait_until};
 
 use crate::browser::Browser;
-use crate::cluster::wait_spread;
+use crate::cluster::wait_for_balanced_leaders;
 
 const ACCOUNTS: &str = "[aria-label='Accounts at providers']";
 /// The beginning of every PKCS#12 file.
@@ -36,7 +36,7 @@ fn an_approved_mistake_fails_the_test_and_shows_on_the_merchants_page() {
     let mut cluster = Cluster::init(3, 2);
     let wallet = configure(&cluster.deployment, "code");
     cluster.start();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     let (deployment, account) = (&cluster.deployment, wallet.simulator().text("accounts[0].mchid"));
     // The console's site then sends none of the merchant's payments.
     let is_elsewhere =

@@ -85,7 +85,7 @@ fn an_upload_is_recorded_and_waits_for_the_site_that_reconciles() {
     bill.set("from", day.clone()).set("clearing_days", 0);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    crate::cluster::wait_spread(&cluster, 1);
+    crate::cluster::wait_for_balanced_leaders(&cluster, 1);
     cluster.deployment.write("bill.csv", "kind,reference,amount,currency,fee,time\n");
     let file = cluster.deployment.file("bill.csv");
     let first =

@@ -12,7 +12,7 @@ use tests::gateway::now_ms;
 use tests::{Caller, Deployment, Provider, Wallet, done, wait_until};
 
 use crate::browser::{Browser, Tab};
-use crate::cluster::wait_spread;
+use crate::cluster::wait_for_balanced_leaders;
 
 const MERCHANT: &str = "M0tea";
 const ACCOUNTS: &str = "[aria-label='Accounts at providers']";
@@ -25,7 +25,7 @@ fn a_merchant_brings_its_own_keys() {
         .map(|it| cluster.deployment.wallet(it, "--payers=60s"));
     configure(&cluster.deployment, &wallets);
     cluster.start();
-    wait_spread(&cluster, 1);
+    wait_for_balanced_leaders(&cluster, 1);
     let deployment = &cluster.deployment;
     done(&deployment.admin_line("policy account-approval on"));
     let _api_server = deployment.api_server();

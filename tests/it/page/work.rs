@@ -8,7 +8,7 @@ use tests::{done, wait_until};
 
 use super::desk::{Desk, IN_DOUBT, MARKUP, ORDER, REFUND, story_of};
 use crate::browser::Tab;
-use crate::cluster::{connect, one_of_each_shard, paid, wait_spread};
+use crate::cluster::{connect, one_of_each_shard, paid, wait_for_balanced_leaders};
 use crate::run;
 
 #[test]
@@ -190,7 +190,7 @@ fn a_drain_under_load_fails_no_request(desk: &mut Desk) {
         }
     }
 
-    wait_spread(&desk.cluster, 1);
+    wait_for_balanced_leaders(&desk.cluster, 1);
     desk.visit("sites");
     let Desk { cluster, page, .. } = desk;
     let (cluster, merchants) = (&*cluster, one_of_each_shard(cluster));
@@ -225,7 +225,7 @@ fn a_drain_under_load_fails_no_request(desk: &mut Desk) {
         page.shows("dialog", "What will happen");
         page.click("Undrain site 2");
         page.click("Close");
-        wait_spread(cluster, 1);
+        wait_for_balanced_leaders(cluster, 1);
         one_more_round();
     });
 }

@@ -32,7 +32,7 @@ impl Level {
     pub const DRAINS: Self = Self(6);
     /// The first level with restore windows: periods after a restore in which providers may know
     /// more than the log.
-    pub const WINDOWS: Self = Self(9);
+    pub const RESTORE_WINDOWS: Self = Self(9);
     /// The first level that [remembers forced removals](Self::remembers_forced_removals). Moving
     /// the votes to another city needs this level too, because a site that was downgraded to an
     /// earlier version could not finish the move.

@@ -629,7 +629,7 @@ impl World {
     }
 
     /// Starts a payment, and returns the charge that was sent.
-    pub fn charged(&mut self, id: &str, minor: i64) -> Send {
+    pub fn pay_until_sent(&mut self, id: &str, minor: i64) -> Send {
         self.pay(id, minor);
         self.run_until_idle();
         self.sent(Operation::Charge)
@@ -717,7 +717,7 @@ impl World {
     pub fn restore_with_hold(&mut self, blocks: usize) {
         let (operator, channel) = (ShortText::EMPTY, self.config.channels.len() as u16);
         let held = self.config.channels.iter().filter(|it| it.rules.held_after_restore);
-        let mut records = vec![Record::Level(Level::WINDOWS.number(), Namespace::NONE)];
+        let mut records = vec![Record::Level(Level::RESTORE_WINDOWS.number(), Namespace::NONE)];
         records.extend(held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain));
         let step = RestoreStep::Open {
             lost_from_ms: START_WALL / 1000,

@@ -30,7 +30,7 @@ fn pay_result(world: &mut World, id: &str, minor: i64) -> Code {
 }
 
 fn declined(world: &mut World, id: &str, minor: i64) {
-    let charge = world.charged(id, minor);
+    let charge = world.pay_until_sent(id, minor);
     // Reason 1 is insufficient funds.
     world.respond_as(charge.operation, &charge, ChannelStatus::Declined, 1);
     assert_eq!(world.view(id).state, OrderState::Failed);
@@ -105,7 +105,7 @@ fn a_refunded_payment_stays_counted() {
 #[test]
 fn a_new_leader_releases_what_the_old_one_counted() {
     let mut world = world();
-    world.charged("a", 70);
+    world.pay_until_sent("a", 70);
     world.crash_at(world.log.len());
     assert_eq!(pay_result(&mut world, "b", 31), Code::DailyCapExceeded);
     let query = world.sent(Operation::Query);
@@ -132,7 +132,7 @@ fn after_midnight_a_payment_releases_the_previous_days_cap() {
     let mut world = world();
     to_midnight(&mut world, 0);
     world.jump(world.now.mono_us + DAY - SECOND);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.jump(world.now.mono_us + 2 * SECOND);
     assert_eq!(pay_result(&mut world, "b", 60), Code::Ok);
     world.run_until_idle();
@@ -147,7 +147,7 @@ fn after_midnight_a_payment_releases_the_previous_days_cap() {
 #[test]
 fn an_expired_payment_releases_its_amount() {
     let mut world = world();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Pending);
     assert_eq!(pay_result(&mut world, "b", 1), Code::DailyCapExceeded);
     for _ in 0..1200 {
@@ -211,7 +211,7 @@ fn a_level_1_payment_releases_its_amount_after_an_upgrade() {
     let mut world = World::at_level_1(config(vec![channel(1)]));
     set_cap(&mut world, 0);
     declined(&mut world, "a", 30);
-    let charge = world.charged("b", 70);
+    let charge = world.pay_until_sent("b", 70);
     assert_eq!(pay_result(&mut world, "c", 1), Code::DailyCapExceeded);
     world.raise(Level::NEWEST);
     assert_eq!(pay_result(&mut world, "c", 1), Code::DailyCapExceeded);
@@ -252,7 +252,7 @@ fn a_decline_frees_its_cap_after_the_merchants_day_has_moved() {
 fn payments_around_an_offset_change_release_their_full_amounts() {
     let mut world = world();
     to_midnight(&mut world, 16 * HOUR - SECOND);
-    let before = world.charged("a", 30);
+    let before = world.pay_until_sent("a", 30);
     world.jump(world.now.mono_us + 2 * SECOND);
     move_day(&mut world);
     declined(&mut world, "b", 70);
@@ -268,7 +268,7 @@ fn operators_see_the_sum_that_todays_cap_counts() {
     to_midnight(&mut world, HOUR);
     world.paid("paid", 30);
     declined(&mut world, "declined", 40);
-    world.charged("open", 20);
+    world.pay_until_sent("open", 20);
     let today = world.engine.merchant_use(&mch(), world.now.wall_us).unwrap().today;
     let today = Vec::from_iter(today.iter().map(|it| (it.currency, it.used, it.cap)));
     assert_eq!(today, [(Some(cny()), 50, 100)]);

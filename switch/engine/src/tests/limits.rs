@@ -272,7 +272,7 @@ fn cancelling_open_payments_neither_needs_nor_uses_the_refund_rate() {
         world.paid("paid", 100);
         for id in ["close", "reverse", "staff"] {
             world.advance(SECOND);
-            let charge = world.charged(id, 100);
+            let charge = world.pay_until_sent(id, 100);
             world.respond(&charge, ChannelStatus::Pending);
             match id {
                 "close" => _ = world.close(id),
@@ -363,7 +363,7 @@ fn refunds_of_an_open_payment_query_the_channel_within_the_merchants_rates() {
     let limits = Limits { query_per_minute: 1, refund_per_minute: 1, burst: 1, ..limits() };
     world.put_merchant(Merchant { limits, ..merchant() });
     world.run_until_idle();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Pending);
     let mut queries = 0;
     for _ in 0..500 {

@@ -48,7 +48,7 @@ fn stored(world: &World) -> Merchant {
 fn a_suspension_stops_only_new_payments() {
     let mut world = World::new();
     world.paid("paid", 100);
-    let open = world.charged("open", 100);
+    let open = world.pay_until_sent("open", 100);
     let before = stored(&world);
     assert!(suspend(&mut world, "anna", "OPS-7").expect("suspended").contains("is suspended"));
     assert_eq!(pay_code(&mut world, "new"), Code::MerchantNotActive);

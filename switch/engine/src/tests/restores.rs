@@ -94,7 +94,7 @@ fn a_payment_keeps_the_format_of_its_refund_ids() {
 fn refund_ids_have_the_format_of_the_channel_that_charged() {
     for (channels, length) in [([channel(1), hashing(2)], 32), ([hashing(1), channel(2)], 29)] {
         let mut world = World::with(config(channels.to_vec()));
-        let first = world.charged("a", 100);
+        let first = world.pay_until_sent("a", 100);
         world.respond(&first, ChannelStatus::Declined);
         let second = world.sent(Operation::Charge);
         world.respond(&second, ChannelStatus::Success);
@@ -225,7 +225,7 @@ fn a_lost_order_that_was_paid_is_refunded_when_it_is_sent_again() {
     let mut world = World::with(config(vec![orders]));
     let backup = world.log.len();
     restore(&mut world, backup, 5_000);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, crate::input::Evidence::Lost);
     world.sent(Operation::Reverse);
     let query = world.sent(Operation::Query);

@@ -135,7 +135,7 @@ impl NewIds {
         if self.removes_sites {
             Level::FORCED_REMOVALS
         } else if self.windows.is_some() {
-            Level::WINDOWS
+            Level::RESTORE_WINDOWS
         } else if self.held.is_empty() {
             Level::RESTORES
         } else {

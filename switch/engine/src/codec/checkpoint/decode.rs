@@ -200,7 +200,7 @@ impl Restore {
                 each(self, Self::read_head)?;
                 self.stage = Stage::Items;
             }
-            Stage::Items if is_kind(Kind::Window) && self.state.level >= Level::WINDOWS => {
+            Stage::Items if is_kind(Kind::Window) && self.state.level >= Level::RESTORE_WINDOWS => {
                 each(self, |this, b| this.state.read_window(b))?
             }
             Stage::Items if is_kind(Kind::Keys) && self.state.level >= Level::PROVIDER_KEYS => {

@@ -1,6 +1,11 @@
 //! Finds the channels and accounts to which the lost log may have sent an order. The *lost log* is
-//! the newest records, which a restore, or a restart without the majority, has discarded. An
-//! account *set* names the accounts that a channel uses.
+//! the newest records, which a restore, or a restart without the majority, has discarded.
+//!
+//! An *account* is a merchant's identity at a provider. Each channel takes its accounts from one
+//! named *account set*, in which a merchant has at most one. A second acquirer, for example, needs
+//! a second set of the same *kind* (type of provider). A set's *default* account serves the
+//! merchants that have no account of that kind. A *former* account was replaced or removed after
+//! the restore.
 
 use super::wallets::Wallets;
 use super::{RoutingContext, RoutingInput, SkipReason};
@@ -15,39 +20,47 @@ use std::sync::Arc;
 
 impl Engine {
     /// The merchant's accounts that payments in the lost log may have used at a channel, the
-    /// current one first. They include all that the merchant had in the backup or since. That log
-    /// may also have moved a card channel into another set, or have used a default account before
-    /// the merchant got its own in another set.
+    /// current one first. They include all that the merchant had in the backup or since.
+    ///
+    /// Changes of accounts and sets are log records, so they may be lost too. A card channel can
+    /// move into another set, so accounts of every set count if they are at its terminals. The
+    /// set's default account counts even if the merchant has its own in another set, because the
+    /// merchant may have got that one only after the payment.
     pub(crate) fn possible_accounts(
         &self,
         merchant: u32,
         channel: u16,
     ) -> impl Iterator<Item = &Arc<str>> {
-        let mut all = Vec::from_iter(self.account(merchant, channel));
-        let Some(provider) = self.provider(channel) else { return all.into_iter() };
+        let mut accounts = Vec::from_iter(self.account(merchant, channel));
+        let Some(provider) = self.provider(channel) else { return accounts.into_iter() };
         let (entry, since_ms) =
             (self.state.merchants.at(merchant), self.restore_window().earliest_ms);
         let former = |owner| self.state.former_accounts.since(owner, since_ms);
         let own = || entry.accounts.iter().chain(former(Some(entry.merchant.mch_id)));
-        let fits = |set: &ShortText| match provider.cards {
+        let is_possible_set = |set: &ShortText| match provider.cards {
             Some(_) => crate::kind_of_set(set.as_str()) == provider.kind.as_str(),
             None => *set == provider.set,
         };
-        let had_none = own().any(|(set, account)| account.is_empty() && fits(set));
+        // An empty former account records that the merchant used the default account.
+        let used_default = own().any(|(set, account)| account.is_empty() && is_possible_set(set));
         let defaults = self.state.default_accounts.iter().chain(former(None)).filter(|(set, _)| {
-            let has_none = match *set == provider.set {
+            let lacks_own_account = match *set == provider.set {
                 true => entry.accounts.of(set).is_none(),
                 false => !entry.accounts.has_kind_of(set),
             };
-            (has_none || had_none) && !self.contract(channel).rules.needs_own_account
+            (lacks_own_account || used_default) && !self.contract(channel).rules.needs_own_account
         });
         for (set, account) in own().chain(defaults) {
-            let charges = provider.cards.as_ref().is_none_or(|it| it.serves_account(account));
-            if fits(set) && charges && !account.is_empty() && !all.contains(&account) {
-                all.push(account);
+            let is_served = provider.cards.as_ref().is_none_or(|it| it.serves_account(account));
+            if is_possible_set(set)
+                && is_served
+                && !account.is_empty()
+                && !accounts.contains(&account)
+            {
+                accounts.push(account);
             }
         }
-        all.into_iter()
+        accounts.into_iter()
     }
 
     /// Whether the merchant has more than one [possible account](Self::possible_accounts).
@@ -55,8 +68,9 @@ impl Engine {
         self.possible_accounts(merchant, channel).nth(1).is_some()
     }
 
-    /// The channels of a payment's route at which the merchant has no known account, but the lost
-    /// log may have assigned one: the merchant has an account in another set of the same kind.
+    /// The channels of a payment's route at which only the lost log can have given the merchant an
+    /// account. Such an assignment leaves no trace, so it is suspected wherever the merchant has no
+    /// possible account, but has one at another channel of the route, in a set of the same kind.
     pub(crate) fn unassigned_channels(
         &self,
         merchant: u32,
@@ -73,26 +87,28 @@ impl Engine {
         unassigned.map(|(channel, _)| channel)
     }
 
-    /// The channels that could have taken an unknown order, whatever their health. `is_try` means
-    /// that the order is a payment of the hosted checkout.
+    /// The channels that could have taken an unknown order, whatever their health. `is_checkout`
+    /// means that the order is a payment of the hosted checkout.
     pub(crate) fn possible_channels(
         &self,
         merchant: u32,
         pay: Option<&PayInput<'_>>,
-        is_try: bool,
+        is_checkout: bool,
     ) -> Vec<u16> {
         let could_take = |channel: &u16| {
             self.possible_accounts(merchant, *channel).next().is_some()
-                && (!is_try || self.checkout_wallet(*channel).is_some())
+                && (!is_checkout || self.checkout_wallet(*channel).is_some())
                 && pay.is_none_or(|pay| self.could_take(*channel, merchant, pay))
         };
         let all = self.config.channels.iter().map(|channel| channel.id);
         all.filter(|it| self.channel(*it).is_none() || could_take(it)).collect()
     }
 
-    /// Requires that the merchant has a [possible account](Self::possible_accounts) at the channel.
+    /// Whether the lost log may have routed this payment to the channel. Requires that the merchant
+    /// has a [possible account](Self::possible_accounts) there.
     fn could_take(&self, channel: u16, merchant: u32, pay: &PayInput<'_>) -> bool {
-        // Flags only narrow the choice.
+        // A flag, such as profit sharing, can only exclude channels. Without flags, the check
+        // therefore misses no channel that the lost log may have used.
         let input = &RoutingInput { flags: PayFlags::NONE, ..RoutingInput::of(pay) };
         let (_, rule) = self.site.routes.rule(input, &pay.origin.mch_id);
         let payer = PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
@@ -101,12 +117,15 @@ impl Engine {
             RoutingContext { input, merchant, payer, wallets: wallets.unwrap_or_default() };
         // Routes are not in the log and may have changed, so channels outside today's route count
         // too. The exception is one that cannot be queried, as waiting for it would block payments.
-        let is_routed = !self.is_unqueryable(channel) || rule.channels.contains(&channel);
+        let may_have_been_routed =
+            !self.is_unqueryable(channel) || rule.channels.contains(&channel);
         match self.check_eligible(channel, &context) {
-            // The restore may have lost the key too, or a former account may have had one.
-            Ok(_) | Err(SkipReason::NoV2Key) => is_routed,
+            // `NoV2Key` means that the account lacks its key for WeChat Pay's API v2 now. Keys are
+            // in the log, so the key may be lost too, or a former account may have had one.
+            Ok(_) | Err(SkipReason::NoV2Key) => may_have_been_routed,
+            // The merchant has no usable account now, but the lost log may have used another.
             Err(SkipReason::NoAccount) => {
-                is_routed
+                may_have_been_routed
                     && self
                         .site
                         .routes
@@ -116,7 +135,8 @@ impl Engine {
             // A former account may have taken a payer whom the current one cannot.
             Err(SkipReason::Unfit(_)) if self.had_several_accounts(merchant, channel) => {
                 let filter = self.site.routes.filter(channel);
-                is_routed && filter.is_none_or(|it| it.check(input, context.payer.as_ref()).is_ok())
+                may_have_been_routed
+                    && filter.is_none_or(|it| it.check(input, context.payer.as_ref()).is_ok())
             }
             Err(reason) => matches!(reason, SkipReason::Down),
         }

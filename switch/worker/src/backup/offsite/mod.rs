@@ -59,7 +59,8 @@ pub trait Remote {
 /// Returns all folders, newest first, or just the folder `only`.
 ///
 /// # Errors
-/// No folder matches. An upload-only `--ship` program also fails here, and gets no further calls.
+/// No folder matches. That includes a `--ship` program (the operator's transfer command) that can
+/// only upload: it lists nothing, so the caller stops before asking it to download or delete.
 pub fn folders(remote: &dyn Remote, dir: &Path, only: Option<&str>) -> Result<Vec<String>, Error> {
     let mut names = remote.folders(dir)?;
     let only = only.map(|name| name.trim_end_matches('/'));

@@ -138,7 +138,7 @@ impl Fixture {
         let mut writer = TailWriter::open(fixture.dir.path()).unwrap();
         for day in 1..=6 {
             fixture.start_ms = day as u64 * DAY_MS;
-            fixture.level = if day == 1 { Level::WINDOWS } else { Level::NEWEST };
+            fixture.level = if day == 1 { Level::RESTORE_WINDOWS } else { Level::NEWEST };
             fixture.checkpoint_if_advanced(day);
             // Each day drops a file, and adds some that stay.
             put(&fixture.books_file("lost/today"), &vec![b'a'; day]);
@@ -302,7 +302,7 @@ fn content_that_returns_survives_a_stalled_upload_and_a_stalled_pruning() {
 #[test]
 fn a_folder_is_not_pruned_while_its_uploader_can_reuse_any_object() {
     let (bucket, mut fixture) = (Bucket::new(), Fixture::new(0));
-    fixture.level = Level::WINDOWS;
+    fixture.level = Level::RESTORE_WINDOWS;
     fixture.advance(2);
     for content in ["a", "bb", "ccc", "dddd", "a"] {
         put(&fixture.books_file("lost/today"), content.as_bytes());

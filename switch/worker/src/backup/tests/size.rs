@@ -86,7 +86,7 @@ fn restored_file(fixture: &Fixture, name: &str) -> Vec<u8> {
 
 #[test]
 fn a_growing_file_of_the_books_costs_only_its_new_records() {
-    let [plain, increments] = [Level::WINDOWS, Level::NEWEST].map(|level| {
+    let [plain, increments] = [Level::RESTORE_WINDOWS, Level::NEWEST].map(|level| {
         let (mut fixture, bucket) = (Fixture::new(0), Bucket::new());
         fixture.level = level;
         fixture.advance(8);
@@ -116,11 +116,13 @@ fn a_growing_file_of_the_books_costs_only_its_new_records() {
         }));
         assert_restored(&file);
 
-        // A repair replaces the file, and the seal comes after the last write.
+        // A repair of the books rewrites the file with other records, and the backup must follow.
         file = GrowingFile::new(name);
         file.extend(&Vec::from_iter((100..5_500).map(record)));
         write(&file);
         assert_restored(&file);
+        // The seal (the finished file's signature) appears without a further write. It signs the
+        // exact bytes, so the next backup must store the whole file instead of increments.
         let seal = format!("lines/day={}/_{}.jws", name.day, name.file());
         put(&fixture.books_file(&seal), b"seal");
         fixture.back_up().unwrap();

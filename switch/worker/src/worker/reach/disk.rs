@@ -1,7 +1,8 @@
 //! Decides whether the log's disk is slow or hangs, for the alarms. Does no I/O.
 //!
-//! The replicas' `is_stalled` moves leadership, but lasts only for one write, and a single site has
-//! no ticks to measure it with.
+//! A replica also detects a hanging write (`is_stalled`), and then gives up leadership. The alarms
+//! cannot use that signal: it ends as soon as the write completes, and it is measured in Raft
+//! ticks, which a cluster of one site does not have.
 
 /// A write that takes this long is slow.
 const SLOW_US: u64 = 250_000;

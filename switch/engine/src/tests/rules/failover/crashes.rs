@@ -68,7 +68,7 @@ fn respond_truthfully(world: &mut World) {
 #[test]
 fn c7_after_a_crash_the_channel_is_queried_first() {
     let mut world = World::new();
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.crash_at(world.log.len());
     let query = world.sent(Operation::Query);
     world.assert_nothing_sent();

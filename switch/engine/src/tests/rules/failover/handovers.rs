@@ -50,7 +50,7 @@ fn acquirer() -> World {
 /// Returns a card purchase that was in flight during a planned change of leader.
 fn inherited_purchase() -> (World, Send) {
     let mut world = acquirer();
-    let purchase = world.charged("a", 100);
+    let purchase = world.pay_until_sent("a", 100);
     change_leader(&mut world, true);
     (world, purchase)
 }
@@ -172,7 +172,7 @@ fn an_unsent_card_refund_is_sent_once_by_the_successor() {
 fn a_forwarded_offer_is_shown_and_a_forwarded_decline_is_not_retried() {
     for state in [OrderState::WaitPayer, OrderState::Failed] {
         let mut world = world_with(vec![orders(1)]);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         change_leader(&mut world, true);
         let evidence =
             if state.is_final() { response(&charge, Declined) } else { offered(&charge) };
@@ -185,7 +185,7 @@ fn a_forwarded_offer_is_shown_and_a_forwarded_decline_is_not_retried() {
 #[test]
 fn an_inherited_payment_fails_over_to_a_provider_that_needs_its_payer() {
     let mut world = world_with(vec![channel(1), orders(2)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     change_leader(&mut world, true);
     forward(&mut world, &charge, response(&charge, Declined), true);
     assert!(world.sent(Operation::Charge).provider.unwrap().payer.is_some());
@@ -204,7 +204,7 @@ fn retry(world: &mut World) -> Send {
 fn an_order_whose_offer_was_lost_with_its_leader_gets_another() {
     for is_planned in [false, true] {
         let mut world = world_with(vec![orders(1)]);
-        let first = world.charged("a", 100);
+        let first = world.pay_until_sent("a", 100);
         change_leader(&mut world, is_planned);
         forward(&mut world, &first, Evidence::Lost, false);
         let second = retry(&mut world);
@@ -221,7 +221,7 @@ fn a_second_lost_offer_takes_the_next_channel_or_fails_the_order() {
         (vec![orders(1), orders(2)], vec![(2, charge_no("a", 3))], OrderState::Processing),
     ] {
         let mut world = world_with(channels);
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         change_leader(&mut world, false);
         retry(&mut world);
         change_leader(&mut world, false);
@@ -237,7 +237,7 @@ fn a_second_lost_offer_takes_the_next_channel_or_fails_the_order() {
 #[test]
 fn a_restore_finds_a_retry_that_only_the_lost_log_had() {
     let mut world = world_with(vec![orders(1)]);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     let backup = world.log.len();
     change_leader(&mut world, false);
     let lost = retry(&mut world);
@@ -272,7 +272,7 @@ fn charges_within(world: &mut World, seconds: u64) -> usize {
 fn a_predecessors_proof_allows_one_send_whether_it_comes_early_or_late() {
     for (is_planned, is_only_copy) in [(true, true), (false, true), (true, false), (false, false)] {
         let mut world = world_with(vec![provider(1)]);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         change_leader(&mut world, is_planned);
         for expected in [usize::from(is_only_copy), 0] {
             forward(&mut world, &charge, Evidence::NotSent, is_only_copy);
@@ -286,7 +286,7 @@ fn a_predecessors_proof_allows_one_send_whether_it_comes_early_or_late() {
 #[test]
 fn a_late_proof_charges_no_closed_payment() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     change_leader(&mut world, false);
     world.close("a");
     forward(&mut world, &charge, Evidence::NotSent, true);
@@ -296,7 +296,7 @@ fn a_late_proof_charges_no_closed_payment() {
 #[test]
 fn a_retry_is_listed_as_unsent_only_while_it_waits() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let listed =
         |it: &World| Vec::from_iter(it.engine.first_sends(it.now).iter().map(|it| it.is_sent));
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
@@ -308,7 +308,7 @@ fn a_retry_is_listed_as_unsent_only_while_it_waits() {
 #[test]
 fn only_a_charge_that_commits_after_its_term_is_reported_as_unsent() {
     let mut world = world_with(vec![provider(1)]);
-    let sent = world.charged("a", 100);
+    let sent = world.pay_until_sent("a", 100);
     world.pay("b", 100);
     let block = world.propose();
     world.feed(Input::StepDown);
@@ -322,7 +322,7 @@ fn only_a_charge_that_commits_after_its_term_is_reported_as_unsent() {
 fn a_query_from_before_a_late_proof_neither_reverses_nor_repeats_the_charge() {
     for idempotent_pay in [false, true] {
         let mut world = world_with(vec![ChannelConfig { idempotent_pay, ..channel(1) }]);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         change_leader(&mut world, false);
         let query = next(&mut world, Operation::Query);
         forward(&mut world, &charge, Evidence::NotSent, true);
@@ -336,7 +336,7 @@ fn a_query_from_before_a_late_proof_neither_reverses_nor_repeats_the_charge() {
 #[test]
 fn a_charge_after_a_late_proof_is_not_reversed_within_its_timeout() {
     let mut world = world_with(vec![ChannelConfig { query_plan_us: vec![SECOND], ..provider(1) }]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     change_leader(&mut world, false);
     let serve = |world: &mut World, seconds| {
         for _ in 0..seconds {
@@ -357,7 +357,7 @@ fn a_charge_after_a_late_proof_is_not_reversed_within_its_timeout() {
 #[test]
 fn a_late_proof_sends_nothing_without_a_connection() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     change_leader(&mut world, false);
     world.feed(Input::ChannelUp { channel: 1, up: false });
     forward(&mut world, &charge, Evidence::NotSent, true);
@@ -373,7 +373,7 @@ fn only_a_recent_card_purchase_without_a_reversal_waits_for_a_list() {
         ("barcode", Some(Operation::Query), OrderState::Processing),
     ] {
         let mut world = if case == "barcode" { world_with(vec![provider(1)]) } else { acquirer() };
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         if case == "reversing" {
             world.evidence(charge.operation, Evidence::Lost);
             next(&mut world, Operation::Reverse);
@@ -393,7 +393,7 @@ fn only_a_recent_card_purchase_without_a_reversal_waits_for_a_list() {
 #[test]
 fn an_approval_is_kept_for_a_successor_until_it_commits() {
     let mut world = acquirer();
-    let purchase = world.charged("a", 100);
+    let purchase = world.pay_until_sent("a", 100);
     world.respond_uncommitted(&purchase, Success);
     assert_eq!(world.engine.uncommitted_responses(world.now).count(), 1);
     world.run_until_idle();
@@ -403,7 +403,7 @@ fn an_approval_is_kept_for_a_successor_until_it_commits() {
 #[test]
 fn a_decline_is_not_forwarded_once_an_approval_contradicts_it() {
     let mut world = acquirer();
-    let purchase = world.charged("a", 100);
+    let purchase = world.pay_until_sent("a", 100);
     for (status, kept) in [(Declined, 1), (Success, 0)] {
         world.respond_uncommitted(&purchase, status);
         assert_eq!(world.engine.uncommitted_responses(world.now).count(), kept);

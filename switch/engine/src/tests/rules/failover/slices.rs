@@ -64,7 +64,7 @@ fn an_input_takes_over_its_payment_first() {
 #[test]
 fn a_forwarded_response_is_expected_from_the_start() {
     let (mut world, _) = with_unpaid(25, 1);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.feed(Input::StepDown);
     world.engine.expect_responses([charge.operation].into_iter());
     world.term += 1;
@@ -87,7 +87,7 @@ fn limits_that_count_open_payments_hold_meanwhile() {
     world.hand_over(false);
     assert_eq!(authorise(&mut world, "d"), Some(Code::NotLeader));
     world.out.sends.clear();
-    world.charged("ordinary", 100);
+    world.pay_until_sent("ordinary", 100);
     world.advance(SECOND / 10);
     assert_eq!(authorise(&mut world, "d"), Some(Code::CapacityReached));
 }

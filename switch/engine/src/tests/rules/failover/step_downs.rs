@@ -13,9 +13,9 @@ fn alarms(world: &World) -> Vec<(AlarmKind, u64, u8)> {
 }
 
 #[test]
-fn a_success_that_races_a_decline_outlives_its_leader() {
+fn a_step_down_raises_the_alarm_for_a_success_that_races_a_decline() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond_uncommitted(&charge, ChannelStatus::Declined);
     world.respond_uncommitted(&charge, ChannelStatus::Success);
     world.hand_over(true);
@@ -24,9 +24,9 @@ fn a_success_that_races_a_decline_outlives_its_leader() {
 }
 
 #[test]
-fn a_success_after_a_reversal_outlives_its_leader() {
+fn a_step_down_raises_the_alarm_for_a_success_after_a_reversal() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
@@ -38,9 +38,9 @@ fn a_success_after_a_reversal_outlives_its_leader() {
 }
 
 #[test]
-fn an_attempt_that_can_still_be_paid_outlives_its_leader() {
+fn a_step_down_raises_the_alarm_for_a_declined_attempt_that_can_still_be_paid() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Declined);
     world.respond(&charge, ChannelStatus::Pending);
     world.advance(2 * SECOND);
@@ -53,7 +53,7 @@ fn an_attempt_that_can_still_be_paid_outlives_its_leader() {
 #[test]
 fn an_orphan_whose_refund_is_lost_does_not_count_as_refunded() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Declined);
     world.respond_uncommitted(&charge, ChannelStatus::Success);
     world.hand_over(false);
@@ -62,7 +62,7 @@ fn an_orphan_whose_refund_is_lost_does_not_count_as_refunded() {
 }
 
 #[test]
-fn a_refunds_success_that_races_its_failure_outlives_its_leader() {
+fn a_step_down_raises_the_alarm_for_a_refunds_success_that_races_its_failure() {
     let mut world = World::new();
     world.paid("a", 100);
     world.refund("a", "r1", 10);
@@ -77,7 +77,7 @@ fn a_refunds_success_that_races_its_failure_outlives_its_leader() {
 #[test]
 fn a_success_that_reaches_the_former_leader_raises_the_alarm() {
     let mut world = World::new();
-    let (open, declined) = (world.charged("a", 100), world.charged("b", 100));
+    let (open, declined) = (world.pay_until_sent("a", 100), world.pay_until_sent("b", 100));
     world.respond(&declined, ChannelStatus::Declined);
     world.feed(Input::StepDown);
     world.respond_uncommitted(&open, ChannelStatus::Success);
@@ -88,7 +88,7 @@ fn a_success_that_reaches_the_former_leader_raises_the_alarm() {
 #[test]
 fn a_step_down_raises_no_alarm_for_what_the_next_leader_learns() {
     let mut world = World::new();
-    let (twice, slow) = (world.charged("a", 100), world.charged("b", 100));
+    let (twice, slow) = (world.pay_until_sent("a", 100), world.pay_until_sent("b", 100));
     world.respond_uncommitted(&twice, ChannelStatus::Success);
     world.respond_uncommitted(&twice, ChannelStatus::Success);
     world.respond_uncommitted(&slow, ChannelStatus::Pending);
@@ -101,7 +101,7 @@ fn a_step_down_raises_no_alarm_for_what_the_next_leader_learns() {
 #[test]
 fn a_success_between_a_step_down_and_the_commit_of_a_decline_is_not_forgotten() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond_uncommitted(&charge, ChannelStatus::Declined);
     let block = world.propose();
     world.feed(Input::StepDown);
@@ -142,7 +142,7 @@ fn a_forwarded_request_executes_only_in_its_term() {
 #[test]
 fn a_success_that_does_not_fit_among_the_deferred_responses_raises_an_alarm() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond_uncommitted(&charge, ChannelStatus::Declined);
     (0..4096).for_each(|_| world.respond_uncommitted(&charge, ChannelStatus::Success));
     assert_eq!(alarms(&world), []);

@@ -93,7 +93,7 @@ impl World {
 #[test]
 fn c9_a_paid_order_whose_cancel_was_rejected_is_refunded() {
     let mut world = world_of(|c| c.reversible = false);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     world.respond(&charge, ChannelStatus::Success);

@@ -76,7 +76,7 @@ pub(crate) fn next(world: &mut World, operation: Operation) -> Send {
 #[test]
 fn a_charge_is_made_with_the_merchants_account_which_its_attempt_keeps() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     assert_eq!(account_of(&charge), "1900000109/19");
     let details = charge.provider.as_ref().unwrap();
     let (method, scene, payer) = details.payer.as_ref().expect("who pays is told");
@@ -89,7 +89,7 @@ fn a_charge_is_made_with_the_merchants_account_which_its_attempt_keeps() {
     assert_eq!(account_of(&query), "1900000109/19", "where the charge went");
     assert!(query.provider.as_ref().unwrap().payer.is_none(), "told once");
     world.respond(&query, ChannelStatus::Success);
-    let other = world.charged("b", 100);
+    let other = world.pay_until_sent("b", 100);
     assert_eq!(account_of(&other), "1900000110");
     world.respond(&other, ChannelStatus::Success);
 
@@ -107,13 +107,13 @@ fn a_charge_is_made_with_the_merchants_account_which_its_attempt_keeps() {
 fn a_merchant_without_an_account_skips_the_provider() {
     let mut world = World::with(config(vec![provider(1), channel(2)]));
     world.out.admin.clear();
-    assert_eq!(world.charged("a", 100).channel, 2);
+    assert_eq!(world.pay_until_sent("a", 100).channel, 2);
     world.put_account(None, "1900000109").unwrap();
-    assert_eq!(account_of(&world.charged("b", 100)), "1900000109", "that of all merchants");
+    assert_eq!(account_of(&world.pay_until_sent("b", 100)), "1900000109", "that of all merchants");
     world.put_account(Some(mch()), "1900000110").unwrap();
-    assert_eq!(account_of(&world.charged("c", 100)), "1900000110", "its own");
+    assert_eq!(account_of(&world.pay_until_sent("c", 100)), "1900000110", "its own");
     world.put_account(Some(mch()), "").unwrap();
-    assert_eq!(account_of(&world.charged("d", 100)), "1900000109");
+    assert_eq!(account_of(&world.pay_until_sent("d", 100)), "1900000109");
 
     let mut only = World::with(config(vec![provider(1)]));
     let request = only.pay("a", 100);
@@ -131,13 +131,13 @@ fn below_its_level_a_provider_is_skipped_and_the_log_is_unchanged() {
     world.out.admin.clear();
     let rejection = world.put_account(None, "1900000109").unwrap_err();
     assert!(rejection.contains("needs format level 3"), "{rejection}");
-    assert_eq!(world.charged("a", 100).channel, 2);
+    assert_eq!(world.pay_until_sent("a", 100).channel, 2);
     let block = world.log.last().unwrap();
     let flags = block[9];
     assert_eq!((block[8], flags), (b'B', 1), "no flag that level 2 does not know");
     world.raise(Level::NEWEST);
     world.put_account(None, "1900000109").unwrap();
-    assert_eq!(account_of(&world.charged("b", 100)), "1900000109");
+    assert_eq!(account_of(&world.pay_until_sent("b", 100)), "1900000109");
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_charge_that_the_payer_never_confirms_stays_in_doubt_and_is_reversed() {
 #[test]
 fn a_lost_charge_is_void_once_it_can_no_longer_arrive() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     let began_us = world.now.mono_us;
     while world.view("a").state == OrderState::Processing {
@@ -272,7 +272,7 @@ fn a_lost_charge_is_void_once_it_can_no_longer_arrive() {
 #[test]
 fn a_cancel_waits_until_a_charge_may_be_reversed() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let began_us = world.now.mono_us;
     world.respond(&charge, ChannelStatus::Unavailable);
     world.close("a");
@@ -294,14 +294,14 @@ fn a_cancel_waits_until_a_charge_may_be_reversed() {
 #[test]
 fn a_leader_without_the_payers_details_starts_no_charge() {
     let mut world = world_with(vec![channel(1), provider(2)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     assert!(charge.provider.is_none());
     world.respond_as(charge.operation, &charge, ChannelStatus::Declined, 0);
     let second = world.sent(Operation::Charge);
     let payer = &second.provider.as_ref().unwrap().payer;
     assert_eq!(&*payer.as_ref().expect("remembered").2.content, b"content");
 
-    world.charged("b", 100);
+    world.pay_until_sent("b", 100);
     super::cards::restart_from_checkpoint(&mut world);
     let query = loop {
         let query = next(&mut world, Operation::Query);
@@ -383,11 +383,11 @@ fn a_refund_that_is_accepted_after_long_doubt_is_queried_soon() {
 #[test]
 fn queries_continue_while_new_charges_avoid_the_channel() {
     let mut world = world_with(vec![provider(1), channel(2)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.feed(Input::ChannelReached { channel: 1, reached: false });
     world.evidence(charge.operation, Evidence::Lost);
     assert_eq!(next(&mut world, Operation::Query).channel, 1);
-    assert_eq!(world.charged("b", 100).channel, 2, "it is still closed");
+    assert_eq!(world.pay_until_sent("b", 100).channel, 2, "it is still closed");
 }
 
 /// Reports that the site has the keys of this account only.
@@ -408,7 +408,7 @@ fn missing(world: &mut World) -> Option<String> {
 fn a_site_without_the_keys_of_an_account_starts_nothing_under_it() {
     let mut world = world_with(vec![provider(1)]);
     confirm(&mut world, "1900000109");
-    let open = world.charged("a", 100);
+    let open = world.pay_until_sent("a", 100);
     assert_eq!(missing(&mut world), None);
 
     world.put_account(Some(mch()), "1900000110").unwrap();
@@ -452,7 +452,7 @@ fn keys_that_could_not_be_verified_at_the_provider_are_not_missing() {
     world.feed(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
     assert_eq!(world.engine.missing_keys(world.now).next(), None);
     assert!(!world.engine.has_all_keys(), "a site whose keys are confirmed leads better");
-    assert_eq!(world.charged("a", 100).channel, 2);
+    assert_eq!(world.pay_until_sent("a", 100).channel, 2);
     confirm(&mut world, "1900000109");
     assert_eq!(missing(&mut world), None);
 }
@@ -489,7 +489,7 @@ fn rejected_keys_are_an_outage_only_with_most_of_the_demand_and_an_active_mercha
 #[test]
 fn an_open_payment_alone_prevents_the_removal_of_its_keys() {
     let mut world = world_with(vec![provider(1)]);
-    let (open, former) = (world.charged("a", 100), short("1900000109"));
+    let (open, former) = (world.pay_until_sent("a", 100), short("1900000109"));
     world.put_account(Some(mch()), "1900000110").unwrap();
     assert!(world.engine.uses_keys("wechatpay", former));
     assert!(!world.engine.uses_keys("alipay", former));
@@ -504,7 +504,7 @@ fn keys_for_other_products_are_not_missing() {
     let verdicts =
         KeyVerdicts { unsupported: [short("1900000109")].into(), ..KeyVerdicts::default() };
     world.feed(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
-    assert_eq!((world.charged("a", 100).channel, missing(&mut world)), (2, None));
+    assert_eq!((world.pay_until_sent("a", 100).channel, missing(&mut world)), (2, None));
 }
 
 #[test]
@@ -547,7 +547,7 @@ fn an_agreement_is_never_charged_through_the_default_account() {
     world.run_until_idle();
     assert_eq!((world.log.len(), world.out.sends.len()), (blocks, 0));
     world.put_account(Some(mch()), "2").unwrap();
-    assert_eq!(account_of(&world.charged("a", 100)), "2");
+    assert_eq!(account_of(&world.pay_until_sent("a", 100)), "2");
 }
 
 #[test]

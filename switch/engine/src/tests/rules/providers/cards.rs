@@ -112,7 +112,7 @@ fn a_timeout_is_reversed_and_the_reversal_retried_on_schedule() {
 #[test]
 fn a_decline_does_not_fail_over() {
     let mut world = world();
-    let purchase = world.charged("a", 100);
+    let purchase = world.pay_until_sent("a", 100);
     world.respond(&purchase, Declined);
     assert_eq!(world.view("a").state, OrderState::Failed);
     world.assert_nothing_sent();
@@ -149,7 +149,7 @@ fn every_leader_refunds_an_evicted_payment_under_the_same_trace_number() {
     assert_eq!(card_ids(&world.sent(Operation::Refund)), ("tok_1", TRACES[1], 4, false));
     restart_from_checkpoint(&mut world);
     assert_eq!(card_ids(&world.sent(Operation::Refund)), ("tok_1", TRACES[1], 4, true));
-    assert_eq!(card_ids(&world.charged("b", 100)).1, TRACES[2]);
+    assert_eq!(card_ids(&world.pay_until_sent("b", 100)).1, TRACES[2]);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn only_the_trace_numbers_of_lost_proposals_are_reused() {
         world.hand_over(kept);
         let reversed: Vec<_> = world.out.sends.drain(..).map(|send| card_ids(&send).1).collect();
         assert_eq!(reversed, TRACES[..2 * usize::from(kept)]);
-        assert_eq!(card_ids(&world.charged("c", 100)).1, trace);
+        assert_eq!(card_ids(&world.pay_until_sent("c", 100)).1, trace);
     }
 }
 
@@ -169,8 +169,8 @@ fn only_the_trace_numbers_of_lost_proposals_are_reused() {
 fn trace_numbers_run_out_for_purchases_before_refunds_and_never_for_reversals() {
     let mut world = world();
     (0..89).for_each(|n| assert_eq!(world.paid(&format!("p{n}"), 100).channel, 1));
-    let last = world.charged("last", 100);
-    assert_eq!((last.channel, world.charged("over", 100).channel), (1, 2));
+    let last = world.pay_until_sent("last", 100);
+    assert_eq!((last.channel, world.pay_until_sent("over", 100).channel), (1, 2));
     for n in 0..10 {
         let expected = if n < 9 { Code::Ok } else { Code::ChannelUnavailable };
         assert_eq!(refund_code(&mut world, &format!("p{n}"), "r", 1), expected);
@@ -180,7 +180,7 @@ fn trace_numbers_run_out_for_purchases_before_refunds_and_never_for_reversals() 
     world.evidence(last.operation, Evidence::Lost);
     next(&mut world, Operation::Reverse);
     world.jump(world.now.mono_us + 3_600 * SECOND);
-    let traces = ["x", "y"].map(|order_id| card_ids(&world.charged(order_id, 100)).1);
+    let traces = ["x", "y"].map(|order_id| card_ids(&world.pay_until_sent(order_id, 100)).1);
     assert_eq!(traces, [980_104, 4]);
 }
 
@@ -189,9 +189,9 @@ fn a_channel_is_skipped_below_its_level_and_for_another_channels_terminals() {
     let channels = vec![host(1, CardRefunds::Off), host(2, CardRefunds::Off), channel(3)];
     let mut world = World::at_level(Level::known(6).unwrap(), config(channels), None);
     world.put_account(None, "SHOP/T20/5411").unwrap();
-    assert_eq!(world.charged("a", 100).channel, 3);
+    assert_eq!(world.pay_until_sent("a", 100).channel, 3);
     world.raise(Level::NEWEST);
-    assert_eq!(world.charged("b", 100).channel, 2);
+    assert_eq!(world.pay_until_sent("b", 100).channel, 2);
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn without_a_fence_a_reversal_is_repeated_for_two_message_lifetimes() {
 fn a_late_approval_counts_only_before_the_reversal_is_proposed() {
     for (late_us, state) in [(5_500_000, OrderState::Paid), (6_500_000, OrderState::Processing)] {
         let mut world = world();
-        let purchase = world.charged("a", 100);
+        let purchase = world.pay_until_sent("a", 100);
         world.advance(late_us);
         world.respond(&purchase, Success);
         assert_eq!(world.view("a").state, state);
@@ -223,7 +223,7 @@ fn a_late_approval_counts_only_before_the_reversal_is_proposed() {
 fn an_approved_purchase_that_no_reversal_finds_goes_to_operators() {
     for is_partial in [false, true] {
         let mut world = world();
-        let purchase = world.charged("a", 100);
+        let purchase = world.pay_until_sent("a", 100);
         let mut approval = success(&purchase, 100);
         match &mut approval {
             Evidence::Response { status, amount, .. } if is_partial => {
@@ -355,9 +355,9 @@ fn a_leader_that_winds_down_starts_nothing_and_waits_for_committed_results() {
     for is_refund in [false, true] {
         let mut world = world();
         world.paid("old", 100);
-        let open = if is_refund { refund(&mut world) } else { world.charged("a", 100) };
+        let open = if is_refund { refund(&mut world) } else { world.pay_until_sent("a", 100) };
         world.engine.wind_down(true);
-        assert_eq!(world.charged("b", 100).channel, 2);
+        assert_eq!(world.pay_until_sent("b", 100).channel, 2);
         assert_eq!(refund_code(&mut world, "old", "r", 1), Code::ChannelUnavailable);
         assert!(world.engine.awaits_host());
         world.respond_uncommitted(&open, Success);
@@ -386,7 +386,7 @@ fn no_trace_number_is_taken_in_the_period_of_a_restore() {
     assert_eq!(world.paid("b", 100).channel, 2);
     assert_eq!(refund_code(&mut world, "a", "r", 1), Code::ChannelUnavailable);
     world.jump(world.now.mono_us + 3_600 * SECOND);
-    assert_eq!(card_ids(&world.charged("c", 100)).1, TRACES[1]);
+    assert_eq!(card_ids(&world.pay_until_sent("c", 100)).1, TRACES[1]);
     assert_eq!(refund_code(&mut world, "a", "r", 1), Code::Ok);
 }
 
@@ -417,7 +417,7 @@ fn take_over_held(world: &mut World) {
 fn a_purchase_that_a_restore_finds_open_goes_to_operators_and_is_not_reversed() {
     for (moved, state) in [(true, OrderState::Paid), (false, OrderState::Failed)] {
         let mut world = world();
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         take_over_held(&mut world);
         world.advance(SECOND);
         world.assert_nothing_sent();
@@ -521,7 +521,7 @@ fn a_new_range_starts_with_the_next_period_and_recorded_purchases_keep_their_num
     for n in 0..8 {
         assert!((495_001..=594_000).contains(&card_ids(&world.paid(&format!("p{n}"), 100)).1));
     }
-    assert_eq!(world.charged("over", 100).channel, 2);
+    assert_eq!(world.pay_until_sent("over", 100).channel, 2);
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn a_channel_that_needs_a_pause_is_the_last_choice_and_never_rejected() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     let mut set_and_pay = |no: &str, channel, open| {
         world.feed(Input::ChannelReached { channel, reached: open });
-        world.charged(no, 100).channel
+        world.pay_until_sent(no, 100).channel
     };
     assert_eq!(set_and_pay("a", 1, true), 1);
     assert_eq!(set_and_pay("b", 1, false), 2);
@@ -45,7 +45,7 @@ fn a_channel_that_needs_a_pause_is_the_last_choice_and_never_rejected() {
 #[test]
 fn another_provider_under_an_old_channel_id_is_not_charged_again() {
     let mut world = World::new();
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.paid("b", 100);
     restart_with(&mut world, vec![named(1, "another")]);
     world.advance(60 * SECOND);
@@ -69,7 +69,7 @@ fn another_provider_under_an_old_channel_id_is_not_charged_again() {
 fn a_change_of_api_disables_the_channel_and_no_rename_enables_it() {
     for (before, after) in [("", "/v2"), ("/v2", "")] {
         let mut world = World::with(config(vec![named(1, &format!("old{before}"))]));
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         restart_with(&mut world, vec![named(1, &format!("new{after}"))]);
         assert!(rename(&mut world, 1, "new/v2").is_err());
         assert_eq!(rename(&mut world, 1, &"n".repeat(30)).is_ok(), before.is_empty());
@@ -136,7 +136,7 @@ fn a_name_is_logged_before_the_first_request_is_sent() {
 #[test]
 fn a_renamed_provider_is_the_same_under_its_new_name_only() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     restart_with(&mut world, vec![named(1, "new-name"), channel(2)]);
     world.assert_nothing_sent();
     let renamed = "channel 1 is renamed to new-name";
@@ -169,7 +169,7 @@ fn an_invalid_rename_is_rejected_with_the_reason() {
 #[test]
 fn at_level_1_channel_ids_have_no_names() {
     let mut world = World::at_level_1(config(vec![channel(1)]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     restart_with(&mut world, vec![named(1, "another")]);
     world.sent(Operation::Query);
     assert_eq!(world.engine.channel_names().iter().len(), 0);
@@ -211,7 +211,7 @@ fn a_payment_at_a_channel_that_is_gone_from_the_configuration_ends() {
     let mut before = config(vec![channel(1), channel(2)]);
     before.default_route = vec![2];
     let mut world = World::with(before.clone());
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     restart_with(&mut world, vec![channel(1)]);
     world.advance(61 * SECOND);
     assert!(has_alarm(&world, AlarmKind::InDoubtTooLong));
@@ -234,7 +234,7 @@ fn operators_decide_open_payments_of_a_removed_channel() {
         let mut before = config(vec![channel(1), channel(2)]);
         before.default_route = vec![2];
         let mut world = World::with(before);
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         restart_with(&mut world, vec![channel(1)]);
         if cancelled {
             world.close("a");
@@ -290,7 +290,7 @@ fn a_refund_on_a_removed_channel_is_rejected_without_retry_advice() {
 #[test]
 fn timeouts_are_counted() {
     let mut world = World::new();
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.paid("b", 100);
     for waits_for in ["the charge", "the first question"] {
         world.advance(5 * SECOND + 3 * SECOND / 4);
@@ -302,7 +302,7 @@ fn timeouts_are_counted() {
 #[test]
 fn a_rename_during_a_proposed_cancel_leaves_a_log_that_can_be_applied() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let command = AdminCommand::RenameChannel { channel: 1, name: short("other") };
     world.feed(Input::Admin(AdminInput { ticket: 77, operator: short("anna"), command }));
     let block = std::mem::take(&mut world.out.block);

@@ -23,7 +23,7 @@ fn assert_shown(world: &mut World, state: OrderState, reason: Reason, code: &str
 #[test]
 fn the_code_of_a_charge_outlasts_later_codes_and_the_reversal() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     inconclusive(&mut world, &charge, "NEW");
     assert_shown(&mut world, OrderState::Processing, Reason::None, "NEW");
     while world.out.sends.is_empty() {
@@ -41,7 +41,7 @@ fn the_code_of_a_charge_outlasts_later_codes_and_the_reversal() {
 #[test]
 fn a_success_replaces_the_code() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     inconclusive(&mut world, &charge, "NEW");
     let query = next(&mut world, Operation::Query);
     world.respond(&query, ChannelStatus::Success);
@@ -63,7 +63,7 @@ fn a_success_replaces_the_code() {
 fn an_order_that_gets_no_offer_fails_with_its_code() {
     let orders = provider(1).under_contract("wechatpay", &alipay::ORDER.contract, String::new());
     let mut world = world_with(vec![orders]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     inconclusive(&mut world, &charge, "NEW");
     assert_shown(&mut world, OrderState::Failed, Reason::ChannelDeclined, "NEW");
 }
@@ -74,7 +74,7 @@ fn retry_advice_is_stored_from_level_8_and_never_shown_as_part_of_the_code() {
     for (level, expected) in [(7, None), (8, advice)] {
         let level = Level::known(level).unwrap();
         let mut world = World::at_level(level, config(vec![channel(1)]), None);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         let declined = Evidence::Response {
             status: ChannelStatus::Declined,
             detail: 0,

@@ -38,7 +38,7 @@ fn outcome(world: &World) -> (OrderState, Reason) {
 fn a_failed_charge_is_reversed_once_and_then_declined() {
     for in_first_response in [true, false] {
         let mut world = world_with(vec![provider(1), channel(2)]);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.evidence(charge.operation, if in_first_response { FAILED } else { Evidence::Lost });
         assert!(matches!(reversals(&mut world, 0)[..], [15..=20]));
         assert_eq!(outcome(&world), (OrderState::Failed, Reason::ChannelDeclined));
@@ -49,7 +49,7 @@ fn a_failed_charge_is_reversed_once_and_then_declined() {
 #[test]
 fn a_new_leader_sends_the_reversal_of_a_failed_charge() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, FAILED);
     world.crash_at(world.log.len());
     assert_eq!(reversals(&mut world, 0).len(), 1);
@@ -59,7 +59,7 @@ fn a_new_leader_sends_the_reversal_of_a_failed_charge() {
 #[test]
 fn a_cancelled_charge_that_fails_is_reversed_all_the_same() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Unavailable);
     world.close("a");
     world.run_until_idle();
@@ -71,7 +71,7 @@ fn a_cancelled_charge_that_fails_is_reversed_all_the_same() {
 fn a_reversal_without_effect_is_repeated_twice_at_most() {
     for (lost, sent) in [(1, 2), (usize::MAX, 3)] {
         let mut world = world_with(vec![provider(1)]);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.evidence(charge.operation, FAILED);
         assert_eq!(reversals(&mut world, lost).len(), sent);
         assert_eq!(outcome(&world), (OrderState::Failed, Reason::ChannelDeclined));
@@ -82,7 +82,7 @@ fn a_reversal_without_effect_is_repeated_twice_at_most() {
 fn a_failure_that_is_reported_after_a_long_outage_is_reversed() {
     let mut world =
         world_with(vec![ChannelConfig { manual_after_us: 100 * SECOND, ..provider(1) }]);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.advance(200 * SECOND);
     assert_eq!(world.view("a").state, OrderState::Manual);
     world.out.sends.clear();
@@ -95,7 +95,7 @@ fn a_failure_that_is_reported_after_a_long_outage_is_reversed() {
 #[test]
 fn a_failure_is_final_at_once_where_nothing_can_be_reversed() {
     let mut world = world_with(vec![ChannelConfig { reversible: false, ..provider(1) }]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, FAILED);
     assert_eq!(outcome(&world), (OrderState::Failed, Reason::ChannelDeclined));
     world.assert_nothing_sent();
@@ -104,7 +104,7 @@ fn a_failure_is_final_at_once_where_nothing_can_be_reversed() {
 #[test]
 fn an_unsent_reversal_does_not_count() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, FAILED);
     for _ in 0..600 {
         while let Some(operation) = world.out.sends.first().map(|send| send.operation.operation) {

@@ -15,7 +15,7 @@ fn with_grace(channel: ChannelConfig) -> ChannelConfig {
 
 fn charged_at(channel: ChannelConfig) -> (World, Send) {
     let mut world = world_with(vec![with_grace(channel)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     (world, charge)
 }
 
@@ -66,7 +66,7 @@ fn the_pause_before_a_reversal_counts_from_the_timeout() {
 fn a_lost_query_delays_a_paid_barcode_no_longer_than_without_grace() {
     let [before, after] = [provider(1), with_grace(provider(1))].map(|channel| {
         let mut world = world_with(vec![channel]);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         next(&mut world, Operation::Query);
         next(&mut world, Operation::Query).since_us - charge.since_us
     });
@@ -76,7 +76,7 @@ fn a_lost_query_delays_a_paid_barcode_no_longer_than_without_grace() {
 #[test]
 fn a_slow_signed_rejection_of_an_order_is_retried() {
     let mut world = world_with(vec![with_grace(orders(1))]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.advance(6 * SECOND);
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
     next(&mut world, Operation::Charge);
@@ -85,7 +85,7 @@ fn a_slow_signed_rejection_of_an_order_is_retried() {
 #[test]
 fn a_slow_signed_rejection_of_a_barcode_is_retried_once() {
     let mut world = world_with(vec![with_grace(provider(1))]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.advance(6 * SECOND);
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
     world.sent(Operation::Charge);
@@ -97,7 +97,7 @@ fn a_slow_signed_rejection_of_a_barcode_is_retried_once() {
 fn a_payer_who_enters_a_password_does_not_count_as_absent() {
     let wallet = ChannelConfig { payer_plan_us: vec![5 * SECOND], ..with_grace(provider(1)) };
     let mut world = world_with(vec![wallet]);
-    let charges = Vec::from_iter((0..10).map(|at| world.charged(&format!("p{at}"), 1)));
+    let charges = Vec::from_iter((0..10).map(|at| world.pay_until_sent(&format!("p{at}"), 1)));
     (0..9).for_each(|_| world.advance(SECOND));
     for query in std::mem::take(&mut world.out.sends) {
         let mut evidence = success(&query, 0);
@@ -119,7 +119,7 @@ fn a_payer_who_enters_a_password_does_not_count_as_absent() {
 fn an_absent_slow_charge_is_queried_by_its_plan() {
     let wallet = ChannelConfig { idempotent_pay: true, ..with_grace(provider(1)) };
     let mut world = world_with(vec![wallet]);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     let query = next(&mut world, Operation::Query);
     world.respond(&query, ChannelStatus::NotFound);
     world.assert_nothing_sent();

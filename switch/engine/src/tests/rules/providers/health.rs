@@ -117,7 +117,7 @@ fn age(world: &mut World) -> (u8, usize) {
 /// Makes 100 payments in ten seconds while queries work. Returns how many began at channel 1.
 fn sell(world: &mut World, provider: impl Fn(&Send) -> Option<Evidence>) -> usize {
     let is_at_first = |_: &u32| {
-        let charge = world.charged(&format!("p{}", world.now.mono_us), 1);
+        let charge = world.pay_until_sent(&format!("p{}", world.now.mono_us), 1);
         provider(&charge).into_iter().for_each(|it| world.evidence(charge.operation, it));
         world.advance(SECOND / 10);
         while let Some(send) = world.out.sends.pop() {
@@ -179,7 +179,7 @@ fn declines_password_prompts_throttling_and_our_own_stalls_move_nothing() {
 fn a_stall_excuses_missing_responses_but_no_errors() {
     for (fault, expected) in [("timeout", 1), ("short", 1), ("lost", 1), ("error", 2)] {
         let world = &mut site(vec![channel(1), channel(2)]);
-        let charges = Vec::from_iter((0..20).map(|at| world.charged(&format!("p{at}"), 1)));
+        let charges = Vec::from_iter((0..20).map(|at| world.pay_until_sent(&format!("p{at}"), 1)));
         world.advance(if fault == "short" { 4 * SECOND } else { 0 });
         super::stalls::stall(world, if fault == "short" { SECOND } else { 4 * SECOND });
         for charge in &charges {
@@ -191,7 +191,7 @@ fn a_stall_excuses_missing_responses_but_no_errors() {
         }
         world.advance(2 * SECOND);
         world.out.sends.clear();
-        assert_eq!(world.charged("next", 1).channel, expected, "{fault}");
+        assert_eq!(world.pay_until_sent("next", 1).channel, expected, "{fault}");
     }
 }
 
@@ -295,11 +295,11 @@ fn a_throttled_charge_or_a_lost_offer_is_retried_rather_than_sent_to_a_worse_cha
         let world = &mut site(vec![offers::orders(1), offers::orders(2)]);
         world.feed(Input::ChannelUp { channel: 1, up: false });
         for at in 0..5 {
-            let charge = world.charged(&format!("p{at}"), 1);
+            let charge = world.pay_until_sent(&format!("p{at}"), 1);
             world.evidence(charge.operation, Evidence::NotSent);
         }
         world.feed(Input::ChannelUp { channel: 1, up: true });
-        let charge = world.charged("a", 1);
+        let charge = world.pay_until_sent("a", 1);
         world.evidence(charge.operation, evidence);
         world.out.sends.retain(|it| it.operation.operation == Operation::Charge);
         assert_eq!(next(world, Operation::Charge).channel, 1);

@@ -101,7 +101,7 @@ fn an_offer_is_in_every_reply_until_the_payment_ends() {
 fn an_expired_offer_is_in_no_reply_but_its_payment_can_be_paid_or_closed() {
     for pays in [true, false] {
         let mut world = world_with(vec![orders(1)]);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         let until_ms = START_WALL / 1000 + 300_000;
         let offer = Arc::new(Offer { kind: OfferKind::Link, until_ms, text: "link".into() });
         let charge_no = charge.request.charge_no;
@@ -216,7 +216,7 @@ fn a_shown_order_that_has_failed_stays_until_its_provider_has_closed_it() {
 #[test]
 fn a_new_leader_abandons_an_attempt_whose_offer_was_never_shown() {
     let mut world = world_with(vec![orders(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.crash_at(world.log.len());
     assert_eq!(world.sent(Operation::Reverse).request.charge_no, charge.request.charge_no);
     let view = world.view("a");
@@ -357,7 +357,7 @@ fn payments_without_an_offer_are_as_before() {
     let mut world = World::with(config(vec![channel(1)]));
     world.out.admin.clear();
     world.put_account(None, "1900000109").unwrap();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Pending);
     assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, None));
     assert!(world.engine.state.offers.is_empty());
@@ -370,7 +370,7 @@ fn with_details(channel_id: u16) -> ChannelConfig {
 #[test]
 fn a_native_channel_gets_the_payers_details_once_and_may_return_an_offer() {
     let mut world = World::with(config(vec![with_details(1)]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let details = charge.provider.as_ref().unwrap();
     assert_eq!(
         (details.mch_id, &*details.payer.as_ref().unwrap().2.content),
@@ -388,7 +388,7 @@ fn a_native_channel_gets_the_payers_details_once_and_may_return_an_offer() {
 #[test]
 fn below_their_level_details_are_not_sent_and_offers_not_recorded() {
     let mut world = World::at_level_1(config(vec![with_details(1), channel(2)]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     assert_eq!(charge.channel, 2);
     offer(&mut world, &charge, "code");
     assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, None));

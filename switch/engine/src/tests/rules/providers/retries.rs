@@ -17,7 +17,7 @@ fn obstruct(world: &mut World, charge: &Send, obstacle: Obstacle) {
 
 fn obstructed(channels: Vec<ChannelConfig>, obstacle: Obstacle) -> (World, Send) {
     let mut world = world_with(channels);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     obstruct(&mut world, &charge, obstacle);
     (world, charge)
 }
@@ -75,7 +75,7 @@ fn another_channel_goes_first_unless_the_fault_is_ours() {
 #[test]
 fn a_retry_has_its_own_timeout_after_which_nothing_is_proof() {
     let mut world = world_with(vec![provider(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.advance(3 * SECOND);
     obstruct(&mut world, &charge, Busy);
     next(&mut world, Operation::Charge);
@@ -113,7 +113,7 @@ fn a_card_purchase_and_a_lasting_cause_get_no_retry() {
     for (mut world, evidence) in
         [(card, Evidence::NotSentYet(Lease)), (world_with(vec![provider(1)]), Evidence::NotSent)]
     {
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.evidence(charge.operation, evidence);
         assert_eq!(world.view("a").state, OrderState::Failed);
     }
@@ -143,7 +143,7 @@ fn retries_add_at_most_half_to_an_overload() {
 #[test]
 fn a_lost_offer_is_closed_and_gets_one_more_attempt_under_another_id() {
     let mut world = world_with(vec![orders(1)]);
-    let first = world.charged("a", 100);
+    let first = world.pay_until_sent("a", 100);
     world.evidence(first.operation, Evidence::Lost);
     let [close, second] = <[Send; 2]>::try_from(std::mem::take(&mut world.out.sends)).unwrap();
     assert_eq!(

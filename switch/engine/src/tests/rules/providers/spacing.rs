@@ -15,7 +15,7 @@ fn the_wait_before_a_reversal_counts_from_the_latest_possible_send_time() {
         ..provider(1)
     };
     let mut world = world_with(vec![slow]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     // The charge waits in the queue of the channel's link.

@@ -83,7 +83,7 @@ fn a_channel_that_does_not_reconnect_loses_its_payments_to_the_standby() {
     world.pay("a", 100);
     stall(world, 3 * SECOND);
     set_link(world, 1, false);
-    assert_eq!(world.charged("b", 100).channel, 2);
+    assert_eq!(world.pay_until_sent("b", 100).channel, 2);
     let charge = next(world, Operation::Charge);
     assert_eq!((charge.channel, charge.request.charge_no), (2, charge_no("a", 2)));
 }
@@ -112,7 +112,7 @@ fn a_stall_hides_no_outage() {
 #[test]
 fn retries_after_a_stall_need_no_budget() {
     let world = &mut world_with(vec![channel(1)]);
-    let charges = Vec::from_iter((0..30).map(|at| world.charged(&format!("p{at}"), 1)));
+    let charges = Vec::from_iter((0..30).map(|at| world.pay_until_sent(&format!("p{at}"), 1)));
     stall(world, 3 * SECOND);
     for charge in &charges {
         world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Connection));
@@ -124,7 +124,7 @@ fn retries_after_a_stall_need_no_budget() {
 #[test]
 fn every_offer_that_a_stall_has_lost_is_replaced() {
     let world = &mut world_with(vec![offers::orders(1)]);
-    let charges = Vec::from_iter((0..30).map(|at| world.charged(&format!("p{at}"), 1)));
+    let charges = Vec::from_iter((0..30).map(|at| world.pay_until_sent(&format!("p{at}"), 1)));
     stall(world, 3 * SECOND);
     charges.iter().for_each(|it| world.evidence(it.operation, Evidence::Lost));
     assert_eq!(operations(world).iter().filter(|it| **it == Operation::Charge).count(), 30);

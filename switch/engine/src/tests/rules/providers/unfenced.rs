@@ -21,7 +21,7 @@ fn charged((status, detail): Response) -> World {
     };
     let mut world =
         world_with(vec![times.under_contract("wechatpay", &BARCODE_V2.contract, String::new())]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond_as(charge.operation, &charge, status, detail);
     world
 }

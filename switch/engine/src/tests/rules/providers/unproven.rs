@@ -121,7 +121,7 @@ fn a_refund_that_is_both_missing_and_a_duplicate_becomes_and_stays_manual() {
 /// Makes a payment MANUAL by responding with `status` to each query during its reversal.
 fn reversed_in_vain(status: ChannelStatus) -> World {
     let mut world = barcode_world();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Unavailable);
     world.close("a");
     for _ in 0..700 {

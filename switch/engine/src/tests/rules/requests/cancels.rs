@@ -87,7 +87,7 @@ fn c10_a_cancel_on_an_irreversible_channel_refunds_the_charge() {
 #[test]
 fn c10_a_due_query_waits_until_the_cancel_is_durable() {
     let mut world = world_of(|c| c.reversible = false);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.advance(5 * SECOND);
     world.assert_nothing_sent();
     let closing = world.close("a");
@@ -105,7 +105,7 @@ fn c10_a_due_query_waits_until_the_cancel_is_durable() {
 #[test]
 fn c10_a_cancel_that_the_channel_rejects_leaves_the_order_paid() {
     let mut world = world_of(|c| c.reversible = false);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let closing = world.close("a");
     world.run_until_idle();
     world.respond(&charge, ChannelStatus::Success);
@@ -121,7 +121,7 @@ fn c10_a_cancel_that_the_channel_rejects_leaves_the_order_paid() {
 #[test]
 fn c10_a_reverse_that_meets_a_proposed_success_becomes_a_refund() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.feed(Input::Evidence { operation: charge.operation, evidence: success(&charge, 100) });
     let reversing = world.reverse("a");
     let closing = world.close("a");
@@ -177,7 +177,7 @@ fn a_follower_serves_no_requests_and_reports_a_damaged_block() {
 /// outcome is committed.
 fn race(config: EngineConfig, first: ChannelStatus, reverse: bool) -> (World, Send) {
     let mut world = World::with(config);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let mut evidence = success(&charge, 100);
     if let Evidence::Response { status, .. } = &mut evidence {
         *status = first;
@@ -234,7 +234,7 @@ fn c10_a_close_that_races_a_decline_starts_no_other_charge() {
 fn c10_a_confirmed_cancel_survives_a_crash() {
     for status in [ChannelStatus::Pending, ChannelStatus::Unavailable] {
         let mut world = World::new();
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.respond(&charge, status);
         world.wait_us = 1_000;
         let request = world.close("a");
@@ -263,7 +263,7 @@ fn c8_a_success_from_before_the_reversal_does_not_count() {
     let mut c = channel(1);
     c.idempotent_pay = false;
     let mut world = World::with(config(vec![c]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.advance(SECOND);
     let query = world.sent(Operation::Query);

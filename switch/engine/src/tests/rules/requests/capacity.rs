@@ -173,7 +173,7 @@ fn channels_share_the_signing_limit_and_only_unsigned_work_counts() {
 fn an_unsent_charge_keeps_its_retry_and_counts_against_the_signing_limit() {
     let world = &mut world_with([100, 0]);
     world.feed(Input::ChannelUp { channel: 2, up: false });
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
     set_signing(world, [Some((0, 0)); 2]);
     assert_eq!(fill(world, "b"), Some(9));
@@ -186,7 +186,7 @@ fn an_unsent_charge_keeps_its_retry_and_counts_against_the_signing_limit() {
 #[test]
 fn inherited_charges_need_no_signature() {
     let world = &mut world_with([100, 100]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.feed(Input::StepDown);
     world.engine.expect_responses([charge.operation].into_iter());
     world.term += 1;
@@ -200,7 +200,7 @@ fn inherited_charges_need_no_signature() {
 fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_channel() {
     for (waiting, overdue_us, next) in [(50, 0, 1), (50, u64::MAX, 2), (0, 0, 2)] {
         let (mut world, mut capacity) = (world_with([100, 100]), Capacity::default());
-        (0..20).for_each(|index| drop(world.charged(&format!("a{index}"), 100)));
+        (0..20).for_each(|index| drop(world.pay_until_sent(&format!("a{index}"), 100)));
         world.advance(SECOND / 10);
         world.engine.swap_capacity(&mut capacity);
         for waiting in [waiting, 0] {
@@ -212,7 +212,7 @@ fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_chann
         world.engine.swap_capacity(&mut capacity);
         world.advance(5 * SECOND);
         world.out.sends.clear();
-        assert_eq!(world.charged("b", 100).channel, next);
+        assert_eq!(world.pay_until_sent("b", 100).channel, next);
     }
 }
 
@@ -220,7 +220,7 @@ fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_chann
 fn charges_that_are_replicating_to_distant_sites_are_no_backlog() {
     for (round_trip_us, admitted) in [(0, 4), (400_000, 8)] {
         let (world, mut capacity) = (&mut world_with([100, 100]), Capacity::default());
-        (0..6).for_each(|index| drop(world.charged(&format!("a{index}"), 100)));
+        (0..6).for_each(|index| drop(world.pay_until_sent(&format!("a{index}"), 100)));
         set_signing(world, [Some((0, 0)); 2]);
         world.engine.swap_capacity(&mut capacity);
         capacity.set_round_trip(round_trip_us);

@@ -36,7 +36,7 @@ fn a_reversal_that_would_stop_every_replica_is_rejected() {
 #[test]
 fn an_automatic_refund_needs_a_matching_charge() {
     let mut world = World::new();
-    let [paid, open] = [world.paid("a", 100), world.charged("b", 100)];
+    let [paid, open] = [world.paid("a", 100), world.pay_until_sent("b", 100)];
     for (charge, kind, amount) in [
         (&paid, FollowUpKind::Orphan, 100),
         (&paid, FollowUpKind::Reversal, 101),
@@ -52,7 +52,8 @@ fn an_automatic_refund_needs_a_matching_charge() {
 #[test]
 fn no_attempt_starts_beside_an_open_a_paid_or_a_proposed_one() {
     let mut world = world_of(|_| ());
-    let charges = [world.charged("a", 100), world.paid("b", 100), world.charged("c", 100)];
+    let charges =
+        [world.pay_until_sent("a", 100), world.paid("b", 100), world.pay_until_sent("c", 100)];
     world.respond_uncommitted(&charges[2], ChannelStatus::Declined);
     world.propose();
     for charge in charges {

@@ -33,7 +33,7 @@ fn masked(order: &str) -> [u8; 16] {
 #[test]
 fn ids_keep_their_namespace_through_a_crash_and_a_checkpoint() {
     let world = &mut new_log(vec![provider(1)]);
-    let id = world.charged("a", 100).request.charge_no;
+    let id = world.pay_until_sent("a", 100).request.charge_no;
     assert_eq!(id, charge_number(&masked("a"), 1));
     assert_ne!(id, charge_no("a", 1));
     world.crash_at(world.log.len());
@@ -60,7 +60,7 @@ fn ids_keep_their_namespace_through_a_crash_and_a_checkpoint() {
 #[test]
 fn another_deployments_id_neither_pays_nor_finds_the_order() {
     let world = &mut new_log(vec![provider(1)]);
-    let mut charge = world.charged("a", 100);
+    let mut charge = world.pay_until_sent("a", 100);
     charge.request.charge_no = charge_no("a", 1);
     world.respond(&charge, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Manual);
@@ -73,7 +73,7 @@ fn another_deployments_id_neither_pays_nor_finds_the_order() {
 #[test]
 fn a_failover_to_a_native_channel_has_the_specified_id() {
     let world = &mut new_log(vec![orders(1), channel(2)]);
-    let first = world.charged("a", 100);
+    let first = world.pay_until_sent("a", 100);
     world.evidence(first.operation, Evidence::NotSent);
     assert_eq!(next(world, Operation::Charge).request.charge_no, charge_no("a", 2));
     let shown = Vec::from_iter(world.view("a").attempts.iter().map(|it| it.charge_no));
@@ -84,6 +84,10 @@ fn a_failover_to_a_native_channel_has_the_specified_id() {
 fn an_existing_log_never_takes_a_namespace() {
     for level in (1..=Level::NEWEST.number()).filter_map(Level::known) {
         let mut world = with_namespace(World::at_level(level, config(vec![provider(1)]), None));
-        assert_eq!(world.charged("a", 100).request.charge_no, charge_no("a", 1), "{level:?}");
+        assert_eq!(
+            world.pay_until_sent("a", 100).request.charge_no,
+            charge_no("a", 1),
+            "{level:?}"
+        );
     }
 }

@@ -27,7 +27,7 @@ fn check(send: impl Fn(&mut World) -> u64, code: Code) {
 }
 
 #[test]
-fn has_refund_does_not_rest_on_a_proposal() {
+fn a_reversal_is_rejected_with_has_refund_only_after_the_refund_commits() {
     let send = |world: &mut World| {
         world.refund("a", "r1", 10);
         world.reverse("a")
@@ -62,7 +62,7 @@ fn refund_exceeds_paid_does_not_rest_on_a_proposal() {
 fn giving_up_does_not_hide_a_proposed_cancel() {
     let promises_nothing = ChannelConfig { max_msg_life_us: 0, ..channel(1) };
     let mut world = World::with(config(vec![promises_nothing]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.advance(3 * 3_600 * SECOND);
     assert_eq!(world.view("a").state, OrderState::Manual);
     let queries = std::mem::take(&mut world.out.sends);

@@ -28,7 +28,7 @@ fn with_rate(query_per_minute: u32) -> World {
 #[test]
 fn a_watch_awaits_the_outcome_and_uses_no_rate_while_a_query_returns_at_once() {
     let mut world = with_rate(1);
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     let request = watch(&mut world, "a");
     assert_eq!(reply_to(&mut world, request), None);
     let plain = world.query("a");
@@ -57,7 +57,7 @@ fn a_watch_times_out_and_reports_no_uncommitted_state() {
 #[test]
 fn watches_leave_a_slot_for_a_cancel_and_are_forbidden_with_queries() {
     let mut world = with_rate(1);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     let slots = world.engine.config.waiters_per_order_max;
     for _ in 0..slots {
         watch(&mut world, "a");
@@ -65,7 +65,7 @@ fn watches_leave_a_slot_for_a_cancel_and_are_forbidden_with_queries() {
     assert_eq!(world.engine.stats().waiters, u64::from(slots / 2));
 
     let mut world = with_rate(0);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     let request = watch(&mut world, "a");
     assert_eq!(reply_to(&mut world, request), Some((Code::RateLimited, OrderState::None)));
 }
@@ -83,7 +83,7 @@ const WAITING: Option<(Code, OrderState)> = Some((Code::Ok, OrderState::WaitPaye
 /// The payment "a" waits for its payer, and the merchant's query rate is used up.
 fn with_payer() -> World {
     let mut world = with_rate(1);
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     world.respond(&send, ChannelStatus::Pending);
     assert_eq!(world.query("a").state, OrderState::WaitPayer);
     world
@@ -135,7 +135,7 @@ fn a_merchant_may_watch_again_when_a_temporary_ban_on_queries_ends() {
     let ban = LimitsChange { query_per_minute: Some(0), ..LimitsChange::default() };
     world.change_limits(ban, world.now.wall_us / 1000 + 60_000).unwrap();
     for (order_id, is_held) in [("a", false), ("b", true)] {
-        world.charged(order_id, 100);
+        world.pay_until_sent(order_id, 100);
         let request = watch(&mut world, order_id);
         assert_eq!(reply_to(&mut world, request).is_none(), is_held);
         world.jump(world.now.mono_us + 61 * SECOND);

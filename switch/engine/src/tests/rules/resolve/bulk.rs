@@ -125,7 +125,7 @@ fn polls_fill_only_a_quarter_of_a_channel_and_a_close_overtakes_them() {
     }
     world.advance(11 * SECOND);
     assert!((1..=2).contains(&take(&mut world.out.sends).len()));
-    world.charged("new", 100);
+    world.pay_until_sent("new", 100);
     world.close("o49");
     world.run_until_idle();
     assert_eq!(world.sent(Operation::Reverse).priority, Urgent);
@@ -386,7 +386,7 @@ fn a_refund_queued_in_flight_reaches_the_operators_while_the_channel_is_down() {
 #[test]
 fn a_reversal_queued_behind_a_query_reaches_the_operators_while_the_channel_is_down() {
     let mut world = world_of(|_| ());
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     next(&mut world, Operation::Query);
     world.feed(Input::ChannelUp { channel: 1, up: false });

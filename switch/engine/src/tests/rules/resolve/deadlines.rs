@@ -12,7 +12,7 @@ use protocol::code::OrderState;
 
 fn barcode(reversible: bool) -> World {
     let mut world = world_with(vec![ChannelConfig { reversible, ..provider(1) }]);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world
 }
 
@@ -187,7 +187,7 @@ fn without_a_message_life_a_decision_waits_for_the_reversals_timeout() {
 
 fn check_decision_waits(life_us: u64, channel: ChannelConfig, respond: fn(&mut World, &Send)) {
     let world = &mut world_with(vec![ChannelConfig { manual_after_us: 100 * SECOND, ..channel }]);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     while world.view("a").state != OrderState::Manual {
         serve(world, 1, respond);
         world.advance(SECOND / 10);
@@ -204,7 +204,7 @@ fn check_decision_waits(life_us: u64, channel: ChannelConfig, respond: fn(&mut W
 fn operators_cannot_refund_a_mismatched_charge_while_a_reversal_may_land() {
     let channel = ChannelConfig { manual_after_us: 100 * SECOND, ..provider(1) };
     let (life_us, world) = (channel.max_msg_life_us, &mut world_with(vec![channel]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     while world.view("a").state != OrderState::Manual {
         world.advance(SECOND);
     }

@@ -16,7 +16,7 @@ use protocol::money::{Amount, Currency};
 /// Returns an order of 100 for which the channel charged `amount` instead.
 fn mismatched(amount: i64) -> (World, Send) {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, success(&charge, amount));
     assert_eq!(world.view("a").state, OrderState::Manual);
     (world, charge)
@@ -24,7 +24,7 @@ fn mismatched(amount: i64) -> (World, Send) {
 
 /// Returns an order of 100 that is MANUAL because the channel never responded.
 fn silent(mut world: World) -> (World, Send) {
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.advance(7300 * SECOND);
     assert_eq!(world.view("a").state, OrderState::Manual);
@@ -95,7 +95,7 @@ fn c5_gateways_receive_the_amount_that_moved() {
         let mut world = World::new();
         let waiter = Waiter { connection: 1, stream: 1, kind: kind::SUBSCRIBE, correlation: 1 };
         world.feed(Input::Subscribe { waiter, gateway: 1 });
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.evidence(charge.operation, success(&charge, 60));
         decide(&mut world, None, Ruling::Moved(amount(moved))).expect("decided");
         let (_, event, parts) = world.out.events.remove(0);
@@ -150,11 +150,11 @@ fn c5_an_undisputed_amount_defaults_to_the_requested_one() {
 #[test]
 fn c5_an_amount_in_doubt_has_to_be_named() {
     let mut released = World::at_level_1(config(vec![channel(1)]));
-    let charge = released.charged("a", 100);
+    let charge = released.pay_until_sent("a", 100);
     released.evidence(charge.operation, success(&charge, 60));
     released.raise(Level::NEWEST);
     let mut dollars = World::new();
-    let charge = dollars.charged("a", 100);
+    let charge = dollars.pay_until_sent("a", 100);
     let mut evidence = success(&charge, 60);
     if let Evidence::Response { currency, .. } = &mut evidence {
         *currency = Currency::new(*b"USD").expect("letters");
@@ -174,7 +174,7 @@ fn c5_an_amount_in_doubt_has_to_be_named() {
 #[test]
 fn c5_at_level_1_a_decision_is_the_released_one() {
     let mut world = World::at_level_1(config(vec![channel(1)]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, success(&charge, 60));
     for decision in [Ruling::Moved(amount(60)), Ruling::Refund(None)] {
         let rejection = decide(&mut world, None, decision).expect_err("has no place in the log");
@@ -262,7 +262,7 @@ fn c5_a_charge_that_was_reversed_without_a_fence_may_be_decided_as_not_moved() {
     let mut channel = channel(1);
     channel.fence_on_cancel = false;
     let mut world = World::with(config(vec![channel]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, success(&charge, 60));
     decide(&mut world, None, Ruling::NotMoved).expect_err("60 stand");
     let query = world.sent(Operation::Query);
@@ -290,7 +290,7 @@ fn c5_a_response_counts_even_if_the_payment_is_already_manual() {
 #[test]
 fn c5_a_charge_that_no_reversal_undid_counts_as_moved() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.close("a");
     world.run_until_idle();
@@ -410,7 +410,7 @@ fn expired(level: Level, mut channel: ChannelConfig) -> World {
     let offers = channel.rules.offers;
     let mut world = World::at_level(level, config(vec![channel]), None);
     world.put_account(Some(mch()), "1900000109").expect("done");
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     if offers {
         let (charge_no, offer) = (charge.request.charge_no, qr_code("qr"));
         world.evidence(charge.operation, Evidence::Offered { charge_no, offer });

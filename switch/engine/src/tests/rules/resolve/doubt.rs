@@ -51,7 +51,7 @@ fn c3_a_decline_for_funds_does_not_fail_over() {
 fn c3_a_channel_that_is_down_is_skipped_and_a_lost_link_causes_doubt() {
     let mut world = world_of(|_| ());
     world.feed(Input::ChannelUp { channel: 1, up: false });
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     assert_eq!(send.channel, 2);
     world.feed(Input::LinkLost { channel: 2 });
     world.feed(Input::ChannelUp { channel: 2, up: false });
@@ -297,7 +297,7 @@ fn c4_a_payment_whose_charge_was_being_reversed_reports_why_it_failed() {
 #[test]
 fn c4_a_declined_payment_keeps_its_reason_when_a_new_leader_ends_its_route() {
     let mut world = world_of(|_| ());
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     world.respond_as(send.operation, &send, ChannelStatus::Declined, 4);
     let (mut block, mut lost) = (world.log.pop().expect("a decline"), Vec::new());
     assert_eq!(split_off(&mut block, 0, &mut lost), 1);

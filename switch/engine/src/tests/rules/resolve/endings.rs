@@ -406,7 +406,7 @@ impl Run {
             self.world.feed(Input::ChannelUp { channel: 1, up: true });
         } else if !self.channel.queryable {
             // Only other traffic shows the recovery.
-            let other = self.world.charged("b", 100);
+            let other = self.world.pay_until_sent("b", 100);
             self.world.respond(&other, Declined);
         }
         self.pass(4 * HOUR, None);

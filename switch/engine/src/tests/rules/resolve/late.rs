@@ -19,7 +19,7 @@ fn c8_late_success_resolves_doubt() {
 #[test]
 fn c8_late_success_while_reversing_does_not_stop_the_reversal() {
     let mut world = World::new();
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     let closing = world.close("a");
     world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
@@ -39,7 +39,7 @@ fn c8_late_success_while_reversing_does_not_stop_the_reversal() {
 #[test]
 fn c8_an_orphan_charge_is_refunded_once_and_the_outcome_stays() {
     let mut world = World::new();
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
     world.respond(&send, ChannelStatus::Success);
     world.respond(&send, ChannelStatus::Success);
@@ -62,7 +62,7 @@ fn c8_an_orphan_charge_is_refunded_once_and_the_outcome_stays() {
 #[test]
 fn c8_a_success_that_races_a_proposed_decline_is_not_lost() {
     let mut world = World::new();
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     let mut declined = success(&send, 0);
     if let Evidence::Response { status, .. } = &mut declined {
         *status = ChannelStatus::Declined;
@@ -101,7 +101,7 @@ fn c8_a_response_about_an_unknown_payment_is_counted() {
 
 /// Closes an order and confirms its reversal. Returns the charge's request.
 fn reversed(world: &mut World) -> Send {
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
@@ -262,7 +262,7 @@ fn c8_a_reelected_leader_queries_again() {
 #[test]
 fn c8_an_orphan_whose_refund_is_declined_goes_to_operators() {
     let mut world = World::new();
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
     world.respond(&send, ChannelStatus::Success);
     let refund = world.sent(Operation::Refund);
@@ -288,7 +288,7 @@ fn c8_an_orphan_whose_refund_is_declined_goes_to_operators() {
 #[test]
 fn c3_a_mismatch_while_reversing_alarms_and_the_reversal_continues() {
     let mut world = World::new();
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
@@ -302,7 +302,7 @@ fn c3_a_mismatch_while_reversing_alarms_and_the_reversal_continues() {
 #[test]
 fn c3_a_mismatched_charge_that_is_not_reversed_goes_to_operators() {
     let mut world = World::new();
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
@@ -317,7 +317,7 @@ fn c3_a_mismatched_charge_that_is_not_reversed_goes_to_operators() {
 #[test]
 fn a_manual_orphan_is_shown_with_its_own_channel() {
     let mut world = world_of(|_| ());
-    let first = world.charged("a", 100);
+    let first = world.pay_until_sent("a", 100);
     world.respond_as(first.operation, &first, ChannelStatus::Declined, 4);
     let second = world.sent(Operation::Charge);
     world.respond(&second, ChannelStatus::Success);
@@ -333,7 +333,7 @@ fn a_manual_orphan_is_shown_with_its_own_channel() {
 #[test]
 fn c8_a_decline_that_races_a_proposed_success_is_a_conflict() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.feed(Input::Evidence { operation: charge.operation, evidence: success(&charge, 100) });
     world.respond(&charge, ChannelStatus::Declined);
     assert_eq!(world.view("a").state, OrderState::Paid);
@@ -344,7 +344,7 @@ fn c8_a_decline_that_races_a_proposed_success_is_a_conflict() {
 #[test]
 fn c8_an_orphan_that_a_leader_can_no_longer_refund_raises_an_alarm() {
     let mut world = world_of(|_| {});
-    let first = world.charged("a", 100);
+    let first = world.pay_until_sent("a", 100);
     world.respond(&first, ChannelStatus::Declined);
     let second = world.sent(Operation::Charge);
     for charge in [second, first] {

@@ -44,7 +44,7 @@ fn queries_from_before_the_reversal_refund_nothing() {
 #[test]
 fn a_pending_that_a_decline_has_overtaken_costs_one_query() {
     let mut world = World::new();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.respond(&charge, ChannelStatus::Declined);
     world.respond(&charge, ChannelStatus::Pending);
     world.advance(SECOND);
@@ -69,7 +69,7 @@ fn an_old_not_found_starts_no_second_charge() {
 #[test]
 fn an_old_reversed_of_a_channel_without_fence_ends_nothing() {
     let mut world = world_of(|c| c.fence_on_cancel = false);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     let reversals = sent_within(&mut world, 130);
@@ -112,7 +112,7 @@ fn is_followed_up(world: &mut World) -> bool {
 
 /// Closes payment "a", whose charge the channel then declines. Returns the charge.
 fn declined_while_reversing(world: &mut World) -> Send {
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     world.sent(Operation::Reverse);

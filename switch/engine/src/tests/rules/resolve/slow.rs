@@ -170,7 +170,7 @@ fn c11_a_refresh_takes_no_step_of_the_plan() {
 fn c11_a_refresh_postpones_no_reversal() {
     for refreshes in [0, 10] {
         let mut world = World::with(config(vec![defaults(1)]));
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.evidence(charge.operation, Evidence::Lost);
         let mut reversed_at = None;
         for second in 1..=900 {
@@ -193,7 +193,7 @@ fn c11_a_refresh_postpones_no_reversal() {
 #[test]
 fn c7_a_failover_does_not_shorten_the_payers_time() {
     let mut world = World::with(config(vec![defaults(1)]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.crash_at(world.log.len());
     payer_pays(&mut world, 45, 0);
     assert_eq!(world.view("a").state, OrderState::Paid);
@@ -203,7 +203,7 @@ fn c7_a_failover_does_not_shorten_the_payers_time() {
 #[test]
 fn c3_a_late_first_response_does_not_shorten_the_payers_time() {
     let mut world = World::with(config(vec![as_init(1)]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.advance(1_200_000);
     world.respond(&charge, ChannelStatus::Pending);
     assert_eq!(world.view("a").state, OrderState::WaitPayer);
@@ -215,7 +215,7 @@ fn c3_a_late_first_response_does_not_shorten_the_payers_time() {
 #[test]
 fn c7_a_restart_after_the_expiry_queries_before_it_reverses() {
     let mut world = World::with(config(vec![defaults(1)]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.jump(world.now.mono_us + 700 * SECOND);
     world.crash_at(world.log.len());
     world.advance(SECOND);
@@ -231,7 +231,7 @@ fn c11_after_an_outage_the_channel_is_queried_at_once_and_payments_end() {
             let mut c = defaults(1);
             c.reversible = reversible;
             let mut world = World::with(config(vec![c]));
-            world.charged("a", 100);
+            world.pay_until_sent("a", 100);
             outage(&mut world, 3 * HOUR);
             assert_eq!(world.view("a").state, OrderState::Manual);
             let query = world.sent(Operation::Query);
@@ -255,7 +255,7 @@ fn c11_after_an_outage_the_channel_is_queried_at_once_and_payments_end() {
 #[test]
 fn c11_at_level_1_operators_decide_what_no_response_resolves() {
     let mut world = World::at_level_1(config(vec![defaults(1)]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     outage(&mut world, 3 * HOUR);
     let query = world.sent(Operation::Query);
     let blocks = world.log.len();
@@ -271,7 +271,7 @@ fn c11_at_level_1_operators_decide_what_no_response_resolves() {
 #[test]
 fn c11_an_interrupted_reversal_is_sent_again_after_an_outage() {
     let mut world = World::with(config(vec![defaults(1)]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.close("a");
     world.run_until_idle();
     world.sent(Operation::Reverse);
@@ -289,7 +289,7 @@ fn c11_an_interrupted_reversal_is_sent_again_after_an_outage() {
 #[test]
 fn c11_the_first_response_after_silence_triggers_all_queries() {
     let mut world = World::with(config(vec![defaults(1)]));
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.advance(3 * HOUR);
     assert_eq!(world.view("a").state, OrderState::Manual);
     world.out.sends.clear();
@@ -302,7 +302,7 @@ fn c11_the_first_response_after_silence_triggers_all_queries() {
 #[test]
 fn c11_a_request_after_an_outage_ends_the_payment() {
     let mut world = World::with(config(vec![defaults(1)]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     outage(&mut world, 3 * HOUR);
     refresh(&mut world);
     let mut is_charged = true;
@@ -325,7 +325,7 @@ fn c11_operators_can_have_everything_queried_at_once() {
     let mut c = defaults(1);
     c.reversible = false;
     let mut world = World::with(config(vec![c]));
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.advance(3 * HOUR);
     world.out.sends.clear();
     world.feed(Input::Admin(AdminInput {
@@ -414,10 +414,10 @@ fn c11_a_full_channel_does_not_keep_the_worker_awake() {
     let mut config = config(vec![channel(1)]);
     config.channels[0].in_flight_max = 1;
     let mut world = World::with(config);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.feed(Input::LinkLost { channel: 1 });
     world.run_until_idle();
-    world.charged("b", 100);
+    world.pay_until_sent("b", 100);
     world.jump(world.now.mono_us + SECOND);
     world.feed(Input::Tick);
     let due = world.engine.next_due().expect("due");

@@ -70,7 +70,7 @@ fn a_barcode_whose_queries_are_always_throttled_is_reversed_in_the_end() {
 #[test]
 fn a_burst_of_throttled_queries_does_not_return_as_a_burst() {
     let world = &mut world_with(vec![provider(1)]);
-    let charges = Vec::from_iter((0..40).map(|at| world.charged(&format!("p{at}"), 100)));
+    let charges = Vec::from_iter((0..40).map(|at| world.pay_until_sent(&format!("p{at}"), 100)));
     charges.iter().for_each(|it| world.evidence(it.operation, Evidence::Lost));
     let mut first = 0;
     while first < charges.len() {
@@ -83,7 +83,7 @@ fn a_burst_of_throttled_queries_does_not_return_as_a_burst() {
 #[test]
 fn payers_who_are_confirming_do_not_wait_for_each_other() {
     let world = &mut world_with(vec![provider(1)]);
-    let charges = Vec::from_iter((0..40).map(|at| world.charged(&format!("p{at}"), 100)));
+    let charges = Vec::from_iter((0..40).map(|at| world.pay_until_sent(&format!("p{at}"), 100)));
     charges.iter().for_each(|it| inconclusive(world, it, 0));
     assert!(!serve(world, 4, throttle).is_empty());
     serve(world, 12, |world, query| world.respond(query, ChannelStatus::Success));

@@ -72,7 +72,7 @@ fn a_drain_before_or_after_the_hold_does_not_weaken_it() {
 #[test]
 fn queries_continue_and_an_automatic_refund_waits_for_the_release() {
     let mut world = world();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.close("a");
     world.run_until_idle();
@@ -95,7 +95,7 @@ fn queries_continue_and_an_automatic_refund_waits_for_the_release() {
 #[test]
 fn operators_confirm_a_waiting_refund_that_the_lost_log_has_paid() {
     let mut world = world();
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.close("a");
     world.run_until_idle();

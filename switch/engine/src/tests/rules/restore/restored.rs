@@ -13,7 +13,7 @@ use switch_channel::wechatpay::ORDER;
 fn charged(contract: &Contract) -> (World, Send) {
     let channel = |id| provider(id).under_contract("wechatpay", contract, String::new());
     let mut world = world_with(vec![channel(1), channel(2)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     (world, charge)
 }
 
@@ -71,7 +71,7 @@ fn lost_failover(others: &[&Contract]) -> (World, Send) {
     let contracts = [&[&ORDER.contract][..], others].concat();
     let channel = |(id, it)| provider(id).under_contract("wechatpay", it, String::new());
     let mut world = world_with((1..).zip(contracts).map(channel).collect());
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     show_offer(&mut world, &charge);
     let backup = world.log.len();
     let query = next(&mut world, Operation::Query);
@@ -140,7 +140,7 @@ fn a_close_does_not_hide_that_an_offer_was_closed_early() {
 #[test]
 fn a_channel_that_has_left_the_route_may_have_charged() {
     let mut world = world_of(|_| ());
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.config.default_route = vec![1];
     world.restore_at(world.log.len());
     assert_eq!(state_after_queries(&mut world, Some(Declined)), OrderState::Manual);
@@ -151,7 +151,7 @@ fn an_unpaid_attempt_fails_the_payment_only_if_no_other_channel_can_have_charged
     for status in [Declined, NotFound, Reversed] {
         for (channels, state) in [(1, OrderState::Failed), (2, OrderState::Manual)] {
             let mut world = World::with(config((1..=channels).map(channel).collect()));
-            world.charged("a", 100);
+            world.pay_until_sent("a", 100);
             world.restore_at(world.log.len());
             assert_eq!(state_after_queries(&mut world, Some(status)), state, "{status:?}");
         }
@@ -162,7 +162,7 @@ fn an_unpaid_attempt_fails_the_payment_only_if_no_other_channel_can_have_charged
 fn a_close_does_not_hide_a_charge_at_another_channel() {
     for (channels, state) in [(1, OrderState::Closed), (2, OrderState::Manual)] {
         let mut world = World::with(config((1..=channels).map(channel).collect()));
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         world.restore_at(world.log.len());
         next(&mut world, Operation::Query);
         world.close("a");
@@ -177,7 +177,7 @@ fn a_close_does_not_hide_a_charge_at_another_channel() {
 fn a_log_that_ends_between_two_attempts_charges_nothing() {
     for (status, state) in [(Success, OrderState::Paid), (NotFound, OrderState::Manual)] {
         let mut world = world_of(|_| ());
-        let first = world.charged("a", 100);
+        let first = world.pay_until_sent("a", 100);
         world.respond(&first, Declined);
         world.split_log();
         world.restore_at(world.log.len() - 1);
@@ -190,7 +190,7 @@ fn a_log_that_ends_between_two_attempts_charges_nothing() {
 fn payments_after_a_restore_fail_over_as_usual() {
     let mut world = world_of(|_| ());
     world.restore_at(world.log.len());
-    let first = world.charged("a", 100);
+    let first = world.pay_until_sent("a", 100);
     world.respond(&first, Declined);
     assert_eq!(world.sent(Operation::Charge).channel, 2);
 }
@@ -200,7 +200,7 @@ fn rejected_retry(contract: &Contract) -> (World, Send) {
     let channel = |id| provider(id).under_contract("wechatpay", contract, String::new());
     let mut world = world_with(vec![channel(1), channel(2)]);
     world.restore_at(world.log.len());
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let rejection = Evidence::Response {
         status: ChannelStatus::Unavailable,
         detail: 0,
@@ -240,7 +240,7 @@ fn a_retried_order_that_is_unpaid_fails_over_after_its_query() {
 fn an_attempt_without_an_offer_is_sought_under_its_retrys_id() {
     let channel = provider(1).under_contract("wechatpay", &ORDER.contract, String::new());
     let world = &mut world_with(vec![channel]);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     world.restore_at(world.log.len());
     for (ordinal, status) in [(1, Reversed), (2, Success)] {
         let query = next(world, Operation::Query);

@@ -276,7 +276,7 @@ fn a_charge_that_the_lost_log_has_undone_is_not_paid() {
         let mut world = world_of(|it| it.reversible = false);
         world.jump(RESTORABLE);
         if is_in_backup {
-            world.charged("a", 100);
+            world.pay_until_sent("a", 100);
         }
         let mut it = Restored::resumed(world);
         it.has(1, charge_no("a", 1), Success, 100);
@@ -295,7 +295,7 @@ fn an_open_payment_needs_operators_only_if_a_later_attempt_exists() {
             wallet(2, &alipay::ORDER.contract),
         ]);
         world.jump(RESTORABLE);
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         let mut it = Restored::held(world);
         it.has(1, charge_no("a", 1), Reversed, 0);
         it.wait(500);
@@ -317,7 +317,7 @@ fn an_open_payment_does_not_expire_while_its_probe_has_no_result() {
     for (first, (probed, id), result, expected) in cases {
         let mut world = world_of(|_| {});
         world.jump(RESTORABLE);
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.respond(&charge, Pending);
         let mut it = Restored::held(world);
         it.has(1, charge_no("a", 1), first, 100);
@@ -645,7 +645,7 @@ fn the_finish_queries_open_payments_in_every_shard() {
         (slow.query_plan_us, slow.payer_plan_us) = (vec![200 * SECOND], vec![200 * SECOND]);
         let mut world = World::with(config(vec![slow]));
         world.jump(RESTORABLE);
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         let mut it = Restored::held(world);
         it.world.command(RESUME).unwrap();
         it.has(1, charge_no("a", 1), Pending, 100);

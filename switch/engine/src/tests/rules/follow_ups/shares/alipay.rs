@@ -192,7 +192,7 @@ fn only_a_paid_payment_and_its_event_name_the_wallet() {
             ..Routes::new(Vec::new(), vec![1])
         })));
         world.feed(Input::Subscribe { waiter: Default::default(), gateway: 1 });
-        let charge = world.charged("a", 100);
+        let charge = world.pay_until_sent("a", 100);
         world.respond(&charge, status);
         let (call, mut body, mut parts) = (world.send_query("a"), Vec::new(), Vec::new());
         world.take_reply(call).unwrap().encode(&mut body);

@@ -1,6 +1,10 @@
 //! Tests of attempts that the switch abandons because their offer was lost
 //! (docs/internals/state-machine.md, C16). The payer may still find Alipay's order (the trade) in
 //! the wallet, so the switch must close or refund it.
+//!
+//! The leader sends a close and a query in rounds, at most 60 s apart until the trade expires. In
+//! these tests, a request can be in transit for 60 s. The trade counts as expired after 720 s: the
+//! payment's 600 s, and twice that transit time.
 
 use super::*;
 use crate::Level;
@@ -9,7 +13,9 @@ use protocol::channel::ChannelStatus::{NotFound, Pending, Reversed, Success, Una
 use switch_channel::alipay;
 
 /// The first attempt's response is lost, its close fails, and the second attempt is paid.
-fn paid_again(level: Level) -> World {
+fn paid_on_second_attempt(level: Level) -> World {
+    // The channel follows Alipay's contract. "wechatpay" only names its account set, because
+    // `put_account` always assigns to that set. The account's number is arbitrary.
     let channel = provider(1).under_contract("wechatpay", &alipay::ORDER.contract, String::new());
     let mut world = World::at_level(level, config(vec![channel]), None);
     world.put_account(None, "1900000109").unwrap();
@@ -51,6 +57,7 @@ fn run(world: &mut World, seconds: u64, close: ChannelStatus, query: ChannelStat
     (closes, refunds)
 }
 
+/// Asserts that the rounds have ended, and that the payment is paid and no longer open.
 fn assert_is_over(world: &mut World) {
     assert_eq!(run(world, 100, Unavailable, Pending), (0, 0));
     assert_eq!((world.query("a").state, world.engine.stats().open), (OrderState::Paid, 0));
@@ -61,6 +68,7 @@ fn assert_is_over(world: &mut World) {
 fn any_leader_retries_the_close_until_the_trade_is_closed_absent_or_refunded() {
     type Change = fn(&mut World);
     let changes: [(Level, Change); 5] = [
+        // Format level 11 is the last that does not log abandoned trades, so its leader must stay.
         (Level::known(11).unwrap(), |_| {}),
         (Level::NEWEST, |_| {}),
         (Level::NEWEST, |it| it.hand_over(false)),
@@ -74,11 +82,14 @@ fn any_leader_retries_the_close_until_the_trade_is_closed_absent_or_refunded() {
             (NotFound, NotFound),
             (Unavailable, Success),
         ] {
-            let world = &mut paid_again(level);
+            let world = &mut paid_on_second_attempt(level);
             change(world);
-            // The request that creates the trade may still arrive.
+            // For 60 s the request that creates the trade may still arrive, so "not found" proves
+            // nothing yet.
             run(world, 50, NotFound, NotFound);
+            // The closes fail, and 200 s hold at least three rounds.
             assert!(run(world, 200, Unavailable, Pending).0 >= 3);
+            // 130 s would hold two rounds, but the first ends the trade. A paid trade is refunded.
             assert_eq!(run(world, 130, close, query), (1, u32::from(query == Success)));
             assert_is_over(world);
         }
@@ -87,8 +98,12 @@ fn any_leader_retries_the_close_until_the_trade_is_closed_absent_or_refunded() {
 
 #[test]
 fn an_expired_trade_needs_a_response_or_else_an_operator() {
+    // After expiry, even "pending" ends the rounds. Without a response, they end after the
+    // channel's `manual_after_us` (7,200 s) and a last pause of up to a quarter of that. The alarm
+    // `Unverified` then asks an operator to check whether the trade was paid.
     for (query, seconds) in [(Pending, 130), (Unavailable, 9_200)] {
-        let world = &mut paid_again(Level::NEWEST);
+        let world = &mut paid_on_second_attempt(Level::NEWEST);
+        // One second before it expires, the trade still counts as open at its channel.
         run(world, 719, Unavailable, query);
         assert_eq!(world.engine.channel_uses()[0].open, 1);
         assert!(run(world, seconds, Unavailable, query).0 > 0);
@@ -98,10 +113,11 @@ fn an_expired_trade_needs_a_response_or_else_an_operator() {
 }
 
 #[test]
-fn a_refund_waits_for_the_record_that_lets_its_payment_leave_memory() {
-    let world = &mut paid_again(Level::NEWEST);
+fn a_refund_waits_until_the_end_of_an_abandoned_trade_is_committed() {
+    let world = &mut paid_on_second_attempt(Level::NEWEST);
     let close = next(world, Operation::Reverse);
     world.sent(Operation::Query);
+    // This response proposes the record that ends the trade and lets the payment leave memory.
     world.respond_uncommitted(&close, Reversed);
     world.refund("a", "r", 40);
     world.run_until_idle();

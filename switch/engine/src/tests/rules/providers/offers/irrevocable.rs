@@ -205,7 +205,7 @@ fn money_that_arrives_after_a_cancel_is_refunded() {
 #[test]
 fn money_that_comes_after_the_end_is_an_orphan() {
     let mut world = world_with(vec![irrevocable(1)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     offer(&mut world, &charge, "a");
     respond_until(&mut world, 720, NotFound);
     world.respond(&charge, Success);
@@ -242,7 +242,7 @@ fn a_leader_that_begins_after_the_end_needs_one_query() {
 #[test]
 fn an_unlogged_offer_is_not_awaited() {
     let mut world = world_with(vec![irrevocable(1), irrevocable(2)]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     assert_eq!(world.sent(Operation::Reverse).channel, 1);
     let charge = world.sent(Operation::Charge);
@@ -261,7 +261,7 @@ fn an_unlogged_offer_is_not_awaited() {
 fn a_charge_without_an_offer_that_cannot_be_reversed_gets_no_close() {
     let channel = ChannelConfig { reversible: false, ..provider(1) };
     let mut world = world_with(vec![channel]);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.close("a");
     world.run_until_idle();

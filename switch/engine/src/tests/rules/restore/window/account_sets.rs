@@ -122,7 +122,7 @@ fn a_lost_failover_is_found_at_a_former_default_account() {
         world_with(vec![wallet(1, contract), in_set(wallet(2, contract), "wechatpay:b")]);
     assign(&mut world, false, "wechatpay:b", "9").unwrap();
     world.jump(RESTORABLE);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let offered = Evidence::Offered { charge_no: charge_no("a", 1), offer: offers::qr_code("a") };
     world.evidence(charge.operation, offered);
     let mut it = Restored::held(world);

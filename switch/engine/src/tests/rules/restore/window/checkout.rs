@@ -184,7 +184,7 @@ fn a_try_that_is_paid_after_its_links_id_was_closed_is_refunded() {
 
 #[test]
 fn below_level_10_a_close_waits_until_no_lost_try_can_be_paid() {
-    let mut it = wallets_at(Level::WINDOWS, 100);
+    let mut it = wallets_at(Level::RESTORE_WINDOWS, 100);
     assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE);
     it.wait(200);
     assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);

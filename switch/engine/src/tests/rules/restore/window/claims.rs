@@ -82,7 +82,7 @@ fn an_adoption_without_a_request_or_an_event_is_not_reported() {
 fn a_lost_attempts_charge_is_unclaimed_if_the_attempt_in_the_backup_was_paid_too() {
     let mut world = with_wallets(&["alipay", "wechatpay"]);
     world.jump(RESTORABLE);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     let mut it = Restored::held(world);
     it.world.command(RESUME).unwrap();
     for attempt in 1..=2 {
@@ -136,7 +136,7 @@ fn claims_wait_for_the_resume_and_leave_capacity_for_merchants() {
 
 #[test]
 fn names_and_dismissals_are_bounded_replicated_and_need_level_10() {
-    for (level, count) in [(Level::WINDOWS, 0), (Level::NEWEST, 4)] {
+    for (level, count) in [(Level::RESTORE_WINDOWS, 0), (Level::NEWEST, 4)] {
         let mut it = restored_at(level, &["wechatpay"]);
         for name in ["1", "1", "2", "3", "4", "5"] {
             callback(&mut it, 1, "a", name);
@@ -199,7 +199,7 @@ fn a_retry_is_not_charged_while_its_sub_merchant_is_unassigned() {
 fn a_failed_attempt_accounts_for_its_charge_once_that_is_refunded() {
     let mut world = World::new();
     let order = Some(order_digest(&mch(), &no("a")));
-    let send = world.charged("a", 100);
+    let send = world.pay_until_sent("a", 100);
     let entry = LostEntry { order, ..lost(send.request.charge_no, false, 100) };
     world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
     assert_eq!(world.engine.is_reported(send.channel, &entry), None);

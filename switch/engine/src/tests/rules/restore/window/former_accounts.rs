@@ -227,7 +227,7 @@ fn a_lost_failover_is_sought_at_a_former_account() {
     let mut world = world_with(vec![wallet(1, contract), wallet(2, contract)]);
     put(&mut world, true, "A");
     world.jump(RESTORABLE);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let offered = Evidence::Offered { charge_no: charge_no("a", 1), offer: offers::qr_code("a") };
     world.evidence(charge.operation, offered);
     let charges = vec![("A", charge_no("a", 1), Reversed), ("A", charge_no("a", 2), Success)];

@@ -51,7 +51,7 @@ fn a_window_ends_only_with_a_list_of_every_account() {
 
 #[test]
 fn a_period_without_an_account_counts_for_all() {
-    for level in [Level::WINDOWS, Level::NEWEST] {
+    for level in [Level::RESTORE_WINDOWS, Level::NEWEST] {
         let (mut it, start, end) = unionpay_at(level);
         finish_with(&mut it, &[("A", start, end), ("B", start, start + 5), ("", start + 5, end)])
             .unwrap();
@@ -69,7 +69,7 @@ fn a_second_restore_needs_every_account_again() {
 
 #[test]
 fn level_9_needs_all_accounts_in_one_list() {
-    let (mut it, start, end) = unionpay_at(Level::WINDOWS);
+    let (mut it, start, end) = unionpay_at(Level::RESTORE_WINDOWS);
     let error = finish_with(&mut it, &[("A", start, end)]).unwrap_err();
     assert!(error.contains("for account B."), "{error}");
     assert!(it.world.command(AdminCommand::FinishRestore { channel: 1 }).is_err());

@@ -11,7 +11,7 @@ const DAY_AND_A_HALF: u64 = 36 * 3_600;
 fn with_offer(providers: &[&str]) -> World {
     let mut world = with_wallets(providers);
     world.jump(RESTORABLE);
-    let charge = world.charged("a", 100);
+    let charge = world.pay_until_sent("a", 100);
     let offered = Evidence::Offered { charge_no: charge_no("a", 1), offer: offers::qr_code("a") };
     world.evidence(charge.operation, offered);
     world
@@ -47,7 +47,7 @@ fn a_barcode_can_be_closed_once_its_wallet_shows_it_as_unconfirmed() {
     ] {
         let mut world = world_with(vec![wallet(1, &alipay::BARCODE.contract)]);
         world.jump(RESTORABLE);
-        world.charged("a", 100);
+        world.pay_until_sent("a", 100);
         let mut it = Restored::held(world);
         it.world.command(RESUME).unwrap();
         while it.world.out.sends.is_empty() {

@@ -52,7 +52,7 @@ fn a_failover_during_an_adoption_hides_no_refund_and_no_second_charge() {
 fn an_open_payment_whose_charge_was_refunded_as_an_orphan_is_not_paid() {
     let mut world = world_of(|it| it.reversible = false);
     world.jump(RESTORABLE);
-    world.charged("a", 100);
+    world.pay_until_sent("a", 100);
     let mut it = Restored::held(world);
     it.has(1, charge_no("a", 1), Success, 100);
     it.has(1, own_id(FollowUpKind::Orphan), Success, 100);
