@@ -205,5 +205,5 @@ fn splitter() {
         }
         assert_eq!(taken, stream[..taken.len()]);
     }
-    assert!(failed > 500, "only {failed} streams were refused");
+    assert!(failed > 500, "only {failed} streams were rejected");
 }

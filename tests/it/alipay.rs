@@ -199,7 +199,7 @@ fn an_order_is_closed_only_when_nobody_can_pay_it(world: &World, merchant: &str)
     let unscanned = world.payment(merchant, "unscanned");
     unscanned.order("QR_CODE", "WEB", json!({}));
     unscanned.close();
-    wait_until("Alipay has refused the close", || {
+    wait_until("Alipay has rejected the close", || {
         let explained = world.deployment.admin(&["explain", merchant, "unscanned"]);
         text(&explained).contains("ACQ.TRADE_NOT_EXIST")
     });

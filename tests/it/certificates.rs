@@ -276,7 +276,7 @@ fn an_invalid_certificate_at_startup_disables_only_its_own_port_or_link() {
     });
     with_expired(&deployment, "bank", "channel native-1", |switch, _| {
         let for_queries = || readiness_at(&deployment, "/ready?for=queries");
-        wait_until("the site answers queries", || for_queries().starts_with("200 "));
+        wait_until("the site responds to queries", || for_queries().starts_with("200 "));
         assert!(admin_works(&deployment));
         assert!(served(&deployment).is_ok());
         wait_until("the link says why", || {

@@ -49,11 +49,11 @@ async fn pay_all(
             requests.insert(*index, request);
         }
         for _ in some {
-            let (header, body) = gateway.read().await.expect("an answer");
+            let (header, body) = gateway.read().await.expect("a response");
             let reply = OrderReply::decode(&body).expect("an order reply");
             assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
             let id = reply.transaction_id.expect("a paid order has a number");
-            let request = requests.remove(&header.correlation).expect("one answer each");
+            let request = requests.remove(&header.correlation).expect("one response each");
             responses.insert(header.correlation, (id, request));
         }
     }

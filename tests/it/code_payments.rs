@@ -152,7 +152,7 @@ fn a_site_that_starts_leads_only_when_the_provider_has_confirmed_its_keys() {
             assert_ne!(
                 cluster.leader(other, shard),
                 home,
-                "it would refuse what others can charge"
+                "it would reject what others can charge"
             );
             cluster.leader(other, beside) == leader
         });
@@ -268,7 +268,7 @@ fn three_upgraded_sites_get_the_provider_under_load_and_it_works_once_the_level_
     wait_for_balanced_leaders(&cluster, 1);
     let mchid = wallet.account(0);
     let name = ["account", "*", "wechatpay", &mchid];
-    wait_until("the account is refused for the level", || {
+    wait_until("the account is rejected for the level", || {
         text(&cluster.deployment.admin(&name)).contains("needs format level 3")
     });
     assert_eq!(charge_anywhere(&cluster, "till-1").0, Code::NoRoute);

@@ -62,7 +62,7 @@ async fn rejects_only_what_is_new(gateway: &mut Gateway, m: &Merchant, early: &P
     let known = query(gateway, m, paid).await;
     assert_eq!((known.code, known.state), (Code::Ok, OrderState::Paid));
     let unknown = query(gateway, m, "too-late").await;
-    assert_eq!(unknown.code, Code::OrderNotFound, "a refused payment left a trace");
+    assert_eq!(unknown.code, Code::OrderNotFound, "a rejected payment left a trace");
 }
 
 fn reserve_bytes(deployment: &Deployment) -> u64 {

@@ -222,11 +222,11 @@ fn a_second_signal_ends_the_wait_for_responses() {
     run.wait_log("1 s  sent");
     null.signal("STOP");
     let before = run.printed().lines().count();
-    wait_until("answers are missing", || run.printed().lines().count() > before + 1);
+    wait_until("responses are missing", || run.printed().lines().count() > before + 1);
     run.signal("INT");
     let before = run.printed().lines().count();
     wait_until("it reports two more seconds", || {
-        assert!(run.is_running(), "it does not wait for its answers:\n{}", run.printed());
+        assert!(run.is_running(), "it does not wait for its responses:\n{}", run.printed());
         run.printed().lines().count() > before + 1
     });
     run.signal("INT");
@@ -501,7 +501,7 @@ fn a_write_failure_is_reported_with_the_runs_results() {
     }
     let output = deployment.loadgen(&[&short[..], &["--json", "/nowhere/run.json"]].concat());
     assert_eq!(output.status.code(), Some(ENVIRONMENT));
-    assert!(!tests::text(&output).contains("requests/s"), "refused before any load");
+    assert!(!tests::text(&output).contains("requests/s"), "rejected before any load");
 
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let mut command = Command::new(&loadgen);

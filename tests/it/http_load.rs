@@ -216,7 +216,7 @@ fn a_closed_loop_sends_every_operation_over_http() {
     let load: Vec<_> = load.split(' ').chain(files).collect();
     // A slow machine may need several runs to meet them all.
     let mut seen = BTreeSet::new();
-    wait_until("all eight operations have had their expected answer", || {
+    wait_until("all eight operations have had their expected response", || {
         let printed = done(&deployment.loadgen(&load));
         let report: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
         assert!(printed.contains("4 in flight for 2 s over 4 HTTP connections"), "{printed}");

@@ -14,7 +14,7 @@ const SIGNATURE_2: &str = "payswitch-signature-2";
 fn lone_server() -> (Deployment, Process, Caller) {
     let deployment = Cluster::init(3, 1).deployment;
     let (process, caller) = (deployment.start_api_server(), Caller::new(&deployment));
-    wait_until("the front listens", || get(&caller.address, "/ready").is_ok());
+    wait_until("the API server listens", || get(&caller.address, "/ready").is_ok());
     (deployment, process, caller)
 }
 

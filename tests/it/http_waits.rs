@@ -86,7 +86,7 @@ fn tills_get_the_outcome_without_polling_and_keep_their_rate() {
         assert_eq!(
             outcome(&last.join().unwrap()),
             (202, "WAIT_PAYER".into()),
-            "a front that stops"
+            "an API server that stops"
         );
     });
 }

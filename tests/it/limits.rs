@@ -111,7 +111,7 @@ fn an_unresponsive_channel_fills_up_and_empties_again() {
     wait_until("there is an alarm", || alarms(&deployment) > 0 && lines(&switch, full) > 0);
     channel.kill();
     let _channel = deployment.channel(&[]);
-    wait_until("they are answered", || {
+    wait_until("they get responses", || {
         lines(&switch, "below the capacity limit again limit=channel_in_flight") > 0
     });
 }

@@ -95,7 +95,7 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
     let _first = deployment.start_site(1);
     wait_until("the survivor leads alone", || has_voters(&deployment, 1, &[1]));
     wait_until("the channel is up", || deployment.channel_is_up());
-    assert_eq!(paid(&deployment, old), [true; 20], "what this site held is answered");
+    assert_eq!(paid(&deployment, old), [true; 20], "what this site held is still found");
     assert_eq!(paid(&deployment, new), [false; 20], "new payments work");
     assert_eq!(deployment.dump().matches("\"kind\":\"ids\"").count(), 12, "lost ids do not return");
     let _fifth = deployment.start_site(5);

@@ -39,7 +39,10 @@ async fn send_burst(
     for _ in indices {
         let (header, body) = gateway.read().await.unwrap();
         let reply = OrderReply::decode(&body).unwrap();
-        assert!(responses.insert(header.correlation, reply).is_none(), "answered twice");
+        assert!(
+            responses.insert(header.correlation, reply).is_none(),
+            "two responses to one request"
+        );
     }
     responses
 }

@@ -136,7 +136,7 @@ fn a_site_killed_during_a_snapshot_transfer_restarts_or_resumes_it() {
             cluster.start_site(3);
             std::thread::sleep(std::time::Duration::from_millis(after_ms));
             let printed = cluster.process(3).printed();
-            assert!(cluster.process(3).is_running(), "it refuses what it has:\n{printed}");
+            assert!(cluster.process(3).is_running(), "it rejects what it has:\n{printed}");
             cluster.kill(3);
         }
         cluster.bring_up(3);

@@ -172,7 +172,7 @@ fn a_receiver_that_requests_a_pause_gets_nothing_until_it_ends_and_then_everythi
     let caller = Caller::new(&deployment);
     shop.respond_with("429 Too Many Requests\r\nRetry-After: 3");
     pay(&caller, "refused");
-    wait_until("the front has read the answer", || {
+    wait_until("the API server has read the response", || {
         get(&caller.address, "/metrics").unwrap().body.contains("result=\"not_taken\"} 1")
     });
     shop.respond_with(ACCEPTED);

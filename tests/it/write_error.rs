@@ -39,7 +39,7 @@ async fn pay_until_the_end(
     }
     while let Ok((Header { correlation, .. }, body)) = gateway.read().await {
         let reply = OrderReply::decode(&body).unwrap();
-        assert_eq!(reply.code, Code::Ok, "a failing log refuses nothing, it ends: {reply:?}");
+        assert_eq!(reply.code, Code::Ok, "a failing log rejects nothing, it ends: {reply:?}");
         if reply.state.is_final() {
             responses.insert(correlation, reply);
         }

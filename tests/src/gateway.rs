@@ -255,14 +255,14 @@ impl Gateway {
 
     pub async fn order(&mut self, bytes: &[u8]) -> OrderReply {
         self.write(bytes).await;
-        let (header, body) = self.read().await.expect("an answer");
+        let (header, body) = self.read().await.expect("a response");
         assert!(header.kind & kind::REPLY != 0 && header.kind != kind::ERROR, "{header:?}");
         OrderReply::decode(&body).expect("an order reply")
     }
 
     pub async fn refund(&mut self, bytes: &[u8]) -> RefundReply {
         self.write(bytes).await;
-        let (_, body) = self.read().await.expect("an answer");
+        let (_, body) = self.read().await.expect("a response");
         RefundReply::decode(&body).expect("a refund reply")
     }
 }
@@ -278,5 +278,5 @@ pub async fn frame(recv: &mut quinn::RecvStream) -> Result<(Header, Vec<u8>), St
     };
     tokio::time::timeout(RESPONSE_TIMEOUT, read)
         .await
-        .map_err(|_| "no answer in time".to_owned())?
+        .map_err(|_| "no response in time".to_owned())?
 }

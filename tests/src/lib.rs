@@ -359,7 +359,7 @@ impl Deployment {
     }
 
     fn scrape(&self, site: u8) -> String {
-        http::get(&self.admin_address(site), "/metrics").expect("the admin port answers").body
+        http::get(&self.admin_address(site), "/metrics").expect("the admin port responds").body
     }
 
     /// A raised alarm of this name.

@@ -632,7 +632,7 @@ async fn a_site_of_another_cluster_gets_no_request() {
     let has_result = |site: &Result<u8, LinkError>| *site != Err(LinkError::Silent);
     until(|| client.sites().iter().all(has_result)).await;
     let strange = client.sites().iter().position(|site| *site == Err(LinkError::OtherCluster));
-    let strange = strange.expect("one of them is refused");
+    let strange = strange.expect("one of them is rejected");
     for _ in 0..4 {
         client.pay(&pay(), &signer(), TIMEOUT).await.unwrap();
     }

@@ -148,7 +148,7 @@ fn unreadable_after_close(kind: &str, lost: impl Fn(&Node) -> Vec<Position>) {
             damage.offset == at.offset && damage.file.ends_with(file)
         };
         assert!(lost.iter().any(is_named), "{damage}");
-        assert_eq!(node.rejected(), damage, "refusing changes nothing");
+        assert_eq!(node.rejected(), damage, "a rejection changes nothing");
     });
 }
 
@@ -218,7 +218,7 @@ fn a_payload_that_looks_like_a_header_is_torn_data() {
             node.disk.crash(Tear::Everything);
             let torn = *node.batches().iter().rfind(|batch| batch.bytes == 3 * BLOCK).unwrap();
             node.disk.edit(torn.segment, |file| file[torn.offset as usize..][..512].fill(0));
-            let (log, records, recovery) = node.open().expect("torn, not refused");
+            let (log, records, recovery) = node.open().expect("torn, not rejected");
             assert_eq!(records, node.appended);
             let cut = recovery.torn_tail.expect("the cut is told");
             assert_eq!((cut.offset + cut.bytes, cut.batch), (torn.offset + torn.bytes, torn.batch));

@@ -162,7 +162,7 @@ fn find(dir: &Path, index: u64) -> (PathBuf, u64, Lsn) {
 fn rejected(config: LogConfig) -> storage::Damage {
     match open_with(config) {
         Err(LogError::Damage(damage)) => *damage,
-        Err(error) => panic!("refused for the wrong reason: {error}"),
+        Err(error) => panic!("rejected for the wrong reason: {error}"),
         Ok(_) => panic!("opened"),
     }
 }
@@ -452,7 +452,7 @@ fn a_log_that_is_rejected_as_a_whole_is_not_changed() {
             panic!("opened, or for another reason")
         };
         assert_eq!((why.to_string().as_str(), frames), ("ends early", 24));
-        assert!(bytes() == before, "refusing changes nothing");
+        assert!(bytes() == before, "a rejection changes nothing");
     }
     let (opened, _) = open(24);
     assert!(opened.unwrap().torn_tail.is_some());

@@ -50,7 +50,8 @@ impl Node {
 
     /// Opens the log, checks that all acknowledged records were recovered, and continues.
     pub fn recover(&mut self) -> Log<SimDisk> {
-        let (log, records, recovery) = self.open().expect("a pure crash never refuses");
+        let (log, records, recovery) =
+            self.open().expect("a log is never rejected after a pure crash");
         assert!(records.len() >= self.acked, "{} of {} acked", records.len(), self.acked);
         assert!(records.len() <= self.appended.len());
         assert_eq!(records, self.appended[..records.len()]);
@@ -137,7 +138,7 @@ impl Node {
     pub fn rejected(&self) -> Damage {
         match self.open() {
             Err(LogError::Damage(damage)) => *damage,
-            Err(error) => panic!("refused for the wrong reason: {error}"),
+            Err(error) => panic!("rejected for the wrong reason: {error}"),
             Ok((_, records, recovery)) => panic!(
                 "silent: {} of {} acknowledged, cut {:?}",
                 records.len(),

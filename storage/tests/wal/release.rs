@@ -55,7 +55,7 @@ impl Node {
 
     /// Opens the log, and expects all acknowledged records that were not deleted, in order.
     fn recover(&mut self) -> Log<SimDisk> {
-        let (log, found, recovery) = self.try_open().expect("a sound log is never refused");
+        let (log, found, recovery) = self.try_open().expect("a sound log is never rejected");
         let last = recovery.last.0 as usize;
         assert!(last >= self.acked && last <= self.records.len(), "nothing acknowledged is lost");
         assert_eq!(recovery.frames, found.len() as u64);
@@ -179,7 +179,7 @@ impl Node {
     fn rejected(&self) -> Damage {
         match self.try_open() {
             Err(LogError::Damage(damage)) => *damage,
-            Err(error) => panic!("refused for the wrong reason: {error}"),
+            Err(error) => panic!("rejected for the wrong reason: {error}"),
             Ok(_) => panic!("opened"),
         }
     }
@@ -394,7 +394,7 @@ fn a_start_deletes_nothing_for_a_beginning_that_is_not_durable() {
             node.disk.random_bits();
         }
         node.disk.crash(Tear::Nothing);
-        let (log, _) = open().expect("a crash never refuses");
+        let (log, _) = open().expect("a log is never rejected after a crash");
         drop(node.crash(log));
     }
 }

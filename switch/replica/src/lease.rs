@@ -167,13 +167,13 @@ mod tests {
     fn the_lease_counts_from_when_the_request_was_sent() {
         let (three, five) = (Members::new(&[1, 2, 3]), Members::new(&[1, 2, 3, 4, 5]));
         let mut lease = Lease::new(100);
-        assert_eq!(lease.until(1, 4, &three), 0, "nobody has answered");
+        assert_eq!(lease.until(1, 4, &three), 0, "nobody has responded");
         round(&mut lease, 2, 4, 1_000);
         assert_eq!(lease.until(1, 4, &three), 1_100);
         assert_eq!(lease.until(1, 4, &five), 0, "one of five and itself are no majority");
         round(&mut lease, 5, 4, 1_050);
         assert_eq!(lease.until(1, 4, &five), 1_100, "the older of the two");
-        assert_eq!(lease.until(1, 4, &three), 1_100, "no member's answer does not count");
+        assert_eq!(lease.until(1, 4, &three), 1_100, "a non-member's response does not count");
         assert_eq!(lease.until(1, 5, &three), 0, "nor one of another term");
     }
 
@@ -214,6 +214,6 @@ mod tests {
         follower.on_message(&MessageHead::of(&request), 2, 1, 4);
         let mut response = message(MessageType::MsgAppendResponse, 2, 3, 5);
         follower.stamp(&mut response, 9);
-        assert_eq!(response.deprecated_priority, 0, "an answer to another leader carries nothing");
+        assert_eq!(response.deprecated_priority, 0, "a response to another leader carries nothing");
     }
 }

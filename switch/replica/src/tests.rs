@@ -364,7 +364,7 @@ fn reads_wait_for_a_quorum() {
     cluster.cut.clear();
     cluster.ticks(5);
     assert_eq!(cluster.site(1).reads, [3]);
-    assert!(!cluster.site(2).replica.read_barrier(4), "followers do not answer");
+    assert!(!cluster.site(2).replica.read_barrier(4), "followers do not respond");
 }
 
 #[test]

@@ -223,7 +223,7 @@ fn take_reply(stream: &Stream) -> OrderReply {
 /// As [`take_reply`], and also returns the invalid field.
 fn take_reply_and_field(stream: &Stream) -> (OrderReply, Option<String>) {
     let bytes = stream.buffer.take();
-    let (head, body) = bytes.split_first_chunk::<HEADER_LEN>().expect("an answer");
+    let (head, body) = bytes.split_first_chunk::<HEADER_LEN>().expect("a response");
     assert_eq!(Header::decode(head).unwrap().length as usize, body.len());
     let (reply, parts) = OrderReply::decode_with_parts(body).unwrap();
     (reply, FieldAtFault::of(parts).map(|field| field.0.to_string()))
@@ -445,7 +445,7 @@ fn an_acknowledgement_counts_only_where_events_flow() {
         let (other, stream) =
             (connection.streams.open().unwrap(), connection.streams.open().unwrap());
         site.handle(&connection, &other, &ack(7));
-        assert!(site.handle(&connection, &stream, &subscribe(3)), "answered");
+        assert!(site.handle(&connection, &stream, &subscribe(3)), "it gets a response");
         site.handle(&connection, &stream, &ack(8));
         site.handle(&connection, &other, &ack(9));
         let mut items = Vec::new();

@@ -80,7 +80,7 @@ fn a_revoked_certificate_disables_its_account_and_the_providers_error_is_shown()
     world.assign_first_account();
     world.wallet.replan(&format!("--revoked={}\n", world.wallet.account(0)));
     let mut number = 0;
-    wait_until("a charge is refused unsigned", || {
+    wait_until("a charge is rejected unsigned", || {
         number += 1;
         world.send(&format!("till-{number}")).state != OrderState::Paid
     });
@@ -89,7 +89,7 @@ fn a_revoked_certificate_disables_its_account_and_the_providers_error_is_shown()
     let line = story.lines().find(|line| line.contains("charge: HTTP 401, SIGN_ERROR, "));
     assert!(line.is_some_and(|line| line.contains(", request ")), "{story}");
     switch.wait_log("charge: HTTP 401, SIGN_ERROR, ");
-    wait_until("payers are refused at once", || {
+    wait_until("payers are rejected at once", || {
         number += 1;
         world.send(&format!("till-{number}")).code == Code::ChannelUnavailable
     });

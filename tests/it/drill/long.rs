@@ -94,7 +94,7 @@ fn an_overload_is_relative_to_the_measured_maximum() {
     assert_eq!(result["load_rate"].as_f64(), Some(maximum), "{printed}");
     let hints = &result["repetitions"][0]["hints"];
     assert!(hints[0].as_u64().unwrap() > 100, "it was none: {printed}");
-    assert_eq!(hints[1], 0, "every refusal says when to try again: {printed}");
+    assert_eq!(hints[1], 0, "every rejection says when to try again: {printed}");
     for begins in [
         "share of maximum throughput >= 90 %",
         "p99 increase of admitted requests",

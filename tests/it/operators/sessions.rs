@@ -113,7 +113,7 @@ fn a_session_works_at_no_other_cluster(deployment: &Deployment) {
     let read = |of: &Deployment| std::fs::read(of.file("certs/ca.pem")).unwrap();
     std::fs::write(other.file("certs/ca.pem"), [read(&other), read(deployment)].concat()).unwrap();
     let _site = other.start_switch();
-    wait_until("the other cluster answers", || other.status().is_ok());
+    wait_until("the other cluster responds", || other.status().is_ok());
     let response = Tab::open(deployment, "admin", &[]).at(&other, 1).get("/v1/session");
     assert_error(&response, 401, "bad_session");
     assert!(response.body.contains("another cluster"), "{response:?}");

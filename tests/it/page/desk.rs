@@ -140,7 +140,7 @@ impl Desk {
     pub(super) fn expect_rejection(&mut self, path: &str, status: u16) {
         let (path, status) = (format!("{path}\""), format!("status of {status}"));
         let is_it = |error: &String| error.contains(&path) && error.contains(&status);
-        wait_until("the browser notes the refusal", || {
+        wait_until("the browser notes the rejection", || {
             self.page.value("0");
             self.page.errors.iter().any(is_it)
         });

@@ -122,7 +122,7 @@ fn rule_22_a_confirmed_cancel_is_executed() {
         for op in [Op::Close, Op::Reverse] {
             assert_eq!(paid(op, acked, None), [22], "{op:?} {acked:?}");
             assert_eq!(paid(op, acked, Some(Ending::Succeeded)), CLEAN);
-            assert_eq!(paid(op, acked, Some(Ending::Declined)), CLEAN, "the channel refused");
+            assert_eq!(paid(op, acked, Some(Ending::Declined)), CLEAN, "the channel rejected it");
         }
     }
     assert_eq!(paid(Op::Reverse, OrderState::Paid, None), [22]);
@@ -183,7 +183,7 @@ fn a_manual_attempt_reopens_when_the_channel_responds() {
     let mut test = Scenario::new();
     test.begin();
     test.record(manual(State::Processing));
-    assert_eq!(test.broken(), [3, 16], "it was in front of nobody");
+    assert_eq!(test.broken(), [3, 16], "no operator was shown it");
 }
 
 #[test]

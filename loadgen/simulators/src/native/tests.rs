@@ -143,7 +143,7 @@ fn a_new_plan_restarts_the_fault_clock() {
     assert_eq!(sim.call(kind::CHARGE, 1).1.len(), 1);
     let outage = FaultArgs::parse("--outage=0:3600").unwrap().faults(1);
     sim.channel.state.borrow_mut().replan(outage);
-    assert!(sim.call(kind::CHARGE, 2).1.is_empty(), "in an outage nothing is answered");
+    assert!(sim.call(kind::CHARGE, 2).1.is_empty(), "in an outage nothing gets a response");
     sim.channel.state.borrow_mut().replan(Faults::none());
     assert_eq!(sim.call(kind::CHARGE, 3).1.len(), 1);
 }

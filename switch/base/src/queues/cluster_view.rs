@@ -554,7 +554,7 @@ mod tests {
         }
         assert!(!route.offer(Urgency::Bulk, Vec::new()), "packets are bounded");
         let long = vec![0; Traffic::Urgent.packet_max() + 1];
-        assert!(!route.offer(Urgency::Urgent, long), "no packet that the other side refuses");
+        assert!(!route.offer(Urgency::Urgent, long), "no packet that the other side rejects");
         assert_eq!(route.dropped(), 4);
         assert_eq!(route.offer_forwards(vec![1]), Ok(()));
         assert_eq!((route.losses(), route.offer_responses(vec![2])), (0, Ok(())));

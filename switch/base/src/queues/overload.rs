@@ -249,7 +249,7 @@ mod tests {
         let rejected = |waited_ms: u64, during_ms: std::ops::Range<u64>| {
             during_ms.filter(|at_ms| wait_limit.rejects(waited_ms * 1_000, at_ms * 1_000)).count()
         };
-        assert_eq!(rejected(40, 0..1_000), 0, "it can be answered in time");
+        assert_eq!(rejected(40, 0..1_000), 0, "it can get a response in time");
         assert_eq!((rejected(80, 1_000..1_150), rejected(40, 1_150..2_000)), (150, 0), "a burst");
         assert_eq!(
             (rejected(80, 2_000..2_400), rejected(20, 2_400..3_000)),
@@ -260,7 +260,7 @@ mod tests {
         rejected(80, 4_000..4_400);
         let now_and_then =
             (4_400..5_000).map(|ms| rejected(if ms % 10 == 0 { 20 } else { 5 }, ms..ms + 1));
-        assert_eq!(now_and_then.sum::<usize>(), 10, "a few refusals keep no overload up");
+        assert_eq!(now_and_then.sum::<usize>(), 10, "a few rejections keep no overload up");
     }
 
     fn load() -> Rc<Load> {

@@ -322,7 +322,7 @@ impl World {
         let operator = ShortText::new(b"ops").expect("short");
         self.feed(Input::Admin(AdminInput { ticket: 3, operator, command }));
         self.run_until_idle();
-        self.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
+        self.out.admin.pop().expect("a response").1.map_err(|why| why.to_string())
     }
 
     /// Changes the limits until `until_ms`, and returns the response.
@@ -333,14 +333,14 @@ impl World {
             command: AdminCommand::ChangeLimits { mch_id: mch(), change, until_ms },
         }));
         self.run_until_idle();
-        let (ticket, response) = self.out.admin.pop().expect("answered");
+        let (ticket, response) = self.out.admin.pop().expect("a response");
         assert_eq!(ticket, 5);
         response.map_err(|why| why.to_string())
     }
 
     /// Returns the error for a change of limits that must be rejected.
     pub fn rejected_limits(&mut self, change: LimitsChange, until_ms: u64) -> String {
-        self.change_limits(change, until_ms).expect_err("refused")
+        self.change_limits(change, until_ms).expect_err("a rejection")
     }
 
     pub fn feed(&mut self, input: Input<'_>) {
@@ -484,7 +484,7 @@ impl World {
 
     pub fn query(&mut self, id: &str) -> OrderReply {
         let request = self.send_query(id);
-        self.order_reply(request).expect("queries of durable payments are answered at once")
+        self.order_reply(request).expect("queries of durable payments get a response at once")
     }
 
     pub fn send_query(&mut self, id: &str) -> u64 {
@@ -537,7 +537,7 @@ impl World {
 
     pub fn query_refund(&mut self, id: &str, refund: &str) -> RefundReply {
         let request = self.send_refund_query(id, refund);
-        self.refund_reply(request).expect("queries of durable refunds are answered at once")
+        self.refund_reply(request).expect("queries of durable refunds get a response at once")
     }
 
     pub fn send_refund_query(&mut self, id: &str, refund: &str) -> u64 {
@@ -664,7 +664,7 @@ impl World {
         self.run_until_idle();
         let send = self.sent(Operation::Charge);
         self.respond(&send, ChannelStatus::Success);
-        self.order_reply(request).expect("answered");
+        self.order_reply(request).expect("a response");
         send
     }
 

@@ -171,7 +171,7 @@ fn the_cap_resets_at_the_merchants_midnight() {
     to_midnight(&mut world, 16 * HOUR - SECOND);
     assert_eq!(pay_result(&mut world, "a", 100), Code::Ok);
     let request = world.pay("b", 1);
-    let reply = world.order_reply(request).expect("refused");
+    let reply = world.order_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.retry_after_ms), (Code::DailyCapExceeded, 1000));
     world.run_until_idle();
     world.jump(world.now.mono_us + SECOND);

@@ -85,9 +85,9 @@ fn a_restored_shard_has_the_same_state_and_behaviour() {
     assert_eq!(world.query("paid").refunded, 30);
     assert_eq!(world.query("paid").refunding, 20);
     let over = world.refund("paid", "too-much", 51);
-    assert_eq!(world.refund_reply(over).expect("refused").code, Code::RefundExceedsPaid);
+    assert_eq!(world.refund_reply(over).expect("a rejection").code, Code::RefundExceedsPaid);
     let again = world.pay("paid", 101);
-    assert_eq!(world.order_reply(again).expect("refused").code, Code::IdempotencyConflict);
+    assert_eq!(world.order_reply(again).expect("a rejection").code, Code::IdempotencyConflict);
     let count = world.engine.stats().orders;
     world.pay("new", 5);
     world.run_until_idle();

@@ -45,7 +45,7 @@ fn paid_to(world: &mut World, mch_id: &str, order_id: &str) {
     world.run_until_idle();
     let send = world.sent(Operation::Charge);
     world.respond(&send, ChannelStatus::Success);
-    let reply = world.order_reply(pay.origin.waiter.correlation).expect("answered");
+    let reply = world.order_reply(pay.origin.waiter.correlation).expect("a response");
     assert_eq!(reply.state, OrderState::Paid);
 }
 
@@ -66,7 +66,7 @@ fn send_again(world: &mut World, which: GivenUpEvents) -> Result<String, String>
     world.feed(Input::Admin(AdminInput { ticket: 77, operator, command }));
     world.run_until_idle();
     let at = world.out.admin.iter().position(|(ticket, _)| *ticket == 77);
-    world.out.admin.remove(at.expect("answered")).1.map_err(|why| why.to_string())
+    world.out.admin.remove(at.expect("a response")).1.map_err(|why| why.to_string())
 }
 
 /// Takes the new events, and returns the connection and order ID of each.

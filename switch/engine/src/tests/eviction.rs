@@ -43,17 +43,17 @@ fn an_evicted_payment_can_be_queried_and_refunded() {
     assert_eq!((reply.state, reply.replayed), (OrderState::Paid, true));
     world.assert_nothing_sent();
     let other = world.pay("b", 101);
-    assert_eq!(world.order_reply(other).expect("refused").code, Code::IdempotencyConflict);
+    assert_eq!(world.order_reply(other).expect("a rejection").code, Code::IdempotencyConflict);
 
     world.jump(world.now.mono_us + 20 * SECOND);
     world.engine.evict(0, 100, world.now);
-    assert_eq!(world.engine.resident_count(), 0, "who asked has the answer");
+    assert_eq!(world.engine.resident_count(), 0, "the caller has its response");
     let request = world.refund("b", "r", 40);
     world.run_until_idle();
     let send = world.sent(Operation::Refund);
     world.feed(Input::Evidence { operation: send.operation, evidence: success(&send, 40) });
     world.run_until_idle();
-    let reply = world.refund_reply(request).expect("answered");
+    let reply = world.refund_reply(request).expect("a response");
     assert_eq!((reply.state, reply.refunded), (RefundState::Success, 40));
     assert_eq!(follower(&world).state_hash(), world.engine.state_hash());
 
@@ -64,7 +64,7 @@ fn an_evicted_payment_can_be_queried_and_refunded() {
     assert_eq!(world.engine.resident_count(), 0);
     assert_eq!(world.query("b").refunded, 40);
     let more = world.refund("b", "s", 61);
-    assert_eq!(world.refund_reply(more).expect("refused").code, Code::RefundExceedsPaid);
+    assert_eq!(world.refund_reply(more).expect("a rejection").code, Code::RefundExceedsPaid);
 }
 
 #[test]
@@ -77,14 +77,14 @@ fn only_open_payments_stay_in_memory_and_fill_a_shard() {
     let charge = world.sent(Operation::Charge);
     paid(&mut world, &["a"]);
     let full = world.pay("b", 100);
-    assert_eq!(world.order_reply(full).expect("refused").code, Code::CapacityReached);
+    assert_eq!(world.order_reply(full).expect("a rejection").code, Code::CapacityReached);
     world.evict();
     paid(&mut world, &["b"]);
     world.evict();
     assert_eq!(world.engine.resident_count(), 1);
     world.feed(Input::Evidence { operation: charge.operation, evidence: success(&charge, 100) });
     world.run_until_idle();
-    assert_eq!(world.order_reply(open).expect("answered").state, OrderState::Paid);
+    assert_eq!(world.order_reply(open).expect("a response").state, OrderState::Paid);
 }
 
 /// A site that restores the checkpoint relies on the payment's row in the history.

@@ -19,7 +19,7 @@ fn a_charge_follows_the_begin_record_and_the_response_follows_the_end_record() {
     world.feed(Input::Evidence { operation: send.operation, evidence: reply });
     assert!(world.order_reply(request).is_none(), "END is not durable yet");
     world.commit();
-    let reply = world.order_reply(request).expect("answered");
+    let reply = world.order_reply(request).expect("a response");
     assert_eq!((reply.code, reply.state, reply.amount), (Code::Ok, OrderState::Paid, 500));
     assert_eq!(reply.transaction_id.expect("assigned").shard(), 3);
     assert_eq!(world.engine.stats().channels[0].in_flight, 0);
@@ -34,7 +34,7 @@ fn a_decline_fails_the_order_with_its_reason() {
     world.run_until_idle();
     let send = world.sent(Operation::Charge);
     world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
-    let reply = world.order_reply(request).expect("answered");
+    let reply = world.order_reply(request).expect("a response");
     assert_eq!((reply.state, reply.reason), (OrderState::Failed, Reason::InsufficientFunds));
     world.assert_follower_agrees();
 }
@@ -48,7 +48,7 @@ fn refunds_move_reserved_to_refunded() {
     assert_eq!(world.query("a").refunding, 200);
     let send = world.sent(Operation::Refund);
     world.respond(&send, ChannelStatus::Success);
-    let reply = world.refund_reply(request).expect("answered");
+    let reply = world.refund_reply(request).expect("a response");
     assert_eq!((reply.state, reply.refunded, reply.refunding), (RefundState::Success, 200, 0));
     assert_eq!(world.query_refund("a", "r1").state, RefundState::Success);
     assert_eq!(world.engine.stats().channels[0].in_flight, 0);

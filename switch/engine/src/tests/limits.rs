@@ -19,7 +19,7 @@ fn world(limits: Limits) -> World {
 fn try_pay(world: &mut World, order_id: &str, minor: i64) -> (Code, u32) {
     let request = world.pay(order_id, minor);
     world.order_reply(request).map_or((Code::Ok, 0), |reply| {
-        assert_eq!(reply.state, OrderState::None, "a refusal leaves no order");
+        assert_eq!(reply.state, OrderState::None, "a rejection leaves no order");
         (reply.code, reply.retry_after_ms)
     })
 }
@@ -68,7 +68,7 @@ fn tiers_bounds_and_status_reject_before_anything_is_written() {
     pay.time_expire_ms = world.now.wall_us / 1000;
     world.feed(Input::Pay(pay));
     assert_eq!(
-        world.order_reply(pay.origin.waiter.correlation).expect("refused").code,
+        world.order_reply(pay.origin.waiter.correlation).expect("a rejection").code,
         Code::Expired
     );
     assert!(world.out.block.is_empty() && world.log.len() == blocks);
@@ -258,7 +258,7 @@ fn an_unknown_currency_is_rejected() {
     let mut pay = world.pay_input("a", 5);
     pay.currency = Currency::new(*b"CNX").expect("letters");
     world.feed(Input::Pay(pay));
-    let rejection = world.out.replies.pop().expect("refused");
+    let rejection = world.out.replies.pop().expect("a rejection");
     assert_eq!(rejection.code(), Code::InvalidField);
     assert_eq!(rejection.body.field_at_fault, Some("currency"));
     assert_eq!(pay_in(&mut world, "a", 5, b"XAU"), Code::InvalidField);
@@ -327,7 +327,7 @@ fn refunds_and_queries_have_separate_rates() {
     let request = world.refund("a", "r1", 10);
     assert!(world.refund_reply(request).is_none());
     let request = world.refund("a", "r2", 10);
-    let reply = world.refund_reply(request).expect("refused");
+    let reply = world.refund_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, 1000));
     assert_eq!(world.query("a").code, Code::Ok);
     assert_eq!(world.query("a").code, Code::RateLimited);

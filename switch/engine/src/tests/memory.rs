@@ -34,7 +34,7 @@ fn steady_load(times: usize) -> (u64, usize) {
 fn final_payments_leave_memory_despite_duplicate_responses() {
     for times in [1, 2] {
         let (peak, rejected) = steady_load(times);
-        assert!(peak < 50 && rejected == 0, "{times} times: {peak} in memory, {rejected} refused");
+        assert!(peak < 50 && rejected == 0, "{times} times: {peak} in memory, {rejected} rejected");
     }
 }
 

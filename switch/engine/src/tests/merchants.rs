@@ -13,7 +13,7 @@ fn run_as(world: &mut World, operator: &str, command: AdminCommand) -> Result<St
     world.out.admin.clear();
     world.feed(Input::Admin(AdminInput { ticket: 3, operator: short(operator), command }));
     world.run_until_idle();
-    world.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
+    world.out.admin.pop().expect("a response").1.map_err(|why| why.to_string())
 }
 
 fn guarded(names_limits: bool) -> IfExists {
@@ -163,7 +163,7 @@ fn the_last_site_that_may_lead_cannot_be_drained() {
         let command = drain(site, true);
         world.feed(Input::Admin(AdminInput { ticket, operator, command }));
     }
-    let (ticket, rejection) = world.out.admin.pop().expect("answered at once");
+    let (ticket, rejection) = world.out.admin.pop().expect("an immediate response");
     assert_eq!(ticket, 3);
     assert!(rejection.expect_err("the last one").to_string().contains("the last one"));
     world.run_until_idle();

@@ -49,7 +49,7 @@ fn find(world: &mut World, id: TransactionId) -> Result<String, Code> {
     let order = OrderRef::TransactionId(id);
     let query = OrderInput { order, digest: [0; 16], ..world.order_input("-", kind::QUERY) };
     world.feed(Input::Query(query));
-    let reply = world.order_reply(query.origin.waiter.correlation).expect("answered");
+    let reply = world.order_reply(query.origin.waiter.correlation).expect("a response");
     if reply.code == Code::Ok { Ok(reply.out_trade_no.to_string()) } else { Err(reply.code) }
 }
 
@@ -115,7 +115,7 @@ fn a_refund_whose_hashed_id_collides_is_rejected() {
     world.paid("a", 100);
     refund(&mut world, &first);
     let request = world.refund("a", &second, 10);
-    assert_eq!(world.refund_reply(request).expect("answered").code, Code::IdempotencyConflict);
+    assert_eq!(world.refund_reply(request).expect("a response").code, Code::IdempotencyConflict);
     assert_eq!(world.view("a").refunds.len(), 1);
 }
 

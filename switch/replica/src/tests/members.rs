@@ -240,7 +240,7 @@ fn a_site_removed_while_unreachable_learns_of_it_by_its_pre_vote() {
     assert!(cluster.members(3).contains(3), "it cannot know");
     cluster.cut.clear();
     cluster.ticks(200);
-    assert!(!cluster.members(3).contains(3), "its pre-vote was answered with the log");
+    assert!(!cluster.members(3).contains(3), "the response to its pre-vote was the log");
     assert_eq!((cluster.leader(), cluster.site(1).replica.term()), (Some(1), term));
     assert_eq!(cluster.site(3).replica.leader(), 0);
 }

@@ -544,7 +544,7 @@ fn three_stale_responses_in_a_row_report_clock_skew_until_one_verifies() {
                 _ => {}
             }
         }
-        assert_eq!(reported, [(6, true), (8, false)], "with which answer");
+        assert_eq!(reported, [(6, true), (8, false)], "with which response");
     });
 }
 

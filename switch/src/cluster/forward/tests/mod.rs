@@ -449,7 +449,7 @@ fn the_requests_of_a_dead_site_are_dropped() {
         // The response comes too late and is dropped.
         sites[1].worker().mode = Mode::Respond;
         let responded = || sites[1].worker().kept.is_empty();
-        eventually_async("it is answered", responded).await;
+        eventually_async("it gets a response", responded).await;
         assert!(sites[1].is_idle());
     });
 }
@@ -500,7 +500,7 @@ fn a_stopping_leader_takes_no_more_and_finishes_what_it_has() {
         sites[1].net.load.draining.set(true);
         gateway.query(2, 0).await;
         let rejected = || sites[1].net.metrics.peer(1).unwrap().forwarded_here.value() >= 2;
-        eventually_async("the second is refused", rejected).await;
+        eventually_async("the second is rejected", rejected).await;
         assert!(sites[1].net.load.outstanding.get() >= 1, "the first is waited for");
         sites[1].worker().mode = Mode::Respond;
         assert_eq!(gateway.response().await, (1, Code::Ok, 2, 2, 0));
@@ -659,7 +659,7 @@ fn an_unreadable_response_does_not_affect_the_others() {
         assert_eq!(
             sites[0].forward().site(2).unwrap().in_flight.get(),
             1,
-            "the second is answered"
+            "the second has its response"
         );
     });
 }

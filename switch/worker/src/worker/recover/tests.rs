@@ -99,7 +99,7 @@ fn a_damaged_batch_under_a_checkpoint_is_rejected_and_kept() {
     for _ in 0..2 {
         let rejected = start(&disk, &settings).unwrap_err();
         assert!(matches!(rejected, LogError::Rejected(_)), "{rejected}");
-        assert!(contents() == before, "refusing changes nothing");
+        assert!(contents() == before, "a rejection changes nothing");
     }
     disk.edit(1, |bytes| bytes[at] ^= 4);
     assert_eq!(start(&disk, &settings).unwrap(), BLOCKS);

@@ -386,7 +386,11 @@ impl Checker {
         if is_outcome(body) && !has_id {
             assert_eq!((durable, body.state), (None, OrderState::Closed), "6: {key}");
         } else if is_outcome(body) {
-            assert_eq!(durable, Some(body.state), "6: {key} answered before it was committed");
+            assert_eq!(
+                durable,
+                Some(body.state),
+                "6: {key} got its outcome before it was committed"
+            );
         }
     }
 
@@ -425,9 +429,9 @@ impl Checker {
         let charged = channels.charges(prefix).filter(|charge| charge.charged == 1).count();
         match self.outcomes.get(&key) {
             Some(OrderState::Failed | OrderState::Closed) => {
-                assert_eq!(balance, 0, "3: {key} answered as not paid but charged");
+                assert_eq!(balance, 0, "3: {key} reported as not paid but charged");
             }
-            Some(OrderState::Paid) => assert_eq!(charged, 1, "3: {key} answered PAID"),
+            Some(OrderState::Paid) => assert_eq!(charged, 1, "3: {key} reported as PAID"),
             _ => {}
         }
         let Some(view) = self.view(setup, key) else {

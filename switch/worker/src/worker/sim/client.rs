@@ -252,7 +252,7 @@ impl Clients {
             (action, is_captured)
             && is_sound
         {
-            assert_eq!(reply.amount, minor, "5: {key} answered for another content");
+            assert_eq!(reply.amount, minor, "5: {key} got a response for other content");
         }
         // The order was closed before its payment arrived, so there is no payment.
         if reply.transaction_id.is_none() {

@@ -373,7 +373,7 @@ fn requests_that_wait_for_the_store_are_sent_to_the_next_leader() {
     });
     let rejected = sent_id.map(|sent_id| (sent_id, Code::NotLeader, OrderState::None));
     assert_eq!(scenario.stalled_responses(), rejected);
-    assert_eq!(scenario.responses(), [], "the look comes late, and answers nobody twice");
+    assert_eq!(scenario.responses(), [], "the lookup comes late, and nobody gets two responses");
 }
 
 /// Crashes at a step of storing, and starts again. Returns how many keys and states it found.

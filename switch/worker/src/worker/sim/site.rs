@@ -136,7 +136,7 @@ impl Site {
         let closed = match LockedLog::with_disk(disk, setup.log()) {
             Ok(closed) => closed,
             Err(LogError::Poisoned(_) | LogError::Disk(_)) => return false,
-            Err(error) => panic!("site {} refuses its log: {error}", self.id),
+            Err(error) => panic!("site {} rejects its log: {error}", self.id),
         };
         let mut recovering = Recovering::new(&settings, closed.checkpoints().as_ref()).unwrap();
         recovering.set_mutation(setup.rule());
@@ -155,13 +155,13 @@ impl Site {
         let (log, recovery) = match closed.open(&mut replay) {
             Ok(opened) => opened,
             Err(LogError::Poisoned(_) | LogError::Disk(_)) => return false,
-            Err(error) => panic!("site {} refuses its log: {error}", self.id),
+            Err(error) => panic!("site {} rejects its log: {error}", self.id),
         };
         let shared = Arc::new(shared(self.id, setup));
         shared.log_is_empty.store(recovery.frames == 0, Ordering::Relaxed);
         let history = Arc::clone(&self.history);
         if let Err(error) = recovering.check(&recovery.shards) {
-            panic!("site {} refuses its log: {error}", self.id);
+            panic!("site {} rejects its log: {error}", self.id);
         }
         let (mut shards, last) = recovering.finish(&history);
         self.gaps += shards.iter().filter(|shard| shard.gap.is_some()).count();

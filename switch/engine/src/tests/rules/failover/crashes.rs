@@ -164,11 +164,11 @@ fn c7_a_conflict_with_an_uncommitted_payment_is_not_reported() {
     assert!(reply.retry_after_ms > 0, "it is to be asked again");
     world.run_until_idle();
     let again = world.pay("a", 101);
-    assert_eq!(world.order_reply(again).expect("refused").code, Code::IdempotencyConflict);
+    assert_eq!(world.order_reply(again).expect("a rejection").code, Code::IdempotencyConflict);
     let mut world = World::new();
     world.pay("a", 100);
     world.pay("a", 101);
     world.crash_at(world.log.len());
     let request = world.send_query("a");
-    assert_eq!(world.order_reply(request).expect("answered").code, Code::OrderNotFound);
+    assert_eq!(world.order_reply(request).expect("a response").code, Code::OrderNotFound);
 }

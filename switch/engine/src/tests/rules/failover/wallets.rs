@@ -139,7 +139,7 @@ fn after_any_crash_the_payer_is_charged_once_and_only_if_paid() {
             for point in points {
                 let steps =
                     (0..).take_while(|step| run_payment(is_order, pays_after_s, *step, point));
-                assert!(steps.count() >= 4, "charge, question, and the money's way back");
+                assert!(steps.count() >= 4, "charge, query, and the money's way back");
             }
         }
     }

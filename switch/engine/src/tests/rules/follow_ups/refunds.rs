@@ -23,7 +23,7 @@ fn c9_refunds_are_rejected_by_state_and_sum() {
     assert_eq!(refund_code(&mut world, "a", "r1", 60), Code::Ok);
     let behind = world.refund("a", "r2", 41);
     world.run_until_idle();
-    let reply = world.refund_reply(behind).expect("answered");
+    let reply = world.refund_reply(behind).expect("a response");
     assert_eq!(reply.code, Code::RefundExceedsPaid, "sees the proposal");
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::RefundExceedsPaid);
     let send = world.sent(Operation::Refund);
@@ -44,8 +44,8 @@ fn c9_a_refund_id_moves_money_once() {
     let send = world.sent(Operation::Refund);
     world.assert_nothing_sent();
     world.respond(&send, ChannelStatus::Success);
-    assert!(!world.refund_reply(first).expect("answered").replayed);
-    assert!(world.refund_reply(twin).expect("answered").replayed);
+    assert!(!world.refund_reply(first).expect("a response").replayed);
+    assert!(world.refund_reply(twin).expect("a response").replayed);
     let again = world.refund("a", "r1", 40);
     let reply = world.refund_reply(again).expect("stored");
     assert_eq!((reply.state, reply.replayed, reply.refunded), (RefundState::Success, true, 40));
@@ -106,7 +106,7 @@ fn c9_a_paid_order_whose_cancel_was_rejected_is_refunded() {
     let refund = world.sent(Operation::Refund);
     assert_eq!(&refund.request.refund_no.expect("numbered").as_str()[26..27], "R");
     world.respond(&refund, ChannelStatus::Success);
-    let reply = world.refund_reply(request).expect("answered");
+    let reply = world.refund_reply(request).expect("a response");
     assert_eq!((reply.code, reply.state, reply.refunded), (Code::Ok, RefundState::Success, 60));
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::RefundExceedsPaid);
     // A cancel's key is its order: a repeated cancel reports the first one's outcome.

@@ -24,7 +24,7 @@ pub(super) fn rename(world: &mut World, channel: u16, name: &str) -> Result<Stri
     world.feed(Input::Admin(AdminInput { ticket: 77, operator: short("anna"), command }));
     world.run_until_idle();
     let responses = std::mem::take(&mut world.out.admin);
-    let response = responses.into_iter().find(|(ticket, _)| *ticket == 77).expect("answered").1;
+    let response = responses.into_iter().find(|(ticket, _)| *ticket == 77).expect("a response").1;
     response.map_err(|why| why.to_string())
 }
 
@@ -157,11 +157,11 @@ fn an_invalid_rename_is_rejected_with_the_reason() {
         (1, "New Name", "a-z"),
         (3, "new-name", "no channel 3"),
     ] {
-        let rejection = rename(&mut world, channel_id, name).expect_err("refused");
+        let rejection = rename(&mut world, channel_id, name).expect_err("a rejection");
         assert!(rejection.contains(why), "{rejection}");
     }
     let mut released = World::at_level_1(config(vec![channel(1)]));
-    let rejection = rename(&mut released, 1, "new-name").expect_err("refused");
+    let rejection = rename(&mut released, 1, "new-name").expect_err("a rejection");
     assert!(rejection.contains("needs format level 2"), "{rejection}");
 }
 
@@ -292,7 +292,7 @@ fn timeouts_are_counted() {
     let mut world = World::new();
     world.pay_until_sent("a", 100);
     world.paid("b", 100);
-    for waits_for in ["the charge", "the first question"] {
+    for waits_for in ["the charge", "the first query"] {
         world.advance(5 * SECOND + 3 * SECOND / 4);
         assert_eq!(world.engine.take_timeouts().next(), Some((1, 1)), "{waits_for}");
     }

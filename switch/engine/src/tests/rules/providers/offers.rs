@@ -59,7 +59,7 @@ fn unpaid(world: &mut World) -> (Vec<u64>, Send) {
 }
 
 fn reply_to(world: &mut World, request: u64) -> (OrderState, Option<String>) {
-    let ReplyBody { fields, offer, .. } = world.take_reply(request).expect("answered");
+    let ReplyBody { fields, offer, .. } = world.take_reply(request).expect("a response");
     let Fields::Order(reply) = fields else { panic!("a refund reply") };
     (reply.state, offer.map(|offer| offer.text.clone()))
 }
@@ -148,7 +148,7 @@ fn an_order_without_an_offer_ends_with_its_response_and_is_closed_once() {
             Some(status) => world.respond(&charge, status),
             None => world.advance(6 * SECOND),
         }
-        let reply = world.order_reply(request).expect("answered");
+        let reply = world.order_reply(request).expect("a response");
         assert_eq!((reply.state, reply.reason), (OrderState::Failed, Reason::NotSent));
         let close = world.sent(Operation::Reverse);
         assert_eq!(close.request.charge_no, charge.request.charge_no);

@@ -13,7 +13,7 @@ fn c10_close_of_a_paid_order_is_rejected_and_of_a_closed_one_repeats() {
     let mut world = World::new();
     world.paid("a", 100);
     let request = world.close("a");
-    assert_eq!(world.order_reply(request).expect("refused").code, Code::OrderPaid);
+    assert_eq!(world.order_reply(request).expect("a rejection").code, Code::OrderPaid);
     world.pay("b", 100);
     world.run_until_idle();
     world.sent(Operation::Charge);
@@ -23,7 +23,7 @@ fn c10_close_of_a_paid_order_is_rejected_and_of_a_closed_one_repeats() {
     let reverse = world.sent(Operation::Reverse);
     world.respond(&reverse, ChannelStatus::Reversed);
     for request in [first, second] {
-        assert_eq!(world.order_reply(request).expect("answered").state, OrderState::Closed);
+        assert_eq!(world.order_reply(request).expect("a response").state, OrderState::Closed);
     }
     let third = world.close("b");
     assert!(world.order_reply(third).expect("stored").replayed);
@@ -38,7 +38,7 @@ fn c10_a_close_before_begin_is_durable_sends_nothing() {
     world.run_until_idle();
     world.assert_nothing_sent();
     for request in [paying, closing] {
-        assert_eq!(world.order_reply(request).expect("answered").state, OrderState::Closed);
+        assert_eq!(world.order_reply(request).expect("a response").state, OrderState::Closed);
     }
     assert_eq!(world.engine.stats().channels[0].in_flight, 0);
     world.assert_follower_agrees();
@@ -54,13 +54,13 @@ fn c10_reverse_of_a_paid_order_is_a_full_refund_and_excludes_others() {
     let refund = world.sent(Operation::Refund);
     assert_eq!(&refund.request.refund_no.expect("numbered").as_str()[26..27], "V");
     world.respond(&refund, ChannelStatus::Success);
-    let reply = world.order_reply(request).expect("answered");
+    let reply = world.order_reply(request).expect("a response");
     assert_eq!((reply.state, reply.refunded), (OrderState::Paid, 100));
     world.paid("b", 100);
     assert_eq!(refund_code(&mut world, "b", "r1", 1), Code::Ok);
     let request = world.reverse("b");
     world.run_until_idle();
-    assert_eq!(world.order_reply(request).expect("refused").code, Code::HasRefund);
+    assert_eq!(world.order_reply(request).expect("a rejection").code, Code::HasRefund);
     world.run_until_idle();
     world.assert_follower_agrees();
 }
@@ -79,7 +79,7 @@ fn c10_a_cancel_on_an_irreversible_channel_refunds_the_charge() {
     let refund = world.sent(Operation::Refund);
     world.respond(&refund, ChannelStatus::Success);
     for request in [paying, closing] {
-        assert_eq!(world.order_reply(request).expect("answered").state, OrderState::Closed);
+        assert_eq!(world.order_reply(request).expect("a response").state, OrderState::Closed);
     }
     world.assert_follower_agrees();
 }
@@ -99,7 +99,7 @@ fn c10_a_due_query_waits_until_the_cancel_is_durable() {
     world.advance(SECOND);
     let query = world.sent(Operation::Query);
     world.respond_as(query.operation, &charge, ChannelStatus::Declined, 1);
-    assert_eq!(world.order_reply(closing).expect("answered").state, OrderState::Closed);
+    assert_eq!(world.order_reply(closing).expect("a response").state, OrderState::Closed);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn c10_a_cancel_that_the_channel_rejects_leaves_the_order_paid() {
     world.respond(&charge, ChannelStatus::Success);
     let refund = world.sent(Operation::Refund);
     world.respond_as(refund.operation, &refund, ChannelStatus::Declined, 4);
-    let reply = world.order_reply(closing).expect("answered");
+    let reply = world.order_reply(closing).expect("a response");
     assert_eq!(
         (reply.code, reply.state, reply.reason),
         (Code::OrderPaid, OrderState::Paid, Reason::CancelRefused)
@@ -126,10 +126,10 @@ fn c10_a_reverse_that_meets_a_proposed_success_becomes_a_refund() {
     let reversing = world.reverse("a");
     let closing = world.close("a");
     world.run_until_idle();
-    assert_eq!(world.order_reply(closing).expect("refused").code, Code::OrderPaid);
+    assert_eq!(world.order_reply(closing).expect("a rejection").code, Code::OrderPaid);
     let refund = world.sent(Operation::Refund);
     world.respond(&refund, ChannelStatus::Success);
-    assert_eq!(world.order_reply(reversing).expect("answered").refunded, 100);
+    assert_eq!(world.order_reply(reversing).expect("a response").refunded, 100);
 }
 
 #[test]

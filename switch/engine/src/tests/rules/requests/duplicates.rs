@@ -36,9 +36,9 @@ fn c6_duplicates_of_an_open_payment_wait_and_the_excess_gets_processing() {
     world.assert_nothing_sent();
     world.respond(&send, ChannelStatus::Success);
     for request in [early, later[0], later[1]] {
-        assert!(world.order_reply(request).expect("all are answered").replayed);
+        assert!(world.order_reply(request).expect("a response to each").replayed);
     }
-    assert!(!world.order_reply(first).expect("answered").replayed);
+    assert!(!world.order_reply(first).expect("a response").replayed);
     assert_eq!(world.engine.stats().waiters, 0);
 }
 
@@ -47,7 +47,7 @@ fn c6_the_same_order_id_with_other_content_conflicts() {
     let mut world = World::new();
     world.paid("a", 100);
     let request = world.pay("a", 101);
-    let reply = world.order_reply(request).expect("refused");
+    let reply = world.order_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.state), (Code::IdempotencyConflict, OrderState::None));
     assert_eq!((reply.amount, reply.transaction_id), (0, None), "no details of the original");
 }

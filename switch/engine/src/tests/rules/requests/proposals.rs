@@ -22,7 +22,7 @@ fn check(send: impl Fn(&mut World) -> u64, code: Code) {
             world.hand_over(false);
         }
         let reply = world.out.replies.iter().find(|reply| reply.waiter.correlation == request);
-        assert_eq!(reply.expect("answered").code(), if commits { code } else { Code::NotLeader });
+        assert_eq!(reply.expect("a response").code(), if commits { code } else { Code::NotLeader });
     }
 }
 
@@ -76,7 +76,7 @@ fn giving_up_does_not_hide_a_proposed_cancel() {
     world.respond_uncommitted(&queries[1], ChannelStatus::NotFound);
     world.respond_uncommitted(&charge, ChannelStatus::Success);
     world.run_until_idle();
-    let reply = world.order_reply(closing).expect("answered");
+    let reply = world.order_reply(closing).expect("a response");
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Processing));
     assert_ne!(world.view("a").state, OrderState::Paid, "and nothing goes back");
 }

@@ -16,14 +16,14 @@ fn a_rejected_close_or_reverse_reports_the_state_and_transaction_id() {
     let refund = world.sent(Operation::Refund);
     world.respond(&refund, ChannelStatus::Success);
     let request = world.reverse("refunded");
-    let reply = world.order_reply(request).expect("refused");
+    let reply = world.order_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.state), (Code::HasRefund, OrderState::Paid));
     assert_eq!((reply.transaction_id, reply.amount, reply.refunded), (paid, 100, 30));
     world.paid("old", 100);
     let old = Some(world.view("old").transaction_id);
     world.advance(world.config.reverse_window_us + SECOND);
     let request = world.reverse("old");
-    let reply = world.order_reply(request).expect("refused");
+    let reply = world.order_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.state), (Code::WindowClosed, OrderState::Paid));
     assert_eq!(reply.transaction_id, old);
 }
@@ -40,7 +40,7 @@ fn a_rate_limited_reversal_reports_the_state_and_a_retry_delay() {
     }
     world.reverse("a");
     let request = world.reverse("b");
-    let reply = world.order_reply(request).expect("refused");
+    let reply = world.order_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.state), (Code::RateLimited, OrderState::Paid));
     assert!(reply.transaction_id.is_some() && reply.retry_after_ms > 0);
 }
@@ -51,7 +51,7 @@ fn a_rejected_refund_reports_the_transaction_id_and_sums() {
     let open = world.pay("open", 100);
     world.run_until_idle();
     let request = world.refund("open", "r1", 1);
-    let reply = world.refund_reply(request).expect("refused");
+    let reply = world.refund_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.state), (Code::OrderNotFinal, RefundState::None));
     let charge = world.sent(Operation::Charge);
     world.respond(&charge, ChannelStatus::Success);
@@ -60,7 +60,7 @@ fn a_rejected_refund_reports_the_transaction_id_and_sums() {
     world.refund("open", "r1", 60);
     world.run_until_idle();
     let request = world.refund("open", "r2", 41);
-    let reply = world.refund_reply(request).expect("refused");
+    let reply = world.refund_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.transaction_id), (Code::RefundExceedsPaid, id));
     assert_eq!((reply.amount, reply.refunded, reply.refunding), (0, 0, 60));
     let reply = world.query_refund("open", "r2");
@@ -74,7 +74,7 @@ fn a_conflicting_request_learns_nothing_of_the_original() {
     world.refund("a", "r1", 40);
     world.run_until_idle();
     let request = world.refund("a", "r1", 41);
-    let reply = world.refund_reply(request).expect("refused");
+    let reply = world.refund_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.state), (Code::IdempotencyConflict, RefundState::None));
     assert_eq!((reply.transaction_id, reply.currency, reply.refunding), (None, None, 0));
 }
@@ -84,7 +84,7 @@ fn a_refund_of_an_uncommitted_payment_must_be_retried() {
     let mut world = World::new();
     world.pay("a", 100);
     let request = world.refund("a", "r1", 1);
-    let reply = world.refund_reply(request).expect("refused");
+    let reply = world.refund_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.transaction_id), (Code::Overloaded, None));
     assert!(reply.retry_after_ms > 0);
 }
@@ -95,7 +95,7 @@ fn a_pay_that_expires_too_late_is_rejected_with_that_reason() {
     let mut pay = world.pay_input("a", 100);
     pay.time_expire_ms += world.config.expire_max_us / 1000;
     world.feed(Input::Pay(pay));
-    let reply = world.out.replies.pop().expect("refused");
+    let reply = world.out.replies.pop().expect("a rejection");
     assert_eq!(
         (reply.code(), reply.body.field_at_fault),
         (Code::InvalidField, Some("time_expire"))
@@ -108,7 +108,7 @@ fn only_a_close_that_came_before_makes_a_close_a_replay() {
     world.paid("a", 100);
     for _ in 0..2 {
         let request = world.close("a");
-        let reply = world.order_reply(request).expect("refused");
+        let reply = world.order_reply(request).expect("a rejection");
         assert_eq!((reply.code, reply.replayed), (Code::OrderPaid, false));
     }
     world.pay("b", 100);
@@ -133,12 +133,12 @@ fn a_forbidden_token_is_rejected_by_name_unless_its_payment_is_known() {
     let mut pay = world.pay_input("b", 100);
     pay.forbidden_token = true;
     world.feed(Input::Pay(pay));
-    let reply = world.out.replies.pop().expect("refused");
+    let reply = world.out.replies.pop().expect("a rejection");
     assert_eq!(
         (reply.code(), reply.body.field_at_fault),
         (Code::InvalidField, Some("payer_token"))
     );
-    assert!(world.out.block.is_empty(), "what is refused is not written down");
+    assert!(world.out.block.is_empty(), "what is rejected is not written down");
 }
 
 /// A rejection is not logged, so it says nothing about a request that is still in transit.

@@ -117,7 +117,7 @@ impl World {
             self.run_until_idle();
             return Ok(self.sent(Operation::Charge));
         };
-        assert!(self.out.block.is_empty(), "a refusal writes no record");
+        assert!(self.out.block.is_empty(), "a rejection writes no record");
         let Fields::Order(fields) = reply.fields else { panic!("a refund reply") };
         Err((fields.code, reply.field_at_fault))
     }
@@ -155,7 +155,7 @@ impl World {
         let command = AdminCommand::DrainChannel { channel, drained };
         self.feed(Input::Admin(AdminInput { ticket: 7, operator: short("anna"), command }));
         self.run_until_idle();
-        self.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
+        self.out.admin.pop().expect("a response").1.map_err(|why| why.to_string())
     }
 
     fn skips(&mut self) -> Vec<(u16, &'static str, u64)> {
@@ -276,7 +276,7 @@ fn an_unresponsive_provider_is_the_last_choice_until_it_responds() {
     world.set_reached(1, false);
     assert_eq!(world.tries(QR), [2, 1]);
     world.set_reached(2, false);
-    assert_eq!(world.tries(QR), [1, 2], "nothing is refused for that");
+    assert_eq!(world.tries(QR), [1, 2], "nothing is rejected for that");
     world.set_reached(2, true);
     world.hand_over(true);
     assert_eq!(world.routed(QR), Ok(2));

@@ -43,7 +43,7 @@ fn irreversible() -> World {
 fn decide(world: &mut World, refund: Option<&str>, decision: Ruling) -> Result<String, String> {
     world.decide_as(refund, decision, "ben");
     world.run_until_idle();
-    world.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
+    world.out.admin.pop().expect("a response").1.map_err(|why| why.to_string())
 }
 
 fn amount(minor: i64) -> Option<Amount> {
@@ -60,7 +60,7 @@ fn c5_every_decision_needs_two_operators() {
     let mut not_moved = |second: &str| {
         world.decide(None, false, second);
         world.run_until_idle();
-        world.out.admin.pop().expect("answered").1
+        world.out.admin.pop().expect("a response").1
     };
     assert!(not_moved("").is_err(), "needs a second person");
     assert!(not_moved("anna").is_err(), "needs another person");
@@ -101,7 +101,7 @@ fn c5_gateways_receive_the_amount_that_moved() {
         let (_, event, parts) = world.out.events.remove(0);
         assert_eq!((event.state, event.amount, parts.moved), (OrderState::Paid, moved, part));
         world.send_query("a");
-        let reply = world.out.replies.pop().expect("answered").body;
+        let reply = world.out.replies.pop().expect("a response").body;
         assert_eq!(reply.moved, part);
     }
 }
@@ -384,7 +384,7 @@ fn an_overdue_close_gets_its_reply_when_a_decision_cancels_the_payment() {
     world.feed(Input::Tick);
     assert!(world.order_reply(close).is_none(), "no cancel is durable yet");
     world.run_until_idle();
-    assert_eq!(world.order_reply(close).expect("answered").code, Code::Ok);
+    assert_eq!(world.order_reply(close).expect("a response").code, Code::Ok);
 }
 
 /// No refund could carry such an amount, so the payment would never end.

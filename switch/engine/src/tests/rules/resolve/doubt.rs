@@ -18,7 +18,7 @@ fn c3_not_sent_goes_to_the_next_channel_and_ends_failed_without_one() {
     let second = world.sent(Operation::Charge);
     assert_eq!(second.channel, 2);
     world.evidence(second.operation, Evidence::NotSent);
-    let reply = world.order_reply(request).expect("answered");
+    let reply = world.order_reply(request).expect("a response");
     assert_eq!((reply.state, reply.reason), (OrderState::Failed, Reason::NotSent));
     world.assert_follower_agrees();
 }
@@ -44,7 +44,7 @@ fn c3_a_decline_for_funds_does_not_fail_over() {
         Reason::InsufficientFunds.wire(),
     );
     world.assert_nothing_sent();
-    assert_eq!(world.order_reply(request).expect("answered").reason, Reason::InsufficientFunds);
+    assert_eq!(world.order_reply(request).expect("a response").reason, Reason::InsufficientFunds);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn c3_a_channel_that_is_down_is_skipped_and_a_lost_link_causes_doubt() {
     world.run_until_idle();
     assert_eq!(world.view("a").attempts[0].state, AttemptState::Unknown);
     let request = world.pay("b", 100);
-    assert_eq!(world.order_reply(request).expect("refused").code, Code::ChannelUnavailable);
+    assert_eq!(world.order_reply(request).expect("a rejection").code, Code::ChannelUnavailable);
     world.advance(3 * SECOND);
     world.assert_nothing_sent();
     world.feed(Input::ChannelUp { channel: 2, up: true });
@@ -74,14 +74,14 @@ fn c3_a_mismatched_amount_or_id_goes_to_operators() {
     world.run_until_idle();
     let send = world.sent(Operation::Charge);
     world.evidence(send.operation, success(&send, 99));
-    let reply = world.order_reply(request).expect("answered");
+    let reply = world.order_reply(request).expect("a response");
     assert_eq!((reply.state, reply.reason), (OrderState::Manual, Reason::Integrity));
     assert!(has_alarm(&world, AlarmKind::Integrity));
     assert_eq!(world.engine.stats().manual, 1);
     let mut decide = |second: &str| {
         world.decide(None, true, second);
         world.run_until_idle();
-        world.out.admin.pop().expect("answered").1
+        world.out.admin.pop().expect("a response").1
     };
     assert!(decide("anna").is_err(), "needs another person");
     assert!(decide("ben").is_ok());
@@ -282,13 +282,13 @@ fn c4_a_payment_whose_charge_was_being_reversed_reports_why_it_failed() {
     let mut world = World::with(config(channels.clone()));
     let (request, _, reverse) = given_up(&mut world);
     world.respond(&reverse, ChannelStatus::Reversed);
-    let reply = world.order_reply(request).expect("answered");
+    let reply = world.order_reply(request).expect("a response");
     assert_eq!((reply.state, reply.reason), (OrderState::Failed, Reason::NotSent));
     let mut world = World::with(config(channels));
     let (request, charge, _) = given_up(&mut world);
     let funds = Reason::InsufficientFunds.wire();
     world.respond_as(charge.operation, &charge, ChannelStatus::Declined, funds);
-    let reply = world.order_reply(request).expect("answered");
+    let reply = world.order_reply(request).expect("a response");
     assert_eq!((reply.state, reply.reason), (OrderState::Failed, Reason::InsufficientFunds));
     world.assert_follower_agrees();
 }

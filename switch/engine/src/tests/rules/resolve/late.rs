@@ -12,7 +12,7 @@ fn c8_late_success_resolves_doubt() {
     let mut world = World::new();
     let (request, send) = in_doubt(&mut world, "a");
     world.respond(&send, ChannelStatus::Success);
-    assert_eq!(world.order_reply(request).expect("answered").state, OrderState::Paid);
+    assert_eq!(world.order_reply(request).expect("a response").state, OrderState::Paid);
     assert_eq!(world.engine.stats().in_doubt, 0);
 }
 
@@ -26,7 +26,7 @@ fn c8_late_success_while_reversing_does_not_stop_the_reversal() {
     world.respond(&send, ChannelStatus::Success);
     assert_eq!(world.view("a").attempts[0].state, AttemptState::Reversing);
     world.respond(&reverse, ChannelStatus::Reversed);
-    let reply = world.order_reply(closing).expect("answered");
+    let reply = world.order_reply(closing).expect("a response");
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Closed));
     // The late success is verified by one query and changes nothing.
     world.respond(&send, ChannelStatus::Success);

@@ -463,7 +463,7 @@ impl Cluster {
     /// Returns `Ok` if all work has ended, and otherwise describes what is unfinished.
     fn check_idle(&self) -> Result<(), String> {
         if self.now() < self.late_until_us {
-            return Err("a late answer".into());
+            return Err("a late response".into());
         }
         for (shard, shard_id) in (0..self.setup.shards).map(|shard| (usize::from(shard), shard)) {
             let last = self.checker.applied(shard_id);
@@ -505,7 +505,7 @@ impl Cluster {
         }
         match self.clients.calls.iter().filter(|call| !call.done).count() {
             0 => Ok(()),
-            open => Err(format!("{open} calls without answer")),
+            open => Err(format!("{open} calls without a response")),
         }
     }
 

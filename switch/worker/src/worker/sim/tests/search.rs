@@ -41,7 +41,7 @@ fn search() {
             let flaw = Flaw::Rule(Mutation::TimeoutIsDecline);
             Cluster::new(seed, shape(seed).1.with(flaw), false).run();
         },
-        canary_violates: "answered as not paid but charged",
+        canary_violates: "reported as not paid but charged",
     }
     .start();
 }
