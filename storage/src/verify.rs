@@ -158,7 +158,7 @@ pub(crate) fn scan_error(error: ScanError) -> VerifyError {
     match error {
         ScanError::Damage(damage) => VerifyError::Damage(damage),
         ScanError::Disk(error) => VerifyError::Disk(error),
-        ScanError::Replay(..) => unreachable!("the offline visitor never refuses"),
+        ScanError::Replay(..) => unreachable!("the offline visitor never rejects a frame"),
     }
 }
 

@@ -263,7 +263,7 @@ impl Replica {
 
     pub(super) fn apply_change(&mut self, entry: &Entry) {
         let Some(change) = members::parse(&entry.data) else {
-            debug_assert!(false, "refused where it came from");
+            debug_assert!(false, "the sender would have rejected it");
             return;
         };
         let before = self.members;

@@ -233,7 +233,7 @@ impl Engine {
         ProbeResult {
             money: Amount::new(entry.amount).map(|amount| (amount, entry.currency)),
             reference: entry.reference,
-            ..ProbeResult::new(at.expect("at least one question"), State::Listed)
+            ..ProbeResult::new(at.expect("at least one query"), State::Listed)
         }
     }
 

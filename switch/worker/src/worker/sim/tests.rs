@@ -86,9 +86,9 @@ fn hold(name: &str, shape: Shape, count: u64) {
     }
     println!(
         "{ran} seeds of {sites} sites in {:.1} s: {} s simulated, {crashes} crashes, \
-         {terms} terms, {responses} answers, {installed} states sent, {raised} levels raised, \
-         {recalled} looks for payments, {gaps} histories copied, \
-         {rejected_parts} split blocks refused, {throttled} throttled, products {products:b}",
+         {terms} terms, {responses} responses, {installed} snapshots, {raised} levels raised, \
+         {recalled} history lookups, {gaps} histories copied, \
+         {rejected_parts} split blocks rejected, {throttled} throttled, products {products:b}",
         started.elapsed().as_secs_f64(),
         virtual_us / 1_000_000,
     );
