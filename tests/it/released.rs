@@ -6,6 +6,7 @@ mod forced;
 mod keys;
 mod restore;
 mod sets;
+mod shares;
 mod shops;
 
 use std::collections::{BTreeMap, BTreeSet};

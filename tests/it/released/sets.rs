@@ -5,7 +5,6 @@
 //! which give a merchant separate accounts for channels of one kind.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use switch::engine::Level;
@@ -54,16 +53,9 @@ fn serve_preserved(world: &World) -> Process {
 
 /// The stored report is readable, and the stored file still has the difference that was accepted.
 fn assert_bills(world: &World) {
-    let (day, site) = (world.read("saved/day"), world.deployment.address("admin", "tls_listen"));
-    // By curl's clock, the site's certificate may have expired.
-    let report = Command::new("curl")
-        .args(["-fsSk", "--cert", "certs/alice.pem", "--key", "certs/alice.key"])
-        .arg(format!(
-            "https://{site}/v1/bills/report?site=1&service=csv&account=cardsEUR&day={day}"
-        ))
-        .current_dir(world.deployment.file(""))
-        .output();
-    assert_includes(&done(&report.unwrap()).parse().unwrap(), &saved(world, "report"));
+    let day = world.read("saved/day");
+    let report = format!("bills/report?site=1&service=csv&account=cardsEUR&day={day}");
+    assert_includes(&world.admin_api(&report, &[]), &saved(world, "report"));
     for (currency, verdict) in [("CNY", "No differences"), ("EUR", "1 difference. Accepted")] {
         let line = format!("reconcile --service csv --account cards{currency} --day {day}");
         let printed = done(&world.payswitch(&line));

@@ -99,6 +99,18 @@ impl World {
         self.payswitch(&format!("admin --cert certs/{name}.pem --key certs/{name}.key {line}"))
     }
 
+    /// Calls the admin API as `alice`, with further options for curl.
+    pub(super) fn admin_api(&self, path: &str, options: &[&str]) -> Value {
+        // By curl's clock, the site's certificate may have expired.
+        let response = Command::new("curl")
+            .args(["-fsSk", "--cert", "certs/alice.pem", "--key", "certs/alice.key"])
+            .args(options)
+            .arg(format!("https://{}/v1/{path}", self.deployment.address("admin", "tls_listen")))
+            .current_dir(self.deployment.file(""))
+            .output();
+        done(&response.unwrap()).parse().unwrap()
+    }
+
     pub(super) fn serve(&self) -> Process {
         let deployment = &self.deployment;
         let command = self.command("payswitch", "serve");
