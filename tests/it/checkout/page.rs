@@ -158,7 +158,7 @@ fn the_desktop_changes_wallet(it: &mut Fixture) {
     let offer = |it: &mut Fixture, wallet: &str, app: &str| {
         it.tap(&format!("pay-{wallet}"));
         if wallet == "alipay" {
-            it.browser.shows("main", "can take five minutes");
+            it.browser.shows("main", "can take several minutes");
             it.tap("proceed");
         }
         it.browser.shows("main", &format!("Open {app} on"));

@@ -18,9 +18,10 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::message::{Checkout, LinkTerms, LinkValidity, Marker, OrderRef, Tags, kind};
 use protocol::money::{Amount, Currency};
 
-/// How long a try that a restore has lost may stay payable. Some providers learn of a try only when
-/// its payer acts, so this is the try's lifetime of three minutes plus a grace period.
-pub(crate) const LOST_TRY_MS: u64 = 300_000;
+/// The hosted checkout lets each try expire after this time.
+const TRY_LIFE_MS: u64 = 180_000;
+/// A lost try counts as payable for at least this long after its expiry.
+const LOST_TRY_MARGIN_MIN_MS: u64 = 120_000;
 
 /// A request that gets its response from a committed marker.
 pub(crate) enum Requester {
@@ -171,14 +172,23 @@ impl Engine {
         }
     }
 
+    /// How long a try that a restore has lost may stay payable. Some providers learn of a try only
+    /// when its payer acts, so no query proves its end. Its channel is unknown, so the longest
+    /// margin applies.
+    pub(crate) fn lost_try_ms(&self) -> u64 {
+        let channels = (1..).take(self.config.channels.len());
+        let margins_ms = channels.map(|it| self.payable_margin_us(it) / 1000);
+        TRY_LIFE_MS + margins_ms.fold(LOST_TRY_MARGIN_MIN_MS, u64::max)
+    }
+
     fn validity(&self, link: &Order) -> LinkValidity {
         let (expire_ms, restored_ms) = (link.time_expire_ms, self.restored_ms());
         let (end_ms, end) = if link.created_ms >= restored_ms {
             (expire_ms, LinkValidity::Expired)
         } else if expire_ms <= restored_ms {
-            (expire_ms + LOST_TRY_MS, LinkValidity::Expired)
+            (expire_ms + self.lost_try_ms(), LinkValidity::Expired)
         } else {
-            (restored_ms + LOST_TRY_MS, LinkValidity::Restored)
+            (restored_ms + self.lost_try_ms(), LinkValidity::Restored)
         };
         if self.now.wall_us / 1000 >= end_ms { end } else { LinkValidity::Valid }
     }
@@ -271,7 +281,8 @@ impl Engine {
     ) -> Result<u64, Rejected> {
         // A restore may have lost a try with this ID that is still payable. If a marker took the ID
         // and the payer then paid, the try could not be recreated.
-        if self.state.restore.since_ms().is_some_and(|it| now.wall_us / 1000 < it + LOST_TRY_MS) {
+        let payable_until_ms = self.state.restore.since_ms().map(|it| it + self.lost_try_ms());
+        if payable_until_ms.is_some_and(|it| now.wall_us / 1000 < it) {
             return Err(Rejected(Code::ChannelUnavailable, 10_000));
         }
         self.check_marker_space()?;

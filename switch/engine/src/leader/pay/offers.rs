@@ -30,15 +30,16 @@ impl Engine {
         contract.rules.offers && !contract.reversible
     }
 
-    /// Returns the payer's deadline, in Unix microseconds. Only time ends an irrevocable offer, so
-    /// it gets a margin for the provider's rounding and clock, and for a payment in transit.
+    /// How long after its expiry an offer may be paid. Only time ends an irrevocable offer, so it
+    /// gets a margin for the provider's rounding and clock, and for a payment in transit.
+    pub(crate) fn payable_margin_us(&self, channel: u16) -> u64 {
+        if self.is_irrevocable(channel) { 2 * self.contract(channel).max_msg_life_us } else { 0 }
+    }
+
+    /// Returns the payer's deadline, in Unix microseconds.
     pub(crate) fn payable_until_us(&self, order: &Order) -> u64 {
-        let (channel, expiry_us) =
-            (order.attempt.channel, order.time_expire_ms.saturating_mul(1000));
-        match self.is_irrevocable(channel) {
-            true => expiry_us.saturating_add(2 * self.contract(channel).max_msg_life_us),
-            false => expiry_us,
-        }
+        let expiry_us = order.time_expire_ms.saturating_mul(1000);
+        expiry_us.saturating_add(self.payable_margin_us(order.attempt.channel))
     }
 
     /// Whether the newest attempt waits for a payer who still has time.

@@ -6,7 +6,6 @@ use super::probe::{Probe, ProbeQuery, Topic};
 use super::verdict::{State, UNKNOWN, Verdict};
 use crate::Engine;
 use crate::input::{Input, Origin};
-use crate::leader::checkout::links::LOST_TRY_MS;
 use crate::order::PayFlags;
 use crate::state::restore::Digest;
 use protocol::channel::order_digest;
@@ -100,7 +99,7 @@ impl Engine {
         let queries: Vec<_> = queries.collect();
         // From format level 10, a try that is paid later is refunded instead.
         let may_be_paid = !self.state.level.claims_lost_charges()
-            && probe.began_us < (self.state.restore.since_ms + LOST_TRY_MS) * 1000
+            && probe.began_us < (self.state.restore.since_ms + self.lost_try_ms()) * 1000
             && queries.iter().any(|it| self.is_irrevocable(it.channel));
         Ok(match probe.results(&queries)?.iter().map(|it| it.state).max() {
             None | Some(State::Absent) if !may_be_paid => Verdict::Proceed,

@@ -170,7 +170,10 @@ fn markers_need_level_9() {
 
 /// Restores a log with the link "a", and resumes it two minutes later.
 fn restored() -> World {
-    let mut world = shop();
+    restored_from(shop())
+}
+
+fn restored_from(mut world: World) -> World {
     world.jump(RESTORABLE);
     create(&mut world, "a", 100, TEA);
     world.advance(SECOND);
@@ -214,6 +217,18 @@ fn a_restore_voids_a_link_but_reports_that_only_when_lost_tries_have_ended() {
         assert_eq!(probed(&mut world, close.origin.waiter.correlation, "-").code(), closed);
         world.advance(180 * SECOND);
     }
+}
+
+#[test]
+fn a_lost_try_is_awaited_for_as_long_as_a_known_one() {
+    // As at UnionPay, an offer may be paid for five minutes after its three minutes have ended.
+    let (reversible, fence_on_cancel, max_msg_life_us) = (false, false, 150 * SECOND);
+    let wallet = ChannelConfig { reversible, fence_on_cancel, max_msg_life_us, ..orders(2) };
+    let mut world = restored_from(shop_with(wallet, limits()));
+    world.advance(350 * SECOND);
+    assert_eq!(read(&mut world, "a").unwrap().validity, LinkValidity::Valid);
+    world.advance(20 * SECOND);
+    assert_eq!(read(&mut world, "a").unwrap().validity, LinkValidity::Restored);
 }
 
 #[test]
