@@ -38,6 +38,7 @@ impl FixedKeys {
                 (0..).zip(list).for_each(|(at, value)| self.add(format!("{path}[{at}]"), value));
             }
             _ if path.ends_with("].charges_per_second") => {}
+            _ if path == "checkout.verification_files" => {}
             _ => {
                 self.0.insert(path, Sha256::digest(format!("{value:?}")).into());
             }
@@ -101,4 +102,16 @@ impl Config {
 /// A pipe cannot be read twice, and opening one again would block the thread for ever.
 pub(super) fn is_pipe(path: &std::path::Path) -> bool {
     std::fs::metadata(path).is_ok_and(|file| !file.is_file())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_the_checkouts_keys_only_its_verification_files_need_no_restart() {
+        let keys = |text: &str| FixedKeys::of(&format!("[checkout]\n{text}").parse().unwrap());
+        let (before, after) = (keys("url = 'a'"), keys("url = 'b'\nverification_files = ['c']"));
+        assert_eq!(before.changed(&after), ["checkout.url"]);
+    }
 }
