@@ -47,3 +47,49 @@ fn open_follow_ups_leave_a_slot_for_a_charge() {
     }
     assert_eq!(limit.capacity(0.0, 0).unwrap().charges_max, 1);
 }
+
+fn at_ms(ms: u64) -> Now {
+    ProviderLimit::new(Duration::from_millis(TIMEOUT_MS)).at(ms * 1_000)
+}
+
+#[test]
+fn a_busy_provider_is_judged_by_half_a_second_of_requests() {
+    let mut detector = Detector::default();
+    let found_ms = (1_000..2_000).step_by(10).find(|ms| {
+        detector.record(1.0, at_ms(*ms));
+        detector.find_queue(0.2, at_ms(*ms)).is_some()
+    });
+    assert_eq!(found_ms, Some(1_500));
+}
+
+/// How one response changes a limit of 20 that drains the queue, for a target of 0.35.
+fn change_while_draining(open: u32, latency: f32) -> f32 {
+    let mut regulator = Regulator::new(0.35, 100.0, 100.0, at_ms(0));
+    let (before, request) =
+        (regulator.limit, Request { begun_us: 0, is_charge: true, open, epoch: 0 });
+    regulator.record(request, latency, at_ms(5_000));
+    regulator.limit - before
+}
+
+#[test]
+fn a_draining_limit_aims_below_the_target() {
+    assert!(change_while_draining(20, 0.3) < 0.0);
+    assert!(change_while_draining(20, 0.15) > 0.0);
+}
+
+#[test]
+fn a_timely_response_at_low_demand_does_not_lower_the_limit() {
+    assert_eq!(change_while_draining(1, 0.15), 0.0);
+}
+
+#[test]
+fn the_provider_rate_is_averaged_over_twice_the_target_time() {
+    let mut limit = ProviderLimit::new(Duration::from_millis(TIMEOUT_MS));
+    limit.state = State::Regulating(Regulator::new(limit.target, 0.0, 0.0, limit.at(0)));
+    for _ in 0..100 {
+        let request = limit.begin(true, 0);
+        limit.end(request, Outcome::Response(Duration::from_secs(1)), 1_000_000);
+    }
+    // One second at 100 a second is a quarter of the four seconds.
+    assert_eq!(limit.capacity(0.0, 1_000_000).unwrap().provider_rate, Some(25));
+}

@@ -1,5 +1,6 @@
 //! Probes of a provider that gets no traffic.
 
+use super::keys::keys;
 use super::*;
 use crate::serve::testing::eventually_async;
 use tokio::io::copy;
@@ -22,20 +23,26 @@ async fn relay(listener: TcpListener, port: u16, open: Arc<()>) {
 }
 
 #[test]
-fn lost_probes_do_not_delay_the_next_one() {
+fn lost_probes_do_not_delay_the_next_one_and_accounts_take_turns() {
     run(async {
         let (mock, open) = (start_mock().await, Arc::new(()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let access = local(listener.local_addr().unwrap().port());
         tokio::spawn(relay(listener, mock.access.port, Arc::clone(&open)));
         let unused = Arc::strong_count(&open);
-        let world = World::new(&mock, vec![access], 1).await;
+        let keys = keys(&["a", "b"], RESPONDS);
+        let signed = Arc::clone(&keys.signed);
+        let mut world = World::with(keys, &mock, vec![access], 1);
+        world.confirms(&["a", "b"]).await;
+        signed.lock().unwrap().clear();
         mock.status.store(99, Ordering::Relaxed);
         eventually_async("three probes wait at once", || {
             world.state.contact.watch(crate::clock::mono_us());
-            Arc::strong_count(&open) >= unused + 3
+            Arc::strong_count(&open) >= unused + 3 && signed.lock().unwrap().len() >= 3
         })
         .await;
+        let signed = signed.lock().unwrap();
+        assert!(["a", "b"].iter().all(|id| signed.iter().any(|it| it == id)), "{signed:?}");
     });
 }
 

@@ -5,11 +5,12 @@ use crate::channel::{KeysFile, http as own};
 use crate::link::https::sources::Trust;
 use crate::serve::testing::eventually_async;
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
 /// [`StubAdapter`] with these accounts. The mock provider rejects the one named `bad`.
 #[derive(Clone)]
-struct KeysAdapter {
+pub(super) struct KeysAdapter {
     accounts: Vec<&'static str>,
     /// The provider's behaviour for the other accounts' probes.
     probed: Arc<AtomicU64>,
@@ -22,9 +23,11 @@ struct KeysAdapter {
     /// Whether only a fetched key verifies the responses.
     needs_fetch: bool,
     decrypts: Option<bool>,
+    /// The account of each request that was signed.
+    pub(super) signed: Arc<Mutex<Vec<String>>>,
 }
 
-fn keys(accounts: &[&'static str], probed: u64) -> Box<KeysAdapter> {
+pub(super) fn keys(accounts: &[&'static str], probed: u64) -> Box<KeysAdapter> {
     let (probed, is_closed) = (Arc::new(probed.into()), Arc::default());
     Box::new(KeysAdapter {
         accounts: accounts.to_vec(),
@@ -34,6 +37,7 @@ fn keys(accounts: &[&'static str], probed: u64) -> Box<KeysAdapter> {
         has_public_key: false,
         needs_fetch: false,
         decrypts: None,
+        signed: Arc::default(),
     })
 }
 
@@ -68,6 +72,7 @@ impl Adapter for KeysAdapter {
     }
 
     fn probe(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Result<HttpRequest, Unsent> {
+        self.signed.lock().unwrap().push(account.to_owned());
         let is_closed = account == "closed" && self.is_closed.load(Ordering::Relaxed);
         let does = if account == "bad" || is_closed {
             REDIRECTS
@@ -161,7 +166,7 @@ impl World {
         Self::with(keys, mock, vec![mock.access.clone()], 1)
     }
 
-    async fn confirms(&mut self, accounts: &[&str]) {
+    pub(super) async fn confirms(&mut self, accounts: &[&str]) {
         eventually_async("the accounts are confirmed", || {
             let Ok(LinkEvent::Verdicts(verdicts)) = self.events.try_recv() else { return false };
             verdicts.confirmed.iter().map(|it| it.as_str()).eq(accounts.iter().copied())
