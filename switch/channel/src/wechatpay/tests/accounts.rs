@@ -2,7 +2,7 @@
 
 use super::responses::{NOW, Recorded};
 use super::*;
-use crate::keys::VerifyingKey;
+use crate::keys::{KeyError, VerifyingKey};
 use crate::{FileError, KeysFile, Loaded};
 use data_encoding::BASE64;
 use std::path::Path;
@@ -343,4 +343,30 @@ fn a_signed_response_without_an_error_code_proves_no_keys() {
     assert!(
         matches!(result, Err(ProbeError::Rejected(why)) if why.contains("unexpected response"))
     );
+}
+
+#[test]
+fn a_file_without_a_private_key_is_reported_as_what_it_contains() {
+    for (pem, expected) in [
+        (PLATFORM_PUBLIC, KeyError::IsPublicKey),
+        (MERCHANT_CERTIFICATE, KeyError::IsCertificate),
+        (b"not a key!".as_slice(), KeyError::NoPrivateKey),
+    ] {
+        assert_eq!(SigningKey::from_pem(pem).err(), Some(expected));
+    }
+}
+
+#[test]
+fn platform_keys_expire_with_the_last_certificate_unless_one_is_a_public_key() {
+    let expiry_s = |keys| {
+        WechatPay::new(&ORDER, adapter(&ORDER).shop, vec![account(keys)])
+            .platform_expiry_s("1900000109")
+    };
+    let certificates = [100, 300, 200].map(|expiry_s| {
+        let mut key = PlatformKey::certificate(PLATFORM_CERTIFICATE).unwrap();
+        key.expiry_s = Some(expiry_s);
+        key
+    });
+    assert_eq!(expiry_s(certificates.to_vec()), Some(300));
+    assert_eq!(expiry_s(platform()), None);
 }

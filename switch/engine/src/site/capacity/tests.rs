@@ -427,3 +427,10 @@ fn a_changed_rate_holds_from_the_first_second_without_a_pause() {
     site.capacity.change_rate(1, old, None);
     assert_eq!((site.run(1, &[("b", 1_000)])[0].rejected, site.load()), (0, None));
 }
+
+#[test]
+fn a_links_load_is_the_share_of_its_charges_in_flight() {
+    let link = LinkCapacity { charges_max: 80, per_second: 24, provider_rate: None };
+    let mut limits = Limits { link: Some(link), in_flight: 20, ..Limits::default() };
+    assert_eq!(limits.load(None, MS).unwrap().percent, 25);
+}

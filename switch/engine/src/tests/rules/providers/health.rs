@@ -478,3 +478,16 @@ fn open_breakers_are_listed_with_their_progress_and_outlast_their_reports() {
         assert_eq!((it.trip.is_blamed, it.trip.good_needed), (fault == BLOCKED, 13));
     }
 }
+
+#[test]
+fn only_a_shops_first_two_failures_in_a_row_delay_its_signers_recovery() {
+    let world = &mut lone_wallet();
+    pay(world, &[0, 1, 2, 3, 4], 5, ERROR);
+    for good_needed in [20, 20, 19, 18] {
+        pay(world, &[5], 1, PAID);
+        pay(world, &[6], 1, ERROR);
+        let open = with_capacity(world, |it, _| it.open_breakers(|_| None).next().unwrap());
+        let [signer] = open.listed[..] else { panic!("{open:?}") };
+        assert_eq!(signer.trip.good_needed, good_needed);
+    }
+}

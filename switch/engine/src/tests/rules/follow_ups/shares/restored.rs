@@ -170,3 +170,17 @@ fn without_a_window_the_share_of_a_retried_payment_is_a_repeat() {
     request(world, "s", 30, USER);
     assert!(responds(world, SHARE, Success).provider.unwrap().may_be_retry);
 }
+
+#[test]
+fn an_untagged_or_declined_payment_has_no_lost_shares() {
+    for (flags, status) in [(PayFlags::default(), Success), (PayFlags::SHARING, Declined)] {
+        let world = &mut world_with(vec![sharing(1)]);
+        world.restore_at(world.log.len());
+        let pay = PayInput { flags, ..world.pay_input("a", 100) };
+        world.feed(Input::Pay(pay));
+        world.run_until_idle();
+        let charge = world.sent(Operation::Charge);
+        world.respond(&charge, status);
+        assert_eq!(query(world, "a"), Code::RefundNotFound, "{status:?}");
+    }
+}
