@@ -3,6 +3,7 @@
 
 use crate::api::*;
 use crate::auth::AuthControl;
+use crate::bookkeeper::View;
 use crate::client::Client;
 use crate::cluster::{ClusterControl, ReadyFor};
 use crate::config::Config;
@@ -12,6 +13,7 @@ use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
 use crate::engine::{AccountInSet, LostEntry, Rejection};
 use crate::finance::FinanceControl;
+use crate::finance::bills::BillStore;
 use crate::init::{InitOptions, init};
 use crate::merchants::agreements::{AgreementRequest, AgreementResult};
 use crate::merchants::{MerchantControl, MerchantSearch};
@@ -39,6 +41,10 @@ pub struct StubNode {
     pub not_ready: Mutex<Option<String>>,
     /// The number of commands that will still fail with `NoLeader`.
     pub leaderless: Mutex<u32>,
+    /// The sites that the status lists after this one.
+    pub other_sites: Mutex<Vec<SiteStatus>>,
+    pub books: OnceLock<View>,
+    pub bills: OnceLock<Arc<dyn BillStore>>,
     metrics: OnceLock<Metrics>,
 }
 
@@ -57,17 +63,12 @@ impl Control for StubNode {
         let (state, unreachable_since_ms, leads) = (SiteState::Serves, None, 12);
         let reason = self.not_ready.lock().unwrap().clone().unwrap_or_default();
         let shards = (0..12).map(|shard| ShardStatus { shard, leader: 1, ..Default::default() });
+        let own = SiteStatus { site: 1, state, unreachable_since_ms, leads, ..Default::default() };
         Status {
             site: 1,
             ready: reason.is_empty(),
             reason,
-            sites: vec![SiteStatus {
-                site: 1,
-                state,
-                unreachable_since_ms,
-                leads,
-                ..Default::default()
-            }],
+            sites: [own].into_iter().chain(self.other_sites.lock().unwrap().clone()).collect(),
             shards: shards.collect(),
             ..Status::default()
         }
@@ -263,7 +264,15 @@ impl PaymentControl for StubNode {
     }
 }
 
-impl FinanceControl for StubNode {}
+impl FinanceControl for StubNode {
+    fn books(&self) -> Option<View> {
+        self.books.get().cloned()
+    }
+
+    fn bill_store(&self) -> Option<Arc<dyn BillStore>> {
+        self.bills.get().cloned()
+    }
+}
 
 impl ClusterControl for StubNode {
     fn ready(&self, work: ReadyFor) -> Result<(), String> {

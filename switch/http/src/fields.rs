@@ -429,3 +429,19 @@ impl<T: Schema> Schema for Box<T> {
         T::schema()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_leaves_at_most_eight_digits_of_a_card_number() {
+        for text in
+            ["card 4111111111111111", "card 4111 1111 1111 1111", "card 4111-1111-1111-1111"]
+        {
+            assert_eq!(truncate(text, 18), "card", "{text}");
+        }
+        assert_eq!(truncate("card 4111111111111111", 13), "card 41111111");
+        assert_eq!(truncate("card 4111111111111111", 14), "card");
+    }
+}

@@ -312,3 +312,120 @@ fn is_here(site: &Context, target: u16) -> Result<bool, ApiError> {
         false => Err(ApiError::bad_request("site: no such site")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::SiteStatus;
+    use crate::bookkeeper::View;
+    use crate::metrics::Metrics;
+    use crate::testing;
+
+    /// A store without results, which lists uploads at the times 1, 2 and 3.
+    struct StubStore;
+
+    impl BillStore for StubStore {
+        fn list(&self, _: &BillSearch) -> BillList {
+            BillList::default()
+        }
+
+        fn upload(&self, _: BillId, _: &[u8], _: &str) -> Result<ReconcileRun, BillError> {
+            Ok(self.progress())
+        }
+
+        fn uploads(&self) -> Result<Vec<BillUpload>, BillError> {
+            let (provider, account, day) = ("csv".into(), "bank".into(), "2027-01-01".into());
+            let id = BillId { site: 1, provider, account, day };
+            let upload =
+                |at_ms| BillUpload { id: id.clone(), at_ms, by: "a".into(), replaced: false };
+            Ok((1..=3).map(upload).collect())
+        }
+
+        fn progress(&self) -> ReconcileRun {
+            ReconcileRun::default()
+        }
+
+        fn details(&self, _: &BillId) -> Result<BillDetails, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn statement(&self, _: &StatementQuery) -> Result<Vec<HolderPart>, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn sums(&self, _: &SumsQuery) -> Result<Vec<HolderSums>, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn pack(&self) -> Result<(), BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn bundle_versions(&self) -> Result<BundleVersions, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn bundle(&self, _: &str) -> Result<Bundle, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn unmerged(&self, _: u16, _: BundleVersions) -> Result<BundleVersions, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn merge(&self, _: u16, _: (String, String), _: &Bundle) -> Result<(), BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn file(&self, _: &BillId) -> Result<Vec<u8>, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn reconcile(&self, _: Vec<BillId>) -> Result<ReconcileRun, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn find_lost(&self, _: &str) -> Result<ReconcileRun, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn lost(&self, _: &str) -> Result<Vec<u8>, BillError> {
+            Err(BillError::NotFound)
+        }
+
+        fn accept(&self, _: &AcceptBillRequest, _: &str) -> Result<(), BillError> {
+            Err(BillError::NotFound)
+        }
+    }
+
+    fn site() -> testing::Site {
+        let site = testing::site();
+        site.control.bills.get_or_init(|| Arc::new(StubStore));
+        site
+    }
+
+    #[test]
+    fn only_uploads_after_the_given_time_are_listed() {
+        let site = site();
+        let listed: Vec<BillUpload> = site.operator().get("/v1/bills/uploads?after=2").unwrap();
+        assert_eq!(Vec::from_iter(listed.iter().map(|it| it.at_ms)), [3]);
+    }
+
+    #[test]
+    fn a_silent_site_blocks_the_first_upload_of_an_account_unless_it_is_a_witness() {
+        let site = site();
+        let metrics = Arc::new(Metrics::sized(1, site.config.shards, []));
+        site.control.books.get_or_init(|| View::of(&site.config, &metrics).unwrap().unwrap());
+        // The configuration has no address for these sites, so both are silent.
+        let upload = |state| {
+            let other = |(site, state)| SiteStatus { site, state, ..SiteStatus::default() };
+            *site.control.other_sites.lock().unwrap() =
+                [(2, SiteState::Witness), (3, state)].map(other).into();
+            let path = "/v1/bills/upload?site=1&service=csv&account=bank&day=2027-01-01";
+            site.operator().post::<ReconcileRun>(path, &"")
+        };
+        upload(SiteState::Witness).unwrap();
+        let error = upload(SiteState::Serves).unwrap_err().to_string();
+        assert!(error.contains("site 3 may have the earlier bills of bank"), "{error}");
+    }
+}

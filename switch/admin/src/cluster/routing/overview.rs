@@ -175,7 +175,7 @@ fn rule(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{ChannelStatus, DrainStatus, RoutesStatus, SiteStatus};
+    use crate::api::{BreakerList, ChannelStatus, DrainStatus, RoutesStatus, SiteStatus};
 
     /// One of three sites, of which the last is a witness. Each channel finished `finished` attempts.
     fn stats(site: u16, up: [bool; 3], finished: [u64; 3]) -> SiteStats {
@@ -221,6 +221,19 @@ mod tests {
         assert_eq!(shares(&USABLE[..], 0), [0.0, 1.0]);
         assert_eq!(shares(&USABLE[..], 9), [0.5, 0.5], "it works at the other site");
         assert_eq!(shares(&USABLE[..1], 0), [1.0, 0.0], "there is no better one");
+    }
+
+    #[test]
+    fn breakers_decide_the_failure_rate_unless_every_request_fails() {
+        let rate = |failing_percent, lost_percent| {
+            let mut own = stats(1, [true; 3], [9; 3]);
+            let channel = &mut own.status.channels[0];
+            channel.failing_percent = failing_percent;
+            channel.breakers = Some(BreakerList { lost_percent, ..BreakerList::default() });
+            failure_rate(1, &[&own])
+        };
+        assert_eq!([rate(40, None), rate(40, Some(60))], [None, Some(60)]);
+        assert_eq!([rate(ALL_FAIL, None), rate(ALL_FAIL, Some(60))], [Some(ALL_FAIL); 2]);
     }
 
     #[test]

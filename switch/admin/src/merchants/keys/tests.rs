@@ -52,14 +52,17 @@ fn versions(site: &Site) -> Value {
 
 /// Reports, as the link would, that the provider has accepted a version.
 fn prove(site: &Site, version: &Value) {
+    let version = u64::from_str_radix(version.as_str().unwrap(), 16).ok();
+    report(site, KeyStatus { works: true, version, ..KeyStatus::default() });
+}
+
+fn report(site: &Site, status: KeyStatus) {
     let bundle: Bundle =
         serde_json::from_value(json!({ "key": KEY, "alipay_key": ALIPAY_KEY })).unwrap();
     let files = &bundle.files("alipay", APP, &SharedSettings::default());
     let file = KeysFile { path: PATH.as_ref(), callbacks: "", access: "", now_s: 0, files };
     let adapter =
         (alipay::PROVIDER.load)(alipay::PROVIDER.products[0], &file).unwrap().adapter.into();
-    let version = u64::from_str_radix(version.as_str().unwrap(), 16).ok();
-    let status = KeyStatus { works: true, version, ..KeyStatus::default() };
     let accounts = [(crate::engine::signer(APP), status)].into();
     site.control.metrics().channels()[0].provider.set_keys(LinkKeys {
         adapter,
@@ -97,6 +100,26 @@ fn the_same_request_approves_and_a_discarded_proposal_is_gone() {
     let pending =
         ["admin", "admin", "admin-2", "admin-2"].map(|who| rotate(who)["pending"] == true);
     assert_eq!(pending, [true, true, false, false]);
+}
+
+#[test]
+fn a_removal_approves_only_a_proposal_that_treats_refunds_alike() {
+    let (site, first) = site();
+    prove(&site, &first);
+    // This makes the proven keys current.
+    assert!(act(&site, "admin", "approve", &first));
+    // With working keys in a file, the removal needs no books.
+    report(&site, KeyStatus { in_file: true, works: true, ..KeyStatus::default() });
+    let is_pending = |who, abandons: bool| {
+        let request = json!({ "service": "alipay", "account": APP, "abandon_refunds": abandons });
+        let response =
+            site.with_certificate(who).post::<Value>("/v1/account/keys/remove", &request);
+        response.unwrap()["pending"] == true
+    };
+    assert!(is_pending("admin", true));
+    assert!(is_pending("admin-2", false), "it replaces the proposal");
+    assert!(!is_pending("admin", false));
+    assert_eq!(versions(&site), json!([null, null, null]));
 }
 
 #[test]
