@@ -35,6 +35,7 @@
 //! | `proposals` | blocks that are split, rejected or unreadable |
 //! | `history` | payments that were evicted from memory, and a store that fails |
 //! | `level` | format levels: how a log begins, and what waits while one rises |
+//! | `report` | when the status report is refreshed |
 
 mod blocked;
 mod check;
@@ -50,6 +51,7 @@ mod manual;
 mod operators;
 mod proposals;
 mod replaced;
+mod report;
 mod rig;
 mod setup;
 mod site;
