@@ -132,6 +132,16 @@ pub struct ChannelConfig {
 }
 
 impl ChannelConfig {
+    pub(crate) fn is_irrevocable(&self) -> bool {
+        self.rules.offers && !self.reversible
+    }
+
+    /// How long after its expiry an offer may be paid. Only time ends an irrevocable offer, so it
+    /// gets a margin for the provider's rounding and clock, and for a payment in transit.
+    pub(crate) fn payable_margin_us(&self) -> u64 {
+        if self.is_irrevocable() { 2 * self.max_msg_life_us } else { 0 }
+    }
+
     /// Applies a provider product's contract, and keeps the channel's timeouts and limits. `set`
     /// names its set of accounts, and `keys` their key file.
     pub fn under_contract(self, set: &str, contract: &Contract, keys: String) -> Self {

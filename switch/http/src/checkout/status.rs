@@ -13,8 +13,8 @@ use protocol::message::{Offer, OfferKind, OfferWallet, WalletRoute};
 use serde::Serialize;
 
 /// With the default settings, an offer that cannot be withdrawn closes at most this long after it
-/// expires. UnionPay's take longest.
-const CLOSING_MS: u64 = 300_000;
+/// expires. UnionPay's take longest: five minutes, and then a query.
+const CLOSING_MS: u64 = 320_000;
 /// After this long, a receipt no longer looks like a payment that was just made.
 const JUST_PAID_MS: u64 = 120_000;
 

@@ -174,10 +174,9 @@ impl Engine {
 
     /// How long a try that a restore has lost may stay payable. Some providers learn of a try only
     /// when its payer acts, so no query proves its end. Its channel is unknown, so the longest
-    /// margin applies.
+    /// margin applies, even that of a channel which this site cannot use.
     pub(crate) fn lost_try_ms(&self) -> u64 {
-        let channels = (1..).take(self.config.channels.len());
-        let margins_ms = channels.map(|it| self.payable_margin_us(it) / 1000);
+        let margins_ms = self.config.channels.iter().map(|it| it.payable_margin_us() / 1000);
         TRY_LIFE_MS + margins_ms.fold(LOST_TRY_MARGIN_MIN_MS, u64::max)
     }
 

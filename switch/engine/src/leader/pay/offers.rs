@@ -26,20 +26,13 @@ impl Engine {
 
     /// Whether this channel's offers stay payable until they expire, whatever the switch sends.
     pub(crate) fn is_irrevocable(&self, channel: u16) -> bool {
-        let contract = self.contract(channel);
-        contract.rules.offers && !contract.reversible
-    }
-
-    /// How long after its expiry an offer may be paid. Only time ends an irrevocable offer, so it
-    /// gets a margin for the provider's rounding and clock, and for a payment in transit.
-    pub(crate) fn payable_margin_us(&self, channel: u16) -> u64 {
-        if self.is_irrevocable(channel) { 2 * self.contract(channel).max_msg_life_us } else { 0 }
+        self.contract(channel).is_irrevocable()
     }
 
     /// Returns the payer's deadline, in Unix microseconds.
     pub(crate) fn payable_until_us(&self, order: &Order) -> u64 {
         let expiry_us = order.time_expire_ms.saturating_mul(1000);
-        expiry_us.saturating_add(self.payable_margin_us(order.attempt.channel))
+        expiry_us.saturating_add(self.contract(order.attempt.channel).payable_margin_us())
     }
 
     /// Whether the newest attempt waits for a payer who still has time.

@@ -122,7 +122,7 @@ function update(next) {
     Object.assign(ui, { error: error_after(next), asking: "", abandoning: false, confirmed });
   }
   if (next.left_ms != null) deadline = Date.now() + next.left_ms;
-  else if (is_new || !deadline) deadline = Date.now() + 300000;
+  else if (is_new || !deadline) deadline = Date.now() + 500000;
   link = next;
   ui.expiring = link.state == "open" && deadline - Date.now() < 300000;
   // A reload then shows this purchase instead of a new form.
