@@ -194,7 +194,7 @@ fn below_level_10_a_close_waits_until_no_lost_try_can_be_paid() {
 fn below_level_10_a_close_also_waits_for_a_wallet_that_is_not_queried() {
     let mut it = restored_at(Level::RESTORE_WINDOWS, WITH_UNIONPAY);
     it.finish(2, vec![]);
-    it.wait(400);
+    it.wait(200);
     assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE);
     it.wait(100);
     assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
