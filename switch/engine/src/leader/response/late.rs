@@ -34,6 +34,8 @@ struct Contradiction {
     /// or some of the provider's servers may not know of it.
     trusted_from_us: u64,
     queries_left: u8,
+    /// When the last repeated query was sent, or 0.
+    queried_us: u64,
     /// Whether no further query is needed.
     resolved: bool,
     /// Whether the contradiction's log record is proposed.
@@ -68,6 +70,7 @@ impl Contradictions {
             Contradiction {
                 trusted_from_us: trusted_us,
                 queries_left,
+                queried_us: 0,
                 resolved: false,
                 noted: false,
             },
@@ -309,7 +312,7 @@ impl Engine {
             if known.resolved {
                 continue;
             }
-            if known.queries_left == 0 && now.mono_us < known.trusted_from_us {
+            if known.queries_left == 0 && known.queried_us < known.trusted_from_us {
                 // No response so far could have proved a charge, so one more query follows.
                 known.queries_left = 1;
                 let trusted_us = known.trusted_from_us;
@@ -325,6 +328,7 @@ impl Engine {
             let next_us = now.mono_us.saturating_add(pause.unwrap_or(PAUSE_US).max(PAUSE_US));
             self.leader.contradictions.due.push(next_us, key);
             if has_capacity {
+                known.queried_us = now.mono_us;
                 self.query_final_attempt(key, out);
             }
         }

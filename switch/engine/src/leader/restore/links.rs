@@ -100,7 +100,11 @@ impl Engine {
         // From format level 10, a try that is paid later is refunded instead.
         let may_be_paid = !self.state.level.claims_lost_charges()
             && probe.began_us < (self.state.restore.since_ms + self.lost_try_ms()) * 1000
-            && channels.iter().any(|it| self.is_irrevocable(*it));
+            && self
+                .config
+                .channels
+                .iter()
+                .any(|it| it.is_irrevocable() && channels.contains(&it.id));
         Ok(match probe.results(&queries)?.iter().map(|it| it.state).max() {
             None | Some(State::Absent) if !may_be_paid => Verdict::Proceed,
             None | Some(State::Absent | State::Unknown) => UNKNOWN,

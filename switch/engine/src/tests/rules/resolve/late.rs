@@ -156,17 +156,21 @@ fn c8_a_slow_response_to_the_first_query_refunds_nothing() {
 
 #[test]
 fn c8_the_queries_do_not_end_before_a_success_can_be_believed() {
-    let mut world = world_of(|channel| channel.query_plan_us = vec![5 * SECOND]);
-    let send = reversed(&mut world);
-    world.respond(&send, ChannelStatus::Pending);
-    for _ in 0..130 {
-        world.advance(SECOND);
-        for request in std::mem::take(&mut world.out.sends) {
-            world.respond(&request, ChannelStatus::Success);
+    for paid_at in (0..130).step_by(5) {
+        let mut world = world_of(|channel| channel.query_plan_us = vec![5 * SECOND]);
+        let send = reversed(&mut world);
+        world.respond(&send, ChannelStatus::Pending);
+        for second in 0..135 {
+            world.advance(SECOND);
+            let status =
+                if second < paid_at { ChannelStatus::Pending } else { ChannelStatus::Success };
+            for request in std::mem::take(&mut world.out.sends) {
+                world.respond(&request, status);
+            }
         }
+        assert!(has_alarm(&world, AlarmKind::OrphanSuccess), "paid after {paid_at} s");
+        assert!(!has_alarm(&world, AlarmKind::Unverified), "paid after {paid_at} s");
     }
-    assert!(has_alarm(&world, AlarmKind::OrphanSuccess));
-    assert!(!has_alarm(&world, AlarmKind::Unverified));
 }
 
 #[test]

@@ -192,10 +192,18 @@ fn below_level_10_a_close_waits_until_no_lost_try_can_be_paid() {
 
 #[test]
 fn below_level_10_a_close_also_waits_for_a_wallet_that_is_not_queried() {
-    let mut it = restored_at(Level::RESTORE_WINDOWS, WITH_UNIONPAY);
-    it.finish(2, vec![]);
-    it.wait(200);
-    assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE);
-    it.wait(100);
-    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
+    for is_misnamed in [false, true] {
+        let mut it = restored_at(Level::RESTORE_WINDOWS, WITH_UNIONPAY);
+        it.finish(2, vec![]);
+        it.wait(1);
+        if is_misnamed {
+            it.world.config.channels[1].name = "another".into();
+            it.world.crash_at(it.world.log.len());
+            name_wallets(&mut it.world, WITH_UNIONPAY);
+        }
+        it.wait(200);
+        assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE, "{is_misnamed}");
+        it.wait(100);
+        assert_eq!(it.reply_to(|world| world.close("a")), CLOSED, "{is_misnamed}");
+    }
 }
