@@ -90,7 +90,8 @@ impl Engine {
             && order.created_ms < self.restored_ms() + self.config.expire_max_us / 1000;
         // A payment that is reversed after the restore may have been paid and shared before it.
         let is_unpaid = matches!(order.state, OrderState::Failed | OrderState::Closed)
-            && order.attempt.state != AttemptState::Succeeded;
+            && order.attempt.state != AttemptState::Succeeded
+            && !order.attempt.may_be_reversed();
         order.flags.has(PayFlags::SHARING)
             && !is_unpaid
             && (self.has_lost_records(sequence) || may_be_retry)

@@ -123,8 +123,7 @@ impl Engine {
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         let state = attempt.state;
         let is_purchase = self.state.orders.purchase(sequence, ordinal).is_some();
-        // Operators may have ended an attempt that the provider reversed without responding.
-        let void_by_reversal = attempt.class == Class::Reversed || attempt.reversal_started;
+        let void_by_reversal = attempt.may_be_reversed();
         let has_no_query = is_purchase || self.stale_period_us(key).is_none();
         let lacks_amount = statement.class == Class::Integrity && statement.amount == 0;
         let facts = Facts { void_by_reversal, ..Facts::default() };

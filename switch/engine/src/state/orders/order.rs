@@ -225,6 +225,12 @@ impl Attempt {
     pub(crate) fn is_abandoned(&self) -> bool {
         (self.state, self.class) == (AttemptState::Void, Class::Pending)
     }
+
+    /// Whether a charge may have been made and then reversed. Operators may have ended an attempt
+    /// that the provider reversed without responding.
+    pub(crate) fn may_be_reversed(&self) -> bool {
+        self.class == Class::Reversed || self.reversal_started
+    }
 }
 
 /// An attempt that a later one replaced.

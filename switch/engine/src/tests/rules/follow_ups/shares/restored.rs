@@ -29,21 +29,27 @@ fn restore(world: &mut World) {
 
 #[test]
 fn an_unknown_share_is_not_denied_after_its_restored_payment_was_reversed() {
-    let channel = ChannelConfig { sharing: true, ..wallet() };
-    let world = &mut world_with(vec![channel]);
-    world.jump(RESTORABLE);
-    pay_tagged(world);
-    world.sent(Operation::Charge);
-    restore(world);
-    world.reverse("a");
-    world.run_until_idle();
-    serve(world, 100, |world, send| match send.operation.operation {
-        Operation::Reverse => world.respond(send, ChannelStatus::Unavailable),
-        Operation::QueryRefund => world.respond(send, NotFound),
-        _ => world.respond(send, Success),
-    });
-    assert_eq!(world.view("a").state, protocol::code::OrderState::Closed);
-    assert_eq!(query(world, "a"), Code::ChannelUnavailable);
+    // The provider either accepts the reversal, or reports the charge, which is then refunded.
+    for (reversal, charge) in
+        [(ChannelStatus::Reversed, ChannelStatus::Reversed), (ChannelStatus::Unavailable, Success)]
+    {
+        let channel = ChannelConfig { sharing: true, ..wallet() };
+        let world = &mut world_with(vec![channel]);
+        world.jump(RESTORABLE);
+        pay_tagged(world);
+        world.sent(Operation::Charge);
+        restore(world);
+        world.reverse("a");
+        world.run_until_idle();
+        serve(world, 100, |world, send| match send.operation.operation {
+            Operation::Reverse => world.respond(send, reversal),
+            Operation::Query => world.respond(send, charge),
+            Operation::QueryRefund => world.respond(send, NotFound),
+            _ => world.respond(send, Success),
+        });
+        assert_eq!(world.view("a").state, protocol::code::OrderState::Closed, "{reversal:?}");
+        assert_eq!(query(world, "a"), Code::ChannelUnavailable, "{reversal:?}");
+    }
 }
 
 #[test]
