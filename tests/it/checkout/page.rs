@@ -172,6 +172,9 @@ fn the_desktop_changes_wallet(it: &mut Fixture) {
     it.tap("change");
     it.browser.shows("main", "Time left");
     it.reaches("closing", "desktop");
+    // The order lasts three minutes. Alipay's wait adds over two, and UnionPay's over five.
+    let left = it.browser.text("#left");
+    assert!(left.split(':').next().unwrap().parse::<u32>().unwrap() <= 5, "{left}");
     it.scan("wechat", &abandoned);
     it.browser.until("!!document.querySelector('dialog[open]')");
     assert_eq!(it.browser.text("#wallet-pay"), "");

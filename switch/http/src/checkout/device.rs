@@ -9,6 +9,7 @@ use serde::Serialize;
 
 pub(super) const WECHATPAY: &str = "wechatpay";
 const ALIPAY: &str = "alipay";
+pub(super) const UNIONPAY: &str = "unionpay";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -1,7 +1,7 @@
 //! A payment link's status, as the payer's page receives it. A *try* is one payment for the link.
 
 use super::cookies::OwnTry;
-use super::device::{Device, WECHATPAY};
+use super::device::{Device, UNIONPAY, WECHATPAY};
 use super::oauth::escape;
 use super::purchase::Previous;
 use super::tries::{Position, Try};
@@ -12,9 +12,6 @@ use protocol::code::{OrderState, Reason};
 use protocol::message::{Offer, OfferKind, OfferWallet, WalletRoute};
 use serde::Serialize;
 
-/// With the default settings, an offer that cannot be withdrawn closes at most this long after it
-/// expires. UnionPay's take longest: five minutes, and then a query.
-const CLOSING_MS: u64 = 320_000;
 /// After this long, a receipt no longer looks like a payment that was just made.
 const JUST_PAID_MS: u64 = 120_000;
 
@@ -177,8 +174,7 @@ impl Visit {
         status.own = own.is_some();
         status.cancelled = reply.reason == Reason::Cancelled;
         status.wallet = OfferWallet::of(current.parts()).map(|wallet| wallet.0.to_string());
-        let left_ms =
-            |after_ms: u64| own.map(|it| (it.expire_ms + after_ms).saturating_sub(now_ms()));
+        let left_ms = |end_ms: u64| end_ms.saturating_sub(now_ms());
         match status.state {
             State::Paid => {
                 let if_any = |minor: i64| (minor > 0).then(|| currency.decimal(minor).to_string());
@@ -190,9 +186,9 @@ impl Visit {
                     refunding: if_any(reply.refunding),
                 });
             }
-            State::Closing => status.left_ms = left_ms(CLOSING_MS),
+            State::Closing => status.left_ms = own.map(|it| left_ms(closes_ms(it))),
             _ => {
-                status.left_ms = left_ms(0);
+                status.left_ms = own.map(|it| left_ms(it.expire_ms));
                 status.offer =
                     own.and(offer).and_then(|it| self.action(it, status.wallet.as_deref()));
             }
@@ -214,8 +210,32 @@ impl Visit {
     }
 }
 
+/// When a try whose offer cannot be withdrawn closes, with the default settings. The cookie names
+/// its wallet, because a response does so only while there is an offer.
+fn closes_ms(own: &OwnTry) -> u64 {
+    const QUERY_MS: u64 = 20_000;
+    let is_unionpay = own.choices.last().is_some_and(|(_, wallet)| wallet == UNIONPAY);
+    let payable_ms = if is_unionpay { 300_000 } else { 120_000 };
+    own.expire_ms + payable_ms + QUERY_MS
+}
+
 impl IntoResponse for Status {
     fn into_response(self) -> Response {
         crate::reply::json(true, 0, &self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closing_try_waits_as_long_as_its_own_wallet_needs() {
+        let closes = |wallets: [&str; 2]| {
+            let choices = (1..).zip(wallets.map(str::to_owned)).collect();
+            closes_ms(&OwnTry { transaction_id: 2, expire_ms: 1_000, choices })
+        };
+        assert_eq!(closes(["alipay", "unionpay"]), 321_000);
+        assert_eq!(closes(["unionpay", "alipay"]), 141_000);
     }
 }
