@@ -54,6 +54,9 @@ mod long {
         assert!(ordinary["requests_per_qr_order"].as_f64() > Some(1.0), "{text}");
         assert_eq!(result["wallets"]["missing_events"], 0, "{text}");
         assert_eq!(result["audit"]["violation_count"], 0, "{text}");
+
+        let text = tests::text(&unused.loadgen(&[&load[..], &["--cores=255"]].concat()));
+        assert!(text.contains("--cores 255 leaves no core for the simulators"), "{text}");
     }
 }
 

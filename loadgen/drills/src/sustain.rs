@@ -59,6 +59,10 @@ pub struct SustainArgs {
     /// HTTP and with webhooks.
     #[arg(long, conflicts_with_all = ["follow", "goals", "label", "report", "tick_us"])]
     wallets: bool,
+    /// Cores to reserve for the sites and the HTTP API server. Default: they share all cores with
+    /// the generator and the simulators.
+    #[arg(long, requires = "wallets", value_parser = clap::value_parser!(u8).range(1..))]
+    cores: Option<u8>,
     /// How long the provider takes: 300ms, uniform:100ms..500ms or exp:300ms.
     #[arg(long, value_parser = parse_latency)]
     latency: Option<String>,

@@ -16,6 +16,7 @@ pub(super) async fn run(args: &SustainArgs) -> Result<(), Failure> {
         providers: &peak::wallets(),
         configure: Some(peak::configure),
         port_base: args.port_base,
+        cores: args.cores,
         no_events: true,
         one_account: true,
         leaves_open: true,
