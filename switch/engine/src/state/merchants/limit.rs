@@ -49,8 +49,9 @@ impl Gcra {
         let allowed = interval.saturating_mul(u64::from(burst.max(1)) - 1);
         // If `tat_ns` is further ahead than a whole burst explains, the clock went back or the
         // limits changed. Allow one operation, after which `take` treats the burst as spent.
-        // Otherwise the merchant would be locked out for as long as the clock went back.
-        if ahead > allowed.saturating_add(interval) {
+        // Otherwise the merchant would be locked out for as long as the clock went back. A step of
+        // up to one interval is waited out, because any change of leader can cause one.
+        if ahead > allowed.saturating_add(interval.saturating_mul(2)) {
             return Ok(());
         }
         match ahead.checked_sub(allowed.saturating_sub(interval.saturating_mul(spare.into()))) {
@@ -129,6 +130,15 @@ mod tests {
         limiter.take(back, 60, 5);
         assert_eq!(limiter.check(back, 60, 5), Err(1000), "the burst stays spent");
         limiter.check(back + 1_000_000, 60, 5).expect("the rate goes on");
+    }
+
+    #[test]
+    fn a_new_leader_whose_clock_is_slightly_behind_allows_no_extra_operation() {
+        let (mut limiter, start) = (Gcra::default(), 1_700_000_000_000_000);
+        (0..5).for_each(|_| limiter.take(start, 60, 5));
+        assert_eq!(limiter.check(start - 14_000, 60, 5), Err(1014));
+        assert_eq!(limiter.check(start - 1_000_000, 60, 5), Err(2000));
+        assert_eq!(limiter.check(start - 1_000_001, 60, 5), Ok(()), "no longer wait than that");
     }
 
     proptest! {
