@@ -139,7 +139,10 @@ impl Engine {
             false => self.possible_accounts(merchant, channel).next(),
         };
         let account = account.map_or("", |account| &**account);
-        let hashed_refunds = self.hashes_refunds(channel);
+        let hashed_refunds = match will_send {
+            true => self.hashes_refunds(channel),
+            false => self.hashes_lost_refunds(channel),
+        };
         let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds, purchase };
         self.propose(now, &Record::NextAttempt(next), out);
     }

@@ -113,8 +113,7 @@ impl Engine {
             notify: self.has_audience(probe.merchant),
             second_signature: false,
             after_cancel: false,
-            hashed_refunds: self.hashes_refunds(channel)
-                && !self.state.restore.has_sequential_refunds,
+            hashed_refunds: self.hashes_lost_refunds(channel),
             flags: flags.fold(PayFlags::ADOPTED, |all, (_, flag)| all | flag),
             provider: (!account.is_empty()).then_some(ProviderData {
                 account,

@@ -70,6 +70,12 @@ impl Engine {
                 .any(|(_, it)| is_unknown(it))
     }
 
+    /// Whether refund IDs are hashed for an attempt that the lost log may have made. They must be
+    /// formed as in that log, even though the restore has raised the format level since.
+    pub(crate) fn hashes_lost_refunds(&self, channel: u16) -> bool {
+        self.hashes_refunds(channel) && !self.state.restore.has_sequential_refunds
+    }
+
     /// Returns the refund's ID at the provider, if the lost log would have sent the same one.
     fn stable_refund_id(&self, sequence: u64, no: &OutRefundNo) -> Option<ChannelNo> {
         let id = self.state.orders.hashed_id(sequence, FollowUpKind::Merchant, no);

@@ -16,7 +16,7 @@ pub(super) fn with_wallets(providers: &[&str]) -> World {
     with_wallets_at(Level::NEWEST, providers)
 }
 
-fn with_wallets_at(level: Level, providers: &[&str]) -> World {
+pub(super) fn with_wallets_at(level: Level, providers: &[&str]) -> World {
     let contract = |name: &str| match name {
         "wechatpay" => &wechatpay::ORDER.contract,
         "alipay" => &alipay::ORDER.contract,

@@ -1,15 +1,19 @@
 //! Tests of payments that are open in a restored backup, and may have been paid since it was taken.
 
-use super::checkout::with_wallets;
+use super::checkout::{with_wallets, with_wallets_at};
 use super::*;
-use crate::{Action, RejectKind};
+use crate::{Action, Level, RejectKind};
 
 const NOT_FINAL: Code = Code::OrderNotFinal;
 const DAY_AND_A_HALF: u64 = 36 * 3_600;
 
 /// Returns a world in which payment "a" has a ten-minute offer at the first provider.
 fn with_offer(providers: &[&str]) -> World {
-    let mut world = with_wallets(providers);
+    with_offer_at(Level::NEWEST, providers)
+}
+
+fn with_offer_at(level: Level, providers: &[&str]) -> World {
+    let mut world = with_wallets_at(level, providers);
     world.jump(RESTORABLE);
     let charge = world.pay_until_sent("a", 100);
     let offered = Evidence::Offered { charge_no: charge_no("a", 1), offer: offers::qr_code("a") };
@@ -141,6 +145,21 @@ fn another_wallets_charge_does_not_wait_for_that_list() {
     it.has(2, charge_no("a", 2), Success, 100);
     it.wait(60);
     assert_eq!(state(&mut it), OrderState::Manual);
+}
+
+/// The restore raises the level, but the lost refund was sent with a sequential ID.
+#[test]
+fn a_lost_failover_from_before_hashed_refund_ids_is_not_refunded_twice() {
+    let level = Level::known(4).unwrap();
+    let mut it = Restored::resumed(with_offer_at(level, &["wechatpay", "alipay"]));
+    it.has(1, charge_no("a", 1), Reversed, 0);
+    it.has(2, charge_no("a", 2), Success, 100);
+    it.has(2, own_id(FollowUpKind::Merchant), Success, 30);
+    it.wait(600);
+    assert_eq!(state(&mut it), OrderState::Paid);
+    it.finish(2, vec![lost(own_id(FollowUpKind::Merchant), true, 30)]);
+    let retry = it.refund(|world| world.refund("a", "lost", 30));
+    assert_eq!((retry.1, it.moved), (RefundState::Manual, vec![]));
 }
 
 #[test]
