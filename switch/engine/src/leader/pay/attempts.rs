@@ -141,7 +141,7 @@ impl Engine {
         let account = account.map_or("", |account| &**account);
         let hashed_refunds = match will_send {
             true => self.hashes_refunds(channel),
-            false => self.hashes_lost_refunds(channel),
+            false => self.hashes_refunds_of_lost_failover(sequence, channel),
         };
         let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds, purchase };
         self.propose(now, &Record::NextAttempt(next), out);

@@ -72,8 +72,19 @@ impl Engine {
 
     /// Whether refund IDs are hashed for an attempt that the lost log may have made. They must be
     /// formed as in that log, even though the restore has raised the format level since.
-    pub(crate) fn hashes_lost_refunds(&self, channel: u16) -> bool {
+    pub(super) fn hashes_lost_refunds(&self, channel: u16) -> bool {
         self.hashes_refunds(channel) && !self.state.restore.has_sequential_refunds
+    }
+
+    /// As [`Self::hashes_lost_refunds`], for an attempt that follows a surviving one. That attempt
+    /// shows the log's level at its time, which a restore without a window does not record.
+    pub(crate) fn hashes_refunds_of_lost_failover(&self, sequence: u64, channel: u16) -> bool {
+        let previous = &self.state.orders[sequence].attempt;
+        if previous.hashed_refunds {
+            return self.hashes_refunds(channel);
+        }
+        let predates_hashing = self.hashes_refunds(previous.channel);
+        self.hashes_lost_refunds(channel) && !(predates_hashing && self.has_unlisted_losses())
     }
 
     /// Returns the refund's ID at the provider, if the lost log would have sent the same one.

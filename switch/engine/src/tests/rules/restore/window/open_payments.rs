@@ -2,19 +2,19 @@
 
 use super::checkout::{with_wallets, with_wallets_at};
 use super::*;
-use crate::{Action, Level, RejectKind};
+use crate::record::Record;
+use crate::{Action, Level, Namespace, RejectKind};
 
 const NOT_FINAL: Code = Code::OrderNotFinal;
 const DAY_AND_A_HALF: u64 = 36 * 3_600;
 
 /// Returns a world in which payment "a" has a ten-minute offer at the first provider.
 fn with_offer(providers: &[&str]) -> World {
-    with_offer_at(Level::NEWEST, providers)
+    add_offer(with_wallets(providers))
 }
 
-fn with_offer_at(level: Level, providers: &[&str]) -> World {
-    let mut world = with_wallets_at(level, providers);
-    world.jump(RESTORABLE);
+fn add_offer(mut world: World) -> World {
+    world.jump(RESTORABLE.max(world.now.mono_us + SECOND));
     let charge = world.pay_until_sent("a", 100);
     let offered = Evidence::Offered { charge_no: charge_no("a", 1), offer: offers::qr_code("a") };
     world.evidence(charge.operation, offered);
@@ -147,19 +147,72 @@ fn another_wallets_charge_does_not_wait_for_that_list() {
     assert_eq!(state(&mut it), OrderState::Manual);
 }
 
+fn two_wallets_at_level_4() -> World {
+    with_wallets_at(Level::known(4).unwrap(), &["wechatpay", "alipay"])
+}
+
+fn raise_level(mut world: World) -> World {
+    world.engine.raise_level(Level::NEWEST, Namespace::NONE, world.now, &mut world.out);
+    world.run_until_idle();
+    world
+}
+
+/// Recovers the whole log with no hold, and then raises the level as the sites would.
+fn recovered_without_window(mut world: World) -> Restored {
+    world.jump(world.now.mono_us + SECOND);
+    let mut block = Vec::new();
+    let first = crate::first_id(world.now.wall_us / 1000).unwrap();
+    Record::FirstId(first).append(world.now.wall_us, &mut block);
+    world.log.push(block);
+    world.crash_at(world.log.len());
+    let world = if world.engine.level() < Level::NEWEST { raise_level(world) } else { world };
+    Restored { world, ledger: BTreeMap::new(), moved: Vec::new() }
+}
+
+/// Lets the restored shard find that "a" failed over, and was paid at the second wallet.
+fn find_lost_failover(it: &mut Restored) {
+    it.has(1, charge_no("a", 1), Reversed, 0);
+    it.has(2, charge_no("a", 2), Success, 100);
+    it.wait(600);
+    assert_eq!(state(it), OrderState::Paid);
+}
+
 /// The restore raises the level, but the lost refund was sent with a sequential ID.
 #[test]
 fn a_lost_failover_from_before_hashed_refund_ids_is_not_refunded_twice() {
-    let level = Level::known(4).unwrap();
-    let mut it = Restored::resumed(with_offer_at(level, &["wechatpay", "alipay"]));
-    it.has(1, charge_no("a", 1), Reversed, 0);
-    it.has(2, charge_no("a", 2), Success, 100);
+    let mut it = Restored::resumed(add_offer(two_wallets_at_level_4()));
     it.has(2, own_id(FollowUpKind::Merchant), Success, 30);
-    it.wait(600);
-    assert_eq!(state(&mut it), OrderState::Paid);
+    find_lost_failover(&mut it);
     it.finish(2, vec![lost(own_id(FollowUpKind::Merchant), true, 30)]);
     let retry = it.refund(|world| world.refund("a", "lost", 30));
     assert_eq!((retry.1, it.moved), (RefundState::Manual, vec![]));
+}
+
+#[test]
+fn a_lost_failover_keeps_its_sequential_refund_ids_without_a_window() {
+    let mut it = recovered_without_window(add_offer(two_wallets_at_level_4()));
+    find_lost_failover(&mut it);
+    it.refund(|world| world.refund("a", "lost", 30));
+    assert_eq!(it.moved, [own_id(FollowUpKind::Merchant)]);
+}
+
+#[test]
+fn a_lost_failover_keeps_its_hashed_refund_ids_despite_an_earlier_restore_from_level_4() {
+    let mut earlier = Restored::resumed(two_wallets_at_level_4());
+    (1..=2).for_each(|channel| earlier.finish(channel, vec![]));
+    let mut it = recovered_without_window(add_offer(raise_level(earlier.world)));
+    find_lost_failover(&mut it);
+    it.refund(|world| world.refund("a", "lost", 30));
+    assert_eq!(it.moved, [refund_id("lost")]);
+}
+
+#[test]
+fn a_failover_that_was_lost_after_an_upgrade_keeps_its_hashed_refund_ids() {
+    let mut it = Restored::resumed(raise_level(add_offer(two_wallets_at_level_4())));
+    find_lost_failover(&mut it);
+    it.finish(2, vec![]);
+    it.refund(|world| world.refund("a", "lost", 30));
+    assert_eq!(it.moved, [refund_id("lost")]);
 }
 
 #[test]
