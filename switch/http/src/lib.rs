@@ -27,6 +27,7 @@ mod reply;
 mod request_metrics;
 mod routes;
 pub mod server;
+mod shedding;
 mod shops;
 mod signature;
 mod site_client;

@@ -15,7 +15,7 @@ use super::problem::{
     UNSUPPORTED_ENCODING,
 };
 use super::server::Peer;
-use super::{books, hold, openapi, proxies, reply};
+use super::{books, hold, openapi, proxies, reply, shedding};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Extension, FromRequestParts, Path, Request, State};
@@ -347,6 +347,9 @@ pub(super) async fn put_payment(
     let mut body: PayRequest = read(&headers, body).await?;
     // The next request can then reuse this memory while it is in the CPU's cache.
     drop(headers);
+    if shedding::rejects(&call.mch_id) {
+        return Err(Problem::of(Code::Overloaded).because("the HTTP API server is overloaded too"));
+    }
     if let Some(subject) = &body.subject {
         let subject = call.text("subject", Some(subject))?;
         body.tags = body.tags.with_subject(subject).map_err(|why| invalid("subject", why))?;
@@ -379,6 +382,7 @@ pub(super) async fn put_payment(
     let until = hold::deadline(call.wait);
     let client = server.client.acquire().await?;
     let mut response = send(call.until_hangup(&client)).await?;
+    shedding::record(&call.mch_id, response.reply.code);
     if call.for_offer {
         // Poll by repeating the idempotent payment, because its signature is not valid for a query.
         let (replayed, retry) =
