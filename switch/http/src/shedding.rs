@@ -4,11 +4,11 @@
 //! request to a site. If its thread falls behind, all merchants wait, and their clients open more
 //! connections, which cost still more. So a thread does not forward a payment if both are true:
 //! - The thread is *behind*: it has not been idle for 50 ms.
-//! - The merchant is *flooding*: the sites have rejected 20 of its payments for lack of capacity,
-//!   in this second or in the previous one.
+//! - The merchant is *flooding*: in this second or in the previous one, the sites have rejected 20
+//!   of its payments at a limit or for lack of a channel. Each accepted payment offsets one.
 //!
 //! The thread's own rejections do not count, so even a thread that stays behind tries the sites
-//! again within two seconds. A merchant that the sites serve is never rejected here.
+//! again within two seconds.
 
 use protocol::code::Code;
 use protocol::id::MchId;
@@ -32,10 +32,14 @@ pub(super) fn rejects(merchant: &MchId) -> bool {
 
 /// Records a site's response to a payment.
 pub(super) fn record(merchant: &MchId, code: Code) {
-    use Code::{CapacityReached, ChannelUnavailable, Overloaded, RateLimited};
-    if matches!(code, CapacityReached | ChannelUnavailable | Overloaded | RateLimited) {
-        THREAD.with_borrow_mut(|it| it.record_rejection(merchant, Instant::now()));
-    }
+    THREAD.with_borrow_mut(|it| match code {
+        Code::Ok => it.record_acceptance(merchant),
+        Code::CapacityReached | Code::ChannelUnavailable | Code::RateLimited => {
+            it.record_rejection(merchant, Instant::now());
+        }
+        // Sites send `Overloaded` before they authenticate, so anyone could be its cause.
+        _ => {}
+    });
 }
 
 /// Call this whenever the thread has no more work.
@@ -64,6 +68,12 @@ impl Shedding {
         self.advance(now);
         self.window_start.get_or_insert(now);
         *self.rejections[0].entry(*merchant).or_default() += 1;
+    }
+
+    fn record_acceptance(&mut self, merchant: &MchId) {
+        for count in self.rejections.iter_mut().filter_map(|it| it.get_mut(merchant)) {
+            *count = count.saturating_sub(1);
+        }
     }
 
     /// Runs at most twice, because both windows are empty by then.
@@ -101,6 +111,17 @@ mod tests {
     }
 
     #[test]
+    fn a_merchant_that_the_sites_mostly_serve_is_not_flooding() {
+        let id = merchant("one-wallet-down");
+        for code in [Code::Ok, Code::Ok, Code::ChannelUnavailable].repeat(100) {
+            record(&id, code);
+        }
+        rejects(&id);
+        std::thread::sleep(BEHIND_AFTER);
+        assert!(!rejects(&id));
+    }
+
+    #[test]
     fn a_thread_forwards_again_once_it_has_been_idle() {
         let (thread, id) = (Thread::start(0).unwrap(), merchant("flooding"));
         let flood = move |code| {
@@ -113,9 +134,9 @@ mod tests {
             flood(code)
         };
         let seen = thread.runtime.block_on(thread.runtime.spawn(async move {
-            let while_behind = [Code::Ok, Code::InvalidField, Code::Overloaded].map(fall_behind);
+            let while_behind = [Code::Ok, Code::Overloaded, Code::RateLimited].map(fall_behind);
             tokio::time::sleep(Duration::from_millis(10)).await;
-            (while_behind, flood(Code::Overloaded))
+            (while_behind, flood(Code::RateLimited))
         }));
         assert_eq!(seen.unwrap(), ([false, false, true], false));
     }
