@@ -53,10 +53,10 @@ fn the_table_of_an_idempotent_fencing_channel() {
     assert_eq!(actual, expected, "new table:\n{actual}");
 }
 
-/// Tries every combination of the 13 facts. SUCCEEDED, DECLINED and VOID are definitive.
+/// Tries every combination of the 14 facts. SUCCEEDED, DECLINED and VOID are definitive.
 #[test]
 fn definitive_states_are_never_left_whatever_the_facts() {
-    for bits in 0..8192_u32 {
+    for bits in 0..1_u32 << 14 {
         let bit = |at: u32| bits >> at & 1 == 1;
         let facts = Facts {
             idempotent_pay: bit(0),
@@ -77,6 +77,7 @@ fn definitive_states_are_never_left_whatever_the_facts() {
             // Only the charge's state confirms a reversal, and a deadline decides when to send one.
             final_by_state: bit(11),
             needs_reversal: bit(12),
+            may_repeat_lost: bit(13),
         };
         for operation in [AttemptOp::Charge, AttemptOp::Query, AttemptOp::Reverse] {
             for class in Class::ALL {

@@ -525,6 +525,8 @@ impl Engine {
                 && !self.lacks_offer(sequence)
                 // The payer can retry an offer until it is closed, so its reversals have no limit.
                 && (self.has_offers(channel.id) || !self.reversals_exhausted(case)),
+            // Wallets reject a charge whose ID has already failed.
+            may_repeat_lost: !channel.rules.final_by_state && self.expects_lost_orders(now),
         };
         if self.may_have_been_paid(sequence) {
             facts = facts.after_restore(statement.class);

@@ -55,6 +55,8 @@ pub(crate) struct Facts {
     pub(crate) final_by_state: bool,
     /// The response is a decline that counts only after a reversal.
     pub(crate) needs_reversal: bool,
+    /// A restore may have lost an earlier charge with the same ID.
+    pub(crate) may_repeat_lost: bool,
 }
 
 /// The next step for an attempt.
@@ -116,10 +118,17 @@ fn step_from_open(state: AttemptState, request: AttemptOp, class: Class, facts: 
     use AttemptState as S;
     // After an inconclusive response, STARTED enters doubt and the other states stay.
     let wait = if state == S::Started { Step::Doubt } else { Step::Wait };
+    // A query may show the lost charge's result, while this charge is still in transit.
+    let is_stale = facts.may_repeat_lost
+        && request == AttemptOp::Query
+        && !facts.lifetime_over
+        && !facts.known;
     match class {
         Class::Success => Step::To(S::Succeeded),
         Class::Integrity => Step::To(S::Manual),
         Class::Declined if facts.needs_reversal => Step::Fence,
+        Class::Declined if is_stale && !facts.idempotent_pay => wait,
+        Class::Reversed if is_stale && !facts.fences => wait,
         // A declined reversal proves nothing about the charge.
         Class::Declined if request != AttemptOp::Reverse => Step::To(S::Declined),
         Class::Reversed => Step::To(S::Void),

@@ -139,9 +139,10 @@ impl Engine {
 }
 
 impl Facts {
-    /// After a restore, "not found" leads to neither a resend nor a reversal.
+    /// After a restore, "not found" leads to neither a resend nor a reversal. The charge is the
+    /// lost log's own, so its result is not that of an earlier one.
     pub(crate) fn after_restore(self, class: Class) -> Self {
         let reversible = self.reversible && class != Class::NotFound;
-        Self { idempotent_pay: false, reversible, ..self }
+        Self { idempotent_pay: false, reversible, may_repeat_lost: false, ..self }
     }
 }
