@@ -252,7 +252,12 @@ impl Engine {
     }
 
     /// Returns the case's next operation, or `None` if it has nothing to send now.
-    fn next_operation(&self, case: u32, channel: &ChannelConfig, now: Now) -> Option<Operation> {
+    pub(super) fn next_operation(
+        &self,
+        case: u32,
+        channel: &ChannelConfig,
+        now: Now,
+    ) -> Option<Operation> {
         let open = self.leader.resolver.cases.get(case)?;
         let sequence = match open.subject {
             Subject::Refund(slot) => {

@@ -593,8 +593,11 @@ impl Engine {
     /// Sends one extra query at once, within the budget.
     pub(super) fn query_soon(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.state.orders[sequence].live.case;
+        let channel = self.channel(self.state.orders[sequence].attempt.channel);
+        // Queueing replaces the case's timer, and without a response nothing would set it again.
+        let has_request = channel.is_some_and(|it| self.next_operation(case, it, now).is_some());
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        if open.can_expedite() {
+        if has_request && open.can_expedite() {
             open.is_extra_query = true;
             let channel = open.channel;
             self.queue(case, now);

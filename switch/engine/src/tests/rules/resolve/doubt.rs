@@ -319,3 +319,12 @@ fn c11_the_age_of_a_case_counts_from_the_start_of_the_doubt() {
     let case = world.engine.doubt_views(1).remove(0);
     assert_eq!((case.since_us, case.monotonic), (since_us, true));
 }
+
+#[test]
+fn a_refund_request_does_not_postpone_the_reversal_at_a_channel_without_queries() {
+    let mut world = world_of(|c| (c.queryable, c.idempotent_pay) = (false, false));
+    in_doubt(&mut world, "a");
+    world.refund("a", "r", 30);
+    world.advance(2 * SECOND);
+    world.sent(Operation::Reverse);
+}
