@@ -118,17 +118,13 @@ fn step_from_open(state: AttemptState, request: AttemptOp, class: Class, facts: 
     use AttemptState as S;
     // After an inconclusive response, STARTED enters doubt and the other states stay.
     let wait = if state == S::Started { Step::Doubt } else { Step::Wait };
-    // A query may show the lost charge's result, while this charge is still in transit.
-    let is_stale = facts.may_repeat_lost
-        && request == AttemptOp::Query
-        && !facts.lifetime_over
-        && !facts.known;
+    // A query may show the lost charge's reversal, while this charge is still in transit.
+    let is_stale = facts.may_repeat_lost && request == AttemptOp::Query && !facts.lifetime_over;
     match class {
         Class::Success => Step::To(S::Succeeded),
         Class::Integrity => Step::To(S::Manual),
         Class::Declined if facts.needs_reversal => Step::Fence,
-        Class::Declined if is_stale && !facts.idempotent_pay => wait,
-        Class::Reversed if is_stale && !facts.fences => wait,
+        Class::Reversed if is_stale && !facts.fences && !facts.idempotent_pay => wait,
         // A declined reversal proves nothing about the charge.
         Class::Declined if request != AttemptOp::Reverse => Step::To(S::Declined),
         Class::Reversed => Step::To(S::Void),

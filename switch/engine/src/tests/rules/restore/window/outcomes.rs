@@ -235,22 +235,34 @@ fn a_lost_barcode_is_sought_although_the_restore_has_lost_its_v2_key() {
     assert_eq!(it.reply_to(|world| world.pay("a", 100)), UNAVAILABLE);
 }
 
-/// The retry has the lost charge's ID, and this provider executes every charge that arrives.
+/// Retries a lost payment at a provider that executes every charge that arrives. The retry stays in
+/// transit for 30 s, while queries show `status`.
+fn with_retry_in_transit(status: ChannelStatus) -> Restored {
+    let naive = ChannelConfig { idempotent_pay: false, fence_on_cancel: false, ..channel(1) };
+    let mut it = Restored::resumed(World::with(config(vec![naive])));
+    it.finish(1, vec![]);
+    it.has(1, charge_no("a", 1), status, 0);
+    it.world.pay_until_sent("a", 100);
+    it.wait(30);
+    it
+}
+
 #[test]
-fn a_lost_charges_failure_does_not_end_a_retry_that_is_still_in_transit() {
-    for stale in [Reversed, ChannelStatus::Declined] {
-        for (last, expected) in [(Success, OrderState::Paid), (stale, OrderState::Failed)] {
-            let naive =
-                ChannelConfig { idempotent_pay: false, fence_on_cancel: false, ..channel(1) };
-            let mut it = Restored::resumed(World::with(config(vec![naive])));
-            it.finish(1, vec![]);
-            it.has(1, charge_no("a", 1), stale, 0);
-            it.world.pay_until_sent("a", 100);
-            it.wait(30);
-            assert_eq!(it.world.view("a").state, OrderState::Processing, "{stale:?}");
-            it.has(1, charge_no("a", 1), last, if last == Success { 100 } else { 0 });
-            it.wait(200);
-            assert_eq!((it.world.view("a").state, it.moved), (expected, vec![]), "{stale:?}");
-        }
+fn a_lost_charges_reversal_does_not_end_a_retry_that_is_still_in_transit() {
+    for (last, amount, expected) in
+        [(Success, 100, OrderState::Paid), (Reversed, 0, OrderState::Failed)]
+    {
+        let mut it = with_retry_in_transit(Reversed);
+        assert_eq!(it.world.view("a").state, OrderState::Processing);
+        it.has(1, charge_no("a", 1), last, amount);
+        it.wait(200);
+        assert_eq!((it.world.view("a").state, it.moved), (expected, vec![]));
     }
+}
+
+/// If the decline waited, a reversal would replace its reason, and the payment could fail over.
+#[test]
+fn a_decline_still_counts_at_once_after_a_restore() {
+    let it = with_retry_in_transit(ChannelStatus::Declined);
+    assert_eq!(it.world.view("a").state, OrderState::Failed);
 }
