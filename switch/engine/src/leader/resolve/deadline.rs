@@ -38,7 +38,8 @@ impl Engine {
             Subject::Refund(slot) => {
                 let it = self.state.orders.refunds.get(slot)?;
                 let channel = self.state.orders.attempt(it.sequence, it.attempt)?.channel;
-                (it.sequence, channel, (!it.is_parked()).then_some(it.created_ms * 1000)?)
+                let created_us = it.created_ms.saturating_mul(1000);
+                (it.sequence, channel, (!it.is_parked()).then_some(created_us)?)
             }
         };
         let (state, channel) = (self.state.orders[sequence].attempt.state, self.contract(channel));
@@ -57,15 +58,16 @@ impl Engine {
     fn doubt_start_us(&self, order: &Order) -> Option<u64> {
         let began_us = match order.attempt.began_ms {
             // Format level 1 stores only the payment's start time.
-            0 => (order.attempt.ordinal == 1).then_some(order.created_ms * 1000),
-            began_ms => Some(began_ms * 1000),
+            0 => (order.attempt.ordinal == 1).then_some(order.created_ms.saturating_mul(1000)),
+            began_ms => Some(began_ms.saturating_mul(1000)),
         };
         let (channel, end_us) =
             (self.contract(order.attempt.channel), self.payable_until_us(order));
         match order.attempt.state {
             AttemptState::Started | AttemptState::Unknown => began_us,
             AttemptState::Reversing if order.attempt.class != Class::Pending => {
-                let due_us = began_us.zip(doubt_max_us(channel)).map(|(at, after)| at + after);
+                let due_us =
+                    began_us.zip(doubt_max_us(channel)).map(|(at, after)| at.saturating_add(after));
                 Some(due_us.map_or(end_us, |it| it.min(end_us)))
             }
             AttemptState::Awaiting | AttemptState::Reversing => Some(end_us),

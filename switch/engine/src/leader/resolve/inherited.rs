@@ -235,7 +235,7 @@ impl Engine {
     /// Whether a card request is recent enough to wait for. Each new leader restarts the wait for
     /// its predecessor's list, so without an age limit the wait might never end.
     fn is_recent_card_request(&self, channel: u16, began_ms: u64) -> bool {
-        let age_us = self.now.wall_us.saturating_sub(began_ms * 1000);
+        let age_us = self.now.wall_us.saturating_sub(began_ms.saturating_mul(1000));
         self.cards(channel).is_some()
             && age_us < self.contract(channel).reply_timeout_us + UNSENT_PROOF_TTL_US
     }

@@ -173,6 +173,8 @@ impl Engine {
     pub(super) fn parked_pause_us(&self, open: &Case, now: Now) -> u64 {
         let parked =
             self.pausable_follow_up(open).filter(|it| open.window.stops_clock && it.is_parked());
-        parked.map_or(0, |it| now.wall_us.saturating_sub(it.created_ms * 1000).min(PARKED_MAX_US))
+        parked.map_or(0, |it| {
+            now.wall_us.saturating_sub(it.created_ms.saturating_mul(1000)).min(PARKED_MAX_US)
+        })
     }
 }

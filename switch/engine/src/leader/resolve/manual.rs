@@ -66,7 +66,7 @@ impl Engine {
         let order = &self.state.orders[follow_up.sequence];
         let life_us = self.contract(order.attempt.channel).authorise_max_us;
         follow_up.kind == FollowUpKind::Capture
-            && self.now.wall_us < order.created_ms * 1000 + life_us
+            && self.now.wall_us < order.created_ms.saturating_mul(1000).saturating_add(life_us)
     }
 
     /// Whether only resending can resolve a follow-up, and is safe even after a long time.

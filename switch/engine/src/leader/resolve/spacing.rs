@@ -45,8 +45,9 @@ impl Engine {
         let open = self.leader.resolver.cases.get(case)?;
         let Subject::Refund(slot) = open.subject else { return None };
         let share = self.state.orders.refunds.get(slot).filter(|it| it.kind.is_sharing())?;
-        let age_us =
-            now.wall_us.saturating_sub(self.state.orders[share.sequence].finished_ms * 1000);
+        let age_us = now
+            .wall_us
+            .saturating_sub(self.state.orders[share.sequence].finished_ms.saturating_mul(1000));
         self.contract(open.channel).share_after_us.checked_sub(age_us)
     }
 
