@@ -370,6 +370,10 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let state = self.state_with_proposals(order);
         let facts = self.facts(sequence, statement, now);
+        // If a reversal ends the attempt, this reason still decides whether it may fail over.
+        if class == Class::Declined && facts.may_be_stale(request, class) {
+            self.set_case_failure(case, statement.reason);
+        }
         let next = match step(state, request, class, &facts) {
             // The query has overtaken the charge.
             Step::Resend | Step::Fence
@@ -525,8 +529,11 @@ impl Engine {
                 && !self.lacks_offer(sequence)
                 // The payer can retry an offer until it is closed, so its reversals have no limit.
                 && (self.has_offers(channel.id) || !self.reversals_exhausted(case)),
-            // Wallets reject a charge whose ID has already failed.
-            may_repeat_lost: !channel.rules.final_by_state && self.expects_lost_orders(now),
+            // Wallets reject a charge whose ID has already failed. Without a message lifetime, no
+            // decline would ever be conclusive, and operators would have to decide each one.
+            may_repeat_lost: !channel.rules.final_by_state
+                && (channel.max_msg_life_us > 0 || statement.class != Class::Declined)
+                && self.expects_lost_orders(now),
         };
         if self.may_have_been_paid(sequence) {
             facts = facts.after_restore(statement.class);

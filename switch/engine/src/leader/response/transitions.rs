@@ -59,6 +59,15 @@ pub(crate) struct Facts {
     pub(crate) may_repeat_lost: bool,
 }
 
+impl Facts {
+    /// Whether a query may show the failure of a lost charge, while this one is still in transit.
+    pub(crate) fn may_be_stale(&self, request: AttemptOp, class: Class) -> bool {
+        let may_arrive = self.may_repeat_lost && !self.idempotent_pay && !self.lifetime_over;
+        let is_failure = class == Class::Declined || class == Class::Reversed && !self.fences;
+        may_arrive && is_failure && request == AttemptOp::Query
+    }
+}
+
 /// The next step for an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -118,13 +127,11 @@ fn step_from_open(state: AttemptState, request: AttemptOp, class: Class, facts: 
     use AttemptState as S;
     // After an inconclusive response, STARTED enters doubt and the other states stay.
     let wait = if state == S::Started { Step::Doubt } else { Step::Wait };
-    // A query may show the lost charge's reversal, while this charge is still in transit.
-    let is_stale = facts.may_repeat_lost && request == AttemptOp::Query && !facts.lifetime_over;
     match class {
         Class::Success => Step::To(S::Succeeded),
         Class::Integrity => Step::To(S::Manual),
         Class::Declined if facts.needs_reversal => Step::Fence,
-        Class::Reversed if is_stale && !facts.fences && !facts.idempotent_pay => wait,
+        _ if facts.may_be_stale(request, class) => wait,
         // A declined reversal proves nothing about the charge.
         Class::Declined if request != AttemptOp::Reverse => Step::To(S::Declined),
         Class::Reversed => Step::To(S::Void),
@@ -163,6 +170,7 @@ fn step_from_reversing(request: AttemptOp, class: Class, facts: &Facts) -> Step 
         (AttemptOp::Reverse, Class::Success) => Step::To(S::Succeeded),
         (AttemptOp::Reverse, Class::Declined) => Step::QueryCharge,
         (_, Class::Declined) if facts.needs_reversal => Step::Wait,
+        _ if facts.may_be_stale(request, class) => Step::Wait,
         (AttemptOp::Charge | AttemptOp::Query, Class::Declined) => Step::To(S::Void),
         // A success counts only once the reversal is rejected: the reversal must finish first.
         (AttemptOp::Query, Class::Success) if facts.reversal_rejected => Step::To(S::Succeeded),

@@ -2,6 +2,7 @@
 //! restore, a late import or a misleading query. An adoption recreates such a payment in the log.
 
 use super::*;
+use protocol::code::Reason;
 
 const MONTH: u64 = 30 * 86_400 * SECOND;
 
@@ -235,11 +236,14 @@ fn a_lost_barcode_is_sought_although_the_restore_has_lost_its_v2_key() {
     assert_eq!(it.reply_to(|world| world.pay("a", 100)), UNAVAILABLE);
 }
 
-/// Retries a lost payment at a provider that executes every charge that arrives. The retry stays in
-/// transit for 30 s, while queries show `status`.
-fn with_retry_in_transit(status: ChannelStatus) -> Restored {
-    let naive = ChannelConfig { idempotent_pay: false, fence_on_cancel: false, ..channel(1) };
-    let mut it = Restored::resumed(World::with(config(vec![naive])));
+/// Returns a native channel that executes every charge that arrives, even with a known ID.
+fn naive(id: u16) -> ChannelConfig {
+    ChannelConfig { idempotent_pay: false, fence_on_cancel: false, ..channel(id) }
+}
+
+/// Retries a lost payment. The retry stays in transit for 30 s, while queries show `status`.
+fn with_retry_in_transit(channel: ChannelConfig, status: ChannelStatus) -> Restored {
+    let mut it = Restored::resumed(World::with(config(vec![channel])));
     it.finish(1, vec![]);
     it.has(1, charge_no("a", 1), status, 0);
     it.world.pay_until_sent("a", 100);
@@ -248,21 +252,35 @@ fn with_retry_in_transit(status: ChannelStatus) -> Restored {
 }
 
 #[test]
-fn a_lost_charges_reversal_does_not_end_a_retry_that_is_still_in_transit() {
-    for (last, amount, expected) in
-        [(Success, 100, OrderState::Paid), (Reversed, 0, OrderState::Failed)]
-    {
-        let mut it = with_retry_in_transit(Reversed);
-        assert_eq!(it.world.view("a").state, OrderState::Processing);
-        it.has(1, charge_no("a", 1), last, amount);
-        it.wait(200);
-        assert_eq!((it.world.view("a").state, it.moved), (expected, vec![]));
+fn a_lost_charges_failure_does_not_end_a_retry_that_is_still_in_transit() {
+    for stale in [Reversed, ChannelStatus::Declined] {
+        for (last, amount, expected) in
+            [(Success, 100, OrderState::Paid), (stale, 0, OrderState::Failed)]
+        {
+            let mut it = with_retry_in_transit(naive(1), stale);
+            assert_eq!(it.world.view("a").state, OrderState::Processing, "{stale:?}");
+            it.has(1, charge_no("a", 1), last, amount);
+            it.wait(200);
+            assert_eq!((it.world.view("a").state, it.moved), (expected, vec![]), "{stale:?}");
+        }
     }
 }
 
-/// If the decline waited, a reversal would replace its reason, and the payment could fail over.
 #[test]
-fn a_decline_still_counts_at_once_after_a_restore() {
-    let it = with_retry_in_transit(ChannelStatus::Declined);
+fn a_decline_that_waits_for_a_reversal_keeps_its_reason() {
+    let reverses =
+        ChannelConfig { reverse_after_us: 20 * SECOND, fence_on_cancel: true, ..naive(1) };
+    let mut it = with_retry_in_transit(reverses, ChannelStatus::Declined);
+    assert_eq!(it.world.view("a").state, OrderState::Processing);
+    it.has(1, charge_no("a", 1), Reversed, 0);
+    it.wait(20);
+    let view = it.world.view("a");
+    assert_eq!((view.state, view.reason), (OrderState::Failed, Reason::ChannelDeclined));
+}
+
+#[test]
+fn a_decline_counts_at_once_if_no_wait_could_make_it_conclusive() {
+    let unbounded = ChannelConfig { max_msg_life_us: 0, ..naive(1) };
+    let it = with_retry_in_transit(unbounded, ChannelStatus::Declined);
     assert_eq!(it.world.view("a").state, OrderState::Failed);
 }
