@@ -646,6 +646,9 @@ impl Engine {
         let failure =
             failure.or(self.failure_code(sequence, statement).map(|_| Reason::ChannelDeclined));
         let fails_over = match to {
+            AttemptState::Void if statement.class == Class::Declined => {
+                may_cascade(statement.reason) && failure.is_none_or(may_cascade)
+            }
             AttemptState::Void => failure.is_none_or(may_cascade),
             _ => may_cascade(statement.reason),
         };

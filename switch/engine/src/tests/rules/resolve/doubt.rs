@@ -328,3 +328,16 @@ fn a_refund_request_does_not_postpone_the_reversal_at_a_channel_without_queries(
     world.advance(2 * SECOND);
     world.sent(Operation::Reverse);
 }
+
+#[test]
+fn a_decline_for_risk_does_not_fail_over_during_a_reversal() {
+    let mut world = world_of(|c| c.queryable = false);
+    let (_, charge) = in_doubt(&mut world, "a");
+    world.advance(SECOND);
+    world.sent(Operation::Reverse);
+    let risk = Reason::ChannelRisk;
+    world.respond_as(charge.operation, &charge, ChannelStatus::Declined, risk as u16);
+    world.run_until_idle();
+    assert_eq!((world.view("a").state, world.view("a").reason), (OrderState::Failed, risk));
+    world.assert_nothing_sent();
+}
