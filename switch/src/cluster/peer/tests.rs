@@ -94,8 +94,9 @@ fn a_killed_site_is_reported_and_its_return_carries_packets() {
     two.peers.kill();
     let shared = two.shared;
     eventually("its death is seen", || one.shared.cluster_view.take_gone() == 1 << 2);
-    eventually("the link is lost", || !one.is_up(2));
-    assert!(one.shared.cluster_view.route(2).unwrap().losses() > 0);
+    // A route goes down before it counts the loss.
+    let route = one.shared.cluster_view.route(2).unwrap();
+    eventually("the link is lost", || !route.is_up() && route.losses() > 0);
     let two = Node::peers(cluster.config(2), &shared);
     one.wait_connected();
     eventually("both ways", || shared.cluster_view.route(1).unwrap().is_up());
