@@ -22,7 +22,7 @@ use crate::plan::schedule::Schedule;
 use crate::plan::{Op, Plan};
 use bytes::Bytes;
 use clap::Args;
-pub use client::Client;
+pub use client::{Client, Wait};
 use connection::Connection;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
@@ -71,7 +71,6 @@ pub struct ApiServer {
     /// The header lines of every request.
     headers: String,
     notify: bool,
-    waits_for_offer: bool,
 }
 
 type RawResponse = (StatusCode, Bytes);
@@ -93,7 +92,7 @@ impl HttpArgs {
         let (host, token) = (url.authority(), token.trim());
         HeaderValue::from_str(token).map_err(|_| unusable(&"it contains invalid characters"))?;
         let headers = format!("host: {host}\r\nauthorization: Bearer {token}\r\n");
-        Ok(Some(ApiServer { server, headers, notify: self.notify, waits_for_offer: false }))
+        Ok(Some(ApiServer { server, headers, notify: self.notify }))
     }
 }
 
@@ -103,11 +102,9 @@ impl ApiServer {
         connection: &mut Connection,
         call: &Call,
     ) -> Result<RawResponse, server::Error> {
-        let prefer = if self.waits_for_offer { "prefer: wait-for-offer=5\r\n" } else { "" };
         // Merchant and order IDs consist of characters that need no escaping.
         let Call { method, path, headers, body } = call;
-        let request =
-            [method, " ", path, " HTTP/1.1\r\n", &self.headers, prefer, headers, "\r\n", body];
+        let request = [method, " ", path, " HTTP/1.1\r\n", &self.headers, headers, "\r\n", body];
         let response = connection.exchange(&request.map(str::as_bytes)).await?;
         Ok((response.status, response.body))
     }

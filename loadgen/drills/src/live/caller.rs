@@ -9,7 +9,7 @@ use loadgen_common::key::Key;
 use loadgen_common::{Failure, Stop};
 use loadgen_load::acks::{AckWriter, flag};
 use loadgen_load::drive::{Options, Outcome, Part, Phase, Session, SiteResponse};
-use loadgen_load::http::{self, ApiServer, Client};
+use loadgen_load::http::{self, ApiServer, Client, Wait};
 use loadgen_load::pace::{Pace, TICK};
 use loadgen_load::plan::encode::Encoder;
 use loadgen_load::plan::{Op, Plan};
@@ -124,7 +124,8 @@ async fn query(
     merchants: &[Merchant],
     k: u64,
 ) -> Option<SiteResponse> {
-    let sent = client.send((plan, &merchants[plan.merchant(k) as usize]), k, Op::Query, k, 0);
+    let merchant = &merchants[plan.merchant(k) as usize];
+    let sent = client.send((plan, merchant), k, Op::Query, k, 0, Wait::No);
     match timeout(OPTIONS.deadline, sent).await.ok()?? {
         Ok(response) => Some(response),
         Err(problem) => {

@@ -16,7 +16,7 @@ use loadgen_common::Failure;
 use loadgen_common::config::Merchant;
 use loadgen_load::acks::{AckWriter, flag};
 use loadgen_load::drive::{SiteResponse, cpu_of_stat};
-use loadgen_load::http::{self, Client};
+use loadgen_load::http::{self, Client, Wait};
 use loadgen_load::measure::BusinessState;
 use loadgen_load::plan::schedule::{Arrival, Schedule};
 use loadgen_load::plan::{Mix, Op, Params, Plan};
@@ -55,7 +55,6 @@ pub(crate) struct SaleStream {
 
 struct Shared {
     client: Client,
-    plain_client: Client,
     start: Instant,
     shards: u16,
     /// The time from an order's creation to its `time_expire`.
@@ -83,10 +82,8 @@ impl<'a> Traffic<'a> {
     /// Starts the webhook receiver and the HTTP API server.
     pub(crate) async fn open(stage: &'a Stage, lifetime: Duration) -> Result<Self, Failure> {
         let deployment = &stage.deployment;
-        let client = || Client::new(deployment.api_address(), &deployment.file("gateway.toml"));
         let shared = Rc::new(Shared {
-            client: client()?,
-            plain_client: client()?.plain(),
+            client: Client::new(deployment.api_address(), &deployment.file("gateway.toml"))?,
             start: Instant::now(),
             shards: deployment.gateway.shards,
             lifetime,
@@ -333,7 +330,7 @@ impl SaleStream {
         let (mut op, mut is_first) = (Op::Pay, true);
         while self.with(k, |sale| sale.responded_ms.is_none()) {
             let request = (&self.plan, self.merchant(k));
-            match self.shared.client.send(request, k, op, k, expire_ms).await {
+            match self.shared.client.send(request, k, op, k, expire_ms, Wait::ForOffer).await {
                 Some(Ok(response)) => {
                     self.on_response(k, &response, if op == Op::Pay { 0 } else { flag::REQUERY });
                     op = Op::Query;
@@ -363,7 +360,8 @@ impl SaleStream {
     async fn refund(&self, k: u64) {
         let (n, request) = (k + REFUND_OFFSET, (&self.plan, self.merchant(k)));
         loop {
-            let pause_ms = match self.shared.client.send(request, n, Op::Refund, k, 0).await {
+            let sent = self.shared.client.send(request, n, Op::Refund, k, 0, Wait::ForOffer);
+            let pause_ms = match sent.await {
                 Some(Ok(response)) => return self.record(n, &response, 0),
                 Some(Err(it)) if !it.is_retryable() => {
                     return self.end_refund(k, RefundState::Failed, None);

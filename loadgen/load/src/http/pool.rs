@@ -55,14 +55,7 @@ pub(crate) fn connections(phase: &Phase, options: &Options) -> Option<usize> {
 impl Pool {
     pub(super) fn new(phase: &Phase, options: &Options) -> Result<Self, Failure> {
         let fixed = connections(phase, options);
-        let size = match fixed {
-            Some(size) => size,
-            None => {
-                let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-                let left = files.saturating_sub(OTHER_FILES + RECEIVER_FILES);
-                (left.clamp(32, ON_DEMAND_MAX) as usize).min(options.in_flight_max)
-            }
-        };
+        let size = fixed.unwrap_or_else(|| on_demand_max().min(options.in_flight_max));
         raise_file_limit(size as u64)?;
         Ok(Self::with_size(size, fixed.is_some(), phase.rate))
     }
@@ -129,6 +122,12 @@ impl Pool {
     pub(super) fn in_use(&self) -> usize {
         self.size - self.free.len()
     }
+}
+
+/// Returns the most connections to open on demand, within this process's hard limit of open files.
+pub(super) fn on_demand_max() -> usize {
+    let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    files.saturating_sub(OTHER_FILES + RECEIVER_FILES).clamp(32, ON_DEMAND_MAX) as usize
 }
 
 /// Raises the open file limit, so that the generator's own failures do not count as the server's.

@@ -4,6 +4,7 @@ use super::{Sale, SaleStream, evidence, now_ms};
 use loadgen_common::Failure;
 use loadgen_load::acks::flag;
 use loadgen_load::drive::SiteResponse;
+use loadgen_load::http::Wait;
 use loadgen_load::plan::Op;
 use protocol::code::{Code, OrderState};
 use std::path::PathBuf;
@@ -50,7 +51,7 @@ impl SaleStream {
     async fn send_once(&self, k: u64, op: Op) {
         let expire_ms = now_ms() + self.shared.lifetime.as_millis() as u64;
         let request = (&self.plan, self.merchant(k));
-        match self.shared.plain_client.send(request, k, op, k, expire_ms).await {
+        match self.shared.client.send(request, k, op, k, expire_ms, Wait::No).await {
             Some(Ok(response)) => {
                 self.on_response(k, &response, if op == Op::Pay { 0 } else { flag::REQUERY })
             }
