@@ -77,8 +77,9 @@ impl Model {
         let it = &mut self.sales[sale];
         match alarm.kind {
             AlarmKind::Conflict => {
+                let is_overturned = it.overturned_refunds.contains(&alarm.ordinal);
                 assert!(
-                    !is_honest || is_restored || it.is_exempt,
+                    !is_honest || is_restored || it.is_exempt || is_overturned,
                     "C8: #{sale} has a conflict at an honest provider"
                 );
             }

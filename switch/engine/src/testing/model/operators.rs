@@ -169,6 +169,7 @@ impl Model {
         // No merchant would request this refund again, so operators have the provider make it.
         if !is_paid && self.follower.decline_is_manual(view.sequence, it.kind) {
             entry.refunds.insert(id, (it.amount, ChannelStatus::Success));
+            self.sales[sale].overturned_refunds.push(it.ordinal);
             return true;
         }
         is_paid

@@ -62,6 +62,8 @@ pub(super) struct Sale {
     pub(super) was_paid_in_lost_log: bool,
     /// Whether the providers have refunds or shares that the log may lack.
     pub(super) has_lost_follow_ups: bool,
+    /// The ordinals of the refunds that the provider declined, and then made for operators.
+    pub(super) overturned_refunds: Vec<u8>,
     /// Whether money checks are skipped, because the documentation leaves the sale to operators.
     pub(super) is_exempt: bool,
     pub(super) clocks: Clocks,

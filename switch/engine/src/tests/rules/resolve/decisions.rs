@@ -343,6 +343,17 @@ fn slow_refund() -> (World, Send) {
     (world, refund)
 }
 
+/// The engine cannot tell whether the decline is older than a refund that operators made by hand.
+#[test]
+fn c8_a_decline_after_operators_decided_that_a_refund_moved_raises_an_alarm() {
+    let (mut world, refund) = slow_refund();
+    decide(&mut world, Some("r1"), Ruling::Moved(None)).expect("decided");
+    world.out.alarms.clear();
+    world.respond_as(refund.operation, &refund, ChannelStatus::Declined, 4);
+    assert!(has_alarm(&world, AlarmKind::Conflict));
+    assert_eq!(world.query("a").refunded, 40);
+}
+
 #[test]
 fn c5_a_pending_refund_is_not_paid_twice() {
     let (mut world, refund) = slow_refund();
