@@ -576,7 +576,8 @@ def timer_stops_for_two_days(it: Deployment) -> Steps:
     reconcile(it)
     yield
     it.preload_faults()
-    it.machine_faults(ahead_s=2 * 86_400)
+    # UnionPay's day starts at 23:00, so its first bill can be that of the next calendar day.
+    it.machine_faults(ahead_s=2 * 86_400 + 3_600)
     it.restart()
 
 
