@@ -166,7 +166,7 @@ impl Model {
             approves_parts: true,
         };
         let faults = self.now() < self.faults_until_us && !self.shape.failure.breaks_contract();
-        let Handled { mut evidence, later, has_failed } = self.providers.handle(
+        let Handled { mut evidence, later, has_failed, has_offered } = self.providers.handle(
             send,
             self.world.now.wall_us / 1000,
             setup,
@@ -180,8 +180,10 @@ impl Model {
             let after_us = self.any_delay(200 * SECOND);
             self.plan(after_us, Event::AtProvider(sale, send.clone(), later));
         }
+        if has_offered {
+            self.note_offer(sale, send);
+        }
         match &mut evidence {
-            Evidence::Offered { .. } => self.note_offer(sale, send),
             Evidence::Authorised { channel_ref, .. } => *channel_ref = short("ref"),
             Evidence::Response {
                 status: ChannelStatus::Success,

@@ -269,6 +269,8 @@ pub struct Handled {
     pub later: Option<(u64, Later)>,
     /// Whether the provider has not served the request, or has hidden its result.
     pub has_failed: bool,
+    /// Whether the provider has made an offer, even if its response hides that.
+    pub has_offered: bool,
 }
 
 /// The simulated providers of all channels.
@@ -406,6 +408,7 @@ impl Channels {
             Some(_) => wallet::handle(setup, charge, &mut request),
             None => SimReply::Status(native(channel, charge, &mut request)),
         });
+        let has_offered = matches!(reply, SimReply::Offer(_));
         let reply = if is_busy { SimReply::Status(ChannelStatus::Unavailable) } else { reply };
         // The reason for a decline: 1 is insufficient funds, and 4 is a plain decline.
         let detail = if request.does("blame the payer", 10) { 1 } else { 4 };
@@ -416,7 +419,7 @@ impl Channels {
             *amount = refund.map_or(charge.amount, |it| it.0);
         }
         let later = request.later.map(|later| (request.random.below(3 * SECOND), later));
-        Handled { evidence, later, has_failed: request.has_failed || is_busy }
+        Handled { evidence, later, has_failed: request.has_failed || is_busy, has_offered }
     }
 
     /// An operator's inquiry about a charge: returns whether money moved. If not, the ID is blocked
