@@ -47,10 +47,20 @@ impl Model {
     /// A leader change or lost connection disturbs the sales that may have work in flight.
     pub(super) fn interrupt_requests(&mut self) {
         for sale in 0..self.sales.len() {
-            if self.now() < self.sales[sale].clocks.active_at_us + 2 * SECOND {
+            if self.now() < self.sales[sale].clocks.active_at_us + 2 * SECOND
+                || self.awaits_response(sale)
+            {
                 self.disturb(sale, 0);
             }
         }
+    }
+
+    /// After a lost query, the leader waits a whole timeout even if the next one gets a response.
+    fn awaits_response(&self, sale: usize) -> bool {
+        let (engine, view) = (&self.world.engine, self.sales[sale].view.as_ref());
+        let order = view.and_then(|it| engine.state.orders.get(it.sequence));
+        let case = order.and_then(|it| engine.leader.resolver.cases.get(it.live.case));
+        case.is_some_and(|it| it.pending.is_some())
     }
 
     /// Checks that an undisturbed sale is not MANUAL, because all its requests got responses. Runs
