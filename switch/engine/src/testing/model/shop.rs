@@ -6,6 +6,7 @@ use super::progress::Clocks;
 use super::{Business, Event, Model, SALES_US};
 use crate::OrderView;
 use crate::input::{CaptureInput, Input, PayInput, QueryRefundInput, ShareInput, Waiter};
+use crate::order::PayFlags;
 use crate::output::{Fields, Reply, Send};
 use crate::record::Begin;
 use crate::testing::driver::{SECOND, charge_no, cny};
@@ -293,8 +294,12 @@ impl Model {
             return;
         }
         if !has_id {
+            // While the cancellation commits, a retry can adopt the closed charge of a lost log.
+            let is_adopting = it.view.as_ref().is_some_and(|it| {
+                it.flags.has(PayFlags::ADOPTED) && it.state == OrderState::Processing
+            });
             assert_eq!(
-                (durable, body.state),
+                (durable.filter(|_| !is_adopting), body.state),
                 (None, OrderState::Closed),
                 "6: #{sale} is no payment"
             );
