@@ -68,6 +68,8 @@ pub(super) struct Checker {
     /// The attempts and follow-ups (such as refunds) whose unknown outcome raised an alarm: the
     /// shard, the payment's sequence, and the number within the payment.
     alarmed: BTreeSet<(usize, u64, u8)>,
+    /// When each attempt's first charge left a site, by shard, sequence and ordinal.
+    pub(super) first_charges_us: BTreeMap<(u16, u64, u8), u64>,
     /// Whether to print the log as it grows, for debugging one seed.
     verbose: bool,
 }
@@ -100,6 +102,7 @@ impl Checker {
             accounts: BTreeSet::new(),
             offers: BTreeSet::new(),
             alarmed: BTreeSet::new(),
+            first_charges_us: BTreeMap::new(),
             verbose,
         }
     }

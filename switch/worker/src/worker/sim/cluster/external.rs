@@ -234,6 +234,11 @@ impl Cluster {
             let obstacle = *self.random.pick(&[Obstacle::Busy, Obstacle::Lease]);
             return self.reply(site, boot_id, &send, Evidence::NotSentYet(obstacle));
         }
+        if is_charge {
+            let attempt = (operation.shard, operation.sequence, operation.ordinal);
+            let now_us = self.now();
+            self.checker.first_charges_us.entry(attempt).or_insert(now_us);
+        }
         let (copies, link_report) = self.draw_delivery(&send);
         if let Some(evidence) = link_report {
             let evidence = Box::new(evidence);

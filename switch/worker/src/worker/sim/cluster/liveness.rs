@@ -142,6 +142,9 @@ impl Cluster {
             return;
         }
         let shard = self.setup.keys[key].shard;
+        if self.awaits_history(shard) {
+            return;
+        }
         let channel = &self.setup.channels[usize::from(attempt.channel) - 1];
         let began_ms = match attempt.began_ms {
             // The first format level logs only the payment's time, not each attempt's.
@@ -151,7 +154,11 @@ impl Cluster {
         };
         // No site's clock is behind the true time, so the logged start is the latest one from which
         // a leader may count.
-        let began_us = began_ms * MS - START_WALL;
+        let logged_us = began_ms * MS - START_WALL;
+        // A leader that sends an inherited attempt's first charge gives the payer the whole time.
+        let charged_us =
+            self.checker.first_charges_us.get(&(shard, view.sequence, attempt.ordinal));
+        let began_us = logged_us.max(charged_us.copied().unwrap_or(0));
         let leader_ready_us = recovered_us.max(self.checker.elected_us(shard));
         let is_late =
             |after_us: u64| self.now() > leader_ready_us.max(began_us + after_us) + SLACK_US;
@@ -167,6 +174,14 @@ impl Cluster {
             && channel.reverse_after_us > 0
             && self.stuck.channel != Some(attempt.channel);
         check("reversal", reverses && is_late(channel.reverse_after_us));
+    }
+
+    /// Whether the elected site cannot lead before it has copied the history that it has lost. That
+    /// is a second fault beside the minority's.
+    fn awaits_history(&self, shard: u16) -> bool {
+        let processes = self.sites.iter().filter_map(|site| site.process.as_ref());
+        let mut shards = processes.map(|it| &it.worker.shards[usize::from(shard)]);
+        shards.any(|it| it.replica.is_elected() && it.gap.is_some())
     }
 
     /// Names a call without a response, or a payment that is open without operators knowing.
