@@ -65,10 +65,14 @@ fn the_caller_behind_a_trusted_proxy_is_checked_even_when_forwarded() {
     }
     assert!(process.stop().success());
 
-    // Only the shard's leader gives a final rejection.
+    // Only the shard's leader gives a final rejection. The server is ready once it reaches any
+    // site, and a request that another site has redirected first ends with an unknown outcome.
     config["sites"] = sites;
     std::fs::write(&path, config.to_string()).unwrap();
     let _process = deployment.api_server();
+    tests::wait_until("it reaches the leader", || {
+        caller.send("POST", "o-2/close", "").status != 504
+    });
     for (method, path, body) in requests {
         assert_rejected(&proxied(&caller, &format!("{SHOP}, 198.51.100.9"), method, path, body));
         assert_rejected(&caller.send(method, path, body));
