@@ -304,6 +304,9 @@ impl Model {
                 "6: #{sale} is no payment"
             );
             it.blocked_ms = it.blocked_ms.max(cancelled_ms);
+            if is_adopting {
+                it.outcome = Some(OrderState::Closed);
+            }
             return assert_eq!(
                 self.effective_charges(sale),
                 0,

@@ -180,8 +180,9 @@ impl Cluster {
     /// is a second fault beside the minority's.
     fn awaits_history(&self, shard: u16) -> bool {
         let processes = self.sites.iter().filter_map(|site| site.process.as_ref());
-        let mut shards = processes.map(|it| &it.worker.shards[usize::from(shard)]);
-        shards.any(|it| it.replica.is_elected() && it.gap.is_some())
+        let shards = processes.map(|it| &it.worker.shards[usize::from(shard)]);
+        let newest = shards.max_by_key(|it| (it.replica.term(), it.replica.is_elected()));
+        newest.is_some_and(|it| it.replica.is_elected() && it.gap.is_some())
     }
 
     /// Names a call without a response, or a payment that is open without operators knowing.
