@@ -68,8 +68,9 @@ pub(super) struct Checker {
     /// The attempts and follow-ups (such as refunds) whose unknown outcome raised an alarm: the
     /// shard, the payment's sequence, and the number within the payment.
     alarmed: BTreeSet<(usize, u64, u8)>,
-    /// When each attempt's first charge left a site, by shard, sequence and ordinal.
-    pub(super) first_charges_us: BTreeMap<(u16, u64, u8), u64>,
+    /// When each attempt's first charge left a site, and when the shard's leader had been elected,
+    /// by shard, sequence and ordinal.
+    pub(super) first_charges_us: BTreeMap<(u16, u64, u8), (u64, u64)>,
     /// Whether to print the log as it grows, for debugging one seed.
     verbose: bool,
 }

@@ -236,8 +236,8 @@ impl Cluster {
         }
         if is_charge {
             let attempt = (operation.shard, operation.sequence, operation.ordinal);
-            let now_us = self.now();
-            self.checker.first_charges_us.entry(attempt).or_insert(now_us);
+            let times = (self.now(), self.checker.elected_us(operation.shard));
+            self.checker.first_charges_us.entry(attempt).or_insert(times);
         }
         let (copies, link_report) = self.draw_delivery(&send);
         if let Some(evidence) = link_report {
