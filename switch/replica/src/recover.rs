@@ -113,6 +113,11 @@ impl Recovering {
         self.store.chain_at(self.applied)
     }
 
+    /// The chain value after the last block that was returned, or after a later one.
+    pub fn chain_at(&self, index: u64) -> Option<[u8; 32]> {
+        self.store.chain_at(index)
+    }
+
     fn alone(&self) -> bool {
         self.members.is_sole_voter(self.config.site)
     }

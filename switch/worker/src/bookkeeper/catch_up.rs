@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use storage::{FrameAt, FrameKind, WholeLog};
+use storage::{Frame, FrameAt, FrameKind, WholeLog, chain_next};
 
 use super::error::Error;
 use super::shard::Shard;
@@ -31,11 +31,14 @@ pub(super) struct Lagging<'a> {
     target: Base,
     /// Finds the committed blocks. `None` once the current read has no more for this shard.
     replica: Option<Recovering>,
+    /// Whether segments may be missing since the shard's last block. They may have replaced the
+    /// blocks whose commit has not been read yet.
+    is_after_gap: bool,
 }
 
 impl<'a> Lagging<'a> {
     pub(super) fn new(shard: &'a mut Shard, target: Base) -> Self {
-        Self { shard, stuck: None, target, replica: None }
+        Self { shard, stuck: None, target, replica: None, is_after_gap: false }
     }
 }
 
@@ -73,11 +76,11 @@ fn read(
     }
     let (mut handled, mut next_lsn) = (Ok(()), None);
     let read = log.read(first..=u64::MAX, &mut |at| {
-        // Blocks that another site supplied for lost segments have no LSN.
+        // Blocks that another site supplied for lost segments have no LSN. They may not be all
+        // that was lost: a repair copies nothing for a shard without a later block.
         let lsn = at.bookmark.map(|_| at.lsn.0);
-        if lsn.zip(next_lsn).is_some_and(|(lsn, next)| lsn != next) {
-            // A lost segment may have replaced the blocks whose commit has not been read yet.
-            all.iter_mut().filter(|it| it.replica.is_some()).for_each(|it| it.begin(site));
+        if lsn.is_none() || lsn != next_lsn {
+            all.iter_mut().for_each(|it| it.is_after_gap = true);
         }
         next_lsn = lsn.map(|it| it + 1);
         let found = all.binary_search_by_key(&at.frame.shard, |behind| behind.shard.id);
@@ -115,7 +118,20 @@ impl Lagging<'_> {
         (self.replica, self.stuck) = (None, Some(Stuck::Gap(why.unwrap_or_else(gone))));
     }
 
+    /// Forgets the unbooked blocks from before a gap, unless the first block after it follows them.
+    fn cross_gap(&mut self, site: &Site, block: &Frame<'_>) {
+        let previous = self.replica.as_ref().and_then(|it| it.chain_at(block.index - 1));
+        if previous.is_none_or(|chain| chain_next(&chain, block.payload) != block.chain) {
+            self.begin(site);
+        }
+        self.is_after_gap = false;
+    }
+
     fn handle_frame(&mut self, site: &Site, at: &FrameAt<'_>) -> Result<(), Error> {
+        let is_new = at.frame.index > self.shard.booked;
+        if self.is_after_gap && is_new && at.frame.kind == FrameKind::Block {
+            self.cross_gap(site, &at.frame);
+        }
         let (frame, Some(replica)) = (at.frame, &mut self.replica) else { return Ok(()) };
         let block = Block {
             index: frame.index,
@@ -124,11 +140,12 @@ impl Lagging<'_> {
             chain: frame.chain,
             bytes: frame.payload,
         };
-        let is_new = block.index > self.shard.booked;
         let is_committed = match frame.kind {
             FrameKind::Block if is_new => {
                 replica.replay_block(block.index, block.term, block.chain, block.bytes).ok()
             }
+            // Its commit index may refer to the replacements of the blocks that were read.
+            FrameKind::HardState if self.is_after_gap => return Ok(()),
             FrameKind::HardState => replica.replay_hard_state(block.bytes).ok().map(|()| false),
             // A snapshot has replaced the blocks.
             FrameKind::Base if is_new => None,

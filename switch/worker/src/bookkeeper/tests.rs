@@ -188,6 +188,74 @@ fn a_block_whose_replacement_is_in_a_lost_archive_is_not_booked() {
     assert_eq!(stripped(&scene.records()), stripped(&records(stale)));
 }
 
+/// Returns a seeded log up to the first block that ends a payment, and that block.
+fn until_first_record(cluster: &Cluster) -> (Vec<Vec<u8>>, Vec<u8>) {
+    let blocks = seeded_log(0).0;
+    let at = (1..blocks.len()).find(|at| !replayed(cluster, &blocks[..=*at]).1.is_empty()).unwrap();
+    (blocks[..at].to_vec(), blocks[at].clone())
+}
+
+#[test]
+fn a_replaced_block_is_not_booked_if_a_repair_supplied_only_another_shard() {
+    let cluster = Cluster::new(3);
+    let (blocks, stale) = until_first_record(&cluster);
+    let (mut scene, mut peer) = (Scene::new(&cluster), Scene::new(&cluster));
+    scene.commit(&blocks);
+    scene.log_uncommitted(&stale);
+    let lost = scene.next_segment();
+    scene.commit(&[Vec::new()]);
+    scene.log_other_shard();
+    scene.archive_without(lost);
+    // A repair copies blocks only for the shards that have one after the gap.
+    scene.log_other_shard();
+    peer.commit(&blocks);
+    peer.commit(&[Vec::new()]);
+    peer.log_other_shard();
+    assert_eq!(scene.repair(lost, &peer), 1);
+    scene.book_all();
+    assert_eq!(scene.records(), []);
+}
+
+#[test]
+fn a_replaced_block_is_not_booked_if_a_repaired_archive_follows_the_lost_one() {
+    let cluster = Cluster::new(3);
+    let (blocks, stale) = until_first_record(&cluster);
+    let (mut scene, mut peer) = (Scene::new(&cluster), Scene::new(&cluster));
+    scene.commit(&blocks);
+    scene.log_uncommitted(&stale);
+    let lost = scene.next_segment();
+    scene.commit(&[Vec::new()]);
+    let repaired = scene.next_segment();
+    scene.commit(&[Vec::new()]);
+    scene.archive_without(repaired);
+    scene.commit(&[Vec::new()]);
+    peer.commit(&blocks);
+    peer.commit(&[Vec::new(), Vec::new()]);
+    assert_eq!(scene.repair(repaired, &peer), 1);
+    scene.lose_archive(lost);
+    scene.book_all();
+    assert_eq!(scene.records(), []);
+    assert!(!scene.books().dir().join("lost").exists(), "a record was booked and then removed");
+}
+
+#[test]
+fn the_blocks_of_a_repaired_archive_are_booked_with_their_tags() {
+    let cluster = Cluster::new(3);
+    let (mut blocks, ending) = until_first_record(&cluster);
+    let (mut scene, mut peer) = (Scene::new(&cluster), Scene::new(&cluster));
+    scene.commit(&blocks);
+    scene.log_uncommitted(&[]);
+    let lost = scene.next_segment();
+    scene.commit(std::slice::from_ref(&ending));
+    scene.archive_without(lost);
+    scene.commit(&[Vec::new()]);
+    blocks.push(ending);
+    peer.commit(&blocks);
+    assert_eq!(scene.repair(lost, &peer), 1);
+    scene.book_all();
+    assert_eq!(scene.records(), replayed(&cluster, &blocks).1);
+}
+
 #[test]
 fn a_backfill_matches_a_replay_except_for_tags_despite_crashes() {
     let (cluster, mut filled, mut from_history) = (Cluster::new(3), 0, 0);

@@ -8,7 +8,9 @@ use std::time::Duration;
 use books::{BookRecord, Books, Filter, LiveState};
 use history::{History, MemoryHistory, Row};
 use protocol::message::Tags;
-use storage::{Backend, Frame, FrameKind, Log, Notify, chain_next};
+use storage::{
+    Backend, CHAIN_START, Checkpoint, Frame, FrameKind, Log, Notify, WholeLog, chain_next,
+};
 
 use crate::bookkeeper::View;
 use crate::bookkeeper::error::Error;
@@ -68,6 +70,8 @@ pub(crate) struct Scene {
     /// How far the time up to which all records are applied trails `wall_us`.
     pub(super) watermark_lag_ms: u64,
     pub(crate) base: Base,
+    /// The last block of a second shard, which shares the log but has no books.
+    other_shard: Option<Checkpoint>,
     log: Log,
     engine: Engine,
     undelivered: Blocks,
@@ -99,6 +103,7 @@ impl Scene {
             is_clock_confirmed: true,
             watermark_lag_ms: 0,
             base: Base { term: 1, ..base },
+            other_shard: None,
             log,
             engine,
             undelivered,
@@ -136,6 +141,16 @@ impl Scene {
         let (index, chain) = (self.base.index + 1, chain_next(&self.base.chain, block));
         self.append(FrameKind::Block, Base { index, chain, ..self.base }, block);
         self.base.term += 1;
+    }
+
+    /// Logs an empty block of a second shard.
+    pub(super) fn log_other_shard(&mut self) {
+        let (last, previous) = self.other_shard.map_or((0, CHAIN_START), |it| (it.index, it.chain));
+        let (shard, term, index, chain) = (1, 1, last + 1, chain_next(&previous, &[]));
+        let frame = Frame { kind: FrameKind::Block, shard, term, index, chain, payload: &[] };
+        self.log.append(&frame).unwrap();
+        self.flush();
+        self.other_shard = Some(Checkpoint { shard, index, term, chain });
     }
 
     /// Installs these blocks as a snapshot, so the log never has them.
@@ -184,10 +199,22 @@ impl Scene {
         self.append(FrameKind::HardState, at, &state.encode());
         self.flush();
         self.checkpoint();
-        let mut release = self.log.plan_release(&[self.base.checkpoint(0)]).unwrap().unwrap();
+        let mut checkpoints = vec![self.base.checkpoint(0)];
+        checkpoints.extend(self.other_shard);
+        let mut release = self.log.plan_release(&checkpoints).unwrap().unwrap();
         release.archive(u64::MAX).unwrap();
         release.run().unwrap();
+        self.lose_archive(lost);
+    }
+
+    pub(super) fn lose_archive(&self, lost: u64) {
         fs::remove_file(self.config.worker_log().dir.join(format!("{lost:016x}.wal.zst"))).unwrap();
+    }
+
+    /// Replaces a lost archive as `log repair` does. Returns how many blocks were copied.
+    pub(super) fn repair(&self, lost: u64, from: &Self) -> usize {
+        let open = |scene: &Self| WholeLog::open(scene.config.worker_log().dir).unwrap();
+        open(self).fill(lost..=lost, &mut open(from)).unwrap()
     }
 
     fn apply(&mut self, block: &[u8]) {
