@@ -622,7 +622,7 @@ impl Replica {
     /// shards share one packet.
     fn tick_node(&mut self) {
         let (led, waiting) = (self.is_leader(), self.node.raft.msgs.len());
-        if self.election_clock.tick() {
+        if self.election_clock.tick(self.failed_terms()) {
             self.node.tick();
         }
         if led {

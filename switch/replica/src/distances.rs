@@ -71,11 +71,14 @@ impl ElectionClock {
         Self { configured_us: election_us, extended_us: election_us, credit_us: 0 }
     }
 
-    /// Whether the library gets this tick.
-    pub(super) fn tick(&mut self) -> bool {
+    /// Whether the library gets this tick. Each failed term doubles the timeout, because a vote
+    /// counts only after two writes, and slow disks would otherwise outlast every election.
+    pub(super) fn tick(&mut self, failed_terms: u64) -> bool {
+        let doubled_us = self.extended_us.saturating_mul(1 << failed_terms.min(63));
+        let timeout_us = doubled_us.min(Timing::BACKOFF_MAX_US).max(self.extended_us);
         self.credit_us += self.configured_us;
-        let is_due = self.credit_us >= self.extended_us;
-        self.credit_us %= self.extended_us;
+        let is_due = self.credit_us >= timeout_us;
+        self.credit_us %= timeout_us;
         is_due
     }
 }

@@ -158,6 +158,16 @@ impl Replica {
         }
     }
 
+    /// For a candidate, the terms before its own that have committed nothing. Otherwise 0.
+    pub(super) fn failed_terms(&self) -> u64 {
+        let raft = &self.node.raft;
+        if raft.state != StateRole::Candidate {
+            return 0;
+        }
+        let (_, committed_term) = raft.raft_log.commit_info();
+        raft.term.saturating_sub(committed_term + 1)
+    }
+
     pub(super) fn campaign(&mut self) {
         // Fails only while a change of members waits to be applied. The election time-out tries
         // again.

@@ -14,6 +14,10 @@ pub struct Timing {
 }
 
 impl Timing {
+    /// Failed elections extend the timeout up to this. It covers both writes of a vote, each behind
+    /// another write, on disks that almost count as hung.
+    pub(super) const BACKOFF_MAX_US: u64 = 4 * STALL_US;
+
     /// The longest round trip to which timeouts and leases adapt.
     pub const ROUND_TRIP_CAP_US: u64 = EXTENDED_MAX_US / ROUND_TRIPS_EXTENDED;
 

@@ -23,6 +23,53 @@ fn a_dead_leader_is_followed_by_the_next_in_order_with_everything_committed() {
     assert_eq!(cluster.sites.iter().filter(|site| site.leads.is_some()).count(), 1);
 }
 
+/// Whether a shard whose leader is `lost` gets another, if the survivors' writes take these ticks.
+fn elects_with_slow_disks(lost: u64, write_ticks: [u32; 2]) -> bool {
+    let mut cluster = Cluster::new(3);
+    cluster.cut = (1..lost).collect();
+    cluster.ticks(60);
+    cluster.cut.clear();
+    cluster.ticks(6);
+    assert_eq!(cluster.leader(), Some(lost));
+
+    cluster.cut = vec![lost];
+    cluster.sites.iter_mut().for_each(|site| site.stuck = true);
+    let survivors = [3 - lost, 3];
+    // What each disk is writing. Later frames wait for its next write.
+    let mut writing = [0; 2];
+    (1..3_000).any(|tick| {
+        for disk in (0..2).filter(|disk| tick % write_ticks[*disk] == 0) {
+            let site = cluster.site(survivors[disk]);
+            site.replica.on_durable(std::mem::replace(&mut writing[disk], site.lsn));
+        }
+        cluster.ticks(1);
+        survivors.iter().any(|site| cluster.site(*site).leads.is_some())
+    })
+}
+
+#[test]
+fn an_election_ends_however_slowly_the_survivors_write_their_votes() {
+    // A disk that is slower than this counts as hung.
+    let write_ticks = || (1..=Timing::default().stall_ticks).step_by(6);
+    for disks in write_ticks().flat_map(|first| write_ticks().map(move |second| [first, second])) {
+        for lost in [1, 2] {
+            assert!(elects_with_slow_disks(lost, disks), "site {lost} is lost, writes: {disks:?}");
+        }
+    }
+}
+
+#[test]
+fn failed_elections_extend_only_timeouts_that_a_slow_disk_could_outlast() {
+    let timeout_ms = |configured_ms: u64, failed_terms| {
+        let mut clock = crate::distances::ElectionClock::new(configured_ms * 1_000);
+        let ticks = (0..400).filter(|_| clock.tick(failed_terms)).count();
+        configured_ms * 400 / ticks as u64
+    };
+    let failed_terms = [0, 1, 4, 5, u64::MAX];
+    assert_eq!(failed_terms.map(|it| timeout_ms(80, it)), [80, 160, 1_280, 1_600, 1_600]);
+    assert_eq!(failed_terms.map(|it| timeout_ms(3_000, it)), [3_000; 5]);
+}
+
 #[test]
 fn a_crash_hint_starts_an_election_but_never_against_a_live_leader() {
     let mut cluster = Cluster::with_leader(3);
