@@ -120,7 +120,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
     wait_until("operators hear of it at any site", || {
         cluster.admin(other, &["status"]).contains(&format!("site {home} has no working keys"))
     });
-    wait_until("another site leads", || ![0, home].contains(&cluster.leader(other, shard)));
+    cluster.wait_failover(other, shard, home);
     assert_eq!(charge_anywhere(&cluster, "till-1"), (Code::Ok, OrderState::Paid));
 
     std::fs::copy(&new, &older).unwrap();

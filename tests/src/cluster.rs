@@ -97,6 +97,19 @@ impl Cluster {
         status["shards"][usize::from(shard)]["leader"].as_u64().unwrap_or(0) as u8
     }
 
+    /// Waits until `observer` follows another leader than `lost`. A failure shows the survivors'
+    /// status, which tells endless elections from a lost link and from a site that has exited.
+    pub fn wait_failover(&self, observer: u8, shard: u16, lost: u8) {
+        let is_over = || ![0, lost].contains(&self.leader(observer, shard));
+        let wait = || crate::wait_until("another site leads", is_over);
+        if let Err(panic) = std::panic::catch_unwind(std::panic::AssertUnwindSafe(wait)) {
+            for site in self.sites().filter(|site| *site != lost) {
+                eprintln!("site {site}: {}", self.status(site));
+            }
+            std::panic::resume_unwind(panic);
+        }
+    }
+
     /// Hands a shard over, and waits until all sites know its new leader.
     pub fn transfer(&self, shard: u16, to: u8) {
         crate::wait_until("the shard has moved", || {

@@ -80,7 +80,7 @@ fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
 
         purchase(&cluster, &frozen);
         cluster.process(leader).signal("STOP");
-        wait_until("another site leads", || ![0, leader].contains(&cluster.leader(other, shard)));
+        cluster.wait_failover(other, shard, leader);
         cluster.process(leader).signal("CONT");
         let end = caller.until(&frozen, |it| it["final"] == true);
         assert_eq!(end["state"], "PAID", "{end}");
@@ -117,7 +117,7 @@ fn requests_at_the_vault_outlast_a_handover_and_a_freeze_during_an_upgrade() {
         cluster.transfer(shard, leader);
         caller.refund(path, 1);
         cluster.process(leader).signal("STOP");
-        wait_until("another site leads", || ![0, leader].contains(&cluster.leader(1, shard)));
+        cluster.wait_failover(1, shard, leader);
         cluster.process(leader).signal("CONT");
         caller.until(path, |it| it["state"].is_string());
         refunded(path);

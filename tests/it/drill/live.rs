@@ -129,7 +129,7 @@ fn it_passes_through_a_killed_leader_and_ignores_other_merchants() {
     let leader = cluster.leader(1, shard);
     cluster.kill(leader);
     let other = leader % 3 + 1;
-    wait_until("another site leads", || ![0, leader].contains(&cluster.leader(other, shard)));
+    cluster.wait_failover(other, shard, leader);
     wait_for_charges(&cluster.deployment, &mut drill, 80);
     pay("after");
 
