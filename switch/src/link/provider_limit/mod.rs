@@ -68,6 +68,9 @@ pub(super) struct ProviderLimit {
     fixed: Option<f32>,
     tight: f32,
     limit: Option<f32>,
+    /// The limit, also while it does not apply. Responses thin out when their time jumps, so a
+    /// limit that began at their rate would reject the sales of a provider that is merely slower.
+    allowed: f32,
     updated_us: u64,
     open: u32,
     open_charges: u32,
@@ -196,18 +199,19 @@ impl ProviderLimit {
             self.tight_until_us = now_us + TIGHT_TIMEOUTS * self.timeout_us;
         }
         let is_complete = self.charges.is_complete() && self.requests.is_complete();
-        let budget = match now_us < self.tight_until_us {
-            true => Some(self.fixed.unwrap_or(self.tight)),
-            false => Some(self.fixed.unwrap_or(LOOSE)).filter(|_| is_delayed && is_complete),
-        };
+        let is_tight = now_us < self.tight_until_us;
+        let budget = self.fixed.unwrap_or(if is_tight { self.tight } else { LOOSE });
+        let applies = budget > 0.0 && (is_tight || is_delayed && is_complete);
+        let rate =
+            if applies { per_second } else { self.requests.mean_per_second(self.timeout_us) };
         let elapsed_us = now_us - std::mem::replace(&mut self.updated_us, now_us);
         let (elapsed, per_timeout) =
-            (self.fraction(elapsed_us), per_second * self.timeout_us as f32 / 1e6);
+            (self.fraction(elapsed_us), rate * self.timeout_us as f32 / 1e6);
         // The rate is noisy, so the limit rises at once, but takes half a budget to halve.
-        self.limit = budget.filter(|it| *it > 0.0).map(|budget| {
-            let least = self.limit.unwrap_or(self.open as f32) * (-2.0 * elapsed / budget).exp2();
-            least.max(HEADROOM + per_timeout * budget)
-        });
+        let earlier = self.limit.unwrap_or(self.allowed.max(self.open as f32));
+        let least = earlier * (-2.0 * elapsed / budget).exp2();
+        self.allowed = least.max(HEADROOM + per_timeout * budget);
+        self.limit = applies.then_some(self.allowed);
         if self.limit.is_some_and(|limit| self.open as f32 + 1.0 >= REACHED * limit) {
             self.reached_until_us = now_us + self.timeout_us;
         }

@@ -53,6 +53,14 @@ impl<const MIN: u32, const MARKS: usize> Samples<MIN, MARKS> {
         std::array::from_fn(|mark| 2 * self.marked(mark) > self.count())
     }
 
+    /// As [`Self::per_second`], but over the whole time, so that no batch overstates it.
+    pub(super) fn mean_per_second(&self, timeout_us: u64) -> f32 {
+        let Some((first, last)) = self.0.front().zip(self.0.back()) else { return 0.0 };
+        let span_us =
+            (last.last_us - first.first_us).max(BUCKETS * timeout_us / BUCKETS_PER_TIMEOUT);
+        self.marked(0) as f32 * 1e6 / span_us as f32
+    }
+
     /// Returns the rate of samples with the first property. The longest gap is left out, because a
     /// step in the response time causes one. Each of the two remaining runs has one sample more
     /// than it has intervals.

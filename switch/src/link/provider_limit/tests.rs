@@ -94,6 +94,29 @@ fn a_provider_that_rises_to_eight_seconds_or_wavers_is_not_limited() {
 }
 
 #[test]
+fn a_sudden_step_to_varying_response_times_within_the_budget_rejects_nothing() {
+    for (least_ms, most_ms) in [(1_600, 6_000), (3_000, 9_000), (3_000, 12_000), (7_000, 10_000)] {
+        let mut sender = Sender::new(None);
+        sender.run(30, |_| (true, 300));
+        for at in 0..600 {
+            // A stride that spreads consecutive requests over the whole range.
+            let ms = least_ms + (at * 618 % 1_000) * (most_ms - least_ms) / 1_000;
+            let charges_max = sender.step(Some((true, ms))).map_or(u32::MAX, |it| it.charges_max);
+            assert!(sender.limit.open < charges_max, "{least_ms} to {most_ms} ms, at step {at}");
+        }
+    }
+}
+
+#[test]
+fn a_batch_of_responses_does_not_raise_a_later_limit() {
+    let mut sender = Sender::new(None);
+    // The first ten responses arrive together.
+    sender.run(1, |ms| (true, 1_000 - ms));
+    sender.run(10, |_| (true, 3_000));
+    assert!(sender.limit.open_max().unwrap() <= 150, "{:?}", sender.limit.open_max());
+}
+
+#[test]
 fn an_outage_does_not_tighten_the_limit_and_one_timely_response_ends_it() {
     let mut sender = Sender::new(None);
     let reported = sender.run(60, |_| (true, TIMEOUT_MS));
