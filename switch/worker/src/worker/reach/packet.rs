@@ -127,7 +127,9 @@ pub(super) fn decode(packet: &[u8]) -> Option<(Row, Option<Progress>)> {
         health: if fields.0.is_empty() { None } else { Some(fields.health()?) },
     };
     let progress = fields.progress();
-    row.limited = fields.list(Fields::u16).unwrap_or_default();
+    if progress.is_some() {
+        row.limited = fields.list(Fields::u16).unwrap_or_default();
+    }
     row.unreachable.is_sorted().then_some((row, progress))
 }
 
@@ -193,6 +195,15 @@ impl<'a> Fields<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_rest_of_a_truncated_field_is_not_read_as_limited_channels() {
+        let row = Row { health: Some(Health::default()), ..Row::default() };
+        let mut packet = encode(&row, None);
+        // One position is announced, and four of its sixteen bytes follow.
+        packet.extend([0, 1, 0, 1, 0, 7, 0]);
+        assert_eq!(decode(&with_length(packet)), Some((row, None)));
+    }
 
     #[test]
     fn a_row_survives_appended_fields_but_no_truncation() {
