@@ -8,7 +8,7 @@
 //!
 //! | state | budget | ends |
 //! |---|---|---|
-//! | Loose | 0.9 | when the typical charge is slow, and within the last timeout the limit was reached and a *response* was slow. An outage has no such response |
+//! | Loose | 0.9 | when the typical charge is slow, and within the last timeout the limit was reached and a *response* was very slow. An outage has no such response |
 //! | Tight | 0.2 | five timeouts after it began or last *worked*: the limit was reached within the last timeout, and the typical charge took under twice the budget |
 //!
 //! The *typical* charge is the median of the recent ones, which ignores quick declines. Unless the
@@ -37,6 +37,8 @@ const TIGHT_MIN: Duration = Duration::from_millis(1_500);
 const TIGHT_TIMEOUTS: u64 = 5;
 const FAST: f32 = 0.1;
 const SLOW: f32 = 0.8;
+/// A queue fills up to [`LOOSE`], and so passes this time. A steady provider may be slow without it.
+const VERY_SLOW: f32 = 0.85;
 /// The part of the limit at which it counts as reached, less one request.
 const REACHED: f32 = 0.9;
 /// The fraction of freed slots that charges are assumed to get. They get between half and all.
@@ -87,7 +89,7 @@ pub(super) struct ProviderLimit {
     /// A request that began earlier and times out was lost, since a later one met no queue.
     overtaken_us: u64,
     tight_until_us: u64,
-    /// One timeout after the limit was last reached, and after the last slow response.
+    /// One timeout after the limit was last reached, and after the last very slow response.
     reached_until_us: u64,
     slow_until_us: u64,
 }
@@ -147,7 +149,7 @@ impl ProviderLimit {
                 let count = self.responses.wrapping_sub(request.responses) + 1;
                 self.round_trip_rate = (count as f32 * 1e6 / open_us as f32, now_us + open_us);
             }
-            if time > SLOW {
+            if time > VERY_SLOW {
                 self.slow_until_us = now_us + self.timeout_us;
             }
         }

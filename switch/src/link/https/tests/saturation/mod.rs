@@ -244,7 +244,7 @@ fn check_slow_providers(kind: Kind, sizes: &[(f64, usize)]) {
         for (name, scenario) in [
             ("3 s", with(|at_s, _| step(3.0, at_s))),
             ("6 s", with(|at_s, _| step(6.0, at_s))),
-            ("12 s", with(|at_s, _| step(12.0, at_s))),
+            ("12 s", with(|at_s, random| step(12.0, at_s) + 0.05 * unit(random))),
             ("about 6 s", with(|at_s, random| log_normal(step(6.0, at_s), 0.3, random))),
             ("exponential", with(|at_s, random| -step(2.0, at_s) * unit(random).ln())),
             ("rise to 4 s", with(|at_s, random| log_normal(ramp(4.0, at_s), 0.2, random))),
