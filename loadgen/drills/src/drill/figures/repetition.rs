@@ -24,9 +24,6 @@ const WARM_UP_NS: u64 = 500_000_000;
 /// The baseline ends this early, because a fault's gaps begin with requests sent just before it.
 const BASELINE_END_NS: u64 = 100_000_000;
 
-/// A channel stays down until a probe succeeds, and sites pause this long between their probes.
-const PROBE_PAUSE: Duration = Duration::from_secs(2);
-
 /// Length of the final period, over which `goodput_at_end` is measured.
 const END_NS: u64 = 1_000_000_000;
 
@@ -66,7 +63,7 @@ pub(in crate::drill) struct Repetition {
     /// Responses with code OK, by the state that they reported.
     pub(super) by_state: Counts,
     /// Requests that failed after the first fault, on shards that no faulted site led, and outside
-    /// a provider's outages, each of which lasts until the next probe.
+    /// a provider's outages.
     pub(super) failed_elsewhere: u64,
     /// Successful responses per second: before the fault, during it and at the end.
     #[serde(rename = "answered_before")]
@@ -156,12 +153,11 @@ impl Repetition {
             (0..shards).map(|shard| Availability::new(&timed, shard, end_ns)).collect();
         timed.retain(|done| done.planned_ns < end_ns);
         let impacts = impact_spans(&record.faults, at, end_ns);
-        let outages = &record.found.outages;
         let affected = |done: &TraceEntry| {
             let meets = |span: &Span| done.planned_ns < span.1 && done.done_ns >= span.0;
             let mut all = record.faults.iter().zip(&impacts);
             all.any(|(fault, span)| fault.affects(done.shard) && meets(span))
-                || outages.iter().any(|it| meets(&(at(it.start), at(it.end + PROBE_PAUSE))))
+                || record.found.outages.iter().any(|it| meets(&(at(it.start), at(it.end))))
         };
         let elsewhere = trace.iter().filter(|done| !affected(done));
         let calm_until_ns = begun_ns.saturating_sub(BASELINE_END_NS);

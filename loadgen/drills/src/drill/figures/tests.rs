@@ -461,16 +461,14 @@ fn two_kills_are_checked_separately() {
 }
 
 #[test]
-fn a_providers_outage_explains_failures_on_every_shard_until_the_next_probe() {
-    let cases = [(2_500, 2_400, 1), (2_500, 2_600, 0), (1_500, 3_600, 0), (1_500, 3_800, 1)];
-    for (outage_ms, planned_ms, elsewhere) in cases {
+fn a_providers_outage_explains_failures_on_every_shard_but_only_while_it_lasts() {
+    for (planned_ms, elsewhere) in [(2_400, 1), (2_600, 0), (3_800, 1)] {
         let (start, mut trace) = (Instant::now(), trace(10));
         let at = |ms| start + Duration::from_millis(ms);
         let is_it = |it: &&mut TraceEntry| it.shard == 1 && it.planned_ns == planned_ms * MS;
         trace.iter_mut().find(is_it).unwrap().end = End::Responded(Code::ChannelUnavailable);
         let outcome = Outcome { trace, start, ..outcome_of(Measurements::new(0, u64::MAX)) };
-        let outages = vec![at(outage_ms)..at(outage_ms + 200)];
-        let found = ScenarioData { outages, ..ScenarioData::default() };
+        let found = ScenarioData { outages: vec![at(2_500)..at(2_700)], ..ScenarioData::default() };
         let faults = vec![fault(&(1, 2_000, 3_000), start)];
         let record = ScriptRecord { faults, leaders: vec![1, 2], found };
         let repetition = Repetition::new(&outcome, &record, at(4_000), 2, 0);
