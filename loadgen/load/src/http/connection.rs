@@ -5,9 +5,10 @@
 
 use super::response::{self, Response};
 use super::server::{Error, Server, Stream};
-use std::pin::Pin;
+use std::pin::pin;
 use std::task::{Context, Waker};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::unconstrained;
 
 /// The buffer space reserved for each read. A payment's response fits into it.
 const READ_BYTES: usize = 1_024;
@@ -29,9 +30,9 @@ impl Connection {
     /// error first. This makes a system call only if something has arrived.
     pub(super) fn is_open(&mut self) -> bool {
         let (context, mut byte) = (&mut Context::from_waker(Waker::noop()), [0]);
-        let mut read =
-            || Pin::new(&mut self.stream).poll_read(context, &mut ReadBuf::new(&mut byte));
-        self.is_reusable = self.is_reusable && read().is_pending();
+        // A task that has used up its budget gets `Pending` even from a closed connection.
+        let read = pin!(unconstrained(self.stream.read(&mut byte)));
+        self.is_reusable = self.is_reusable && read.poll(context).is_pending();
         self.is_reusable
     }
 
@@ -51,5 +52,27 @@ impl Connection {
                 return Ok(response);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::server::Url;
+    use super::*;
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn many_closed_connections_in_a_row_are_all_recognised() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = Url::parse(&listener.local_addr().unwrap().to_string()).unwrap();
+        let server = Server::new(url, None).unwrap();
+        let mut closed = Vec::new();
+        for _ in 0..300 {
+            let mut connection = Connection::open(&server).await.unwrap();
+            drop(listener.accept().await.unwrap());
+            assert_eq!(connection.stream.read(&mut [0]).await.unwrap(), 0);
+            closed.push(connection);
+        }
+        assert_eq!(closed.iter_mut().map(Connection::is_open).filter(|it| *it).count(), 0);
     }
 }
