@@ -12,8 +12,9 @@
 //! | Tight | 0.2 | five timeouts after it began or last *worked*: the limit was reached within the last timeout, and the typical charge took under twice the budget |
 //!
 //! The *typical* charge is the median of the recent ones, which ignores quick declines. Unless the
-//! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A
-//! fixed budget replaces both, and is Tight whenever its limit is reached.
+//! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A new
+//! limit keeps the level of the earlier rate for half a budget, unless that charge is slow. A fixed
+//! budget replaces both states' budgets, and is Tight whenever its limit is reached.
 //!
 //! Times in `f32` are fractions of the channel's timeout.
 
@@ -70,9 +71,11 @@ pub(super) struct ProviderLimit {
     fixed: Option<f32>,
     tight: f32,
     limit: Option<f32>,
-    /// The limit, also while it does not apply. Responses thin out when their time jumps, so a
-    /// limit that began at their rate would reject the sales of a provider that is merely slower.
+    /// What the limit would have been when it last did not apply, and until when it keeps that
+    /// level. Responses thin out when their time jumps, so a limit that followed their rate would
+    /// reject the sales of a provider that is merely slower.
     allowed: f32,
+    kept_until_us: u64,
     updated_us: u64,
     open: u32,
     open_charges: u32,
@@ -212,8 +215,13 @@ impl ProviderLimit {
         // The rate is noisy, so the limit rises at once, but takes half a budget to halve.
         let earlier = self.limit.unwrap_or(self.allowed.max(self.open as f32));
         let least = earlier * (-2.0 * elapsed / budget).exp2();
-        self.allowed = least.max(HEADROOM + per_timeout * budget);
-        self.limit = applies.then_some(self.allowed);
+        let limit = least.max(HEADROOM + per_timeout * budget);
+        if !applies {
+            self.allowed = limit;
+            self.kept_until_us = now_us + (budget / 2.0 * self.timeout_us as f32) as u64;
+        }
+        let is_kept = now_us < self.kept_until_us && !is_slow && !is_tight;
+        self.limit = applies.then_some(if is_kept { limit.max(self.allowed) } else { limit });
         if self.limit.is_some_and(|limit| self.open as f32 + 1.0 >= REACHED * limit) {
             self.reached_until_us = now_us + self.timeout_us;
         }

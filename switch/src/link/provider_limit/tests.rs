@@ -3,6 +3,7 @@
 use super::*;
 use crate::engine::testing::driver::cny;
 use protocol::id::{ChannelNo, ShortText};
+use std::collections::BTreeMap;
 
 const TIMEOUT_MS: u64 = 15_000;
 
@@ -93,16 +94,44 @@ fn a_provider_that_rises_to_eight_seconds_or_wavers_is_not_limited() {
     );
 }
 
+/// Spreads the times of consecutive requests over the whole range.
+fn spread(least_ms: u64, most_ms: u64, index: u64) -> u64 {
+    least_ms + (index * 618 % 1_000) * (most_ms - least_ms) / 1_000
+}
+
 #[test]
 fn a_sudden_step_to_varying_response_times_within_the_budget_rejects_nothing() {
     for (least_ms, most_ms) in [(1_600, 6_000), (3_000, 9_000), (3_000, 12_000), (7_000, 10_000)] {
         let mut sender = Sender::new(None);
         sender.run(30, |_| (true, 300));
         for at in 0..600 {
-            // A stride that spreads consecutive requests over the whole range.
-            let ms = least_ms + (at * 618 % 1_000) * (most_ms - least_ms) / 1_000;
+            let ms = spread(least_ms, most_ms, at);
             let charges_max = sender.step(Some((true, ms))).map_or(u32::MAX, |it| it.charges_max);
             assert!(sender.limit.open < charges_max, "{least_ms} to {most_ms} ms, at step {at}");
+        }
+    }
+}
+
+/// With a timeout of 1 s, a fifth of it passes between two reports.
+#[test]
+fn a_step_rejects_nothing_with_a_short_timeout_whenever_the_reports_fall() {
+    for (least_ms, most_ms) in [(110, 400), (200, 800), (400, 800), (500, 800)] {
+        for offset_ms in (0..200).step_by(20) {
+            let mut limit = ProviderLimit::new(Duration::from_secs(1), None);
+            let (mut open, mut charges_max) = (BTreeMap::new(), u32::MAX);
+            for now_ms in 0..3_000 {
+                let now_us = now_ms * 1_000;
+                let ms = if now_ms < 1_000 { 1 } else { spread(least_ms, most_ms, now_ms) };
+                open.insert((now_ms + ms, ms), limit.begin(true, now_us));
+                while let Some(first) = open.first_entry().filter(|it| it.key().0 <= now_ms) {
+                    let outcome = Outcome::Response(Duration::from_millis(first.key().1));
+                    limit.end(first.remove(), outcome, None, now_us);
+                }
+                if now_ms % 200 == offset_ms {
+                    charges_max = limit.capacity(0.0, now_us).map_or(u32::MAX, |it| it.charges_max);
+                }
+                assert!(limit.open < charges_max, "{least_ms} to {most_ms} ms, offset {offset_ms}");
+            }
         }
     }
 }
