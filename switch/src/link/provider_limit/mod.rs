@@ -12,9 +12,8 @@
 //! | Tight | 0.2 | five timeouts after it began or last *worked*: the limit was reached within the last timeout, and the typical charge took under twice the budget |
 //!
 //! The *typical* charge is the median of the recent ones, which ignores quick declines. Unless the
-//! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A new
-//! limit keeps the level of the earlier rate for half a budget, unless that charge is slow. A fixed
-//! budget replaces both states' budgets, and is Tight whenever its limit is reached.
+//! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A
+//! fixed budget replaces both, and is Tight whenever its limit is reached.
 //!
 //! Times in `f32` are fractions of the channel's timeout.
 
@@ -42,6 +41,9 @@ const SLOW: f32 = 0.8;
 const VERY_SLOW: f32 = 0.85;
 /// The part of the limit at which it counts as reached, less one request.
 const REACHED: f32 = 0.9;
+/// A new limit does not fall for two updates: with a short timeout, each would take much of it. A
+/// longer time would let a queue that has slowed down grow beyond the timeout.
+const KEPT_US: u64 = 500_000;
 /// The fraction of freed slots that charges are assumed to get. They get between half and all.
 const CHARGES_SHARE: f32 = 0.75;
 
@@ -71,10 +73,10 @@ pub(super) struct ProviderLimit {
     fixed: Option<f32>,
     tight: f32,
     limit: Option<f32>,
-    /// What the limit would have been when it last did not apply, and until when it keeps that
-    /// level. Responses thin out when their time jumps, so a limit that followed their rate would
-    /// reject the sales of a provider that is merely slower.
+    /// What the limit would have been when it last did not apply. Responses thin out when their
+    /// time jumps, so a limit that began at their rate would reject a slower provider's sales.
     allowed: f32,
+    /// Until when the limit does not fall below `allowed`.
     kept_until_us: u64,
     updated_us: u64,
     open: u32,
@@ -218,10 +220,10 @@ impl ProviderLimit {
         let limit = least.max(HEADROOM + per_timeout * budget);
         if !applies {
             self.allowed = limit;
-            self.kept_until_us = now_us + (budget / 2.0 * self.timeout_us as f32) as u64;
+            self.kept_until_us = now_us + KEPT_US;
         }
-        let is_kept = now_us < self.kept_until_us && !is_slow && !is_tight;
-        self.limit = applies.then_some(if is_kept { limit.max(self.allowed) } else { limit });
+        let kept = if now_us < self.kept_until_us { self.allowed } else { 0.0 };
+        self.limit = applies.then_some(limit.max(kept));
         if self.limit.is_some_and(|limit| self.open as f32 + 1.0 >= REACHED * limit) {
             self.reached_until_us = now_us + self.timeout_us;
         }

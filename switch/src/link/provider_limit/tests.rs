@@ -114,7 +114,7 @@ fn a_sudden_step_to_varying_response_times_within_the_budget_rejects_nothing() {
 
 /// With a timeout of 1 s, a fifth of it passes between two reports.
 #[test]
-fn a_step_rejects_nothing_with_a_short_timeout_whenever_the_reports_fall() {
+fn a_step_to_a_wide_range_rejects_nothing_with_a_short_timeout() {
     for (least_ms, most_ms) in [(110, 400), (200, 800), (400, 800), (500, 800)] {
         for offset_ms in (0..200).step_by(20) {
             let mut limit = ProviderLimit::new(Duration::from_secs(1), None);
@@ -134,6 +134,16 @@ fn a_step_rejects_nothing_with_a_short_timeout_whenever_the_reports_fall() {
             }
         }
     }
+}
+
+/// A limit that stayed at the earlier rate would let the queue grow beyond the timeout.
+#[test]
+fn the_limit_soon_follows_a_queue_that_has_slowed_down() {
+    let mut sender = Sender::new(None);
+    sender.run(30, |_| (true, 300));
+    // The provider completes two of the ten requests a second.
+    sender.run(11, |ms| (true, 300 + (ms - 30_000) * 4));
+    assert!(sender.limit.open_max().unwrap() < 70, "{:?}", sender.limit.open_max());
 }
 
 #[test]
