@@ -49,9 +49,7 @@ pub(crate) fn compress(state: &mut State, blocks: &[Block]) {
 #[inline]
 pub(crate) fn compress_sha2(state: &mut State, blocks: &[Block]) {
     if !blocks.is_empty() {
-        // SAFETY: `sha2`'s block is a `GenericArray<u8, U64>`, which has the layout of ours.
-        let blocks = unsafe { std::slice::from_raw_parts(blocks.as_ptr().cast(), blocks.len()) };
-        sha2::compress256(state, blocks);
+        sha2::block_api::compress256(state, blocks);
     }
 }
 

@@ -185,7 +185,9 @@ fn https_trusts_the_systems_cas_or_only_the_given_one() {
     fs::write(file(&dir, "other.pem"), Ca::new().unwrap().pem()).unwrap();
     let chain = loadgen_common::tls::certificates(&file(&dir, "server.pem")).unwrap();
     let key = PrivateKeyDer::from_pem_file(file(&dir, "server.key")).unwrap();
-    let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let tls = tls.unwrap().with_no_client_auth().with_single_cert(chain, key).unwrap();
     let (_, port) = Mock { tls: Some(Arc::new(tls)), ..Mock::default() }.start();
     let url = format!("https://localhost:{port}");
 

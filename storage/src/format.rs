@@ -271,12 +271,12 @@ pub(crate) fn decode_released(bytes: &[u8]) -> Result<Released, HeaderFault> {
     }
     let u64_at =
         |anchor: &[u8], at: usize| u64::from_le_bytes(std::array::from_fn(|i| anchor[at + i]));
-    let anchor = |anchor: &[u8]| {
+    let anchor = |anchor: &[u8; ANCHOR_BYTES]| {
         let shard = u16::try_from(u64_at(anchor, 0)).map_err(|_| HeaderFault::Damaged)?;
         let chain = std::array::from_fn(|i| anchor[16 + i]);
         Ok(Anchor { shard, index: u64_at(anchor, 8), chain })
     };
-    let anchors = body.chunks_exact(ANCHOR_BYTES).map(anchor).collect::<Result<_, _>>()?;
+    let anchors = body.as_chunks().0.iter().map(anchor).collect::<Result<_, _>>()?;
     Ok(Released { header, anchors })
 }
 

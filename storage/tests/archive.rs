@@ -1,5 +1,6 @@
 //! Archives: a crash at any step of compression loses nothing, and a log and its archives read as
 //! one. `RELEASE_TRIALS` sets the number of seeds (default 100).
+#![expect(clippy::single_range_in_vec_init, reason = "a report lists its gaps as ranges")]
 
 use std::ops::ControlFlow;
 use std::path::Path;

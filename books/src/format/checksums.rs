@@ -104,7 +104,7 @@ impl Checksums {
         if sum != u32_at(&trailer, 8) {
             return Err(wrong());
         }
-        let blocks = table.chunks_exact(4).map(|sum| u32_at(sum, 0)).collect();
+        let blocks = table.as_chunks::<4>().0.iter().map(|sum| u32_at(sum, 0)).collect();
         Ok((Self { body_len, blocks }, footer))
     }
 

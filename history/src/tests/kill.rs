@@ -39,7 +39,7 @@ fn child() {
     }
     let done = (0..).find(|put| history.state(0, rows(*put).end - 1).unwrap().is_none()).unwrap();
     // The last put may be incomplete, so it is repeated, as the interface requires.
-    for put in done.saturating_sub(1).. {
+    for put in done.saturating_sub(1)..u64::MAX {
         history.put(0, 1, &mut rows(put).map(|sequence| row(0, sequence, put))).unwrap();
         println!("durable {put}");
     }

@@ -60,7 +60,7 @@ impl Signals {
     /// Waits for the next unconsumed signal and consumes it.
     async fn next(&self) {
         let advance = |consumed: u32| (consumed < self.received()).then_some(consumed + 1);
-        let consume = || self.consumed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
+        let consume = || self.consumed.try_update(Ordering::Relaxed, Ordering::Relaxed, advance);
         self.until(|| consume().is_ok()).await;
     }
 

@@ -48,7 +48,7 @@ impl<'a> Leaders<'a> {
 
     /// The entries, in the order in which they were written.
     pub fn iter(&self) -> impl Iterator<Item = Leader> + 'a {
-        let entries = self.encoded.chunks_exact(ENTRY_LEN);
+        let entries = self.encoded.as_chunks::<ENTRY_LEN>().0.iter();
         entries.filter_map(|entry| Leader::read(&mut Reader::new(entry)).ok())
     }
 

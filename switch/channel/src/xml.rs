@@ -13,7 +13,7 @@ const NODES_MAX: u32 = 512;
 /// Rejects nested elements, repeated names and DTDs, so a sender can define no entities.
 pub(crate) fn decode(body: &[u8]) -> Option<Fields> {
     let text = str::from_utf8(body).ok().filter(|text| text.len() <= BYTES_MAX)?;
-    let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX };
+    let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX, ..Default::default() };
     let document = Document::parse_with_options(text, options).ok()?;
     let root = Some(document.root_element()).filter(|root| root.has_tag_name("xml"))?;
     let mut fields = Fields::new();

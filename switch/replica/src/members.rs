@@ -179,8 +179,8 @@ impl Members {
     pub fn encode(&self) -> [u8; Self::LEN] {
         let mut out = [0; Self::LEN];
         let sets = [self.voters, self.outgoing, self.learners, self.learners_next, self.removed];
-        for (chunk, bits) in out.chunks_exact_mut(8).zip(sets) {
-            chunk.copy_from_slice(&bits.to_le_bytes());
+        for (chunk, bits) in out.as_chunks_mut().0.iter_mut().zip(sets) {
+            *chunk = bits.to_le_bytes();
         }
         out[Self::LEN - 1] = u8::from(self.auto_leave);
         out

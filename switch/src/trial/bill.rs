@@ -32,7 +32,7 @@ pub(super) fn check(
     let grant = trial.grant.clone();
     let signer = if grant.is_empty() { provider.signer.as_str() } else { trial.account }.to_owned();
     // A site never parses a bill: see `bills::runner`.
-    let layout = Some(layout).filter(|_| !matches!(trial.keys, Keys::Running(_)));
+    let layout = (!matches!(trial.keys, Keys::Running(_))).then_some(layout);
     let finding = if layout.is_some() { "is readable" } else { "can be downloaded" };
     std::thread::spawn(move || sender.send(read(&copy, &signer, &grant, &channel, layout, day)));
     match receiver.recv_timeout(trial.time_left()) {

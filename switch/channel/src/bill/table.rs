@@ -35,7 +35,7 @@ impl Header {
     pub(crate) fn new(line: &[u8]) -> Self {
         let count = |separator: &u8| line.iter().filter(|byte| *byte == separator).count();
         // Among equally frequent separators, the last one wins.
-        let separator = [b'\t', b';', b','].into_iter().max_by_key(count).unwrap_or(b',');
+        let separator = b"\t;,".iter().copied().max_by_key(count).unwrap_or(b',');
         let text = decode(line);
         let name = |name: &str| {
             decode(trim_cell(name.as_bytes()))

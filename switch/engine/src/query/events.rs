@@ -54,7 +54,7 @@ impl Engine {
                 out_refund_no: refund.map(|refund| refund.out_refund_no),
             }
         });
-        let plain_id = Some(logged_id).filter(|_| !self.state.ids.has_lost_log());
+        let plain_id = (!self.state.ids.has_lost_log()).then_some(logged_id);
         let shown_id = event.map(|event| outbox.external_id(event)).or(plain_id);
         let refund = number.checked_sub(2).and_then(|at| {
             Some(self.refunds_with_events(sequence)?.get(at as usize)?.out_refund_no)

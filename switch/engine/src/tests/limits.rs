@@ -47,7 +47,7 @@ fn lost_proposals_do_not_count_against_the_rate() {
     assert_eq!(try_pay(&mut world, "b", 1).0, Code::Ok);
     world.out.block.clear();
     world.feed(Input::StepDown);
-    let rejections: Vec<_> = world.out.replies.drain(..).collect();
+    let rejections = std::mem::take(&mut world.out.replies);
     assert_eq!(rejections.len(), 2, "both askers are told to go elsewhere");
     world.lead();
     assert_eq!(try_pay(&mut world, "c", 1).0, Code::Ok);

@@ -37,7 +37,7 @@ pub(super) fn run<W: Write>(
     };
     let is_remote = config.this_site.is_none();
     screen.show(&link, |link| {
-        let local = Some(&link.url).filter(|_| !is_remote || link.console_url.is_none());
+        let local = (!is_remote || link.console_url.is_none()).then_some(&link.url);
         local.into_iter().chain(&link.console_url).map(|url| format!("{url}\n")).collect()
     })?;
     if !screen.json {

@@ -305,7 +305,7 @@ impl LinkThread {
     /// a stand-by is in use.
     pub(super) async fn watch_addresses(self: Rc<Self>) {
         let (mut pause, mut slot) = (PROBE_PAUSE.0, ConnectionSlot::new(&self.settings));
-        for round in 0.. {
+        for round in 0..usize::MAX {
             let (is_failing, address, may_return) = {
                 let addresses = self.addresses.borrow();
                 (
@@ -340,7 +340,7 @@ impl LinkThread {
     /// Leaves a slow address, if the next one responds to a probe in time.
     pub(super) async fn seek_faster_address(self: Rc<Self>) {
         let mut slot = ConnectionSlot::new(&self.settings);
-        for round in 0.. {
+        for round in 0..usize::MAX {
             sleep(PROBE_PAUSE.0).await;
             let Some(address) = self.addresses.borrow().alternative() else { continue };
             let probe = self.probe_address(address, round, &mut slot);

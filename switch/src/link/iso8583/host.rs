@@ -427,7 +427,7 @@ impl HostLink {
     }
 
     async fn sweep(self: Rc<Self>) {
-        for round in 1_u64.. {
+        for round in 1..u64::MAX {
             sleep(SWEEP_EVERY).await;
             self.outstanding.borrow_mut().sweep(Instant::now());
             self.vault.sweep();

@@ -92,7 +92,7 @@ impl ExtraShards {
         }
         let last = self.empty.entry(frame.shard).or_insert(Some(0));
         let follows = last.is_some_and(|last| frame.index <= last + 1);
-        *last = Some(frame.index).filter(|_| follows && is_about_no_merchant(frame.payload));
+        *last = (follows && is_about_no_merchant(frame.payload)).then_some(frame.index);
     }
 
     fn is_empty(&self, end: &ShardEnd) -> bool {

@@ -81,7 +81,8 @@ pub(crate) struct Message(BTreeMap<String, String>);
 
 impl Message {
     pub(crate) fn parse(body: &[u8]) -> Option<Self> {
-        let options = roxmltree::ParsingOptions { allow_dtd: false, nodes_limit: 128 };
+        let options =
+            roxmltree::ParsingOptions { allow_dtd: false, nodes_limit: 128, ..Default::default() };
         let text = str::from_utf8(body).ok()?;
         let document = roxmltree::Document::parse_with_options(text, options).ok()?;
         let (root, mut message) = (document.root_element(), Self::default());

@@ -173,7 +173,7 @@ impl Sum {
 
 /// The sums of a merchant, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sums(pub(crate) SmallVec<[Sum; SUMS_MAX]>);
+pub(crate) struct Sums(pub(crate) SmallVec<Sum, SUMS_MAX>);
 
 impl Sums {
     fn on(&self, day: u64, currency: Currency) -> i64 {

@@ -385,7 +385,7 @@ impl Channels {
         let mut request = Request {
             send,
             wall_ms,
-            mix: Some(self.mix).filter(|_| !self.approves),
+            mix: (!self.approves).then_some(self.mix),
             random,
             refund_id: send.request.refund_no.map(|it| self.id(channel, it, "", begun_ms)),
             may_repeat_id: self.expects_restore,

@@ -69,7 +69,7 @@ pub(in crate::cli::admin) fn open(bytes: &[u8]) -> Result<csv::Reader<Cursor<Str
     let text = decode(bytes)?.replace("\r\n", "\n");
     let head = text.lines().next().unwrap_or_default();
     let count = |delimiter: &u8| head.bytes().filter(|byte| byte == delimiter).count();
-    let delimiter = [b',', b';', b'\t'].into_iter().max_by_key(count).unwrap_or(b',');
+    let delimiter = b",;\t".iter().copied().max_by_key(count).unwrap_or(b',');
     Ok(csv::ReaderBuilder::new()
         .delimiter(delimiter)
         .trim(csv::Trim::All)

@@ -95,7 +95,7 @@ fn run_payment(
     for second in 0..7_200 {
         while !world.out.sends.is_empty() {
             let send = world.out.sends.remove(0);
-            let point = Some(crash_point).filter(|_| step == crash_step);
+            let point = (step == crash_step).then_some(crash_point);
             step += 1;
             let evidence = (point != Some(CrashPoint::Unsent)).then(|| mock.respond(&send));
             if let Some(evidence) = evidence.filter(|_| point != Some(CrashPoint::InFlight)) {
