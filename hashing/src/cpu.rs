@@ -45,7 +45,7 @@ pub(crate) fn compress(state: &mut State, blocks: &[Block]) {
     compress_sha2(state, blocks);
 }
 
-/// Compresses with the SHA instructions of x86-64, or else portable code.
+/// Compresses with the CPU's SHA instructions, or else portable code.
 #[inline]
 pub(crate) fn compress_sha2(state: &mut State, blocks: &[Block]) {
     if !blocks.is_empty() {
