@@ -11,7 +11,7 @@
 
   <properties>
     <module.name>io.payswitch.quic</module.name>
-    <netty.version>4.2.21.Final</netty.version>
+    <netty.version>4.2.22.Final</netty.version>
     <!-- Otherwise a second build would shade the shaded jar. -->
     <maven.jar.forceCreation>true</maven.jar.forceCreation>
   </properties>
@@ -118,7 +118,7 @@
         <plugins>
           <plugin>
             <artifactId>maven-dependency-plugin</artifactId>
-            <version>3.8.1</version>
+            <version>3.11.0</version>
             <executions>
               <execution>
                 <phase>package</phase>

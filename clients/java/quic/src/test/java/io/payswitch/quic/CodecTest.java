@@ -28,7 +28,6 @@ import java.util.function.Consumer;
 import java.util.function.IntPredicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
-import org.junit.jupiter.api.Assumptions;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
@@ -100,7 +99,6 @@ class CodecTest {
     if (key[0].equals("hmac-sha256")) {
       return MerchantKey.hmac(id, key[1]);
     }
-    Assumptions.assumeTrue(Runtime.version().feature() >= 15, "Ed25519 needs Java 15");
     return MerchantKey.ed25519(id, key[1]);
   }
 
