@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packs what `cargo build --release` has built. Needs cargo and Python 3.11 for the licences, and
+# Packs what `cargo build --release` has built. Needs cargo and Python 3.15 for the licences, and
 # npm for the manual:
 #   packaging/deb.sh [PROGRAMS [OUTPUT]]      default: target/release target/deb
 set -euo pipefail

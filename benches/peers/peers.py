@@ -21,7 +21,7 @@ turns it on, and gives each load one run of ten minutes on new servers:
     benches/peers/peers.py --sustained --only payswitch-3,nats-3,postgres-2 --mode requests
 
 PATH must have PostgreSQL's programs, redis-server 7.2, etcd and nats-server 2.15, or later ones.
-A server that is missing or fails is named, and the exit code is 3. Needs Python 3.10.
+A server that is missing or fails is named, and the exit code is 3. Needs Python 3.15.
 For results and caveats, see docs/internals/benchmarks.md.
 """
 
@@ -68,7 +68,7 @@ class Load:
     threads: int = 1  # Of the peers' client.
 
     @classmethod
-    def parse(cls, text: str) -> "Load":
+    def parse(cls, text: str) -> Load:
         load = cls(**{key: int(value) for key, value in (pair.split("=") for pair in text.split(","))})
         if min(load.clients, load.batch, load.streams, load.threads) < 1 or load.clients % load.batch:
             raise argparse.ArgumentTypeError("counts must be positive, and clients a multiple of batch")

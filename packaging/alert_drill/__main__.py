@@ -1,6 +1,6 @@
 """Causes each alert at real sites, and requires that Prometheus fires it then and not before.
 
-Needs Python 3.11, cc and openssl. Clocks and disks go wrong for the sites' processes only.
+Needs Python 3.15, cc and openssl. Clocks and disks go wrong for the sites' processes only.
 """
 
 import argparse

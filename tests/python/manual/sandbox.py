@@ -12,16 +12,15 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from standardwebhooks import Webhook
 
-T = TypeVar("T")
 WAIT_MAX_SECONDS = 90
 
 
-def wait_until(what: str, probe: Callable[[], T | None]) -> T:
+def wait_until[T](what: str, probe: Callable[[], T | None]) -> T:
     deadline = time.monotonic() + WAIT_MAX_SECONDS
     while not (result := probe()):
         assert time.monotonic() < deadline, f"timed out: {what}"
