@@ -6,8 +6,8 @@ umask 022
 cd "$(dirname "$0")/../.."
 # LICENSES.txt has the notices of exactly these versions.
 mdbook_version=0.5.2
-mermaid_version=11.17.2
-mermaid_sha256=7a644017d37f93c8359790884e6b67fb1f747c78eb20475952404bd87190a3f8
+mermaid_version=12.4.0
+mermaid_sha256=a8dfc9308a24d5615530800936a4837391746c9c0d9271a4f6e9fc6e45f7eb6f
 tools=$PWD/target/manual-tools html=target/manual/html
 mermaid=$tools/mermaid-$mermaid_version.js
 PATH=$tools/mdbook/bin:$PATH

@@ -4,7 +4,7 @@
   if (blocks.length === 0) return;
 
   async function draw() {
-    mermaid.initialize({ startOnLoad: false, theme: "neutral", fontFamily: "system-ui, sans-serif" });
+    mermaid.initialize({ startOnLoad: false, layout: "dagre", look: "classic", theme: "neutral", fontFamily: "system-ui, sans-serif" });
     for (const [index, block] of blocks.entries()) {
       const figure = document.createElement("figure");
       figure.className = "diagram";
