@@ -3,13 +3,13 @@
 # in the repository's root. The first use needs micromamba.
 machine=$(uname -m)
 platform=linux-${machine/x86_64/64}
-toolchain=$PWD/target/gcc-14-glibc-2.28
+toolchain=$PWD/target/gcc-16-glibc-2.28
 triple=$machine-conda-linux-gnu
 
 if [ ! -e "$toolchain/complete" ]; then
   rm -rf "$toolchain"
   micromamba create --yes --quiet --prefix "$toolchain" --override-channels --channel conda-forge \
-    "gcc_impl_$platform=14" "sysroot_$platform=2.28"
+    "gcc_impl_$platform=16" "sysroot_$platform=2.28"
   # This GCC would make programs search the build directory for libraries.
   sed -i "s|-rpath $toolchain/lib||g" "$toolchain/lib/gcc/$triple"/*/specs
   touch "$toolchain/complete"
