@@ -31,16 +31,17 @@ jobs:
     timeout-minutes: 90
     container:
       # .ci/run installs Debian's packages.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount file systems and use io_uring.
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v5
+      # .ci/run installs Python, Node.js and Java with it: Debian 12's are too old.
+      - uses: mamba-org/setup-micromamba@v2
         with:
-          node-version: 20
+          init-shell: none
       - uses: actions/cache/restore@v4
         with:
           path: target/last-release
@@ -59,7 +60,7 @@ jobs:
           persist-credentials: false
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
-          rust-version: "1.95.0"
+          rust-version: "1.100.0"
           arguments: --locked
           command: check
           command-arguments: advisories bans licenses sources

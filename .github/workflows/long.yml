@@ -15,7 +15,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
@@ -45,12 +45,16 @@ jobs:
     # Split a part that outgrows this.
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      # .ci/run installs Python, Node.js and Java with it: Debian 12's are too old.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - uses: actions/cache/restore@v4
         with:
           path: target/last-release

@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.0
       MIRROR: http://deb.debian.org/debian
     steps:
       - uses: actions/checkout@v5
@@ -34,6 +34,8 @@ jobs:
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends debian-archive-keyring debootstrap systemd-container
+          clients/install-toolchains python3 node
+          echo "$PWD/target/clients/bin" >>"$GITHUB_PATH"
       - run: packaging/release.sh
       - uses: actions/upload-artifact@v4
         with:
