@@ -17,7 +17,9 @@
   </modules>
 
   <properties>
-    <maven.compiler.release>25</maven.compiler.release>
+    <!-- Applications that use a released client may run on Java 11. -->
+    <maven.compiler.release>11</maven.compiler.release>
+    <maven.compiler.testRelease>25</maven.compiler.testRelease>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -94,7 +96,7 @@
             <configuration>
               <rules>
                 <requireJavaVersion>
-                  <version>${maven.compiler.release}</version>
+                  <version>${maven.compiler.testRelease}</version>
                 </requireJavaVersion>
                 <requireMavenVersion>
                   <version>3.10</version>

@@ -35,7 +35,7 @@ public final class MerchantKey {
     return new MerchantKey(id, form -> mac(secret).doFinal(form));
   }
 
-  /** Returns an Ed25519 key, given its seed in hex. */
+  /** Returns an Ed25519 key, given its seed in hex. Needs Java 15, or a JCA provider of Ed25519. */
   public static MerchantKey ed25519(int id, String seedHex) {
     if (seedHex.length() != 64) {
       throw new IllegalArgumentException("an Ed25519 seed has 32 bytes");
@@ -45,7 +45,8 @@ public final class MerchantKey {
       PrivateKey key = KeyFactory.getInstance("Ed25519").generatePrivate(spec);
       return new MerchantKey(id, form -> signEd25519(key, form));
     } catch (GeneralSecurityException e) {
-      throw new IllegalStateException("no security provider offers Ed25519", e);
+      throw new IllegalStateException(
+          "Ed25519 needs Java 15, or a provider such as Bouncy Castle", e);
     }
   }
 
