@@ -13,7 +13,7 @@ build_release() {
   step "release build"
   cargo build --locked --release --quiet
   cargo test --locked --release --quiet -p tests --test it --no-run --message-format=json-render-diagnostics |
-    grep -o '[^"]*/deps/it-[0-9a-f]*' | tail -1 | xargs -I{} cp {} target/release/it
+    grep -o '[^"]*/it-[0-9a-f]\+' | tail -1 | xargs -I{} cp {} target/release/it
 }
 
 build_last_release() {

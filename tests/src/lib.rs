@@ -50,10 +50,11 @@ pub fn binaries() -> &'static Path {
     })
 }
 
-/// A test program is target/PROFILE/deps/NAME-HASH.
+/// A test program lies below target/PROFILE, at a depth that cargo does not promise.
 fn profile_dir() -> PathBuf {
     let exe = std::env::current_exe().expect("the test knows its own path");
-    exe.ancestors().nth(2).expect("a target folder").to_owned()
+    let is_profile = |dir: &&Path| dir.ends_with("debug") || dir.ends_with("release");
+    exe.ancestors().find(is_profile).expect("a target folder").to_owned()
 }
 
 /// Builds something with the profile of this test, and returns cargo's messages.
