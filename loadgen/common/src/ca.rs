@@ -102,6 +102,8 @@ impl Ca {
         params.subject_alt_names = vec![rcgen::SanType::DnsName(spec.name.try_into()?)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages.clone_from(&spec.usages);
+        // Strict clients, such as Python's, reject a certificate without it.
+        params.use_authority_key_identifier_extension = true;
         let key = key()?;
         Ok((params.signed_by(&key, &self.issuer)?.pem(), key.serialize_pem()))
     }

@@ -72,7 +72,9 @@ impl<'a> KeySet<'a> {
         self.signed(params, self.rsa.take()?)
     }
 
-    fn signed(&self, params: CertificateParams, key: KeyPair) -> Result<PemPair, rcgen::Error> {
+    fn signed(&self, mut params: CertificateParams, key: KeyPair) -> Result<PemPair, rcgen::Error> {
+        // Strict clients, such as Python's, reject a certificate without it.
+        params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         Ok(PemPair { certificate, key: key.serialize_pem() })
     }
