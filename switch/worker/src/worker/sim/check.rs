@@ -12,6 +12,7 @@ use storage::{CHAIN_START, chain_next};
 
 use super::setup::{LIMITED_BURST, LIMITED_INTERVAL_US, MS, SECOND, Setup};
 use super::site::Process;
+use crate::engine::input::OperationId;
 use crate::engine::order::{AttemptState, FollowUpKind};
 use crate::engine::output::{AlarmKind, Outputs, Send};
 use crate::engine::record::{Begin, Record, Records};
@@ -68,11 +69,18 @@ pub(super) struct Checker {
     /// The attempts and follow-ups (such as refunds) whose unknown outcome raised an alarm: the
     /// shard, the payment's sequence, and the number within the payment.
     alarmed: BTreeSet<(usize, u64, u8)>,
-    /// When each attempt's first charge left a site, and when the shard's leader had been elected,
-    /// by shard, sequence and ordinal.
-    pub(super) first_charges_us: BTreeMap<(u16, u64, u8), (u64, u64)>,
+    /// Each attempt's first charge, by shard, sequence and ordinal.
+    pub(super) first_charges: BTreeMap<(u16, u64, u8), FirstCharge>,
     /// Whether to print the log as it grows, for debugging one seed.
     verbose: bool,
+}
+
+/// The first charge of an attempt that left a site or, while none has, the latest that was tried.
+pub(super) struct FirstCharge {
+    pub(super) at_us: u64,
+    /// When the shard's leader had been elected.
+    pub(super) elected_us: u64,
+    has_left: bool,
 }
 
 impl Checker {
@@ -103,8 +111,18 @@ impl Checker {
             accounts: BTreeSet::new(),
             offers: BTreeSet::new(),
             alarmed: BTreeSet::new(),
-            first_charges_us: BTreeMap::new(),
+            first_charges: BTreeMap::new(),
             verbose,
+        }
+    }
+
+    /// Notes a charge that an engine has passed to its link. The engine restarts the payer's time
+    /// before it can know whether the charge leaves the site.
+    pub(super) fn note_charge(&mut self, id: OperationId, at_us: u64, has_left: bool) {
+        let attempt = (id.shard, id.sequence, id.ordinal);
+        if !self.first_charges.get(&attempt).is_some_and(|it| it.has_left) {
+            let elected_us = self.elected_us(id.shard);
+            self.first_charges.insert(attempt, FirstCharge { at_us, elected_us, has_left });
         }
     }
 

@@ -229,15 +229,14 @@ impl Cluster {
         self.trace.add(send.operation.pack());
         let operation = send.operation;
         let is_charge = operation.operation == Operation::Charge;
-        if is_charge && self.happens("charge not sent yet", 15) {
+        let is_held = is_charge && self.happens("charge not sent yet", 15);
+        if is_charge {
+            self.checker.note_charge(operation, self.now(), !is_held);
+        }
+        if is_held {
             // The report that a charge was not sent can arrive after a timeout or a leader change.
             let obstacle = *self.random.pick(&[Obstacle::Busy, Obstacle::Lease]);
             return self.reply(site, boot_id, &send, Evidence::NotSentYet(obstacle));
-        }
-        if is_charge {
-            let attempt = (operation.shard, operation.sequence, operation.ordinal);
-            let times = (self.now(), self.checker.elected_us(operation.shard));
-            self.checker.first_charges_us.entry(attempt).or_insert(times);
         }
         let (copies, link_report) = self.draw_delivery(&send);
         if let Some(evidence) = link_report {

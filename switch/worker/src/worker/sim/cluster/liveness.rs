@@ -156,9 +156,9 @@ impl Cluster {
         // a leader may count.
         let logged_us = began_ms * MS - START_WALL;
         // A leader that sends an inherited attempt's first charge gives the payer the whole time.
-        let first = self.checker.first_charges_us.get(&(shard, view.sequence, attempt.ordinal));
-        let inherited = first.filter(|(_, elected_us)| *elected_us > logged_us);
-        let began_us = inherited.map_or(logged_us, |(charged_us, _)| *charged_us);
+        let first = self.checker.first_charges.get(&(shard, view.sequence, attempt.ordinal));
+        let began_us =
+            first.filter(|it| it.elected_us > logged_us).map_or(logged_us, |it| it.at_us);
         let leader_ready_us = recovered_us.max(self.checker.elected_us(shard));
         let is_late =
             |after_us: u64| self.now() > leader_ready_us.max(began_us + after_us) + SLACK_US;
