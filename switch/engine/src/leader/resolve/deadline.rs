@@ -9,6 +9,7 @@
 use super::{Case, Subject};
 use crate::config::ChannelConfig;
 use crate::leader::Statement;
+use crate::leader::refund::REJECTION_WAIT_US;
 use crate::order::{AttemptState, CancelCause, Class, Order};
 use crate::output::{AlarmKind, Outputs, raise};
 use crate::{Engine, Mutation, Now};
@@ -114,7 +115,8 @@ impl Engine {
         let clock_us = self.clock_start_us(open, now);
         let after = |delay_us: u64| clock_us.saturating_add(delay_us);
         let alarm_us = after(open.remaining_us(channel.in_doubt_alarm_us));
-        let mut times = [after(channel.manual_after_us), alarm_us, 0, 0, 0, 0];
+        let manual_us = after(channel.manual_after_us).max(self.rejection_checked_us(open));
+        let mut times = [manual_us, alarm_us, 0, 0, 0, 0];
         if channel.reverse_after_us > 0 {
             times[2] = after(open.remaining_us(channel.reverse_after_us));
             times[5] = self.patient_until_us(open);
@@ -125,6 +127,14 @@ impl Engine {
         }
         let later = times.into_iter().chain(window_us).filter(|&time| time > now.mono_us).min();
         later.unwrap_or(now.mono_us + channel.manual_after_us.max(60_000_000))
+    }
+
+    /// Returns when the query that decides a follow-up's rejected retry times out, or 0 if there is
+    /// none. The follow-up needs no operators before that (C16).
+    fn rejection_checked_us(&self, open: &Case) -> u64 {
+        let channel = self.contract(open.channel);
+        let rejection = open.retries.rejection().filter(|_| channel.queryable);
+        rejection.map_or(0, |(since_us, _)| since_us + REJECTION_WAIT_US + channel.reply_timeout_us)
     }
 
     /// Whether operators already have the subject, which then raises no alarm.
@@ -243,7 +253,8 @@ impl Engine {
         self.track_maintenance(case, now, out);
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let alarm = self.is_alarm_due(open, now);
-        let escalate = self.age_us(open, now) >= self.contract(open.channel).manual_after_us;
+        let escalate = self.age_us(open, now) >= self.contract(open.channel).manual_after_us
+            && now.mono_us >= self.rejection_checked_us(open);
         match open.subject {
             Subject::FollowUp(slot) => {
                 self.follow_up_deadlines(case, slot, alarm, escalate, now, out)

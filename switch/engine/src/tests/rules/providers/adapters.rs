@@ -314,9 +314,9 @@ fn a_leader_without_the_payers_details_starts_no_charge() {
     assert_eq!(world.view("b").attempts.len(), 1, "nobody here knows who pays");
 }
 
-#[test]
-fn a_rejected_refund_retry_fails_if_a_query_finds_nothing_a_minute_later() {
-    let mut world = world_with(vec![provider(1)]);
+/// Returns a world in which the provider has just rejected the retry of the refund `r`.
+fn with_rejected_retry(channel: ChannelConfig) -> World {
+    let mut world = world_with(vec![channel]);
     world.paid("a", 100);
     world.refund("a", "r", 40);
     world.run_until_idle();
@@ -328,16 +328,40 @@ fn a_rejected_refund_retry_fails_if_a_query_finds_nothing_a_minute_later() {
     let second = next(&mut world, Operation::FollowUp);
     assert_eq!(second.request, first.request, "the same number and amounts");
     assert!(second.provider.as_ref().unwrap().may_be_retry);
-    let rejected_us = world.now.mono_us;
     let reason = Reason::ChannelDeclined.wire();
     world.respond_as(second.operation, &second, ChannelStatus::Unavailable, reason);
-    while world.query_refund("a", "r").state == RefundState::Processing {
-        let query = next(&mut world, Operation::QueryFollowUp);
-        world.respond(&query, ChannelStatus::NotFound);
+    world
+}
+
+#[test]
+fn a_rejected_refund_retry_fails_if_a_query_finds_nothing_a_minute_later() {
+    for manual_after_us in [7_200 * SECOND, 60 * SECOND] {
+        let mut world = with_rejected_retry(ChannelConfig { manual_after_us, ..provider(1) });
+        let rejected_us = world.now.mono_us;
+        while world.query_refund("a", "r").state == RefundState::Processing {
+            let query = next(&mut world, Operation::QueryFollowUp);
+            assert_eq!(world.query_refund("a", "r").state, RefundState::Processing);
+            world.respond(&query, ChannelStatus::NotFound);
+        }
+        assert!(world.now.mono_us - rejected_us >= 60 * SECOND);
+        let reply = world.query_refund("a", "r");
+        assert_eq!((reply.state, reply.reason), (RefundState::Failed, Reason::ChannelDeclined));
     }
-    assert!(world.now.mono_us - rejected_us >= 60 * SECOND);
-    let reply = world.query_refund("a", "r");
-    assert_eq!((reply.state, reply.reason), (RefundState::Failed, Reason::ChannelDeclined));
+}
+
+#[test]
+fn a_rejected_refund_retry_postpones_manual_only_until_its_query_times_out() {
+    for is_up in [true, false] {
+        let channel = ChannelConfig { manual_after_us: 60 * SECOND, ..provider(1) };
+        let seconds = 60 + channel.reply_timeout_us / SECOND;
+        let mut world = with_rejected_retry(channel);
+        world.feed(Input::ChannelUp { channel: 1, up: is_up });
+        for _ in 0..seconds {
+            assert_eq!(world.query_refund("a", "r").state, RefundState::Processing);
+            world.advance(SECOND);
+        }
+        assert_eq!(world.query_refund("a", "r").state, RefundState::Manual, "{is_up}");
+    }
 }
 
 #[test]
