@@ -5,8 +5,8 @@
 
 use super::http::{LinkEvent, LinkThread};
 use super::keyring::{Keyring, Published, Verdict};
-use super::sources::{Cause, ChannelKeys, Keys};
-use crate::channel::ProbeError;
+use super::sources::{Cause, ChannelKeys, Keys, Trust};
+use crate::channel::{Adapter, ProbeError};
 use crate::engine::KeyVerdicts;
 use crate::link::send_by::SendBy;
 use protocol::id::ShortText;
@@ -15,15 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::info;
 
 /// Shortest interval between downloads that an unknown signing key triggers.
 const RENEW_PAUSE: Duration = Duration::from_secs(60);
-/// The maximum number of concurrent probes.
+/// The maximum number of key versions that are probed at once.
 const PROBES_MAX: usize = 16;
 /// At startup, the channel waits this long for its slowest account.
 const START_MAX: Duration = Duration::from_secs(5);
+/// How long a probe may take before a second one starts, which can still end within [`START_MAX`].
+const SECOND_PROBE_AFTER: Duration = Duration::from_secs(2);
 /// The pause between publications, per account: a larger keyring takes longer to publish.
 const PUBLISH_PAUSE: Duration = Duration::from_micros(40);
 /// How long a request may wait for new keys to be probed, and the minimum time between such waits.
@@ -96,13 +98,33 @@ impl LinkThread {
             };
             probes.spawn_local(async move {
                 let verdict = match keys.adapter.clone() {
-                    Ok(adapter) => link.prove_keys(adapter, id.as_str(), keys.trust).await,
+                    Ok(adapter) => link.prove_keys_hedged(adapter, id, keys.trust).await,
                     Err(why) => Err(ProbeError::Rejected(why.to_string())),
                 };
                 (id, keys, verdict)
             });
         }
         None
+    }
+
+    /// Probes an account's keys. While the account can take no charges, a second probe follows an
+    /// overdue one, so that one lost request does not keep it out for a whole timeout.
+    async fn prove_keys_hedged(
+        &self,
+        adapter: Arc<dyn Adapter>,
+        id: ShortText,
+        trust: Trust,
+    ) -> Verdict {
+        let prove = || self.prove_keys(Arc::clone(&adapter), id.as_str(), trust);
+        let second = async {
+            sleep(SECOND_PROBE_AFTER).await;
+            prove().await
+        };
+        let is_out = !self.proven.borrow().contains(&id);
+        tokio::select! {
+            verdict = prove() => verdict,
+            Ok(proven) = second, if is_out => Ok(proven),
+        }
     }
 
     /// Updates the keyring on another thread, so that thousands of accounts delay no payment.

@@ -197,6 +197,14 @@ fn accounts_are_probed_concurrently() {
     });
 }
 
+#[tokio::test]
+async fn a_lost_probe_does_not_keep_an_account_out_until_its_timeout() {
+    let never = Duration::from_secs(86_400);
+    let mock = MockProvider { reply_timeout: never, overdue: never, ..start_mock().await };
+    mock.status.store(1, Ordering::Relaxed);
+    World::of(keys(&["a"], RESPONDS), &mock).confirms(&["a"]).await;
+}
+
 #[test]
 fn new_keys_wait_for_an_unreachable_provider() {
     run(async {
