@@ -9,7 +9,11 @@
 //! | state | budget | ends |
 //! |---|---|---|
 //! | Loose | 0.9 | when the typical charge is slow, and within the last timeout the limit was reached and a *response* was very slow. An outage has no such response |
-//! | Tight | 0.2 | five timeouts after it began or last *worked*: the limit was reached within the last timeout, and the typical charge took under twice the budget |
+//! | Tight | 0.2 | five timeouts after it began or last *worked*: the limit was reached within the last timeout, the typical charge took under twice the budget, and the rate was above its floor |
+//!
+//! A queue keeps its rate under a lower limit. A provider that is only slow responds less often,
+//! which would lower the limit again and again. So Tight has a *floor*: three quarters of the rate
+//! that the loose limit had allowed. It is dropped if most requests still time out.
 //!
 //! The *typical* charge is the median of the recent ones, which ignores quick declines. Unless the
 //! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A
@@ -35,6 +39,10 @@ const TIGHT: f32 = 0.2;
 const TIGHT_MIN: Duration = Duration::from_millis(1_500);
 /// How long Tight lasts. With less, one site floods the queue again before the others have left it.
 const TIGHT_TIMEOUTS: u64 = 5;
+/// The part of the earlier rate that Tight keeps assuming. With more, queues would leave Tight.
+const FLOOR: f32 = 0.75;
+/// How long after Tight began a timeout may still be due to the earlier queue.
+const DRAIN_TIMEOUTS: u64 = 2;
 const FAST: f32 = 0.1;
 const SLOW: f32 = 0.8;
 /// A queue fills up to [`LOOSE`], and so passes this time. A steady provider may be slow without it.
@@ -94,6 +102,10 @@ pub(super) struct ProviderLimit {
     /// A request that began earlier and times out was lost, since a later one met no queue.
     overtaken_us: u64,
     tight_until_us: u64,
+    /// The floor of the rate in Tight, in responses per second.
+    floor_rate: f32,
+    /// From when timeouts show that the floor is too high.
+    drained_us: u64,
     /// One timeout after the limit was last reached, and after the last very slow response.
     reached_until_us: u64,
     slow_until_us: u64,
@@ -195,22 +207,40 @@ impl ProviderLimit {
         })
     }
 
-    fn update(&mut self, per_second: f32, now_us: u64) {
-        let [is_delayed, misses_tight, is_slow] = self.charges.majorities();
-        let needs_tight = match now_us < self.tight_until_us {
+    /// Begins or extends Tight, if it is needed.
+    fn update_state(&mut self, per_second: f32, now_us: u64) {
+        let [_, misses_tight, is_slow] = self.charges.majorities();
+        let is_tight = now_us < self.tight_until_us;
+        let needs_tight = match is_tight {
             _ if self.fixed.is_some() => true,
-            true => !misses_tight,
+            true => !misses_tight && per_second >= self.floor_rate,
             false => is_slow && now_us < self.slow_until_us,
         };
         if needs_tight && now_us < self.reached_until_us {
+            if !is_tight && self.fixed.is_none() {
+                let used = self.limit.unwrap_or(0.0).min(self.open as f32);
+                self.floor_rate = FLOOR * used * 1e6 / (LOOSE * self.timeout_us as f32);
+                self.drained_us = now_us + DRAIN_TIMEOUTS * self.timeout_us;
+            }
             self.tight_until_us = now_us + TIGHT_TIMEOUTS * self.timeout_us;
         }
+        let [gets_responses] = self.requests.majorities();
+        if !gets_responses && now_us >= self.drained_us || now_us >= self.tight_until_us {
+            self.floor_rate = 0.0;
+        }
+    }
+
+    fn update(&mut self, per_second: f32, now_us: u64) {
+        self.update_state(per_second, now_us);
+        let [is_delayed, ..] = self.charges.majorities();
         let is_complete = self.charges.is_complete() && self.requests.is_complete();
         let is_tight = now_us < self.tight_until_us;
         let budget = self.fixed.unwrap_or(if is_tight { self.tight } else { LOOSE });
         let applies = budget > 0.0 && (is_tight || is_delayed && is_complete);
-        let rate =
-            if applies { per_second } else { self.requests.mean_per_second(self.timeout_us) };
+        let rate = match applies {
+            true => per_second.max(self.floor_rate),
+            false => self.requests.mean_per_second(self.timeout_us),
+        };
         let elapsed_us = now_us - std::mem::replace(&mut self.updated_us, now_us);
         let (elapsed, per_timeout) =
             (self.fraction(elapsed_us), rate * self.timeout_us as f32 / 1e6);

@@ -187,6 +187,30 @@ fn tight_lasts_while_it_is_reached_and_works() {
     assert_eq!(sender.limit.open_max(), None);
 }
 
+/// Enters Tight at ten charges a second, and then sends one a second, which takes `response_ms`.
+fn thinned_in_tight(seconds: u64, response_ms: u64) -> Sender {
+    let mut sender = Sender::new(None);
+    assert!((0..600).any(|_| sender.step(Some((true, 14_000))).is_some() && sender.is_tight()));
+    (0..seconds * 10).for_each(|at| _ = sender.step((at % 10 == 0).then_some((true, response_ms))));
+    sender
+}
+
+#[test]
+fn tight_keeps_three_quarters_of_the_earlier_rate_unless_requests_time_out() {
+    let limit = |seconds, response_ms| thinned_in_tight(seconds, response_ms).limit.open_max();
+    // Of the 140 open requests, the budgets' ratio leaves 31.
+    let floor = Some(3 + 31 * 3 / 4);
+    assert_eq!([limit(70, 8_000), limit(29, TIMEOUT_MS)], [floor; 2]);
+    assert_eq!(limit(45, TIMEOUT_MS), Some(3));
+}
+
+#[test]
+fn the_floor_ends_with_tight() {
+    let sender = thinned_in_tight(120, 8_000);
+    assert!(!sender.is_tight());
+    assert_eq!(sender.limit.open_max(), Some(3 + 13));
+}
+
 #[test]
 fn a_busy_account_that_hangs_does_not_limit_a_quiet_one() {
     let request = |ms| (true, if ms % 10_000 == 0 { 300 } else { TIMEOUT_MS });

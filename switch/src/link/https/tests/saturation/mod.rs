@@ -367,6 +367,25 @@ fn a_wallet_that_returns_slow_from_an_outage_regains_its_sales() {
 }
 
 #[test]
+fn a_wallet_that_was_taken_for_a_queue_regains_its_sales_while_it_is_still_slow() {
+    let mut misses = Misses::default();
+    // Just above the tight budget, the wallet can still pass for a queue at the limit's floor.
+    for (later_s, floor) in [(2.5, 95), (4.0, 40), (5.5, 95), (8.0, 95)] {
+        let scenario = Scenario {
+            work_time: |_, random| log_normal(1.0, 0.2, random),
+            slowness: vec![(30.0, 0.4), (35.0, 13.0), (55.0, 13.0), (60.0, later_s)],
+            rates: (15.0, 15.0),
+            ..Scenario::queueing(Kind::Wallet, 1, 0.0, 0.0)
+        };
+        misses.score(&format!("13 s, then {later_s} s"), [floor], |seed| {
+            let (sales, scored) = (&run(&scenario, seed), &(170.0..SALES_END_S));
+            [count(sales, scored, paid_within(18.5)) / count(sales, scored, |_| true)]
+        });
+    }
+    misses.assert_none();
+}
+
+#[test]
 fn payments_in_doubt_are_resolved_while_the_overload_lasts() {
     for kind in [Kind::Wallet, Kind::Http] {
         let flood = Scenario { rates: (40.0, 40.0), ..Scenario::known_queue(kind, 3, 20.0, 0.0) };
