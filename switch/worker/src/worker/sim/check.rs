@@ -12,7 +12,7 @@ use storage::{CHAIN_START, chain_next};
 
 use super::setup::{LIMITED_BURST, LIMITED_INTERVAL_US, MS, SECOND, Setup};
 use super::site::Process;
-use crate::engine::input::OperationId;
+use crate::engine::input::{Operation, OperationId};
 use crate::engine::order::{AttemptState, FollowUpKind};
 use crate::engine::output::{AlarmKind, Outputs, Send};
 use crate::engine::record::{Begin, Record, Records};
@@ -75,11 +75,12 @@ pub(super) struct Checker {
     verbose: bool,
 }
 
-/// The first charge of an attempt that left a site or, while none has, the latest that was tried.
+/// The first charge of the latest leader whose predecessors sent none.
 pub(super) struct FirstCharge {
     pub(super) at_us: u64,
     /// When the shard's leader had been elected.
     pub(super) elected_us: u64,
+    term: u64,
     has_left: bool,
 }
 
@@ -116,14 +117,25 @@ impl Checker {
         }
     }
 
-    /// Notes a charge that an engine has passed to its link. The engine restarts the payer's time
-    /// before it can know whether the charge leaves the site.
-    pub(super) fn note_charge(&mut self, id: OperationId, at_us: u64, has_left: bool) {
+    /// Notes a request that an engine has released. A leader restarts the payer's time before it can
+    /// know whether its charge leaves the site.
+    pub(super) fn note_release(&mut self, send: &Send, at_us: u64) {
+        let (id, term) = (send.operation, send.term);
         let attempt = (id.shard, id.sequence, id.ordinal);
-        if !self.first_charges.get(&attempt).is_some_and(|it| it.has_left) {
+        let is_first = |it: &FirstCharge| it.has_left || it.term >= term;
+        if id.operation == Operation::Charge
+            && !self.first_charges.get(&attempt).is_some_and(is_first)
+        {
             let elected_us = self.elected_us(id.shard);
-            self.first_charges.insert(attempt, FirstCharge { at_us, elected_us, has_left });
+            self.first_charges
+                .insert(attempt, FirstCharge { at_us, elected_us, term, has_left: false });
         }
+    }
+
+    /// Notes that a charge may reach its provider, so that no later one is the first.
+    pub(super) fn note_charge_left(&mut self, id: OperationId) {
+        let first = self.first_charges.get_mut(&(id.shard, id.sequence, id.ordinal));
+        first.expect("it was released").has_left = true;
     }
 
     /// Returns the number of terms in which a leader was elected.

@@ -195,6 +195,7 @@ impl Cluster {
         let sender = &mut self.sites[usize::from(site) - 1];
         let (boot_id, Some(process)) = (sender.boot_id, &mut sender.process) else { return };
         for send in sends {
+            self.checker.note_release(&send, now_us);
             process.held.push(send);
         }
         let mono_us = process.clocks(now_us).mono_us;
@@ -229,16 +230,15 @@ impl Cluster {
         self.trace.add(send.operation.pack());
         let operation = send.operation;
         let is_charge = operation.operation == Operation::Charge;
-        let is_held = is_charge && self.happens("charge not sent yet", 15);
-        if is_charge {
-            self.checker.note_charge(operation, self.now(), !is_held);
-        }
-        if is_held {
+        if is_charge && self.happens("charge not sent yet", 15) {
             // The report that a charge was not sent can arrive after a timeout or a leader change.
             let obstacle = *self.random.pick(&[Obstacle::Busy, Obstacle::Lease]);
             return self.reply(site, boot_id, &send, Evidence::NotSentYet(obstacle));
         }
         let (copies, link_report) = self.draw_delivery(&send);
+        if is_charge && !link_report.as_ref().is_some_and(Evidence::is_unsent) {
+            self.checker.note_charge_left(operation);
+        }
         if let Some(evidence) = link_report {
             let evidence = Box::new(evidence);
             self.schedule(MS, Event::Evidence { site, boot_id, operation, evidence });
