@@ -24,8 +24,8 @@ const RENEW_PAUSE: Duration = Duration::from_secs(60);
 const PROBES_MAX: usize = 16;
 /// At startup, the channel waits this long for its slowest account.
 const START_MAX: Duration = Duration::from_secs(5);
-/// How long a probe may take before a second one starts, which can still end within [`START_MAX`].
-const SECOND_PROBE_AFTER: Duration = Duration::from_secs(2);
+/// How long a probe may take before another one starts, which can still end within [`START_MAX`].
+const HEDGE_AFTER: Duration = Duration::from_secs(2);
 /// The pause between publications, per account: a larger keyring takes longer to publish.
 const PUBLISH_PAUSE: Duration = Duration::from_micros(40);
 /// How long a request may wait for new keys to be probed, and the minimum time between such waits.
@@ -107,8 +107,8 @@ impl LinkThread {
         None
     }
 
-    /// Probes an account's keys. While the account can take no charges, a second probe follows an
-    /// overdue one, so that one lost request does not keep it out for a whole timeout.
+    /// Probes an account's keys. While the account can take no charges, a slow probe gets another
+    /// one beside it, so that one lost request does not keep it out for a whole timeout.
     async fn prove_keys_hedged(
         &self,
         adapter: Arc<dyn Adapter>,
@@ -116,14 +116,14 @@ impl LinkThread {
         trust: Trust,
     ) -> Verdict {
         let prove = || self.prove_keys(Arc::clone(&adapter), id.as_str(), trust);
-        let second = async {
-            sleep(SECOND_PROBE_AFTER).await;
+        let hedge = async {
+            sleep(HEDGE_AFTER).await;
             prove().await
         };
-        let is_out = !self.proven.borrow().contains(&id);
+        let is_unproven = !self.proven.borrow().contains(&id);
         tokio::select! {
             verdict = prove() => verdict,
-            Ok(proven) = second, if is_out => Ok(proven),
+            Ok(proven) = hedge, if is_unproven => Ok(proven),
         }
     }
 

@@ -9,11 +9,12 @@
 //! | state | budget | ends |
 //! |---|---|---|
 //! | Loose | 0.9 | when the typical charge is slow, and within the last timeout the limit was reached and a *response* was very slow. An outage has no such response |
-//! | Tight | 0.2 | five timeouts after it began or last *worked*: the limit was reached within the last timeout, the typical charge took under twice the budget, and the rate was above its floor |
+//! | Tight | 0.2 | five timeouts after it began or last *worked*: the limit was reached within the last timeout, the typical charge took under twice the budget, and the rate reached its floor |
 //!
 //! A queue keeps its rate under a lower limit. A provider that is only slow responds less often,
 //! which would lower the limit again and again. So Tight has a *floor*: three quarters of the rate
-//! that the loose limit had allowed. It is dropped if most requests still time out.
+//! that the loose limit had allowed. It is dropped if most requests still time out. No floor
+//! outlasts its Tight: one that is too high for a queue would flood that queue again and again.
 //!
 //! The *typical* charge is the median of the recent ones, which ignores quick declines. Unless the
 //! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A
@@ -104,7 +105,7 @@ pub(super) struct ProviderLimit {
     tight_until_us: u64,
     /// The floor of the rate in Tight, in responses per second.
     floor_rate: f32,
-    /// From when timeouts show that the floor is too high.
+    /// The time from which timeouts show that the floor is too high.
     drained_us: u64,
     /// One timeout after the limit was last reached, and after the last very slow response.
     reached_until_us: u64,
@@ -218,7 +219,7 @@ impl ProviderLimit {
         };
         if needs_tight && now_us < self.reached_until_us {
             if !is_tight && self.fixed.is_none() {
-                let used = self.limit.unwrap_or(0.0).min(self.open as f32);
+                let used = self.limit.unwrap_or(0.0).min(self.open as f32) - HEADROOM;
                 self.floor_rate = FLOOR * used * 1e6 / (LOOSE * self.timeout_us as f32);
                 self.drained_us = now_us + DRAIN_TIMEOUTS * self.timeout_us;
             }

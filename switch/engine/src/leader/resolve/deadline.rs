@@ -129,8 +129,8 @@ impl Engine {
         later.unwrap_or(now.mono_us + channel.manual_after_us.max(60_000_000))
     }
 
-    /// Returns when the query that decides a follow-up's rejected retry times out, or 0 if there is
-    /// none. The follow-up needs no operators before that (C16).
+    /// Returns when a timely query has decided a follow-up's rejected retry, or 0 if there is none.
+    /// The follow-up needs no operators before that (C16).
     fn rejection_checked_us(&self, open: &Case) -> u64 {
         let channel = self.contract(open.channel);
         let rejection = open.retries.rejection().filter(|_| channel.queryable);
