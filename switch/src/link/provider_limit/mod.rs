@@ -13,8 +13,9 @@
 //!
 //! A queue keeps its rate under a lower limit. A provider that is only slow responds less often,
 //! which would lower the limit again and again. So Tight has a *floor*: three quarters of the rate
-//! that the loose limit had allowed. It is dropped if most requests still time out. No floor
-//! outlasts its Tight: one that is too high for a queue would flood that queue again and again.
+//! that the open requests imply as it begins. The limit assumes that rate after two timeouts, when
+//! a queue has drained, unless most requests still time out. No floor outlasts its Tight: one that
+//! is too high for a queue would flood that queue again and again.
 //!
 //! The *typical* charge is the median of the recent ones, which ignores quick declines. Unless the
 //! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A
@@ -42,7 +43,7 @@ const TIGHT_MIN: Duration = Duration::from_millis(1_500);
 const TIGHT_TIMEOUTS: u64 = 5;
 /// The part of the earlier rate that Tight keeps assuming. With more, queues would leave Tight.
 const FLOOR: f32 = 0.75;
-/// How long after Tight began a timeout may still be due to the earlier queue.
+/// How long after Tight began the earlier queue may still be draining, which a floor would delay.
 const DRAIN_TIMEOUTS: u64 = 2;
 const FAST: f32 = 0.1;
 const SLOW: f32 = 0.8;
@@ -105,7 +106,7 @@ pub(super) struct ProviderLimit {
     tight_until_us: u64,
     /// The floor of the rate in Tight, in responses per second.
     floor_rate: f32,
-    /// The time from which timeouts show that the floor is too high.
+    /// The time from which the floor applies.
     drained_us: u64,
     /// One timeout after the limit was last reached, and after the last very slow response.
     reached_until_us: u64,
@@ -239,7 +240,8 @@ impl ProviderLimit {
         let budget = self.fixed.unwrap_or(if is_tight { self.tight } else { LOOSE });
         let applies = budget > 0.0 && (is_tight || is_delayed && is_complete);
         let rate = match applies {
-            true => per_second.max(self.floor_rate),
+            true if now_us >= self.drained_us => per_second.max(self.floor_rate),
+            true => per_second,
             false => self.requests.mean_per_second(self.timeout_us),
         };
         let elapsed_us = now_us - std::mem::replace(&mut self.updated_us, now_us);
