@@ -195,7 +195,7 @@ impl Cluster {
         let sender = &mut self.sites[usize::from(site) - 1];
         let (boot_id, Some(process)) = (sender.boot_id, &mut sender.process) else { return };
         for send in sends {
-            self.checker.note_release(&send, now_us);
+            self.checker.note_release(send, now_us);
             process.held.push(send);
         }
         let mono_us = process.clocks(now_us).mono_us;
