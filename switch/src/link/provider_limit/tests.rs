@@ -200,8 +200,16 @@ fn tight_keeps_three_quarters_of_the_earlier_rate_unless_requests_time_out() {
     let limit = |seconds, response_ms| thinned_in_tight(seconds, response_ms).limit.open_max();
     let floor = Some(3 + 3 * 10 * 3 / 4);
     assert_eq!([limit(31, 8_000), limit(70, 8_000)], [floor; 2]);
-    assert!(limit(29, 8_000) < floor, "a queue would still be draining");
+    assert!(limit(29, 8_000).unwrap() < floor.unwrap(), "a queue would still be draining");
     assert_eq!(limit(45, TIMEOUT_MS), Some(3));
+}
+
+#[test]
+fn timeouts_while_a_queue_drains_do_not_drop_the_floor() {
+    let mut sender = thinned_in_tight(0, 0);
+    (0..100).for_each(|at| _ = sender.step((at % 5 == 0).then_some((true, TIMEOUT_MS))));
+    (100..310).for_each(|at| _ = sender.step((at >= 220 && at % 2 == 0).then_some((true, 3_000))));
+    assert_eq!(sender.limit.open_max(), Some(3 + 3 * 10 * 3 / 4));
 }
 
 #[test]
