@@ -200,7 +200,7 @@ fn tight_keeps_three_quarters_of_the_earlier_rate_unless_requests_time_out() {
     let limit = |seconds, response_ms| thinned_in_tight(seconds, response_ms).limit.open_max();
     let floor = Some(3 + 3 * 10 * 3 / 4);
     assert_eq!([limit(31, 8_000), limit(70, 8_000)], [floor; 2]);
-    assert!(limit(29, 8_000).unwrap() < floor.unwrap(), "a queue would still be draining");
+    assert!((Some(3)..floor).contains(&limit(29, 8_000)), "a queue would still be draining");
     assert_eq!(limit(45, TIMEOUT_MS), Some(3));
 }
 
