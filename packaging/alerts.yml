@@ -416,15 +416,6 @@ groups:
           summary: "most callbacks for channel {{ $labels.channel }} are missing or late, so payments wait for a poll"
           command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'paid_offers|notices_refused'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#callbacks-missing
-      - alert: PayswitchSharingIgnored
-        expr: "count_values by (site) (\"merchants\", payswitch_sharing_ignored_merchants > 0)"
-        for: 0s
-        labels:
-          severity: ticket
-        annotations:
-          summary: "site {{ $labels.site }} has taken payments tagged for profit sharing without freezing their money, because no channel enables sharing"
-          command: "journalctl -u payswitch -r -g SharingIgnored"
-          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#sharing-ignored
       - alert: PayswitchCertificateEnds
         expr: "payswitch_certificate_end_timestamp_seconds - time() < 1209600 or payswitch_authority_end_timestamp_seconds - time() < 1209600"
         for: 0s

@@ -149,21 +149,6 @@ tests:
       - expr: ALERTS
         eval_time: 100m
 
-  - name: A site ignores the tag for profit sharing.
-    interval: 1m
-    input_series:
-      - { series: 'payswitch_sharing_ignored_merchants{site="1"}', values: 0 1 1 2 2 }
-      - { series: 'payswitch_sharing_ignored_merchants{site="2"}', values: 0x4 }
-    promql_expr_test:
-      - expr: count by (alertname, site, severity) (ALERTS{alertstate="firing"})
-        eval_time: 2m
-        exp_samples:
-          - { labels: '{alertname="PayswitchSharingIgnored", site="1", severity="ticket"}', value: 1 }
-      - expr: count by (alertname, merchants) (ALERTS{alertstate="firing"})
-        eval_time: 4m
-        exp_samples:
-          - { labels: '{alertname="PayswitchSharingIgnored", merchants="2"}', value: 1 }
-
   - name: A leader rejects a record that would violate a money invariant.
     interval: 5s
     input_series:

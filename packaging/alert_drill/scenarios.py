@@ -422,14 +422,6 @@ def firewall_swallows_callbacks(it: Deployment) -> Steps:
         it.pay(f"qr-{number}", method="QR_CODE")
 
 
-@causes("SharingIgnored")
-def no_channel_freezes_a_tagged_payment(it: Deployment) -> Steps:
-    it.up()
-    it.pay()
-    yield
-    it.pay("tagged", tags={"profit_sharing": "true"})
-
-
 @causes("ApprovalsFell")
 def channel_declines_most(it: Deployment) -> Steps:
     it.up()

@@ -223,7 +223,8 @@ pub struct Pay<'a> {
     pub device_id: &'a [u8],
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
-    /// The time after which no new attempt starts, in Unix milliseconds.
+    /// The time after which no new attempt starts, in Unix milliseconds. In an unsigned PAY, 0
+    /// means 30 minutes after the payment begins.
     pub time_expire_ms: u64,
     /// The name of the subscription for outcome events, at most 64 bytes. Empty for no events.
     pub notify: &'a [u8],

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod outages;
+mod retries;
 mod shares;
 pub(crate) mod stored_keys;
 

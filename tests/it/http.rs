@@ -51,7 +51,7 @@ fn payments_are_made_queried_refunded_and_reversed() {
     let other = caller.send("PUT", "order|1", &order(1_251));
     let problem = other.json();
     assert_eq!((other.status, &problem["code"]), (409, &json!("IDEMPOTENCY_CONFLICT")));
-    assert_eq!((&problem["money"], &problem["again"]), (&json!("no"), &json!("never")));
+    assert_eq!((&problem["money"], &problem["again"]), (&json!("possibly"), &json!("never")));
     assert_eq!((&problem["existing"], problem.get("payment")), (&payment, None));
     let closed = caller.send("POST", "order|1/close", "");
     let problem = closed.json();
@@ -248,31 +248,23 @@ fn merchants_sign_their_own_requests_and_no_secret_reaches_a_log() {
 }
 
 #[test]
-fn a_signed_cancel_blocks_a_later_payment_only_on_request() {
+fn a_signed_cancel_blocks_a_payment_that_is_signed_later() {
     let deployment = Deployment::init(1);
     let (_channel, _switch) = (deployment.channel(&[]), deployment.serve());
     let (caller, m) = (Caller::new(&deployment), merchant(&deployment, 0));
-    for (action, kind) in [("close", kind::CLOSE), ("reverse", kind::REVERSE)] {
-        for (value, status) in
-            [(None, 200), (Some("false"), 200), (Some("true"), 200), (Some("1"), 400)]
-        {
-            let id = format!("{action}-{}", value.unwrap_or_default());
-            let signature = sign(&m, m.now_ms() - 5_000, |auth, out| {
-                OrderRequest { mch_id: m.id, order: by_id(&id), refresh: false, wait_ms: 0, auth }
-                    .canonical(kind, out);
-            });
-            let mut headers = vec![("Payswitch-Signature", signature.as_str())];
-            headers.extend(value.map(|it| ("Payswitch-Block-Order", it)));
-            let path = format!("/v1/payments/{}/{id}/{action}", m.id);
-            assert_eq!(send(&caller.address, "POST", &path, &headers, "").unwrap().status, status);
-            crate::run(async {
-                let mut gateway = Gateway::open(&deployment).await;
-                let reply = gateway.order(&signed_pay(&m, &pay(&m, &id, 700), 1)).await;
-                let is_blocked = value == Some("true");
-                assert_eq!(reply.state.name() == "CLOSED", is_blocked, "{id}: {reply:?}");
-                assert_eq!(reply.transaction_id.is_none(), is_blocked, "{id}: {reply:?}");
-            });
-        }
+    for (id, kind) in [("close", kind::CLOSE), ("reverse", kind::REVERSE)] {
+        let signature = sign(&m, m.now_ms() - 5_000, |auth, out| {
+            OrderRequest { mch_id: m.id, order: by_id(id), refresh: false, wait_ms: 0, auth }
+                .canonical(kind, out);
+        });
+        let headers = [("Payswitch-Signature", signature.as_str())];
+        let path = format!("/v1/payments/{}/{id}/{id}", m.id);
+        assert_eq!(send(&caller.address, "POST", &path, &headers, "").unwrap().status, 200);
+        crate::run(async {
+            let mut gateway = Gateway::open(&deployment).await;
+            let reply = gateway.order(&signed_pay(&m, &pay(&m, id, 700), 1)).await;
+            assert_eq!((reply.state.name(), reply.transaction_id), ("CLOSED", None), "{id}");
+        });
     }
 }
 
@@ -375,7 +367,7 @@ fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_no_reported_re
             assert!(same.iter().all(|field| results[field] == now[field]), "{results}\n{now}");
         }
         let other = caller.send("PUT", &index, &order(101));
-        assert_eq!((other.status, other.json()["money"].as_str()), (409, Some("no")));
+        assert_eq!((other.status, other.json()["money"].as_str()), (409, Some("possibly")));
     }
     let payments = || cluster.deployment.total(leader % 3 + 1, "orders");
     wait_until("they are counted", || payments() >= ORDERS as u64);

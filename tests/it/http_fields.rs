@@ -26,9 +26,8 @@ fn subject_is_the_tag_and_probable_mistakes_are_explained() {
     assert!(put("plain", json!({}))["warning"].is_null());
     let later = base["time_expire"].as_u64().unwrap() + 1;
     for (fields, field) in [
-        (json!({"time_expire": later}), Some("time_expire")),
         (json!({"time_expire": later, "amount": 5}), Some("amount")),
-        (json!({"subject": "other"}), None),
+        (json!({"time_expire": later, "subject": "other"}), None),
     ] {
         let problem = put("plain", fields);
         assert_eq!(problem["code"], "IDEMPOTENCY_CONFLICT");

@@ -18,12 +18,10 @@ pub mod risk;
 mod stalls;
 #[cfg(test)]
 mod tests;
-mod unfrozen;
 
 pub use histogram::Histogram;
 pub use reading::Reading;
 pub use stalls::Stalls;
-pub use unfrozen::Unfrozen;
 
 use crate::config::{Config, PerSite};
 use crate::engine::capacity::{Bottleneck, ChannelLoad};
@@ -496,8 +494,6 @@ pub struct Metrics {
     pub replayed: Counter,
     /// Card payments whose token has the form of a card number.
     pub card_like_tokens: Counter,
-    /// Merchants whose requests for profit sharing are ignored.
-    pub unfrozen: Unfrozen,
     /// Merchants with no key that can be unwrapped.
     pub merchants_locked_out: Gauge,
     /// Events handed to subscribers, repetitions included.
@@ -688,7 +684,6 @@ impl Metrics {
             outcomes: OutcomeCounters::default(),
             replayed: Counter::default(),
             card_like_tokens: Counter::default(),
-            unfrozen: Unfrozen::default(),
             merchants_locked_out: Gauge::default(),
             events: Counter::default(),
             alarms: Table::default(),

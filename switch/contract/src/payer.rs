@@ -89,6 +89,11 @@ impl<'a> PayerDetails<'a> {
     }
 }
 
+/// Returns the notify target in what [`encode_content`] wrote, or "" if that is damaged.
+pub fn notify_of(content: &[u8]) -> &str {
+    take_text(content).map_or("", |(notify, _)| notify)
+}
+
 /// Returns the payer's token in what [`encode_content`] wrote, or "" if that is damaged.
 pub fn token_of(content: &[u8]) -> &str {
     take_text(content).and_then(|(_notify, rest)| take_text(rest)).map_or("", |(token, _)| token)

@@ -154,12 +154,15 @@ impl Engine {
     /// its state no longer follows the log.
     pub fn handle(
         &mut self,
-        input: Input<'_>,
+        mut input: Input<'_>,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let (before, replied) = (out.sends.len(), out.replies.len());
         self.now = now;
+        if let Input::Pay(pay) = &mut input {
+            self.default_expiry(pay, now);
+        }
         if !self.leader.to_resume.is_empty() {
             self.take_over_named(&input, now, out);
         }

@@ -237,12 +237,10 @@ impl Operation {
         if self.is_about_link() {
             described["security"] = json!([{ "token": [] }, { "certificate": [] }]);
         }
-        // The header is only described: declaring it would change generated methods' signatures.
-        if matches!(self.path, CLOSE | REVERSE) {
+        if self.path == REVERSE {
             described["description"] = json!(
-                "With a merchant signature, add the header `Payswitch-Block-Order: true`. An order \
-                 ID without a payment is then blocked for ten minutes, even against a payment \
-                 that is signed later."
+                "While the refund of a paid payment is open, the status is 202: repeat this \
+                 request. If the provider declines that refund, the error is `ORDER_PAID`."
             );
         }
         if self.id == "query" {

@@ -216,8 +216,8 @@ object! {
         status: u16,
         /// The machine-readable error code.
         code: &'static str,
-        /// Whether this request may have moved money. It says nothing about earlier requests with
-        /// the same ID: use GET for their outcome.
+        /// Whether this request may have moved money, or conflicts with a payment that is open or
+        /// paid. It says nothing else about earlier requests with the same ID: use GET for those.
         money: MoneyMoved,
         /// How to retry. `same`: send the same request. `signed anew`: sign it again first.
         /// `never`: do not retry. `ask first`: GET the outcome first.

@@ -4,7 +4,7 @@ use super::capture::PaymentState;
 use super::fields::{AsText, Named};
 use super::hold::StateReply;
 use super::json::object;
-use super::problem::Problem;
+use super::problem::{MoneyMoved, Problem};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
@@ -29,7 +29,7 @@ object! {
         state: PaymentState,
         /// The reason for the state.
         reason: Named<Reason>,
-        /// Whether the state can no longer change.
+        /// Whether the state can no longer change. For a reversal, also whether it has ended.
         r#final: bool,
         /// Whether this request is a retry, so that the response describes the original.
         replayed: bool,
@@ -228,6 +228,21 @@ pub(super) fn cancellation(
     }
 }
 
+/// As [`cancellation`], for a reversal. That of a paid payment is final once the money is back.
+pub(super) fn reversal(
+    mch_id: &MchId,
+    out_trade_no: &OutTradeNo,
+    reply: &OrderReply,
+    parts: Parts<'_>,
+) -> Result<Response, Problem> {
+    let is_returned = reply.refunded > 0 && reply.refunding == 0;
+    if (reply.code, reply.state) != (Code::Ok, OrderState::Paid) || is_returned {
+        return cancellation(mch_id, out_trade_no, reply, parts);
+    }
+    let payment = Payment { r#final: false, ..Payment::new(mch_id, out_trade_no, reply, parts) };
+    Ok(json(false, reply.retry_after_ms, &payment))
+}
+
 pub(super) fn payment_with_warning(
     warning: Option<&'static str>,
     mch_id: &MchId,
@@ -264,6 +279,12 @@ pub(super) fn payment_with_warning(
     }
     problem.existing = Existing::of(parts)
         .map(|it| Box::new(Payment::new(mch_id, out_trade_no, &it.reply, it.parts)));
+    // A caller that reads "no money" would charge the payer again under a new order ID.
+    let is_unpaid =
+        |it: Existing<'_>| matches!(it.reply.state, OrderState::Failed | OrderState::Closed);
+    if reply.code == Code::IdempotencyConflict && !Existing::of(parts).is_some_and(is_unpaid) {
+        problem.money = MoneyMoved::Possibly;
+    }
     Err(problem)
 }
 

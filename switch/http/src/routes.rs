@@ -36,8 +36,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// See [`Signer::blocking_order`].
-const BLOCK_ORDER: &str = "payswitch-block-order";
 /// The size limit of a request's body, in bytes.
 const BODY_MAX: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,9 +55,9 @@ request! {
         /// The provider's token for the payer; never a card number. A `QR_CODE` payment needs none:
         /// whoever scans it pays.
         payer_token: Option<Signable<128>>,
-        /// When the payment expires, in Unix milliseconds; at most 7 days ahead. Store it with the
-        /// order, and send the same value in retries.
-        time_expire: Millis,
+        /// When the payment expires, in Unix milliseconds; at most 7 days ahead. The default is in
+        /// 30 minutes. Authorisations and signed requests must state it.
+        time_expire: Option<Millis>,
         /// `manual` only reserves the amount, until it is captured or closed, or `time_expire`.
         capture: Option<Named<CaptureMode>>,
         /// The description that the payer sees, cut to 128 bytes. It is signed, stored and compared
@@ -198,17 +196,6 @@ impl PaymentCall {
             (offer_wait.or_else(|| hold::preferred_wait(headers)), offer_wait.is_some());
         let hangup = peer.map(|peer| peer.hangup.clone()).unwrap_or_default();
         Ok(Self { mch_id, out_trade_no, auth, wait, for_offer, hangup })
-    }
-
-    fn for_cancel(mut self, headers: &HeaderMap) -> Result<Self, Problem> {
-        for value in headers.get_all(BLOCK_ORDER) {
-            match value.as_bytes() {
-                b"true" => self.auth.signer = self.auth.signer.blocking_order(),
-                b"false" => {}
-                _ => return Err(invalid(BLOCK_ORDER, "expected true or false")),
-            }
-        }
-        Ok(self)
     }
 
     /// Returns a client that stops retrying once the caller has disconnected, because the caller
@@ -361,6 +348,9 @@ pub(super) async fn put_payment(
         let subject = call.text("subject", Some(subject))?;
         body.tags = body.tags.with_subject(subject).map_err(|why| invalid("subject", why))?;
     }
+    if body.time_expire.is_none() && call.auth.signed_at_ms.is_some() {
+        return Err(invalid("time_expire", "is required in a signed request"));
+    }
     let pay = Pay {
         mch_id: call.mch_id,
         out_trade_no: call.out_trade_no,
@@ -371,7 +361,7 @@ pub(super) async fn put_payment(
         payer_token: body.payer_token.as_ref().map_or(b"", |token| token.0.as_bytes()),
         device_id: body.device_id.as_ref().map_or(b"", |device| device.0.as_bytes()),
         client_ip: body.client_ip.map_or([0; 16], |address| address.0),
-        time_expire_ms: body.time_expire.0,
+        time_expire_ms: body.time_expire.map_or(0, |time| time.0),
         notify: body.notify.as_ref().map_or(b"", |notify| notify.0.as_bytes()),
         wait_ms: call.wait_ms(),
         tags: body.tags.wire(),
@@ -460,7 +450,6 @@ async fn close(
     body: Body,
 ) -> Result<Response, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    let call = call.for_cancel(&headers)?;
     let request = order_request(&call, false);
     let client = server.client.acquire().await?;
     let response = call
@@ -482,14 +471,13 @@ async fn reverse(
     body: Body,
 ) -> Result<Response, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    let call = call.for_cancel(&headers)?;
     let request = order_request(&call, false);
     let client = server.client.acquire().await?;
     let response = call
         .until_hangup(&client)
         .reverse_with_parts(&request, call.signer(), server.deadline)
         .await?;
-    call.finish(reply::cancellation(
+    call.finish(reply::reversal(
         &call.mch_id,
         &call.out_trade_no,
         &response.reply,

@@ -202,7 +202,7 @@ fn demo(out: &mut impl Write, options: &InitOptions) -> Result<(), Failure> {
         format_args!(
             r#"then: curl -X PUT 127.0.0.1:{port}/v1/payments/M000001/order-1 \
   -H "Authorization: Bearer $(cat {dir}/http.token)" \
-  -d '{{"amount":1250,"currency":"CNY","method":"WALLET","scene":"APP","payer_token":"tok_1","time_expire":'$(($(date +%s)+1800))'000}}'
+  -d '{{"amount":1250,"currency":"CNY","method":"WALLET","scene":"APP","payer_token":"tok_1"}}'
 "#
         ),
     )

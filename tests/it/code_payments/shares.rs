@@ -78,16 +78,28 @@ fn a_payment_is_shared_finished_and_refunded() {
 }
 
 #[test]
-fn without_a_sharing_channel_a_tagged_payment_is_paid_and_a_ticket_names_its_merchant() {
+fn a_payment_that_asks_for_sharing_is_never_paid_unfrozen() {
     let world = World::start("");
     let switch = world.serve();
     world.assign_first_account();
-    assert_eq!(outcome(&Caller::new(&world.deployment), "tagged", &sale(true)), "PAID");
-    world.deployment.wait_alarm("SharingIgnored", true);
-    let status = done(&world.deployment.admin(&["status"]));
-    assert!(status.contains("[ticket] SharingIgnored"), "{status}");
-    assert!(status.contains("enables sharing: merchant M000001\n"), "{status}");
-    switch.wait_log("merchant M000001: a payment has the tag profit_sharing");
+    let caller = Caller::new(&world.deployment);
+    let rejected = caller.pay("tagged", with(barcode("134567890123456789"), sale(true)));
+    assert_eq!(rejected["code"], "NO_ROUTE", "{rejected}");
+    assert!(rejected["detail"].as_str().unwrap().contains("not enable profit sharing"));
+    assert!(switch.stop().success());
+
+    allow_sharing(&world.deployment);
+    let _switch = world.serve();
+    for value in ["Y", "True", "1"] {
+        let tags = json!({ "tags": { "profit_sharing": value } });
+        let rejected = caller.pay("tagged", with(barcode("134567890123456789"), tags));
+        assert_eq!(
+            (&rejected["code"], &rejected["field"]),
+            (&json!("INVALID_FIELD"), &json!("tags"))
+        );
+        assert!(rejected["detail"].as_str().unwrap().contains("must be \"true\""), "{rejected}");
+    }
+    assert_eq!(outcome(&caller, "tagged", &sale(false)), "PAID");
 }
 
 #[test]

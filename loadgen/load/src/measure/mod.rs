@@ -477,13 +477,14 @@ impl Measurements {
 }
 
 /// Whether a response is the expected one. A conflict and a bad signature must be rejected, and a
-/// close may arrive before the payment exists or after it is paid.
+/// close may arrive before the payment exists or after it is paid. A provider may decline the
+/// refund that reverses a payment.
 pub(crate) fn is_expected(op: Op, code: Code) -> bool {
     match op {
         Op::Conflict => code == Code::IdempotencyConflict,
         Op::BadSignature => code == Code::BadSignature,
         Op::Close => matches!(code, Code::Ok | Code::OrderPaid | Code::OrderNotFound),
-        Op::Reverse => matches!(code, Code::Ok | Code::HasRefund),
+        Op::Reverse => matches!(code, Code::Ok | Code::OrderPaid | Code::HasRefund),
         Op::Pay | Op::Duplicate | Op::Query | Op::Refund => code == Code::Ok,
     }
 }
@@ -614,7 +615,7 @@ mod tests {
             (Op::Refund, vec![Code::Ok]),
             (Op::BadSignature, vec![Code::BadSignature]),
             (Op::Close, vec![Code::Ok, Code::OrderNotFound, Code::OrderPaid]),
-            (Op::Reverse, vec![Code::Ok, Code::HasRefund]),
+            (Op::Reverse, vec![Code::Ok, Code::OrderPaid, Code::HasRefund]),
         ];
         for (op, codes) in right {
             let found: Vec<Code> =

@@ -220,12 +220,6 @@ pub(super) fn evaluate(
             raise(alarm, &[("site", &site)], &days);
         }
     }
-    let unfrozen = metrics.unfrozen.merchants(clock::mono_us());
-    if !unfrozen.is_empty() {
-        let named = Vec::from_iter(unfrozen.iter().take(ACCOUNTS_MAX).map(|it| it.as_str()));
-        let detail = format!("merchant {}{}", named.join(", "), more_suffix(unfrozen.len()));
-        raise(Alarm::SharingIgnored, &[("site", &site)], &detail);
-    }
     for webhook in metrics.stalls.webhooks(Instant::now()) {
         raise(Alarm::WebhookStalled, &[("webhook", &webhook)], &"");
     }

@@ -257,10 +257,6 @@ alarms! {
         "(sum by (channel) (increase(payswitch_channel_paid_offers_total{found_by=\"poll\"}[1h])) >= 10) > sum by (channel) (increase(payswitch_channel_paid_offers_total{found_by=\"callback\"}[1h])) and on (channel) payswitch_channel_expects_callbacks == 1"
         "most callbacks for channel {channel} are missing or late, so payments wait for a poll"
         "curl -sS 127.0.0.1:7402/metrics | grep -E 'paid_offers|notices_refused'"
-    SharingIgnored Ticket 0
-        "count_values by (site) (\"merchants\", payswitch_sharing_ignored_merchants > 0)"
-        "site {site} has taken payments tagged for profit sharing without freezing their money, because no channel enables sharing"
-        "journalctl -u payswitch -r -g SharingIgnored"
     CertificateEnds Ticket 0
         "payswitch_certificate_end_timestamp_seconds - time() < 1209600 or payswitch_authority_end_timestamp_seconds - time() < 1209600"
         "a certificate or CA that site {site} uses for {shown_to} has expired or expires within 14 days"

@@ -175,9 +175,6 @@ impl Metrics {
         page.counter("replayed_total", "Retries that got the stored result.", &self.replayed);
         let help = "Card payments whose token looks like a card number.";
         page.counter("card_like_tokens_total", help, &self.card_like_tokens);
-        let name = "sharing_ignored_merchants";
-        page.head(name, "gauge", "Merchants whose tag profit_sharing was ignored in the last day.");
-        page.sample(name, "", self.unfrozen.merchants(crate::clock::mono_us()).len());
         let help = "Merchants whose keys, webhook or Alipay tokens cannot be decrypted.";
         page.gauge("merchants_locked_out", help, &self.merchants_locked_out);
         page.counter("events_total", "Events sent to subscribers.", &self.events);

@@ -269,7 +269,10 @@ impl Engine {
     /// The reply about a refund or profit share. A reverse or capture gets the payment's state.
     pub(super) fn follow_up_body(&self, slot: u32, request: u8, replayed: bool) -> ReplyBody {
         match self.state.orders.follow_ups.get(slot) {
-            Some(it) if matches!(request, kind::REVERSE | kind::CAPTURE) => {
+            Some(it) if request == kind::REVERSE => {
+                self.order_body(it.sequence, self.reverse_code(it.sequence), replayed)
+            }
+            Some(it) if request == kind::CAPTURE => {
                 self.order_body(it.sequence, Code::Ok, replayed)
             }
             _ => self.refund_body(slot, Code::Ok, replayed),

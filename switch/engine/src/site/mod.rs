@@ -25,10 +25,9 @@ use capacity::Capacity;
 use channels::fallback_contract;
 use demand::Demand;
 use health::LinkHealth;
-use protocol::id::MchId;
 use routing::{RecentSkips, Routes, SkipReason};
 use signers::Signers;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -55,8 +54,6 @@ pub(crate) struct Site {
     pub(crate) unsent: Vec<FirstSend>,
     /// Responses about payments that do not exist here.
     pub(crate) unmatched: u64,
-    /// See [`Engine::take_unfrozen`].
-    pub(crate) unfrozen: BTreeSet<MchId>,
     /// How far the site clock is known to be behind.
     clock_lag_us: u64,
     /// When the process last resumed after a stall, in monotonic microseconds.
@@ -99,7 +96,6 @@ impl Site {
             last_term: None,
             unsent: Vec::new(),
             unmatched: 0,
-            unfrozen: BTreeSet::new(),
             clock_lag_us: 0,
             resumed_at_us: None,
             member_missing_until_us: 0,

@@ -245,7 +245,6 @@ impl<D: Disk> Worker<D> {
         used.extend(self.traces_used(now));
         self.log_mismatches(mismatches);
         self.log_missing_keys(now);
-        self.report_unfrozen(now);
         self.log_limits(used);
         self.log_removed_archives();
     }
@@ -286,20 +285,6 @@ impl<D: Disk> Worker<D> {
                     "channel {name}: {keys} has no account {account} whose keys the provider has \
                      confirmed, so leadership moves to other sites where possible: add its keys \
                      and send SIGHUP, or choose another account with `payswitch admin account`"
-                );
-            }
-        }
-    }
-
-    /// Reports the merchants whose requests for profit sharing were ignored, and logs each once.
-    fn report_unfrozen(&mut self, now: Now) {
-        for mch_id in self.shards.iter_mut().flat_map(|shard| shard.engine.take_unfrozen()) {
-            if self.shared.metrics.unfrozen.record(mch_id, now.mono_us) {
-                warn!(
-                    kind = "SharingIgnored",
-                    %mch_id,
-                    "merchant {mch_id}: a payment has the tag profit_sharing, but no channel has \
-                     sharing = true, so its money is not frozen and cannot be shared"
                 );
             }
         }

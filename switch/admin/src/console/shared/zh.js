@@ -1569,7 +1569,6 @@ export const CODES = {
   "alarm.OnStandby": "渠道已切换到备用地址",
   "alarm.NoticesRefused": "渠道回调持续验证失败",
   "alarm.CallbacksMissing": "多数渠道回调丢失或延迟，支付结果依靠轮询获得",
-  "alarm.SharingIgnored": "没有渠道启用分账，要求分账的支付未冻结资金",
   "alarm.CertificateEnds": "有证书将在两周内到期",
   "alarm.ReloadRefused": "重新加载配置或密钥失败",
   "alarm.SettingsDiffer": "各站点的配置不一致",

@@ -183,7 +183,7 @@ impl Engine {
                     if !self.is_durable(owner) {
                         return Err(CANNOT_WAIT);
                     }
-                    let body = self.order_body(sequence, Code::Ok, true);
+                    let body = self.order_body(sequence, self.reverse_code(sequence), true);
                     out.replies.push(Reply { waiter: origin.waiter, body });
                 }
             }
@@ -219,6 +219,15 @@ impl Engine {
             self.attach(Owner::FollowUp(slot), origin.waiter, origin.wait_us, false, now);
         }
         Ok(())
+    }
+
+    /// The code for an accepted reverse: `ORDER_PAID` if its refund failed, and the money stays.
+    pub(crate) fn reverse_code(&self, sequence: u64) -> Code {
+        let has_failed = self
+            .follow_ups_of(sequence)
+            .any(|(_, it)| it.kind == FollowUpKind::Reversal && it.state == RefundState::Failed);
+        let is_paid = self.state.orders[sequence].state == OrderState::Paid;
+        if has_failed && is_paid { Code::OrderPaid } else { Code::Ok }
     }
 
     /// Responds to the requests that wait for the payment, once it is final, WAIT_PAYER or MANUAL,
@@ -282,7 +291,7 @@ impl Engine {
             }
             (started, _) => started,
         };
-        let Rejected(code, retry_ms) = result.err().unwrap_or(Code::Ok.into());
+        let Rejected(code, retry_ms) = result.err().unwrap_or(self.reverse_code(sequence).into());
         let mut body = self.order_body(sequence, code, wait.replayed);
         body.set_retry_after(retry_ms);
         out.replies.push(Reply { waiter: wait.waiter, body });

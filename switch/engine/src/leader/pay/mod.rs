@@ -12,6 +12,7 @@ mod attempts;
 mod authorise;
 mod cards;
 mod conflict;
+mod expiry;
 pub(crate) mod offers;
 pub(crate) mod retries;
 
@@ -29,7 +30,6 @@ use crate::routing::{Choice, RoutingInput, SkipReason};
 use crate::state::until_tomorrow_ms;
 use crate::{Engine, Mutation};
 use protocol::code::{Code, OrderState};
-use protocol::id::MchId;
 use protocol::message::RouteWallets;
 use protocol::money::Currency;
 use std::collections::BTreeSet;
@@ -59,35 +59,11 @@ impl<T: Into<Rejected>> From<T> for PayError {
 
 impl Engine {
     pub(crate) fn pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
-        // A tag on the request sets `SHARING`, which has the provider freeze the money for profit
-        // sharing. If no channel supports that, an API request proceeds as an ordinary payment. A
-        // payment from the hosted checkout keeps the flag, so that routing rejects it.
-        if pay.flags.has(PayFlags::SHARING)
-            && !pay.flags.has(PayFlags::CHECKOUT)
-            && !self.has_sharing_channel()
-        {
-            return self.pay_unfrozen(pay, now, out);
-        }
         if let Err(PayError(rejected, field, detail)) = self.try_pay(pay, now, out) {
             let mut reply = rejected.reply(pay.origin.waiter);
             reply.body.set_cause(field, detail);
             out.replies.push(reply);
         }
-    }
-
-    /// Ignores a request for profit sharing, and notes the merchant if a new payment results.
-    #[cold]
-    fn pay_unfrozen(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
-        let (flags, known) = (pay.flags.without(PayFlags::SHARING), self.state.orders.len());
-        self.pay(&PayInput { flags, ..*pay }, now, out);
-        if self.state.orders.len() > known && !flags.has(PayFlags::MARKER) {
-            self.site.unfrozen.insert(pay.origin.mch_id);
-        }
-    }
-
-    /// The merchants whose new payments have asked in vain for profit sharing, since the last call.
-    pub fn take_unfrozen(&mut self) -> BTreeSet<MchId> {
-        std::mem::take(&mut self.site.unfrozen)
     }
 
     fn try_pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) -> Result<(), PayError> {
@@ -209,14 +185,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let running = order.state == OrderState::Processing && !self.is_accepted_delayed(order);
         let owner = Owner::Order(sequence);
-        let is_same = match self.is_adopted(sequence) {
-            true => self.repeats_adopted(sequence, pay),
-            false => {
-                order.fingerprint == pay.fingerprint
-                    && order.is_authorisation() == pay.flags.has(PayFlags::AUTHORISE)
-            }
-        };
-        if !is_same {
+        if !self.is_retry(sequence, pay, now) {
             // Never reveal a payment that a crash could still lose.
             if !self.is_durable(owner) {
                 return Err(CANNOT_WAIT);
@@ -240,17 +209,6 @@ impl Engine {
     fn lacks_level_for(&self, pay: &PayInput<'_>) -> bool {
         let details = || PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
         !self.state.level.keeps_texts() && details().is_some_and(|details| !details.tags.is_plain())
-    }
-
-    fn check_expiry(&self, pay: &PayInput<'_>, now: Now) -> Result<(), PayError> {
-        let expire_us = pay.time_expire_ms.saturating_mul(1000);
-        if expire_us <= self.without_lag(now).wall_us {
-            return Err(Code::Expired.into());
-        }
-        if expire_us - now.wall_us > self.config.expire_max_us {
-            return Err(PayError::invalid("time_expire"));
-        }
-        Ok(())
     }
 
     /// Checks the merchant's status and amount limits. Large amounts may need a second signature.

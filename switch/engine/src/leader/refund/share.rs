@@ -12,7 +12,9 @@ use crate::leader::refund::NewFollowUp;
 use crate::leader::{Owner, Postponed, Rejected};
 use crate::merchant::MerchantStatus;
 use crate::order::{AttemptState, Class, FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
+use crate::payer::PayerDetails;
 use crate::record::RefundedBy;
+use crate::routing::{RoutingInput, SkipReason};
 use crate::settings::sharing::ALIPAY;
 use crate::{Engine, Mutation, Outputs};
 use protocol::code::{Code, OrderState, RefundState};
@@ -33,10 +35,28 @@ impl ShareInput {
 }
 
 impl Engine {
-    /// Whether any channel supports profit sharing. If not, an API request's tag has no effect.
+    /// Checks that a channel can freeze a payment's money, and that the tag clearly asks for that.
     #[cold]
-    pub(crate) fn has_sharing_channel(&self) -> bool {
-        self.config.channels.iter().any(|channel| channel.sharing)
+    pub(crate) fn can_freeze(
+        &self,
+        merchant: u32,
+        channel: u16,
+        input: &RoutingInput<'_>,
+    ) -> Result<(), SkipReason> {
+        let (name, yes) = protocol::message::Share::TAG;
+        let tag = input.payer.and_then(|(ip, content)| {
+            PayerDetails::read(input.method, input.scene, ip, content)?.encoded_tag(name)
+        });
+        if tag.is_some_and(|value| value != yes.as_bytes()) {
+            Err(SkipReason::Unfit("tags: `profit_sharing` must be \"true\" or \"false\""))
+        } else if !self.contract(channel).sharing {
+            Err(SkipReason::Unsupported("the channel does not enable profit sharing"))
+        } else if !self.shares_at(merchant, channel) {
+            let why = "profit sharing needs a receiver there (`payswitch admin receiver add`)";
+            Err(SkipReason::Unsupported(why))
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether a merchant may share at this channel's provider. Only Alipay needs an opt-in.

@@ -87,8 +87,7 @@ impl Engine {
         let payer = input
             .payer
             .and_then(|(ip, content)| PayerDetails::read(input.method, input.scene, ip, content));
-        let tagged =
-            payer.filter(|_| self.has_sharing_channel()).map(|it| PayFlags::of_tags(it.tags));
+        let tagged = payer.map(|it| PayFlags::of_tags(it.tags));
         let input = &RoutingInput { flags: input.flags | tagged.unwrap_or_default(), ..*input };
         Some(self.first_choice(self.state.merchants.find(mch_id)?, input))
     }
@@ -282,13 +281,8 @@ impl Engine {
         if context.input.flags.has(PayFlags::AUTHORISE) {
             self.can_authorise(contract, context.input)?;
         }
-        if context.input.flags.has(PayFlags::SHARING)
-            && !(contract.sharing && self.shares_at(context.merchant, channel))
-        {
-            return Err(SkipReason::Unsupported(match contract.sharing {
-                true => "profit sharing needs a receiver there (`payswitch admin receiver add`)",
-                false => "the channel does not enable profit sharing",
-            }));
+        if context.input.flags.has(PayFlags::SHARING) {
+            self.can_freeze(context.merchant, channel, context.input)?;
         }
         if context.input.flags.has(PayFlags::CHECKOUT) {
             self.checkout_wallet(channel)

@@ -31,11 +31,14 @@ impl PayFlags {
     const NAMES: [&str; 7] =
         ["authorise", "sharing", "link", "code", "adopted", "ambiguous", "marker"];
 
-    /// The flags that a payment's tags request.
+    /// The flags that a payment's tags request. An unclear value such as `Y` counts as a request
+    /// for sharing, so that routing rejects it instead of paying without the freeze.
     #[inline]
     pub fn of_tags(tags: Tags<'_>) -> Self {
-        let tag = (Share::TAG.0.as_bytes(), Share::TAG.1.as_bytes());
-        if tags.pairs().any(|it| it == tag) { Self::SHARING } else { Self::NONE }
+        let shares = tags.pairs().any(|(name, value)| {
+            name == Share::TAG.0.as_bytes() && !matches!(value, b"" | b"false")
+        });
+        if shares { Self::SHARING } else { Self::NONE }
     }
 
     /// The flag for a pay request with this checkout part.

@@ -112,7 +112,7 @@ fn c9_a_paid_order_whose_cancel_was_rejected_is_refunded() {
     // A cancel's key is its order: a repeated cancel reports the first one's outcome.
     let again = world.reverse("a");
     let reply = world.order_reply(again).expect("stored");
-    assert_eq!((reply.code, reply.replayed, reply.refunded), (Code::Ok, true, 60));
+    assert_eq!((reply.code, reply.replayed, reply.refunded), (Code::OrderPaid, true, 60));
     assert_eq!((reply.state, reply.reason), (OrderState::Paid, Reason::CancelRefused));
     world.run_until_idle();
     world.assert_nothing_sent();

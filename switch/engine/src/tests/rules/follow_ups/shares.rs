@@ -224,14 +224,11 @@ fn shares_of_one_payment_are_sent_three_seconds_apart() {
 }
 
 #[test]
-fn the_tag_is_a_label_without_a_sharing_channel_and_needs_its_level_with_one() {
+fn the_tag_needs_a_sharing_channel_and_its_level() {
     let world = &mut world_with(vec![provider(1)]);
-    pay_tagged(world);
-    let charge = world.sent(Operation::Charge);
-    assert!(!charge.provider.as_ref().unwrap().freezes);
-    world.respond(&charge, Success);
-    let blocks = world.log.len();
-    assert_eq!((share(world, "s", 1), world.log.len()), (Code::InvalidField, blocks));
+    let call = pay_tagged(world);
+    assert_eq!(world.order_reply(call).unwrap().code, Code::NoRoute);
+    world.assert_nothing_sent();
 
     let world = &mut World::at_level(Level::known(7).unwrap(), config(vec![sharing(1)]), None);
     world.out.admin.clear();
@@ -241,17 +238,14 @@ fn the_tag_is_a_label_without_a_sharing_channel_and_needs_its_level_with_one() {
 }
 
 #[test]
-fn only_a_new_payment_whose_tag_is_ignored_names_its_merchant() {
-    assert!(frozen().engine.take_unfrozen().is_empty());
+fn a_tagged_payment_that_was_stored_unfrozen_still_replays() {
     let world = &mut world_with(vec![provider(1)]);
-    let tagged = PayInput { flags: PayFlags::SHARING, ..world.pay_input("b", 100) };
-    world.feed(Input::Pay(PayInput { time_expire_ms: 1, ..tagged }));
-    world.pay("untagged", 100);
-    assert!(world.engine.take_unfrozen().is_empty());
-    pay_tagged(world);
-    assert_eq!(Vec::from_iter(world.engine.take_unfrozen()), [tagged.origin.mch_id]);
-    pay_tagged(world);
-    assert!(world.engine.take_unfrozen().is_empty(), "a retry");
+    world.paid("a", 100);
+    let call = pay_tagged(world);
+    let reply = world.order_reply(call).unwrap();
+    assert_eq!((reply.code, reply.replayed), (Code::Ok, true));
+    let blocks = world.log.len();
+    assert_eq!((share(world, "s", 1), world.log.len()), (Code::InvalidField, blocks));
 }
 
 #[test]

@@ -3,8 +3,11 @@
 
 use super::*;
 use crate::Input;
+use crate::input::PayInput;
+use crate::order::PayFlags;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, RefundState};
+use protocol::message::{Auth, Pay, Tags};
 
 #[test]
 fn c6_a_duplicate_gets_the_stored_outcome() {
@@ -50,6 +53,69 @@ fn c6_the_same_order_id_with_other_content_conflicts() {
     let reply = world.order_reply(request).expect("a rejection");
     assert_eq!((reply.code, reply.state), (Code::IdempotencyConflict, OrderState::None));
     assert_eq!((reply.amount, reply.transaction_id), (0, None), "no details of the original");
+}
+
+/// A request with a real fingerprint, which covers `time_expire`.
+fn expiring_at(world: &mut World, time_expire_ms: u64) -> PayInput<'static> {
+    let pay =
+        PayInput { time_expire_ms, signed_ms: 0, content: &[0; 4], ..world.pay_input("a", 100) };
+    let PayInput { out_trade_no, amount, currency, method, scene, client_ip, .. } = pay;
+    let wire = Pay {
+        mch_id: pay.origin.mch_id,
+        out_trade_no,
+        amount,
+        currency,
+        method,
+        scene,
+        payer_token: b"",
+        device_id: b"",
+        client_ip,
+        time_expire_ms,
+        notify: b"",
+        wait_ms: 0,
+        tags: Tags::default(),
+        auth: Auth::NONE,
+        second: Auth::NONE,
+    };
+    PayInput { fingerprint: wire.fingerprint(), ..pay }
+}
+
+fn code_of(world: &mut World, pay: PayInput<'_>) -> Code {
+    world.feed(Input::Pay(pay));
+    world.order_reply(pay.origin.waiter.correlation).expect("a response").code
+}
+
+#[test]
+fn c6_another_expiry_replays_only_until_the_stored_one() {
+    for is_stated in [true, false] {
+        let world = &mut World::new();
+        let end_ms = world.now.wall_us / 1000 + 1_800_000;
+        let first_ms = if is_stated { end_ms } else { 0 };
+        let first = expiring_at(world, first_ms);
+        world.feed(Input::Pay(first));
+        world.run_until_idle();
+        let charge = world.sent(Operation::Charge);
+        assert_eq!(charge.request.time_expire_ms, end_ms);
+        world.respond(&charge, ChannelStatus::Success);
+        for (at_ms, code) in [(end_ms - 1, Code::Ok), (end_ms, Code::IdempotencyConflict)] {
+            world.jump(world.now.mono_us + at_ms * 1000 - world.now.wall_us);
+            for time_expire_ms in [0, end_ms, end_ms + 1] {
+                let again = expiring_at(world, time_expire_ms);
+                let expected = if time_expire_ms == first_ms { Code::Ok } else { code };
+                assert_eq!(code_of(world, again), expected, "{is_stated} {at_ms} {time_expire_ms}");
+            }
+        }
+        world.assert_nothing_sent();
+    }
+}
+
+#[test]
+fn c6_signed_requests_and_authorisations_get_no_default_expiry() {
+    let world = &mut World::new();
+    let pay = expiring_at(world, 0);
+    assert_eq!(code_of(world, PayInput { signed_ms: 1, ..pay }), Code::InvalidField);
+    let pay = expiring_at(world, 0);
+    assert_eq!(code_of(world, PayInput { flags: PayFlags::AUTHORISE, ..pay }), Code::InvalidField);
 }
 
 #[test]
