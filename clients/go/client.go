@@ -7,7 +7,7 @@
 //   - A [*RejectedError]: the call moved no money.
 //   - An [*OutcomeUnknownError]: it may have. Repeat the call unchanged, with [Client.Resumed].
 //
-// A call retries and fails over until its context ends, and a payment for at most five minutes.
+// A call retries and fails over until its context ends.
 package payswitch
 
 import (
@@ -76,10 +76,6 @@ func order(op call.Op, mchID, outTradeNo string) *call.Request {
 	return &call.Request{Op: op, MchID: mchID, OutTradeNo: outTradeNo}
 }
 
-func cancellation(op call.Op, mchID, outTradeNo string) *call.Request {
-	return &call.Request{Op: op, MchID: mchID, OutTradeNo: outTradeNo, BlockOrder: true}
-}
-
 func refundQuery(mchID, outTradeNo, id string) *call.Request {
 	return &call.Request{Op: call.QueryRefund, MchID: mchID, OutTradeNo: outTradeNo, OutRefundNo: id}
 }
@@ -137,16 +133,17 @@ func (c *Client) WaitForOffer(ctx context.Context, mchID, outTradeNo string) (*P
 
 func isSettled(p *Payment) bool { return p.Final || p.State == StateAuthorised }
 
-// ClosePayment cancels an unpaid payment or an authorisation. Do not repeat its [Client.Pay]
-// afterwards: if the first call never arrived, its order ID is blocked for only ten minutes.
+// ClosePayment cancels an unpaid payment or an authorisation. Its order ID stays closed, even if
+// the payment has not arrived yet.
 func (c *Client) ClosePayment(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
-	return do[Payment](ctx, c, cancellation(call.Close, mchID, outTradeNo))
+	return do[Payment](ctx, c, order(call.Close, mchID, outTradeNo))
 }
 
-// Reverse closes an unpaid payment, or refunds a paid one in full. A paid one stays StatePaid,
-// so read Refunded and Refunding.
+// Reverse closes an unpaid payment, or refunds a paid one in full. Repeat the call until its
+// result is final: a paid one stays StatePaid, so [Client.Wait] would not wait for the refund.
+// CodeOrderPaid means that the provider declined the refund.
 func (c *Client) Reverse(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
-	return do[Payment](ctx, c, cancellation(call.Reverse, mchID, outTradeNo))
+	return do[Payment](ctx, c, order(call.Reverse, mchID, outTradeNo))
 }
 
 // Refund creates a refund. If the result is not final, call [Client.WaitRefund].

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"payswitch/internal/call"
 )
 
 const paidBody = `{"state":"PAID","final":true,"mch_id":"m","out_trade_no":"o","added":[1]}`
@@ -168,12 +170,12 @@ func TestThreeResults(t *testing.T) {
 	}
 }
 
-func TestRetriesKeepTheContentAndTimestamp(t *testing.T) {
+func TestRetriesKeepTheContent(t *testing.T) {
 	sent := make(chan string, 3)
 	record := func(next http.HandlerFunc) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
-			sent <- r.URL.Path + string(body) + strings.Fields(r.Header.Get("Payswitch-Signature"))[1]
+			sent <- r.URL.Path + string(body)
 			next(w, r)
 		}
 	}
@@ -183,34 +185,69 @@ func TestRetriesKeepTheContentAndTimestamp(t *testing.T) {
 	expect(t, <-sent, first)
 }
 
-// A close that is signed during a slow key lookup must still cover the payment.
-func TestTimestampPrecedesTheKeyLookup(t *testing.T) {
-	header := make(chan string, 1)
-	client := connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
-		header <- r.Header.Get("Payswitch-Signature")
-		paid(w, r)
-	}))
-	var closedAt, signedAt int64
-	keys := client.options.Keys
-	client.options.Keys = func(mchID string) []Key {
-		closedAt = time.Now().UnixMilli()
-		time.Sleep(2 * time.Millisecond)
-		return keys(mchID)
-	}
-	client.Pay(background, purchase)
-	if _, err := fmt.Sscanf(<-header, "key_id=1, timestamp=%d", &signedAt); err != nil || signedAt > closedAt {
-		t.Errorf("signed at %d, closed at %d: %v", signedAt, closedAt, err)
+func TestPaymentsAreRetriedUntilTheirDeadline(t *testing.T) {
+	ctx, cancel := context.WithTimeout(background, time.Hour)
+	defer cancel()
+	defer time.AfterFunc(200*time.Millisecond, cancel).Stop() // ends the pause before the retry
+	client := New(pausing{}, Options{})
+	if _, err := client.Pay(ctx, purchase); !errors.Is(err, context.Canceled) {
+		t.Error(err)
 	}
 }
 
-func TestPaymentRetriesDoNotOutliveAClose(t *testing.T) {
-	ctx, cancel := context.WithTimeout(background, time.Hour)
-	defer cancel()
-	defer time.AfterFunc(20*time.Second, cancel).Stop() // ends a call that waits to retry
-	_, err := connect(t, serve(t, withHeader("Retry-After", "601", html502))).Pay(ctx, purchase)
-	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Error(err)
+// pausing asks for a retry after ten minutes.
+type pausing struct{ Transport }
+
+func (pausing) Attempt(context.Context, *call.Request, any) *call.Failure {
+	return &call.Failure{Err: io.EOF, Again: call.Same, After: 10 * time.Minute}
+}
+
+func TestLongCallsRenewTheirTimestamp(t *testing.T) {
+	sent := make(chan string, 4)
+	record := func(next http.HandlerFunc) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			sent <- strings.Fields(r.Header.Get("Payswitch-Signature"))[1]
+			time.Sleep(2 * time.Millisecond) // for a later timestamp
+			next(w, r)
+		}
 	}
+	client := connect(t, serve(t, record(stale), record(busy), stale, paid))
+	expect(t, outcome(client.Pay(background, purchase)), "PAID")
+	if <-sent == <-sent {
+		t.Error("the stale timestamp was sent again")
+	}
+}
+
+func TestOnlyUnsignedPaymentsNeedNoExpiry(t *testing.T) {
+	client := connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), "time_expire") {
+			t.Errorf("sent %s", body)
+		}
+		paid(w, r)
+	}))
+	r := purchase
+	r.TimeExpire = time.Time{}
+	expect(t, outcome(client.Pay(background, r)), "INVALID_FIELD time_expire")
+	client.options.Keys = nil
+	expect(t, outcome(client.Authorise(background, r)), "INVALID_FIELD time_expire")
+	_, err := client.CreateLink(background, LinkRequest{MchID: "m", ID: "l", Amount: 1, Currency: "CNY"})
+	expect(t, outcome(nil, err), "INVALID_FIELD time_expire")
+	expect(t, outcome(client.Pay(background, r)), "PAID")
+}
+
+func TestConflictWithAPaidPaymentIsARejection(t *testing.T) {
+	conflict := func(more string) http.HandlerFunc {
+		body := `{"code":"IDEMPOTENCY_CONFLICT","money":"possibly","again":"never"` + more + "}"
+		return respond(409, "application/problem+json", body)
+	}
+	withPayment, withLink := conflict(`,"existing":`+paidBody), conflict("")
+	client := connect(t, serve(t, withPayment, conflict(`,"field":"amount"`), conflict(`,"payment":`+paidBody),
+		reset, withPayment, withLink))
+	expect(t, outcome(client.Pay(background, purchase)), "IDEMPOTENCY_CONFLICT")
+	expect(t, outcome(client.Pay(background, purchase)), "IDEMPOTENCY_CONFLICT amount")
+	expect(t, outcome(client.Capture(background, CaptureRequest{"m", "o", 1, "CNY"})), "IDEMPOTENCY_CONFLICT")
+	expect(t, outcome(client.Pay(background, purchase)), "unknown")
+	expect(t, outcome(client.ClosePayment(background, "m", "o")), "unknown")
 }
 
 func TestFailover(t *testing.T) {
@@ -308,7 +345,7 @@ func TestInvalidRequestsAreNotSent(t *testing.T) {
 		"out_trade_no": func(r *PaymentRequest) { r.OutTradeNo = "o/refunds/r" },
 		"currency":     func(r *PaymentRequest) { r.Currency = "YUAN" },
 		"method":       func(r *PaymentRequest) { r.Method = "" },
-		"time_expire":  func(r *PaymentRequest) { r.TimeExpire = time.Time{} },
+		"time_expire":  func(r *PaymentRequest) { r.TimeExpire = time.UnixMilli(-1) },
 		"payer_token":  func(r *PaymentRequest) { r.PayerToken = strings.Repeat("x", 256) },
 		"device_id":    func(r *PaymentRequest) { r.DeviceID = "a&b" },
 		"subject":      func(r *PaymentRequest) { r.Subject = "\xff" },
@@ -450,7 +487,7 @@ func TestHeadersAndRequestIDs(t *testing.T) {
 	}
 	expect(t, pay("x-request-id", "mine").(*RejectedError).RequestID, "mine")
 	expect(t, fmt.Sprint((<-sent)["X-Request-Id"]), "[mine]")
-	for name, value := range map[string]string{"authorization": "x", "Payswitch-Block-Order": "false", "a b": "x", "a": "x\r\ny: z"} {
+	for name, value := range map[string]string{"authorization": "x", "Payswitch-Signature": "x", "a b": "x", "a": "x\r\ny: z"} {
 		expect(t, outcome(nil, pay(name, value)), "INVALID_FIELD header")
 	}
 }

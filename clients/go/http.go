@@ -196,9 +196,6 @@ func (t *httpTransport) newRequest(ctx context.Context, base string, r *call.Req
 	request.Header.Set("User-Agent", "payswitch-go")
 	maps.Copy(request.Header, r.Header)
 	request.Header.Set("X-Request-Id", r.RequestID)
-	if r.BlockOrder {
-		request.Header.Set("Payswitch-Block-Order", "true")
-	}
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}

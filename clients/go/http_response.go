@@ -58,9 +58,13 @@ func readProblem(body []byte, after time.Duration) *call.Failure {
 		after = time.Duration(problem.RetryAfterMs) * time.Millisecond
 	}
 	problem.RetryAfter = after
+	// In a conflict with a payment, "possibly" describes that payment, and not this attempt.
+	// A conflict without any details may be with a link, and stays in doubt.
+	conflicts := problem.Code == CodeIdempotencyConflict &&
+		(problem.Existing != nil || problem.Payment != nil || problem.Field != "")
 	return &call.Failure{
 		Err:   &RejectedError{Problem: problem.Problem},
-		Doubt: problem.Money != "no",
+		Doubt: problem.Money != "no" && !conflicts,
 		Again: problem.Again,
 		After: after,
 	}

@@ -40,7 +40,9 @@ type PaymentRequest struct {
 	Currency   string // ISO 4217
 	Method     Method
 	Scene      Scene
-	TimeExpire time.Time // at most 7 days ahead; store it to the millisecond
+	// TimeExpire is at most 7 days ahead; store it to the millisecond. Zero means 30 minutes,
+	// which authorisations and signed payments do not allow.
+	TimeExpire time.Time
 
 	PayerToken string     // a barcode, openid or vault token; never a card number
 	ClientIP   netip.Addr // the payer's address
@@ -53,8 +55,11 @@ type PaymentRequest struct {
 func (p PaymentRequest) request(op call.Op) *call.Request {
 	r := &call.Request{
 		Op: op, MchID: p.MchID, OutTradeNo: p.OutTradeNo, Amount: p.Amount, Currency: p.Currency,
-		Method: string(p.Method), Scene: string(p.Scene), TimeExpire: p.TimeExpire.UnixMilli(),
+		Method: string(p.Method), Scene: string(p.Scene),
 		PayerToken: p.PayerToken, DeviceID: p.DeviceID, Subject: p.Subject, Tags: p.Tags,
+	}
+	if !p.TimeExpire.IsZero() {
+		r.TimeExpire = p.TimeExpire.UnixMilli()
 	}
 	if p.ClientIP.IsValid() {
 		address := p.ClientIP.WithZone("")

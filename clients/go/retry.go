@@ -17,8 +17,6 @@ const (
 	pollWait     = 10 * time.Second
 	// A limit rarely clears within milliseconds. The pause is at least half of this.
 	limitBackoffMin = 500 * time.Millisecond
-	// A close blocks an unused order ID for ten minutes. A later retry would be charged.
-	paymentTimeoutMax = 5 * time.Minute
 )
 
 // do runs a call to one of its three results.
@@ -29,10 +27,6 @@ func do[T any](ctx context.Context, c *Client, r *call.Request) (*T, error) {
 	}
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
-	if deadline, _ := ctx.Deadline(); r.Op.IsPayment() && time.Until(deadline) > paymentTimeoutMax {
-		ctx, cancel = context.WithTimeout(ctx, paymentTimeoutMax)
-		defer cancel()
-	}
 	if err := c.sign(r); err != nil {
 		return nil, unsendable(r, err)
 	}
@@ -45,13 +39,13 @@ func do[T any](ctx context.Context, c *Client, r *call.Request) (*T, error) {
 		}
 		history.record(r, failure)
 		if failure.Again == call.SignedAnew && !history.signedAnew && r.Signatures[0].KeyID != 0 {
-			history.signedAnew = true
 			if c.sign(r) != nil {
 				break
 			}
 		} else if failure.Again != call.Same || c.failsFast(r, failure) {
 			break
 		}
+		history.signedAnew = failure.Again == call.SignedAnew
 		if isLimit(codeOf(failure)) {
 			backoff = max(backoff, limitBackoffMin)
 		}
@@ -104,7 +98,7 @@ type history struct {
 	rejection  *Problem
 	cause      error
 	conclusive bool // the last attempt got a rejection that settles a query
-	signedAnew bool
+	signedAnew bool // the last attempt caused a new signature
 }
 
 func (h *history) record(r *call.Request, failure *call.Failure) {

@@ -46,17 +46,14 @@ func (c *Client) sign(r *call.Request) error {
 	if c.options.Keys == nil || r.Op.NeedsHTTP() {
 		return nil
 	}
-	// A payment keeps its first timestamp. With a later one, a retry would count as a new payment
-	// and be charged, even after a concurrent ClosePayment has returned StateClosed.
-	timestamp := r.Signatures[0].Timestamp
-	if timestamp == 0 || !r.Op.IsPayment() {
-		timestamp = uint64(time.Now().UnixMilli())
-	}
-	keys := c.options.Keys(r.MchID) // may be slow, so it follows the timestamp
+	keys := c.options.Keys(r.MchID)
 	if len(keys) == 0 {
 		return nil
 	}
-	return signWith(r, keys, timestamp, rand.Uint64())
+	if r.Op.IsPayment() && r.TimeExpire == 0 {
+		return invalid("time_expire", "is required in a signed payment")
+	}
+	return signWith(r, keys, uint64(time.Now().UnixMilli()), rand.Uint64())
 }
 
 func signWith(r *call.Request, keys []Key, timestamp, nonce uint64) error {

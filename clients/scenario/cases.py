@@ -93,6 +93,13 @@ async def lists(order: Order) -> None:
     expect(await order.call("list", filters={"colour": "red"}), code="INVALID_FIELD")
 
 
+async def retry_with_another_expiry(driver: Driver) -> None:
+    order = Order(driver, LOAD[1], time_expire=None)
+    await accepted(order)
+    expect(await order.call("pay", resumed=True), state="PAID", replayed=True)
+    expect(await order.call("pay", time_expire=now_ms() + 60_000), state="PAID", replayed=True)
+
+
 async def payment_after_cancellation(driver: Driver, op: str) -> None:
     order = Order(driver, "hmac")
     expect(await order.call(op), state="CLOSED")
@@ -117,6 +124,7 @@ async def capture(driver: Driver) -> None:
     await accepted(order, "authorise", "AUTHORISED")
     expect(await order.call("capture", amount=700), result="ok")
     expect(await order.call("wait"), state="PAID", amount=700)
+    expect(await order.insist("capture", amount=600), code="IDEMPOTENCY_CONFLICT")
 
 
 async def reversal(driver: Driver) -> None:
@@ -125,12 +133,12 @@ async def reversal(driver: Driver) -> None:
 
 
 async def reverse(order: Order) -> None:
-    async def is_refunded() -> bool:
-        reply = await order.call("query")
-        return bool(reply.get("refunded") == reply.get("amount", -1))
+    async def is_final() -> bool:
+        expect(reply := await order.call("reverse"), state="PAID")
+        expect(reply, final=reply["refunded"] == reply["amount"])
+        return bool(reply["final"])
 
-    expect(await order.call("reverse"), state="PAID")
-    await until(f"{order.merchant} {order.id} is reversed", is_refunded)
+    await until(f"{order.merchant} {order.id} is reversed", is_final)
 
 
 async def offer_and_shares(driver: Driver) -> None:
@@ -235,7 +243,7 @@ async def every_operation(driver: Driver, cluster: Cluster) -> None:
     cases = [repeat(payment_and_refund, driver, role) for role in ("hmac", "ed25519", LOAD[1])]
     cases += [repeat(case, driver) for case in (unpaid, capture, reversal, offer_and_shares)]
     cases += [payment_after_cancellation(driver, op) for op in ("close", "reverse")]
-    cases += [repeat(renewal, driver)]
+    cases += [repeat(case, driver) for case in (renewal, retry_with_another_expiry)]
     if driver.transport == "http":
         cases += [link(driver), portal(driver, cluster), repeat(webhook, driver, cluster)]
         cases += [repeat(agreement, driver)]
@@ -263,7 +271,7 @@ async def rejection_after_lost_response(driver: Driver, cluster: Cluster) -> Non
 
 
 async def close_overtakes_payment(driver: Driver, cluster: Cluster) -> None:
-    """A client that signs each retry anew would charge the payer after the close."""
+    """A retry that arrives after the close must not charge the payer."""
     order = Order(driver, "hmac")
     driver.network.down = True
     driver.network.cut()

@@ -70,6 +70,10 @@ func (res *response) payment() payswitch.Payment {
 func (res *response) store(request *call.Request, result any) {
 	if payment, ok := result.(*payswitch.Payment); ok {
 		*payment = res.payment()
+		// A paid payment stays paid while the refund that reverses it is open.
+		if request.Op == call.Reverse && payment.State == payswitch.StatePaid {
+			payment.Final = payment.Refunded > 0 && payment.Refunding == 0
+		}
 		return
 	}
 	f, state := &res.fields, named(refundStates, res.state)

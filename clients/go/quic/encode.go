@@ -83,9 +83,6 @@ func encodeRequest(r *call.Request, caller netip.Addr) frame {
 	if caller.IsValid() {
 		w = w.part(partCaller, 16).address(caller.As16())
 	}
-	if r.BlockOrder {
-		w = w.part(partBlockOrder, 0)
-	}
 	// A site would hold the query of a payment that already has its offer, so WatchOffer polls.
 	if r.Watch == call.WatchOutcome {
 		w = w.part(partWatch, 0)

@@ -44,7 +44,6 @@ const (
 	partLinkID       = 32
 	partCodeID       = 33
 	partExisting     = 34
-	partBlockOrder   = 37
 	partPayerWallet  = 40
 	partExecutesBy   = 46
 )

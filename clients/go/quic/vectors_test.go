@@ -160,6 +160,19 @@ func TestWallet(t *testing.T) {
 	expect(t, paid.Wallet, "alipay")
 }
 
+func TestOpenReversalIsNotFinal(t *testing.T) {
+	isFinal := func(op call.Op, refunded, refunding int64) bool {
+		res := response{state: 3, fields: payswitch.Payment{TransactionID: "1", Amount: 5, Refunded: refunded, Refunding: refunding}}
+		var payment payswitch.Payment
+		res.store(&call.Request{Op: op}, &payment)
+		return payment.Final
+	}
+	expect(t, isFinal(call.Reverse, 0, 5), false)
+	expect(t, isFinal(call.Reverse, 0, 0), false)
+	expect(t, isFinal(call.Reverse, 5, 0), true)
+	expect(t, isFinal(call.Query, 0, 5), true)
+}
+
 func TestParts(t *testing.T) {
 	body := reply(0, 2).part(200, 1).u8(0).part(partOffer, 11).u8(9).u64(7).raw("qr")
 	body = body.part(partOfferWallet, 3).text("a").u8(0).part(partOfferWallet, 2).text("b")

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"time"
 
 	"payswitch"
 )
@@ -25,7 +24,6 @@ func main() {
 	payment, err := client.Pay(context.Background(), payswitch.PaymentRequest{
 		MchID: "M000001", OutTradeNo: os.Args[1], Amount: 1250, Currency: "CNY",
 		Method: payswitch.MethodCard, Scene: payswitch.SceneWeb, PayerToken: "tok_5f3c",
-		TimeExpire: time.Now().Add(30 * time.Minute), // store it: a repeated call needs the same
 	})
 	if err != nil {
 		log.Fatal(err) // a *RejectedError or an *OutcomeUnknownError

@@ -76,7 +76,6 @@ type Request struct {
 	OutRefundNo   string `json:"-"`
 	OutShareNo    string `json:"-"`
 	Refresh       bool   `json:"-"`
-	BlockOrder    bool   `json:"-"` // a cancellation also blocks payments that are signed later
 	Filters       string `json:"-"` // the query string
 	Body          any    `json:"-"` // replaces the fields below as the HTTP body
 

@@ -30,7 +30,7 @@ func (r *Request) InvalidField() (field, rule string) {
 		return "amount", "must be 1 to 10^15 minor units"
 	case money && (len(r.Currency) != 3 || !isID(r.Currency, "")):
 		return "currency", "must be a three-letter code"
-	case expires && r.TimeExpire <= 0:
+	case expires && (r.TimeExpire < 0 || r.TimeExpire == 0 && r.Op != Pay):
 		return "time_expire", "must be a time after 1970"
 	case r.Op.IsPayment() && slices.Index(Methods, r.Method) < 1:
 		return "method", "must be one of " + strings.Join(Methods[1:], ", ")

@@ -28,7 +28,7 @@ func main() {
 	payment := must(client.Pay(ctx, payswitch.PaymentRequest{
 		MchID: "M000001", OutTradeNo: order, Amount: 1250, Currency: "CNY",
 		Method: payswitch.MethodCard, Scene: payswitch.SceneWeb, PayerToken: "tok_5f3c",
-		TimeExpire: time.Now().Add(30 * time.Minute), // store it: a repeated call needs the same
+		TimeExpire: time.Now().Add(30 * time.Minute), // a signed payment needs it
 	}))
 	if !payment.Final {
 		payment = must(client.Wait(ctx, "M000001", order))

@@ -8,7 +8,6 @@ import io.payswitch.PaymentRequest;
 import io.payswitch.PayswitchClient;
 import io.payswitch.RejectedException;
 import io.payswitch.Scene;
-import java.time.Instant;
 import java.util.List;
 
 /** Makes one payment over HTTP. The argument is the order ID. */
@@ -21,8 +20,7 @@ public final class FirstPayment {
       var order =
           new PaymentRequest("M000001", args[0], 1250, "CNY")
               .method(Method.CARD, Scene.WEB)
-              .payerToken("tok_5f3c")
-              .timeExpire(Instant.now().plusSeconds(1800)); // store it with the order
+              .payerToken("tok_5f3c");
       Payment payment = client.pay(order);
       if (!payment.isFinal()) {
         payment = client.waitPayment("M000001", args[0]);

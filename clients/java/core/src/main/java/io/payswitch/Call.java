@@ -2,6 +2,7 @@ package io.payswitch;
 
 import io.payswitch.internal.Attempt;
 import io.payswitch.internal.Auth;
+import io.payswitch.internal.Op;
 import io.payswitch.internal.Reply;
 import io.payswitch.internal.Reply.Again;
 import io.payswitch.internal.Request;
@@ -38,9 +39,6 @@ final class Call<T> {
   /** A retry with less time would probably just turn a rejection into an unknown outcome. */
   private static final long ATTEMPT_MIN_MS = 100;
 
-  /** A close blocks an unused order ID for ten minutes. A later retry would be charged. */
-  private static final long PAYMENT_TIMEOUT_MAX_MS = 300_000;
-
   private final Dispatcher dispatcher;
   private final Request request;
   private final Function<Snapshot, T> convert;
@@ -54,7 +52,6 @@ final class Call<T> {
   private Predicate<Snapshot> awaited = value -> true;
   private List<MerchantKey> keys;
   private List<Auth> signatures;
-  private long signedAt;
   private boolean signedAnew;
   private long backoffMs = BACKOFF_MIN_MS;
   private long attemptStartMs;
@@ -72,8 +69,7 @@ final class Call<T> {
     this.request = request;
     this.convert = convert;
     inDoubt = request.resumed;
-    this.timeoutMs =
-        request.op.createsPayment() ? Math.min(timeoutMs, PAYMENT_TIMEOUT_MAX_MS) : timeoutMs;
+    this.timeoutMs = timeoutMs;
   }
 
   /** Repeats this query until its result is final or authorised. */
@@ -117,6 +113,11 @@ final class Call<T> {
   }
 
   private void start() {
+    boolean signs = request.invalidField() == null && !request.op.needsHttp();
+    keys = signs ? dispatcher.keysOf(request.text("mch_id")) : List.of();
+    if (request.op == Op.PAY && !keys.isEmpty()) {
+      request.requireExpiry();
+    }
     String invalid = request.invalidField();
     if (invalid != null) {
       String code = invalid.equals("amount") ? "INVALID_AMOUNT" : "INVALID_FIELD";
@@ -126,9 +127,6 @@ final class Call<T> {
       result.completeExceptionally(inDoubt ? failure() : new RejectedException(last, null));
       return;
     }
-    // The lookup may be slow, and a close that is signed meanwhile must cover this payment.
-    signedAt = System.currentTimeMillis();
-    keys = request.op.needsHttp() ? List.of() : dispatcher.keysOf(request.text("mch_id"));
     if (dispatcher.slots.tryAcquire()) {
       attempt();
     } else {
@@ -173,14 +171,10 @@ final class Call<T> {
     }
   }
 
-  /**
-   * Retries keep their timestamp, because a payment signed after its order was closed is charged.
-   */
   private List<Auth> sign() {
     if (signatures == null || request.op.isQuery()) {
-      long timestamp = request.op.isQuery() ? System.currentTimeMillis() : signedAt;
-      signatures =
-          Auth.sign(request, keys, timestamp, ThreadLocalRandom.current().nextLong() >>> 1);
+      long nonce = ThreadLocalRandom.current().nextLong() >>> 1;
+      signatures = Auth.sign(request, keys, System.currentTimeMillis(), nonce);
     }
     return signatures;
   }
@@ -207,6 +201,7 @@ final class Call<T> {
       fail();
     } else if (reply.again == Again.SAME
         || (reply.again == Again.SIGNED_ANEW && renewSignature())) {
+      signedAnew = reply.again == Again.SIGNED_ANEW;
       long jittered = ThreadLocalRandom.current().nextLong(backoffMs / 2, backoffMs);
       backoffMs = Math.min(2 * backoffMs, BACKOFF_MAX_MS);
       retryAfter(Math.max(reply.retryAfterMs, jittered));
@@ -230,11 +225,7 @@ final class Call<T> {
     if (signedAnew || keys.isEmpty()) {
       return false;
     }
-    signedAnew = true;
     signatures = null;
-    if (!request.op.createsPayment()) {
-      signedAt = System.currentTimeMillis();
-    }
     return true;
   }
 

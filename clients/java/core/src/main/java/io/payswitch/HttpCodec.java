@@ -80,9 +80,6 @@ final class HttpCodec {
     var out = HttpRequest.newBuilder(URI.create(url + path(attempt.request)));
     attempt.request.headers.forEach(out::header);
     out.setHeader(REQUEST_ID, attempt.request.requestId);
-    if (attempt.request.blockOrder) {
-      out.header("Payswitch-Block-Order", "true");
-    }
     Op op = attempt.request.op;
     boolean isPost = ACTIONS.containsKey(op) || op == Op.PORTAL_SESSION;
     if (isPost || !op.isQuery()) {
@@ -205,7 +202,12 @@ final class HttpCodec {
     if (problem == null || problem.code == null || problem.money == null || problem.again == null) {
       return;
     }
-    reply.inDoubt = !problem.money.equals("no");
+    // In a conflict with a payment, "possibly" describes that payment, and not this attempt.
+    // A conflict without any details may be with a link, and stays in doubt.
+    boolean conflicts =
+        problem.code.equals("IDEMPOTENCY_CONFLICT")
+            && (problem.existing != null || problem.payment != null || problem.field != null);
+    reply.inDoubt = !problem.money.equals("no") && !conflicts;
     reply.again = AGAIN.getOrDefault(problem.again, Again.ASK_FIRST);
     describe(problem, reply);
   }

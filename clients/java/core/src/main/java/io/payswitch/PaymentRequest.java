@@ -46,7 +46,7 @@ public final class PaymentRequest {
     return this;
   }
 
-  /** Sets the expiry. Required: store it with the order, because a repeated call needs the same. */
+  /** Sets the expiry, by default 30 minutes. Authorisations and signed payments require it. */
   public PaymentRequest timeExpire(Instant timeExpire) {
     this.timeExpire = timeExpire;
     return this;

@@ -166,9 +166,8 @@ public final class PayswitchClient implements AutoCloseable {
   }
 
   /**
-   * Cancels an unpaid payment. Only a final state confirms the result. Do not repeat its {@link
-   * #pay} afterwards: if the first call never arrived, its order ID is blocked for only ten
-   * minutes.
+   * Cancels an unpaid payment. Only a final state confirms the result. Its order ID stays closed,
+   * even if the payment has not arrived yet.
    */
   public Payment closePayment(String mchId, String outTradeNo)
       throws RejectedException, OutcomeUnknownException {
@@ -180,7 +179,11 @@ public final class PayswitchClient implements AutoCloseable {
     return payment(new Request(Op.CLOSE, mchId, outTradeNo)).async();
   }
 
-  /** Cancels a payment, or refunds a recent one in full: check {@link Payment#getRefunded}. */
+  /**
+   * Cancels a payment, or refunds a recent one in full. Repeat the call until its result is final:
+   * a paid one stays {@code PAID}, so {@link #waitPayment} would not wait for the refund. {@code
+   * ORDER_PAID} means that the provider declined the refund.
+   */
   public Payment reverse(String mchId, String outTradeNo)
       throws RejectedException, OutcomeUnknownException {
     return payment(new Request(Op.REVERSE, mchId, outTradeNo)).await();
@@ -366,7 +369,6 @@ public final class PayswitchClient implements AutoCloseable {
 
   private <T> Call<T> call(Request request, Function<Snapshot, T> convert) {
     request.caller = caller;
-    request.blockOrder = request.op == Op.CLOSE || request.op == Op.REVERSE;
     request.resumed = resumed && !request.op.isQuery();
     if (dispatcher.transport instanceof HttpTransport) {
       request.headers = headers;
@@ -446,7 +448,7 @@ public final class PayswitchClient implements AutoCloseable {
       return this;
     }
 
-    /** Limits a call with its retries: 30 seconds by default, five minutes at most for payments. */
+    /** Limits a call with its retries. The default is 30 seconds. */
     public Builder timeout(Duration timeout) {
       timeoutMs = millis(timeout);
       return this;

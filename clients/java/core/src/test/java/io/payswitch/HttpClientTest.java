@@ -2,6 +2,7 @@ package io.payswitch;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -30,8 +31,8 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.Function;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -240,38 +241,48 @@ class HttpClientTest {
   }
 
   @Test
-  void signsAnewOnceButNeverPostdatesPayments() {
+  void signsAnewButNotTwiceInSuccession() throws Exception {
     client = builder().keys(m -> List.of(MerchantKey.hmac(1, "ab".repeat(16)))).build();
+    HttpHandler busy = problem("OVERLOADED", "no", "same", "");
     HttpHandler stale = problem("STALE_TIMESTAMP", "no", "signed anew", "");
-    expect(problem("OVERLOADED", "no", "same", ""), stale, stale);
+    expect(busy, stale, stale);
     assertThrows(RejectedException.class, () -> client.pay(order));
-    assertEquals(signedAt(0), signedAt(2));
-    expect(problem("OVERLOADED", "no", "same", ""), stale, stale);
-    assertThrows(RejectedException.class, () -> client.reverse("m", "o|1"));
-    assertNotEquals(signedAt(3), signedAt(5));
-  }
-
-  @Test
-  void timestampPrecedesTheKeyLookup() throws Exception {
-    var closedAt = new AtomicLong();
-    Function<String, List<MerchantKey>> slowLookup =
-        merchant -> {
-          closedAt.set(System.currentTimeMillis());
-          while (System.currentTimeMillis() == closedAt.get()) {
-            Thread.onSpinWait();
-          }
-          return List.of(MerchantKey.hmac(1, "ab".repeat(16)));
-        };
-    client = builder().keys(slowLookup).build();
-    expect(ok(PAID));
+    assertNotEquals(signedAt(0), signedAt(2));
+    expect(stale, busy, stale, ok(PAID));
     client.pay(order);
-    assertTrue(Long.parseLong(signedAt(0).split("=")[1]) <= closedAt.get());
   }
 
   @Test
-  void paymentRetriesDoNotOutliveClosedOrders() {
+  void paymentsAreRetriedUntilTheirDeadline() throws Exception {
     expect(problem("DAILY_CAP_EXCEEDED", "no", "same", ",'retry_after_ms':601000"));
+    var call = client.payAsync(order);
+    requests.take();
+    assertThrows(TimeoutException.class, () -> call.get(500, TimeUnit.MILLISECONDS));
+  }
+
+  @Test
+  void onlyUnsignedPaymentsNeedNoExpiry() throws Exception {
+    var stored = PaymentRequest.fromJson(order.timeExpire(null).toJson());
+    expect(ok(PAID));
+    client.pay(stored);
+    assertFalse(requests.take().contains("time_expire"));
+    var field = Optional.of("time_expire");
+    assertEquals(
+        field, assertThrows(RejectedException.class, () -> client.authorise(stored)).getField());
+    client = builder().keys(m -> List.of(MerchantKey.hmac(1, "ab".repeat(16)))).build();
+    assertEquals(field, assertThrows(RejectedException.class, () -> client.pay(stored)).getField());
+    assertTrue(requests.isEmpty());
+  }
+
+  @Test
+  void conflictWithPaidPaymentIsRejection() {
+    var withPayment = problem("IDEMPOTENCY_CONFLICT", "possibly", "never", ",'existing':" + PAID);
+    var withLink = problem("IDEMPOTENCY_CONFLICT", "possibly", "never", "");
+    expect(withPayment, ok(""), withPayment, withLink);
     assertThrows(RejectedException.class, () -> client.pay(order));
+    assertThrows(OutcomeUnknownException.class, () -> client.pay(order));
+    assertThrows(OutcomeUnknownException.class, () -> client.closePayment("m", "o|1"));
+    assertEquals(4, requests.size());
   }
 
   @Test
@@ -401,7 +412,7 @@ class HttpClientTest {
     assertThrows(RejectedException.class, () -> client.pay(order));
     client.close();
     assertThrows(OutcomeUnknownException.class, () -> resumed.pay(order));
-    assertThrows(OutcomeUnknownException.class, () -> resumed.pay(order.timeExpire(null)));
+    assertThrows(OutcomeUnknownException.class, () -> resumed.pay(order.deviceId("&")));
   }
 
   @Test
@@ -418,7 +429,7 @@ class HttpClientTest {
     assertEquals(Optional.of("mine"), rejection.getRequestId());
     assertEquals(List.of("mine"), headers.get(2).get("X-Request-Id"));
     assertNull(headers.get(2).get("traceparent"));
-    Map.of("Authorization", "x", "Payswitch-Block-Order", "false", "a b", "x", "a", "x\r\ny: z")
+    Map.of("Authorization", "x", "Payswitch-Signature", "x", "a b", "x", "a", "x\r\ny: z")
         .forEach(
             (name, value) ->
                 assertThrows(IllegalArgumentException.class, () -> client.withHeader(name, value)));

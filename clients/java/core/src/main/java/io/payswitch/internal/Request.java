@@ -30,9 +30,6 @@ public final class Request {
   /** The address of the gateway's own caller, or null. It is not signed. */
   public InetAddress caller;
 
-  /** Whether a cancellation also blocks payments that are signed later. It is not signed. */
-  public boolean blockOrder;
-
   /** Whether an earlier call may have sent this request. */
   public boolean resumed;
 
@@ -96,12 +93,21 @@ public final class Request {
     return check("currency", currency, valid, "must be %s capital letters", 3);
   }
 
-  /** Sets {@code time_expire}. */
+  /** Sets {@code time_expire}, which only a payment may lack. */
   public Request expiry(Instant time) {
+    if (time == null && op == Op.PAY) {
+      return this;
+    }
     boolean valid =
         time != null && time.getEpochSecond() > 0 && time.getEpochSecond() < Long.MAX_VALUE / 1000;
     return check(
         "time_expire", valid ? time.toEpochMilli() : 0, valid, "must be a time after %s", 1970);
+  }
+
+  /** Records {@code time_expire} as missing if it is, because the request will be signed. */
+  public void requireExpiry() {
+    boolean present = fields.containsKey("time_expire");
+    check("time_expire", null, present, "is required in a signed payment", 0);
   }
 
   /** Sets optional signable text. */

@@ -102,13 +102,16 @@ final class Decoder {
   private Snapshot transaction(Request request) {
     boolean payment = !REFUND_LAYOUT.contains(request.op);
     value.state = (payment ? Names.PAYMENT_STATES : Names.REFUND_STATES).of(in.readUnsignedByte());
-    value.isFinal = FINAL.contains(value.state);
     value.replayed = in.readBoolean();
     reply.retryAfterMs = in.readUnsignedIntLE();
     value.transactionId = transactionId();
     value.amount = in.readLongLE();
     value.refunded = in.readLongLE();
     value.refunding = in.readLongLE();
+    // A paid payment stays paid while the refund that reverses it is open.
+    boolean refunds = request.op == Op.REVERSE && value.state.equals("PAID");
+    value.isFinal =
+        refunds ? value.refunded > 0 && value.refunding == 0 : FINAL.contains(value.state);
     value.finishedAt = in.readLongLE();
     value.reason = Names.REASONS.of(in.readUnsignedShortLE());
     value.channel = payment ? in.readUnsignedShortLE() : 0;

@@ -31,7 +31,6 @@ final class Frames {
 
   private static final int PART_CALLER = 4;
   private static final int PART_WATCH = 7;
-  private static final int PART_BLOCK_ORDER = 37;
   private static final int FIRST_REQUEST = 0x10;
   private static final List<Op> REQUESTS =
       List.of(
@@ -90,9 +89,6 @@ final class Frames {
         out.writeZero(10).writeShort(0xffff);
       }
       out.writeBytes(address);
-    }
-    if (attempt.request.blockOrder) {
-      out.writeByte(PART_BLOCK_ORDER).writeShortLE(0);
     }
     if (attempt.longPoll) {
       out.writeByte(PART_WATCH).writeShortLE(0);

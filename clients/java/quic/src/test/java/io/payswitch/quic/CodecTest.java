@@ -211,6 +211,23 @@ class CodecTest {
   }
 
   @Test
+  void openReversalIsNotFinal() throws IOException {
+    assertFalse(paid(Op.REVERSE, 0, 1999).isFinal);
+    assertFalse(paid(Op.REVERSE, 0, 0).isFinal);
+    assertTrue(paid(Op.REVERSE, 1999, 0).isFinal);
+    assertTrue(paid(Op.QUERY, 0, 1999).isFinal);
+  }
+
+  private static Snapshot paid(Op op, long refunded, long refunding) throws IOException {
+    ByteBuf body = Vectors.frame("pay: paid").setLongLE(40, refunded).setLongLE(48, refunding);
+    body.skipBytes(Frames.HEADER);
+    var request = new Request(op, "m", PAY.text("out_trade_no"));
+    Snapshot value = new Decoder(body).response(Frames.kind(op) | Frames.REPLY, request).value;
+    assertEquals(refunding, value.refunding);
+    return value;
+  }
+
+  @Test
   void paidPaymentsNameTheirWallet() throws IOException {
     byte[] part = Text.unhex("28070006616c69706179");
     assertEquals("alipay", decode(Vectors.frame("pay: paid").writeBytes(part)).value.wallet);

@@ -192,6 +192,7 @@ final class Driver {
     }
     if (value instanceof Payment) {
       var payment = (Payment) value;
+      out.put("final", payment.isFinal());
       out.put("refunded", payment.getRefunded());
       out.put("transaction_id", payment.getTransactionId().orElse(null));
       out.put("offer", payment.getOffer().map(Offer::getData).orElse(null));
@@ -304,7 +305,7 @@ final class Driver {
       var request =
           new PaymentRequest(mchId, outTradeNo, amount, currency)
               .method(method, scene)
-              .timeExpire(Instant.ofEpochMilli(timeExpire))
+              .timeExpire(timeExpire == 0 ? null : Instant.ofEpochMilli(timeExpire))
               .payerToken(payerToken)
               .deviceId(deviceId)
               .notify(notify);
