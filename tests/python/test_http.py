@@ -68,7 +68,12 @@ def pay(shop, secret, sign):
     status, again = shop.ask("PUT", "py-1", first)
     demand("pay again", again == paid | {"replayed": True}, again)
     status, other = shop.ask("PUT", "py-1", first | {"amount": 1251})
-    demand("another amount", (status, other["money"]) == (409, "no"), other)
+    demand("another amount", (status, other["money"]) == (409, "possibly"), other)
+    status, again = shop.ask("PUT", "py-1", first | {"time_expire": first["time_expire"] + 1})
+    demand("pay again with another expiry", again == paid | {"replayed": True}, again)
+    plain = {name: value for name, value in order(5).items() if name != "time_expire"}
+    status, told = shop.ask("PUT", "py-plain", plain)
+    demand("pay without an expiry", (status, told["state"]) == (200, "PAID"), told)
     status, refund = shop.ask("PUT", "py-1/refunds/r", {"amount": 250, "currency": "CNY", "reason": "太小"})
     demand("refund", (status, refund["state"]) == (200, "SUCCESS"), refund)
     for step, method, path, body, expected in [
@@ -81,6 +86,8 @@ def pay(shop, secret, sign):
         ("query nothing", "GET", "py-2", None, 404),
         ("close before pay", "POST", "py-2/close", None, 200),
         ("pay too late", "PUT", "py-3", order(5, time_expire=1700000000000), 422),
+        ("share without a channel", "PUT", "py-3", order(5, tags={"profit_sharing": "true"}), 422),
+        ("share in WeChat Pay's words", "PUT", "py-3", order(5, tags={"profit_sharing": "Y"}), 400),
         ("pay in words", "PUT", "py-3", order("5"), 400),
     ]:
         status, told = shop.ask(method, path, body)
