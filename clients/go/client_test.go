@@ -240,9 +240,9 @@ func TestConflictWithAPaidPaymentIsARejection(t *testing.T) {
 		body := `{"code":"IDEMPOTENCY_CONFLICT","money":"possibly","again":"never"` + more + "}"
 		return respond(409, "application/problem+json", body)
 	}
-	withPayment, withLink := conflict(`,"existing":`+paidBody), conflict("")
-	client := connect(t, serve(t, withPayment, conflict(`,"field":"amount"`), conflict(`,"payment":`+paidBody),
-		reset, withPayment, withLink))
+	withPayment, bare := conflict(`,"existing":`+paidBody), conflict("")
+	client := connect(t, serve(t, withPayment, conflict(`,"field":"amount"`), bare,
+		reset, withPayment, bare))
 	expect(t, outcome(client.Pay(background, purchase)), "IDEMPOTENCY_CONFLICT")
 	expect(t, outcome(client.Pay(background, purchase)), "IDEMPOTENCY_CONFLICT amount")
 	expect(t, outcome(client.Capture(background, CaptureRequest{"m", "o", 1, "CNY"})), "IDEMPOTENCY_CONFLICT")

@@ -34,7 +34,7 @@ func readResponse(response *http.Response, r *call.Request, result any) *call.Fa
 	}
 	mediaType, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
 	if status >= 400 && mediaType == "application/problem+json" {
-		if failure := readProblem(body, after); failure != nil {
+		if failure := readProblem(body, r.Op, after); failure != nil {
 			return failure
 		}
 	}
@@ -43,7 +43,7 @@ func readResponse(response *http.Response, r *call.Request, result any) *call.Fa
 	return failure
 }
 
-func readProblem(body []byte, after time.Duration) *call.Failure {
+func readProblem(body []byte, op call.Op, after time.Duration) *call.Failure {
 	var problem struct {
 		Problem
 		Money        string
@@ -59,9 +59,9 @@ func readProblem(body []byte, after time.Duration) *call.Failure {
 	}
 	problem.RetryAfter = after
 	// In a conflict with a payment, "possibly" describes that payment, and not this attempt.
-	// A conflict without any details may be with a link, and stays in doubt.
+	// Any other conflict may be with a link, and stays in doubt.
 	conflicts := problem.Code == CodeIdempotencyConflict &&
-		(problem.Existing != nil || problem.Payment != nil || problem.Field != "")
+		(problem.Existing != nil || problem.Field != "" || op == call.Capture)
 	return &call.Failure{
 		Err:   &RejectedError{Problem: problem.Problem},
 		Doubt: problem.Money != "no" && !conflicts,

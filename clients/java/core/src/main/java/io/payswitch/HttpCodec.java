@@ -172,7 +172,7 @@ final class HttpCodec {
         Snapshot value = Values.JSON.fromJson(response.body(), Snapshot.class);
         reply.value = value != null && answers(request, value) ? value : null;
       } else if (status >= 400 && type.startsWith("application/problem+json")) {
-        readProblem(Values.JSON.fromJson(response.body(), Problem.class), reply);
+        readProblem(Values.JSON.fromJson(response.body(), Problem.class), request.op, reply);
       }
     } catch (JsonParseException e) {
       reply.cause = e;
@@ -198,15 +198,15 @@ final class HttpCodec {
         && Objects.equals(request.fields.get("out_share_no"), value.outShareNo);
   }
 
-  private static void readProblem(Problem problem, Reply reply) {
+  private static void readProblem(Problem problem, Op op, Reply reply) {
     if (problem == null || problem.code == null || problem.money == null || problem.again == null) {
       return;
     }
     // In a conflict with a payment, "possibly" describes that payment, and not this attempt.
-    // A conflict without any details may be with a link, and stays in doubt.
+    // Any other conflict may be with a link, and stays in doubt.
     boolean conflicts =
         problem.code.equals("IDEMPOTENCY_CONFLICT")
-            && (problem.existing != null || problem.payment != null || problem.field != null);
+            && (problem.existing != null || problem.field != null || op == Op.CAPTURE);
     reply.inDoubt = !problem.money.equals("no") && !conflicts;
     reply.again = AGAIN.getOrDefault(problem.again, Again.ASK_FIRST);
     describe(problem, reply);

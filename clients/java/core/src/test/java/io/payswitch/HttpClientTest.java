@@ -277,12 +277,13 @@ class HttpClientTest {
   @Test
   void conflictWithPaidPaymentIsRejection() {
     var withPayment = problem("IDEMPOTENCY_CONFLICT", "possibly", "never", ",'existing':" + PAID);
-    var withLink = problem("IDEMPOTENCY_CONFLICT", "possibly", "never", "");
-    expect(withPayment, ok(""), withPayment, withLink);
+    var bare = problem("IDEMPOTENCY_CONFLICT", "possibly", "never", "");
+    expect(bare, withPayment, ok(""), withPayment, bare);
+    assertThrows(RejectedException.class, () -> client.capture("m", "o|1", 1, "CNY"));
     assertThrows(RejectedException.class, () -> client.pay(order));
     assertThrows(OutcomeUnknownException.class, () -> client.pay(order));
     assertThrows(OutcomeUnknownException.class, () -> client.closePayment("m", "o|1"));
-    assertEquals(4, requests.size());
+    assertEquals(5, requests.size());
   }
 
   @Test
