@@ -170,6 +170,37 @@ func TestOnlyOneClusterIsUsed(t *testing.T) {
 	expect(t, len(w.client.cluster.failures()), 1)
 }
 
+func TestSitesThatAreForcedOutAreLeftForGood(t *testing.T) {
+	for name, report := range map[string]func(*fakeSite){
+		"LEADER": func(s *fakeSite) { s.tell(kindLeader, writer{}.u16(0).part(35, 4).u32(0b01)) },
+		"HELLO":  func(s *fakeSite) { s.removed.Store(0b01); s.conn.Load().CloseWithError(0, "") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := start(t, 1, 1)
+			w.lead(1, 9)
+			outcome := w.pay(t.Context())
+			w.requestAt(1)
+			report(w.sites[2])
+			for range 5 {
+				w.requestAt(2).respond(noLeader)
+			}
+			w.requestAt(2).respond(paid)
+			expect(t, next(w, outcome), "PAID")
+		})
+	}
+}
+
+func TestOfTwoForcedQuorumsTheFirstStaysInUse(t *testing.T) {
+	w := start(t, 1, 1, 1)
+	w.sites[2].tell(kindLeader, writer{}.u16(0).part(35, 4).u32(0b001))
+	w.lead(2, 1)
+	w.sites[3].tell(kindLeader, writer{}.u16(0).part(35, 4).u32(0b010))
+	w.await(func() bool { return w.conn(1) == nil && w.conn(3) == nil })
+	outcome := w.pay(t.Context())
+	w.requestAt(2).respond(paid)
+	expect(t, next(w, outcome), "PAID")
+}
+
 func TestCloseEndsCalls(t *testing.T) {
 	w := start(t, 1)
 	outcome := w.pay(t.Context())

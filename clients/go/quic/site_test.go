@@ -35,6 +35,7 @@ type world struct {
 type fakeSite struct {
 	net.PacketConn
 	muted   atomic.Bool
+	removed atomic.Uint32 // what its HELLO reports as forced out
 	conn    atomic.Pointer[quicgo.Conn]
 	control atomic.Pointer[quicgo.SendStream]
 }
@@ -126,7 +127,7 @@ func (w *world) listen(id int, cluster uint64, roots *x509.CertPool) string {
 			if control, err := conn.OpenUniStream(); err == nil {
 				s.conn.Store(conn)
 				s.control.Store(control)
-				s.tell(kindHello, writer{}.u32(testInFlight).u16(1).u8(id).u8(3).u64(0).u64(cluster))
+				s.tell(kindHello, writer{}.u32(testInFlight).u16(1).u8(id).u8(3).u64(0).u64(cluster).part(35, 4).u32(s.removed.Load()))
 				go w.serve(id, conn)
 			}
 		}

@@ -346,6 +346,41 @@ class QuicTransportTest {
     assertEquals(1, new HashSet<>(used).size());
   }
 
+  /** Appends the part that names the sites which a forced quorum has removed. */
+  private static ByteBuf forcingOut(int sites, ByteBuf frame) {
+    frame.writeByte(35).writeShortLE(4).writeIntLE(sites);
+    return frame.setIntLE(0, frame.readableBytes() - Frames.HEADER);
+  }
+
+  private void assertRetriesOnlyAt(FakeSite site, CompletableFuture<Payment> call)
+      throws Exception {
+    for (int i = 0; i < 5; i++) {
+      site.received.take().respond(Vectors.frame("pay refused: DRAINING").setIntLE(20, 0));
+    }
+    assertPaidAt(site, call);
+  }
+
+  @Test
+  void leavesForcedOutSiteDespiteItsHigherTerm() throws Exception {
+    FakeSite one = site(1, hello -> hello.writeBytes(leader(1, 9)));
+    FakeSite three = site(3);
+    connect(one, three);
+    var call = pay();
+    one.received.take();
+    three.announce(forcingOut(0b001, leader(3, 1)));
+    assertRetriesOnlyAt(three, call);
+  }
+
+  @Test
+  void keepsTheFirstOfTwoForcedQuorums() throws Exception {
+    site(1);
+    FakeSite three = site(3, hello -> forcingOut(0b001, hello));
+    FakeSite four = site(4, hello -> hello.writeBytes(leader(4, 1)));
+    connect(three, four);
+    four.announce(forcingOut(0b100, leader(4, 2)));
+    assertRetriesOnlyAt(three, pay());
+  }
+
   @Test
   void resubscribesAndAcknowledgesOnlyHandledEvents() throws Exception {
     FakeSite one = site(1);
