@@ -115,8 +115,9 @@ func (c *cluster) route(r *call.Request) route {
 	leader, best := c.leaderOf(r.MchID), -1
 	start := int(fnv1a(r.OutTradeNo) % uint64(len(c.sites)))
 	for i := range c.sites {
-		conn := c.sites[(start+i)%len(c.sites)].conn.Load()
-		if conn == nil {
+		s := c.sites[(start+i)%len(c.sites)]
+		conn := s.conn.Load()
+		if conn == nil || s.ctx.Err() != nil {
 			continue
 		}
 		leads := conn.site == leader

@@ -1,6 +1,7 @@
 package quic
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -28,34 +29,40 @@ type cluster struct {
 	id      atomic.Pointer[uint64] // from the first HELLO
 	change  atomic.Pointer[chan struct{}]
 	ctx     context.Context // ends at Close
-	cancel  context.CancelFunc
+	cancel  context.CancelCauseFunc
 	running sync.WaitGroup
+	removed removals
 }
 
 type site struct {
 	id      int
 	address string
 	tls     *tls.Config
+	ctx     context.Context // ends at Close, or when a forced quorum excludes the site
+	leave   context.CancelCauseFunc
 	conn    atomic.Pointer[conn]  // nil unless it takes new requests
 	failure atomic.Pointer[error] // why the last connection failed or ended
 }
 
 func newCluster(config Config) *cluster {
 	c := &cluster{log: config.Logger}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.change.Store(new(make(chan struct{})))
 	for _, id := range slices.Sorted(maps.Keys(config.Sites)) {
 		s := &site{id: id, address: config.Sites[id], tls: config.TLS.Clone()}
 		s.tls.ServerName = fmt.Sprintf("site-%d.site.payswitch", id)
 		s.tls.NextProtos = []string{"payswitch/1"}
+		s.ctx, s.leave = context.WithCancelCause(c.ctx)
 		c.sites = append(c.sites, s)
+	}
+	for _, s := range c.sites {
 		c.running.Go(func() { c.maintain(s) })
 	}
 	return c
 }
 
 func (c *cluster) Close() error {
-	c.cancel()
+	c.cancel(payswitch.ErrClosed)
 	c.running.Wait()
 	return nil
 }
@@ -104,9 +111,10 @@ func (c *cluster) failures() (failures []error) {
 }
 
 func (c *cluster) maintain(s *site) {
-	for backoff := redialMin; c.ctx.Err() == nil; backoff = min(2*backoff, redialMax) {
+	for backoff := redialMin; s.ctx.Err() == nil; backoff = min(2*backoff, redialMax) {
 		started := time.Now()
 		err := c.connect(s)
+		err = cmp.Or(context.Cause(s.ctx), err)
 		previous := s.failure.Swap(&err)
 		c.notify()
 		repeated := previous != nil && (*previous).Error() == err.Error()
@@ -116,13 +124,13 @@ func (c *cluster) maintain(s *site) {
 		if time.Since(started) > redialMax {
 			backoff = redialMin
 		}
-		sleep(c.ctx, backoff/2+rand.N(backoff/2))
+		sleep(s.ctx, backoff/2+rand.N(backoff/2))
 	}
 }
 
 // connect offers one connection for as long as it takes new requests, and returns why that ended.
 func (c *cluster) connect(s *site) error {
-	conn, err := dial(c.ctx, s)
+	conn, err := dial(s.ctx, s)
 	if err != nil {
 		return err
 	}
@@ -131,12 +139,16 @@ func (c *cluster) connect(s *site) error {
 	if id := *c.id.Load(); conn.cluster != id {
 		return conn.close(fmt.Errorf("belongs to cluster %016x, not %016x", conn.cluster, id))
 	}
-	c.running.Go(func() { conn.run(c.ctx, c.notify) })
+	c.removed.learn(c.sites, s, conn.forcedOut)
+	c.running.Go(func() { conn.run(s.ctx, c.notify) })
 	s.failure.Store(nil)
 	s.conn.Store(conn)
 	defer s.conn.Store(nil)
 	c.notify()
-	return conn.readControl(c.notify)
+	return conn.readControl(func(forcedOut uint32) {
+		c.removed.learn(c.sites, s, forcedOut)
+		c.notify()
+	})
 }
 
 func sleep(ctx context.Context, duration time.Duration) {

@@ -150,7 +150,7 @@ func (c *conn) watch(ctx context.Context, notify func()) error {
 		select {
 		case <-time.After(keepAlive):
 		case <-ctx.Done():
-			return payswitch.ErrClosed
+			return context.Cause(ctx)
 		case <-c.quic.Context().Done():
 			return context.Cause(c.quic.Context())
 		}

@@ -13,6 +13,7 @@ var errGoAway = errors.New("the site sent GOAWAY")
 type hello struct {
 	inFlightMax, shards, site int
 	cluster                   uint64
+	forcedOut                 uint32
 }
 
 type leader struct {
@@ -29,7 +30,7 @@ func decodeHello(f frame) (hello, error) {
 	r := reader{rest: f.body}
 	h := hello{inFlightMax: int(min(r.u32(), inFlightCap)), shards: int(r.u16()), site: int(r.u8())}
 	r.take(1 + 8) // sites and time
-	h.cluster = r.u64()
+	h.cluster, h.forcedOut = r.u64(), r.part(partForcedOut).u32()
 	if f.kind != kindHello || r.short || h.shards == 0 {
 		return h, errMalformed
 	}
@@ -38,7 +39,7 @@ func decodeHello(f frame) (hello, error) {
 
 // readControl returns when the connection takes no more requests. After GOAWAY it stays open for
 // the pending responses.
-func (c *conn) readControl(notify func()) error {
+func (c *conn) readControl(onLeaders func(forcedOut uint32)) error {
 	for {
 		f, err := readFrame(c.control)
 		if err == nil {
@@ -50,7 +51,7 @@ func (c *conn) readControl(notify func()) error {
 		case err != nil:
 			return c.close(err)
 		case f.kind == kindLeader:
-			notify()
+			onLeaders(c.forcedOut)
 		}
 	}
 }
@@ -76,6 +77,7 @@ func (c *conn) applyControl(f frame) error {
 				c.leaders[shard].Store(&announced)
 			}
 		}
+		c.forcedOut = r.part(partForcedOut).u32()
 	}
 	if r.short {
 		return errMalformed

@@ -44,6 +44,7 @@ const (
 	partLinkID       = 32
 	partCodeID       = 33
 	partExisting     = 34
+	partForcedOut    = 35
 	partPayerWallet  = 40
 	partExecutesBy   = 46
 )

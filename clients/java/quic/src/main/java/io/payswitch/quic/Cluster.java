@@ -37,6 +37,7 @@ final class Cluster {
   private final Dialer dialer;
   private final TreeMap<Integer, Site> sites = new TreeMap<>();
   private long clusterId;
+  private long forcedOut;
   private int[] leaders = {};
   private long[] terms = {};
   private boolean closed;
@@ -131,6 +132,35 @@ final class Cluster {
         connection.abandon(exchange -> exchange.shard == shard, "no longer leads", null);
       }
     }
+  }
+
+  /**
+   * Leaves the sites that forced quorums have removed, with bit 0 for site 1. They may run as a
+   * second cluster with the same ID, which would charge a retry again. Within one cluster the set
+   * only grows, so a report that neither lags behind it nor extends it comes from another cluster.
+   * The first one seen wins.
+   */
+  void onForcedOut(int from, long reported) {
+    if ((reported & ~forcedOut) == 0) {
+      return;
+    }
+    if ((forcedOut & ~reported) != 0) {
+      leave(from, "the site reports another forced quorum, so two clusters take payments");
+      return;
+    }
+    forcedOut = reported;
+    for (int id : sites.headMap(Integer.SIZE, true).keySet()) {
+      if ((reported >>> (id - 1) & 1) != 0) {
+        leave(id, "a forced quorum has removed the site");
+      }
+    }
+  }
+
+  private void leave(int id, String why) {
+    connections.stream().filter(it -> it.site == id).forEach(it -> it.close(new IOException(why)));
+    sites.get(id).dialAtMs = Long.MAX_VALUE;
+    // Its cluster's terms may be higher than those of the remaining sites.
+    terms = new long[leaders.length];
   }
 
   void onHint(int shard, int site) {

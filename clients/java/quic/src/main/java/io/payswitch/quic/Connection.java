@@ -108,6 +108,9 @@ final class Connection {
   }
 
   void onControl(int kind, long unused, ByteBuf body) {
+    if (closed) {
+      return;
+    }
     silentTicks = 0;
     if (kind == Frames.HELLO) {
       onHello(body);
@@ -115,6 +118,7 @@ final class Connection {
       for (int count = body.readUnsignedShortLE(); count > 0; count--) {
         cluster.onLeader(body.readUnsignedShortLE(), body.readUnsignedByte(), body.readLongLE());
       }
+      cluster.onForcedOut(site, new Decoder(body).forcedOut());
     } else if (kind == Frames.THROTTLE) {
       throttleMax = body.readUnsignedIntLE();
       throttleUntilMs = Cluster.nowMs() + body.readUnsignedIntLE();
@@ -132,7 +136,9 @@ final class Connection {
     int id = body.readUnsignedByte();
     long clusterId = body.skipBytes(1 + 8).readLongLE();
     greeted = id == site && cluster.admit(clusterId, shards);
-    if (!greeted) {
+    if (greeted) {
+      cluster.onForcedOut(site, new Decoder(body).forcedOut());
+    } else {
       close(new IOException("HELLO names another site or cluster"));
     }
   }

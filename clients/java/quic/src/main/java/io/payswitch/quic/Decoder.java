@@ -36,6 +36,7 @@ final class Decoder {
   private static final int LINK_ID = 32;
   private static final int CODE_ID = 33;
   private static final int EXISTING = 34;
+  private static final int FORCED_OUT = 35;
   private static final int PAYER_WALLET = 40;
   private static final int EXECUTES_BY = 46;
 
@@ -163,6 +164,12 @@ final class Decoder {
     value.codeId = part(CODE_ID, Decoder::text, null);
     String type = refundState == 0 ? "payment." + value.state : "refund." + value.refundState;
     return new Event(id, type.toLowerCase(Locale.ROOT), time, value);
+  }
+
+  /** Reads the removed sites from what follows the fields of a HELLO or LEADER. */
+  long forcedOut() {
+    readParts();
+    return part(FORCED_OUT, ByteBuf::readUnsignedIntLE, 0L);
   }
 
   private void readParts() {
