@@ -36,15 +36,17 @@ pub(super) struct DecideArgs {
     /// rows without a note.
     #[arg(long, required_unless_present = "file")]
     note: Option<String>,
-    /// With --file: accept amounts that contradict the provider's. Both operators must use it.
-    #[arg(long, conflicts_with_all = ["moved", "give_back", "not_moved"])]
+    /// Accept an amount that looks like major units, or with --file one that contradicts the
+    /// provider's. Both operators must use it.
+    #[arg(long, conflicts_with = "not_moved")]
     override_amounts: bool,
 }
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct DecisionFlags {
-    /// The money moved, and the merchant keeps it. For a refund: it succeeded.
+    /// The money moved. The merchant keeps it, unless the payment was cancelled, or has expired
+    /// without an offer. For a refund: it succeeded.
     #[arg(long)]
     moved: bool,
     /// The money moved: return it to the payer and close the payment.
@@ -81,7 +83,9 @@ pub(super) fn run<W: Write>(
     args: DecideArgs,
 ) -> Result<(), Failure> {
     let Some(path) = &args.word.file else {
-        return screen.done(&client.post("/v1/decide", &args.request())?);
+        let (checked, request) = (args.amount.filter(|_| !args.override_amounts), args.request());
+        checked.map_or(Ok(()), |given| check::units(client, &request, given))?;
+        return screen.done(&client.post("/v1/decide", &request)?);
     };
     let invalid = |what: &dyn std::fmt::Display| {
         Failure::new(Exit::Usage, format_args!("{}: {what}", path.display()))

@@ -1,4 +1,4 @@
-//! Checks a whole table of decisions against the sites, before any of its rows is sent.
+//! Checks decisions against the sites, before any of them is sent.
 
 use crate::admin::api::{DecideRequest, Done, Explain, LatestEvidence};
 use crate::admin::client::{Client, ClientError};
@@ -50,6 +50,20 @@ pub(super) fn table(
     Err(Failure::new(Exit::Failed, text))
 }
 
+/// Rejects a typed amount that is the payment's in major units. It may differ from the provider's
+/// in other ways, because correcting that amount is what the option is for.
+pub(super) fn units(client: &Client, request: &DecideRequest, given: i64) -> Result<(), Failure> {
+    let known = amounts_of(client, &mut listed(client)?, request)?;
+    let is_slip = [known.requested]
+        .into_iter()
+        .chain(known.reported)
+        .any(|it| known.is_in_major_units(given, it));
+    match known.contradiction(given).filter(|_| is_slip) {
+        Some(why) => Err(Failure::new(Exit::Failed, why)),
+        None => Ok(()),
+    }
+}
+
 /// Returns the reason if the site rejected a row.
 fn rejection(response: Result<Done, ClientError>) -> Result<Option<String>, Failure> {
     match response {
@@ -97,7 +111,9 @@ impl Amounts {
         let shown = |minor| format!("{} {}", amount(minor, &self.currency), self.currency);
         let (whose, minor) = match self.reported {
             Some(reported) if reported != given => ("the provider reported", reported),
-            None if self.is_in_major_units(given) => ("the payment is for", self.requested),
+            None if self.is_in_major_units(given, self.requested) => {
+                ("the payment is for", self.requested)
+            }
             _ => return None,
         };
         Some(format!(
@@ -109,11 +125,11 @@ impl Amounts {
         ))
     }
 
-    /// Whether `given` is the requested amount in major units, rounded up or down.
-    fn is_in_major_units(&self, given: i64) -> bool {
+    /// Whether `given` is the amount `minor` in major units, rounded up or down.
+    fn is_in_major_units(&self, given: i64, minor: i64) -> bool {
         let currency = self.currency.as_bytes().try_into().ok().and_then(Currency::new);
         let unit = 10_u64.pow(currency.and_then(Currency::exponent).map_or(0, u32::from));
-        given != self.requested && given.saturating_mul(unit as i64).abs_diff(self.requested) < unit
+        given != minor && given.saturating_mul(unit as i64).abs_diff(minor) < unit
     }
 }
 

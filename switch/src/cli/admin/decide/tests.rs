@@ -83,11 +83,15 @@ fn without_a_reported_amount_only_major_units_are_rejected() {
 }
 
 #[test]
-fn an_amount_on_the_command_line_needs_no_override() {
+fn an_amount_on_the_command_line_needs_the_override_only_in_major_units() {
     let site = site();
-    let arguments = ["decide", "M1", "0", "--moved", "--amount", "1200", "--note", "t"];
-    let Decide { args } = Decide::try_parse_from(arguments).unwrap();
-    run(&mut Screen { out: &mut Vec::new(), json: false }, &site.operator(), args).unwrap();
+    let decide = |more: &[&str]| {
+        let arguments =
+            [&["decide", "M1", "0", "--moved", "--note", "t", "--amount"], more].concat();
+        let Decide { args } = Decide::try_parse_from(arguments).unwrap();
+        run(&mut Screen { out: &mut Vec::new(), json: false }, &site.operator(), args).is_ok()
+    };
+    assert!(!decide(&["1200"]) && proposed(&site).is_empty());
+    assert!(decide(&["110000"]) && decide(&["1200", "--override-amounts"]));
     assert_eq!(proposed(&site), ["0"]);
-    assert!(Decide::try_parse_from([&arguments[..], &["--override-amounts"]].concat()).is_err());
 }
