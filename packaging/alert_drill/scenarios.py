@@ -57,6 +57,12 @@ def causes(*alerts: str) -> Callable[[Scenario], Scenario]:
     return register
 
 
+def resume(it: Deployment, site: int = 1) -> None:
+    """Ends the hold after a recovery."""
+    wait_until("queries work", lambda: bool(request(it.port(ADMIN, site), "/ready?for=queries")))
+    it.run(it.payswitch, "admin", f"--config=site-{site}.toml", "restore", "resume")
+
+
 @causes("ShardWithoutLeader")
 def two_sites_die(it: Deployment) -> Steps:
     it.up(sites=3)
@@ -125,9 +131,10 @@ def quorum_is_forced_in_both_cities(it: Deployment) -> Steps:
     it.kill("site-1", "site-2", "site-3")
     cluster = tomllib.loads((it.folder / "site-1.toml").read_text())["cluster"]
     for site in (1, 3):
-        recover = f"'{it.payswitch}' recover --force-quorum --config=site-{site}.toml"
+        recover = f"'{it.payswitch}' recover --force-quorum --hold --config=site-{site}.toml"
         it.run("sh", "-c", f"echo lose acknowledged payments of {cluster} | {recover}")
         it.serve(site)
+        resume(it, site)
 
 
 @causes("PeerTooFar")
@@ -235,8 +242,7 @@ def unfinished_channel_dies(it: Deployment) -> Steps:
     it.stop("site-1")
     it.run(it.payswitch, "recover", "--restored", "--hold", "--config=site-1.toml")
     it.serve()
-    wait_until("queries work", lambda: bool(request(it.port(ADMIN), "/ready?for=queries")))
-    it.admin("restore", "resume")
+    resume(it)
     wait_until("payments work", lambda: bool(request(it.port(ADMIN), "/ready")))
     yield
     it.kill("channel")
@@ -248,8 +254,7 @@ def sub_merchant_is_mistyped_after_a_restore(it: Deployment) -> Steps:
     it.stop("site-1")
     it.run(it.payswitch, "recover", "--restored", "--hold", "--config=site-1.toml")
     it.serve()
-    wait_until("queries work", lambda: bool(request(it.port(ADMIN), "/ready?for=queries")))
-    it.admin("restore", "resume")
+    resume(it)
     it.pay()
     yield
     accounts = tomllib.loads((it.folder / "channels/wechat.toml").read_text())["accounts"]
@@ -729,5 +734,6 @@ def log_is_restored(it: Deployment) -> Steps:
     it.stop("site-1")
     shutil.rmtree(data)
     backup.rename(data)
-    it.run(it.payswitch, "recover", "--restored", "--config=site-1.toml")
+    it.run(it.payswitch, "recover", "--restored", "--hold", "--config=site-1.toml")
     it.serve()
+    resume(it)

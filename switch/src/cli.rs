@@ -31,7 +31,7 @@ use crate::signals::Signals;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 use std::fmt;
-use std::io::{BufRead, IsTerminal, Read as _, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -91,8 +91,8 @@ enum Command {
         /// After restoring a copy of a single site's data_dir, prevent the reuse of lost IDs.
         #[arg(long, group = "loss")]
         restored: bool,
-        /// Move no money until `admin restore resume`, and ask the providers about unknown orders.
-        /// Recommended: without it, lost payments are reported as unpaid.
+        /// Confirm that no money moves until `admin restore resume`. Without this, a terminal
+        /// asks, and a script is rejected.
         #[arg(long)]
         hold: bool,
     },
@@ -199,12 +199,15 @@ impl Cli {
             Command::Statement(args) => statement::run(out, &config()?, &args),
             Command::Backup(args) => backup::run(out, config(), *args),
             Command::Restore(args) => restore::run(out, &mut std::io::stdin().lock(), &args),
-            Command::Recover { restored: true, hold, .. } => {
-                recover::restored(out, &config()?, hold)
-            }
-            Command::Recover { hold, .. } => {
-                let hold = (hold || !is_interactive()).then_some(hold);
-                recover::run(out, &mut std::io::stdin().lock(), &config()?, hold)
+            Command::Recover { restored, hold, .. } => {
+                let config = config()?;
+                if !hold {
+                    recover::confirm_hold()?;
+                }
+                match restored {
+                    true => recover::restored(out, &config),
+                    false => recover::run(out, &mut std::io::stdin().lock(), &config),
+                }
             }
             Command::Log(command) => log::run(out, command),
             Command::History(command) => history::run(out, &config()?, command),
@@ -253,24 +256,6 @@ fn run_http(path: &Path) -> Result<(), Failure> {
 /// choice and no failure.
 fn print(out: &mut impl std::io::Write, text: fmt::Arguments<'_>) -> Result<(), Failure> {
     check_write(out.write_fmt(text))
-}
-
-/// Prompts on the standard error. Returns `None` if the reply is neither yes nor no.
-fn prompt_yes_no(input: &mut impl BufRead, prompt: &str) -> Option<bool> {
-    const REPLY_MAX: u64 = 256;
-    drop(write!(std::io::stderr(), "{prompt} "));
-    let mut reply = String::new();
-    input.take(REPLY_MAX).read_line(&mut reply).ok()?;
-    match reply.trim().to_lowercase().as_str() {
-        "y" | "yes" => Some(true),
-        "n" | "no" => Some(false),
-        _ => None,
-    }
-}
-
-/// Whether a person can see a prompt and reply to it.
-fn is_interactive() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
 /// Writes a line to the standard error, and ignores errors such as a closed pipe.

@@ -48,11 +48,8 @@ async fn pay_all(client: &protocol::client::Client, merchants: &[Merchant], orde
 }
 
 fn force_quorum(cluster: &Cluster, site: u8) -> String {
-    done(
-        &cluster
-            .deployment
-            .run_confirmed(&format!("recover --force-quorum --config site-{site}.toml")),
-    )
+    let line = format!("recover --force-quorum --hold --config site-{site}.toml");
+    done(&cluster.deployment.run_confirmed(&line))
 }
 
 fn dump(cluster: &Cluster, site: u8) -> String {
@@ -72,6 +69,7 @@ fn an_old_majority_stops_before_it_serves_and_keeps_its_log() {
     cluster.sites().for_each(|site| cluster.kill(site));
     force_quorum(&cluster, 3);
     cluster.bring_up(3);
+    cluster.admin(3, &["restore", "resume"]);
     pay_at(&cluster, 3, "after");
     let logs = [1, 2].map(|site| dump(&cluster, site));
     assert!(logs.iter().any(|log| log.contains("\"before\"")), "{logs:?}");
@@ -108,6 +106,7 @@ fn a_site_without_a_vote_takes_over_and_the_single_voter_stops_when_the_cities_m
     [1, 2].into_iter().for_each(|site| cluster.kill(site));
     assert!(force_quorum(&cluster, 1).contains("12 of 12 shards forced"));
     cluster.bring_up(1);
+    cluster.admin(1, &["restore", "resume"]);
     pay_at(&cluster, 1, "after");
     let merchant = &one_of_each_shard(&cluster)[0];
     let found = run(async {
@@ -162,7 +161,7 @@ fn a_forced_quorum_on_hold_is_undone_without_a_loss() {
     pay_at(&cluster, 3, "copied");
     cluster.stop(3);
     pay_at(&cluster, 1, "not-copied");
-    done(&cluster.deployment.run_confirmed("recover --force-quorum --hold --config site-3.toml"));
+    force_quorum(&cluster, 3);
     cluster.start_site(3);
     for site in [1, 2] {
         cluster.process(site).exits(2);

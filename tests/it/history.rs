@@ -138,7 +138,7 @@ fn a_missing_or_damaged_history_is_reported() {
     let (store, aside) = (deployment.file("data/site-1/history"), deployment.file("aside"));
     fs::rename(&store, &aside).unwrap();
     assert_start_fails(&deployment, "final payments");
-    let forced = tests::text(&deployment.configured(1, "recover", &["--force-quorum"]));
+    let forced = tests::text(&deployment.run("recover --force-quorum --hold"));
     assert!(forced.contains("its history lacks final payments"), "{forced}");
     let data = deployment.file("data/site-1");
     let copied = deployment.configured(1, "history", &["copy", data.to_str().unwrap()]);

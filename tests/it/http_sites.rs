@@ -89,8 +89,12 @@ fn partition(deployment: &Deployment) {
     }
 }
 
-fn force_quorum(deployment: &Deployment, site: u8) {
-    done(&deployment.run_confirmed(&format!("recover --force-quorum --config site-{site}.toml")));
+/// Forces a quorum at a stopped site, and lets it serve.
+fn force_quorum(cluster: &mut Cluster, site: u8) {
+    let line = format!("recover --force-quorum --hold --config site-{site}.toml");
+    done(&cluster.deployment.run_confirmed(&line));
+    cluster.bring_up(site);
+    cluster.admin(site, &["restore", "resume"]);
 }
 
 #[test]
@@ -105,8 +109,7 @@ fn a_server_that_has_seen_a_forced_quorum_avoids_the_old_cluster() {
 
     cluster.sites().for_each(|site| cluster.kill(site));
     partition(&cluster.deployment);
-    force_quorum(&cluster.deployment, 3);
-    cluster.bring_up(3);
+    force_quorum(&mut cluster, 3);
     pay(&caller, "after");
 
     // The old majority returns. Its books come first in the server's list.
@@ -134,8 +137,7 @@ fn a_server_that_has_seen_a_forced_quorum_avoids_the_old_cluster() {
     // Operators of the old city force a quorum too.
     cluster.kill(1);
     cluster.kill(2);
-    force_quorum(&cluster.deployment, 1);
-    cluster.bring_up(1);
+    force_quorum(&mut cluster, 1);
     server.wait_log("two clusters are running: site 1 at");
     cluster.bring_up(3);
     assert_eq!(caller.until("after", |it| it["code"] != "NO_SITE")["state"], "PAID");

@@ -84,15 +84,17 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
         let data = deployment.file(&format!("data/site-{site}"));
         std::fs::remove_dir_all(data).expect("their disks are gone");
     }
-    let recover = ["recover", "--force-quorum", "--config", &deployment.path("site-1.toml")];
+    let recover =
+        ["recover", "--force-quorum", "--hold", "--config", &deployment.path("site-1.toml")];
     let running = deployment.payswitch_typed(&recover, "");
     assert_eq!(running.status.code(), Some(3), "the log is in use: {}", text(&running));
     first.kill();
     let rejected = deployment.payswitch_typed(&recover, "yes\n");
     assert_eq!(rejected.status.code(), Some(2), "{}", text(&rejected));
-    done(&deployment.run_confirmed("recover --force-quorum"));
+    done(&deployment.run_confirmed("recover --force-quorum --hold"));
 
     let _first = deployment.start_site(1);
+    wait_until("it resumes", || deployment.admin_line("restore resume").status.success());
     wait_until("the survivor leads alone", || has_voters(&deployment, 1, &[1]));
     wait_until("the channel is up", || deployment.channel_is_up());
     assert_eq!(paid(&deployment, old), [true; 20], "what this site held is still found");

@@ -11,7 +11,7 @@ use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::TransactionId;
 use protocol::message::{Event, OrderRef, Pay, RefundReply, kind};
 use tests::gateway::{Gateway, by_id, merchant, pay, signed_order, signed_pay, signed_refund};
-use tests::{Deployment, done, text};
+use tests::{Deployment, Process, assert_fails, done, text};
 
 use crate::{run, send_one};
 
@@ -31,19 +31,29 @@ pub(crate) fn put_back(deployment: &Deployment) {
 /// Puts the backup in place, and returns what the command prints.
 pub(crate) fn restore(deployment: &Deployment) -> String {
     put_back(deployment);
-    done(&deployment.configured(1, "recover", &["--restored"]))
+    done(&deployment.configured(1, "recover", &["--restored", "--hold"]))
 }
 
-/// Ends the restore of the channels 1 to `channels`. For each, it imports an empty list of lost
-/// transactions, whose `period` row declares it complete for all time. `admin` runs a command line.
+/// Starts the recovered site, and ends its hold.
+pub(crate) fn serve_resumed(deployment: &Deployment) -> Process {
+    let site = deployment.serve();
+    done(&deployment.admin_line("restore resume"));
+    site
+}
+
+/// Ends the restore of the channels 1 to `channels`. `admin` runs a command line.
 pub(crate) fn finish(deployment: &Deployment, channels: u16, admin: impl Fn(&str)) {
+    (1..=channels).for_each(|channel| finish_channel(deployment, channel, &admin));
+}
+
+/// Imports an empty list of lost transactions, whose `period` row declares it complete for all
+/// time, and finishes the channel.
+pub(crate) fn finish_channel(deployment: &Deployment, channel: u16, admin: impl Fn(&str)) {
     let list = deployment.file("nothing-lost.csv");
-    for channel in 1..=channels {
-        let period = format!("period,channel {channel},,,2020-01-01T00:00Z,2060-01-01T00:00Z");
-        fs::write(&list, format!("kind,id,amount,currency,from,to\n{period}\n")).unwrap();
-        admin(&format!("restore import {channel} {}", list.display()));
-        admin(&format!("restore finish {channel}"));
-    }
+    let period = format!("period,channel {channel},,,2020-01-01T00:00Z,2060-01-01T00:00Z");
+    fs::write(&list, format!("kind,id,amount,currency,from,to\n{period}\n")).unwrap();
+    admin(&format!("restore import {channel} {}", list.display()));
+    admin(&format!("restore finish {channel}"));
 }
 
 fn paid(deployment: &Deployment, order_id: &str) -> TransactionId {
@@ -89,13 +99,17 @@ fn no_id_is_reused_when_one_backup_is_restored_twice() {
 
     let (mut payments, mut refunds) = (Vec::new(), Vec::new());
     for life in 0..3 {
-        let switch = deployment.serve();
+        let switch = serve_resumed(&deployment);
+        if life > 0 {
+            // The empty list leaves it to the provider to recognise the lost refund.
+            finish(&deployment, 1, |line| drop(done(&deployment.admin_line(line))));
+        }
         payments.push(paid(&deployment, &format!("new-{life}")));
         refunds.push(refunded(&deployment, &format!("r-{life}"), 100).channel_ref);
         events.extend(event_ids(&deployment, 3));
         assert_eq!(events.len(), 1 + 2 * (life + 1), "only the old event keeps its id");
         for lost in &payments[..life] {
-            assert_eq!(query(&deployment, *lost), Code::OrderNotFound);
+            assert_eq!(query(&deployment, *lost), Code::ChannelUnavailable, "no payment has it");
         }
         assert_eq!([old, payments[life]].map(|id| query(&deployment, id)), [Code::Ok; 2]);
         let again = refunded(&deployment, "r-0", 100).channel_ref;
@@ -112,19 +126,61 @@ fn no_id_is_reused_when_one_backup_is_restored_twice() {
 #[test]
 fn a_backup_of_an_earlier_level_rises_and_a_running_site_is_left_alone() {
     let deployment = Deployment::init(2);
-    deployment.unset("log.first_level");
+    deployment.set("log.first_level", 1);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let old = paid(&deployment, "old");
-    let running = deployment.configured(1, "recover", &["--restored"]);
+    let running = deployment.run("recover --restored --hold");
     assert_eq!(running.status.code(), Some(3), "{}", text(&running));
     assert!(switch.stop().success());
     back_up(&deployment);
 
-    assert!(restore(&deployment).contains("The format level rises to 5"));
+    assert!(restore(&deployment).contains("The format level rises to 9"));
     let _switch = deployment.serve();
     assert_eq!(query(&deployment, old), Code::Ok);
+    // With only a native channel, and at the old level, the status names each step.
+    let admin = |line: &str| done(&deployment.run(&format!("admin {line}")));
+    let status = || text(&deployment.run("admin status"));
+    assert!(status().contains("admin restore resume"), "{}", status());
+    admin("restore resume");
     assert!(paid(&deployment, "new").sequence() > 1 << 32);
+    assert!(status().contains("admin restore import 1 FILE"), "{}", status());
+    assert!(admin("restore bills").contains("restore import 1 FILE"));
+    finish(&deployment, 1, |line| drop(admin(line)));
+    assert!(!status().contains("Action needed"), "{}", status());
     refunded(&deployment, "r-1", 100);
     done(&deployment.verify_log(1));
+}
+
+#[test]
+fn a_recovery_needs_the_hold_or_a_yes_on_a_terminal() {
+    let (deployment, _channel, switch) = Deployment::serving(2);
+    paid(&deployment, "old");
+    assert!(switch.stop().success());
+    back_up(&deployment);
+    let phrase = format!("lose acknowledged payments of {}\n", deployment.site(1).text("cluster"));
+    for line in ["recover --restored", "recover --force-quorum"] {
+        put_back(&deployment);
+        assert_fails(&deployment.run_confirmed(line), 2, "run this command with --hold");
+        let script = Vec::from_iter(line.split(' ').chain(["--config"]));
+        let config = deployment.path("site-1.toml");
+        let piped = deployment.payswitch_typed(&[&script[..], &[&config]].concat(), "y\n");
+        assert_fails(&piped, 2, "run this command with --hold");
+        for reply in ["n", ""] {
+            let declined = deployment.run_on_terminal(line, &format!("{reply}\n{phrase}"));
+            assert!(text(&declined).contains("nothing was changed"), "{}", text(&declined));
+        }
+        let mut diff = Command::new("diff");
+        done(
+            &diff
+                .arg("-r")
+                .args(["backup", "data/site-1"].map(|it| deployment.file(it)))
+                .output()
+                .unwrap(),
+        );
+
+        done(&deployment.run_on_terminal(line, &format!("y\n{phrase}")));
+        let _switch = deployment.serve();
+        assert_eq!(deployment.status().unwrap()["restore"]["held"], true, "{line}");
+    }
 }

@@ -98,7 +98,7 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
             && !cluster.admin(2, &["drain", "3", "--dry-run"]).contains("warning")
     });
     cluster.kill(1);
-    let output = text(&cluster.deployment.configured(1, "recover", &["--force-quorum"]));
+    let output = text(&cluster.deployment.run("recover --force-quorum --hold"));
     assert!(output.contains("The log ends at 20"), "{output}");
 }
 

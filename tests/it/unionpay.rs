@@ -13,7 +13,7 @@ use tests::caller::barcode;
 use tests::gateway::now_ms;
 use tests::{Caller, Deployment, Process, Provider, Wallet, done, text, wait_until};
 
-use crate::restore::{back_up, put_back, restore};
+use crate::restore::{back_up, finish_channel, put_back, restore};
 
 const MERCHANT: &str = "M000001";
 const BARCODE: &str = "6220001234567890123";
@@ -258,7 +258,7 @@ fn a_restore_holds_the_channels_until_an_operator_has_reconciled() {
 fn a_forced_quorum_holds_the_channels_until_an_operator_has_reconciled() {
     channels_are_held_after(|deployment| {
         put_back(deployment);
-        done(&deployment.run_confirmed("recover --force-quorum"))
+        done(&deployment.run_confirmed("recover --force-quorum --hold"))
     });
 }
 
@@ -270,7 +270,7 @@ fn the_survivor_of_three_sites_starts_with_held_channels() {
     wait_until("site 1 is ready", || deployment.status().is_ok_and(|it| it["ready"] == true));
     drop(sites);
     let _wallet = add_unionpay(&deployment, "");
-    let output = done(&deployment.run_confirmed("recover --force-quorum"));
+    let output = done(&deployment.run_confirmed("recover --force-quorum --hold"));
     assert!(output.contains("12 of 12 shards forced"), "{output}");
 
     let _site = deployment.serve();
@@ -279,10 +279,11 @@ fn the_survivor_of_three_sites_starts_with_held_channels() {
         [1, 2, 3].map(|number| status.contains(&format!("channel {number} is held")))
     };
     wait_until("UnionPay's channels are held", || held() == [false, true, true]);
-    done(&deployment.admin(&["channel", "undrain", "2"]));
+    let admin = |line: &str| drop(done(&deployment.admin_line(line)));
+    admin("restore resume");
+    finish_channel(&deployment, 2, admin);
     wait_until("one is released", || held() == [false, false, true]);
-    let prompt = done(&deployment.run_on_terminal("admin channel release", "y\n"));
-    assert!(prompt.contains("[y/N]"), "{prompt}");
+    finish_channel(&deployment, 3, admin);
     wait_until("all are released", || held() == [false; 3]);
 }
 
@@ -308,18 +309,29 @@ fn channels_are_held_after(recover: fn(&Deployment) -> String) {
         "{output}"
     );
     world.start_at(35);
+    let admin = |line: &str| drop(done(&world.deployment.run(&format!("admin {line}"))));
+    admin("restore resume");
     for reply in [world.charge("lost"), world.caller.refund("old/refunds/lost", 250)] {
         assert_eq!(reply["code"], "CHANNEL_UNAVAILABLE", "{reply}");
     }
     assert_eq!(world.bill_shows(&["only_there"; 2]), [2, 2_500, 1, 250]);
 
-    done(&world.deployment.admin(&["channel", "undrain", "2"]));
+    let (account, day) = (world.wallet.account(0), world.day);
+    let list = format!("--account {account} --day {day} --lost lost.csv");
+    world.deployment.run(&format!("reconcile --service unionpay {list}"));
+    let finish = |channel| {
+        admin(&format!("restore import {channel} lost.csv"));
+        finish_channel(&world.deployment, channel, admin);
+    };
+    finish(2);
     let status = text(&world.deployment.admin(&["status"]));
     assert!(
         status.contains("channel 3 is held") && !status.contains("channel 2 is held"),
         "{status}"
     );
-    done(&world.deployment.admin(&["channel", "release"]));
+    finish(3);
+    // The native channel does not run here, so it could not be queried about new orders.
+    finish_channel(&world.deployment, 1, admin);
     assert!(text(&world.deployment.admin(&["status"])).contains("channel 3 is drained"));
     world.charge("new");
     world.caller.ends("new", "PAID");

@@ -242,7 +242,6 @@ def cluster(api: Api) -> None:
     for drained in (True, False):
         api.post("/v1/channel/drain", {"channel": 1, "drained": drained, "windows": windows})
         api.get("/v1/routes")
-    api.post("/v1/channel/release", {})
     api.post("/v1/restore/resume", {})
     period = {"provider": "channel 1", "from_ms": 0, "to_ms": 1}
     lost = {"channel": 1, "entries": [], "periods": [period], "complete": True}

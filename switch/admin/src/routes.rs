@@ -192,7 +192,6 @@ fn cluster(table: RouteTable) -> RouteTable {
         .get("/v1/channel", Lists, routing::channels)
         .post("/v1/channel", Change, submit::<api::ChannelRequest>)
         .post("/v1/channel/drain", Change, submit::<api::ChannelDrainRequest>)
-        .post("/v1/channel/release", Change, submit::<api::ReleaseRequest>)
         .get("/v1/routes", Read, routing::overview)
         .post("/v1/route", Read, routing::route)
         .get("/v1/drain", Read, drain::show_plan)

@@ -326,11 +326,9 @@ pub enum AdminCommand {
         /// The windows.
         periods: Vec<crate::Period>,
     },
-    /// Release the channels that a restore has drained, all at once. Kept by shard 0.
-    ReleaseChannels {
-        /// Whether the channels that cannot recognise a retry (UnionPay, cards) stay blocked.
-        keep_held: bool,
-    },
+    /// End the hold after a restore. Channels that cannot recognise a retry (UnionPay, cards) stay
+    /// held until they are finished. Kept by shard 0.
+    ResumeRestore,
     /// Change the list of charges and refunds that a restore may have lost. Kept by shard 0.
     ImportLost {
         /// The channel that made them.

@@ -37,8 +37,7 @@ pub(super) use account::AlipayToken;
 use super::print;
 use super::{Exit, Failure};
 use crate::admin::api::{
-    ChannelDrainRequest, ChannelRequest, QueryChannelRequest, ReleaseRequest, Status,
-    TransferRequest,
+    ChannelDrainRequest, ChannelRequest, QueryChannelRequest, Status, TransferRequest,
 };
 use crate::admin::client::{Client, ClientError};
 use crate::config::AdminView;
@@ -195,13 +194,6 @@ enum ChannelCommand {
         #[arg(long, value_name = "TIME")]
         window: Option<String>,
     },
-    /// After a restore, let all channels take new charges again, at the same moment. Retries can
-    /// then move money twice, which `admin restore` prevents. On a terminal, it asks first.
-    Release {
-        /// Leave UnionPay and card channels held, for example until they are reconciled.
-        #[arg(long)]
-        keep_held: bool,
-    },
     /// Confirm that a renamed channel is still the same provider. Sites that have a different name
     /// for this channel ID do not use the channel.
     Rename {
@@ -309,12 +301,6 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             let windows = window.map(|it| maintenance::find(&client, id, &it)).transpose()?;
             let request = ChannelDrainRequest { channel: id, drained: false, windows };
             maintenance::send(&mut screen, &client, &request)
-        }
-        AdminCommand::Channel(ChannelCommand::Release { keep_held }) => {
-            if !keep_held {
-                restore::confirm_release()?;
-            }
-            screen.done(&client.post("/v1/channel/release", &ReleaseRequest { keep_held })?)
         }
         AdminCommand::Routes => screen.show(&client.get("/v1/routes")?, routes::text),
         AdminCommand::Route(args) => route::run(&mut screen, &client, args),

@@ -3,13 +3,13 @@
 //! `--force-quorum` runs on a surviving site after a majority of the sites was lost for good. It
 //! shows what this site has and what may be missing, requires a typed confirmation, and writes into
 //! the log that this site is the only member. `--restored` runs on a single site whose data was
-//! restored from a copy. Both advance new IDs past the lost ones. Neither can run beside the site's
-//! process, which locks the log.
+//! restored from a copy. Both advance new IDs past the lost ones, and put the cluster on hold.
+//! Neither can run beside the site's process, which locks the log.
 
 mod ids;
 mod survivor;
 
-use super::{Exit, Failure, finish, print, prompt_yes_no};
+use super::{Exit, Failure, finish, print};
 use crate::config::Config;
 use crate::engine::record::Records;
 use crate::inspect::offline::{self, ReadLogError};
@@ -17,7 +17,7 @@ use crate::replica::{Append, Base, Recovering, ReplicaConfig, Timing, preference
 use crate::worker;
 pub(super) use ids::NewIds;
 use std::collections::BTreeMap;
-use std::io::{BufRead, Read, Write};
+use std::io::{BufRead, IsTerminal, Read, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 use storage::{
@@ -29,8 +29,8 @@ use storage::{
 const PHRASE_MAX: u64 = 256;
 /// The pause between two polls of a write, microseconds.
 const WAIT_US: u64 = 10_000;
-const WITHOUT_HOLD: &str = "Without --hold, a lost payment is reported as unpaid. Its order can \
-    close with the\nmoney kept, or be charged again (docs/reference/restore-window.md).\n";
+const HOLD: &str = "A recovery puts the cluster on hold: no request moves money until\n\
+    `payswitch admin restore resume` (docs/operate/backup.md#resume).";
 
 impl From<LogError> for Failure {
     fn from(error: LogError) -> Self {
@@ -45,24 +45,37 @@ impl From<LogError> for Failure {
     }
 }
 
-/// Runs `--force-quorum`; the confirmation comes from `input`, as does `hold` if it is `None`.
+/// Stands in for a missing `--hold`: asks on a terminal, and rejects a script, which may expect a
+/// site that serves at once.
+pub(super) fn confirm_hold() -> Result<(), Failure> {
+    drop(writeln!(std::io::stderr(), "{HOLD}"));
+    if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+        drop(write!(std::io::stderr(), "Continue with --hold? [y/N] "));
+        let reply = read_reply(&mut std::io::stdin().lock())?;
+        if matches!(reply.to_lowercase().as_str(), "y" | "yes") {
+            return Ok(());
+        }
+    }
+    let text = "nothing was changed. Do not start the site: first run this command with --hold";
+    Err(Failure::new(Exit::Usage, text))
+}
+
+/// Runs `--force-quorum`; the confirmation comes from `input`.
 pub(super) fn run(
     out: &mut impl Write,
     input: &mut impl BufRead,
     config: &Path,
-    hold: Option<bool>,
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
     let (log, read, replayed) = open(out, &config)?;
     let history = survivor::open_history(&config, &replayed)?;
     print_shards(out, &config, &read.shards)?;
     print(out, format_args!("{}\n\n", log_end(&read.newest_us)))?;
-    let hold = choose_hold(out, input, hold)?;
     let has_others = |it: &&Recovering| !it.members().is_only_member(config.site.into());
     let forced = read.shards.iter().filter(has_others).count();
     // Each shard has its own leader, so one may lag behind the others.
     let end_us = read.newest_us.values().copied().min().unwrap_or_default();
-    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines(), hold)?;
+    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines())?;
     let ids = ids.removing_sites(forced > 0);
     let frames = force(read.shards, &ids)?;
     print(out, format_args!("{}", ids.warning()))?;
@@ -74,50 +87,30 @@ pub(super) fn run(
     print(
         out,
         format_args!(
-            "{forced} of {} shards forced; any others needed no change\n{}{}",
+            "{forced} of {} shards forced; any others needed no change\n{}",
             config.shards,
-            hold_advice(hold),
             next_steps(&config)
         ),
     )
 }
 
-fn choose_hold(
-    out: &mut impl Write,
-    input: &mut impl BufRead,
-    given: Option<bool>,
-) -> Result<bool, Failure> {
-    if given != Some(true) {
-        print(out, format_args!("{WITHOUT_HOLD}Using --hold is recommended.\n\n"))?;
-        finish(out)?;
-    }
-    Ok(given.or_else(|| prompt_yes_no(input, "Continue with --hold? [Y/n]")).unwrap_or(true))
-}
-
-fn hold_advice(hold: bool) -> String {
-    let advice = "Recommended: run this command again with --hold before you start the site.";
-    if hold { String::new() } else { format!("{WITHOUT_HOLD}{advice}\n") }
-}
-
 /// Runs `--restored`.
-pub(super) fn restored(out: &mut impl Write, config: &Path, hold: bool) -> Result<(), Failure> {
+pub(super) fn restored(out: &mut impl Write, config: &Path) -> Result<(), Failure> {
     let config = Config::load(config)?;
     let (log, read, replayed) = open(out, &config)?;
     let end_us = read.newest_us.values().copied().max().unwrap_or_default();
-    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines(), hold)?;
+    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines())?;
     let frames = ids.frames(read.shards)?;
     let history = survivor::open_history(&config, &replayed)?;
     survivor::trim_history(history, &config, &replayed)?;
     log.finish(&frames)?;
-    let retries = hold_advice(hold);
     let end = jiff::Timestamp::from_second((end_us / 1_000_000) as i64).unwrap_or_default();
     print(
         out,
         format_args!(
             "the log ends at {end}: later payments, refunds and changes are lost\n\
              new payments and events will not reuse the IDs of lost ones\n\
-             {}next: payswitch serve --config {}\n\
-             {retries}",
+             {}next: payswitch serve --config {}\n",
             ids.warning(),
             config.path.display()
         ),
@@ -363,13 +356,17 @@ pub(super) fn confirm(
     let phrase = format!("lose acknowledged payments of {:016x}", config.cluster);
     print(out, format_args!("To continue, type: {phrase}\n"))?;
     finish(out)?;
-    let mut typed = String::new();
-    let read = input.take(PHRASE_MAX).read_line(&mut typed);
-    read.map_err(|error| Failure::new(Exit::Usage, format!("no confirmation: {error}")))?;
-    if typed.trim() == phrase {
+    if read_reply(input)? == phrase {
         return Ok(());
     }
     Err(Failure::new(Exit::Usage, format_args!("not confirmed: {otherwise}")))
+}
+
+fn read_reply(input: &mut impl BufRead) -> Result<String, Failure> {
+    let mut typed = String::new();
+    let read = input.take(PHRASE_MAX).read_line(&mut typed);
+    read.map_err(|error| Failure::new(Exit::Usage, format!("no confirmation: {error}")))?;
+    Ok(typed.trim().to_owned())
 }
 
 fn append_frame(
@@ -445,7 +442,7 @@ mod tests {
 
     fn recover(config: &Config, typed: &str) -> (Result<(), Failure>, String) {
         let mut out = Vec::new();
-        let result = run(&mut out, &mut typed.as_bytes(), &config.path, Some(false));
+        let result = run(&mut out, &mut typed.as_bytes(), &config.path);
         (result, String::from_utf8(out).unwrap())
     }
 
@@ -469,7 +466,7 @@ mod tests {
         rustix::fs::mkfifoat(rustix::fs::CWD, &peers, rustix::fs::Mode::RWXU).unwrap();
         let path = config.path.clone();
         let command =
-            std::thread::spawn(move || run(&mut Vec::new(), &mut &b""[..], &path, None).is_ok());
+            std::thread::spawn(move || run(&mut Vec::new(), &mut &b""[..], &path).is_ok());
         let pipe = std::fs::File::create(&peers).unwrap();
         let is_locked = LockedLog::lock(&config.worker_log(), Notify::new().unwrap()).is_err();
         drop(pipe);
@@ -490,7 +487,7 @@ mod tests {
     fn one_site_of_several_is_not_restored() {
         let (_dir, config) = three_sites();
         open(&config).0.close().unwrap();
-        let rejected = restored(&mut Vec::new(), &config.path, false).unwrap_err();
+        let rejected = restored(&mut Vec::new(), &config.path).unwrap_err();
         assert_eq!(rejected.exit, Exit::Usage);
         let (log, _, shards) = open(&config);
         assert!(shards.iter().all(|shard| shard.last().0 == 0), "nothing is written");
@@ -529,23 +526,18 @@ mod tests {
         let (result, text) = recover(&config, &phrase);
         result.unwrap();
         assert!(text.contains("12 of 12 shards forced"), "{text}");
-        let (preview, outcome) = text.split_once("To continue").unwrap();
-        assert!(preview.contains("--hold is recommended") && outcome.contains("again with --hold"));
+        let (preview, _) = text.split_once("To continue").unwrap();
+        assert!(preview.contains("until `payswitch admin restore resume`"), "{text}");
         let (log, _, shards) = open(&config);
         for shard in &shards {
             assert!(shard.members().is_sole_voter(1));
             assert_eq!(shard.committed(), shard.last().0, "what it has counts");
         }
-        assert_eq!(shards[5].last(), (7, 5), "level, ids and members");
+        assert_eq!(shards[5].last(), (8, 5), "level, window, ids and members");
         log.close().unwrap();
         let (result, text) = recover(&config, &phrase);
         result.unwrap();
         assert!(text.contains("0 of 12 shards forced"), "{text}");
         assert!(text.contains("end time is unknown"), "the first run is not the log's end: {text}");
-        for (reply, holds) in [("n", false), ("", true)] {
-            let (mut out, typed) = (Vec::new(), format!("{reply}\n{phrase}"));
-            run(&mut out, &mut typed.as_bytes(), &config.path, None).unwrap();
-            assert_eq!(String::from_utf8(out).unwrap().contains("restore resume"), holds);
-        }
     }
 }

@@ -545,7 +545,7 @@ impl Control for NodeControl {
             | AdminCommand::ImportLost { .. }
             | AdminCommand::FinishRestore { .. }
             | AdminCommand::DismissCharge { .. }
-            | AdminCommand::ReleaseChannels { .. } => 0,
+            | AdminCommand::ResumeRestore => 0,
         };
         self.submit(shard, |ticket| {
             Item::Input(Input::Admin(AdminInput { ticket, operator, command }))

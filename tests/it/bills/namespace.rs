@@ -15,6 +15,13 @@ impl World {
         }
     }
 
+    fn resume(&self) {
+        let admin = |line: &str| drop(done(&self.run("admin", &Vec::from_iter(line.split(' ')))));
+        admin("restore resume");
+        // The native channel does not run here, so it could not be queried about new orders.
+        crate::restore::finish(&self.deployment, 1, admin);
+    }
+
     /// Builds a new cluster from a backup. Its log begins with checkpoints.
     fn rebuild(&mut self) {
         done(&self.deployment.run("backup backups"));
@@ -35,17 +42,15 @@ fn audit_and_bills_are_clean_after_a_crash_and_restores() {
     world.continue_with(12);
 
     world.site.take().unwrap().kill();
-    done(&world.run("recover", &["--restored"]));
+    done(&world.run("recover", &["--restored", "--hold"]));
     world.move_to(14 * HOUR_MS);
+    world.resume();
     world.continue_with(13);
     world.deployment.assert_audit("log: paid 28182 ");
 
     world.rebuild();
     world.move_to(15 * HOUR_MS);
-    done(&world.run("admin", &["channel", "release"]));
-    // The native channel does not run here, so it could not be queried about new orders.
-    let admin = |line: &str| drop(done(&world.run("admin", &Vec::from_iter(line.split(' ')))));
-    crate::restore::finish(&world.deployment, 1, admin);
+    world.resume();
     world.continue_with(14);
     assert_eq!(world.deployment.status().unwrap()["namespace"], namespace);
     let dump = world.deployment.dump();

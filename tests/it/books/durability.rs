@@ -271,8 +271,8 @@ fn books_that_survive_a_restore_report_what_it_lost() {
 
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&backup, &data).unwrap();
-    done(&deployment.configured(1, "recover", &["--restored"]));
-    let switch = deployment.serve();
+    done(&deployment.configured(1, "recover", &["--restored", "--hold"]));
+    let switch = crate::restore::serve_resumed(&deployment);
     paid(&deployment, "new", 300);
     wait_until("the alarm is raised", || is_raised(&deployment, "BooksLost"));
     wait_booked(&deployment, 1);

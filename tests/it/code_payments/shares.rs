@@ -255,8 +255,9 @@ fn a_share_that_always_gets_an_unknown_code_stays_manual() {
 fn after_a_restore_the_query_of_an_unknown_share_requires_its_put() {
     let (world, switch) = frozen_payment("--time-lapse 600");
     assert!(switch.stop().success());
-    done(&world.deployment.configured(1, "recover", &["--restored"]));
+    done(&world.deployment.configured(1, "recover", &["--restored", "--hold"]));
     let (_switch, caller) = (world.serve(), Caller::new(&world.deployment));
+    done(&world.deployment.admin_line("restore resume"));
     let unknown = caller.get("a/shares/s");
     let fields = ["code", "again", "money"].map(|name| &unknown[name]);
     assert_eq!(fields, ["CHANNEL_UNAVAILABLE", "same", "possibly"]);

@@ -144,10 +144,12 @@ fn it_passes_through_a_killed_leader_and_ignores_other_merchants() {
 }
 
 /// Site 3 falls behind, the others are lost, and a quorum is forced at site 3.
-fn lose_payments(over_https: bool, recover: &str) -> (Cluster, Value) {
+fn lose_payments(over_https: bool, has_window: bool) -> (Cluster, Value) {
     let cluster = cluster(3);
     // Only a channel with a restore window has its payments adopted.
-    cluster.deployment.all_sites().unset("channels[1].simulated");
+    if has_window {
+        cluster.deployment.all_sites().unset("channels[1].simulated");
+    }
     let (mut cluster, _provider) = cluster.serve();
     let server = over_https.then(|| https(&cluster.deployment));
     let target = server.as_ref().map_or(QUIC, |(_, options)| options.as_str());
@@ -157,11 +159,9 @@ fn lose_payments(over_https: bool, recover: &str) -> (Cluster, Value) {
     wait_for_charges(&cluster.deployment, &mut drill, 30);
     cluster.kill(1);
     cluster.kill(2);
-    done(&cluster.deployment.run_confirmed(&format!("{recover} --config site-3.toml")));
+    done(&cluster.deployment.run_confirmed("recover --force-quorum --hold --config site-3.toml"));
     cluster.bring_up(3);
-    if recover.contains("--hold") {
-        cluster.admin(3, &["restore", "resume"]);
-    }
+    cluster.admin(3, &["restore", "resume"]);
     wait_for_charges(&cluster.deployment, &mut drill, 40);
     let live = finish(&cluster.deployment, drill, 4);
     assert!(live["lost"].as_u64() >= Some(10), "{live}");
@@ -173,14 +173,14 @@ fn lose_payments(over_https: bool, recover: &str) -> (Cluster, Value) {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn it_fails_when_a_forced_quorum_loses_acknowledged_payments() {
-    let (_cluster, live) = lose_payments(true, "recover --force-quorum");
+    let (_cluster, live) = lose_payments(true, false);
     assert_eq!(live["adopted"], 0, "{live}");
 }
 
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn it_fails_and_shows_the_loss_even_if_the_payments_are_adopted() {
-    let (cluster, live) = lose_payments(false, "recover --force-quorum --hold");
+    let (cluster, live) = lose_payments(false, true);
     assert!(live["adopted"].as_u64() >= Some(10), "{live}");
     let (dir, page) = (cluster.deployment.file(""), cluster.deployment.file("drill.html"));
     let (document, console) = crate::report::load(tests::browser(), &dir, &page);

@@ -74,6 +74,9 @@ pub(super) fn total(world: &World, provider: &str, fields: &Value) -> i64 {
 
 /// Each merchant replays, pays and refunds by wallet and by card, all in the named sets.
 fn trade(world: &World) {
+    // The release's recovery had no hold, so no window keeps these channels from an undrain.
+    let status = tests::text(&world.admin_as("alice", "status"));
+    assert!(status.contains("payswitch admin channel undrain 5"), "{status}");
     let undrained = admin(world, "channel undrain 4");
     assert!(undrained.contains("an operator's drain remains"), "{undrained}");
     admin(world, "channel undrain 5");

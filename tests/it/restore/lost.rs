@@ -20,9 +20,13 @@ use std::process::Output;
 
 use books::Day;
 use serde_json::{Value, json};
+use switch::admin::client::{Client, ClientError};
+use switch::config::Config;
 use tests::gateway::now_ms;
 use tests::http::get;
-use tests::{Caller, Deployment, Process, Provider, Wallet, done, text, wait_for, wait_until};
+use tests::{
+    Caller, Deployment, Process, Provider, Wallet, assert_fails, done, text, wait_for, wait_until,
+};
 
 const BEIJING_MIN: i16 = 8 * 60;
 const MINUTE_MS: u64 = 60_000;
@@ -202,7 +206,7 @@ fn a_lost_payment_is_never_reported_as_unpaid() {
         }
     }
     world.restore();
-    world.admin("channel release --keep-held");
+    world.admin("restore resume");
     for (kind, barcode) in methods {
         let outcomes = [
             world.outcome("GET", &format!("query-{kind}"), ""),
@@ -236,11 +240,14 @@ fn retries_at_unionpay_wait_for_the_import_and_move_no_money() {
     };
     assert_eq!(requests(&world), ["PAID", "PAID", "SUCCESS"]);
     world.restore();
-    world.admin("channel release --keep-held");
+    world.admin("restore resume");
     let undrained = text(&world.run("admin channel undrain 3"));
     assert!(undrained.contains("restore finish 3"), "{undrained}");
-    let released = text(&world.deployment.run_on_terminal("admin channel release", "\n"));
-    assert!(released.contains("no channel was released"), "{released}");
+    // Nothing releases the channels without their lists.
+    assert_fails(&world.run("admin channel release"), 2, "unrecognized subcommand");
+    let client = Client::new(&Config::load(&world.deployment.site_file(1)).unwrap()).unwrap();
+    let released = client.post::<Value>("/v1/channel/release", &json!({}));
+    assert!(matches!(released, Err(ClientError::Rejected { status: 404, .. })), "{released:?}");
     assert_eq!(world.without_retries(|| requests(&world)), [UNAVAILABLE; 3]);
     assert_eq!(world.without_retries(|| world.outcome("POST", "code/close", "")), UNAVAILABLE);
     assert_eq!(world.pay("wallet", Some(WECHAT)), "PAID", "UnionPay cannot have taken it");
@@ -333,18 +340,15 @@ fn a_forced_quorum_with_a_hold_adopts_what_it_lost_and_passes_the_audit() {
     assert_eq!(requests(&world), ["PAID", "PAID", "SUCCESS"]);
     world.site = None;
     super::put_back(&world.deployment);
-    // An operator forgets the option twice, and is reminded in time.
-    let forced = done(&world.run("recover --force-quorum"));
-    assert!(forced.contains("again with --hold"), "{forced}");
-    let cluster = world.deployment.site(1).text("cluster");
-    let typed = format!("\nlose acknowledged payments of {cluster}\n");
-    done(&world.deployment.run_on_terminal("recover --force-quorum", &typed));
+    // An operator repeats the command, which must not shorten the lost period.
+    for _ in 0..2 {
+        done(&world.run("recover --force-quorum --hold"));
+    }
     let dump = world.deployment.dump();
-    let lost_from_ms = |step: &str| {
-        let mut records = dump.lines().flat_map(serde_json::from_str::<serde_json::Value>);
-        records.find(|it| it["step"] == step).unwrap()["lost_from_ms"].as_u64().unwrap()
-    };
-    assert_eq!(lost_from_ms("open"), lost_from_ms("unlisted"), "the window covers both runs");
+    let records = dump.lines().flat_map(serde_json::from_str::<Value>);
+    let opened = records.filter(|it| it["step"] == "open");
+    let lost_from_ms = Vec::from_iter(opened.map(|it| it["lost_from_ms"].as_u64().unwrap()));
+    assert_eq!(lost_from_ms, [lost_from_ms[0]; 2 * 12], "both runs, in each shard");
     world.start_at(20);
     assert_eq!(world.without_retries(|| world.pay("new", None)), UNAVAILABLE);
     world.admin("restore resume");

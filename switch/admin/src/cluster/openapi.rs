@@ -22,7 +22,6 @@ pub(crate) fn cluster() -> Vec<Operation> {
         get::<Vec<KnownChannel>>("/v1/channel", "List channels"),
         post::<ChannelRequest, Done>("/v1/channel", "Rename a channel"),
         post::<ChannelDrainRequest, Done>("/v1/channel/drain", "Drain or undrain a channel"),
-        post::<ReleaseRequest, Done>("/v1/channel/release", "Release channels after a restore"),
         post::<RestoreResumeRequest, Done>(
             "/v1/restore/resume",
             "Resume payments and refunds after a restore",

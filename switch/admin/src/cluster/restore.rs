@@ -44,7 +44,7 @@ impl Command for RestoreDismissRequest {
 
 impl Command for RestoreResumeRequest {
     fn command(self) -> Result<AdminCommand, ApiError> {
-        Ok(AdminCommand::ReleaseChannels { keep_held: true })
+        Ok(AdminCommand::ResumeRestore)
     }
 }
 

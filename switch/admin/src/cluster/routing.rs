@@ -4,7 +4,7 @@ mod overview;
 
 pub(crate) use overview::overview;
 
-use crate::api::{ChannelDrainRequest, ChannelRequest, ReleaseRequest, RouteRequest};
+use crate::api::{ChannelDrainRequest, ChannelRequest, RouteRequest};
 use crate::engine::input::AdminCommand;
 use crate::engine::payer::encode_fields;
 use crate::engine::routing::{RoutingInput, WALLETS_TAG};
@@ -112,11 +112,5 @@ impl Command for ChannelRequest {
     fn command(self) -> Result<AdminCommand, ApiError> {
         let ChannelRequest { channel, name } = self;
         Ok(AdminCommand::RenameChannel { channel, name: text("name", &name)? })
-    }
-}
-
-impl Command for ReleaseRequest {
-    fn command(self) -> Result<AdminCommand, ApiError> {
-        Ok(AdminCommand::ReleaseChannels { keep_held: self.keep_held })
     }
 }

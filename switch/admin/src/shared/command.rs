@@ -57,7 +57,7 @@ pub(crate) async fn execute(
             let name = known.map_or_else(|| channel.to_string(), |it| it.name.clone());
             Some(format!("{} channel {name}", if *drained { "drained" } else { "undrained" }))
         }
-        AdminCommand::ReleaseChannels { .. } => Some("released the channels".to_owned()),
+        AdminCommand::ResumeRestore => Some("resumed payments".to_owned()),
         AdminCommand::PutAccount { kind, .. } => Some(format!("changed an account at {kind}")),
         _ => None,
     };

@@ -303,7 +303,7 @@ impl Level {
 
     /// A recovery that does not put traffic on hold records when its lost period began, so that a
     /// later restore window includes that period.
-    pub fn dates_unlisted_losses(self) -> bool {
+    pub(crate) fn dates_unlisted_losses(self) -> bool {
         self.0 >= 11
     }
 

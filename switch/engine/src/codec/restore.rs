@@ -47,7 +47,8 @@ pub enum RestoreStep {
     },
     /// Ends the hold on traffic.
     Resume,
-    /// Ends the hold, and also allows what is safe only with a complete list of lost charges.
+    /// Ends the hold, and also allows what is safe only with a complete list of lost charges. Only
+    /// versions up to 0.9.0 wrote this, for `channel release`.
     Release,
     /// Changes the list of lost charges and refunds.
     Lost(Box<LostEntry>),
@@ -72,6 +73,7 @@ pub enum RestoreStep {
     /// Stops reporting that the lost charge with this ID has no payment.
     Dismissed(ShortText),
     /// Records losses since this Unix time in ms, without opening a window. From format level 11.
+    /// Only versions up to 0.9.0 wrote this, for `recover` without `--hold`.
     Unlisted(u64),
 }
 

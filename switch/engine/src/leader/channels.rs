@@ -1,7 +1,6 @@
-//! Validates and proposes changes to channels: names, drains, maintenance windows, and their
-//! release after a restore. A drained channel gets no new payments. A hold is a drain that a
-//! recovery has set, and a release ends it. An account set is a named group of merchants' provider
-//! accounts.
+//! Validates and proposes changes to channels: names, drains and maintenance windows. A drained
+//! channel gets no new payments. A hold is a drain that a recovery has set. An account set is a
+//! named group of merchants' provider accounts.
 
 use crate::record::{ChannelDrain, ChannelMaintenance, ChannelNamed, Record};
 use crate::{ChannelName, Engine, Now, Outputs, RECOVERY, RESTORE, RejectKind, Rejection};
@@ -116,37 +115,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Rejects a command that ends a hold while another command is uncommitted, which may end it
-    /// too. The first would replace the hold by an operator's drain, and the second would lift that
-    /// drain.
-    pub(super) fn check_end_of_hold(&self) -> Result<(), Rejection> {
-        if self.state.drains.has_drain_under_hold() && !self.leader.tickets.is_empty() {
-            return Err(RejectKind::Busy.because("another command is being committed; retry"));
-        }
-        Ok(())
-    }
-
-    /// Proposes the records of a release except the last, which it returns. The last opens all
-    /// channels, so a release is atomic even if its log block is split.
-    pub(super) fn release_channels(
-        &mut self,
-        operator: ShortText,
-        keep_held: bool,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Option<Record<'static>> {
-        let drains = &self.state.drains;
-        let channels = drains.by(RECOVERY).filter(|_| !keep_held).chain(drains.by(RESTORE));
-        let mut records: Vec<_> =
-            channels.map(|channel| ChannelDrain { operator, channel, drained: false }).collect();
-        let resume = self.resume_record(operator, keep_held).map(Record::Restore);
-        let last = resume.or_else(|| records.pop().map(Record::ChannelDrain));
-        records.into_iter().for_each(|record| self.propose_drain(record, now, out));
-        last
-    }
-
-    /// Lets an operator's drain replace a restore's, so that it outlasts the release. Rejects the
-    /// release of a single channel.
+    /// Lets an operator's drain replace a restore's, so that it outlasts `restore resume`. Rejects
+    /// the release of a single channel.
     pub(super) fn end_restore_drain(
         &mut self,
         drain: &ChannelDrain,

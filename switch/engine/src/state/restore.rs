@@ -108,13 +108,13 @@ pub fn are_twins(id: &str, one: ChargeSource<'_>, other: ChargeSource<'_>) -> bo
 pub(crate) struct ChannelWindow {
     /// Whether the last batch of an import has arrived.
     pub(crate) is_imported: bool,
-    /// Whether operators have let requests proceed without waiting for the channel's list.
+    /// Whether an old [`crate::RestoreStep::Release`] lets requests proceed without the list.
     pub(crate) is_released: bool,
     /// The Unix time up to which the log and imports are complete, even for unknown accounts.
     pub(crate) covered_ms: u64,
 }
 
-/// The state of the newest restore that was run with `--hold`.
+/// The state of the newest restore that opened a window, as all do after version 0.9.0.
 #[derive(Clone, Debug, Default)]
 pub struct RestoreWindow {
     pub(crate) since_ms: u64,

@@ -698,8 +698,8 @@ impl World {
         self.run_until_idle();
     }
 
-    /// Starts from a backup of the first `blocks` blocks, with the records of `payswitch recover`.
-    /// New transaction IDs start at 5,000.
+    /// Starts from a backup of the first `blocks` blocks, with the records that `payswitch recover`
+    /// wrote without `--hold` up to version 0.9.0. New transaction IDs start at 5,000.
     pub fn restore_at(&mut self, blocks: usize) {
         self.restore_with_ids(blocks, 5_000);
     }

@@ -12,7 +12,7 @@ use crate::admin::api::{
 };
 use crate::admin::client::Client;
 use crate::channel::bill::{CURRENCY, yuan};
-use crate::cli::{is_interactive, print_err, prompt_yes_no};
+use crate::cli::print_err;
 use crate::engine::exact_account;
 use clap::Subcommand;
 use std::fs::File;
@@ -124,17 +124,6 @@ fn import_period(client: &Client, account: &str) -> Result<Done, Failure> {
         client.post::<Done>("/v1/restore/import", &request)?;
     }
     Ok(Done { done: format!("the list now replaces failed queries of account {account}") })
-}
-
-/// Prompts for confirmation of `channel release`, if there is a terminal.
-pub(super) fn confirm_release() -> Result<(), Failure> {
-    let prompt = "After a release, a retry of a lost payment or refund can move money twice.\n\
-        In a restore window, use `payswitch admin restore resume` and `restore finish` instead.\n\
-        Release all channels? [y/N]";
-    if is_interactive() && prompt_yes_no(&mut std::io::stdin().lock(), prompt) != Some(true) {
-        return Err(Failure::new(Exit::Usage, "not confirmed: no channel was released"));
-    }
-    Ok(())
 }
 
 fn describe_unclaimed(Unclaimed { count, charges, .. }: &Unclaimed) -> String {

@@ -104,15 +104,19 @@ fn restore_steps(status: &Status) -> String {
     format!("Action needed to finish the restore:\n  {}\n\n", steps.join("\n  "))
 }
 
-/// A restored site is ready and its channels are up, but they take no payment until their release.
-fn unreleased(status: &Status) -> Option<String> {
-    let drains = status.channels.iter().filter_map(|channel| channel.drained.as_ref());
-    let count = drains.filter(|it| [RECOVERY, RESTORE].contains(&it.operator.as_str())).count();
-    (count > 0).then(|| {
-        format!(
-            "channels paused since the restore: {count}. Reconcile first \
-             (docs/reference/older-recovery.md), then: payswitch admin channel release"
-        )
+/// The steps that end the drains of an earlier version's recovery, which opened no window.
+fn unreleased(status: &Status) -> impl Iterator<Item = String> {
+    status.channels.iter().filter_map(|channel| {
+        let id = channel.number;
+        let command = match channel.drained.as_ref()?.operator.as_str() {
+            RESTORE => "restore resume".to_owned(),
+            RECOVERY => format!("channel undrain {id}"),
+            _ => return None,
+        };
+        Some(format!(
+            "channel {id} is paused since the restore. Reconcile first \
+             (docs/reference/older-recovery.md), then: payswitch admin {command}"
+        ))
     })
 }
 
@@ -302,12 +306,13 @@ mod tests {
 
     #[test]
     fn channels_wait_for_their_release_after_a_restore_but_not_after_a_drain() {
-        for (operator, waits) in [(RESTORE, true), (RECOVERY, true), ("alice", false)] {
+        let steps = [(RESTORE, "restore resume"), (RECOVERY, "channel undrain 4"), ("alice", "")];
+        for (operator, step) in steps {
             let drained = Some(DrainStatus { operator: operator.into(), ..Default::default() });
-            let channels = vec![ChannelStatus { drained, ..Default::default() }];
+            let channels = vec![ChannelStatus { number: 4, drained, ..Default::default() }];
             let shown = text(&Status { channels, alarms: Some(Vec::new()), ..Status::default() });
-            assert_eq!(shown.contains("Action needed"), waits, "{shown}");
-            assert_eq!(shown.contains("admin channel release"), waits, "{shown}");
+            assert_eq!(shown.contains("Action needed"), !step.is_empty(), "{shown}");
+            assert!(shown.contains(step), "{shown}");
         }
     }
 

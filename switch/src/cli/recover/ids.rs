@@ -1,6 +1,6 @@
 //! Advances new payment and event IDs past those that a lost part of the log has issued. Also
-//! *holds* (pauses) the channels that cannot recognise a retry of a lost request
-//! (docs/internals/state-machine.md, C18).
+//! opens the restore windows, and *holds* (pauses) the channels that cannot recognise a retry of a
+//! lost request (docs/internals/state-machine.md, C18 and C23).
 
 use bytes::Bytes;
 use protocol::id::ShortText;
@@ -21,8 +21,10 @@ pub(crate) struct NewIds {
     /// Each shard's format level.
     levels: Vec<Level>,
     held: Vec<ChannelConfig>,
-    /// With a hold: the number of channels, each of which gets a restore window.
-    windows: Option<u16>,
+    /// Below level 11: the channels whose hold replaces an operator's drain.
+    replaced_drains: Vec<u16>,
+    /// The number of channels, each of which gets a restore window.
+    windows: u16,
     /// The channels whose window is finished as it opens.
     simulated: Vec<u16>,
     /// Shard 0's namespace, which another shard may not have copied yet.
@@ -33,10 +35,8 @@ pub(crate) struct NewIds {
 
 /// What else changes when a backup becomes a new cluster.
 struct NewCluster {
-    /// The channels that are not held. They are drained until the release.
+    /// The channels that are not held. They are drained until `restore resume`.
     channels: Vec<u16>,
-    /// Below level 11: the channels whose hold replaces an operator's drain.
-    replaced_drains: Vec<u16>,
     /// The old cluster's drained sites, a bit each. Their IDs now name other sites.
     drained_sites: u64,
 }
@@ -59,7 +59,6 @@ impl NewIds {
         lost_from_ms: u64,
         config: &Config,
         engines: impl Iterator<Item = &'e Engine> + Clone,
-        hold: bool,
     ) -> Result<Self, Failure> {
         let used = engines.clone().map(|engine| engine.next_id()).max().unwrap_or_default();
         let Some(first) = first_id(at_us / 1000).filter(|first| *first > used) else {
@@ -69,8 +68,7 @@ impl NewIds {
         };
         let mut logged = engines.clone().flat_map(|engine| engine.channel_names().iter());
         if let Some(missing) = logged.find(|it| {
-            hold && usize::from(it.channel) > config.channels.len()
-                && it.name.as_str().contains(':')
+            usize::from(it.channel) > config.channels.len() && it.name.as_str().contains(':')
         }) {
             let text = format!(
                 "channel {} ({}) is not in this configuration, so its lost payments would be \
@@ -81,12 +79,18 @@ impl NewIds {
         }
         let mut held = config.engine(0).channels;
         held.retain(|channel| channel.rules.held_after_restore);
-        let simulated = config.channels.iter().filter(|channel| hold && channel.simulated);
+        let older = engines.clone().next().filter(|engine| !engine.level().separates_drains());
+        let replaced_drains = held.iter().map(|it| it.id).filter(|id| {
+            let drain = older.and_then(|engine| engine.drains().of(*id));
+            drain.is_some_and(|drain| drain.operator.as_str() != RECOVERY)
+        });
+        let simulated = config.channels.iter().filter(|channel| channel.simulated);
         Ok(Self {
             at_us,
             lost_from_ms,
             first,
-            windows: hold.then_some(config.channels.len() as u16),
+            replaced_drains: replaced_drains.collect(),
+            windows: config.channels.len() as u16,
             simulated: simulated.map(|channel| channel.id).collect(),
             namespace: engines.clone().next().map_or(Namespace::NONE, Engine::namespace),
             levels: engines.map(|engine| engine.level()).collect(),
@@ -109,38 +113,16 @@ impl NewIds {
         config: &Config,
         mut engines: impl Iterator<Item = &'e Engine> + Clone,
     ) -> Result<Self, Failure> {
-        let ids = Self::new(at_us, lost_from_ms, config, engines.clone(), true)?;
-        let first = engines.next();
-        let channel_ids = config.channels.iter().map(|channel| channel.id);
-        let (mut replaced_drains, channels): (Vec<u16>, _) =
-            channel_ids.partition(|id| ids.held.iter().any(|held| held.id == *id));
-        replaced_drains.retain(|id| {
-            let older = first.filter(|engine| !engine.level().separates_drains());
-            let drain = older.and_then(|engine| engine.drains().of(*id));
-            drain.is_some_and(|drain| drain.operator.as_str() != RECOVERY)
-        });
-        let drained_sites = first.map_or(0, Engine::drained);
-        Ok(Self {
-            new_cluster: Some(NewCluster { channels, replaced_drains, drained_sites }),
-            ..ids
-        })
-    }
-
-    fn has_sequential_refunds(&self) -> bool {
-        !self.levels.iter().all(|level| level.survives_restores())
+        let ids = Self::new(at_us, lost_from_ms, config, engines.clone())?;
+        let mut channels = Vec::from_iter(config.channels.iter().map(|channel| channel.id));
+        channels.retain(|id| ids.held.iter().all(|held| held.id != *id));
+        let drained_sites = engines.next().map_or(0, Engine::drained);
+        Ok(Self { new_cluster: Some(NewCluster { channels, drained_sites }), ..ids })
     }
 
     /// The level that the records need.
     fn level(&self) -> Level {
-        if self.removes_sites {
-            Level::FORCED_REMOVALS
-        } else if self.windows.is_some() {
-            Level::RESTORE_WINDOWS
-        } else if self.held.is_empty() {
-            Level::RESTORES
-        } else {
-            Level::DRAINS
-        }
+        if self.removes_sites { Level::FORCED_REMOVALS } else { Level::RESTORE_WINDOWS }
     }
 
     /// Lines for the operator about the format level, lost revocations and held channels.
@@ -151,11 +133,6 @@ impl NewIds {
             text += &format!(
                 "The format level rises to {level}: earlier versions cannot read the log.\n"
             );
-        }
-        if self.has_sequential_refunds() && self.windows.is_none() {
-            text += "If a lost payment is retried, its refunds get different IDs at the \
-                     provider.\n\
-                     Do not retry its lost refunds: the provider would pay them twice.\n";
         }
         if self.levels.iter().any(|level| level.has_settings()) {
             text += "API tokens that were revoked and staff who were disabled in the lost log work \
@@ -168,24 +145,14 @@ impl NewIds {
                 "channel {id} ({name}) is held: retries of lost payments and refunds would \
                  move money twice.\n"
             );
-            match &self.new_cluster {
-                None if self.windows.is_none() => {
-                    let command = format!("payswitch admin channel undrain {id}");
-                    text += &format!("  Reconcile, then release it: {command}\n");
-                }
-                Some(new) if new.replaced_drains.contains(id) => {
-                    text += "  It was drained before. Drain it again after `restore finish`.\n";
-                }
-                _ => {}
+            if self.replaced_drains.contains(id) {
+                text += "  It was drained before. Drain it again after `restore finish`.\n";
             }
         }
-        if self.windows.is_some() {
-            text += "Repeat every lost assignment of an account, even a temporary one: retries are \
-                only\nchecked against the accounts that the log knows.\n";
-            text += "No request moves money until `payswitch admin restore resume`. Then import what \
-                the\nproviders have moved (docs/operate/backup.md#finish).\n";
-        }
-        text
+        text + "Repeat every lost assignment of an account, even a temporary one: retries are only\n\
+            checked against the accounts that the log knows.\n\
+            No request moves money until `payswitch admin restore resume`. Then import what the\n\
+            providers have moved (docs/operate/backup.md#finish).\n"
     }
 
     /// The frames of every shard. Fails unless this site is their only member.
@@ -205,35 +172,23 @@ impl NewIds {
     /// Returns a shard's blocks. A format level record must be alone in its block.
     pub(crate) fn blocks(&self, shard: u16) -> impl Iterator<Item = Bytes> {
         let rises = self.levels[usize::from(shard)] < self.level();
-        let namespace = if self.level().has_namespace() { self.namespace } else { Namespace::NONE };
-        let level = rises.then_some(Record::Level(self.level().number(), namespace));
+        let level = rises.then_some(Record::Level(self.level().number(), self.namespace));
         // The holds precede the new IDs, which show other shards that shard 0 has the holds.
         let held = self.held.iter().filter(move |_| shard == 0);
         let holds = held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain);
         let new_cluster = self.new_cluster.iter().filter(move |_| shard == 0);
         let drains = holds.chain(new_cluster.flat_map(NewCluster::records));
         let operator = ShortText::new(RECOVERY.as_bytes()).unwrap_or_default();
-        let open = self.windows.map(|channel| RestoreRecord {
-            operator,
-            channel,
-            step: RestoreStep::Open {
-                lost_from_ms: self.lost_from_ms,
-                has_sequential_refunds: self.has_sequential_refunds(),
-            },
-        });
-        let step = RestoreStep::Unlisted(self.lost_from_ms);
-        let is_dated = self.levels[usize::from(shard)].dates_unlisted_losses();
-        let loss = open.or(is_dated.then_some(RestoreRecord { operator, channel: 0, step }));
+        let has_sequential_refunds = !self.levels.iter().all(|level| level.survives_restores());
+        let open = RestoreStep::Open { lost_from_ms: self.lost_from_ms, has_sequential_refunds };
         let simulated = self.simulated.iter().filter(move |_| shard == 0);
-        let finished = simulated.map(move |&channel| RestoreRecord {
-            operator,
-            channel,
-            step: RestoreStep::Finish,
-        });
+        let finished = simulated.map(|&channel| (channel, RestoreStep::Finish));
+        let steps = std::iter::once((self.windows, open)).chain(finished);
+        let steps = steps.map(move |(channel, step)| RestoreRecord { operator, channel, step });
         level
             .into_iter()
             .chain(drains)
-            .chain(loss.into_iter().chain(finished).map(Record::Restore))
+            .chain(steps.map(Record::Restore))
             .chain([Record::FirstId(self.first)])
             .map(|record| {
                 let mut block = Vec::new();

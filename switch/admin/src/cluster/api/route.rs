@@ -148,16 +148,6 @@ pub struct KnownChannel {
     pub open: u64,
 }
 
-/// `POST /v1/channel/release`.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct ReleaseRequest {
-    /// Held channels stay held.
-    #[serde(default)]
-    pub keep_held: bool,
-}
-
 /// A site's rules, and the channels as all sites see them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -10,7 +10,7 @@ use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{ChannelDrain, Record};
 use crate::routing::ATTEMPTS_MAX;
 use crate::state::restore::{BILL_OFFSET_MIN, Digest, LostEntry};
-use crate::{Engine, RejectKind, Rejection, RestoreRecord, RestoreStep, parse_digest};
+use crate::{Engine, RESTORE, RejectKind, Rejection, RestoreRecord, RestoreStep, parse_digest};
 use protocol::channel::charge_number;
 use protocol::id::{ChannelNo, OutTradeNo, ShortText};
 use protocol::money::Amount;
@@ -98,16 +98,24 @@ impl Engine {
         }
     }
 
-    /// Returns the record that resumes or releases held channels, unless it would change nothing.
-    pub(crate) fn resume_record(
-        &self,
+    /// Proposes the records that resume payments, except the last, which it returns. The last opens
+    /// all channels, so resuming is atomic even if its log block is split.
+    pub(crate) fn resume_restore(
+        &mut self,
         operator: ShortText,
-        keep_held: bool,
-    ) -> Option<RestoreRecord> {
-        let releases = !keep_held && self.state.restore.channels.values().any(|it| !it.is_released);
-        let step = if releases { RestoreStep::Release } else { RestoreStep::Resume };
-        let is_needed = releases || self.state.restore.is_held;
-        is_needed.then_some(RestoreRecord { operator, channel: 0, step })
+        now: Now,
+        out: &mut Outputs,
+    ) -> Option<Record<'static>> {
+        let undrain = |channel| ChannelDrain { operator, channel, drained: false };
+        let mut records = Vec::from_iter(self.state.drains.by(RESTORE).map(undrain));
+        // Below format level 9, a restore wrote only the drains.
+        let last = if self.state.restore.is_held {
+            Record::Restore(RestoreRecord { operator, channel: 0, step: RestoreStep::Resume })
+        } else {
+            Record::ChannelDrain(records.pop()?)
+        };
+        records.into_iter().for_each(|record| self.propose_drain(record, now, out));
+        Some(last)
     }
 
     /// Validates the end of a window, and proposes the end of the channel's own hold.
@@ -118,6 +126,11 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
+        // An uncommitted command may end the same hold. It would replace the hold by an operator's
+        // drain, and this one would lift that drain.
+        if self.state.drains.has_drain_under_hold() && !self.leader.tickets.is_empty() {
+            return Err(RejectKind::Busy.because("another command is being committed; retry"));
+        }
         let Some(open) = self.state.restore.channels.get(&channel) else {
             return Err(RejectKind::RestoreStep
                 .because(format!("channel {channel} has no open restore window")));

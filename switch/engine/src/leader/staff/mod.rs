@@ -118,17 +118,10 @@ impl Engine {
                 self.check_maintenance(&change, now.wall_us / 1000)?;
                 Record::ChannelMaintenance(change)
             }
-            AdminCommand::ReleaseChannels { keep_held } => {
-                self.check_end_of_hold()?;
-                match self.release_channels(operator, keep_held, now, out) {
-                    Some(last) => last,
-                    None => {
-                        return Ok(Some(
-                            "no channel is on hold, so there is nothing to release".into(),
-                        ));
-                    }
-                }
-            }
+            AdminCommand::ResumeRestore => match self.resume_restore(operator, now, out) {
+                Some(last) => last,
+                None => return Ok(Some("payments are not paused: nothing to resume".into())),
+            },
             AdminCommand::Claim { mch_id, out_trade_no } => {
                 return self.claim(mch_id, out_trade_no, now, out).map(|()| Some(String::new()));
             }
@@ -163,7 +156,6 @@ impl Engine {
                 Record::Restore(RestoreRecord { operator, channel, step })
             }
             AdminCommand::FinishRestore { channel } => {
-                self.check_end_of_hold()?;
                 self.finish_window(operator, channel, now, out)?;
                 Record::Restore(RestoreRecord { operator, channel, step: RestoreStep::Finish })
             }

@@ -121,7 +121,7 @@ impl Model {
 
     pub(super) fn resume(&mut self) {
         self.trace(format_args!("operators resume"));
-        self.command(AdminCommand::ReleaseChannels { keep_held: true }).expect("it is on hold");
+        self.command(AdminCommand::ResumeRestore).expect("it is on hold");
         for channel in 1..=2 {
             // A list is complete only once the lost log's delayed charges have executed.
             let within_us = self.channel(channel).rules.executes_within_us;

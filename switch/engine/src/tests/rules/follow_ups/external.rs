@@ -311,7 +311,7 @@ fn a_lost_refund_respects_the_reservation_of_a_proposed_one() {
     let (mut world, _) = paid();
     world.jump(RESTORABLE);
     world.restore_with_hold(world.log.len());
-    world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
+    world.command(AdminCommand::ResumeRestore).unwrap();
     world.advance(300 * SECOND);
     world.command(full_import(1, Vec::new())).unwrap();
     world.command(AdminCommand::FinishRestore { channel: 1 }).unwrap();

@@ -361,7 +361,7 @@ fn a_restore_to_level_13_sends_no_retry_to_another_channel() {
     world.put_account(Some(mch()), "1900000109/19").unwrap();
     world.now.wall_us += crate::testing::driver::RESTORABLE;
     world.restore_with_hold(world.log.len());
-    world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
+    world.command(AdminCommand::ResumeRestore).unwrap();
     let request = renew(&mut world, "a");
     assert!(world.out.sends.iter().any(|it| it.channel == 1));
     let until_us = age_us(&world) + 60 * SECOND;

@@ -171,25 +171,11 @@ fn an_operators_drain_outlasts_the_hold_from_level_11_on() {
             world.engine = Engine::restore(world.config.clone(), chunks).unwrap();
             world.lead();
             assert!(world.engine.is_held(1));
-            world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
+            world.command(AdminCommand::DrainChannel { channel: 1, drained: false }).unwrap();
             let left = world.engine.drains().of(1).map(|it| it.operator);
             assert_eq!(left, (level == Level::NEWEST).then(|| short("alice")));
             drain(&mut world, false);
             assert!(!world.engine.is_drained(1));
         }
     }
-}
-
-#[test]
-fn a_release_that_is_repeated_before_its_commit_leaves_the_operators_drain() {
-    use crate::input::{AdminCommand, AdminInput, Input};
-    let mut world = world();
-    drain(&mut world, true);
-    hold(&mut world);
-    for ticket in 1..=2 {
-        let command = AdminCommand::ReleaseChannels { keep_held: false };
-        world.feed(Input::Admin(AdminInput { ticket, operator: short("ben"), command }));
-    }
-    world.run_until_idle();
-    assert_eq!(world.engine.drains().of(1).map(|it| it.operator), Some(short("alice")));
 }

@@ -1,10 +1,11 @@
-//! Tests of the release of all channels, which `payswitch restore` drains (takes out of use).
+//! Tests of the release of all channels, which `payswitch restore` drains (takes out of use). These
+//! logs have no restore window, as below format level 9.
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::record::{ChannelDrain, Record};
 
-const RELEASE: AdminCommand = AdminCommand::ReleaseChannels { keep_held: false };
+const RESUME: AdminCommand = AdminCommand::ResumeRestore;
 
 fn commit(world: &mut World, drains: impl IntoIterator<Item = ChannelDrain>) {
     for drain in drains {
@@ -47,9 +48,9 @@ fn no_channel_is_used_until_all_are_released() {
     // A failover has cut off the rest of a release.
     commit(&mut world, [ChannelDrain { operator: short("anna"), channel: 1, drained: false }]);
     assert_closed(&mut world);
-    assert_eq!(command(&mut world, RELEASE).unwrap(), "the channels are released");
+    assert_eq!(command(&mut world, RESUME).unwrap(), "the channels are released");
     world.paid("a", 100);
-    assert!(command(&mut world, RELEASE).unwrap().starts_with("no channel"));
+    assert!(command(&mut world, RESUME).unwrap().contains("nothing to resume"));
     world.assert_follower_agrees();
 }
 
@@ -62,17 +63,19 @@ fn an_operators_drain_from_before_or_after_the_restore_outlasts_the_release() {
     command(&mut after, drain).unwrap();
     for mut world in [before, after] {
         assert_closed(&mut world);
-        command(&mut world, RELEASE).unwrap();
+        command(&mut world, RESUME).unwrap();
         assert_eq!(drained(&world), [true, false]);
     }
 }
 
 #[test]
-fn holds_end_with_the_release_unless_they_are_kept() {
-    for keep_held in [false, true] {
-        let mut world = restored();
-        commit(&mut world, ChannelDrain::hold(2));
-        command(&mut world, AdminCommand::ReleaseChannels { keep_held }).unwrap();
-        assert_eq!(drained(&world), [false, keep_held]);
+fn a_hold_without_a_window_outlasts_the_resume_and_ends_with_an_undrain() {
+    let mut world = restored();
+    commit(&mut world, ChannelDrain::hold(2));
+    for _ in 0..2 {
+        command(&mut world, RESUME).unwrap();
+        assert_eq!(drained(&world), [false, true]);
     }
+    command(&mut world, AdminCommand::DrainChannel { channel: 2, drained: false }).unwrap();
+    assert_eq!(drained(&world), [false, false]);
 }

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use switch_channel::{alipay, unionpay, wechatpay};
 use switch_contract::testing::content;
 
-const RESUME: AdminCommand = AdminCommand::ReleaseChannels { keep_held: true };
+const RESUME: AdminCommand = AdminCommand::ResumeRestore;
 const UNAVAILABLE: (Code, OrderState) = (Code::ChannelUnavailable, OrderState::None);
 const PAID: (Code, OrderState) = (Code::Ok, OrderState::Paid);
 const CLOSED: (Code, OrderState) = (Code::Ok, OrderState::Closed);
@@ -78,6 +78,20 @@ impl Restored {
         it.world.command(RESUME).unwrap();
         it.world.advance(300 * SECOND);
         it
+    }
+
+    /// Commits the records that `channel release` wrote up to version 0.9.0.
+    fn release(&mut self) {
+        use crate::record::{ChannelDrain, Record};
+        let (world, operator) = (&mut self.world, short("anna"));
+        let held = world.engine.drains().by(crate::RECOVERY);
+        let undrains = held.map(|channel| ChannelDrain { operator, channel, drained: false });
+        let release =
+            crate::RestoreRecord { operator, channel: 0, step: crate::RestoreStep::Release };
+        for record in undrains.map(Record::ChannelDrain).chain([Record::Restore(release)]) {
+            record.append(world.now.wall_us, &mut world.out.block);
+        }
+        world.run_until_idle();
     }
 
     fn wallets() -> Self {
@@ -519,10 +533,24 @@ fn an_unqueryable_channel_blocks_only_its_routes_and_only_until_a_release() {
         let mut it = Restored::resumed(world);
         assert_eq!(it.reply_to(|world| world.pay("a", 100)), expected);
         assert_eq!(it.world.engine.stats().channels[0].is_blocking, expected == UNAVAILABLE);
-        it.world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
+        it.release();
         assert_eq!(it.reply_to(|world| world.pay("a", 100)), PAID);
         assert!(!it.world.engine.stats().channels[0].is_blocking);
     }
+}
+
+#[test]
+fn a_finish_that_is_repeated_before_its_commit_leaves_the_operators_drain() {
+    let mut world = with_payment(wallet(1, &unionpay::BARCODE.contract));
+    world.command(AdminCommand::DrainChannel { channel: 1, drained: true }).unwrap();
+    let mut it = Restored::resumed(world);
+    it.import(1, vec![]);
+    for ticket in 1..=2 {
+        let (operator, command) = (short("ben"), AdminCommand::FinishRestore { channel: 1 });
+        it.world.feed(Input::Admin(crate::input::AdminInput { ticket, operator, command }));
+    }
+    it.world.run_until_idle();
+    assert_eq!(it.world.engine.drains().of(1).map(|it| it.operator), Some(short("anna")));
 }
 
 #[test]

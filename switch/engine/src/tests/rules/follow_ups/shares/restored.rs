@@ -28,7 +28,7 @@ fn query(world: &mut World, payment: &str) -> Code {
 fn restore(world: &mut World) {
     world.run_until_idle();
     world.restore_with_hold(world.log.len());
-    world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
+    world.command(AdminCommand::ResumeRestore).unwrap();
 }
 
 #[test]

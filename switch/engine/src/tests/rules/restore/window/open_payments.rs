@@ -218,7 +218,7 @@ fn a_failover_that_was_lost_after_an_upgrade_keeps_its_hashed_refund_ids() {
 #[test]
 fn a_closed_offer_that_a_release_has_made_manual_ends_at_the_finish() {
     let mut it = closed_offer();
-    it.world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
+    it.release();
     it.wait(7_200);
     assert_eq!(state(&mut it), OrderState::Manual);
     it.finish(3, vec![]);

@@ -216,7 +216,7 @@ fn a_listed_refund_succeeds_by_the_list_only_if_no_query_finds_it() {
 #[test]
 fn a_lost_refund_that_is_retried_after_a_release_succeeds_by_the_list() {
     let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::BARCODE.contract)));
-    it.world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
+    it.release();
     it.has(1, refund_id("r"), Pending, 0);
     it.world.refund("a", "r", 30);
     it.wait(1);

@@ -181,7 +181,7 @@ fn restored_from(mut world: World) -> World {
     name_wallets(&mut world);
     assert_eq!(create(&mut world, "b", 100, TEA).code(), Code::ChannelUnavailable);
     assert!(world.command(by_staff(&world)).unwrap_err().contains("on hold"));
-    world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
+    world.command(AdminCommand::ResumeRestore).unwrap();
     world.advance(120 * SECOND);
     world
 }
