@@ -53,7 +53,7 @@ pub(crate) fn finish_channel(deployment: &Deployment, channel: u16, admin: impl 
     let period = format!("period,channel {channel},,,2020-01-01T00:00Z,2060-01-01T00:00Z");
     fs::write(&list, format!("kind,id,amount,currency,from,to\n{period}\n")).unwrap();
     admin(&format!("restore import {channel} {}", list.display()));
-    admin(&format!("restore finish {channel}"));
+    admin(&format!("restore finish {channel} --offer-minutes 0"));
 }
 
 fn paid(deployment: &Deployment, order_id: &str) -> TransactionId {

@@ -57,6 +57,7 @@ fn windows(engine: &Engine) -> RestorePlan {
             .map(account)
             .collect(),
         former_accounts: Vec::new(),
+        offers: engine.has_offers(channel),
         importing: window.is_importing(channel),
     });
     RestorePlan {

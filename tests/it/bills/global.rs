@@ -153,5 +153,5 @@ fn a_restore_finishes_the_mainland_by_its_bills_and_names_the_global_accounts() 
     import("wechatpay", 1, "this channel needs `channel 3`");
     shops.expect("admin restore finish 3", 1, &[]);
     import("channel 3", 0, "");
-    shops.expect("admin restore finish 3", 0, &[]);
+    shops.expect("admin restore finish 3 --offer-minutes 60", 0, &[]);
 }

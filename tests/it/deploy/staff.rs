@@ -101,5 +101,6 @@ fn the_restore_is_resumed_and_finished_as_printed(world: &World) {
     let list =
         "kind,id,amount,currency,from,to\nperiod,channel 4,,,2020-01-01T00:00Z,2060-01-01T00:00Z";
     world.deployment.write("Alice's computer/lost.csv", list);
-    assert!(world.run(by_hand).contains("channel 4 is finished"));
+    let by_hand = format!("{} --offer-minutes 0\n", by_hand.trim_end());
+    assert!(world.run(&by_hand).contains("channel 4 is finished"));
 }

@@ -103,7 +103,7 @@ fn retry_the_lost(world: &World) {
 /// Finishes channel 1, which has lost nothing, and then the wallet's channel 2.
 fn finish(world: &World) {
     crate::restore::finish(&world.deployment, 1, |line| drop(admin(world, line)));
-    admin(world, "restore finish 2");
+    admin(world, "restore finish 2 --offer-minutes 0");
     wait_until("no window is left", || {
         world.deployment.status().unwrap()["restore"]["windows"][0].is_null()
     });

@@ -269,7 +269,7 @@ fn retries_at_unionpay_wait_for_the_import_and_move_no_money() {
     world.add_period("lost.csv", "unionpay", &world.wallet(UNIONPAY).account(1));
     for channel in [2, 3] {
         world.admin(&format!("restore import {channel} lost.csv"));
-        world.admin(&format!("restore finish {channel}"));
+        world.admin(&format!("restore finish {channel} --offer-minutes 0"));
     }
     assert_eq!(requests(&world), ["MANUAL", "MANUAL", "SUCCESS"]);
     for shown in [world.admin("in-doubt"), world.admin("explain M000001 code")] {

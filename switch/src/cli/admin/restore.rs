@@ -3,7 +3,7 @@
 mod bills;
 mod list;
 
-use super::show::{Screen, amount, table};
+use super::show::{Screen, amount, now_ms, table, time};
 use super::{Exit, Failure};
 use crate::admin::api::{
     Done, ForeignCharges, LostPeriod, RestoreDismissRequest, RestoreFinishRequest,
@@ -12,9 +12,10 @@ use crate::admin::api::{
 };
 use crate::admin::client::Client;
 use crate::channel::bill::{CURRENCY, yuan};
+use crate::cli::duration::{MINUTES, whole};
 use crate::cli::print_err;
 use crate::engine::exact_account;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
@@ -42,10 +43,13 @@ pub(super) enum RestoreCommand {
         account: String,
     },
     /// Declare a channel's list complete. This releases the channel, and stops querying the
-    /// provider for unknown orders.
+    /// provider for unknown orders. Until the list reaches the expiry of the channel's lost offers,
+    /// the exit code is 3.
     Finish {
         /// Channel ID.
         channel: u16,
+        #[command(flatten)]
+        offers: Offers,
     },
     /// List the lost charges that no merchant was told about.
     Unclaimed,
@@ -57,6 +61,22 @@ pub(super) enum RestoreCommand {
         #[arg(required = true)]
         ids: Vec<String>,
     },
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Offers {
+    /// No lost offer could be paid later than so many minutes after the restore; default:
+    /// engine.expire_max_h.
+    #[arg(long, value_name = "MINUTES", value_parser = whole(MINUTES, 0..=u32::MAX))]
+    offer_minutes: Option<u32>,
+}
+
+impl Offers {
+    /// When the last lost offer expires, Unix milliseconds.
+    fn end_ms(&self, plan: &RestorePlan) -> u64 {
+        let stated_ms = self.offer_minutes.map(|it| plan.since_ms + u64::from(it) * 60_000);
+        plan.offers_end_ms.min(stated_ms.unwrap_or(u64::MAX))
+    }
 }
 
 pub(super) fn run<W: Write>(
@@ -80,9 +100,7 @@ pub(super) fn run<W: Write>(
             list.import(client, channel)?
         }
         RestoreCommand::Period { account } => import_period(client, &account)?,
-        RestoreCommand::Finish { channel } => {
-            client.post("/v1/restore/finish", &RestoreFinishRequest { channel })?
-        }
+        RestoreCommand::Finish { channel, offers } => finish(client, channel, &offers)?,
         RestoreCommand::Unclaimed => {
             let describe = |it: &Unclaimed| describe_unclaimed(it) + &describe_foreign(&it.foreign);
             return screen.show(&client.get("/v1/restore/unclaimed")?, describe);
@@ -94,6 +112,25 @@ pub(super) fn run<W: Write>(
             });
         }
     })
+}
+
+/// Finishes a channel, unless a lost offer can be paid after its list's end. Only a callback could
+/// then keep that order from counting as unpaid.
+fn finish(client: &Client, channel: u16, offers: &Offers) -> Result<Done, Failure> {
+    let plan: RestorePlan = client.get("/v1/restore/plan")?;
+    let end_ms = offers.end_ms(&plan);
+    let own = plan.channels.iter().find(|it| it.channel == channel && it.offers);
+    // A period can end in the future. The site itself rejects a list that ends before the restore.
+    let listed_ms = own.map(|it| it.covered_ms.min(now_ms().max(plan.since_ms)));
+    if listed_ms.is_some_and(|ms| (plan.since_ms..end_ms).contains(&ms)) {
+        let why = format!(
+            "lost offers at channel {channel} can be paid until {}. Import a list that reaches \
+             that time once it has passed, or state a shorter time with --offer-minutes",
+            time(end_ms)
+        );
+        return Err(Failure::new(Exit::Environment, why));
+    }
+    Ok(client.post("/v1/restore/finish", &RestoreFinishRequest { channel })?)
 }
 
 /// Declares the list complete for a former account until no lost order can be paid, at every

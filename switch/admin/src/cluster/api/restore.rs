@@ -118,6 +118,9 @@ pub struct ChannelPlan {
     /// An import is running or was interrupted, so the list lacks some of its entries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub importing: bool,
+    /// The channel makes offers, so a lost order can still be paid after the restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub offers: bool,
 }
 
 impl ChannelPlan {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 impl Engine {
     /// Whether this channel responds to a charge with an offer.
-    pub(crate) fn has_offers(&self, channel: u16) -> bool {
+    pub fn has_offers(&self, channel: u16) -> bool {
         self.contract(channel).rules.offers
     }
 

@@ -3,13 +3,12 @@
 //! operator may.
 
 use super::super::show::time;
-use super::list;
+use super::{Offers, list};
 use crate::admin::api::{
     ChannelPlan, Done, ReconcileRun, RestoreBillsRequest, RestoreFinishRequest, RestorePlan, Status,
 };
 use crate::admin::client::Client;
 use crate::channel::bill::Layout;
-use crate::cli::duration::{MINUTES, whole};
 use crate::cli::{Exit, Failure, print_err};
 use crate::engine::for_accounts;
 use clap::Args;
@@ -19,10 +18,8 @@ const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Args, Debug)]
 pub(in crate::cli::admin) struct BillsArgs {
-    /// No lost offer could be paid later than so many minutes after the restore; default:
-    /// engine.expire_max_h.
-    #[arg(long, value_name = "MINUTES", value_parser = whole(MINUTES, 0..=u32::MAX))]
-    offer_minutes: Option<u32>,
+    #[command(flatten)]
+    offers: Offers,
     /// The site that downloads the bills. It must keep books.
     #[arg(long, value_name = "ID")]
     site: Option<u16>,
@@ -39,8 +36,7 @@ pub(super) fn run(client: &Client, args: &BillsArgs) -> Result<Done, Failure> {
     if plan.since_ms == 0 {
         return Err(Failure::new(Exit::Failed, "this cluster was not restored with a hold"));
     }
-    let stated_ms = args.offer_minutes.map(|it| plan.since_ms + u64::from(it) * 60_000);
-    let until_ms = plan.offers_end_ms.min(stated_ms.unwrap_or(u64::MAX));
+    let until_ms = args.offers.end_ms(&plan);
     let (mut finished, mut failures) = (Vec::new(), Vec::new());
     for layout in Layout::all() {
         let windows = plan.channels.iter().filter(|it| it.provider == layout.kind);
