@@ -64,10 +64,10 @@ class Deployment(Processes):
     def port(self, kind: int, site: int = 1) -> int:
         return self.base + (site - 1) * SITE_STEP + kind
 
-    def init(self, sites: int = 1, **settings: str) -> None:
+    def init(self, sites: int = 1, *, cell: int = 0, **settings: str) -> None:
         """Writes the files. `settings` are lines for the tables that they are named by."""
         self.sites = range(1, sites + 1)
-        options = [f"--sites={sites}", "--merchants=40", f"--port-base={self.base}"]
+        options = [f"--sites={sites}", "--merchants=40", f"--port-base={self.base}", f"--cell={cell}"]
         self.run(self.payswitch, "init", "--dir=.", *options)
         self.configure("log", "segment_mib = 8\nreserve_mib = 8")
         # A busy machine shall cause no elections.
@@ -86,8 +86,8 @@ class Deployment(Processes):
             raise Failure(f"{file} has no {pattern}")
         path.write_text(text)
 
-    def up(self, sites: int = 1, **settings: str) -> None:
-        self.init(sites, **settings)
+    def up(self, sites: int = 1, *, cell: int = 0, **settings: str) -> None:
+        self.init(sites, cell=cell, **settings)
         self.start_all()
 
     def start_all(self) -> None:

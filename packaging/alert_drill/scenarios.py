@@ -36,14 +36,14 @@ methods = ["QR_CODE"]
 channels = [3]
 """
 CARD_CHANNEL = """[[channels]]
-number = {number}
-name = "cards-{number}"
+number = 2
+name = "cards"
 kind = "iso8583"
 product = "purchase"
 keys = "channels/acquirer-ascii.toml"
 access = ["tcp://{host}"]
 vault.access = "http://{host}"
-terminals = ["SHOP/T{number}"]
+terminals = ["SHOP/T1"]
 currencies.EUR = 978
 refunds = "advice"
 """
@@ -360,13 +360,12 @@ def certificate_of_an_account_is_damaged(it: Deployment) -> Steps:
 
 
 @causes("TraceOverlap")
-def card_channels_share_trace_numbers(it: Deployment) -> Steps:
-    it.up()
+def a_cell_has_no_trace_range(it: Deployment) -> Steps:
+    it.up(cell=1)
     yield
     host = address(it.port(UNUSED))
     it.run(str(it.loadgen), "channel", "--config=cards.toml", "--init=iso8583", f"--listen={host}")
-    channels = "".join(CARD_CHANNEL.format(number=number, host=host) for number in (2, 3))
-    it.edit("site-1.toml", r"^\[keys\]", channels + "[keys]")
+    it.edit("site-1.toml", r"^\[keys\]", CARD_CHANNEL.format(host=host) + "[keys]")
     it.restart()
 
 

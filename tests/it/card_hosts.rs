@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use loadgen_cluster::Setup;
 use serde_json::{Value, json};
 use tests::caller::{payment, with};
-use tests::{Caller, Deployment, Process, done, python, text, wait_until};
+use tests::{Caller, Deployment, Process, assert_fails, done, python, text, wait_until};
 
 /// The example profiles, each with the host's options for it. Merchant n pays by the n-th.
 const PROFILES: [(&str, &str); 3] = [
@@ -25,8 +26,15 @@ fn with_channels() -> (Deployment, u16) {
 }
 
 /// Like `with_channels`, for these profiles and terminals, with extra channel and vault settings.
-fn with_profiles(profiles: [(&str, &str); 3], [keys, vault]: [&str; 2]) -> (Deployment, u16) {
-    let deployment = Deployment::init(3);
+fn with_profiles(profiles: [(&str, &str); 3], extra: [&str; 2]) -> (Deployment, u16) {
+    add_profiles(Deployment::init(3), profiles, extra)
+}
+
+fn add_profiles(
+    deployment: Deployment,
+    profiles: [(&str, &str); 3],
+    [keys, vault]: [&str; 2],
+) -> (Deployment, u16) {
     let port = deployment.port_base() + 40;
     let tls = ["ca = 'certs/ca.pem'", "cert = 'certs/gw-1.pem'", "key = 'certs/gw-1.key'"];
     let (mut entries, lines, inline) = (String::new(), tls.join("\n"), tls.join(", "));
@@ -38,6 +46,7 @@ fn with_profiles(profiles: [(&str, &str); 3], [keys, vault]: [&str; 2]) -> (Depl
             "[[channels]]\nnumber = {}\nname = '{name}'\nkind = 'iso8583'\nproduct = 'purchase'\n\
              keys = '{file}'\naccess = ['tls://127.0.0.1:{}']\nterminals = ['SHOP/{terminal}']\n\
              currencies.EUR = 978\nrefunds = 'advice'\nfence_on_cancel = true\n{lines}\n{keys}\n\
+             trace_range = [{at}00001, {at}99999]\n\
              reply_timeout_ms = 6000\nvault = {{ access = 'https://127.0.0.1:{port}', {inline}{vault} }}\n",
             at + 1,
             port + at,
@@ -144,15 +153,13 @@ fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
 }
 
 #[test]
-fn check_encodes_the_profile_and_warns_of_card_like_tokens() {
+fn check_encodes_the_profile() {
     let (deployment, _) = with_channels();
-    let (file, warning) = (deployment.file("bcd.toml"), "card_like_tokens = false");
+    let file = deployment.file("bcd.toml");
     let profile = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("\u{feff}{}", profile.replace('\n', "\r\n"))).unwrap();
     let output = done(&deployment.check(1));
-    assert!(output.contains("as client of the vault") && !output.contains(warning), "{output}");
-    deployment.edit(warning, "");
-    assert!(done(&deployment.check(1)).contains(warning));
+    assert!(output.contains("as client of the vault"), "{output}");
     fs::write(&file, profile.replace("\"68\"", "\"068\"")).unwrap();
     let rejected = deployment.check(1);
     assert!(!rejected.status.success());
@@ -160,15 +167,43 @@ fn check_encodes_the_profile_and_warns_of_card_like_tokens() {
 }
 
 #[test]
-fn check_names_overlapping_ranges_and_wrong_currencies() {
+fn a_site_does_not_start_if_trace_numbers_may_collide() {
+    let (deployment, port) = with_channels();
+    let assert_rejected = || {
+        let overlap = "the trace numbers of channels bcd and ebcdic overlap";
+        assert!(deployment.start_switch().exits(2).contains(overlap));
+        assert_fails(&deployment.check(1), 2, overlap);
+    };
+    deployment.set("channels[3].trace_range", [299_999, 990_000]);
+    assert_rejected();
+
+    let profile = deployment.read("bcd.toml");
+    deployment.write("bcd.toml", &profile.replace("acquirer = \"1", "acquirer = \"7"));
+    done(&deployment.check(1));
+    assert!(deployment.serve().stop().success());
+
+    deployment.set("channels[3].access", [format!("tls://127.0.0.1:{}", port + 2)]);
+    assert_rejected();
+}
+
+#[test]
+fn a_cell_without_a_trace_range_starts_and_raises_an_alarm() {
+    let setup = Setup { founders: 1, merchants: 3, cell: Some(1), ..Setup::default() };
+    let profiles = PROFILES.map(|(name, _)| (name, name));
+    let (deployment, _) = add_profiles(Deployment::of(setup), profiles, ["", ""]);
+    let profile = deployment.read("bcd.toml");
+    deployment.write("bcd.toml", &profile.replace("acquirer = \"1", "acquirer = \"7"));
+    deployment.unset("channels[2].trace_range");
+    assert!(done(&deployment.check(1)).contains("channel bcd overlap with other cells"));
+    let _switch = deployment.serve();
+    let alarms = deployment.status().unwrap()["alarms"].to_string();
+    let is_named = |(name, _)| alarms.contains(&format!("card channel {name} may overlap"));
+    assert_eq!(PROFILES.map(is_named), [false, true, false], "{alarms}");
+}
+
+#[test]
+fn check_names_wrong_currencies_and_terminals() {
     let (deployment, _) = with_channels();
-    for (at, range, overlaps) in
-        [(1, [1, 10_000], 3), (2, [10_001, 20_000], 2), (3, [20_000, 990_000], 1)]
-    {
-        deployment.set(&format!("channels[{at}].trace_range"), range);
-        let output = done(&deployment.check(1));
-        assert_eq!(output.matches(" overlap. ").count(), overlaps, "{output}");
-    }
     deployment.edit("EUR = 978", "RUB = 810");
     assert!(done(&deployment.check(1)).contains("ISO 4217 has 643"));
     deployment.edit("RUB = 810", "JPY = 978");
@@ -177,27 +212,6 @@ fn check_names_overlapping_ranges_and_wrong_currencies() {
     let output = text(&rejected);
     assert!(!rejected.status.success() && output.contains("would charge EUR"), "{output}");
     assert!(output.contains("TERMINAL9 exceeds the 8 characters"), "{output}");
-}
-
-#[test]
-fn check_warns_if_a_profile_is_silent_on_unmatched_reversals() {
-    let (deployment, _) = with_channels();
-    let (file, key) = (deployment.file("bcd.toml"), "confirms_unmatched_reversals");
-    assert!(!done(&deployment.check(1)).contains(key));
-    fs::write(&file, fs::read_to_string(&file).unwrap().replace(key, "#")).unwrap();
-    assert!(done(&deployment.check(1)).contains(&format!("channel bcd lacks {key}")));
-}
-
-#[test]
-fn overlapping_trace_ranges_raise_an_alarm() {
-    let (deployment, _) = with_channels();
-    for (at, range) in [(1, [1, 10_000]), (2, [10_001, 20_000]), (3, [20_000, 990_000])] {
-        deployment.set(&format!("channels[{at}].trace_range"), range);
-    }
-    let _switch = deployment.serve();
-    let alarms = deployment.status().unwrap()["alarms"].to_string();
-    let is_named = |(name, _)| alarms.contains(&format!("card channel {name} may overlap"));
-    assert_eq!(PROFILES.map(is_named), [false, true, true], "{alarms}");
 }
 
 /// Merchant, profile, terminal, and the host's decline, its advice and an unlisted code.
@@ -210,7 +224,7 @@ const DIALECTS: [(&str, &str, &str, [&str; 3]); 3] = [
 #[test]
 #[ignore = "needs Python: .ci/run tests"]
 fn each_dialect_pays_declines_reverses_and_refunds() {
-    let keys = ["refund_plan_ms = [100]\ntrace_range = [500001, 599999]", ", details = true"];
+    let keys = ["refund_plan_ms = [100]", ", details = true"];
     let (deployment, port) = with_profiles(DIALECTS.map(|it| (it.1, it.2)), keys);
     deployment.set("engine.sync_wait_ms", 100);
     let mut hosts = Command::new(python());
@@ -219,7 +233,7 @@ fn each_dialect_pays_declines_reverses_and_refunds() {
     let hosts = Process::start("the hosts", hosts, &deployment.file("hosts.out"));
     let switch = deployment.serve_providers();
     let caller = Caller::new(&deployment);
-    for (mch_id, _, terminal, _) in DIALECTS {
+    for (range, (mch_id, _, terminal, _)) in ('1'..).zip(DIALECTS) {
         done(&deployment.admin(&["account", mch_id, "iso8583", &format!("SHOP/{terminal}/5411")]));
         for (order, amount) in
             [("lost", 7), ("declined", 8), ("unlisted", 9), ("undone", 10), ("paid", 1_250)]
@@ -227,7 +241,7 @@ fn each_dialect_pays_declines_reverses_and_refunds() {
             pay(&caller, &format!("{mch_id}/{order}"), amount);
         }
         let paid = caller.ends(&format!("{mch_id}/paid"), "PAID");
-        assert!(paid["channel_ref"].as_str().unwrap()[13..].starts_with('5'), "{paid}");
+        assert!(paid["channel_ref"].as_str().unwrap()[13..].starts_with(range), "{paid}");
         for amount in [7, 250] {
             let refund = json!({"amount": amount, "currency": "EUR"}).to_string();
             caller.send("PUT", &format!("{mch_id}/paid/refunds/{amount}"), &refund);

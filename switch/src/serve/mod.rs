@@ -43,7 +43,7 @@ pub use crate::failure::ServeError;
 use crate::failure::environment;
 use crate::gateway::{DRAIN_GRACE_MAX, GatewayServer};
 use crate::http::HttpServer;
-use crate::link::iso8583::CardLink;
+use crate::link::iso8583::{CardLink, check_traces};
 use crate::link::links::{AnyLink, Links};
 use crate::link::native::NativeLink;
 use crate::link::provider::ProviderLink;
@@ -93,6 +93,9 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let started = Instant::now();
     crate::open_files::raise(config.site_connections());
     let config_error = |error: &dyn std::fmt::Display| ServeError::Config(error.to_string());
+    if !config.this_site().witness {
+        check_traces(&config).map_err(|error| config_error(&error))?;
+    }
     empty_volume::check(&config)?;
     storage::disk::make_dir(&config.data_dir)
         .map_err(|error| environment(&config.data_dir, &error))?;

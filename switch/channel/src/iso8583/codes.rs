@@ -73,7 +73,8 @@ pub(super) struct Codes {
     /// Whether the host reports a duplicate refund only if it has booked the first copy.
     pub(super) duplicate_refund_booked: bool,
     /// Whether the host also confirms a reversal that finds no purchase, which may still arrive. A
-    /// "duplicate" response to a repeat then does not prove that the purchase was undone.
+    /// "duplicate" response to a repeat then does not prove that the purchase was undone. `None`
+    /// means `true`, which is safe at every host.
     pub(super) confirms_unmatched_reversals: Option<bool>,
 }
 

@@ -119,11 +119,6 @@ impl Profile {
         self.authorisation.is_some() && self.capture.is_some() && self.void.is_some()
     }
 
-    /// Whether the profile says how the host responds to a reversal that finds no purchase.
-    pub fn states_unmatched_reversals(&self) -> bool {
-        self.codes.confirms_unmatched_reversals.is_some()
-    }
-
     /// Whether the host accepts network messages.
     pub fn has_network(&self) -> bool {
         self.network.is_some()

@@ -65,7 +65,7 @@ impl Acquirer {
         let (text, standard) = (code.as_str(), codes.standard());
         let (is_duplicate, is_partial) =
             (text == standard.duplicate, standard.partial.contains(&text));
-        let confirms_unmatched = codes.confirms_unmatched_reversals == Some(true);
+        let confirms_unmatched = codes.confirms_unmatched_reversals.unwrap_or(true);
         let (status, amount) = match call.purpose {
             // A host that confirms unmatched reversals also confirms the void of an authorisation
             // that is already captured, so its confirmation does not prove a void.

@@ -8,6 +8,7 @@ use crate::config::http::HttpConfig;
 use crate::config::{Config, ConfigError, merchants};
 use crate::engine::merchant::Merchant;
 use crate::http::{HttpError, ReloadedSettings};
+use crate::link::iso8583::check_traces;
 use crate::secret::{Kek, SecretError, User};
 use crate::serve;
 use crate::tls::{ApiServerTls, Certificate, EndpointKeys, SiteTls, TlsError};
@@ -65,6 +66,7 @@ fn read_site(path: &Path) -> Result<SiteFiles, ReadError> {
     };
     let mut certificates = SiteTls::read(&config, &EndpointKeys::ephemeral()?)?.certificates();
     certificates.extend(serve::check_keys(&config.channels)?);
+    check_traces(&config)?;
     config.api_server().as_ref().map(ReloadedSettings::read).transpose()?;
     config.books.as_ref().map(|books| read_key(&books.receipt_key)).transpose()?;
     Ok(SiteFiles { config, kek, merchants, certificates })

@@ -15,7 +15,7 @@ mod vault;
 mod warnings;
 
 pub use files::{CardTls, check};
-pub use warnings::warnings;
+pub use warnings::{check_traces, warnings};
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -86,7 +86,7 @@ impl CardLink {
         let tls = CardTls::read(channel, cards).map_err(invalid)?;
         let state = metrics.channel(channel.id).map(|it| Arc::clone(&it.provider));
         let state = state.unwrap_or_default();
-        state.trace_overlap.set(warnings::has_trace_overlap(config, (channel, cards)).into());
+        state.trace_overlap.set(warnings::overlaps_other_cells(config, cards).into());
         let (site, sites) = (config.site.into(), config.sites.len() as u32);
         let settings = Settings::new(channel, cards, site, sites, Arc::clone(&state), cluster_view);
         let (events, receiver) = mpsc::unbounded_channel();

@@ -149,11 +149,11 @@ fn a_response_is_checked_against_its_request() {
 #[test]
 fn the_profile_decides_what_ends_a_repeat() {
     let listed = &*format!("{ASCII}reversed = ['68', '79']\nnot_found = ['76']");
-    let unstated = &*ASCII.replace("confirms_unmatched_reversals = true", "");
+    let strict = &*ASCII.replace("unmatched_reversals = true", "unmatched_reversals = false");
     let booked = &*format!("{ASCII}duplicate_refund_booked = true");
     for (profile, operation, mti, codes, expected) in [
         (ASCII, FollowUp, 230, "94", None),
-        (unstated, Reverse, 430, "94", None),
+        (strict, Reverse, 430, "94", None),
         (booked, FollowUp, 230, "94", Some((Success, 1_250))),
         (listed, Reverse, 430, "00 68 79", Some((Reversed, 0))),
         (listed, Reverse, 430, "25 76", Some((NotFound, 0))),
@@ -175,9 +175,11 @@ fn the_profile_decides_what_ends_a_repeat() {
 
 #[test]
 fn a_duplicate_proves_nothing_at_a_host_that_confirms_unmatched_reversals() {
-    let response = |code| evidence(ASCII, &send(Reverse, 1, true), 430, &[(39, code)]);
-    assert!(matches!(response("00"), Some(Evidence::Response { status: Reversed, .. })));
-    assert!(matches!(response("94"), Some(Evidence::Inconclusive { .. })));
+    for profile in [ASCII, &ASCII.replace("confirms_unmatched_reversals = true", "")] {
+        let response = |code| evidence(profile, &send(Reverse, 1, true), 430, &[(39, code)]);
+        assert!(matches!(response("00"), Some(Evidence::Response { status: Reversed, .. })));
+        assert!(matches!(response("94"), Some(Evidence::Inconclusive { .. })));
+    }
 }
 
 #[test]
