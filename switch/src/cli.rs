@@ -29,6 +29,8 @@ use crate::http::{self, HttpError};
 use crate::messages;
 use crate::signals::Signals;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use rustix::fs::Mode;
+use rustix::process::umask;
 use std::ffi::OsString;
 use std::fmt;
 use std::io::Write as _;
@@ -163,6 +165,7 @@ pub fn run(version: &'static str, serve: impl FnOnce(&Path) -> Result<(), Failur
     let cli = help::parse(Cli::command().version(version), &Vec::from_iter(std::env::args_os()))
         .and_then(|matches| Cli::from_arg_matches(&matches))
         .unwrap_or_else(|error| error.exit());
+    cli.command.close_new_files();
     let mut out = std::io::BufWriter::new(std::io::stdout());
     let result = cli.run(&mut out, serve).and(finish(&mut out));
     match result {
@@ -172,6 +175,20 @@ pub fn run(version: &'static str, serve: impl FnOnce(&Path) -> Result<(), Failur
                 print_err(format_args!("payswitch: {}", failure.message));
             }
             ExitCode::from(failure.exit as u8)
+        }
+    }
+}
+
+impl Command {
+    /// Closes all that this process and its children create to other users, because data, books,
+    /// bills and backups identify payers. The inherited umask still decides about the group.
+    fn close_new_files(&self) {
+        // Root runs these for other users. They write no data, and set their secrets' modes.
+        if !matches!(
+            self,
+            Self::Init(_) | Self::Certificate(_) | Self::Ca { .. } | Self::Pages { .. }
+        ) {
+            umask(umask(Mode::RWXO) | Mode::RWXO);
         }
     }
 }

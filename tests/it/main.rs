@@ -35,6 +35,7 @@ mod drill;
 mod empty_volume;
 mod events;
 mod examine;
+mod file_modes;
 mod fixed;
 mod full_disk;
 mod gateways;

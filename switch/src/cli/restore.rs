@@ -127,12 +127,13 @@ pub(super) fn run(
     print(out, format_args!("{}", warning(&backup)))?;
     confirm(out, input, &saved, "nothing was restored")?;
 
+    let parents = missing_parents(config);
     let destination = Destination::prepare(config)?;
     files.copy_keys()?;
     keys.install(&config.keys.kek).map_err(Error::io(&config.keys.kek))?;
     let (payments, ids) = rebuild(&backup, config)?;
     files.write_configurations()?;
-    chown_to_site_user(config).map_err(Error::io(&config.data_dir))?;
+    chown_to_site_user(config, &parents).map_err(Error::io(&config.data_dir))?;
     destination.complete()?;
     let (warning, site, cluster) = (ids.warning(), config.site, config.cluster);
     let restored = format!("restored {payments} payments to site {site} of the new cluster");
@@ -228,13 +229,25 @@ fn require_stopped(saved: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The folders that a restore creates on the way to the configuration, the data and the books.
+fn missing_parents(config: &Config) -> Vec<&Path> {
+    let books = config.books.iter().map(|it| &it.dir);
+    let all = [&config.path, &config.data_dir].into_iter().chain(books);
+    let parents = all.flat_map(|it| it.ancestors().skip(1));
+    parents.filter(|it| !it.as_os_str().is_empty() && !it.exists()).collect()
+}
+
 /// When run as root, gives the data to the owner of `data_dir`, or else of the key-encryption key.
-fn chown_to_site_user(config: &Config) -> io::Result<()> {
+/// Its group gets the new `parents`, which are closed to other users.
+fn chown_to_site_user(config: &Config, parents: &[&Path]) -> io::Result<()> {
     let owners = [&config.data_dir, &config.keys.kek].map(|path| User::owner_of(path));
     let user = owners.into_iter().flatten().find(|owner| owner.id != 0);
     let Some(user) = user.filter(|_| rustix::process::geteuid().is_root()) else {
         return Ok(());
     };
+    for dir in parents.iter().filter(|it| it.exists()) {
+        chown(dir, None, Some(user.group))?;
+    }
     let give = |path: &Path| chown(path, Some(user.id), Some(user.group));
     let mut pending = vec![config.worker_log().dir, config.data_dir.join(HISTORY)];
     pending.extend(config.books.iter().map(|it| it.dir.clone()).filter(|dir| dir.exists()));
