@@ -447,13 +447,16 @@ impl Validator<'_> {
             self.server_name(format_args!("{at}.server_name"), &channel.server_name);
         } else {
             self.range(format_args!("{at}.access (entries)"), channel.access.len(), 1, 8);
-            let urls = channel.access.iter().filter(|_| channel.cards.is_none());
-            for url in urls.filter(|url| AccessUrl::parse(url).is_none()) {
-                self.reject(
-                    format_args!("{at}.access"),
-                    url,
-                    "https://NAME or https://NAME:PORT; http:// on loopback",
-                );
+            for url in channel.access.iter().filter(|_| channel.cards.is_none()) {
+                let allowed = match AccessUrl::parse(url) {
+                    None => "https://NAME or https://NAME:PORT; http:// on loopback",
+                    Some(it) if super::providers::is_sandbox(&it.host) && !channel.sandbox => {
+                        "a production address, because this sandbox would report test money as \
+                         PAID. In a test deployment, set sandbox = true on the channel"
+                    }
+                    Some(_) => continue,
+                };
+                self.reject(format_args!("{at}.access"), url, allowed);
             }
         }
         let connections_max = if channel.product().is_some() { 8_192 } else { 64 };

@@ -22,6 +22,9 @@ const NATIVE_KEYS: [&str; 12] = [
 ];
 const ADAPTER_KEYS: [&str; 3] = ["product", "keys", "access"];
 
+/// The domains of Alipay's and UnionPay's sandboxes. The other providers publish none.
+const SANDBOXES: [&str; 2] = [".alipaydev.com", ".test.95516.com"];
+
 /// The minimum and maximum of the default `connections`. The limit on open files decides.
 const POOL_SIZE: (u16, u16) = (256, 2_048);
 
@@ -33,6 +36,12 @@ const RECURRING_PER_SECOND: i64 = 100;
 
 pub(super) fn is_wallet(product: &Product) -> bool {
     product.provider().and_then(|it| it.brand.as_ref()).is_some_and(|it| it.wallet.is_some())
+}
+
+/// Whether a host is a provider's sandbox, whose test money would be reported as paid.
+pub(super) fn is_sandbox(host: &str) -> bool {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    SANDBOXES.iter().any(|domain| host.ends_with(domain))
 }
 
 /// Sizes the pools of channels without `connections`. Together they get a quarter of the open
@@ -59,7 +68,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
             return Err(format!("unknown variant `{kind}`, expected one of `native`{kinds}"));
         }
         return first_set(&ADAPTER_KEYS)
-            .or_else(|| first_set(&["refund_plan_ms", "proxy", "account_set"]))
+            .or_else(|| first_set(&["refund_plan_ms", "proxy", "account_set", "sandbox"]))
             .map_or(Ok(()), |key| Err(format!("{key}: not allowed for kind {kind:?}")));
     }
     let has_choice =

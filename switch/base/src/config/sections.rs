@@ -384,6 +384,9 @@ pub struct ChannelSection {
     /// Adapters only: the provider's URLs, in order of preference.
     #[serde(default)]
     pub access: Vec<String>,
+    /// Adapters only: whether `access` may name a provider's sandbox, which moves no money.
+    #[serde(default)]
+    pub sandbox: bool,
     /// Adapters only: the HTTP proxy that connections go through.
     #[serde(default)]
     pub proxy: Option<super::Proxy>,

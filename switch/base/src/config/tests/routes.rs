@@ -177,3 +177,24 @@ fn mainland_and_global_channels_of_one_account_set_share_their_keys_file() {
     let error = with("keys = 'channels/hk.toml'").unwrap_err();
     assert!(error.contains("channels[2].keys") && error.contains("wechat-code"), "{error}");
 }
+
+#[test]
+fn a_providers_sandbox_needs_its_key() {
+    for host in [
+        "openapi-sandbox.dl.alipaydev.com",
+        "OpenAPI.AlipayDev.com.:443/",
+        "gateway.test.95516.com",
+    ] {
+        let text =
+            valid_file() + &BARCODE.replace(".com\"]", &format!(".com\", 'https://{host}']"));
+        let error = parse(&text).unwrap_err();
+        assert!(
+            error.contains("channels[1].access") && error.contains("sandbox = true"),
+            "{error}"
+        );
+        parse(&text.replace(PRODUCT, &format!("{PRODUCT}\nsandbox = true"))).unwrap();
+    }
+    for host in ["openapi.alipay.com", "gateway.95516.com"] {
+        parse(&(valid_file() + &BARCODE.replace("api.mch.weixin.qq.com", host))).unwrap();
+    }
+}
