@@ -3,6 +3,7 @@
 //! The transcript is meant for bug reports, so a provider's text reaches it only through a
 //! [`Redactor`](crate::channel::redact::Redactor).
 
+mod app_secret;
 mod bill;
 pub(crate) mod https;
 mod order;

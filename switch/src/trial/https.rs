@@ -1,7 +1,7 @@
 //! The checks of a provider that is reached over HTTP: files, addresses, clock and credentials.
 
 use super::transcript::Transcript;
-use super::{Keys, TIMEOUT, Trial, bill, order, random, text};
+use super::{Keys, TIMEOUT, Trial, app_secret, bill, order, random, text};
 use crate::channel::keys::ClientCertificate;
 use crate::channel::wechatpay::{BARCODE_V2, agreement, recurring};
 use crate::channel::{Adapter, HttpRequest, ProbeError, Product, Unverified};
@@ -47,6 +47,7 @@ pub(crate) fn check(trial: &Trial<'_>, product: &'static Product, transcript: &m
             order::check(trial, &provider, &access, transcript);
             provider.check_contract(trial, &access, transcript);
         }
+        app_secret::check(trial, &provider, transcript);
         bill::check(trial, &provider, &access, transcript);
     }
     transcript.skip_rest(&CHECKS);

@@ -161,6 +161,34 @@ fn an_accounts_own_secret_identifies_its_payers_and_never_appears() {
 }
 
 #[test]
+fn try_tests_the_secret_with_which_the_accounts_payers_sign_in() {
+    let world = World::with_own_appid(|it| it);
+    let run =
+        |account: &str| world.deployment.run(&format!("try wechat-order --account {account}"));
+    let shows = |account: &str, line: &str| {
+        let printed =
+            tests::wait_for(line, || Some(text(&run(account))).filter(|it| it.contains(line)));
+        assert!(!printed.contains(SECRET) && !printed.contains(WRONG_SECRET), "{printed}");
+    };
+    let (own, partner) = (world.own_account(), world.wallets[0].partner().join("/"));
+    let (passed, rejected) =
+        ("passed     AppSecret", "WeChat rejects the AppSecret, errcode 40125");
+    assert!(!done(&run(&own)).contains("AppSecret"), "nobody signs in to pay it");
+
+    let file = "channels/wechat_app.secret";
+    let checkouts = world.deployment.read(file);
+    world.deployment.write(file, WRONG_SECRET);
+    assert_fails(&run(&partner), 1, rejected);
+    world.deployment.write(file, &checkouts);
+    assert!(done(&run(&partner)).contains(passed));
+
+    done(&world.put_keys("app_secret=wrong.secret"));
+    shows(&own, &format!("failed     AppSecret: {APPID}: {rejected}"));
+    done(&world.put_keys("app_secret=own.secret"));
+    shows(&own, passed);
+}
+
+#[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn no_edit_moves_a_secret_to_another_appid() {
     let world = World::with_own_appid(|it| it.set("log.first_level", 13));

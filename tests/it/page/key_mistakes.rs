@@ -139,7 +139,7 @@ fn one_operator_adds_a_service_account_to_an_unused_account() {
 fn configure(deployment: &Deployment, barcodes: &str) -> Wallet {
     let wallet = deployment.wallet(Provider::WeChat, "");
     deployment.receive_callbacks();
-    wallet.keys().set("server_ip", "127.0.0.1");
+    wallet.keys().set("server_ip", "127.0.0.1").set("oauth_api", &*wallet.url);
     let file = "channels/wechat.toml";
     deployment.write(file, deployment.read(file).split("[[accounts]]").next().unwrap());
     for product in [barcodes, "order"] {

@@ -5,13 +5,14 @@ use crate::channel::HttpRequest;
 use crate::channel::keys::ClientCertificate;
 use crate::channel::redact::Redactor;
 use crate::config::{AccessUrl, ChannelSection, Proxy};
-use crate::egress::Egress;
+use crate::egress::{self, Egress};
 use crate::link::blocking::block_on;
 use crate::link::send_by::SendBy;
 use crate::link::stream;
 use crate::tls;
 use rustls::ClientConfig;
 use std::io::Write;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -34,8 +35,17 @@ impl Client {
     /// Creates a client with a channel's CAs and proxy.
     pub(crate) fn of(channel: &ChannelSection, timeout: Duration) -> Result<Self, String> {
         let ca = Some(&*channel.ca).filter(|path| !path.as_os_str().is_empty());
+        Self::with(ca, channel.proxy.clone(), timeout)
+    }
+
+    /// Creates a client that trusts the CAs in `ca`, or else the public ones.
+    pub(crate) fn with(
+        ca: Option<&Path>,
+        proxy: Option<Proxy>,
+        timeout: Duration,
+    ) -> Result<Self, String> {
         let tls = tls::provider_client(ca).map_err(|error| error.to_string())?;
-        Ok(Self { proxy: channel.proxy.clone(), ..Self::new(tls, timeout) })
+        Ok(Self { proxy, ..Self::new(tls, timeout) })
     }
 
     /// Shortens the timeouts as `deadline` approaches.
@@ -73,6 +83,14 @@ impl Client {
                 Ok(_) => Err(format!("{access}: the connection ended without a response")),
                 Err(_) => Err(format!("{access}: no response in time")),
             }
+        })
+    }
+
+    /// Returns the body of the response to a GET, sent as a payer's sign-in is.
+    pub(crate) fn get(&self, server: (&str, u16), path: String) -> Result<Vec<u8>, String> {
+        block_on(async {
+            let response = egress::get(server, self.proxy.as_ref(), &self.tls, path);
+            Ok(timeout(self.next_timeout(), response).await.or(Err("no response in time"))??.into())
         })
     }
 

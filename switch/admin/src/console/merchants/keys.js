@@ -104,7 +104,7 @@ export function waiting_keys(keys, after, account) {
     ${pending ? notice("wait", html`<span>${t("The new keys are pending. They take over when the provider accepts them.")}</span>${discard(pending)}`) : nothing}`;
 }
 
-/** Explains why payers cannot sign in, which no test shows. Any site may have tried it. @param {Account} account */
+/** Explains why payers cannot sign in at some site, which a test at this one may not show. @param {Account} account */
 function sign_in_fault(account) {
   const all = [...samples].filter(([site]) => is_fresh(site)).flatMap(([, { status }]) => status.channels);
   const errcode = all.map(it => it.rejected_app_secrets?.[key_owner(account).account]).find(Boolean);
