@@ -67,6 +67,7 @@ struct Platform {
     code_id: String,
     site: Process,
     _channel: Process,
+    _wallet: tests::Wallet,
 }
 
 #[test]
@@ -124,15 +125,17 @@ impl Platform {
         assert_fails(&deployment.check(1), 2, "checkout.portal_key equals checkout.link_key");
         deployment.set("checkout.portal_key", "b.key");
         deployment.settings("merchants.toml").set("merchants[2].addresses", ["203.0.113.7"]);
+        let wallet = deployment.wallet_for_codes();
         let (_channel, site, all) =
             (deployment.channel(&[]), deployment.serve(), Caller::new(&deployment));
+        deployment.assign("*", &wallet);
         for (payment, store) in [("here", STORE), ("elsewhere", "望京"), ("M000002/theirs", STORE)]
         {
             sell(&all, payment, store);
         }
         let code = all.call("POST", &format!("/v1/codes/{OWN}"), &json!({ "request_id": "first" }));
         let code_id = code.json()["id"].as_str().unwrap().to_owned();
-        Self { deployment, all, code_id, site, _channel }
+        Self { deployment, all, code_id, site, _channel, _wallet: wallet }
     }
 
     fn browse(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Response {

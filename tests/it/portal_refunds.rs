@@ -108,7 +108,9 @@ fn a_refund_happens_once_within_its_limit_and_has_its_author() {
     let (deployment, shop) = (Deployment::init(2), Shop::open());
     add_portal(&deployment, "site-1.toml");
     deployment.set("http.webhook_networks", ["127.0.0.1"]).add(&signed(&shop.table("all", "*")));
+    let wallet = deployment.wallet_for_codes();
     let (_channel, _site) = (deployment.channel(&[]), deployment.serve());
+    deployment.assign("*", &wallet);
     the_log_names_users_but_no_staff(&deployment);
     the_limit_covers_all_refunds_of_a_payment(&deployment);
     a_clerk_refunds_only_in_its_store(&deployment);
@@ -312,7 +314,9 @@ fn the_logs_month_is_the_merchants() {
     let months = [first.plus(-1), first].map(month_of);
     // An hour before the month ends in UTC, the next one has begun only in the east.
     deployment.set_time(first.start_ms() - 3_600_000);
+    let wallet = deployment.wallet_for_codes();
     let (_channel, _site) = (deployment.channel(&[]), deployment.serve());
+    deployment.assign("*", &wallet);
     let api = Caller::new(&deployment);
     for (mch, offset, expected) in [(SHOP, "+08:00", [0, 1]), ("M000002", "-05:00", [1, 0])] {
         done(&deployment.admin_line(&format!("limit set {mch} --utc-offset={offset}")));

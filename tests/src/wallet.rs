@@ -143,6 +143,16 @@ impl Deployment {
         channel
     }
 
+    /// Starts Alipay, and routes QR codes to it. A merchant needs a wallet to create a collection
+    /// code, so [assign](Self::assign) it too.
+    pub fn wallet_for_codes(&self) -> Wallet {
+        let wallet = self.wallet(Provider::Alipay, "");
+        self.connect(&wallet, "order");
+        self.route(["QR_CODE"], [self.all_sites().count("channels")]);
+        self.receive_callbacks();
+        wallet
+    }
+
     /// Appends a route, and returns it.
     pub fn route(&self, methods: impl Into<Value>, channels: impl Into<Value>) -> Settings {
         let route = self.all_sites().push("routes");

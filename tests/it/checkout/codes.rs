@@ -61,6 +61,35 @@ fn version(store: &Value) -> Value {
 }
 
 #[test]
+fn a_code_that_nobody_could_pay_is_not_created() {
+    let world = World::with(|it| {
+        let band = it.route(["QR_CODE"], [2]);
+        band.set("amount_min", 1_000).set("amount_max", 2_000).set("merchants", [OTHER]);
+        it.set("routes[0].merchants", [SHOP])
+    });
+    let create =
+        |options: &str| world.deployment.admin_line(&format!("merchant code create {options}"));
+    world.admin(&format!("limit set {SHOP} --single-max 5000"));
+    for (options, cause) in [
+        (format!("{SHOP} --currency JPY"), "no wallet for this currency"),
+        (format!("{SHOP} --amount 5001"), "SINGLE_LIMIT_EXCEEDED"),
+        (format!("{OTHER} --max-amount 999"), "NO_ROUTE"),
+    ] {
+        tests::assert_fails(&create(&options), 1, cause);
+    }
+    let path = format!("codes/{SHOP}");
+    let rejected = world.api("POST", &path, &json!({ "request_id": "1", "currency": "USD" }));
+    assert_eq!(rejected["code"], "NO_ROUTE", "{rejected}");
+    assert_eq!(world.api("GET", &path, &Value::Null)["codes"], json!([]));
+
+    // Some of their amounts can be paid.
+    done(&create(OTHER));
+    let code = world.api("POST", &path, &json!({ "request_id": "1" }));
+    world.admin(&format!("merchant suspend {SHOP} --note leak"));
+    world.admin(&format!("merchant code reset {SHOP} {} --grace 0s", code["id"].as_str().unwrap()));
+}
+
+#[test]
 fn a_crowd_behind_one_address_gets_through() {
     let world = World::with(|it| it.set("checkout.queries_per_second", 100_000));
     let code = world.admin(&format!("merchant code create {SHOP} --amount 100"));

@@ -7,7 +7,7 @@ mod links;
 mod payers;
 mod service_accounts;
 
-use super::{SHOP, World, code_id};
+use super::{OTHER, SHOP, World, code_id};
 use crate::browser::Browser;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -214,7 +214,8 @@ fn a_printed_code_is_paid_inside_alipay_and_dead_ends_are_explained() {
     tests::Caller::new(&it.world.deployment).impatient().post(&format!("/v1/links/{SHOP}/b/close"));
     it.browser.open_tab(&unopened);
     it.browser.shows("[data-state=closing] h2", "was cancelled");
-    let unpayable = it.world.admin(&format!("merchant code create {SHOP} --currency USD"));
+    let unpayable = it.world.admin(&format!("merchant code create {OTHER}"));
+    it.world.admin(&format!("account {OTHER} wechatpay "));
     it.scan("wechat", &unpayable);
     it.browser.shows("#advice", "No payment method");
     it.browser.open_tab(&brief);

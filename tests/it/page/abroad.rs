@@ -10,6 +10,7 @@ use crate::proposals::with_global_account;
 fn staff_set_up_a_merchant_abroad() {
     let deployment = &with_global_account();
     deployment.set("admin.checkout_url", "http://127.0.0.1:1");
+    deployment.route(["QR_CODE"], [2, 3]);
     let _switch = deployment.serve();
     let mut page = Browser::open(tests::browser(), &deployment.file(""), "about:blank");
     page.log_in(&deployment.login_link("admin"));

@@ -277,6 +277,7 @@ fn a_store_is_created_reset_and_removed(desk: &mut Desk) {
 }
 
 fn a_collection_code_is_printed_and_revoked(desk: &mut Desk) {
+    desk.assign_wallet("shop");
     desk.page.click("New code");
     desk.page.fill("store", "<一号店>");
     desk.page.fill("amount", "2,000");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::cluster::Cluster;
 use tests::gateway::now_ms;
-use tests::{Process, browser, wait_until};
+use tests::{Process, Wallet, browser, wait_until};
 
 use crate::browser::{Browser, Tab};
 use crate::cluster::wait_for_balanced_leaders;
@@ -26,6 +26,7 @@ pub(super) struct Desk {
     pub(super) caller: Caller,
     downloads: TempDir,
     _api_server: Process,
+    wallet: Wallet,
 }
 
 pub(super) fn story_of(order: &str) -> String {
@@ -46,6 +47,7 @@ impl Desk {
         let plan = cluster.deployment.file("channel.plan");
         std::fs::write(&plan, "").unwrap();
         let channel = cluster.deployment.channel(&["--plan", plan.to_str().unwrap()]);
+        let wallet = cluster.deployment.wallet_for_codes();
         cluster.start();
         wait_for_balanced_leaders(&cluster, 1);
         let (_api_server, caller) =
@@ -53,11 +55,16 @@ impl Desk {
         let downloads = tempfile::tempdir().unwrap();
         let url = format!("http://{}/", cluster.deployment.address("admin", "listen"));
         let page = Browser::open(program, downloads.path(), &url.replace("127.0.0.1", "localhost"));
-        let desk = Self { page, cluster, channel, caller, downloads, _api_server };
+        let desk = Self { page, cluster, channel, caller, downloads, _api_server, wallet };
         desk.pay(ORDER, "PAID");
         let refund = json!({ "amount": 250, "currency": "CNY", "reason": MARKUP });
         desk.put(&format!("{ORDER}/refunds/{REFUND}"), &refund, "SUCCESS");
         desk
+    }
+
+    /// Gives a merchant the wallet that its collection codes need.
+    pub(super) fn assign_wallet(&self, merchant: &str) {
+        self.cluster.admin(1, &["account", merchant, "alipay", &self.wallet.account(0)]);
     }
 
     fn pay(&self, id: &str, state: &str) {

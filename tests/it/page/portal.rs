@@ -45,7 +45,9 @@ fn an_owner_goes_from_the_platform_to_a_refund_a_receipt_and_a_new_code() {
     add_checkout(&cluster.deployment, "http.toml");
     cluster.deployment.write("portal.key", &"6".repeat(64));
     cluster.deployment.settings("http.toml").set("checkout.portal_key", "portal.key");
+    let wallet = cluster.deployment.wallet_for_codes();
     let (cluster, _channel) = cluster.serve();
+    cluster.admin(1, &["account", SHOP, "alipay", &wallet.account(0)]);
     let _server = cluster.deployment.api_server();
     let mut shop = Shop::open(cluster);
 

@@ -185,6 +185,7 @@ fn amounts_are_searched(desk: &mut Desk) {
 }
 
 fn stores_and_last_digits_are_searched(desk: &mut Desk) {
+    desk.assign_wallet("M000001");
     desk.cluster.admin(1, &["merchant", "code", "create", "M000001", "--store", "望京一店"]);
     desk.cluster.admin(1, &["merchant", "store", "create", "M000002", "望京二店"]);
     let mut body: Value = serde_json::from_str(&order(777)).unwrap();

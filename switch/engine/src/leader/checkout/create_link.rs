@@ -1,6 +1,6 @@
 //! Creates payment links for merchants (LINK requests) and staff. A link is logged as a marker: a
 //! record that occupies an order ID but is not a payment. The link's payments ("tries") have the
-//! order IDs `ID*1` to `ID*9`.
+//! order IDs `ID*1` to `ID*9`. New collection codes get the same check of their terms.
 
 use super::links::{NewMarker, Requester, encode_tags, tags_of};
 use crate::input::{Now, Origin, PayInput};
@@ -11,10 +11,11 @@ use crate::order::PayFlags;
 use crate::payer::encode_fields;
 use crate::record::put_text;
 use crate::routing::{RoutingInput, WALLETS_TAG, agreement};
+use crate::settings::codes;
 use crate::{Engine, LINK_LIFE_MAX_MS, Outputs, RejectKind, Rejection};
 use protocol::code::{Code, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
-use protocol::message::{Tags, WalletRoute};
+use protocol::message::{CodeTerms, Tags, WalletRoute};
 use protocol::money::{Amount, Currency};
 
 /// How far the caller's clock may be ahead.
@@ -141,15 +142,53 @@ impl Engine {
             let why = "a link cannot sign an agreement, so remove the `to.*.sign_` tags";
             return Err(PayError::invalid("tags").because(why));
         }
+        self.check_payable(merchant, (amount, currency), link.tags, now)?;
+        self.take_link_rate(merchant, now)?;
+        Ok(self.propose_marker(merchant, origin, link, now, out))
+    }
+
+    /// Rejects a collection code that no payer could pay.
+    pub(crate) fn check_code(
+        &mut self,
+        mch_id: &MchId,
+        code: &codes::Code,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let merchant = self.state.merchants.find(mch_id).ok_or(RejectKind::NoMerchant)?;
+        let CodeTerms { currency, min, max, .. } = code.terms;
+        let mut buffer = Vec::new();
+        let tags = Tags::from_texts(&Vec::from_iter(code.tags.pairs()), &mut buffer);
+        let tags = tags.ok_or(RejectKind::Invalid)?;
+        // The payer chooses the amount, and a route may take only some amounts.
+        let rules = self.site.routes.rules.iter();
+        let amounts =
+            Vec::from_iter(rules.flat_map(|it| [it.amount_min, it.amount_max.saturating_add(1)]));
+        let mut check = |amount| self.check_payable(merchant, (amount, currency), tags, now);
+        match check(min) {
+            Err(_)
+                if amounts.into_iter().any(|it| (min..=max).contains(&it) && check(it).is_ok()) =>
+            {
+                Ok(())
+            }
+            result => result.map_err(|it| explain(&it)),
+        }
+    }
+
+    /// Checks that the merchant may take this amount, and that one of its wallets can.
+    fn check_payable(
+        &mut self,
+        merchant: u32,
+        (amount, currency): (i64, Currency),
+        tags: Tags<'_>,
+        now: Now,
+    ) -> Result<(), PayError> {
         // Ignore the daily cap, which may allow the amount by the time that somebody pays.
         if let Err(rejected) = self.check_merchant(merchant, amount, currency, false, now)
             && rejected.0 != Code::DailyCapExceeded
         {
             return Err(rejected.into());
         }
-        self.unfit_wallets(merchant, amount, currency, link.tags)?;
-        self.take_link_rate(merchant, now)?;
-        Ok(self.propose_marker(merchant, origin, link, now, out))
+        self.unfit_wallets(merchant, amount, currency, tags).map(drop)
     }
 
     fn take_link_rate(&mut self, merchant: u32, now: Now) -> Result<(), PayError> {
@@ -226,12 +265,15 @@ fn conflict(is_committed: bool) -> PayError {
     if is_committed { Code::IdempotencyConflict.into() } else { CANNOT_WAIT.into() }
 }
 
-fn explain(PayError(rejected, field, _): &PayError) -> Rejection {
+fn explain(PayError(rejected, field, detail): &PayError) -> Rejection {
     match (rejected.0, *field) {
         (Code::Expired, _) | (_, Some("time_expire")) => {
             RejectKind::Invalid.because("a link must expire within 24 hours")
         }
-        (code @ (Code::NoRoute | Code::InvalidField), _) => RejectKind::NoWallet.with_code(code),
+        (code @ (Code::NoRoute | Code::InvalidField), _) => match detail {
+            Some(detail) => RejectKind::NoWallet.because(format!("{}: {detail}", code.name())),
+            None => RejectKind::NoWallet.with_code(code),
+        },
         (code, _) => RejectKind::of(code).with_code(code),
     }
 }

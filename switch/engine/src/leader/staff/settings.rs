@@ -9,7 +9,8 @@ use super::merchants::{Effect, IfExists, ProposedEntry};
 use crate::keys::{ACCOUNTS_MAX, account_of};
 use crate::merchant::{Merchant, MerchantKey};
 use crate::record::{AccountPut, Record, SettingsPut};
-use crate::settings::{Edit, Kind, Owner, RewrappedKeys};
+use crate::settings::codes::Code;
+use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys};
 use crate::{Engine, Level, Now, Outputs, RejectKind, Rejection};
 use protocol::id::ShortText;
 
@@ -34,7 +35,7 @@ impl Engine {
             self.state.level.check_global_accounts()?;
         }
         self.gate_external_events(&mut edit)?;
-        if edit.changes.iter().any(crate::settings::Change::concerns_alipay_sharing) {
+        if edit.changes.iter().any(Change::concerns_alipay_sharing) {
             self.state.level.check_alipay_sharing()?;
         }
         if edit.changes.iter().any(|it| it.is_h5() || crate::settings::codes::needs_level_9(it)) {
@@ -63,6 +64,7 @@ impl Engine {
         if let Some(keys) = edit.rewrapped.as_ref().filter(|_| !has_keys) {
             self.check_rewrap(edit.owner, keys)?;
         }
+        self.check_new_code(&edit, now)?;
         let Edit { owner, second, entry, accounts, changes, rewrapped, .. } = edit;
         if let Some(merchant) = entry.clone() {
             let entry =
@@ -77,6 +79,20 @@ impl Engine {
             SettingsPut { operator, second, mch_id, entry, accounts, changes, rewrapped_keys };
         self.propose(now, &Record::SettingsPut(Box::new(put)), out);
         Ok(())
+    }
+
+    /// Checks the collection code that an edit creates. A reset also saves the old code, and is
+    /// exempt: a merchant must be able to replace a leaked code while it is suspended.
+    fn check_new_code(&mut self, edit: &Edit, now: Now) -> Result<(), Rejection> {
+        let settings = edit.changes.iter().map(Change::setting).filter(|it| it.kind == Kind::Code);
+        match (edit.owner, &*Vec::from_iter(settings.filter_map(Code::read))) {
+            (Owner::Merchant(mch_id), [code])
+                if edit.seen.get(Kind::Code, &code.id()).is_none() =>
+            {
+                self.check_code(&mch_id, code, now)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_creation(&self, owner: Owner, entry: &Merchant) -> Result<(), Rejection> {

@@ -77,7 +77,7 @@ impl Site {
     }
 }
 
-/// Gives a rejected refund the code that the merchant's own would get.
+/// Gives a rejected refund or collection code the error that a merchant's refund or link would get.
 fn rejection(Cause { reason, message, .. }: Cause) -> Problem {
     let field = |code, name| Problem::of(code).field(name, &message);
     let code = match RejectKind::ALL.iter().find(|it| Some(it.code()) == reason.as_deref()) {
@@ -93,7 +93,7 @@ fn rejection(Cause { reason, message, .. }: Cause) -> Problem {
         Some(RejectKind::ExceedsPaid) => Code::RefundExceedsPaid,
         Some(RejectKind::TooMany) => Code::RefundTooMany,
         Some(RejectKind::TooOld) => Code::WindowClosed,
-        Some(RejectKind::NoRoute) => Code::NoRoute,
+        Some(RejectKind::NoRoute | RejectKind::NoWallet) => Code::NoRoute,
         Some(RejectKind::RateLimited) => Code::RateLimited,
         // After a restore, or without its history, the leader cannot rule out an earlier copy.
         Some(RejectKind::ChannelUnavailable | RejectKind::LostRefunds) => Code::ChannelUnavailable,

@@ -48,6 +48,7 @@ export const STATES = {
 
 const BUSY = t("The service is busy. Try again in a moment.");
 const FORBIDDEN = t("You are not allowed to do this. Ask your manager or the platform.");
+const NOT_POSSIBLE = t("This is not possible at present. Refresh the page, or contact the platform.");
 const NOT_FOUND = t("There is no such record. Check the ID.");
 
 /** What went wrong and what to do, by error code. @type {Record<string, string>} */
@@ -66,7 +67,8 @@ export const PROBLEMS = {
   REFUND_NOT_FOUND: NOT_FOUND,
   NOT_FOUND,
   INVALID_FIELD: t("Something that you entered is not valid. Check it, and try again."),
-  NOT_POSSIBLE: t("This is not possible at present. Refresh the page, or contact the platform."),
+  NOT_POSSIBLE,
+  NO_ROUTE: NOT_POSSIBLE,
   NOT_PAID: t("This order is not paid, so there is nothing to refund."),
   ORDER_CANCELLING: t("This payment is already being returned to the customer."),
   REFUND_EXCEEDS_PAID: t("The refunds would exceed the payment."),
