@@ -83,11 +83,11 @@ on 4 'systemd-run -u readme --uid nobody -p Type=oneshot -p StandardOutput=file:
   cat said; grep \"state\":\"PAID\" said; grep \"state\":\"SUCCESS\" said'
 
 step "init --production asks, and three sites come up by systemctl"
-printf '%s\n' host-1,host-2,host-3 native-1=host-4:7490 gw-1,http alice |
+printf '%s\n' host-1,host-2,host-3 native-1=host-4:7490 gw-1,http alice,bob |
   on 1 'payswitch init --production --dir /etc/payswitch --site 1'
 on 1 'sed -Ei "s/^(idempotent_pay|queryable|reversible|fence_on_cancel) = false/\1 = true/" /etc/payswitch/site.toml'
 for n in 2 3; do
-  on 1 "payswitch init --production --site $n --like /etc/payswitch --dir site-$n"
+  on 1 "payswitch init --production --site $n --like /etc/payswitch --ca staff/ca --dir site-$n"
   on 1 "tar -C site-$n -c ." | on $n 'tar -C /etc/payswitch -xp'
 done
 # Machine 4 takes a test deployment's files, with our addresses and certificates.
@@ -98,7 +98,7 @@ on 4 'payswitch init --dir . --sites 3 --merchants 50
   done'
 on 1 'mkdir issued; cd issued; cp /etc/payswitch/certs/ca.pem .
   for name in {gw-1,http}.gateway native-1.channel; do
-    payswitch certificate $name.payswitch --ca /etc/payswitch/certs
+    payswitch certificate $name.payswitch --ca ../staff/ca
   done'
 cp "$work"/1/root/issued/* "$work/4/root/certs"
 cp "$work/4/root/merchants.toml" "$work/1/root"
@@ -106,7 +106,16 @@ on 4 'systemd-run -u channel loadgen channel --config /root/channel.toml'
 for n in 1 2 3; do on $n 'payswitch check; timeout 60 systemctl enable --now payswitch'; done
 for n in 1 2 3; do ready $n; done
 for n in 1 2 3; do on $n '[ ! -s /etc/payswitch/first-start ]'; done
-on 1 'payswitch admin merchant put merchants.toml'
+on 1 'payswitch admin --config staff/alice/admin.toml merchant put merchants.toml'
+
+step "only the first site runs the timers"
+soon 1 '[ ! -e /etc/payswitch/enable-timers ]'
+for timer in payswitch-{backup,reconcile}.timer; do
+  on 1 "systemctl is-enabled $timer; systemctl is-active $timer"
+  for n in 2 3; do on $n "[ \$(systemctl is-active $timer) = inactive ]"; done
+done
+# Later steps run their services at known times.
+on 1 'systemctl disable --now payswitch-{backup,reconcile}.timer'
 
 step "the HTTP front comes up, and both units reload"
 on 4 'cp -r http.toml certs /etc/payswitch; chown -R payswitch /etc/payswitch/*
@@ -146,8 +155,8 @@ wait $load || { cat "$work/load"; false; }
 grep -E '^(sent|latency|planned|goal)' "$work/load" >&3
 
 step "the timer's service reads the books as a viewer, and a missing bill does not fail it"
-on 1 'cd /etc/payswitch/certs; payswitch certificate bills.viewer.payswitch --ca . --out bills
-  chown payswitch bills.key; systemctl enable --now payswitch-reconcile.timer'
+on 1 '[ $(systemctl is-enabled payswitch-reconcile.timer) = disabled ]
+  systemctl enable --now payswitch-reconcile.timer'
 # UnionPay's fixed widths, with a payment that is not the switch's.
 on 1 'printf "%35s%s120000%21s%012d%34s%-32s%71s01%76s%-15s\n" "" "$(date -d -9days +%m%d)" "" 1 "" till "" "" 777 > bill
   payswitch reconcile --service unionpay --account 777 --day "$(date -d -9days +%F)" --bill bill

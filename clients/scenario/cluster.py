@@ -176,7 +176,8 @@ class Cluster:
         self.edit(file, r"\[\[channels]].*?(?=^\[\[gateways]])", channels)
         self.edit(file, r"\[books]", gateways + "[books]")
         self.edit(file, r"default_route = \[1]", "default_route = []")
-        self.edit(file, r"\[log]", "[log]\nsegment_mib = 8\nreserve_mib = 8")
+        # The audit finds an order in the ledgers by its unmasked digest.
+        self.edit(file, r"\[log]", "[log]\nsegment_mib = 8\nreserve_mib = 8\nnamespace = false")
         self.edit(file, r"\[replication]", "[replication]\nround_trip_ms = 60")
         listen, checkout = self.address(HTTP, site), self.address(CHECKOUT, site)
         server = HTTP_SERVER.format(listen=listen, checkout=checkout)

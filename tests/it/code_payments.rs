@@ -238,9 +238,7 @@ fn charge_anywhere(cluster: &Cluster, id: &str) -> (Code, OrderState) {
 pub(crate) fn released_cluster() -> Cluster {
     let earlier = tests::last_release();
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 12, ..Setup::default() });
-    if !cluster.deployment.site(1).get("log.first_level").is_null() {
-        cluster.deployment.unset("log.first_level");
-    }
+    cluster.deployment.set("log.first_level", 1);
     cluster.with_fast_failback()
 }
 

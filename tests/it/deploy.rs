@@ -26,10 +26,15 @@ const SHELL: &str = r#"set -euo pipefail
 ssh() { (cd "../${1#root@}"; shift; eval "$*"); }
 chown() { test -f "$2"; }
 install() { shift 2; command install "$@"; }
+run_wanted() {
+  local unit=$UNITS/$(grep -oP '^Wants=.* \Kpayswitch\S+' "$UNITS/payswitch.service")
+  [ ! -e "$(sed -n 's|^ConditionPathExists=/||p' "$unit")" ] ||
+    eval "$(sed -n '/^ExecStart=/{s|^[^ ]*/||; s| /| |g; p}' "$unit")"
+}
 systemctl() {
   case "$*" in
-    "enable --now payswitch") touch enabled ;;
-    "enable --now "*.timer) test -f "$UNITS/$3" ;;
+    "enable --now payswitch") touch enabled; run_wanted ;;
+    "enable --now "*.timer) shift 2; for timer; do cp "$UNITS/$timer" .; done ;;
     "start "*) eval "$(sed -n '/^ExecStart=/{s|^[^ ]*/||; s| /| |g; p}' "$UNITS/$2.service")" ;;
     *) false ;;
   esac
@@ -240,6 +245,9 @@ fn the_guide_leads_to_three_sites_that_take_payments_and_raise_no_alarm() {
     for machine in MACHINES {
         assert!(!fs::read_to_string(world.path(machine, SITE)).unwrap().contains("[[tokens]]"));
     }
+    for timer in ["payswitch-backup.timer", "payswitch-reconcile.timer"] {
+        assert_eq!(MACHINES.map(|it| world.path(it, timer).exists()), [true, false, false]);
+    }
     world.run("payswitch check");
     world.wait_healthy();
     MACHINES.into_iter().for_each(|machine| world.assert_no_alarm_is_pending(machine));
@@ -250,4 +258,25 @@ fn the_guide_leads_to_three_sites_that_take_payments_and_raise_no_alarm() {
         |world| world.payment(1, &token, "last", None)["state"] == "PAID",
     );
     staff::two_approvals_need_two_people(&mut world);
+}
+
+#[test]
+fn only_a_new_clusters_first_site_requests_the_timers_and_none_gets_an_operators_key() {
+    let deployment = Deployment::init(1);
+    let init = |options: &str| deployment.run(&format!("init --production {options}"));
+    let first = "--site 1 --dir 1 --data-dir volume --hosts 127.0.0.1,127.0.0.2 \
+                 --channel bank=127.0.0.1:1 --gateways shop";
+    tests::assert_fails(&init(&format!("{first} --operator alice")), 2, "--operator");
+    tests::assert_fails(&init(first), 2, "pass --staff");
+    tests::done(&init(&format!("{first} --staff alice,bob")));
+    tests::done(&init("--site 2 --dir 2 --like 1 --ca staff/ca"));
+    let has = |name: &str| [1, 2].map(|site| deployment.file(&format!("{site}/{name}")).exists());
+    assert_eq!(has("certs/alice.key"), [false, false]);
+    assert_eq!(has("enable-timers"), [true, false]);
+}
+
+#[test]
+fn the_reconciliation_timer_does_not_fail_where_no_channel_has_bills() {
+    let (deployment, _channel, _site) = Deployment::serving(1);
+    tests::assert_fails(&deployment.run("reconcile"), 3, "no configured channel has bills");
 }

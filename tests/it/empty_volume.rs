@@ -19,8 +19,10 @@ fn assert_rejected(site: &mut Process) {
 fn two_wiped_sites_do_not_begin_a_new_log() {
     let mut cluster = Cluster::init(3, 40);
     let format = |cluster: &Cluster, site| cluster.deployment.configured(site, "format", &[]);
-    cluster.deployment.set("log.create", false);
+    cluster.deployment.unset("log.create");
     for site in 1..=3 {
+        // As after a day.
+        drop(fs::remove_file(cluster.deployment.file(&format!("first-start-{site}"))));
         assert!(done(&cluster.deployment.check(site)).contains("has no log"));
         done(&format(&cluster, site));
     }
@@ -42,6 +44,19 @@ fn two_wiped_sites_do_not_begin_a_new_log() {
 }
 
 #[test]
+fn the_sites_of_plain_init_create_their_logs_only_at_the_first_start() {
+    let mut cluster = Cluster::init(3, 1);
+    cluster.deployment.unset("log.create");
+    cluster.start();
+    (1..=3).for_each(|site| cluster.kill(site));
+    for site in 1..=3 {
+        fs::remove_dir_all(cluster.deployment.file(&format!("data/site-{site}"))).unwrap();
+        cluster.start_site(site);
+        assert_rejected(cluster.process(site));
+    }
+}
+
+#[test]
 fn a_production_site_creates_its_log_only_at_the_first_start() {
     // Only its ports and its directory are used.
     let deployment = Deployment::init(1);
@@ -53,11 +68,13 @@ fn a_production_site_creates_its_log_only_at_the_first_start() {
     };
     let first = format!(
         "init --production --site 1 --dir @/1 --data-dir @/volume --hosts 127.0.0.1,127.0.0.2 \
-         --port-base {port} --channel bank=127.0.0.1:{} --gateways shop --operator alice",
+         --port-base {port} --channel bank=127.0.0.1:{} --gateways shop --staff al,bo \
+         --staff-dir @/staff",
         port + 90
     );
     done(&command(&first).output().unwrap());
-    done(&command("init --production --site 2 --dir @/sent --like @/1").output().unwrap());
+    let second = "init --production --site 2 --dir @/sent --like @/1 --ca @/staff/ca";
+    done(&command(second).output().unwrap());
     fs::rename(root.join("sent"), root.join("2")).unwrap();
     for site in 1..=2 {
         let serve = |start: u8| {
@@ -71,7 +88,9 @@ fn a_production_site_creates_its_log_only_at_the_first_start() {
         }
         fs::remove_dir_all(root.join("volume")).unwrap();
         assert_rejected(&mut serve(2));
-        let again = format!("init --production --site {site} --dir @/{site} --like @/1 --force");
+        let again = format!(
+            "init --production --site {site} --dir @/{site} --like @/1 --ca @/staff/ca --force"
+        );
         assert!(done(&command(&again).output().unwrap()).contains("was set up before"));
         assert_rejected(&mut serve(3));
     }

@@ -78,11 +78,10 @@ fn prometheus_reads_a_production_site_and_changes_nothing() {
     let (site, data_dir, certs) = (path("site"), path("data"), path("site/certs"));
     let decided = ["--hosts", "127.0.0.1", "--channel", &channel, "--gateways", "shop"];
     let places = ["--dir", &site, "--data-dir", &data_dir, "--port-base", &port_base];
-    let init = ["init", "--production", "--site", "1", "--operator", "alice"];
+    let (staff, people) = ("alice,bob,prometheus=viewer", path("staff"));
+    let init = ["init", "--production", "--site", "1", "--staff", staff, "--staff-dir", &people];
     done(&deployment.payswitch(&[&init[..], &decided, &places].concat()));
-    let viewer = path("prometheus");
-    let name = "prometheus.viewer.payswitch";
-    done(&deployment.payswitch(&["certificate", name, "--ca", &certs, "--out", &viewer]));
+    let viewer = path("staff/prometheus/prometheus");
 
     let mut command = Command::new(binaries().join("payswitch"));
     command.args(["serve", "--config", &path("site/site.toml")]);
@@ -97,7 +96,7 @@ fn prometheus_reads_a_production_site_and_changes_nothing() {
         String::from_utf8(target.unwrap().stdout).unwrap()
     };
     wait_until("the site tells its metrics", || fetch("/metrics", &[]).ends_with("\n200"));
-    assert!(fetch("/v1/in-doubt", &[]).ends_with("200"));
+    wait_until("the viewer is listed", || fetch("/v1/in-doubt", &[]).ends_with("200"));
     let drain = r#"{"site":1,"drained":true}"#;
     assert!(
         fetch("/v1/drain", &["-H", "content-type: application/json", "-d", drain]).ends_with("403")

@@ -141,6 +141,9 @@ impl Deployment {
         let made = Self { earlier, ..Self::load(folder, payswitch, base, founders)? };
         // Only root can keep idle cores awake, and figures should hold for the systemd service.
         made.configure("[worker]\n", "[worker]\nawake_from_rate = 0\n")?;
+        // A shifted clock would invalidate the first start's permit. And simulators derive their
+        // behaviour from IDs, so a random namespace would make a seed's run differ each time.
+        made.configure("[log]\n", "[log]\ncreate = true\nnamespace = false\n")?;
         for spare in founders + 1..=sites {
             let entry = format!("id = {spare}\n");
             made.configure(&entry, &format!("{entry}voter = false\n"))?;

@@ -26,7 +26,8 @@ pub use providers::Providers;
 pub use restored::RestoredFiles;
 pub use staff::{LOCAL, NewStaff, parse_staff, profile};
 
-use crate::config::ConfigError;
+use crate::clock;
+use crate::config::{Config, ConfigError};
 use crate::engine::Cell;
 use crate::hex;
 use crate::secret::{SecretError, make_folder, replace};
@@ -287,24 +288,25 @@ fn configuration(options: &InitOptions, token: &str) -> Result<Vec<NewFile>, Ini
     let cluster = new_cluster_id(options.cell)?;
     let serving = options.sites - u16::from(options.witness);
     let sites = files::Sites { serving, all: options.sites };
-    let mut new: Vec<_> = (1..=options.sites)
-        .map(|site| {
-            let mut text = files::site(site, sites, cluster, ports);
-            let path = format!("site-{site}.toml");
-            if options.sites > 1 {
-                return NewFile::public(path, text);
-            }
-            // Private, because webhook secrets will be added to it.
-            text += &http::of_site(ports, token);
-            NewFile::private(path, text)
-        })
-        .collect();
+    let mut new = Vec::new();
+    for site in 1..=options.sites {
+        let mut content = files::site(site, sites, cluster, ports);
+        let (path, has_http) = (format!("site-{site}.toml"), options.sites == 1);
+        content.extend(has_http.then(|| http::of_site(ports, token)));
+        new.push(FirstStart::issue(&Config::parse(&options.dir.join(&path), &content)?, now_s()));
+        // Webhook secrets will be added to a file with `[http]`.
+        new.push(NewFile { path, content, private: has_http });
+    }
     if options.sites > 1 {
         new.push(NewFile::private("http.toml", http::standalone(serving, ports, token)));
     }
     new.push(NewFile::public("gateway.toml", files::gateway(serving, ports)));
     new.push(NewFile::public("channel.toml", files::channel(ports)));
     Ok(new)
+}
+
+fn now_s() -> u64 {
+    clock::now().wall_us / 1_000_000
 }
 
 fn new_cluster_id(cell: Cell) -> Result<u64, InitError> {

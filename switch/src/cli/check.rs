@@ -58,8 +58,6 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     warnings.extend(growth::disk_too_small(&config));
     warnings.extend(growth::books_without_archives(&config));
     warnings.extend(config.admin.console_warnings());
-    warnings.extend(card_like_tokens(&config));
-    warnings.extend(card_like_texts(&config));
     warnings.extend(crate::link::iso8583::warnings(&config));
     warnings.extend(absent_operator);
     warnings.extend(unchecked);
@@ -174,30 +172,6 @@ fn unknown_gateways(config: &Config, merchants: &[Merchant]) -> Option<String> {
         first.mch_id,
         rejected.count()
     ))
-}
-
-/// Warns where a card number that a caller sends in place of its token would reach the log.
-fn card_like_tokens(config: &Config) -> Option<String> {
-    let cards = config.channels.iter().find(|channel| channel.cards.is_some())?;
-    config.gateway.card_like_tokens.then(|| {
-        format!(
-            "channel {} takes cards, and a card number sent as payer_token would be stored: set \
-             gateway.card_like_tokens = false",
-            cards.name
-        )
-    })
-}
-
-/// Warns where a card number in a tag or refund reason would reach the log.
-fn card_like_texts(config: &Config) -> Option<String> {
-    let cards = config.channels.iter().find(|channel| channel.cards.is_some())?;
-    config.gateway.card_like_texts.then(|| {
-        format!(
-            "channel {} takes cards, and a card number in a tag or refund reason would be stored: \
-             set gateway.card_like_texts = false",
-            cards.name
-        )
-    })
 }
 
 /// The operator's certificate. The site does not need it, and the site's user cannot read the key.

@@ -386,7 +386,9 @@ impl Job<'_> {
             self.check_stored_accounts()?;
             let why =
                 "no configured channel has bills: specify --service, --account, --day and --bill";
-            return Err(Failure::new(Exit::Usage, why));
+            // The timer runs in every new cluster, and a missing bill does not fail its unit.
+            let exit = if self.args.service.is_some() { Exit::Usage } else { Exit::Environment };
+            return Err(Failure::new(exit, why));
         }
         Ok(all)
     }

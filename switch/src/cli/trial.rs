@@ -131,7 +131,7 @@ fn check_at_site(trial: &Trial<'_>) -> Result<Vec<TrialCheck>, Box<dyn std::erro
 fn lacks_namespace(config: &Config) -> bool {
     match Client::new(config).and_then(|site| site.get::<Status>("/status")) {
         Ok(status) if status.ready || status.namespace.is_some() => status.namespace.is_none(),
-        _ => !config.log.namespace,
+        _ => !config.levels().namespace.is_set(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps a site with `log.create = false` from starting without its log.
+//! Keeps a site from starting without its log.
 //!
 //! Only a peer that remembers the old log can recognise a wiped site. A single site, or a wiped
 //! majority, would begin a new log and accept used order IDs.
@@ -26,8 +26,8 @@ pub(crate) fn check(config: &Config) -> Result<(), ServeError> {
         return Ok(());
     }
     Err(ServeError::Damaged(format!(
-        "{} has no log, and log.create is false. Check that the volume is mounted. If the data is \
-         lost, replace the site (docs/operate/sites.md) or restore a single site's backup. Run \
+        "{} has no log. Check that the volume is mounted. If the data is lost, replace the \
+         site (docs/operate/sites.md) or restore a single site's backup. Run \
          `payswitch format` only if site {} has never run: a new log accepts used order IDs again",
         config.data_dir.display(),
         config.site

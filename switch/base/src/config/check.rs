@@ -313,7 +313,9 @@ impl Validator<'_> {
             self.reject("log.batch_max_kib", log.batch_max_kib, "at most half of log.segment_mib");
         }
         self.range("log.first_level", log.first_level, 1, Level::NEWEST.number());
-        if log.namespace && !Level::known(log.first_level).is_some_and(Level::has_namespace) {
+        if log.namespace == Some(true)
+            && !Level::known(log.first_level).is_some_and(Level::has_namespace)
+        {
             self.reject("log.first_level", log.first_level, "at least 9 with log.namespace");
         }
         self.range("log.reserve_mib", log.reserve_mib, 1, 1 << 20);

@@ -15,7 +15,7 @@ pub struct LevelSettings {
 }
 
 impl Default for LevelSettings {
-    /// The settings of a configuration that has no keys about levels.
+    /// The settings of a log that begins at the oldest level.
     fn default() -> Self {
         Self { first: Level::FIRST, namespace: Namespace::NONE, after_us: 24 * 3_600_000_000 }
     }

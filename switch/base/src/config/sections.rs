@@ -122,10 +122,10 @@ pub struct GatewayConfig {
     pub connection_age_h: u64,
     /// Card payments may come with tokens that have the form of a card number, as card
     /// networks issue them.
-    #[serde(default = "defaults::card_like_tokens")]
+    #[serde(default)]
     pub card_like_tokens: bool,
     /// The tags and refund reasons of card payments may contain what looks like a card number.
-    #[serde(default = "defaults::card_like_texts")]
+    #[serde(default)]
     pub card_like_texts: bool,
 }
 
@@ -230,11 +230,11 @@ pub struct LogConfig {
     /// The age in days at which archives are deleted. With `None`, only their size counts.
     pub archive_days: Option<u32>,
     /// A new log begins at this format level (`payswitch admin level`), once all its sites
-    /// can read it. `init` writes the newest one; nothing changes for a log that has begun.
+    /// can read it. Nothing changes for a log that has begun.
     pub first_level: u16,
     /// Whether a new log gets a random namespace for its provider IDs. An existing log never
-    /// changes.
-    pub namespace: bool,
+    /// changes. `None`: it does, unless `first_level` is too low to store one.
+    pub namespace: Option<bool>,
     /// Whether `serve` creates a missing log. A new log accepts used order IDs again.
     pub create: bool,
     /// Whether an alarm is raised even if no backup was ever attempted.
@@ -254,9 +254,9 @@ impl Default for LogConfig {
             keep_mib: 0,
             archive_mib: None,
             archive_days: None,
-            first_level: 1,
-            namespace: false,
-            create: true,
+            first_level: crate::engine::Level::NEWEST.number(),
+            namespace: None,
+            create: false,
             expect_backups: true,
         }
     }
@@ -446,7 +446,7 @@ pub struct ChannelSection {
     pub payer_prefixes: Option<Vec<String>>,
     /// Native only: whether the provider accepts refund IDs of 32 characters. They are derived from
     /// the merchant's refund ID, and so keep their meaning after a restore.
-    #[serde(rename = "hashed_refund_numbers", default)]
+    #[serde(rename = "hashed_refund_numbers", default = "defaults::hashed_refund_ids")]
     pub hashed_refund_ids: bool,
     /// Native only: whether no money moves, so that a restore need not find lost payments.
     #[serde(default)]
@@ -688,8 +688,7 @@ mod defaults {
         timestamp_window_s: u64 = 300;
         frame_timeout_ms: u64 = 5_000;
         connection_age_h: u64 = 24;
-        card_like_tokens: bool = true;
-        card_like_texts: bool = true;
+        hashed_refund_ids: bool = true;
         channel_connections: u16 = 1;
         channel_in_flight_max: u32 = 65_536;
         channel_share_after_ms: u64 = 60_000;

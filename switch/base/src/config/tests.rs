@@ -47,13 +47,25 @@ fn resolves_paths_units_and_defaults() {
     assert_eq!(engine.channels[0].max_msg_life_us, 1_500_000 + own_us, "of several sites");
 }
 
-/// Card networks issue tokens that look like card numbers. A file without the key accepts them.
 #[test]
-fn card_like_tokens_are_accepted_by_default() {
-    let good = valid_file();
-    assert!(!parse(&good).unwrap().gateway.card_like_tokens);
-    let silent = good.replacen("card_like_tokens = false", "", 1);
-    assert!(parse(&silent).unwrap().gateway.card_like_tokens);
+fn missing_keys_have_the_values_that_init_writes() {
+    let keys = ["card_like_tokens", "card_like_texts", "hashed_refund_numbers", "first_level"];
+    let silent = keys.iter().fold(valid_file(), |text, key| text.replace(key, "#"));
+    let config = parse(&silent).unwrap();
+    assert!(!config.gateway.card_like_tokens && !config.gateway.card_like_texts);
+    assert!(config.engine(0).channels[0].rules.hashed_refund_ids);
+    assert!(!config.log.create && config.levels().namespace.is_set());
+}
+
+#[test]
+fn a_new_log_lacks_a_namespace_only_on_request() {
+    let has_namespace = |keys: &str| {
+        let text = valid_file().replace("first_level", &format!("{keys} #"));
+        parse(&text).ok().map(|config| config.levels().namespace.is_set())
+    };
+    assert_eq!(["first_level = 9", "namespace = true"].map(has_namespace), [Some(true); 2]);
+    assert_eq!(["first_level = 8", "namespace = false"].map(has_namespace), [Some(false); 2]);
+    assert_eq!(has_namespace("first_level = 8\nnamespace = true"), None);
 }
 
 /// For every valid configuration, the lease ends before any site starts an election, and outlasts a
@@ -224,7 +236,7 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         ("admin_key =", "# admin_key =", "admin.admin_cert"),
         (
             "[log]\nfirst_level",
-            "first_staff = { a = 'operator', b = 'operator' }\n[log]\n#",
+            "first_staff = { a = 'operator', b = 'operator' }\n[log]\nfirst_level = 8 #",
             "admin.first_staff",
         ),
         (

@@ -1,4 +1,4 @@
-//! The permit that lets a new production site create its log once, despite `log.create = false`.
+//! The permit that lets a new site create its log once, despite `log.create = false`.
 //!
 //! `init` cannot create the log: it often runs on another machine. So the permit is a file that
 //! travels with the configuration, and the site empties it before it first serves. It also expires,
@@ -29,12 +29,12 @@ pub struct FirstStart {
 
 impl FirstStart {
     pub(super) fn issue(config: &Config, now_s: u64) -> NewFile {
-        NewFile::public(FILE, format!("{}{now_s}\n", prefix(config)))
+        NewFile::public(file_name(config), format!("{}{now_s}\n", prefix(config)))
     }
 
     /// This site's permit, unless it is missing, used or expired.
     pub fn find(config: &Config, now_s: u64) -> Option<Self> {
-        let path = config.path.with_file_name(FILE);
+        let path = config.path.with_file_name(file_name(config));
         let text = io::read_to_string(File::open(&path).ok()?.take(FILE_MAX)).ok()?;
         let issued_s: u64 = text.strip_prefix(&prefix(config))?.trim().parse().ok()?;
         // In both directions: a rebuilt machine may start with a clock far in the past.
@@ -87,6 +87,14 @@ pub(super) fn register(like: &Config, site: u16) -> Result<(), String> {
     })
 }
 
+/// The files `site-N.toml` share a directory, so each has a permit of its own.
+fn file_name(config: &Config) -> String {
+    match config.path.ends_with(format!("site-{}.toml", config.site)) {
+        true => format!("{FILE}-{}", config.site),
+        false => FILE.into(),
+    }
+}
+
 fn is_used(config: &Config) -> bool {
     fs::metadata(config.path.with_file_name(FILE)).is_ok_and(|meta| meta.len() == 0)
 }
@@ -114,7 +122,8 @@ mod tests {
         let cluster = Cluster::new(2);
         let config = cluster.config(1);
         let permit = FirstStart::issue(config, NOW_S);
-        std::fs::write(config.path.with_file_name(FILE), permit.content).unwrap();
+        std::fs::write(config.path.with_file_name(&permit.path), &permit.content).unwrap();
+        std::fs::write(config.path.with_file_name("first-start-2"), permit.content).unwrap();
         let is_valid = |now_s| FirstStart::find(config, now_s).is_some();
         let times = [0, NOW_S - 60, NOW_S + VALID_S - 1, NOW_S + VALID_S];
         assert_eq!(times.map(is_valid), [false, true, true, false]);

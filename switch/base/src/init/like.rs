@@ -6,8 +6,7 @@
 use super::certificates::{self, Ca};
 use super::first_start::{self, FirstStart};
 use super::production::{KEK, SITE, SiteFiles, chown_to_daemon};
-use super::{InitError, NewFile, RECEIPT_KEY, SiteOptions, read, write_bytes};
-use crate::clock;
+use super::{InitError, NewFile, RECEIPT_KEY, SiteOptions, now_s, read, write_bytes};
 use crate::config::Config;
 use crate::config::http::API_SERVER_NAME;
 use crate::secret::{Secret, read_private};
@@ -50,7 +49,7 @@ pub fn init_like(
         new.daemon.push(key(RECEIPT_KEY, &books.receipt_key)?);
     }
     new.daemon.extend(api_server_certificate(options, like, &issuer)?);
-    let now_s = clock::now().wall_us / 1_000_000;
+    let now_s = now_s();
     let gets_permit = !config.log.create && !first_start::may_have_run(like, &config);
     new.daemon.extend(gets_permit.then(|| FirstStart::issue(&config, now_s)));
     new.write(options)?;

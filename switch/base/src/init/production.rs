@@ -8,10 +8,9 @@ use super::first_start::{self, FirstStart};
 use super::site_file::{CALLBACKS_PORT, site_toml};
 use super::staff::{BILLS, NewStaff};
 use super::{
-    InitError, NewFile, Providers, check_range, files, new_cluster_id, random_hex, receipt_key,
-    reject_existing, require_no_data, write,
+    InitError, NewFile, Providers, check_range, files, new_cluster_id, now_s, random_hex,
+    receipt_key, reject_existing, require_no_data, write,
 };
-use crate::clock;
 use crate::config::Config;
 use crate::config::http::API_SERVER_NAME;
 use crate::engine::Cell;
@@ -37,7 +36,7 @@ const MERCHANTS: &str = "\
 ";
 
 /// The operator's choices for a new cluster.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct NewCluster {
     /// The cluster's cell.
     pub cell: Cell,
@@ -62,9 +61,7 @@ pub struct NewCluster {
     /// Names of the gateways.
     pub gateways: Vec<String>,
     /// Everybody who has access. Their keys and the CA's are kept apart from the site's.
-    pub staff: Option<NewStaff>,
-    /// Without `staff`: the operator whose key every site gets.
-    pub operator: String,
+    pub staff: NewStaff,
     /// Where sites keep their data.
     pub data_dir: PathBuf,
 }
@@ -96,26 +93,22 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
     let config = Config::parse(&options.dir.join(SITE), &text)?;
     let (issuer, [ca, ca_key]) =
         certificates::create_ca(&format!("payswitch CA {cluster_id:016x}"))?;
-    let role = if cluster.staff.is_some() { Role::Viewer } else { Role::Admin };
-    let mut new = SiteFiles::with_certificates(&config, &issuer, role)?;
-    if let Some(staff) = &cluster.staff {
-        new.staff = (staff.dir.clone(), staff.files(&config, &issuer, &ca, ca_key)?);
-        let (path, bills) = (format!("certs/{BILLS}"), Role::Viewer.of(BILLS));
-        new.daemon.extend(certificates::issue(&issuer, &path, &bills, &[])?);
-    } else {
-        new.operator.push(ca_key);
-    }
+    let mut new = SiteFiles::with_certificates(&config, &issuer, Role::Viewer)?;
+    new.staff = (cluster.staff.dir.clone(), cluster.staff.files(&config, &issuer, &ca, ca_key)?);
+    let (path, bills) = (format!("certs/{BILLS}"), Role::Viewer.of(BILLS));
+    new.daemon.extend(certificates::issue(&issuer, &path, &bills, &[])?);
     new.operator.extend([
         ca,
         NewFile::private("merchants.toml", format!("{MERCHANTS}{}", files::MERCHANT_KEYS)),
         first_start::new_register(&config),
+        timers_request(),
     ]);
     new.daemon.extend([
         // Webhook secrets will be added to a file with `[http]`.
         NewFile { path: SITE.into(), content: text, private: has_http },
         NewFile::private(KEK, format!("{}\n", random_hex::<32>()?)),
         receipt_key()?,
-        FirstStart::issue(&config, clock::now().wall_us / 1_000_000),
+        FirstStart::issue(&config, now_s()),
     ]);
     new.daemon.extend(cluster.providers.templates(&cluster.no_account));
     if cluster.checkout.is_some() {
@@ -130,6 +123,13 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
     }
     new.write(options)?;
     Ok(config)
+}
+
+/// The file for which `payswitch-timers.service` enables backups and reconciliation. Only a new
+/// cluster's first site gets it, because only one site may reconcile.
+pub(super) fn timers_request() -> NewFile {
+    let text = "The next start of payswitch.service enables backups and reconciliation here.\n";
+    NewFile::public("enable-timers", text.into())
 }
 
 /// A site's new files, by owner.

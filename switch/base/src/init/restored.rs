@@ -12,10 +12,11 @@ use std::path::{Component, Path, PathBuf};
 
 use toml::{Table, Value};
 
-use super::{InitError, first_start, new_cluster_id, read};
+use super::production::{chown_to_daemon, timers_request};
+use super::{FirstStart, InitError, first_start, new_cluster_id, now_s, read, write};
 use crate::config::Config;
 
-/// Files that concern only the old cluster's logs.
+/// How the names of files begin that concern only the old cluster's logs.
 const OBSOLETE: [&str; 2] = [first_start::FILE, first_start::REGISTER];
 
 /// The files to be written.
@@ -79,7 +80,7 @@ impl RestoredFiles {
     ) -> Result<(), InitError> {
         for name in visible(&self.from)? {
             let path = self.from.join(&name);
-            let is_obsolete = OBSOLETE.iter().any(|obsolete| name.ends_with(obsolete));
+            let is_obsolete = OBSOLETE.iter().any(|it| name.to_string_lossy().starts_with(it));
             if !path.is_file() || is_obsolete || saved.ends_with(&name) {
                 continue;
             }
@@ -132,12 +133,21 @@ impl RestoredFiles {
         self.copied.iter().try_for_each(|it| copy(&self.from.join(it), &self.to.join(it), None))
     }
 
-    /// Writes the sites' configurations.
+    /// Writes the sites' configurations. The other sites are new, and may create their logs.
     ///
     /// # Errors
     /// A file cannot be written.
     pub fn write_configurations(&self) -> Result<(), InitError> {
-        self.configurations.iter().try_for_each(|(from, to, text)| copy(from, to, Some(text)))
+        write(&self.to, &timers_request())?;
+        for (from, to, text) in &self.configurations {
+            if let Ok(config) = Config::parse(to, text)
+                && config.site != self.config.site
+            {
+                chown_to_daemon(write(&self.to, &FirstStart::issue(&config, now_s()))?)?;
+            }
+            copy(from, to, Some(text))?;
+        }
+        Ok(())
     }
 }
 
@@ -257,6 +267,7 @@ mod tests {
         for (name, site) in [("site.toml", 3), ("site-1.toml", 1)] {
             let config = Config::load(&new.join(name)).unwrap();
             assert_eq!((config.site, config.cell), (site, cell));
+            assert_eq!(FirstStart::find(&config, now_s()).is_some(), site != 3);
             assert_eq!(config.cluster, files.config().cluster);
             assert_eq!((config.first_voters(), config.witnesses()), (vec![3], vec![]));
             assert!(config.sites[1].peer.to_string().starts_with("[::1]:"));
@@ -264,5 +275,6 @@ mod tests {
         }
         assert_eq!(fs::metadata(new.join("certs")).unwrap().mode() & 0o777, 0o700);
         assert!(!new.join("data").exists() && !new.join(first_start::FILE).exists());
+        assert!(!new.join("first-start-3").exists() && new.join("enable-timers").exists());
     }
 }

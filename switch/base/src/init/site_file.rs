@@ -1,7 +1,7 @@
 //! The text of a production site's `site.toml`.
 
 use super::files::{self, BOOKS};
-use super::staff::{LOCAL, NewStaff};
+use super::staff::LOCAL;
 use super::{NewCluster, Ports, http};
 use crate::config::http::API_SERVER_NAME;
 use crate::engine::Level;
@@ -57,9 +57,7 @@ server_name = "site-{id}.site.payswitch"
         );
     }
     let any = any_address(cluster);
-    let name = if cluster.staff.is_some() { LOCAL } else { cluster.operator.as_str() };
-    let [admin_cert, admin_key] = ["pem", "key"].map(|end| quoted(&format!("certs/{name}.{end}")));
-    let first_staff = cluster.staff.as_ref().map(NewStaff::toml).unwrap_or_default();
+    let first_staff = cluster.staff.toml();
     let native = cluster.native.as_ref().map(|(name, address)| native_channel(name, address));
     let providers = cluster.providers.tables(1 + u16::from(native.is_some()));
     let channels = native.unwrap_or_default() + &providers;
@@ -81,8 +79,8 @@ tls_listen = "{any}:{admin_tls}"         # for operators and monitoring, with a 
 cert = "certs/site.pem"
 key = "certs/site.key"
 ca = "certs/ca.pem"
-admin_cert = {admin_cert}           # the identity of commands on this machine
-admin_key = {admin_key}
+admin_cert = "certs/{LOCAL}.pem"      # the identity of commands on this machine
+admin_key = "certs/{LOCAL}.key"
 {first_staff}
 [log]
 create = false                      # never start on an empty volume, except for the first time

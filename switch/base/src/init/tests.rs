@@ -31,6 +31,8 @@ fn generated_files_load() {
             assert_eq!((config.site, config.sites.len()), (site, usize::from(sites)));
             assert_eq!(Address::from(config.gateway.listen), config.this_site().gateway);
             assert!(!config.gateway.card_like_tokens && !config.gateway.card_like_texts);
+            assert!(!config.log.create && FirstStart::find(&config, now_s()).is_some());
+            assert!(config.levels().namespace.is_set());
             assert!(config.keys.kek.starts_with(dir.path()));
             let kek = Kek::load(&config.keys.kek).unwrap();
             let path = config.bootstrap.merchants.unwrap();
@@ -257,9 +259,16 @@ fn production_files_admit_the_http_api_servers_of_all_sites() {
             hosts: (1..=sites).map(|site| format!("127.0.0.{site}")).collect(),
             port_base: 7_400,
             providers: "wechatpay:code".parse().unwrap(),
-            operator: "alice".into(),
+            staff: NewStaff { roles: parse_staff("alice,bob").unwrap(), dir: "staff".into() },
             data_dir: "data".into(),
-            ..NewCluster::default()
+            cell: Cell::default(),
+            native: None,
+            no_account: Vec::new(),
+            no_token: false,
+            public: None,
+            checkout: None,
+            plain_from: Vec::new(),
+            gateways: Vec::new(),
         };
         let threads = |threads| format!("\nthreads = {threads}\n");
         let new = site_file::site_toml(1, 1, &cluster, None);

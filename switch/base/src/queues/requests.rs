@@ -11,7 +11,6 @@ use protocol::message::{
     Auth, Capture, Checkout, LongPoll, OrderRef, OrderRequest, Parts, Pay, QueryRefund, Refund,
     Share, Watch, kind, part,
 };
-use tracing::warn;
 
 use crate::config::{GatewayConfig, GatewayEntry};
 use crate::engine::Input;
@@ -268,20 +267,11 @@ impl Requests {
     }
 }
 
-/// Whether a card payment's token is a card number and such tokens are not `allowed`. Counts them
-/// and reports the first. Other methods are not checked: one in ten of a wallet's barcodes has the
-/// right check digit.
+/// Whether a card payment's token is a card number and such tokens are not `allowed`. Counts them.
+/// Other methods are not checked: one in ten of a wallet's barcodes has the right check digit.
 fn is_forbidden(pay: &Pay<'_>, allowed: bool, count: &Counter) -> bool {
     if pay.method != Method::Card || !is_card_number(pay.payer_token) {
         return false;
-    }
-    if allowed && count.value() == 0 {
-        warn!(
-            mch_id = %pay.mch_id,
-            "merchant {}: a card payment's token looks like a card number, and tokens are stored \
-             in the log; unless it is a network token, set gateway.card_like_tokens = false",
-            pay.mch_id
-        );
     }
     count.add(1);
     !allowed

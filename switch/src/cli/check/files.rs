@@ -152,7 +152,7 @@ impl ReadError {
 mod tests {
     use super::super::check;
     use super::*;
-    use crate::init::{NewCluster, SiteOptions, certificate, init_cluster};
+    use crate::init::{NewCluster, NewStaff, SiteOptions, certificate, init_cluster, parse_staff};
     use crate::tls::Role;
     use std::fs;
     use std::os::unix::fs::{PermissionsExt, chown};
@@ -166,18 +166,32 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let (site, data_dir) = (dir.path().join("site"), dir.path().join("data"));
+        let staff =
+            NewStaff { roles: parse_staff("anna,bo").unwrap(), dir: dir.path().join("staff") };
         let cluster = NewCluster {
             hosts: vec!["127.0.0.1".into()],
             port_base: 21_000,
             native: Some(("bank".into(), "127.0.0.1:21090".into())),
             gateways: vec!["shop".into()],
-            operator: "anna".into(),
             data_dir: data_dir.clone(),
-            ..NewCluster::default()
+            staff,
+            cell: Default::default(),
+            providers: Default::default(),
+            no_account: Vec::new(),
+            no_token: false,
+            public: None,
+            checkout: None,
+            plain_from: Vec::new(),
         };
         init_cluster(&SiteOptions { dir: site.clone(), site: 1, force: false }, &cluster).unwrap();
         fs::create_dir(&data_dir).unwrap();
         let (path, certs) = (site.join("site.toml"), site.join("certs"));
+        // As in a cluster that was created without staff: an operator's key, which root owns.
+        let ca = dir.path().join("staff/ca");
+        let anna = certs.join("anna");
+        certificate(&Role::Admin.of("anna"), &ca, anna.to_str().unwrap(), &[], false).unwrap();
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace("certs/local", "certs/anna"))
+            .unwrap();
         let (key, receipts) = (certs.join("site.key"), site.join("receipt.key"));
         for file in [&data_dir, &site, &path, &site.join("kek.key"), &receipts, &key] {
             chown(file, Some(SITE_UID), Some(SITE_UID)).unwrap();
@@ -189,8 +203,7 @@ mod tests {
         assert!(checked().unwrap().contains("anna.pem"));
 
         let renewed = certs.join("site");
-        certificate(&Role::Site.of("site-1"), &certs, renewed.to_str().unwrap(), &[], true)
-            .unwrap();
+        certificate(&Role::Site.of("site-1"), &ca, renewed.to_str().unwrap(), &[], true).unwrap();
         checked().unwrap();
         let output = User::owner_of(&data_dir).unwrap().run(checked).unwrap().unwrap();
         assert!(output.ends_with("valid\n") && !output.contains("anna.pem"));

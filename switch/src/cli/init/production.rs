@@ -63,21 +63,18 @@ pub(super) struct SiteArgs {
     /// Everybody who has access: at least two operators, and programs as NAME=ROLE, such as
     /// alice,bob,signup=onboarding. Other names are rejected, and sites get no person's key.
     #[arg(long, requires = "production", value_name = "NAME,NAME", value_parser = parse_staff,
-          conflicts_with_all = ["operator", "like"])]
+          conflicts_with = "like")]
     staff: Option<FirstStaff>,
     /// Where their profiles and the CA are written, outside --dir.
-    #[arg(long, requires = "staff", value_name = "DIR", default_value = "staff")]
+    #[arg(long, requires = "production", value_name = "DIR", default_value = "staff")]
     staff_dir: PathBuf,
-    /// One operator, whose key every site gets. Prefer --staff.
-    #[arg(long, requires = "production", value_name = "NAME")]
-    operator: Option<String>,
     /// Where a site keeps its data.
     #[arg(long, requires = "production", default_value = "/var/lib/payswitch")]
     data_dir: PathBuf,
     /// Directory of a site of the same cluster, which supplies all settings.
     #[arg(long, requires = "production", value_name = "DIR",
           conflicts_with_all = ["hosts", "provider", "public", "plain_from", "channel",
-                                "gateways", "operator", "data_dir"])]
+                                "gateways", "staff_dir", "data_dir"])]
     like: Option<PathBuf>,
     /// With --like: the directory with ca.pem and ca.key; default: that site's certs.
     #[arg(long, requires = "like", value_name = "DIR")]
@@ -96,7 +93,7 @@ pub(super) fn run(
         let ca = args.ca.clone().unwrap_or_else(|| like.join("certs"));
         return derive(out, options, &like.join("site.toml"), &ca);
     }
-    let cluster = NewCluster { cell, port_base, ..choices(out, input, args)? };
+    let cluster = choices(out, input, args, port_base, cell)?;
     let config = init_cluster(options, &cluster)?;
     let (site, dir) = (config.site, options.dir.display().to_string());
     print(out, format_args!("site {site} is in {dir}. Next (docs/operate/deploy.md):\n"))?;
@@ -166,6 +163,8 @@ fn choices(
     out: &mut impl Write,
     input: &mut impl BufRead,
     args: SiteArgs,
+    port_base: u16,
+    cell: Cell,
 ) -> Result<NewCluster, Failure> {
     let SiteArgs { mut channel, mut public, mut gateways, .. } = args;
     let mut providers = args.provider.unwrap_or_default();
@@ -206,14 +205,16 @@ fn choices(
         }
         gateways = Some(prompt("gateways", gateways, "Names of the gateways, comma-separated")?);
     }
-    let staff = args.staff.map(|roles| NewStaff { roles, dir: args.staff_dir });
-    let operator = match staff {
-        Some(_) => String::new(),
-        None => prompt("operator", args.operator, "Your name as an operator")?,
+    let label = "Everybody who has access, with at least two operators, such as alice,bob";
+    let roles = match args.staff {
+        Some(roles) => roles,
+        None => parse_staff(&prompt("staff", None, label)?)
+            .map_err(|why| usage(format!("--staff: {why}")))?,
     };
     Ok(NewCluster {
-        staff,
-        operator,
+        cell,
+        port_base,
+        staff: NewStaff { roles, dir: args.staff_dir },
         hosts: list(&hosts),
         native: channel.as_deref().map(native).transpose()?,
         providers,
@@ -224,7 +225,6 @@ fn choices(
         plain_from: args.plain_from,
         gateways: gateways.as_deref().map(list).unwrap_or_default(),
         data_dir: args.data_dir,
-        ..NewCluster::default()
     })
 }
 
@@ -271,8 +271,7 @@ fn prompt_for(
 }
 
 fn next_steps(dir: &str, config: &Config, cluster: &NewCluster) -> Vec<String> {
-    let staff = cluster.staff.as_ref();
-    let ca = staff.map_or_else(|| format!("{dir}/certs"), |it| it.ca().display().to_string());
+    let ca = cluster.staff.ca().display().to_string();
     let native = config.channels.iter().find(|channel| channel.product().is_none());
     let has_account = |kind| cluster.no_account.iter().all(|it| it != kind);
     let provider =
@@ -300,7 +299,11 @@ fn next_steps(dir: &str, config: &Config, cluster: &NewCluster) -> Vec<String> {
         steps.push(format!("payswitch certificate {owner} --ca {ca}"));
     }
     steps.extend([
-        operators_step(&ca, staff),
+        format!(
+            "Move each profile in {} to its owner's computer. Operators make changes from there, \
+             with PAYSWITCH_CONFIG=NAME/admin.toml.",
+            cluster.staff.dir.display()
+        ),
         "payswitch check, and start the sites.".into(),
         "payswitch admin merchant create MERCHANT --account KIND=ACCOUNT, which prints its API \
          token. For signing keys, use merchants.toml instead."
@@ -313,18 +316,4 @@ fn next_steps(dir: &str, config: &Config, cluster: &NewCluster) -> Vec<String> {
          Move {ca}/ca.key to offline storage, because it can act as any operator."
     ));
     steps
-}
-
-fn operators_step(ca: &str, staff: Option<&NewStaff>) -> String {
-    match staff {
-        Some(staff) => format!(
-            "Move each profile in {} to its owner's computer. Operators make changes from there, \
-             with PAYSWITCH_CONFIG=NAME/admin.toml.",
-            staff.dir.display()
-        ),
-        None => format!(
-            "payswitch certificate NAME.admin.payswitch --ca {ca}, for a second operator. Without \
-             --staff, every site has the first one's key, so one person can give both approvals."
-        ),
-    }
 }

@@ -24,20 +24,21 @@ fn init_prompts_for_missing_options_and_like_derives_other_sites() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (first, second) = (path("1"), path("2"));
-    let data_dir = path("data");
+    let (data_dir, staff, ca) = (path("data"), path("staff"), path("staff/ca"));
     let given = [&first, "--site", "1", "--data-dir", &data_dir, "--hosts", "10.0.0.1,pay-2"];
+    let given = [&given[..], &["--staff-dir", &staff]].concat();
     let missing = run_init(&given, "bank=10.0.9.1:7490\n").unwrap_err();
     assert_eq!(missing.message, "missing value: answer the prompt, or pass --gateways");
     assert!(!dir.path().join("1").exists());
-    let wrong = run_init(&given, "bank=10.0.9.1\nshop\nalice\n").unwrap_err();
+    let wrong = run_init(&given, "bank=10.0.9.1\nshop\nalice,bob\n").unwrap_err();
     assert!(wrong.message.contains("expected IP:PORT"), "{}", wrong.message);
     assert!(!dir.path().join("1").exists());
 
-    let output = run_init(&given, "bank=10.0.9.1:7490\nshop, till\nalice\n").unwrap();
+    let output = run_init(&given, "bank=10.0.9.1:7490\nshop, till\nalice,bob\n").unwrap();
     for part in ["--site 2 --like", "till.gateway.payswitch", "bank.channel.payswitch"] {
         assert!(output.contains(part), "{part}: {output}");
     }
-    run_init(&[&second, "--site", "2", "--like", &first], "").unwrap();
+    run_init(&[&second, "--site", "2", "--like", &first, "--ca", &ca], "").unwrap();
     let none = run_init(&[&path("3"), "--site", "3", "--like", &first], "").unwrap_err();
     assert!(none.message.contains("the id of one of the 2 [[sites]]"), "{}", none.message);
 
@@ -57,7 +58,7 @@ fn init_prompts_for_missing_options_and_like_derives_other_sites() {
             mode & 0o777
         };
         assert_eq!(mode(""), 0o750);
-        for key in ["kek.key", "receipt.key", "certs/site.key", "certs/alice.key"] {
+        for key in ["kek.key", "receipt.key", "certs/site.key", "certs/local.key"] {
             assert_eq!(mode(key), 0o600, "{key}");
         }
         let mut out = Vec::new();
@@ -80,6 +81,14 @@ impl Root {
     }
 
     fn init(&self, line: &str, typed: &str) -> Result<String, String> {
+        // The defaults are outside the root.
+        let (option, dir) = if line.contains("--like") {
+            ("--ca", "@/staff/ca")
+        } else {
+            ("--staff-dir", "@/staff")
+        };
+        let line =
+            if line.contains(option) { line.into() } else { format!("{line} {option} {dir}") };
         let line = line.replace('@', self.0.path().to_str().unwrap());
         run_init(&Vec::from_iter(line.split_whitespace()), typed).map_err(|failure| failure.message)
     }
@@ -113,7 +122,7 @@ impl Root {
 #[test]
 fn providers_get_channels_routes_and_templates_whose_placeholders_check_lists() {
     let root = Root::new();
-    root.first("", "wechatpay,alipay:order,unionpay,iso8583,http\nhttps://pay.example/\nal\n")
+    root.first("", "wechatpay,alipay:order,unionpay,iso8583,http\nhttps://pay.example/\nal,bo\n")
         .unwrap();
     let path = root.path("1/site.toml");
     let config = Config::parse(&path, &root.read("1/site.toml")).unwrap();
@@ -140,7 +149,7 @@ fn providers_get_channels_routes_and_templates_whose_placeholders_check_lists() 
 fn providers_without_an_account_of_the_platform_have_no_account_to_fill_in() {
     let init = |root: &Root, providers, no_account| {
         let options = format!("--provider {providers} --no-account {no_account}");
-        root.first(&format!("{options} --public https://pay.example"), "al\n")
+        root.first(&format!("{options} --public https://pay.example"), "al,bo\n")
     };
     for (providers, no_account, placeholders) in [
         ("wechatpay,wechatpay:global,alipay", "wechatpay,alipay", &[][..]),
@@ -164,7 +173,8 @@ fn providers_without_an_account_of_the_platform_have_no_account_to_fill_in() {
 #[test]
 fn wechat_api_v2_is_offered_and_replaces_the_barcodes_of_v3() {
     let init = |root: &Root, providers| {
-        root.first(&format!("--provider {providers} --public https://pay.example"), "al\n").unwrap()
+        root.first(&format!("--provider {providers} --public https://pay.example"), "al,bo\n")
+            .unwrap()
     };
     assert!(init(&Root::new(), "wechatpay").contains("add wechatpay:code-v2"));
     let root = Root::new();
@@ -185,8 +195,11 @@ fn wechat_api_v2_is_offered_and_replaces_the_barcodes_of_v3() {
 fn each_product_for_contracts_gets_the_v2_key_and_only_charges_have_a_rate() {
     for (product, rate) in [("agreement", Some(100)), ("sign", None)] {
         let root = Root::new();
-        root.first(&format!("--provider wechatpay:{product} --public https://pay.example"), "al\n")
-            .unwrap();
+        root.first(
+            &format!("--provider wechatpay:{product} --public https://pay.example"),
+            "al,bo\n",
+        )
+        .unwrap();
         let config = Config::load(&root.path("1/site.toml")).unwrap();
         assert_eq!(config.channels[0].charges_per_second, rate);
         assert!(config.callbacks.is_some());
@@ -198,7 +211,7 @@ fn each_product_for_contracts_gets_the_v2_key_and_only_charges_have_a_rate() {
 #[test]
 fn a_native_channel_beside_providers_is_the_default_route() {
     let root = Root::new();
-    root.first(&format!("{} --provider alipay:code", Root::NATIVE), "al\n").unwrap();
+    root.first(&format!("{} --provider alipay:code", Root::NATIVE), "al,bo\n").unwrap();
     let config = Config::load(&root.path("1/site.toml")).unwrap();
     assert_eq!((&config.default_route, &config.routes[0].channels), (&vec![1], &vec![2]));
     let trusted = config.gateways.iter().map(|it| (it.name.as_str(), it.trust_certificate));
@@ -207,7 +220,7 @@ fn a_native_channel_beside_providers_is_the_default_route() {
 
 #[test]
 fn only_the_checkout_option_enables_the_portal_and_all_sites_share_its_key() {
-    let provider = "--provider alipay:code --operator al";
+    let provider = "--provider alipay:code --staff al,bo";
     let root = Root::new();
     root.first(provider, "").unwrap();
     assert!(!root.read("1/site.toml").contains("portal") && !root.path("1/portal.key").exists());
@@ -233,15 +246,16 @@ fn a_wrong_choice_is_named_and_writes_nothing() {
         ("", "wechat\n", "allowed: wechatpay, alipay"),
         ("", "alipay:qr\n", "alipay has: code, order"),
         ("--provider alipay", "", "pass --public"),
-        ("--provider alipay:code --checkout qr.example", "al\n", "expected https://HOST"),
+        ("--provider alipay:code --checkout qr.example", "al,bo\n", "expected https://HOST"),
         ("--channel bank=127.0.0.1:1 --checkout https://qr.example", "", "needs --provider"),
-        ("--provider alipay --public http://pay.example", "al\n", "public"),
-        ("--provider alipay --public pay.example", "al\n", "--public: expected"),
-        ("--provider alipay --public https://pay.example/notice/", "al\n", "without /notice"),
-        ("--provider alipay:code --plain-from proxy", "al\n", "plain_from"),
-        ("--provider alipay:code --port-base 65500", "al\n", "--port-base"),
-        ("--provider alipay:code", "http\n", "another operator name"),
-        (Root::NATIVE, "ca\n", "another operator name"),
+        ("--provider alipay --public http://pay.example", "al,bo\n", "public"),
+        ("--provider alipay --public pay.example", "al,bo\n", "--public: expected"),
+        ("--provider alipay --public https://pay.example/notice/", "al,bo\n", "without /notice"),
+        ("--provider alipay:code --plain-from proxy", "al,bo\n", "plain_from"),
+        ("--provider alipay:code --port-base 65500", "al,bo\n", "--port-base"),
+        (Root::NATIVE, "", "pass --staff"),
+        (Root::NATIVE, "al\n", "--staff: "),
+        (Root::NATIVE, "al,ca\n", "ca is reserved"),
     ] {
         let error = root.first(more, typed).unwrap_err();
         assert!(error.contains(named) && !root.path("1").exists(), "{named}: {error}");
@@ -253,7 +267,7 @@ fn hosts_that_tolerate_no_failure_by_mistake_get_a_warning() {
     let cases = [("a", None), ("a,b,c", None), ("a,b", Some("either")), ("a,b,a", Some("a twice"))];
     for (hosts, warning) in cases {
         let line = format!("@/1 --site 1 --data-dir @/data --hosts {hosts} {}", Root::NATIVE);
-        let output = Root::new().init(&line, "al\n").unwrap();
+        let output = Root::new().init(&line, "al,bo\n").unwrap();
         assert_eq!(output.contains(warning.unwrap_or("warning")), warning.is_some(), "{output}");
     }
 }
@@ -264,7 +278,7 @@ fn a_host_name_may_have_an_address_of_either_family() {
     for (hosts, is_v6) in [("site-1.test", has_v6), ("10.0.0.1", false), ("2001:db8::1", true)] {
         let root = Root::new();
         let line = format!("@/1 --site 1 --data-dir @/data --hosts {hosts} {}", Root::NATIVE);
-        root.init(&line, "al\n").unwrap();
+        root.init(&line, "al,bo\n").unwrap();
         let config = Config::load(&root.path("1/site.toml")).unwrap();
         for listen in [config.gateway.listen, config.admin.tls_listen.unwrap()] {
             assert!(listen.ip().is_unspecified() && listen.is_ipv6() == is_v6, "{hosts}: {listen}");
@@ -275,8 +289,8 @@ fn a_host_name_may_have_an_address_of_either_family() {
 #[test]
 fn like_names_the_step_that_is_missing_and_writes_nothing() {
     let root = Root::new();
-    root.first(Root::NATIVE, "al\n").unwrap();
-    fs::remove_file(root.path("1/certs/ca.key")).unwrap();
+    root.first(Root::NATIVE, "al,bo\n").unwrap();
+    fs::remove_file(root.path("staff/ca/ca.key")).unwrap();
     for (site, step) in [(4, "1/site.toml. Append"), (2, "from your secret store")] {
         let error = root.init(&format!("@/new --site {site} --like @/1"), "").unwrap_err();
         assert!(error.contains(step) && !root.path("new").exists(), "{error}");
@@ -286,7 +300,7 @@ fn like_names_the_step_that_is_missing_and_writes_nothing() {
 #[test]
 fn like_copies_the_credentials_that_are_in_use_and_checks_the_result() {
     let root = Root::new();
-    root.first("--provider http:charge", "al\n").unwrap();
+    root.first("--provider http:charge", "al,bo\n").unwrap();
     root.edit("1/site.toml", "FILL_IN", "127.0.0.1");
     root.edit("1/channels/http.toml", "FILL_IN", "shop");
     let output = root.init("@/2 --site 2 --like @/1", "").unwrap();
@@ -301,7 +315,7 @@ fn like_copies_the_credentials_that_are_in_use_and_checks_the_result() {
     let output = root.init("@/2 --site 2 --like @/1 --force", "").unwrap();
     assert!(output.contains("are valid") && !output.contains("warning"), "{output}");
     assert_ne!(root.read("1/certs/http.key"), root.read("2/certs/http.key"));
-    for name in ["certs/ca.key", "http.token", "merchants.toml", "channels/unused.token"] {
+    for name in ["enable-timers", "http.token", "merchants.toml", "channels/unused.token"] {
         assert!(
             root.path("1").join(name).exists() && !root.path("2").join(name).exists(),
             "{name}"
@@ -319,7 +333,7 @@ fn like_copies_the_credentials_that_are_in_use_and_checks_the_result() {
 #[test]
 fn like_permits_a_new_log_once_for_each_site() {
     let root = Root::new();
-    root.first(Root::NATIVE, "al\n").unwrap();
+    root.first(Root::NATIVE, "al,bo\n").unwrap();
     assert!(root.is_permitted(2, "2"));
     assert!(root.is_permitted(2, "2"), "an unused permit stays");
     root.permit("2").unwrap().revoke().unwrap();
@@ -333,7 +347,7 @@ fn like_permits_a_new_log_once_for_each_site() {
 #[test]
 fn without_the_register_only_sites_that_cannot_have_run_are_permitted() {
     let root = Root::new();
-    root.first(Root::NATIVE, "al\n").unwrap();
+    root.first(Root::NATIVE, "al,bo\n").unwrap();
     root.edit("1/site.toml", "id = 3\n", "id = 3\nvoter = false\n");
     let lose_register = || fs::remove_file(root.path("1/issued-sites")).unwrap();
     lose_register();
@@ -368,7 +382,7 @@ fn staff_needs_two_operators_and_a_directory_of_its_own() {
     for key in ["staff/ca/ca.key", "staff/al/al.key"] {
         assert_eq!(fs::metadata(root.path(key)).unwrap().permissions().mode() & 0o777, 0o600);
     }
-    assert!(root.init("@/2 --site 2 --like @/1", "").unwrap_err().contains("--ca"));
+    assert!(root.init("@/2 --site 2 --like @/1 --ca @/1/certs", "").unwrap_err().contains("--ca"));
     // Another cluster must not replace this one's CA.
     fs::remove_dir_all(root.path("1")).unwrap();
     assert!(first("@/staff").unwrap_err().contains("exists"));

@@ -14,7 +14,7 @@ use storage::disk::Disk;
 use tracing::info;
 
 use super::Worker;
-use super::raise::FirstLevel;
+use super::raise::{FirstLevel, LevelChange};
 use super::shard::Shard;
 use super::snapshot::Capabilities;
 use crate::config::LevelSettings;
@@ -299,6 +299,11 @@ impl<D: Disk> Worker<D> {
         let mut rising = false;
         for at in 0..shards.len() {
             let due = levels.due_namespace(shards, at);
+            // A shard without merchants looks new, also in a log that began long ago.
+            let is_old = |it: &Shard| !it.engine.is_blank() && it.engine.level() < levels.first();
+            if due.is_none() && shards[at].awaits_first_level() && shards.iter().any(is_old) {
+                shards[at].level_change = LevelChange::NONE;
+            }
             let shard = &mut shards[at];
             let begins = shard.awaits_first_level().then(|| {
                 let members = shard.replica.members().all();

@@ -157,6 +157,20 @@ fn an_old_log_with_a_blank_first_shard_draws_no_namespace() {
 }
 
 #[test]
+fn a_higher_first_level_does_not_raise_the_blank_shard_of_an_old_log() {
+    let mut sites = led_by_first(1, OLD);
+    let merchant = sites.records(1, 1);
+    sites.push(0, merchant);
+    sites.run_until(|sites| !log_kinds(sites, 1).is_empty());
+    let now = crate::engine::Now { mono_us: sites.clock.get(), wall_us: 0 };
+    let worker = &mut sites.process(0).worker;
+    worker.levels = crate::worker::level::Levels::new(PRODUCTION, &worker.shared.cluster_view);
+    worker.shards[0].await_first_level(Level::NEWEST, now);
+    add_merchants(&mut sites);
+    assert_eq!(log_kinds(&mut sites, 0), ["M"]);
+}
+
+#[test]
 fn a_level_record_has_its_own_block_and_other_input_waits() {
     for count in [1, 3] {
         let mut sites = led_by_first(count, OLD);
