@@ -20,6 +20,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod webhook;
+mod webhook_merchants;
 
 use crate::code::{CloseCode, Code, Method, OrderState, Reason, RefundState, Scene};
 use crate::id::{MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
@@ -47,6 +48,7 @@ pub use share::{Payout, Receiver, Share};
 pub use stalled::Stalled;
 pub use tags::TAGS_MAX;
 pub use webhook::{ChannelRef, DeliveryAttempt, DeliveryCause, DeliveryResult, Endpoint};
+pub use webhook_merchants::WebhookMerchants;
 
 /// Message kinds. A reply's kind is its request's with the top bit set.
 pub mod kind {
@@ -186,6 +188,8 @@ pub mod part {
     pub const CLOSES_LATE: u8 = 45;
     /// See [`ExecutesBy`](super::ExecutesBy).
     pub const EXECUTES_BY: u8 = 46;
+    /// See [`WebhookMerchants`](super::WebhookMerchants).
+    pub const WEBHOOK_MERCHANTS: u8 = 50;
 }
 
 /// The authentication fields of every signed request.

@@ -102,6 +102,7 @@ fn tables_list_exactly_what_the_code_has() {
         (part::REPORT, "REPORT"),
         (part::CLOSES_LATE, "CLOSES_LATE"),
         (part::EXECUTES_BY, "EXECUTES_BY"),
+        (part::WEBHOOK_MERCHANTS, "WEBHOOK_MERCHANTS"),
     ];
     let parts: Vec<_> = parts.map(|(number, name)| (u64::from(number), name.to_owned())).into();
     assert_eq!(table("part"), parts);

@@ -67,6 +67,7 @@ fn config() -> EngineConfig {
         webhook_attempts_max: 1_024,
         leader_change_batch: 512,
         checkout_gateways: Vec::new(),
+        utc_offset_min: 0,
         gateways: Vec::new(),
         channels: vec![channel],
         routes: Vec::new(),

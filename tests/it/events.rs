@@ -11,6 +11,7 @@ use tests::{Deployment, Process, done, wait_until};
 
 use crate::gateways::until;
 use crate::run;
+use crate::shop::Shop;
 
 /// The output of `payswitch admin events`.
 fn events(deployment: &Deployment, args: &[&str]) -> String {
@@ -204,4 +205,59 @@ mod long {
             wait_until("more were taken", || deployment.total(1, "events") <= left as u64);
         }
     }
+}
+
+#[test]
+fn a_subscriber_takes_no_event_of_a_webhook_in_a_file() {
+    let (deployment, shop) = (Deployment::init(2), Shop::open());
+    deployment.set("engine.event_retry_ms", 200);
+    let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
+    let (plain, path) = (deployment.read("http.toml"), deployment.file("own.toml"));
+    let start_server = |webhooks: &str| {
+        deployment.write("own.toml", &format!("{plain}{webhooks}"));
+        deployment.settings("own.toml").set("http.listen", &*deployment.local(9));
+        let mut command = std::process::Command::new(tests::binaries().join("payswitch"));
+        command.args(["http", "--config"]).arg(&path);
+        Process::start("payswitch http", command, &path.with_extension("out"))
+    };
+    let sell = |at: usize, id: &str| {
+        let m = merchant(&deployment, at);
+        let order = Pay { notify: b"yes", ..pay(&m, id, 100) };
+        assert_eq!(
+            crate::send_one(&deployment, &signed_pay(&m, &order, 1)).state,
+            OrderState::Paid
+        );
+    };
+    let first_event = || {
+        run(async {
+            let (_, body) = subscribe(&deployment).await.read().await.unwrap();
+            Event::decode(&body).unwrap().out_trade_no.to_string()
+        })
+    };
+    // The site's own server has the same gateway name, and no webhook.
+    let server = start_server(&crate::webhooks::signed(&shop.table("shop", "M000001")));
+    sell(0, "delivered");
+    shop.receive("delivered");
+    wait_until("it is acknowledged", || deployment.total(1, "events") == 0);
+
+    // Neither a server that is down nor a restart of the site frees its merchant's events.
+    assert!(server.stop().success());
+    sell(0, "reserved");
+    assert!(switch.stop().success());
+    let _switch = deployment.serve();
+    run(async {
+        let mut receiver = subscribe(&deployment).await;
+        let (m, mut gateway) = (merchant(&deployment, 1), Gateway::open(&deployment).await);
+        let order = Pay { notify: b"yes", ..pay(&m, "other", 100) };
+        assert_eq!(gateway.order(&signed_pay(&m, &order, 1)).await.state, OrderState::Paid);
+        // The second is a retry, which follows the other shards' backlogs.
+        for _ in 0..2 {
+            let (_, body) = receiver.read().await.unwrap();
+            let event = Event::decode(&body).unwrap();
+            assert_eq!(event.out_trade_no.as_str(), "other");
+        }
+    });
+
+    let _server = start_server("");
+    wait_until("the entry is gone", || first_event() == "reserved");
 }

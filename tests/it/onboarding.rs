@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tests::caller::{barcode, payment, with};
 use tests::cluster::Cluster;
 use tests::http::{Response, get};
-use tests::{Deployment, Process, binaries, json_of, text, wait_for, wait_until};
+use tests::{Deployment, Process, binaries, done, json_of, text, wait_for, wait_until};
 
 use crate::code_payments::{add_barcode_channel, released_cluster, retry_admin};
 use crate::http::{Caller, order};
@@ -234,4 +234,28 @@ fn with_approval_on_only_two_operators_change_an_account() {
     admin(deployment, remove);
     let dump = deployment.dump();
     assert!(dump.contains(r#""operator":"admin","second":"admin-2","mch_id":"tea""#), "{dump}");
+}
+
+#[test]
+fn new_merchants_get_the_clusters_offset() {
+    let deployment = Deployment::init(1);
+    deployment.set("books.utc_offset", "+08:00");
+    let _switch = deployment.serve();
+    let put = |text: &str| {
+        deployment.write("entry.toml", &format!("[[merchants]]\n{text}"));
+        let file = deployment.file("entry.toml");
+        done(&deployment.admin(&["merchant", "put", file.to_str().unwrap()]));
+    };
+    let created = done(&deployment.admin_line("merchant create created"));
+    done(&deployment.admin_line("merchant create london --utc-offset +00:00"));
+    put("id = 'put'");
+    put("id = 'london'\nlimits.burst = 5");
+    for (id, offset) in
+        [("M000001", "+08:00"), ("created", "+08:00"), ("put", "+08:00"), ("london", "+00:00")]
+    {
+        let shown = done(&deployment.admin(&["merchant", "show", id]));
+        let line = shown.lines().find(|line| line.starts_with("utc_offset"));
+        assert!(line.is_some_and(|it| it.ends_with(offset)), "{shown}");
+    }
+    assert!(created.contains("+08:00"), "{created}");
 }

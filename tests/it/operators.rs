@@ -8,6 +8,7 @@ use std::process::Command;
 
 use protocol::code::{Code, OrderState};
 use protocol::message::Pay;
+use serde_json::{Value, json};
 use tests::cluster::Cluster;
 use tests::gateway::{Merchant, merchant, pay, signed_pay};
 use tests::{Deployment, binaries, done, text, wait_until};
@@ -37,37 +38,52 @@ fn pays(cluster: &Cluster, merchant: &Merchant, order: &Pay<'_>) -> (Code, Order
     (reply.code, reply.state)
 }
 
-fn omitted_caps_are_kept(cluster: &Cluster) {
+#[test]
+fn a_put_keeps_what_it_omits_unless_it_replaces() {
+    let deployment = Deployment::init(1);
+    let _switch = deployment.serve();
     let put = |lines: &str, options: &[&str]| {
-        let file = entries(cluster, std::iter::once("capped".into()), lines);
-        let printed = cluster.admin(1, &[&["merchant", "put", &file], options].concat());
-        printed.trim().replace("merchant capped replaced", "")
+        deployment.write("entry.toml", &format!("[[merchants]]\nid = 'strict'\n{lines}"));
+        let file = deployment.file("entry.toml");
+        done(&deployment.admin(&[&["merchant", "put", file.to_str().unwrap()], options].concat()));
     };
-    let caps = "limits = { daily_cap = 900, single_max = 80, currency.JPY.daily_cap = 7 }";
-    put(&format!("addresses = ['192.0.2.0/24']\n{caps}"), &[]);
-    assert_eq!(
-        put("limits.pay_per_minute = 601", &[]),
-        "; kept daily_cap, single_max, JPY daily_cap; warning: removed the address allowlist"
-    );
-    tests::wait_until("it has the new rate and the old caps", || {
-        let shown = text(&cluster.deployment.admin(&["merchant", "show", "capped"]));
-        [" 601", " 900 minor", " 80 minor", " 7 JPY"].iter().all(|it| shown.contains(it))
+    let show = || {
+        let shown = done(&deployment.admin_line("--json merchant show strict"));
+        serde_json::from_str::<Value>(&shown).unwrap()
+    };
+    let key = |id: u32| {
+        let public = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
+        format!("keys = [{{ key_id = {id}, kind = 'ed25519', public_key = '{public}' }}]\n")
+    };
+    let protections = "status = 'dormant'\ngateways = ['gw-1']\naddresses = ['192.0.2.0/24']\n\
+        [merchants.limits]\nrefund_per_minute = 0\nsecond_signature_from = 80\ndaily_cap = 900\n\
+        utc_offset = '+08:00'\ncurrency.JPY = { daily_cap = 7, second_signature_from = 3 }";
+    put(&(key(1) + protections), &[]);
+    done(&deployment.admin_line("limit set strict --pay-per-minute 0 --for 1h"));
+    let mut expected = show();
+    let mut check = |change: fn(&mut Value)| {
+        change(&mut expected);
+        let shown = show();
+        for field in ["status", "keys", "gateways", "addresses", "limits", "later"] {
+            assert_eq!(shown[field], expected[field], "{field}");
+        }
+    };
+    put(&(key(2) + "limits = {}"), &[]);
+    check(|it| it["keys"][0]["key_id"] = json!(2));
+    put("addresses = []\nlimits = { daily_cap = 0, currency.JPY.daily_cap = 8 }", &[]);
+    check(|it| {
+        it["addresses"] = json!([]);
+        for limits in ["/limits", "/later/0/limits"] {
+            let limits = it.pointer_mut(limits).unwrap();
+            limits["daily_cap"] = json!(0);
+            limits["currency"]["JPY"]["daily_cap"] = json!(8);
+        }
     });
-    let lifted = "limits = { daily_cap = 0, currency.JPY.single_max = 5 }";
-    assert_eq!(put(lifted, &[]), "; kept single_max, JPY daily_cap");
-    assert_eq!(put("", &["--replace"]), "; warning: removed a currency's own limits");
-    put("status = 'limited'\nlimits = { refund_per_minute = 0, utc_offset = '+08:00' }", &[]);
-    assert_eq!(
-        put("limits.burst = 20", &[]),
-        "; warning: removed the restricted status, a rate of 0, utc_offset"
-    );
-    assert_eq!(put("gateways = ['gw-1']\nlimits.burst = 20", &[]), "");
-    let many = (0..21).map(|at| format!("plain-{at}")).chain(["capped".into()]);
-    let printed = cluster.admin(1, &["merchant", "put", &entries(cluster, many, "")]);
-    assert!(
-        printed.contains("capped replaced; warning: removed the gateway allowlist"),
-        "{printed}"
-    );
+
+    put("", &["--replace"]);
+    let shown = show();
+    assert!(shown["status"] == "active" && shown["keys"] == json!([]), "{shown}");
+    assert!(shown["limits"]["refund_per_minute"] == 50 && shown["later"].is_null(), "{shown}");
 }
 
 #[test]
@@ -91,12 +107,11 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
         assert!(cluster.admin(3, &["merchant", "show", id]).contains("1 (ed25519)"));
     }
 
-    omitted_caps_are_kept(&cluster);
     // Settings that an entry leaves out stay.
     let known = merchant(&cluster.deployment, 0);
     let id = || std::iter::once(known.id.to_string());
     let put = ["merchant", "put", &entries(&cluster, id(), "")];
-    assert!(rejected(&cluster, &put).contains("lose its keys and limits"));
+    cluster.admin(1, &put);
     let put = ["merchant", "put", &entries(&cluster, id(), "gateways = [\"gw-77\"]")];
     assert!(rejected(&cluster, &put).contains("no gateway gw-77"));
     let before = pay(&known, "before", 900);

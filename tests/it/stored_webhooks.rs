@@ -173,3 +173,12 @@ fn a_site_that_cannot_unwrap_the_webhooks_is_not_ready() {
     let _switch = deployment.ready(switch);
     assert_eq!(deployment.metric("merchants_locked_out"), 0);
 }
+
+#[test]
+fn a_webhook_that_is_added_later_gets_external_refunds() {
+    let deployment = Deployment::init(1);
+    let _switch = deployment.serve();
+    webhook(&deployment, "set", &["http://127.0.0.1:1/"]);
+    let shown = done(&deployment.admin_line("merchant show M000001"));
+    assert!(shown.contains("also for external refunds"), "{shown}");
+}

@@ -72,7 +72,7 @@ use crate::frame::{self, BODY_MAX};
 use crate::id::MchId;
 use crate::message::{
     DecodeError, OrderRef, OrderReply, OrderRequest, Pay, Ping, Pong, QueryRefund, Refund,
-    RefundReply, Stalled, kind,
+    RefundReply, Stalled, WebhookMerchants, kind,
 };
 use call::{CallOptions, call};
 use reply::Reply;
@@ -434,7 +434,15 @@ impl Client {
     /// Subscribes to the events of merchants with a stored webhook, without waiting for a site.
     /// Each carries its [`Endpoint`](crate::message::Endpoint). The gateway needs `front = true`.
     pub fn subscribe_webhooks(&self) -> Subscription {
-        Subscription::start(&self.0.shared, kind::SUBSCRIBE_WEBHOOKS)
+        Subscription::start(&self.0.shared, kind::SUBSCRIBE_WEBHOOKS, &[])
+    }
+
+    /// As [`Self::subscribe_webhooks`]. Each stream also announces the merchants of this gateway's
+    /// own webhooks, even if the site rejects the subscription.
+    pub fn subscribe_webhooks_announcing(&self, own: &WebhookMerchants) -> Subscription {
+        let mut pings = Vec::new();
+        own.encode_pings(&mut pings);
+        Subscription::start(&self.0.shared, kind::SUBSCRIBE_WEBHOOKS, &pings)
     }
 
     /// Stops accepting requests, waits at most `within` for outstanding responses, then closes

@@ -55,13 +55,19 @@ enum SiteMessage {
 }
 
 impl Subscription {
-    /// Starts to open a stream at every site, with a request of this kind.
-    pub(super) fn start(shared: &Arc<Shared>, request: u8) -> Self {
+    /// Starts to open a stream at every site, with these pings and a request of this kind.
+    pub(super) fn start(shared: &Arc<Shared>, request: u8, pings: &[u8]) -> Self {
         let sites = shared.config.sites.len();
         let (sender, messages) = mpsc::channel(sites * BUFFERED);
         let mut readers = JoinSet::new();
         for site in 0..sites {
-            readers.spawn(follow(Arc::clone(shared), site, request, sender.clone()));
+            readers.spawn(follow(
+                Arc::clone(shared),
+                site,
+                request,
+                pings.to_vec(),
+                sender.clone(),
+            ));
         }
         Self {
             shared: Arc::clone(shared),
@@ -75,7 +81,7 @@ impl Subscription {
 
     /// Opens a stream at every site, and returns when the first site has accepted it.
     pub(super) async fn open(shared: &Arc<Shared>) -> Result<Self, ClientError> {
-        let mut subscription = Self::start(shared, kind::SUBSCRIBE);
+        let mut subscription = Self::start(shared, kind::SUBSCRIBE, &[]);
         let first = subscription.receive().await?;
         subscription.early.push_back(first);
         match subscription.early.front() {
@@ -273,7 +279,13 @@ impl Unacknowledged {
 
 /// Keeps an event stream open at one site and forwards its events, until the subscription or the
 /// client ends.
-async fn follow(shared: Arc<Shared>, site: usize, request: u8, sender: mpsc::Sender<SiteMessage>) {
+async fn follow(
+    shared: Arc<Shared>,
+    site: usize,
+    request: u8,
+    pings: Vec<u8>,
+    sender: mpsc::Sender<SiteMessage>,
+) {
     let mut changes = shared.changes.subscribe();
     let mut back_off = BACK_OFF.0;
     let mut rejected_on = Weak::new();
@@ -286,7 +298,7 @@ async fn follow(shared: Arc<Shared>, site: usize, request: u8, sender: mpsc::Sen
             continue;
         };
         let correlation = shared.pending.correlation();
-        let opening = open(&conn.quic, request, correlation);
+        let opening = open(&conn.quic, request, &pings, correlation);
         let message = match timeout(shared.config.connect_timeout, opening).await {
             Ok(Ok((acks, events))) => {
                 if sender.send(SiteMessage::Opened(site, acks)).await.is_err() {
@@ -334,15 +346,21 @@ async fn forward(site: usize, mut events: Events, sender: &mpsc::Sender<SiteMess
 async fn open(
     quic: &quinn::Connection,
     request: u8,
+    pings: &[u8],
     correlation: u64,
 ) -> Result<(AckSender, Events), Option<Code>> {
     let (send, recv) = quic.open_bi().await.map_err(|_| None)?;
-    let mut acks = AckSender { send, correlation, unsent: Vec::new() };
+    let mut acks = AckSender { send, correlation, unsent: pings.to_vec() };
     let mut events = Events { recv, partial: BytesMut::new() };
     let start = frame::begin(&mut acks.unsent, request, correlation);
     frame::end(&mut acks.unsent, start);
     acks.flush().await.ok_or(None)?;
-    let (header, body) = events.frame().await.ok_or(None)?;
+    let (header, body) = loop {
+        let (header, body) = events.frame().await.ok_or(None)?;
+        if header.kind != kind::PING | kind::REPLY {
+            break (header, body);
+        }
+    };
     let code = match header.kind {
         kind::ERROR => ErrorFrame::decode(&body).ok().map(|error| error.code),
         _ if header.kind == request | kind::REPLY => {

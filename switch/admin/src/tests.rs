@@ -26,15 +26,15 @@ fn rejection<T: std::fmt::Debug>(response: Result<T, ClientError>) -> (u16, Stri
 fn merchant(id: &str, secret: String) -> MerchantSpec {
     MerchantSpec {
         id: id.to_owned(),
-        status: StatusSpec::Active,
-        keys: vec![KeySpec {
+        status: Some(StatusSpec::Active),
+        keys: Some(vec![KeySpec {
             key_id: 1,
             kind: KindSpec::HmacSha256,
             secret: Some(secret),
             public_key: None,
-        }],
-        gateways: vec!["gw-1".to_owned()],
-        addresses: vec!["10.0.0.0/8".to_owned()],
+        }]),
+        gateways: Some(vec!["gw-1".to_owned()]),
+        addresses: Some(vec!["10.0.0.0/8".to_owned()]),
         limits: Some(LimitsSpec::default()),
     }
 }
@@ -184,7 +184,8 @@ fn operators_change_merchants_and_limits() {
     let _: Done = operator.post("/v1/limit", &request).unwrap();
 
     let commands = site.control.commands.lock().unwrap();
-    let (name, AdminCommand::PutMerchant { merchant, existing: IfExists::Replaced }) = &commands[0]
+    let (name, AdminCommand::PutMerchant { merchant, existing: IfExists::Merged(_) }) =
+        &commands[0]
     else {
         panic!("{:?}", commands[0])
     };
@@ -218,10 +219,10 @@ fn operators_put_many_merchants_at_once() {
     let secret = "5ec7e7".repeat(10) + "abcd";
     let mut merchants: Vec<_> =
         (0..300).map(|at| merchant(&format!("M{at}"), secret.clone())).collect();
-    merchants[7].keys[0].key_id = 0;
-    merchants[8].limits = None;
+    merchants[7].keys.as_mut().unwrap()[0].key_id = 0;
+    merchants[8].keys = None;
     let request = MerchantsRequest { merchants };
-    let path = "/v1/merchants?replace=false";
+    let path = "/v1/merchants";
     let responses: Vec<EntryResponse> = operator.post(path, &request).unwrap();
     assert_eq!(responses.len(), 300);
     assert!(responses.iter().enumerate().all(|(at, response)| response.id == format!("M{at}")));
@@ -229,13 +230,12 @@ fn operators_put_many_merchants_at_once() {
     assert_eq!((rejected.len(), rejected[0].id.as_str()), (1, "M7"));
     assert!(rejected[0].error.as_ref().unwrap().message.contains("keys[0].key_id"));
     let commands = site.control.commands.lock().unwrap();
-    let existing = |at: usize| match commands[at].1 {
-        AdminCommand::PutMerchant { existing, .. } => existing,
-        _ => panic!("{:?}", commands[at]),
+    let states_keys = |at: usize| match &commands[at].1 {
+        AdminCommand::PutMerchant { existing: IfExists::Merged(given), .. } => given.keys,
+        other => panic!("{other:?}"),
     };
     assert_eq!(commands.len(), 299);
-    assert!(matches!(existing(6), IfExists::Guarded { has_limits: true, .. }));
-    assert!(matches!(existing(7), IfExists::Guarded { has_limits: false, .. }));
+    assert!(states_keys(6) && !states_keys(7));
 }
 
 #[test]

@@ -66,6 +66,8 @@ pub struct EngineConfig {
     pub gateways: Vec<ShortText>,
     /// The gateways that want the events of payment links and collection codes.
     pub checkout_gateways: Vec<u16>,
+    /// The offset from UTC of a new merchant that states none, in minutes.
+    pub utc_offset_min: i16,
     /// The channels, indexed by channel ID - 1.
     pub channels: Vec<ChannelConfig>,
     /// The routing rules until [`super::Input::Routes`] brings the whole table.

@@ -208,6 +208,9 @@ pub struct AdminInput {
     pub command: AdminCommand,
 }
 
+/// The merchants of `[[webhooks]]` entries, with the ID of the gateway that has announced them.
+pub type FileWebhooks = Vec<(u16, protocol::message::WebhookMerchants)>;
+
 /// An operator's command. Each is logged with its operator, its time and the change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminCommand {
@@ -447,6 +450,8 @@ pub enum Input<'a> {
         /// An HTTP API server.
         gateway: u16,
     },
+    /// The merchants that the gateways have `[[webhooks]]` entries for, from now on.
+    FileWebhooks(Arc<FileWebhooks>),
     /// An HTTP API server has made a request to a stored webhook.
     WebhookAttempt(protocol::message::DeliveryAttempt, Option<protocol::message::DeliveryCause>),
     /// A subscription's stream is full, or has drained.
@@ -581,6 +586,7 @@ impl Input<'_> {
             self,
             Self::Subscribe { .. }
                 | Self::SubscribeWebhooks { .. }
+                | Self::FileWebhooks(_)
                 | Self::Unsubscribe { .. }
                 | Self::PauseEvents { .. }
                 | Self::EventLag { .. }

@@ -65,7 +65,8 @@ pub use leader::restore::coverage::{ListPeriod, exact_account};
 pub use leader::restore::import::{IMPORT_BATCH_MAX, LOST_MAX};
 pub use leader::restore::links::restore_stamp;
 pub use leader::staff::action::{Action, StaffAction};
-pub use leader::staff::merchants::{Effect, IfExists};
+pub use leader::staff::merchants::IfExists;
+pub use leader::staff::merge::Given;
 pub use leader::staff::refund::{Refundable, StaffRefund};
 pub use output::{AdminError, AdminResult, Outputs};
 pub use query::accounts::AccountInSet;
@@ -201,6 +202,7 @@ impl Engine {
             Input::SubscribeWebhooks { waiter, gateway } => {
                 self.subscribe(Audience::Webhooks, waiter, gateway, now, out);
             }
+            Input::FileWebhooks(claims) => self.set_file_webhooks(claims),
             Input::WebhookAttempt(attempt, cause) => self.note_webhook_attempt(attempt, cause),
             Input::Unsubscribe { connection, stream } => self.unsubscribe(connection, stream),
             Input::EventLag { waiter, lag_us } => self.note_event_lag(&waiter, lag_us, now),

@@ -24,6 +24,8 @@ pub(super) trait Schema {
 pub(super) trait FromJson: Schema + Sized {
     /// The error code for an invalid value of the field.
     const CODE: Code = Code::InvalidField;
+    /// Whether `null` counts as absent. Otherwise [`Self::read`] gets it.
+    const NULL_IS_ABSENT: bool = true;
 
     /// Converts a JSON value.
     ///
@@ -47,6 +49,7 @@ impl<T: Schema> Schema for Option<T> {
 
 impl<T: FromJson> FromJson for Option<T> {
     const CODE: Code = T::CODE;
+    const NULL_IS_ABSENT: bool = T::NULL_IS_ABSENT;
 
     fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
         T::read(value).map(Some)
@@ -205,7 +208,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Takes the field of this name. `null` counts as absent.
+    /// Takes the field of this name.
     pub(super) fn take<T: FromJson>(&mut self, name: &'static str) -> Result<T, Problem> {
         let rejected = |why: Cow<'static, str>| Problem::of(T::CODE).field(name, &why);
         let mut found = self.0.extract_if(.., |(known, _)| known == name);
@@ -214,10 +217,8 @@ impl<'a> Fields<'a> {
         if second.is_some() {
             return Err(rejected("appears in the body more than once".into()));
         }
-        match first {
-            None | Some((_, Json::Null)) => {
-                T::absent().ok_or_else(|| rejected("is missing".into()))
-            }
+        match first.filter(|(_, value)| !(T::NULL_IS_ABSENT && matches!(value, Json::Null))) {
+            None => T::absent().ok_or_else(|| rejected("is missing".into())),
             Some((_, value)) => T::read(value).map_err(rejected),
         }
     }

@@ -6,6 +6,7 @@
 pub mod clocks;
 pub mod connections;
 mod event_lag;
+mod file_webhooks;
 mod handshakes;
 mod leader_updates;
 pub mod prehash;
@@ -25,14 +26,14 @@ use bytes::Bytes;
 use protocol::code::CloseCode;
 use protocol::frame::{self, Splitter};
 use protocol::id::ShortText;
-use protocol::message::{Endpoint, Event, GoAway, Hello, Throttle, kind};
+use protocol::message::{Endpoint, Event, GoAway, Hello, Throttle, WebhookMerchants, kind};
 use tokio::sync::Notify;
 
 use crate::clock;
 use crate::cluster::forward::Forwarder;
 use crate::config::Config;
 use crate::engine::Input;
-use crate::engine::input::Waiter;
+use crate::engine::input::{FileWebhooks, Waiter};
 use crate::engine::output::{EventParts, Reply};
 use crate::gateway::clocks::Clocks;
 use crate::gateway::connections::Connections;
@@ -83,6 +84,8 @@ pub struct Connection {
     accepted: Cell<u64>,
     /// The throttle that waits to be sent on the control stream.
     throttle: Cell<Option<Throttle>>,
+    /// The part of an announcement that has arrived so far.
+    announced: RefCell<WebhookMerchants>,
     quic: quinn::Connection,
     streams: Streams,
     dirty: Cell<bool>,
@@ -251,6 +254,8 @@ pub struct GatewayServer {
     pub backlog: RefCell<Backlog>,
     /// The directory that authorises requests for merchants.
     pub merchants: Rc<Merchants>,
+    /// The merchants of the gateways' own webhooks.
+    pub file_webhooks: RefCell<FileWebhooks>,
     /// Passes requests to the worker.
     pub requests: Rc<Requests>,
     /// Serves the checkout's requests that need an account's keys.
@@ -270,6 +275,7 @@ pub struct GatewayServer {
 impl GatewayServer {
     /// Accepts connections until the endpoint closes.
     pub async fn run(self: Rc<Self>, endpoint: quinn::Endpoint) {
+        self.load_file_webhooks();
         let server = Rc::clone(&self);
         tokio::task::spawn_local(async move { server.turns.run().await });
         let limits = &self.config.gateway;
@@ -363,6 +369,7 @@ impl GatewayServer {
             gone: Cell::new(false),
             accepted: Cell::new(0),
             throttle: Cell::new(None),
+            announced: RefCell::default(),
             quic: quic.clone(),
             streams: Streams::default(),
             dirty: Cell::new(false),

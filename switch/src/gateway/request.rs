@@ -326,6 +326,9 @@ impl Context<'_> {
                 if let Some(attempt) = DeliveryAttempt::of_ping(body) {
                     self.webhook_attempt(attempt, DeliveryCause::of_ping(body));
                 }
+                if let Some(own) = self.connection.announced.borrow_mut().read_ping(body) {
+                    self.server.announce_file_webhooks(self.connection.gateway, own);
+                }
                 if let Some(report) = Stalled::of_ping(body) {
                     self.server.metrics.stalls.record(&report, Instant::now());
                 }

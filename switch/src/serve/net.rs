@@ -79,6 +79,7 @@ impl Net {
         let links =
             Links::new(links, Rc::clone(&inbox), Arc::clone(cluster_view), Arc::clone(metrics));
         let server = GatewayServer {
+            file_webhooks: Default::default(),
             backlog: Backlog::new(settings.queue_delay_max_ms * 1_000).into(),
             config,
             connections: Connections::new(Rc::clone(&load), Arc::clone(metrics)),

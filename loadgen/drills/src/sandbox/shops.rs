@@ -73,7 +73,6 @@ const SHOPS: [Shop; 4] = [
     },
 ];
 
-const BEIJING: &str = "--utc-offset=+08:00";
 /// Limits that suit a small chain of shops. They replace those for load tests.
 const LIMITS: [&str; 6] = [
     "--pay-per-minute=600",
@@ -85,16 +84,14 @@ const LIMITS: [&str; 6] = [
 ];
 
 pub(super) async fn set_limits(deployment: &Deployment) -> Result<(), Failure> {
-    setup::admin(deployment, &["limit", "set", APPLICATION, BEIJING]).await?;
     for shop in &SHOPS {
-        let args = [&["limit", "set", shop.mch_id, BEIJING], LIMITS.as_slice()].concat();
+        let args = [&["limit", "set", shop.mch_id], LIMITS.as_slice()].concat();
         setup::admin(deployment, &args).await?;
     }
     Ok(())
 }
 
-/// Gives each shop a webhook that the cluster stores. One in the configuration file would compete
-/// with QUIC subscribers for the application's events.
+/// Gives each shop a webhook that the cluster stores.
 pub(super) async fn subscribe(
     deployment: &Deployment,
     webhook: &Webhook,

@@ -26,7 +26,8 @@ pub(crate) async fn create(
 ) -> ApiResult {
     let CreateRequest { id, name, webhook, accounts, status, keys, gateways, addresses, limits } =
         request;
-    let spec = MerchantSpec { id, status, keys, gateways, addresses, limits };
+    let (keys, gateways, addresses) = (Some(keys), Some(gateways), Some(addresses));
+    let spec = MerchantSpec { id, status: Some(status), keys, gateways, addresses, limits };
     let entry = spec.seal(&site.kek).map_err(|problems| invalid(&problems))?;
     let (id, owner) = (entry.mch_id, Owner::Merchant(entry.mch_id));
     site.control.check_leads(owner)?;
@@ -37,9 +38,6 @@ pub(crate) async fn create(
     edit.changes.extend(name.as_deref().map(name_change).transpose()?.filter(|it| !it.removes()));
     let webhook = webhook.map(|webhook| webhooks::first_setting(&site, &id, &webhook.url));
     let (endpoint, webhook_secret) = webhook.transpose()?.unzip();
-    // Enable external refund events only for its own webhook: another handler may not expect them.
-    edit.changes
-        .extend(endpoint.is_some().then(|| crate::payments::external_refunds::events_change(true)));
     edit.changes.extend(endpoint);
     let (mut done, mut shared_with) = (format!("merchant {id} created"), Vec::new());
     // An account also turns off the defaults in its provider's other sets.

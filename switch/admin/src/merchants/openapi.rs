@@ -18,10 +18,10 @@ pub(crate) fn merchants() -> Vec<Operation> {
             "/v1/account/try",
             "Test an account at its wallet, as an operator or from the site's host",
         ),
-        post::<MerchantSpec, Done>("/v1/merchant", "Create or replace a merchant").query(put),
+        post::<MerchantSpec, Done>("/v1/merchant", "Create or change a merchant").query(put),
         post::<MerchantsRequest, Vec<EntryResponse>>(
             "/v1/merchants",
-            "Create or replace several merchants",
+            "Create or change several merchants",
         )
         .query(put),
         post::<NameRequest, Done>("/v1/merchant/name", "Rename a merchant"),

@@ -35,21 +35,16 @@ struct PutMode {
 }
 
 impl PutMode {
-    /// By default, a request replaces whole entries.
     fn parse(query: &Query) -> Result<Self, ApiError> {
         let keep = query.flag("only_if_absent")?.unwrap_or(false);
-        Ok(Self { keep, replace: query.flag("replace")?.unwrap_or(true) })
+        Ok(Self { keep, replace: query.flag("replace")?.unwrap_or(false) })
     }
 
     fn for_spec(self, spec: &MerchantSpec) -> IfExists {
         match self {
             Self { keep: true, .. } => IfExists::Kept,
             Self { replace: true, .. } => IfExists::Replaced,
-            _ => IfExists::Guarded {
-                has_limits: spec.limits.is_some(),
-                has_cap: spec.limits.as_ref().is_some_and(|it| it.daily_cap.is_some()),
-                has_max: spec.limits.as_ref().is_some_and(|it| it.single_max.is_some()),
-            },
+            _ => IfExists::Merged(spec.given()),
         }
     }
 }
@@ -190,7 +185,7 @@ pub(crate) async fn limit(
     let (mch_id, until_ms) = (merchant.mch_id, request.end_ms(now_ms));
     let done =
         execute(&site, operator, AdminCommand::ChangeLimits { mch_id, change, until_ms }).await?;
-    let warning = request.burst_warning(&merchant.limits_at(now_ms).into());
+    let warning = request.burst_warning(merchant.limits_at(now_ms));
     Ok(json(&LimitDone { done, warning }))
 }
 

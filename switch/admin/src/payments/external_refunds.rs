@@ -84,7 +84,7 @@ pub(crate) async fn events(
     Ok(json(&Done { done: format!("events for external refunds of {mch} are {state}") }))
 }
 
-pub(crate) fn events_change(is_on: bool) -> Change {
+fn events_change(is_on: bool) -> Change {
     match is_on {
         true => Change::set(Kind::Policy, EXTERNAL_REFUND_EVENTS, "on", b""),
         false => Change::remove(Kind::Policy, EXTERNAL_REFUND_EVENTS),

@@ -24,7 +24,7 @@ pub struct BooksSection {
     pub keep_bills_days: Option<u32>,
     /// The Ed25519 key that signs files and receipts, PEM. It is the same at all sites.
     pub receipt_key: PathBuf,
-    /// The UTC offset of the day used for totals over all merchants, in minutes.
+    /// The UTC offset of totals over all merchants, and the default of new ones, in minutes.
     #[serde(default, rename = "utc_offset", deserialize_with = "offset")]
     pub utc_offset_min: i16,
 }

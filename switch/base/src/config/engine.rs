@@ -83,6 +83,7 @@ impl Config {
                 .filter(|it| it.checkout_events)
                 .map(|it| it.id)
                 .collect(),
+            utc_offset_min: self.books.as_ref().map_or(0, |books| books.utc_offset_min),
             channels: self.channels.iter().map(|section| self.channel(section)).collect(),
             routes: self.routes.iter().map(super::routes::rule).collect(),
             default_route: self.default_route.clone(),

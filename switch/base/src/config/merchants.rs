@@ -3,9 +3,10 @@
 //! with every key wrapped.
 
 use super::{ConfigError, Document, Problem, Quotes};
+use crate::engine::Given;
 use crate::engine::merchant::{
-    AddressRange, Amounts, CURRENCIES_MAX, KeyKind, Limits, Merchant, MerchantKey, MerchantStatus,
-    offset_text,
+    AddressRange, Amounts, CURRENCIES_MAX, KeyKind, Limits, LimitsChange, Merchant, MerchantKey,
+    MerchantStatus, offset_text,
 };
 use crate::hex;
 use crate::secret::{Kek, SECRET_MAX, Secret, check_private};
@@ -18,26 +19,31 @@ use std::io::Read;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// A merchant's definition. It contains plaintext keys, so it must never be logged.
+/// A merchant's definition. An absent field keeps its value, or takes its default if the merchant
+/// is new or `replace` is set. It contains plaintext keys, so it must never be logged.
 #[derive(Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MerchantSpec {
     /// 1 to 32 of `0-9 A-Z a-z _ -`.
     pub id: String,
     /// The status, which decides the operations that it may use.
-    #[serde(default)]
-    pub status: StatusSpec,
-    /// One or two active signing keys.
-    #[serde(default)]
-    pub keys: Vec<KeySpec>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "StatusSpec")]
+    pub status: Option<StatusSpec>,
+    /// Up to two active signing keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Vec<KeySpec>")]
+    pub keys: Option<Vec<KeySpec>>,
     /// Names of the gateways that may send this merchant's requests. Empty allows all.
-    #[serde(default)]
-    pub gateways: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Vec<String>")]
+    pub gateways: Option<Vec<String>>,
     /// Address ranges (`10.0.0.0/8`, `2001:db8::/32`, or one address) its
     /// gateways may come from; empty: everywhere.
-    #[serde(default)]
-    pub addresses: Vec<String>,
-    /// Rates and caps; absent: the default profile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Vec<String>")]
+    pub addresses: Option<Vec<String>>,
+    /// Rates and caps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<LimitsSpec>,
 }
@@ -84,31 +90,41 @@ pub struct KeySpec {
     pub public_key: Option<String>,
 }
 
-/// Rates and caps. Absent keys take the values of the default profile.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, JsonSchema)]
+/// Rates and caps. An absent key keeps its value, or takes its default if the merchant is new or
+/// `replace` is set.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsSpec {
-    /// Payments per minute; 0 allows none.
-    pub pay_per_minute: u32,
-    /// Queries per minute; 0 allows none.
-    pub query_per_minute: u32,
-    /// Refunds, shares and reversals of paid payments per minute; 0 allows none.
-    pub refund_per_minute: u32,
-    /// Operations allowed in a burst before a rate limit applies.
-    pub burst: u32,
+    /// Payments per minute, 100 by default; 0 allows none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub pay_per_minute: Option<u32>,
+    /// Queries per minute, 300 by default; 0 allows none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub query_per_minute: Option<u32>,
+    /// Refunds, shares and reversals of paid payments per minute, 50 by default; 0 allows none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub refund_per_minute: Option<u32>,
+    /// Operations allowed in a burst before a rate limit applies, 20 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub burst: Option<u32>,
     /// The maximum total of payments per day and currency, in minor units; 0 for no cap.
-    /// If it is absent, a put with `replace=false` keeps the existing value.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "i64")]
     pub daily_cap: Option<i64>,
     /// The largest single payment, in minor units; 0 for no limit.
-    /// If it is absent, a put with `replace=false` keeps the existing value.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "i64")]
     pub single_max: Option<i64>,
     /// Amounts of at least this value require a second signature; 0 for never.
-    pub second_signature_from: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i64")]
+    pub second_signature_from: Option<i64>,
     /// The merchant's offset from UTC, such as `+08:00`. It decides when the merchant's day begins.
+    /// The default is `books.utc_offset`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub utc_offset: String,
     /// Per-currency overrides of the amount limits.
@@ -129,22 +145,6 @@ pub struct AmountsSpec {
     /// Overrides `second_signature_from` for this currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_signature_from: Option<i64>,
-}
-
-impl Default for LimitsSpec {
-    fn default() -> Self {
-        Self {
-            pay_per_minute: 100,
-            query_per_minute: 300,
-            refund_per_minute: 50,
-            burst: 20,
-            daily_cap: None,
-            single_max: None,
-            second_signature_from: 0,
-            utc_offset: String::new(),
-            currency: BTreeMap::new(),
-        }
-    }
 }
 
 /// Reads a merchants file and wraps its keys.
@@ -230,11 +230,16 @@ impl MerchantSpec {
         let keys = self.seal_keys(kek, &mch_id, &mut problems);
         let gateways = self.gateways(&mut problems);
         let addresses = self.addresses(&mut problems);
-        let limits = self.limits.clone().unwrap_or_default().parse(&mut problems);
+        let spec = self.limits.clone().unwrap_or_default();
+        let mut limits = spec.parse(&mut problems);
+        if spec.utc_offset.is_empty() {
+            limits.utc_offset_min = Limits::CLUSTER_OFFSET;
+        }
         if !problems.is_empty() {
             return Err(problems);
         }
-        let (status, temporary, suspended) = (self.status.into(), Vec::new(), None);
+        let (status, temporary, suspended) =
+            (self.status.unwrap_or_default().into(), Vec::new(), None);
         Ok(Merchant {
             mch_id,
             status,
@@ -248,18 +253,30 @@ impl MerchantSpec {
         })
     }
 
+    /// The fields that it states. [`Self::seal`] reports their problems.
+    pub fn given(&self) -> Given {
+        Given {
+            status: self.status.is_some(),
+            keys: self.keys.is_some(),
+            gateways: self.gateways.is_some(),
+            addresses: self.addresses.is_some(),
+            limits: self.limits.as_ref().map(|it| it.changes(&mut Vec::new())).unwrap_or_default(),
+        }
+    }
+
     fn seal_keys(
         &self,
         kek: &Kek,
         mch_id: &MchId,
         problems: &mut Vec<Problem>,
     ) -> Vec<MerchantKey> {
-        if self.keys.len() > 2 {
-            problems.push(problem("keys", self.keys.len(), "at most 2 active keys"));
+        let specs = self.keys.as_deref().unwrap_or_default();
+        if specs.len() > 2 {
+            problems.push(problem("keys", specs.len(), "at most 2 active keys"));
         }
         let mut keys = Vec::new();
-        for (at, spec) in self.keys.iter().enumerate() {
-            if spec.key_id == 0 || self.keys[..at].iter().any(|k| k.key_id == spec.key_id) {
+        for (at, spec) in specs.iter().enumerate() {
+            if spec.key_id == 0 || specs[..at].iter().any(|k| k.key_id == spec.key_id) {
                 let key = format!("keys[{at}].key_id");
                 problems.push(problem(key, spec.key_id, "a unique number, at least 1"));
             }
@@ -278,11 +295,12 @@ impl MerchantSpec {
     }
 
     fn gateways(&self, problems: &mut Vec<Problem>) -> Vec<ShortText> {
-        if self.gateways.len() > 16 {
-            problems.push(problem("gateways", self.gateways.len(), "at most 16"));
+        let given = self.gateways.as_deref().unwrap_or_default();
+        if given.len() > 16 {
+            problems.push(problem("gateways", given.len(), "at most 16"));
         }
         let mut names = Vec::new();
-        for (at, name) in self.gateways.iter().enumerate() {
+        for (at, name) in given.iter().enumerate() {
             match ShortText::new(name.as_bytes()).filter(|name| !name.is_empty()) {
                 Some(name) => names.push(name),
                 None => problems.push(problem(
@@ -296,11 +314,12 @@ impl MerchantSpec {
     }
 
     fn addresses(&self, problems: &mut Vec<Problem>) -> Vec<AddressRange> {
-        if self.addresses.len() > 16 {
-            problems.push(problem("addresses", self.addresses.len(), "at most 16"));
+        let given = self.addresses.as_deref().unwrap_or_default();
+        if given.len() > 16 {
+            problems.push(problem("addresses", given.len(), "at most 16"));
         }
         let mut ranges = Vec::new();
-        for (at, text) in self.addresses.iter().enumerate() {
+        for (at, text) in given.iter().enumerate() {
             match parse_range(text) {
                 Some(range) => ranges.push(range),
                 None => problems.push(problem(
@@ -340,37 +359,43 @@ impl KeySpec {
 impl LimitsSpec {
     /// Converts to the engine's limits, and appends each invalid value to `problems`.
     pub fn parse(&self, problems: &mut Vec<Problem>) -> Limits {
-        if self.burst == 0 {
-            problems.push(problem("limits.burst", self.burst, "from 1"));
-        }
-        let general = AmountsSpec {
-            daily_cap: self.daily_cap,
-            single_max: self.single_max,
-            second_signature_from: Some(self.second_signature_from),
+        let defaults = Limits {
+            pay_per_minute: 100,
+            query_per_minute: 300,
+            refund_per_minute: 50,
+            burst: 20,
+            ..Limits::default()
         };
-        general.parse("limits", problems);
-        if self.currency.len() > CURRENCIES_MAX {
-            let allowed = format!("at most {CURRENCIES_MAX}");
-            problems.push(problem("limits.currency", self.currency.len(), &allowed));
+        defaults.with(&self.changes(problems))
+    }
+
+    /// The limits that it states: the general ones, and then each currency's.
+    fn changes(&self, problems: &mut Vec<Problem>) -> Vec<LimitsChange> {
+        if self.burst == Some(0) {
+            problems.push(problem("limits.burst", 0, "from 1"));
         }
-        let per_currency = self.currency.iter().filter_map(|(code, amounts)| {
-            let amounts = amounts.parse(&format!("limits.currency.{code}"), problems);
-            parse_currency("limits.currency", code, problems).map(|currency| (currency, amounts))
-        });
-        Limits {
+        let Self { daily_cap, single_max, second_signature_from, .. } = *self;
+        let offset = Some(&self.utc_offset).filter(|text| !text.is_empty());
+        let mut changes = vec![LimitsChange {
             pay_per_minute: self.pay_per_minute,
             query_per_minute: self.query_per_minute,
             refund_per_minute: self.refund_per_minute,
             burst: self.burst,
-            daily_cap: self.daily_cap.unwrap_or(0),
-            single_max: self.single_max.unwrap_or(0),
-            second_signature_from: self.second_signature_from,
-            overrides: per_currency.collect(),
-            utc_offset_min: match self.utc_offset.as_str() {
-                "" => 0,
-                text => parse_offset("limits.utc_offset", text, problems).unwrap_or(0),
-            },
+            amounts: AmountsSpec { daily_cap, single_max, second_signature_from }
+                .parse("limits", problems),
+            utc_offset_min: offset.and_then(|it| parse_offset("limits.utc_offset", it, problems)),
+            ..LimitsChange::default()
+        }];
+        if self.currency.len() > CURRENCIES_MAX {
+            let allowed = format!("at most {CURRENCIES_MAX}");
+            problems.push(problem("limits.currency", self.currency.len(), &allowed));
         }
+        changes.extend(self.currency.iter().filter_map(|(code, amounts)| {
+            let amounts = amounts.parse(&format!("limits.currency.{code}"), problems);
+            let currency = Some(parse_currency("limits.currency", code, problems)?);
+            Some(LimitsChange { amounts, currency, ..LimitsChange::default() })
+        }));
+        changes
     }
 }
 
@@ -430,11 +455,6 @@ pub fn parse_offset(key: &str, text: &str, problems: &mut Vec<Problem>) -> Optio
 /// The range of real time zones' UTC offsets, in minutes.
 const OFFSET_MINUTES: std::ops::RangeInclusive<i16> = -12 * 60..=14 * 60;
 
-/// Formats an offset for [`parse_offset`]. UTC gives an empty string.
-fn format_offset(minutes: i16) -> String {
-    if minutes == 0 { String::new() } else { offset_text(minutes) }
-}
-
 impl From<&Limits> for LimitsSpec {
     fn from(limits: &Limits) -> Self {
         let per_currency = limits.overrides.iter().map(|(currency, amounts)| {
@@ -446,14 +466,14 @@ impl From<&Limits> for LimitsSpec {
             (currency.to_string(), amounts)
         });
         Self {
-            pay_per_minute: limits.pay_per_minute,
-            query_per_minute: limits.query_per_minute,
-            refund_per_minute: limits.refund_per_minute,
-            burst: limits.burst,
+            pay_per_minute: Some(limits.pay_per_minute),
+            query_per_minute: Some(limits.query_per_minute),
+            refund_per_minute: Some(limits.refund_per_minute),
+            burst: Some(limits.burst),
             daily_cap: Some(limits.daily_cap),
             single_max: Some(limits.single_max),
-            second_signature_from: limits.second_signature_from,
-            utc_offset: format_offset(limits.utc_offset_min),
+            second_signature_from: Some(limits.second_signature_from),
+            utc_offset: offset_text(limits.utc_offset_min),
             currency: per_currency.collect(),
         }
     }
@@ -663,8 +683,7 @@ mod tests {
         let mut problems = Vec::new();
         assert_eq!(LimitsSpec::from(&limits).parse(&mut problems), limits);
         assert!(problems.is_empty());
-        let released = serde_json::to_string(&LimitsSpec::default()).unwrap();
-        assert!(!released.contains("utc_offset") && !released.contains("currency"), "{released}");
+        assert_eq!(serde_json::to_string(&LimitsSpec::default()).unwrap(), "{}");
     }
 
     proptest::proptest! {

@@ -25,7 +25,7 @@ pub(super) const MERCHANT_KEYS: &str = "\
 # addresses  allowed IP address ranges, such as 10.0.0.0/8; empty: all
 # limits     pay_per_minute 100, query_per_minute 300, refund_per_minute 50,
 #            burst 20; daily_cap, single_max, second_signature_from in minor
-#            units of each currency, 0: none; utc_offset \"+00:00\": time zone;
+#            units of each currency, 0: none; utc_offset: time zone, as in [books];
 #            currency.KWD = { single_max = 5000 }: for one currency
 ";
 
@@ -37,7 +37,7 @@ pub(super) const GATEWAY_MERCHANTS_HEAD: &str = "\
 pub(super) const BOOKS: &str = r#"# Lists, totals and receipts (docs/back-office/reports.md).
 [books]
 receipt_key = "receipt.key"         # signs receipts; the same at all sites
-utc_offset = "+00:00"               # time zone of daily totals
+utc_offset = "+00:00"               # time zone of daily totals and of new merchants
 "#;
 
 /// The number of sites. Those numbered above `serving` are witnesses.

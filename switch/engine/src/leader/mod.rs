@@ -89,7 +89,7 @@ pub(super) struct Leader {
     pub(super) suspensions: u32,
     /// The merchants of proposed settings records (`None` for the shard's), in log order.
     pub(super) edits: VecDeque<Option<MchId>>,
-    /// Merchants' entries that are proposed, in log order.
+    /// Merchants' entries after each proposed record that changes one, in log order.
     pub(super) entries: VecDeque<ProposedEntry>,
     /// The proposed cancellations of order IDs that have no payment, by the order ID's digest.
     pub(super) tombstones: BTreeMap<[u8; 16], ProposedTombstone>,

@@ -181,6 +181,7 @@ impl Engine {
         self.site.inherit(&mut from.site);
         self.recheck_channels();
         self.delivery.subscribers = std::mem::take(&mut from.delivery.subscribers);
+        self.delivery.file_webhooks = std::mem::take(&mut from.delivery.file_webhooks);
         self.state.stored.invalidate_reads(&from.state.stored);
         self.break_rule(from.mutation);
     }

@@ -84,6 +84,7 @@ pub fn config(channels: Vec<ChannelConfig>) -> EngineConfig {
         webhook_attempts_max: 1_024,
         leader_change_batch: 512,
         checkout_gateways: Vec::new(),
+        utc_offset_min: 0,
         gateways: vec![ShortText::new(b"gw-1").expect("short")],
         default_route: channels.iter().map(|c| c.id).collect(),
         channels,

@@ -2,11 +2,15 @@
 
 use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input, Operation};
-use crate::merchant::{KeyKind, Limits, Merchant, MerchantKey, MerchantStatus};
-use crate::{AdminError, Effect, Engine, IfExists};
+use crate::merchant::{
+    AddressRange, Amounts, KeyKind, Limits, LimitsChange, Merchant, MerchantKey, MerchantStatus,
+};
+use crate::settings::{Edit, Owner, RewrappedKeys, Settings};
+use crate::{AdminError, Engine, Given, IfExists, Level};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::id::MchId;
+use protocol::money::Currency;
 
 /// Runs an operator's command and returns the response.
 fn run_as(world: &mut World, operator: &str, command: AdminCommand) -> Result<String, String> {
@@ -16,8 +20,34 @@ fn run_as(world: &mut World, operator: &str, command: AdminCommand) -> Result<St
     world.out.admin.pop().expect("a response").1.map_err(|why| why.to_string())
 }
 
-fn guarded(names_limits: bool) -> IfExists {
-    IfExists::Guarded { has_limits: names_limits, has_cap: false, has_max: false }
+/// Submits a command without committing it.
+fn submit(world: &mut World, command: AdminCommand) {
+    world.feed(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
+}
+
+fn keys(byte: u8) -> Vec<MerchantKey> {
+    vec![MerchantKey { key_id: 1, kind: KeyKind::Ed25519, material: vec![byte; 60] }]
+}
+
+/// A put whose other fields are all at their defaults.
+fn merge(keys: Vec<MerchantKey>, given: Given) -> AdminCommand {
+    let merchant = Merchant { keys, limits: Limits::default(), ..merchant() };
+    AdminCommand::PutMerchant { merchant, existing: IfExists::Merged(given) }
+}
+
+fn new_keys(byte: u8) -> AdminCommand {
+    merge(keys(byte), Given { keys: true, ..Given::default() })
+}
+
+fn limit(change: LimitsChange, until_ms: u64) -> AdminCommand {
+    AdminCommand::ChangeLimits { mch_id: mch(), change, until_ms }
+}
+
+fn committed(world: &mut World) -> Merchant {
+    world.run_until_idle();
+    world.assert_follower_agrees();
+    assert!(world.engine.leader.entries.is_empty());
+    world.engine.merchant(&mch()).expect("it exists").clone()
 }
 
 fn suspend(world: &mut World, operator: &str, note: &str) -> Result<String, String> {
@@ -111,28 +141,85 @@ fn suspending_needs_its_format_level_and_a_known_merchant() {
 }
 
 #[test]
-fn an_entry_removes_no_setting_that_it_omits() {
+fn an_entry_changes_only_the_fields_that_it_states() {
     let mut world = World::new();
-    let key = MerchantKey { key_id: 1, kind: KeyKind::Ed25519, material: vec![7; 60] };
-    let rich = Merchant { keys: vec![key], gateways: vec![short("gw-1")], ..merchant() };
-    world.put_merchant(rich.clone());
-    world.run_until_idle();
-    let poor = Merchant { limits: Default::default(), ..merchant() };
-    let check = |entry: &Merchant, names_limits| {
-        world.engine.check_merchant_entry(entry, guarded(names_limits)).map_err(|it| it.message)
+    let own = vec![(cny(), Amounts { second_signature_from: Some(5), ..Amounts::default() })];
+    let strict = Merchant {
+        status: MerchantStatus::Dormant,
+        keys: keys(1),
+        gateways: vec![short("gw-1")],
+        addresses: vec![AddressRange { address: [0; 16], prefix_len: 120 }],
+        limits: Limits {
+            refund_per_minute: 0,
+            second_signature_from: 9,
+            overrides: own,
+            ..limits()
+        },
+        ..merchant()
     };
-    let rejection = check(&poor, false).expect_err("it would lose them");
-    assert!(
-        rejection.contains("its keys and limits") && rejection.contains("--replace"),
-        "{rejection}"
-    );
-    assert!(check(&poor, true).expect_err("nobody can name no key").contains("its keys, which"));
-    let keyed = Merchant { keys: rich.keys.clone(), ..poor.clone() };
-    assert!(check(&keyed, false).expect_err("no limits").contains("its limits, which"));
-    assert_eq!(check(&keyed, true), Ok(Effect::Replaced));
-    assert_eq!(check(&rich, false), Ok(Effect::Replaced), "nothing is lost");
-    assert_eq!(world.engine.check_merchant_entry(&poor, IfExists::Replaced), Ok(Effect::Replaced));
-    assert_eq!(world.engine.check_merchant_entry(&poor, IfExists::Kept), Ok(Effect::Kept));
+    world.put_merchant(strict.clone());
+    submit(&mut world, new_keys(2));
+    assert_eq!(committed(&mut world), Merchant { keys: keys(2), ..strict.clone() });
+
+    let amounts = Amounts { second_signature_from: Some(0), ..Amounts::default() };
+    let limits = vec![LimitsChange { amounts, ..LimitsChange::default() }];
+    let given = Given { status: true, keys: true, gateways: true, addresses: true, limits };
+    submit(&mut world, merge(Vec::new(), given));
+    let limits = Limits { second_signature_from: 0, ..strict.limits };
+    assert_eq!(committed(&mut world), Merchant { limits, ..merchant() });
+}
+
+#[test]
+fn an_entry_undoes_no_change_that_is_only_proposed() {
+    let mut world = World::new();
+    world.put_merchant(Merchant { status: MerchantStatus::Dormant, keys: keys(1), ..merchant() });
+    world.run_until_idle();
+    let rewrapped = Some(RewrappedKeys { seen: keys(1), new: keys(2) });
+    let edit = Edit::new(Owner::Merchant(mch()), Settings::default(), Vec::new());
+    submit(&mut world, AdminCommand::EditSettings(Box::new(Edit { rewrapped, ..edit })));
+    submit(&mut world, limit(LimitsChange { refund_per_minute: Some(0), ..Default::default() }, 0));
+    let resume = AdminCommand::SuspendMerchant { mch_id: mch(), note: note(""), suspended: false };
+    submit(&mut world, resume);
+    let burst = vec![LimitsChange { burst: Some(7), ..LimitsChange::default() }];
+    submit(&mut world, merge(Vec::new(), Given { limits: burst, ..Given::default() }));
+    submit(&mut world, merge(Vec::new(), Given::default()));
+    let limits = Limits { refund_per_minute: 0, burst: 7, ..limits() };
+    assert_eq!(committed(&mut world), Merchant { keys: keys(2), limits, ..merchant() });
+}
+
+#[test]
+fn an_entry_keeps_temporary_limits() {
+    for level in [Level::FIRST, Level::NEWEST] {
+        let mut world = World::at_level(level, config(vec![channel(1)]), None);
+        world.put_merchant(merchant());
+        let hours = |count: u64| START_WALL / 1000 + count * 3_600_000;
+        let ban = LimitsChange { refund_per_minute: Some(0), ..LimitsChange::default() };
+        submit(&mut world, limit(ban, hours(2)));
+        if level != Level::FIRST {
+            let amounts = Amounts { single_max: Some(4), ..Amounts::default() };
+            let dinars = LimitsChange { currency: Currency::new(*b"KWD"), ..Default::default() };
+            let yuan = LimitsChange { currency: Some(cny()), ..Default::default() };
+            submit(&mut world, limit(LimitsChange { amounts, ..yuan }, 0));
+            submit(&mut world, limit(LimitsChange { clear_overrides: true, ..yuan }, hours(1)));
+            submit(&mut world, limit(LimitsChange { amounts, ..dinars }, hours(3)));
+        }
+        let before = committed(&mut world);
+        assert_eq!(before.temporary.len(), if level == Level::FIRST { 1 } else { 3 });
+        submit(&mut world, new_keys(2));
+        submit(&mut world, new_keys(3));
+        assert_eq!(committed(&mut world), Merchant { keys: keys(3), ..before });
+    }
+}
+
+#[test]
+fn a_merchant_gets_the_clusters_offset_if_the_format_level_can_store_it() {
+    for (level, expected) in [(Level::FIRST, 0), (Level::NEWEST, 480)] {
+        let config = crate::EngineConfig { utc_offset_min: 480, ..config(vec![channel(1)]) };
+        let mut world = World::at_level(level, config, None);
+        let limits = Limits { utc_offset_min: Limits::CLUSTER_OFFSET, ..limits() };
+        world.put_merchant(Merchant { limits, ..merchant() });
+        assert_eq!(committed(&mut world).limits.utc_offset_min, expected);
+    }
 }
 
 #[test]
@@ -218,7 +305,7 @@ fn a_merchant_whose_creation_is_lost_is_not_reported_as_kept() {
 fn a_merchant_that_is_being_created_does_not_lose_its_limits() {
     let mut world = World::new();
     let new = put(&mut world, "new", 1, IfExists::Replaced);
-    put(&mut world, "new", 2, guarded(false));
+    put(&mut world, "new", 2, IfExists::Merged(Given::default()));
     world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
 }

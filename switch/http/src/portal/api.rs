@@ -42,7 +42,7 @@ request! {
         /// currency.
         refund_limits: Option<RefundLimits>,
         /// Confines the session to the payments with this tag `store`.
-        store: Option<FreeText<TAG_VALUE_MAX>>,
+        store: Option<Store>,
         /// Allows managing collection codes. It cannot be combined with `store`.
         codes: Option<bool>,
         /// Your page that issues another session: HTTPS, or HTTP on loopback.
@@ -134,7 +134,7 @@ async fn issue(
     let session = Session {
         mch_id: call.mch_id.to_string(),
         user: request.user.0,
-        store: request.store.map(|wire| text::decode(wire.0.as_bytes()).into_owned()),
+        store: request.store.map(|it| it.0),
         refund_limits: request.refund_limits.map(|it| it.0).unwrap_or_default(),
         codes: request.codes == Some(true),
         return_url: request.return_url.map(|it| it.0),
@@ -150,9 +150,6 @@ impl PortalSessionRequest {
     fn check(&self) -> Result<(), Problem> {
         let (field, why) = if self.user.0.trim().is_empty() {
             ("user", "is empty")
-        } else if self.store.as_ref().is_some_and(|it| it.0.is_empty()) {
-            // An unset variable must not open all stores.
-            ("store", "is empty; name a store, or leave it out")
         } else if self.store.is_some() && self.codes == Some(true) {
             ("codes", "cannot be combined with store")
         } else if self.return_url.as_ref().is_some_and(|it| !is_secure(&it.0)) {
@@ -161,6 +158,27 @@ impl PortalSessionRequest {
             return Ok(());
         };
         Err(Problem::of(Code::InvalidField).field(field, why))
+    }
+}
+
+/// A store's name. An unset variable, which is sent as `""` or `null`, must not open all stores.
+pub(super) struct Store(String);
+
+impl Schema for Store {
+    fn schema() -> Value {
+        FreeText::<TAG_VALUE_MAX>::schema()
+    }
+}
+
+impl FromJson for Store {
+    const NULL_IS_ABSENT: bool = false;
+
+    fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
+        if matches!(value, Json::Null) || matches!(&value, Json::Text(name) if name.is_empty()) {
+            return Err("is empty; name a store, or leave it out".into());
+        }
+        let wire = FreeText::<TAG_VALUE_MAX>::read(value)?;
+        Ok(Self(text::decode(wire.0.as_bytes()).into_owned()))
     }
 }
 
@@ -220,6 +238,7 @@ mod tests {
         }
         for (name, value) in [
             ("store", r#""""#),
+            ("store", "null"),
             ("codes", r#"true,"store":"b""#),
             ("refund_limits", "100"),
             ("refund_limits", r#"{"CNY":0}"#),

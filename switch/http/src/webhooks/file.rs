@@ -13,7 +13,7 @@ use crate::config::webhooks::{WebhookSection, WebhookUrl};
 use protocol::client::{Receipt, WithParts};
 use protocol::code::Code;
 use protocol::id::MchId;
-use protocol::message::Event;
+use protocol::message::{Event, WebhookMerchants};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,8 +25,8 @@ const SUBSCRIBE_MAX: Duration = Duration::from_secs(60);
 /// younger one when the sites offer it again.
 const UNCOVERED_FROM: Duration = Duration::from_secs(10);
 
-/// The webhooks of a configuration.
-pub(crate) struct Targets(pub(super) Vec<Webhook>);
+/// The webhooks of a configuration, and the merchants that any of them serves.
+pub(crate) struct Targets(pub(super) Vec<Webhook>, pub(super) WebhookMerchants);
 
 pub(super) struct Webhook {
     pub(super) name: String,
@@ -45,7 +45,15 @@ impl Targets {
         let read = |it: &WebhookSection| {
             Webhook::read(&WebhookSection { requests_max: budget.for_file(it), ..it.clone() })
         };
-        config.webhooks.iter().map(read).collect::<Result<_, _>>().map(Self)
+        let is_standalone = HttpConfig::is_standalone(&config.path);
+        let mut served = WebhookMerchants { is_standalone, ..WebhookMerchants::default() };
+        for webhook in &config.webhooks {
+            match &webhook.merchants {
+                Merchants::All => served.is_all = true,
+                Merchants::Listed(ids) => served.listed.extend(ids),
+            }
+        }
+        Ok(Self(config.webhooks.iter().map(read).collect::<Result<_, _>>()?, served))
     }
 
     /// Carries state across a reload. A webhook with the same name keeps its counters. If its URL

@@ -33,8 +33,9 @@ pub(super) async fn run(server: Arc<ApiServer>, sender: Sender) {
     let mut source = StoredSource { sender: Arc::new(sender), health, outage: Outage::default() };
     let mut reloads = server.webhooks.list.subscribe();
     loop {
-        reloads.mark_unchanged();
-        let events = server.client.acquire_now().subscribe_webhooks();
+        // Only this subscription exists without `[[webhooks]]`, so it can announce their removal.
+        let own = reloads.borrow_and_update().1.clone();
+        let events = server.client.acquire_now().subscribe_webhooks_announcing(&own);
         health.stall().renew(Instant::now());
         tokio::select! {
             () = dispatcher.deliver(&server, &mut source, events) => sleep(RESUBSCRIBE_PAUSE / 10).await,

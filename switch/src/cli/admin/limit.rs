@@ -100,7 +100,7 @@ impl LimitArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::merchants::LimitsSpec;
+    use crate::engine::merchant::Limits;
     use clap::Parser;
 
     #[derive(Parser)]
@@ -136,7 +136,13 @@ mod tests {
 
     #[test]
     fn a_burst_above_a_minute_of_a_new_rate_is_warned_of() {
-        let known = LimitsSpec { refund_per_minute: 50, burst: 1_000, ..LimitsSpec::default() };
+        let known = Limits {
+            pay_per_minute: 100,
+            query_per_minute: 300,
+            refund_per_minute: 50,
+            burst: 1_000,
+            ..Limits::default()
+        };
         let cases = [
             (
                 "--pay-per-minute 60",

@@ -70,15 +70,16 @@ pub(super) enum MerchantCommand {
         /// Merchant.
         mch: String,
     },
-    /// Create or replace merchants from a file in the format of merchants.toml. An entry that omits
-    /// a merchant's existing keys or all its limits is rejected. An omitted cap or maximum is kept.
+    /// Create or change merchants from a file in the format of merchants.toml. An omitted field
+    /// keeps its value.
     Put {
         /// The file.
         file: PathBuf,
         /// Skip merchants that already exist.
         #[arg(long, conflicts_with = "replace")]
         only_if_absent: bool,
-        /// Replace merchants entirely: omitted fields are reset to their defaults.
+        /// Replace merchants entirely: omitted fields return to their defaults, and temporary
+        /// limits end.
         #[arg(long)]
         replace: bool,
     },

@@ -18,7 +18,7 @@ const token_name = (/** @type {string} */ set) => set.replace(/^[^:]*/, "app_aut
 /** @param {Query} values */
 const form = values => html`${field(t("Name that payers see"), "name", { required: true, max: 64 })}
   <div class="fields">${field(t("Merchant ID"), "merchant", { required: true, max: 32 })}
-    ${field(t("Time zone (UTC offset)"), "utc_offset", { value: "+08:00", required: true })}</div>
+    ${field(t("Time zone (UTC offset)"), "utc_offset", { hint: t("Same as the cluster") })}</div>
   ${field(t("Webhook URL (optional)"), "url", { type: "url", hint: "https://" })}
   <fieldset><legend>${t("Receiving accounts (optional)")}</legend>
     ${with_sets(WALLETS).map(set => html`${field(set_name(set), set, { hint: account_hint(set), required: has_keys(set, values) })}${authorisation_field(set, values[set], token_name(set))}

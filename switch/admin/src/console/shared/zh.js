@@ -177,6 +177,7 @@ export const TEXTS = {
   "Requested from": "最小请求金额",
   "Requested up to": "最大请求金额",
   "Account at the provider": "支付机构账户",
+  "Same as the cluster": "与集群相同",
   "Time zone (UTC offset)": "日切时区（UTC 偏移）",
   "Clear filters": "重置",
   "The books are behind, so {what} may be missing. You can still search by ID.": "账本有延迟，可能缺少{what}。仍可在搜索框按单号查找。",

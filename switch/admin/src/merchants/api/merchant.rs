@@ -6,7 +6,7 @@ use crate::config::merchants::{
     AmountsSpec, KindSpec, LimitsSpec, MerchantSpec, StatusSpec, format_range, parse_currency,
     parse_offset,
 };
-use crate::engine::merchant::{LimitsChange, Merchant};
+use crate::engine::merchant::{Limits, LimitsChange, Merchant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -277,7 +277,7 @@ pub struct LimitDone {
 impl LimitRequest {
     /// Warns if `burst` exceeds a per-minute rate that this request affects. `known` may be the
     /// limits from before the request.
-    pub fn burst_warning(&self, known: &LimitsSpec) -> Option<String> {
+    pub fn burst_warning(&self, known: &Limits) -> Option<String> {
         let burst = self.burst.unwrap_or(known.burst);
         let rates = [
             ("payments", self.pay_per_minute, known.pay_per_minute),

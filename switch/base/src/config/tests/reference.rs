@@ -121,7 +121,10 @@ fn parsed(file: &str, table: Table) -> String {
     document.table = table;
     let meaning = match file {
         "site.toml" => format!("{:?}", Config::from_document(path, &mut document)),
-        _ => serde_json::to_string(&document.list::<MerchantSpec>("merchants")).unwrap(),
+        _ => {
+            let specs = document.list::<MerchantSpec>("merchants").unwrap();
+            format!("{:?}", specs[0].seal(&crate::secret::Kek::new(&[3; 32])).unwrap())
+        }
     };
     let problems = document.finish();
     assert!(problems.is_empty(), "{problems:?}");

@@ -19,7 +19,8 @@ mod subscribers;
 pub(crate) mod webhooks;
 
 use crate::Engine;
-use crate::input::{Now, Waiter};
+use crate::input::{FileWebhooks, Now, Waiter};
+use crate::merchant::Merchant;
 use crate::order::PayFlags;
 use crate::output::{EventParts, Outputs};
 use crate::record::Record;
@@ -28,6 +29,7 @@ use crate::state::outbox::schedule::BACKOFF_STEPS;
 use crate::state::{Outbox, Stage, UndeliveredEvent};
 use receivers::Receivers;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use subscribers::{Subscribers, Subscription};
 use webhooks::{Attempts, Audience};
 
@@ -49,6 +51,8 @@ const TAG_BYTES_PER_EVENT: usize = 128;
 pub(crate) struct Delivery {
     /// The subscribers, by [`Audience`] (gateways or webhooks). They outlast changes of leader.
     pub(crate) subscribers: [Subscribers; 2],
+    /// They hold while their gateway is disconnected, so that no other subscriber takes its events.
+    pub(crate) file_webhooks: Arc<FileWebhooks>,
     /// The outbox slots of the events that have not been offered yet.
     pub(crate) fresh: VecDeque<u32>,
     /// The number of changes to subscriptions and to merchants' allowed gateways.
@@ -163,6 +167,11 @@ impl Engine {
         self.delivery.subscribers[Audience::Gateways as usize].set_lag(waiter, lag_us, now.mono_us);
     }
 
+    pub(crate) fn set_file_webhooks(&mut self, webhooks: Arc<FileWebhooks>) {
+        self.delivery.file_webhooks = webhooks;
+        self.rescan_events();
+    }
+
     /// Starts a rescan after subscriptions or allowed gateways changed: every event that no live
     /// subscription holds is offered again.
     pub(crate) fn rescan_events(&mut self) {
@@ -244,7 +253,12 @@ impl Engine {
     pub(super) fn always_notifies(&self, merchant: u32, flags: PayFlags) -> bool {
         let merchant = &self.state.merchants.at(merchant).merchant;
         Audience::of(merchant) == Audience::Webhooks
-            || Receivers::of(merchant, &self.config, flags.has(PayFlags::CHECKOUT)).is_opt_in
+            || self.receivers(merchant, flags.has(PayFlags::CHECKOUT)).is_opt_in
+    }
+
+    #[inline]
+    fn receivers<'a>(&'a self, merchant: &'a Merchant, is_checkout: bool) -> Receivers<'a> {
+        Receivers::of(merchant, &self.config, &self.delivery.file_webhooks, is_checkout)
     }
 
     /// Whether the merchant has a stored webhook, or a subscriber that may receive its events.
@@ -260,7 +274,7 @@ impl Engine {
 
     fn has_subscriber(&self, merchant: u32, is_checkout: bool) -> bool {
         let merchant = &self.state.merchants.at(merchant).merchant;
-        let receivers = Receivers::of(merchant, &self.config, is_checkout);
+        let receivers = self.receivers(merchant, is_checkout);
         let mut gateways = self.delivery.subscribers[Audience::of(merchant) as usize].gateways();
         gateways.any(|gateway| receivers.include(gateway))
     }
@@ -297,7 +311,7 @@ impl Engine {
         let merchant = &self.state.merchants.at(event.merchant).merchant;
         let subscribers = &self.delivery.subscribers[Audience::of(merchant) as usize];
         let gateway = subscribers.gateway_on(waiter, event.gateway);
-        let receivers = Receivers::of(merchant, &self.config, event.is_checkout);
+        let receivers = self.receivers(merchant, event.is_checkout);
         let gateway =
             gateway.filter(|gateway| event.offer_count > 0 && receivers.include(*gateway));
         let Some(gateway) = gateway else { return };
@@ -420,7 +434,8 @@ impl Engine {
         }
         let merchant = &self.state.merchants.at(event.merchant).merchant;
         let subscribers = &mut self.delivery.subscribers[Audience::of(merchant) as usize];
-        let receivers = Receivers::of(merchant, &self.config, event.is_checkout);
+        let files = &self.delivery.file_webhooks;
+        let receivers = Receivers::of(merchant, &self.config, files, event.is_checkout);
         let first = match (event.offer_count, last_gateways[usize::from(receivers.is_opt_in)]) {
             (0, Some(last)) => usize::from(last),
             (0, None) => subscribers.turn,

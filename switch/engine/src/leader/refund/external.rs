@@ -9,9 +9,8 @@ use crate::leader::refund::NewFollowUp;
 use crate::order::{FollowUpKind, REVERSAL_ORDINAL};
 use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{Confirmation, RefundedBy};
-use crate::settings::{Change, Edit, Kind};
 use crate::text::Note;
-use crate::{EXTERNAL_REFUND_EVENTS, Engine, Now, RejectKind, Rejection};
+use crate::{Engine, Now, RejectKind, Rejection};
 use protocol::channel::order_digest;
 use protocol::code::{OrderState, RefundState};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -283,16 +282,5 @@ impl Engine {
 
     pub(crate) fn has_open_refund(&self, sequence: u64) -> bool {
         self.follow_ups_of(sequence).any(|(_, it)| it.kind.reduces_payment() && it.is_open())
-    }
-
-    /// Gates the option for external refund events. Below format level 9, new merchants lack it.
-    pub(crate) fn gate_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
-        let is_option = |it: &Change| {
-            (it.setting().kind, it.setting().name) == (Kind::Policy, EXTERNAL_REFUND_EVENTS)
-        };
-        if edit.entry.is_some() && !self.state.level.has_external_refunds() {
-            edit.changes.retain(|it| !is_option(it));
-        }
-        if edit.changes.iter().any(is_option) { self.state.level.require(9) } else { Ok(()) }
     }
 }

@@ -1,68 +1,45 @@
-//! Operators' changes to merchants. A merchant's new *entry* (its keys, limits and other settings)
-//! is validated against the existing one. A suspension is stored separately.
+//! Operators' changes to merchants. A merchant's *entry* is its status, keys, allowlists and limits.
+//! A suspension is stored separately.
 //!
-//! A record replaces the whole entry, so the leader copies the values that are kept into it.
+//! A record replaces the whole entry, so the leader copies the values that are kept into it. It
+//! takes them from the entry as it will be after all proposed records, or it would undo those.
 
 use super::check_limits;
-use crate::merchant::{Amounts, CURRENCIES_MAX, Limits, Merchant, MerchantStatus, replaces_freeze};
-use crate::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Record, Suspend};
+use super::merge::{Given, temporary_changes};
+use crate::merchant::{Limits, Merchant, replaces_freeze};
+use crate::record::{
+    KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit, LimitsPut, MerchantPut, RANGES_MAX, Record, Suspend,
+};
 use crate::{Engine, Now, Outputs, RejectKind, Rejection};
 use protocol::id::{MchId, ShortText};
 
 /// How a new entry treats an existing entry of the same merchant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IfExists {
     /// The existing entry stays.
     Kept,
-    /// The entry is replaced: settings that the new entry omits return to their defaults.
+    /// The entry is replaced: omitted fields return to their defaults, and temporary limits end.
     Replaced,
-    /// As [`Self::Replaced`], but rejected if the merchant would lose its keys or limits because
-    /// the new entry has none. Omitted caps and maximums are kept.
-    Guarded {
-        /// Whether the new entry specifies limits.
-        has_limits: bool,
-        /// Whether it specifies the general `daily_cap`.
-        has_cap: bool,
-        /// Whether it specifies the general `single_max`.
-        has_max: bool,
-    },
+    /// Only these fields change.
+    Merged(Given),
 }
 
-/// The effect of putting an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// The merchant is new.
-    Created,
-    /// The merchant has new settings.
-    Replaced,
-    /// The merchant is unchanged.
-    Kept,
-}
-
-/// An entry that this leader has proposed.
+/// A merchant's entry as it will be after a record that this leader has proposed.
 pub(crate) struct ProposedEntry {
-    pub(crate) merchant: Merchant,
+    merchant: Merchant,
     /// The ticket that identifies the command that proposed it.
-    pub(crate) ticket: u64,
+    ticket: u64,
     /// How many later commands wait for this commit, to report that the entry is kept.
     pub(crate) waiting_commands: usize,
-    /// The end of the response, which lists what was kept and removed.
-    pub(crate) remarks: String,
 }
 
 impl Engine {
-    /// Validates an entry and returns the effect that it would have after all proposed entries.
-    ///
-    /// # Errors
-    /// The reason why the entry is rejected.
-    pub fn check_merchant_entry(
-        &self,
-        merchant: &Merchant,
-        existing: IfExists,
-    ) -> Result<Effect, Rejection> {
-        let known = self.newest_entry(&merchant.mch_id);
-        if known.is_some() && existing == IfExists::Kept {
-            return Ok(Effect::Kept);
+    /// Gives an entry without an offset the cluster's, and validates it.
+    pub(super) fn complete_entry(&self, merchant: &mut Merchant) -> Result<(), Rejection> {
+        if merchant.limits.utc_offset_min == Limits::CLUSTER_OFFSET {
+            let is_storable = self.state.level.has_currency_limits();
+            merchant.limits.utc_offset_min =
+                if is_storable { self.config.utc_offset_min } else { 0 };
         }
         check_merchant(merchant)?;
         if let Some(name) =
@@ -72,22 +49,22 @@ impl Engine {
                 RejectKind::Invalid.because(format!("there is no gateway {name} in [[gateways]]"))
             );
         }
-        self.check_limits_level(&merchant.limits)?;
-        let Some(known) = known else { return Ok(Effect::Created) };
-        if let IfExists::Guarded { has_limits, .. } = existing
-            && let Some(lost) = lost_settings(known, merchant, has_limits)
-        {
-            return Err(RejectKind::Invalid.because(format!(
-                "it would lose its {lost}, which the entry omits: include them, or use \
-                 --replace"
-            )));
-        }
-        Ok(Effect::Replaced)
+        self.check_limits_level(&merchant.limits)
     }
 
-    fn newest_entry(&self, mch_id: &MchId) -> Option<&Merchant> {
+    /// A merchant's entry after all proposed records.
+    pub(super) fn newest_entry(&self, mch_id: &MchId) -> Option<&Merchant> {
+        self.proposed_entry(mch_id).or_else(|| self.merchant(mch_id))
+    }
+
+    pub(super) fn proposed_entry(&self, mch_id: &MchId) -> Option<&Merchant> {
         let mut proposed = self.leader.entries.iter().map(|entry| &entry.merchant);
-        proposed.rfind(|known| known.mch_id == *mch_id).or_else(|| self.merchant(mch_id))
+        proposed.rfind(|known| known.mch_id == *mch_id)
+    }
+
+    /// Must accompany each proposed record that changes an entry. Applying the record removes it.
+    pub(super) fn expect_entry(&mut self, merchant: Merchant, ticket: u64) {
+        self.leader.entries.push_back(ProposedEntry { merchant, ticket, waiting_commands: 0 });
     }
 
     /// Proposes an entry, unless the existing one is kept. `Ok(None)` defers the response until a
@@ -95,36 +72,105 @@ impl Engine {
     pub(super) fn put_entry(
         &mut self,
         mut put: MerchantPut,
-        existing: IfExists,
+        existing: &IfExists,
         ticket: u64,
         now: Now,
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {
-        if self.check_merchant_entry(&put.merchant, existing)? == Effect::Kept {
-            return Ok(self.keep_entry(&put.merchant.mch_id, ticket));
+        let (operator, mch_id, now_ms) = (put.operator, put.merchant.mch_id, now.wall_us / 1000);
+        let known = self.newest_entry(&mch_id);
+        if known.is_some() && *existing == IfExists::Kept {
+            return Ok(self.keep_entry(&mch_id, ticket));
         }
-        let mut remarks = String::new();
-        if let Some(known) = self.newest_entry(&put.merchant.mch_id) {
-            let kept = keep_caps(&known.limits, &mut put.merchant.limits, existing);
-            let removed = removed_protections(known, &put.merchant, now.wall_us / 1000);
-            for (verb, names) in
-                [("kept", kept.join(", ")), ("warning: removed", removed.join(", "))]
-            {
-                if !names.is_empty() {
-                    remarks += &format!("; {verb} {names}");
-                }
-            }
+        self.complete_entry(&mut put.merchant)?;
+        let mut temporary = Vec::new();
+        if let (Some(known), IfExists::Merged(given)) = (known, existing) {
+            put.merchant = given.merge(known, &put.merchant);
+            temporary = temporary_changes(known, now_ms);
+            // Nothing may be rejected once the first record is proposed.
+            check_limits(&put.merchant.limits)?;
+            temporary.iter().try_fold(put.merchant.clone(), |it, (change, until_ms)| {
+                it.with_limits(change, *until_ms, now_ms)
+            })?;
         }
-        let merchant = put.merchant.clone();
-        self.leader.entries.push_back(ProposedEntry {
-            merchant,
-            ticket,
-            waiting_commands: 0,
-            remarks,
-        });
+        let suspended = known.and_then(|it| it.suspended.clone());
+        self.expect_entry(Merchant { suspended, ..put.merchant.clone() }, ticket);
         self.leader.tickets.push_back(ticket);
         self.propose(now, &Record::MerchantPut(Box::new(put)), out);
+        // That record ends the temporary limits, so they are set again.
+        for (change, until_ms) in temporary {
+            self.change_limits(
+                LimitsEdit { operator, mch_id, change, until_ms },
+                ticket,
+                now,
+                out,
+            )?;
+        }
         Ok(None)
+    }
+
+    /// Proposes a change of limits. Each record answers the ticket, and the first response counts.
+    pub(super) fn change_limits(
+        &mut self,
+        edit: LimitsEdit,
+        ticket: u64,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), Rejection> {
+        let (LimitsEdit { operator, mch_id, until_ms, .. }, now_ms) = (edit, now.wall_us / 1000);
+        let changed = self.check_limits_edit(&edit, now_ms)?;
+        let records = if self.state.level.has_currency_limits() {
+            vec![Record::LimitsEdit(edit)]
+        } else {
+            // Format level 1 records only complete sets of limits: the permanent set and one
+            // temporary set. A permanent change writes the temporary set again.
+            let mut puts = vec![(changed.limits_at(now_ms), until_ms)];
+            if until_ms == 0 {
+                let temporary = changed.temporary.iter().map(|it| (&it.limits, it.until_ms));
+                puts = std::iter::once((&changed.limits, 0)).chain(temporary).collect();
+            }
+            let put = |(limits, until_ms): (&Limits, u64)| {
+                Record::LimitsPut(LimitsPut { operator, mch_id, limits: limits.clone(), until_ms })
+            };
+            puts.into_iter().map(put).collect()
+        };
+        for record in records {
+            let mut after = changed.clone();
+            if let Record::LimitsPut(put) = &record {
+                after.put_limits(put.limits.clone(), put.until_ms);
+            }
+            self.expect_entry(after, ticket);
+            self.leader.tickets.push_back(ticket);
+            self.propose(now, &record, out);
+        }
+        Ok(())
+    }
+
+    /// Validates a change of limits, and returns the entry after it.
+    fn check_limits_edit(&self, edit: &LimitsEdit, now_ms: u64) -> Result<Merchant, Rejection> {
+        let merchant = self.newest_entry(&edit.mch_id).ok_or(RejectKind::NoMerchant)?;
+        if edit.until_ms != 0 && edit.until_ms <= now_ms {
+            return Err(
+                RejectKind::Invalid.because("the end time of the temporary limits has passed")
+            );
+        }
+        if edit.until_ms != 0 && edit.change.utc_offset_min.is_some() {
+            return Err(RejectKind::Invalid.because("utc_offset cannot be changed temporarily"));
+        }
+        let changed = merchant.with_limits(&edit.change, edit.until_ms, now_ms)?;
+        check_limits(changed.limits_at(now_ms))?;
+        self.check_limits_level(changed.limits_at(now_ms))?;
+        Ok(changed)
+    }
+
+    fn check_limits_level(&self, limits: &Limits) -> Result<(), Rejection> {
+        if limits.fits_level_1() {
+            return Ok(());
+        }
+        let why = |why: Rejection| {
+            RejectKind::Level.because(format!("per-currency limits and utc_offset: {why}"))
+        };
+        self.state.level.require(2).map_err(why)
     }
 
     /// Responds that a merchant is kept. If it is still being created, a change of leader can lose
@@ -151,6 +197,10 @@ impl Engine {
     ) -> Result<Option<String>, Rejection> {
         let already = self.check_suspend(&request)?;
         if already.is_none() {
+            let mut after =
+                self.newest_entry(&request.mch_id).ok_or(RejectKind::NoMerchant)?.clone();
+            after.suspend(&request, now.wall_us / 1000, self.state.level);
+            self.expect_entry(after, ticket);
             self.leader.suspensions += 1;
             self.leader.tickets.push_back(ticket);
             self.propose(now, &Record::Suspend(request), out);
@@ -185,61 +235,6 @@ impl Engine {
 
 pub(crate) fn kept_message(mch_id: &MchId) -> String {
     format!("merchant {mch_id} kept as it is")
-}
-
-/// Names the settings that the merchant would lose because the new entry omits them.
-fn lost_settings(known: &Merchant, new: &Merchant, has_limits: bool) -> Option<&'static str> {
-    let keys = !known.keys.is_empty() && new.keys.is_empty();
-    let limits = known.limits != new.limits || !known.temporary.is_empty();
-    match (keys, limits && !has_limits) {
-        (true, true) => Some("keys and limits"),
-        (true, false) => Some("keys"),
-        (false, true) => Some("limits"),
-        (false, false) => None,
-    }
-}
-
-/// Copies the caps and maximums that a guarded entry omits, and names them.
-fn keep_caps(known: &Limits, new: &mut Limits, existing: IfExists) -> Vec<String> {
-    let IfExists::Guarded { has_cap, has_max, .. } = existing else { return Vec::new() };
-    let given = new.clone();
-    new.daily_cap = if has_cap { new.daily_cap } else { known.daily_cap };
-    new.single_max = if has_max { new.single_max } else { known.single_max };
-    for &(currency, old) in &known.overrides {
-        let old = Amounts { second_signature_from: None, ..old };
-        match new.overrides.binary_search_by_key(&currency, |(of, _)| *of) {
-            Ok(at) => {
-                let own = &mut new.overrides[at].1;
-                own.daily_cap = own.daily_cap.or(old.daily_cap);
-                own.single_max = own.single_max.or(old.single_max);
-            }
-            Err(_) if old == Amounts::default() || new.overrides.len() == CURRENCIES_MAX => {}
-            Err(at) => new.overrides.insert(at, (currency, old)),
-        }
-    }
-    new.changed(&given).into_iter().map(|(name, ..)| name).collect()
-}
-
-/// Names the protections that the new entry ends.
-fn removed_protections(known: &Merchant, new: &Merchant, now_ms: u64) -> Vec<&'static str> {
-    let signs_twice = |it: &Limits| {
-        it.second_signature_from > 0
-            || it.overrides.iter().any(|it| it.1.second_signature_from > Some(0))
-    };
-    let is_gone = |currency| new.limits.overrides.iter().all(|(of, _)| *of != currency);
-    let ends_zero = |rate: fn(&Limits) -> u32| rate(&known.limits) == 0 && rate(&new.limits) > 0;
-    let is_active = |it: &Merchant| it.status == MerchantStatus::Active;
-    let all = [
-        ("the restricted status", !is_active(known) && is_active(new)),
-        ("a rate of 0", ends_zero(|it| it.pay_per_minute) || ends_zero(|it| it.refund_per_minute)),
-        ("utc_offset", known.limits.utc_offset_min != 0 && new.limits.utc_offset_min == 0),
-        ("the gateway allowlist", !known.gateways.is_empty() && new.gateways.is_empty()),
-        ("the address allowlist", !known.addresses.is_empty() && new.addresses.is_empty()),
-        ("second_signature_from", signs_twice(&known.limits) && !signs_twice(&new.limits)),
-        ("a currency's own limits", known.limits.overrides.iter().any(|(of, _)| is_gone(*of))),
-        ("temporary limits", known.temporary.iter().any(|it| it.until_ms > now_ms)),
-    ];
-    all.into_iter().filter_map(|(name, is_removed)| is_removed.then_some(name)).collect()
 }
 
 fn check_merchant(merchant: &Merchant) -> Result<(), Rejection> {

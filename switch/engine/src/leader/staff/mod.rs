@@ -4,15 +4,16 @@
 pub(crate) mod action;
 mod decision;
 pub(crate) mod merchants;
+pub(crate) mod merge;
 pub(crate) mod refund;
 mod settings;
 
 use super::resolve::{Recovery, Subject};
 use crate::input::{AccountOf, AdminCommand, AdminInput, Now, Ruling};
-use crate::merchant::{CURRENCIES_MAX, Limits, Merchant};
+use crate::merchant::{CURRENCIES_MAX, Limits};
 use crate::record::{
-    AccountPut, ChannelDrain, ChannelMaintenance, ChannelNamed, Decision, LimitsEdit, LimitsPut,
-    MerchantPut, Record, SITES_END, SiteDrain, SiteMember, Suspend,
+    AccountPut, ChannelDrain, ChannelMaintenance, ChannelNamed, Decision, LimitsEdit, MerchantPut,
+    Record, SITES_END, SiteDrain, SiteMember, Suspend,
 };
 use crate::{AdminError, Engine, Outputs, RejectKind, Rejection, RestoreRecord, RestoreStep};
 use action::PendingAction;
@@ -39,7 +40,7 @@ impl Engine {
         let record = match admin.command {
             AdminCommand::PutMerchant { merchant, existing } => {
                 let put = MerchantPut { operator, merchant };
-                return self.put_entry(put, existing, admin.ticket, now, out);
+                return self.put_entry(put, &existing, admin.ticket, now, out);
             }
             AdminCommand::EditSettings(edit) => {
                 self.edit_settings(*edit, operator, admin.ticket, now, out)?;
@@ -66,11 +67,7 @@ impl Engine {
             }
             AdminCommand::ChangeLimits { mch_id, change, until_ms } => {
                 let edit = LimitsEdit { operator, mch_id, change, until_ms };
-                let changed = self.check_limits_edit(&edit, now)?;
-                if !self.state.level.has_currency_limits() {
-                    return self.put_whole_limits(admin.ticket, &edit, &changed, now, out);
-                }
-                Record::LimitsEdit(edit)
+                return self.change_limits(edit, admin.ticket, now, out).map(|()| None);
             }
             AdminCommand::SetDrained { site, drained, others } => {
                 if !(1..SITES_END).contains(&site) {
@@ -235,61 +232,6 @@ impl Engine {
         };
         self.leader.tickets.push_back(admin.ticket);
         self.propose(now, &record, out);
-        Ok(None)
-    }
-
-    /// Validates a change of limits; returns the merchant with only this change applied.
-    fn check_limits_edit(&self, edit: &LimitsEdit, now: Now) -> Result<Merchant, Rejection> {
-        let index = self.state.merchants.find(&edit.mch_id).ok_or(RejectKind::NoMerchant)?;
-        let now_ms = now.wall_us / 1000;
-        if edit.until_ms != 0 && edit.until_ms <= now_ms {
-            return Err(
-                RejectKind::Invalid.because("the end time of the temporary limits has passed")
-            );
-        }
-        if edit.until_ms != 0 && edit.change.utc_offset_min.is_some() {
-            return Err(RejectKind::Invalid.because("utc_offset cannot be changed temporarily"));
-        }
-        let merchant = &self.state.merchants.at(index).merchant;
-        let changed = merchant.with_limits(&edit.change, edit.until_ms, now_ms)?;
-        check_limits(changed.limits_at(now_ms))?;
-        Ok(changed)
-    }
-
-    fn check_limits_level(&self, limits: &Limits) -> Result<(), Rejection> {
-        if limits.fits_level_1() {
-            return Ok(());
-        }
-        let why = |why: Rejection| {
-            RejectKind::Level.because(format!("per-currency limits and utc_offset: {why}"))
-        };
-        self.state.level.require(2).map_err(why)
-    }
-
-    /// Format level 1 records only complete sets of limits: the permanent set and one temporary
-    /// set. A permanent change writes the temporary set again.
-    fn put_whole_limits(
-        &mut self,
-        ticket: u64,
-        edit: &LimitsEdit,
-        changed: &Merchant,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<Option<String>, Rejection> {
-        let limits = changed.limits_at(now.wall_us / 1000);
-        self.check_limits_level(limits)?;
-        let mut puts = vec![(limits, edit.until_ms)];
-        if edit.until_ms == 0 {
-            let temporary = changed.temporary.iter().map(|t| (&t.limits, t.until_ms));
-            puts = std::iter::once((&changed.limits, 0)).chain(temporary).collect();
-        }
-        for (limits, until_ms) in puts {
-            let (operator, mch_id, limits) = (edit.operator, edit.mch_id, limits.clone());
-            // Each record pops one ticket. No caller waits for the second response.
-            self.leader.tickets.push_back(ticket);
-            let put = LimitsPut { operator, mch_id, limits, until_ms };
-            self.propose(now, &Record::LimitsPut(put), out);
-        }
         Ok(None)
     }
 

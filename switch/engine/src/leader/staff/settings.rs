@@ -5,9 +5,8 @@
 //! blocks can be split between records. A merchant without its accounts would be paid into the
 //! default account.
 
-use super::merchants::{Effect, IfExists, ProposedEntry};
 use crate::keys::{ACCOUNTS_MAX, account_of};
-use crate::merchant::{Merchant, MerchantKey};
+use crate::merchant::{EXTERNAL_REFUND_EVENTS, Merchant, MerchantKey};
 use crate::record::{AccountPut, Record, SettingsPut};
 use crate::settings::codes::Code;
 use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys};
@@ -34,7 +33,7 @@ impl Engine {
         if edit.changes.iter().any(|change| change.setting().kind == Kind::StoreProfile) {
             self.state.level.check_global_accounts()?;
         }
-        self.gate_external_events(&mut edit)?;
+        self.add_external_events(&mut edit)?;
         if edit.changes.iter().any(Change::concerns_alipay_sharing) {
             self.state.level.check_alipay_sharing()?;
         }
@@ -56,7 +55,7 @@ impl Engine {
             self.check_account(&AccountPut { operator, mch_id: None, kind, account })?;
         }
         let has_keys = edit.changes.iter().any(|it| it.setting().kind == Kind::ProviderKeys);
-        match &edit.entry {
+        match &mut edit.entry {
             _ if has_keys => self.check_provider_keys(&edit)?,
             Some(entry) => self.check_creation(edit.owner, entry)?,
             None => self.check_conditions(&edit)?,
@@ -66,12 +65,13 @@ impl Engine {
         }
         self.check_new_code(&edit, now)?;
         let Edit { owner, second, entry, accounts, changes, rewrapped, .. } = edit;
-        if let Some(merchant) = entry.clone() {
-            let entry =
-                ProposedEntry { merchant, ticket, waiting_commands: 0, remarks: String::new() };
-            self.leader.entries.push_back(entry);
-        }
         let mch_id = owner.mch_id();
+        let with_keys = mch_id.zip(rewrapped.as_ref()).and_then(|(mch_id, keys)| {
+            Some(Merchant { keys: keys.new.clone(), ..self.merchant(&mch_id)?.clone() })
+        });
+        if let Some(merchant) = entry.clone().or(with_keys) {
+            self.expect_entry(merchant, ticket);
+        }
         self.leader.edits.push_back(mch_id);
         self.leader.tickets.push_back(ticket);
         let rewrapped_keys = rewrapped.map(|keys| keys.new);
@@ -95,12 +95,28 @@ impl Engine {
         }
     }
 
-    fn check_creation(&self, owner: Owner, entry: &Merchant) -> Result<(), Rejection> {
+    /// A merchant's first stored webhook turns on the events for external refunds, if the format
+    /// level has them. Its other receivers may not expect refund IDs that they did not create.
+    fn add_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
+        let option = (Kind::Policy, EXTERNAL_REFUND_EVENTS);
+        if edit.changes.iter().any(|it| (it.setting().kind, it.setting().name) == option) {
+            return self.state.level.require(9);
+        }
+        if edit.changes.iter().any(|it| it.setting().kind == Kind::Webhook && !it.removes())
+            && edit.seen.get(Kind::Webhook, "").is_none()
+            && self.state.level.has_external_refunds()
+        {
+            edit.changes.push(Change::set(Kind::Policy, EXTERNAL_REFUND_EVENTS, "on", b""));
+        }
+        Ok(())
+    }
+
+    fn check_creation(&self, owner: Owner, entry: &mut Merchant) -> Result<(), Rejection> {
         if owner != Owner::Merchant(entry.mch_id) {
             return Err(RejectKind::Invalid.because("the entry belongs to another merchant"));
         }
-        match self.check_merchant_entry(entry, IfExists::Kept)? {
-            Effect::Created => Ok(()),
+        match self.newest_entry(&entry.mch_id) {
+            None => self.complete_entry(entry),
             _ if self.merchant(&entry.mch_id).is_some() => Err(RejectKind::MerchantExists.into()),
             // Another command's creation of this merchant is only proposed, and may yet be lost.
             _ => Err(RejectKind::Conflict.into()),
@@ -129,8 +145,7 @@ impl Engine {
         self.state.level.check_key_rotation()?;
         let merchant =
             owner.mch_id().and_then(|id| self.merchant(&id)).ok_or(RejectKind::NoMerchant)?;
-        let mut proposed = self.leader.entries.iter();
-        if merchant.keys != keys.seen || proposed.any(|it| it.merchant.mch_id == merchant.mch_id) {
+        if merchant.keys != keys.seen || self.proposed_entry(&merchant.mch_id).is_some() {
             return Err(RejectKind::Conflict.into());
         }
         let shape = |key: &MerchantKey| (key.key_id, key.kind, key.material.len());

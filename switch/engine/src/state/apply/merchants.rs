@@ -2,7 +2,6 @@
 
 use super::{Applied, Stamp};
 use crate::leader::staff::merchants::kept_message;
-use crate::merchant::{MerchantStatus, Suspension, replaces_freeze};
 use crate::record::{AccountPut, LimitsEdit, LimitsPut, MerchantPut, SettingsPut, Suspend};
 use crate::settings::Kind;
 use crate::{Engine, Outputs};
@@ -47,6 +46,7 @@ impl Engine {
         at: Stamp,
         out: &mut Outputs,
     ) -> Applied {
+        self.leader.entries.pop_front_if(|_| at.leads);
         let index = self.state.merchant_index(&edit.mch_id)?;
         let merchant = &mut self.state.inner.merchants.at_mut(index).merchant;
         let Stamp { us, leads, .. } = at;
@@ -59,7 +59,7 @@ impl Engine {
                 });
                 out.merchants.push(after);
             }
-            // A concurrent change was applied first, and this one no longer fits.
+            // Older leaders did not check it against the changes that they had proposed before it.
             Err(reason) => {
                 self.state.inner.counters.ignored_records += 1;
                 self.complete_ticket_with(leads, out, || Err(reason));
@@ -74,6 +74,7 @@ impl Engine {
         at: Stamp,
         out: &mut Outputs,
     ) -> Applied {
+        self.leader.entries.pop_front_if(|_| at.leads);
         let index = self.state.merchant_index(&put.mch_id)?;
         let merchant = &mut self.state.inner.merchants.at_mut(index).merchant;
         let before = merchant.clone();
@@ -119,6 +120,7 @@ impl Engine {
                 entry.merchant.settings = entry.merchant.settings.with(&put.changes);
                 if let Some(keys) = &put.rewrapped_keys {
                     entry.merchant.keys.clone_from(keys);
+                    self.leader.entries.pop_front_if(|_| at.leads);
                 }
                 out.merchants.push(entry.merchant.clone());
                 &mut entry.accounts
@@ -169,8 +171,7 @@ impl Engine {
         out.merchants.push(merchant.clone());
         self.need_default_keys();
         let proposed = self.leader.entries.pop_front();
-        let remarks = proposed.as_ref().map_or("", |entry| &entry.remarks);
-        self.complete_ticket(leads, out, || format!("merchant {mch_id} {outcome}{remarks}"));
+        self.complete_ticket(leads, out, || format!("merchant {mch_id} {outcome}"));
         for _ in 0..proposed.map_or(0, |entry| entry.waiting_commands) {
             self.complete_ticket(leads, out, || kept_message(&mch_id));
         }
@@ -182,19 +183,13 @@ impl Engine {
         at: Stamp,
         out: &mut Outputs,
     ) -> Applied {
+        self.leader.entries.pop_front_if(|_| at.leads);
         let index = self.state.merchant_index(&record.mch_id)?;
         self.state.inner.last_suspension = self.state.inner.applied + 1;
         self.leader.suspensions = self.leader.suspensions.saturating_sub(at.leads.into());
         let merchant = &mut self.state.inner.merchants.at_mut(index).merchant;
-        let Suspend { operator, mch_id, note, suspended } = *record;
-        if suspended {
-            let suspension = Suspension { operator, note, since_ms: at.us / 1000 };
-            merchant.suspended.take_if(|by| replaces_freeze(self.state.inner.level, record, by));
-            merchant.suspended.get_or_insert_with(|| Box::new(suspension));
-        } else if merchant.suspended.take().is_none() && !merchant.status.allows_payments() {
-            // The entry's own status blocked payments.
-            merchant.status = MerchantStatus::Active;
-        }
+        let Suspend { mch_id, suspended, .. } = *record;
+        merchant.suspend(record, at.us / 1000, self.state.inner.level);
         let (pays, status) = (merchant.status.allows_payments(), merchant.status.name());
         self.complete_ticket(at.leads, out, || match (suspended, pays) {
             (true, _) => format!(

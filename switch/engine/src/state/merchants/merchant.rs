@@ -120,6 +120,17 @@ pub struct Amounts {
     pub second_signature_from: Option<i64>,
 }
 
+impl Amounts {
+    /// These amounts, with the absent ones taken from `other`.
+    pub(crate) fn or(self, other: Self) -> Self {
+        Self {
+            daily_cap: self.daily_cap.or(other.daily_cap),
+            single_max: self.single_max.or(other.single_max),
+            second_signature_from: self.second_signature_from.or(other.second_signature_from),
+        }
+    }
+}
+
 /// The amount limits in force for one currency, in minor units, where 0 means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
@@ -129,11 +140,28 @@ pub(crate) struct Bounds {
 }
 
 impl Limits {
+    /// The `utc_offset_min` of a new entry that states none. The leader replaces it with the
+    /// cluster's offset, so no record contains it.
+    pub const CLUSTER_OFFSET: i16 = i16::MIN;
+
+    /// The limits after these changes.
+    #[must_use]
+    pub fn with(mut self, changes: &[LimitsChange]) -> Self {
+        changes.iter().for_each(|change| change.apply(&mut self));
+        self
+    }
+
+    /// A currency's overrides.
+    #[inline]
+    pub(crate) fn own(&self, currency: Currency) -> Amounts {
+        let own = self.overrides.iter().find(|(of, _)| *of == currency);
+        own.map_or(Amounts::default(), |(_, amounts)| *amounts)
+    }
+
     /// The amount limits for a currency, with its overrides applied.
     #[inline]
     pub(crate) fn bounds(&self, currency: Currency) -> Bounds {
-        let own = self.overrides.iter().find(|(of, _)| *of == currency);
-        let own = own.map_or(Amounts::default(), |(_, amounts)| *amounts);
+        let own = self.own(currency);
         Bounds {
             daily_cap: own.daily_cap.unwrap_or(self.daily_cap),
             single_max: own.single_max.unwrap_or(self.single_max),
@@ -233,14 +261,7 @@ impl LimitsChange {
         let known = limits.overrides.get(index).is_some_and(|(of, _)| *of == currency);
         let before = if known { limits.overrides.remove(index).1 } else { Amounts::default() };
         let before = if self.clear_overrides { Amounts::default() } else { before };
-        let amounts = Amounts {
-            daily_cap: self.amounts.daily_cap.or(before.daily_cap),
-            single_max: self.amounts.single_max.or(before.single_max),
-            second_signature_from: self
-                .amounts
-                .second_signature_from
-                .or(before.second_signature_from),
-        };
+        let amounts = self.amounts.or(before);
         if amounts != Amounts::default() {
             limits.overrides.insert(index, (currency, amounts));
         }
@@ -381,6 +402,18 @@ impl Merchant {
             )));
         }
         Ok(changed)
+    }
+
+    /// Suspends or resumes the merchant.
+    pub(crate) fn suspend(&mut self, record: &Suspend, since_ms: u64, level: Level) {
+        let Suspend { operator, note, suspended, .. } = *record;
+        if suspended {
+            self.suspended.take_if(|by| replaces_freeze(level, record, by));
+            self.suspended.get_or_insert_with(|| Box::new(Suspension { operator, note, since_ms }));
+        } else if self.suspended.take().is_none() && !self.status.allows_payments() {
+            // The entry's own status blocked payments.
+            self.status = MerchantStatus::Active;
+        }
     }
 
     /// Whether the merchant gets events for refunds whose IDs it has never seen.

@@ -290,3 +290,30 @@ fn payments_without_tags_or_events_take_as_many_bytes_as_at_level_8() {
         assert!(size <= max, "{size} bytes instead of {max}");
     }
 }
+
+#[test]
+fn a_webhook_in_a_file_excludes_other_subscribers_except_by_their_opt_in() {
+    let world = &mut with_checkout();
+    let announce = |world: &mut World, id: &str| {
+        let listed = [MchId::parse(id.as_bytes()).unwrap()].into();
+        let merchants = protocol::message::WebhookMerchants { listed, ..Default::default() };
+        world.feed(Input::FileWebhooks(Arc::new([(3, merchants)].into())));
+        world.advance(SECOND);
+    };
+    announce(world, "shop");
+    subscribe(world, 1);
+    subscribe(world, 2);
+    pay(world, "own", &[], 100);
+    assert_eq!((take_events(world), world.engine.stats().events_unsubscribed), (vec![], 1));
+    subscribe(world, 3);
+    world.advance(20 * SECOND);
+    assert_eq!(take_events(world), [(3, "own".to_owned()), (3, "own".to_owned())]);
+    pay_try(world, "try*1", PayFlags::LINK, true);
+    assert_eq!(take_events(world), [(2, "try*1".to_owned())]);
+
+    world.feed(Input::ConnectionClosed { connection: 3 });
+    world.advance(SECOND);
+    assert_eq!(take_events(world), []);
+    announce(world, "other");
+    assert_eq!(delivered(world), ["own"]);
+}

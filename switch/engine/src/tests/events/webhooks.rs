@@ -89,3 +89,20 @@ fn a_failed_attempt_is_shown_and_its_event_can_be_retried_at_once() {
     world.feed(Input::StepDown);
     assert!(world.engine.webhook_state(&mch_id).unwrap().attempts.is_empty());
 }
+
+#[test]
+fn only_the_first_webhook_turns_on_events_for_external_refunds() {
+    let is_on = |world: &World| world.engine.merchant(&mch()).unwrap().wants_external_events();
+    let mut world = default_world();
+    set_webhook(&mut world);
+    assert!(is_on(&world));
+    change(&mut world, Change::remove(Kind::Policy, crate::EXTERNAL_REFUND_EVENTS));
+    set_webhook(&mut world);
+    assert!(!is_on(&world));
+
+    let mut world = World::at_level(crate::Level::known(8).unwrap(), default_config(), None);
+    world.put_merchant(merchant());
+    world.run_until_idle();
+    set_webhook(&mut world);
+    assert!(!is_on(&world), "the format level lacks them");
+}

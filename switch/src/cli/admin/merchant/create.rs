@@ -30,10 +30,10 @@ pub(in crate::cli::admin) struct CreateArgs {
     app_auth_code: Option<String>,
     #[command(flatten)]
     profile: ProfileArgs,
-    /// Payments per minute. `limit set` changes the other limits.
-    #[arg(long, value_name = "N", default_value_t = LimitsSpec::default().pay_per_minute)]
-    pay_per_minute: u32,
-    /// Its time zone, such as +08:00; default: UTC.
+    /// Payments per minute; default: 100. `limit set` changes the other limits.
+    #[arg(long, value_name = "N")]
+    pay_per_minute: Option<u32>,
+    /// Its time zone, such as +08:00; default: books.utc_offset.
     #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
     utc_offset: Option<String>,
 }
@@ -52,21 +52,26 @@ pub(super) fn run<W: Write>(
         name: args.name,
         webhook: args.webhook.map(|url| NewWebhook { url }),
         accounts,
-        limits: Some(limits.clone()),
+        limits: Some(limits),
         ..CreateRequest::default()
     };
     let created: MerchantCreated = client.post("/v1/merchant/create", &request)?;
-    screen.show(&created, |created| text(created) + &limits_text(&limits))?;
-    await_merchant(client, &request.id);
-    Ok(())
+    screen.show(&created, text)?;
+    match await_merchant(client, &request.id) {
+        Some(it) if !screen.json => screen.show(&it.merchant.limits, limits_text),
+        _ => Ok(()),
+    }
 }
 
 /// A follower learns of the commit a heartbeat later, and the next command must find the merchant.
-fn await_merchant(client: &Client, id: &str) {
+fn await_merchant(client: &Client, id: &str) -> Option<super::MerchantInUse> {
     let path = format!("/v1/merchant?mch={}", super::percent_encode(id));
     let until = Instant::now() + Duration::from_secs(5);
-    while client.get::<super::MerchantInUse>(&path).is_err() && Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(20));
+    loop {
+        match client.get(&path) {
+            Err(_) if Instant::now() < until => std::thread::sleep(Duration::from_millis(20)),
+            response => return response.ok(),
+        }
     }
 }
 

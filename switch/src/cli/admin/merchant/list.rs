@@ -52,7 +52,7 @@ fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {
         vec![
             it.merchant.id.clone(),
             format!("{:?}", it.merchant.status).to_lowercase(),
-            it.merchant.limits.pay_per_minute.to_string(),
+            it.merchant.limits.pay_per_minute.unwrap_or_default().to_string(),
             it.today.iter().map(day_use).collect::<Vec<_>>().join(", "),
             own.join(", "),
             it.merchant.name.clone().unwrap_or_default(),

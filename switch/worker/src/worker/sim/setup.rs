@@ -490,6 +490,7 @@ impl Setup {
             webhook_attempts_max: 1_024,
             leader_change_batch: if self.is_tight { 1 } else { 512 },
             checkout_gateways: Vec::new(),
+            utc_offset_min: 0,
             gateways: vec![ShortText::new(b"gw-1").unwrap()],
             channels: self.channels.clone(),
             routes: Vec::new(),
