@@ -352,3 +352,13 @@ fn a_certificates_session_ends_with_its_entry() {
     site.signal("HUP");
     wait_until("the session ends", || user.0.send("GET", "/m/api/merchant", "").status == 401);
 }
+
+#[test]
+fn a_session_for_an_unset_store_is_rejected() {
+    let deployment = Deployment::init(1);
+    add_portal(&deployment, "site-1.toml");
+    let (_channel, _site) = (deployment.channel(&[]), deployment.serve());
+    let (api, path) = (Caller::new(&deployment), format!("/v1/portal-sessions/{SHOP}"));
+    let response = api.call("POST", &path, &json!({ "user": "li.na", "store": null }));
+    assert_eq!((response.status, &response.json()["field"]), (400, &json!("store")));
+}

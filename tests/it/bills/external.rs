@@ -87,12 +87,14 @@ fn a_refund_response_reports_an_external_refund(world: &World) {
 }
 
 fn a_callback_reports_an_external_refund(world: &World, shop: &Shop) {
-    done(&world.run("admin", &["merchant", "events", "M000001", "--external-refunds", "on"]));
     world.caller.put("M000001/qr", &qr_order(world.deployment.now_ms()));
     world.caller.ends("M000001/qr", "PAID");
     world.refund_in_console(ALIPAY, &charge_id(&world.deployment, "qr"), 3_000);
-    let message =
-        || shop.messages().into_iter().find(|it| it.body.contains(r#""origin":"PROVIDER""#));
+    let message = || {
+        shop.messages()
+            .into_iter()
+            .find(|it| it.order_id == "qr" && it.body.contains(r#""origin":"PROVIDER""#))
+    };
     wait_until("the shop has the event", || message().is_some());
     let event: Value = serde_json::from_str(&message().unwrap().body).unwrap();
     assert!(event["type"] == "refund.success" && event["data"]["amount"] == 3_000, "{event}");
