@@ -109,7 +109,7 @@ def main() -> None:
     parser.add_argument("--sample", choices=SAMPLES, default="core")
     parser.add_argument("--size", type=int, default=150)
     parser.add_argument("--seed", type=int, default=2)
-    parser.add_argument("--since", default="a78ca0ad", metavar="COMMIT", help="the last release")
+    parser.add_argument("--since", default="a4441c3a", metavar="COMMIT", help="the last release")
     parser.add_argument("--only", default="", metavar="REGEX", help="try only these mutants")
     parser.add_argument("--tests", default="", metavar="REGEX", help="run only these tests")
     args = parser.parse_args()
