@@ -46,7 +46,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     require_valid(&certificates)?;
     let mut warnings = channels::warnings(&config, &kek)?;
     warnings.extend(unknown_gateways(&config, &merchants));
-    warnings.extend(routes::warnings(&config)?);
+    warnings.extend(routes::warnings(&config));
     warnings.extend(api_servers::client_address_warnings(&config));
     warnings.extend(api_servers::checkout_warning(&config));
     warnings.extend(appids::warnings(&config));

@@ -556,19 +556,26 @@ impl ChannelSection {
     }
 }
 
+/// Reads a route's condition. Removing its last value must not send every payment there.
+fn condition<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let why = "an empty list would match every payment: remove the key, or the rule";
+    let values = Vec::deserialize(deserializer)?;
+    if values.is_empty() { Err(D::Error::custom(why)) } else { Ok(values) }
+}
+
 /// `[[routes]]`: the first rule that matches gives the channels in order. An
 /// absent key matches everything.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouteSection {
     /// `WALLET`, `CARD`, `BANK`, `MICROPAY`, `QR_CODE`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "condition")]
     pub methods: Vec<String>,
     /// `POS`, `WEB`, `APP`, `UNATTENDED`, `RECURRING`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "condition")]
     pub scenes: Vec<String>,
     /// ISO 4217 codes.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "condition")]
     pub currencies: Vec<String>,
     /// Smallest amount, minor units.
     #[serde(default)]
@@ -577,7 +584,7 @@ pub struct RouteSection {
     #[serde(default)]
     pub amount_max: i64,
     /// Merchants.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "condition")]
     pub merchants: Vec<String>,
     /// Channel IDs in order of preference.
     pub channels: Vec<u16>,

@@ -1,17 +1,10 @@
 //! Warns of routing rules that are valid but probably not what was meant.
 
 use crate::channel::Product;
-use crate::cli::{Exit, Failure};
 use crate::config::Config;
 use crate::engine::routing::RouteRule;
 
-const CONDITIONS: [&str; 4] = ["methods", "scenes", "currencies", "merchants"];
-
-pub(super) fn warnings(config: &Config) -> Result<Vec<String>, Failure> {
-    // The parsed configuration does not distinguish an empty list from an absent one.
-    let text = std::fs::read_to_string(&config.path).map_err(|it| Failure::new(Exit::Usage, it))?;
-    let file =
-        text.parse().map_err(|it: toml::de::Error| Failure::new(Exit::Usage, it.message()))?;
+pub(super) fn warnings(config: &Config) -> Vec<String> {
     let agreements =
         config.channels.iter().filter(|it| it.product().is_some_and(Product::is_recurring));
     let agreements: Vec<_> = agreements.map(|channel| channel.id).collect();
@@ -19,8 +12,7 @@ pub(super) fn warnings(config: &Config) -> Result<Vec<String>, Failure> {
     let cards = config.channels.iter().filter(|it| it.cards.is_some());
     let cards: Vec<_> = cards.map(|it| (it.id, it.accounts_key())).collect();
     let same_set = same_account_set(&rules, &cards);
-    Ok([empty_lists(&file), shadowed(&rules), without_scene(&rules, &agreements), same_set]
-        .concat())
+    [shadowed(&rules), without_scene(&rules, &agreements), same_set].concat()
 }
 
 /// Warns of rules with two card channels of one account set. They share no terminal, so no merchant
@@ -50,21 +42,6 @@ fn without_scene(rules: &[RouteRule], agreements: &[u16]) -> Vec<String> {
         )
     };
     rules.iter().enumerate().filter(|(_, rule)| is_too_wide(rule)).map(warning).collect()
-}
-
-fn empty_lists(file: &toml::Table) -> Vec<String> {
-    let routes = file.get("routes").and_then(toml::Value::as_array).into_iter().flatten();
-    let lists =
-        routes.enumerate().flat_map(|(at, it)| CONDITIONS.map(|key| (at, key, it.get(key))));
-    lists
-        .filter(|(.., list)| list.and_then(toml::Value::as_array).is_some_and(Vec::is_empty))
-        .map(|(at, key, _)| {
-            format!(
-                "routes[{at}].{key} is an empty list, which matches all {key}: remove the key, or \
-                 the rule"
-            )
-        })
-        .collect()
 }
 
 fn shadowed(rules: &[RouteRule]) -> Vec<String> {
@@ -100,13 +77,6 @@ mod tests {
             [(1, "iso8583"), (2, "iso8583"), (3, "iso8583:b")].map(|(at, it)| (at, it.into()));
         let [warning] = &same_account_set(&rules, &cards)[..] else { panic!() };
         assert!(warning.starts_with("routes[1]") && warning.contains("1 and 2"), "{warning}");
-    }
-
-    #[test]
-    fn an_empty_list_is_named() {
-        let file = "[[routes]]\nmethods = ['CARD']\nmerchants = []\nchannels = [2]";
-        let [warning] = &empty_lists(&file.parse().unwrap())[..] else { panic!() };
-        assert!(warning.starts_with("routes[0].merchants is an empty list"), "{warning}");
     }
 
     #[test]

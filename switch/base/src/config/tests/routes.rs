@@ -198,3 +198,10 @@ fn a_providers_sandbox_needs_its_key() {
         parse(&(valid_file() + &BARCODE.replace("api.mch.weixin.qq.com", host))).unwrap();
     }
 }
+
+#[test]
+fn a_route_whose_condition_has_lost_its_last_value_is_rejected() {
+    let text = valid_file() + &BARCODE.replace("scenes = [\"POS\"]", "merchants = []");
+    let error = parse(&text).unwrap_err();
+    assert!(error.contains("an empty list would match every payment"), "{error}");
+}
