@@ -53,6 +53,14 @@ fn commands_and_proposals_state_their_effect() {
     prints("merchant create tea --account iso8583=SHOP2/T2/5411", "is the default account");
     prints("merchant create inn --account iso8583:b=SHOP2/T2/5411", "No iso8583 account takes");
 
+    for line in ["account M000001 iso8583 ", "account M000001 iso8583  --propose"] {
+        assert_fails(
+            &deployment.admin_line(line),
+            1,
+            "would go to the default account SHOP2/T2/5999",
+        );
+    }
+    done(&deployment.admin_line("merchant suspend M000001 --note left"));
     let fallback = "of M000001 go to SHOP2/T2/5999. Warning: SHOP2/T2/5999 is the default account";
     prints("account M000001 iso8583  --propose", fallback);
     prints("account M000001 iso8583  --propose", "Once approved: New iso8583 payments");

@@ -143,6 +143,7 @@ impl MerchantControl for StubNode {
         let in_use = |merchant| MerchantInUse {
             merchant: MerchantView::at(&merchant, 0),
             accounts: Vec::new(),
+            lost_wallets: Vec::new(),
             today: Vec::new(),
             day_ends_ms: 0,
         };

@@ -1,9 +1,22 @@
-//! Joins a provider's result code and retry advice into one text for the log: `1A;AUTHENTICATE`.
+//! What the log stores in place of a provider's transaction ID: a result code with its retry advice
+//! (`1A;AUTHENTICATE`), or the appid under which a charge waits (`appid=wx1`).
 
 use protocol::id::ShortText;
 use protocol::message::RetryAdvice;
 
 const SEPARATOR: char = ';';
+const APPID: &str = "appid=";
+
+/// The reference of a charge that waits under this appid, or an empty one if it does not fit.
+pub fn of_appid(appid: &str) -> ShortText {
+    ShortText::new(format!("{APPID}{appid}").as_bytes()).unwrap_or_default()
+}
+
+/// The inverse of [`of_appid`].
+#[inline]
+pub fn appid(text: &ShortText) -> Option<&str> {
+    text.as_str().strip_prefix(APPID)
+}
 
 /// Appends the advice to the code of a declined charge, if it fits.
 pub fn with_advice(code: ShortText, advice: Option<RetryAdvice>) -> ShortText {

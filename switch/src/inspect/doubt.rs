@@ -115,10 +115,7 @@ fn charge_cause(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
         ),
         AttemptState::Awaiting if doubt.order.scene == Scene::Recurring => (
             "NOT_EXECUTED",
-            format!(
-                "the provider has accepted the charge, but not executed it{}",
-                query_note(doubt)
-            ),
+            format!("the provider has not executed the charge yet{}", query_note(doubt)),
         ),
         AttemptState::Awaiting if doubt.order.is_cancelled => (
             "STILL_PAYABLE",

@@ -184,6 +184,7 @@ pub fn with_usage(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
     Some(MerchantInUse {
         merchant: MerchantView::at(&known.merchant, wall_us / 1000),
         accounts: known.accounts.iter().map(account).collect(),
+        lost_wallets: known.lost_wallets.iter().map(ToString::to_string).collect(),
         today: known.today.iter().map(day).collect(),
         day_ends_ms: known.day_ends_ms,
     })

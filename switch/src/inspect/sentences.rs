@@ -203,6 +203,9 @@ impl Narrator {
                 "{channel} reports a charge, but payswitch has recorded no successful capture."
             ),
             (S::Started, ..) => format!("{channel} has not responded yet."),
+            (S::Awaiting, Class::NotFound, _) => {
+                format!("{channel} has not confirmed the charge, but may still execute it.")
+            }
             // A recurring charge needs nothing from its payer.
             (S::Awaiting, ..) if self.order.scene == Scene::Recurring => {
                 format!("{channel} has accepted the charge, but has not executed it yet.")

@@ -283,6 +283,7 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
     let mut world = World::with(make_service_provider);
     done(&world.authorise(0, 0, TOKENS[0]));
     world.charge_agreement("M000001/january", "PAID");
+    world.deployment.assign(MERCHANTS[0], &world.wallets[WECHAT]);
     world.pay(WECHAT, 0);
     for file in ["channels/wechat.toml", "channels/alipay.toml"] {
         let text = world.deployment.read(file);
@@ -332,6 +333,33 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
     tests::assert_fails(&world.run("reconcile", &[]), 3, "cannot list the accounts");
     let books = world.deployment.path("data/site-1/books");
     tests::assert_fails(&world.run("reconcile", &["--dir", &books]), 3, "cannot list the accounts");
+}
+
+#[test]
+fn a_merchant_with_its_own_wechat_pay_account_is_not_paid_into_alipays_default() {
+    let world = World::new();
+    let admin = |line: &str| done(&world.deployment.admin_line(line));
+    let account = &world.accounts[WECHAT];
+    let assigned = admin(&format!("account M000001 wechatpay {account}"));
+    let expiry = json!({ "time_expire": world.deployment.now_ms() + 10 * MINUTE_MS });
+    let response =
+        world.caller.pay("M000001/a", with(barcode(&Provider::Alipay.barcode(0)), expiry));
+    assert!(response["code"] == "NO_ROUTE", "{response}");
+    assert!(response.to_string().contains("alipay: the merchant needs its own"), "{response}");
+    // The other merchant has no account of its own.
+    world.pay(ALIPAY, 1);
+
+    let created = admin(&format!("merchant create tea --account wechatpay={account}"));
+    for (output, expected) in [
+        (assigned, "M000001 takes no alipay payments"),
+        (created, "tea takes no alipay payments"),
+        (admin("merchant list M000001"), "alipay missing"),
+        (admin("merchant show M000001"), "none; the default is only for"),
+    ] {
+        assert!(output.contains(expected), "{output}");
+    }
+    let removal = world.deployment.admin_line("account M000001 wechatpay ");
+    tests::assert_fails(&removal, 1, "alipay payments of M000001 would go to the default account");
 }
 
 #[test]
@@ -450,6 +478,7 @@ fn bills_are_fetched_for_days_with_attempts(world: &mut World) {
     world.move_to(36 * HOUR_MS);
     assert_eq!(fetched(world), [true; 2]);
     // This day's only order fails over from the second seller to WeChat Pay.
+    world.deployment.assign(MERCHANTS[0], &world.wallets[WECHAT]);
     world.replan(ALIPAY, &format!("--revoked={}", TOKENS[1]));
     world.put("M000001/elsewhere", "QR_CODE", "WEB");
     world.caller.ends("M000001/elsewhere", "PAID");
@@ -459,7 +488,9 @@ fn bills_are_fetched_for_days_with_attempts(world: &mut World) {
 }
 
 fn statements_need_the_bills_of_former_accounts(world: &World) {
-    done(&world.run("admin", &["account", "*", "wechatpay", ""]));
+    for owner in ["*", MERCHANTS[0]] {
+        done(&world.run("admin", &["account", owner, "wechatpay", ""]));
+    }
     assert_eq!(world.statement(MERCHANTS[0], 2, 3)["gaps"][0]["service"], "wechatpay");
     (0..2).for_each(|later| drop(world.report(WECHAT, world.day.plus(later), 0)));
     for (merchant, expected) in MERCHANTS.into_iter().zip([[4_000, 250], [4_001, 0]]) {

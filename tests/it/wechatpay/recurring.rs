@@ -311,6 +311,50 @@ fn a_membership_works_where_queries_show_a_waiting_charge() {
     a_membership("mild");
 }
 
+#[test]
+fn a_renewal_is_found_after_its_appid_changes_and_its_callback_is_lost() {
+    let mut world = World::new(1, 1, "harsh");
+    world.replan(DAY_MS, "--notice-never=1");
+    let before_ms = world.deployment().now_ms();
+    let renewals = [("accepted", AMOUNT), ("unconfirmed", RESPONSE_LOST)];
+    for (index, (path, amount)) in renewals.into_iter().enumerate() {
+        let contract = contract(PAYS_LATE, index);
+        put(&world.caller, path, &world.charge_body(&contract, amount));
+        wait_until("the provider has it", || world.booked(&contract).is_waiting);
+    }
+    // Each query follows the response to the last, so both charges have then been denied.
+    (0..2).for_each(|_| world.query_absent_charges());
+    assert_eq!(world.payment("accepted")["channel_ref"], Value::Null);
+
+    let keys = world.deployment().settings("channels/wechat-v2.toml");
+    let appids = "appids = { ";
+    let other = format!("{appids}code = {}, ", keys.get("accounts[0].appids.app")[0]);
+    let file = world.deployment().read("channels/wechat-v2.toml").replacen(appids, &other, 1);
+    world.deployment().write("channels/wechat-v2.toml", &file);
+    world.skip_to(before_ms + DEADLINE_MS + HOUR_MS);
+    for (path, _) in renewals {
+        world.caller.ends(path, "PAID");
+    }
+}
+
+#[test]
+fn alipay_gets_no_contract_of_a_merchant_that_names_no_wallet() {
+    let mut world = World::new(1, 1, "harsh");
+    let alipay = world.deployment().wallet(Provider::Alipay, "");
+    world.deployment().connect(&alipay, "agreement");
+    world.deployment().set("routes[0].channels", [2, 4]);
+    world.skip_to(world.deployment().now_ms() + MINUTE_MS);
+    let body = world.charge_body(&contract(PAYS_LATE, 0), AMOUNT);
+    put(&world.caller, "before", &body);
+
+    retry_admin(&world.cluster, &["account", "M000001", "alipay", &alipay.account(0)]);
+    let response = world.caller.put("after", &body);
+    assert!(response["code"] == "INVALID_FIELD", "{response}");
+    assert!(response.to_string().contains("name one wallet in `wallets`"), "{response}");
+    assert_eq!(put(&world.caller, "before", &body)["replayed"], true);
+    assert_eq!(alipay.ledger(), "");
+}
+
 /// One of many renewals, each under its own contract.
 struct Renewal {
     path: String,

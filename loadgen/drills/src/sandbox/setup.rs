@@ -5,7 +5,7 @@ use super::shops::{APPLICATION, FIRST_SHOP, HONG_KONG_SHOP};
 use crate::stage::Stage;
 use loadgen_cluster::{ChannelIds, Deployment};
 use loadgen_common::Failure;
-use loadgen_simulators::{acquirer, alipay, wechatpay};
+use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -165,7 +165,12 @@ pub(super) async fn open_hong_kong_shop(deployment: &Deployment) -> Result<(), F
         }
         Ok(_) => Ok(()),
     })
-    .await
+    .await?;
+    for kind in [&alipay::KIND, &unionpay::KIND] {
+        let (_, account) = deployment.accounts(kind)?.swap_remove(0);
+        admin(deployment, &["account", HONG_KONG_SHOP, kind.name, &account]).await?;
+    }
+    Ok(())
 }
 
 /// Gives all merchants the first account of each provider.
@@ -174,10 +179,10 @@ pub(super) async fn assign_accounts(stage: &Stage) -> Result<(), Failure> {
         let Some((_, account)) = stage.deployment.accounts(kind)?.into_iter().next() else {
             continue;
         };
-        // The default account takes no recurring charges.
-        let has_agreements = [alipay::KIND, wechatpay::KIND].contains(kind);
+        // A default account takes no recurring charges, and these merchants therefore have their
+        // own at every wallet.
         let merchants: &[&str] =
-            if has_agreements { &["*", FIRST_SHOP, APPLICATION] } else { &["*"] };
+            if kind.is_wallet() { &["*", FIRST_SHOP, APPLICATION] } else { &["*"] };
         for merchant in merchants {
             admin(&stage.deployment, &["account", merchant, kind.name, &account]).await?;
         }

@@ -13,6 +13,7 @@ use crate::api::{
     AccountChanged, AccountEffect, AccountRequest, HOLDERS_MAX, Policy, StoreProfileView,
 };
 use crate::channel::{is_account, kinds};
+use crate::config::merchants::StatusSpec;
 use crate::engine::input::{AccountOf, AdminCommand};
 use crate::engine::kind_of_set;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
@@ -127,15 +128,41 @@ impl AccountChange {
         Ok(())
     }
 
-    /// A removal from a misspelt set would leave the intended account in use.
-    fn check_set(&self) -> Result<(), ApiError> {
+    /// Rejects a removal that is probably a mistake. One from a misspelt set would leave the
+    /// intended account in use.
+    async fn check_removal(&self, site: &Context) -> Result<(), ApiError> {
         let (set, new) = &self.new;
-        if self.effects[0].has_channel || !self.old.is_empty() || !new.is_empty() {
-            return Ok(());
+        match self.owner.mch_id() {
+            _ if !new.is_empty() => Ok(()),
+            Some(mch_id) if !self.old.is_empty() => self.check_fallback(site, mch_id).await,
+            _ if self.effects[0].has_channel || !self.old.is_empty() => Ok(()),
+            _ => {
+                let why = format!(
+                    "no channel uses the account set {set}, and it has no account to remove"
+                );
+                Err(ApiError::new(StatusCode::CONFLICT, "unknown_set", why))
+            }
         }
-        let message =
-            format!("no channel uses the account set {set}, and it has no account to remove");
-        Err(ApiError::new(StatusCode::CONFLICT, "unknown_set", message))
+    }
+
+    /// Rejects a removal after which a default account would receive the merchant's money. An unset
+    /// variable in a script is enough to request one.
+    async fn check_fallback(&self, site: &Context, mch_id: MchId) -> Result<(), ApiError> {
+        let now = wait(site.control.merchant_in_use(mch_id)).await?;
+        let is_new = |it: &&AccountEffect| {
+            !now.accounts.iter().any(|now| now.provider == it.provider && now.account == it.account)
+        };
+        let fallback = self.effects.iter().filter(|it| it.is_default).find(is_new);
+        let is_suspended = matches!(now.merchant.status, StatusSpec::Suspended);
+        let Some(AccountEffect { provider, account, .. }) = fallback.filter(|_| !is_suspended)
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "the {provider} payments of {mch_id} would go to the default account {account}: assign \
+             that account by name, or suspend the merchant first"
+        );
+        Err(ApiError::new(StatusCode::CONFLICT, "default_account", message))
     }
 
     fn keeps_account(&self) -> bool {
@@ -242,7 +269,7 @@ pub(crate) async fn put(
     Json(request): Json<AccountRequest>,
 ) -> ApiResult {
     let mut change = AccountChange::from_request(&site, &request).await?;
-    change.check_set()?;
+    change.check_removal(&site).await?;
     change.set_profile(&site, requested_profile(&request)?)?;
     let needs_approval = policy(&settings::read(&site, Owner::CLUSTER).await?).account_approval;
     if needs_approval && !change.keeps_account() {

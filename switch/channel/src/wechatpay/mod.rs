@@ -317,12 +317,16 @@ impl WechatPay {
     /// Returns the account of a call, with the appids that the call uses.
     fn caller<'a>(
         &'a self,
-        call: &ProviderCall<'a>,
+        call: &'a ProviderCall<'a>,
     ) -> Result<(&'a Account, Merchant<'a>), Unsent> {
         let (account, merchant) = self.account(call.account)?;
         if let Some(payer) = &call.payer {
             let chosen = self.for_charge(account, merchant, payer).map_err(Unsent::Unsupported)?;
             return Ok((account, chosen));
+        }
+        // A waiting charge keeps its appid. A query needs no `sub_appid`, which may change too.
+        if let Some(appid) = switch_contract::code::appid(&call.channel_ref) {
+            return Ok((account, Merchant { appid, sub_appid: None, ..merchant }));
         }
         // Of the other calls, only shares and those about barcodes or contracts need an appid.
         let flow = if account.is_global { Flow::of_record(call) } else { Flow::Codepay };
@@ -435,7 +439,7 @@ impl Adapter for WechatPay {
         let sent =
             response::SentRequest { product, key, v2_key, not_found, merchant, call, now, nonce };
         if let Some(caller) = account.v2_caller(merchant, call.request.kind) {
-            return caller.response(&sent, message);
+            return recurring::with_appid(&sent, caller.response(&sent, message));
         }
         let reply = match platform::verify(&account.platform, message, now) {
             Ok(()) => sent.interpret(message).unwrap_or_else(unverified),

@@ -5,10 +5,12 @@
 
 use super::ORDER;
 use super::request::{Flow, LIMIT_PAY, choose_flow};
-use crate::{Contract, Product};
+use super::response::SentRequest;
+use crate::{Contract, Product, ProviderReply};
+use protocol::channel::ChannelStatus;
 use protocol::code::{Method, Scene};
-use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
+use switch_contract::{Phase, Rules, code};
 
 /// The tag with the ID of the plan under which the payer signs.
 pub const SIGN_PLAN: &str = "to.wechatpay.sign_plan";
@@ -88,8 +90,7 @@ pub(super) fn check_tags(product: &Product, payer: &PayerDetails<'_>) -> Result<
     }
 }
 
-/// Returns the flow of a recurring charge. It is that of a barcode: the payer uses no application,
-/// and a query has no tags by which to choose among several appids.
+/// Returns the flow of a recurring charge. It is that of a barcode: the payer uses no application.
 pub(super) fn charge_flow(payer: &PayerDetails<'_>) -> Result<Flow, &'static str> {
     let id = payer.payer_token.as_bytes();
     // A malformed ID may get an unsigned error, which leaves its payment in doubt for 36 hours.
@@ -98,6 +99,21 @@ pub(super) fn charge_flow(payer: &PayerDetails<'_>) -> Result<Flow, &'static str
         Scene::Recurring if is_id => Ok(Flow::Codepay),
         Scene::Recurring => Err("payer_token"),
         _ => Err("scene"),
+    }
+}
+
+/// Adds the request's appid to a reply after which a recurring charge still waits. The engine logs
+/// it, and passes it to later queries.
+pub(super) fn with_appid(sent: &SentRequest<'_>, reply: ProviderReply) -> ProviderReply {
+    let may_wait = sent.call.id.phase == Phase::Open && !sent.call.is_restore_query();
+    let waits = match reply.status {
+        ChannelStatus::Pending => true,
+        ChannelStatus::NotFound => may_wait,
+        _ => false,
+    };
+    match waits && *sent.product == AGREEMENT {
+        true => ProviderReply { channel_ref: code::of_appid(sent.merchant.appid), ..reply },
+        false => reply,
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::keys::KeyStore;
 use crate::settings::Owner;
 use crate::state::Accounts;
-use crate::state::merchants::accounts::payee;
+use crate::state::merchants::accounts::{is_wallet, payee};
 use crate::{Engine, kind_of_set, signer};
 use protocol::id::{MchId, ShortText};
 use std::collections::BTreeSet;
@@ -18,6 +18,8 @@ pub struct AccountInSet {
     pub account: Option<Arc<str>>,
     /// Whether a merchant's money would go to the default account, which other merchants share.
     pub is_default: bool,
+    /// Whether the merchant's account at another wallet denies it this wallet's default account.
+    pub is_lost: bool,
     /// Whether a channel uses the set.
     pub is_used: bool,
     /// Whether the owner's profit-sharing receivers must be added again at this account.
@@ -31,16 +33,22 @@ pub struct AccountInSet {
 
 impl Engine {
     /// Returns the owner's accounts as they would be after assigning `account` (empty removes it):
-    /// first in `set`, then in the provider's other sets in use. An unknown merchant counts as new.
+    /// first in `set`, then in the provider's other sets in use, and at the wallets whose default
+    /// account the merchant is denied or gets back. An unknown merchant counts as new.
     pub fn accounts_after(&self, owner: Owner, set: ShortText, account: &str) -> Vec<AccountInSet> {
-        let mut own = self.owned_by(owner).map(|(_, own)| own.clone()).unwrap_or_default();
-        own.put(set, account);
         let none = Accounts::default();
+        let before = self.owned_by(owner).map_or(&none, |(_, own)| own);
+        let mut own = before.clone();
+        own.put(set, account);
         let defaults = if owner.mch_id().is_some() { &self.state.default_accounts } else { &none };
         let channels =
             self.config.channels.iter().filter_map(|it| Some((it.provider.as_ref()?.set, it.id)));
         let mut used: BTreeSet<_> = channels.clone().map(|(set, _)| set).collect();
-        used.retain(|it| kind_of_set(it.as_str()) == kind_of_set(set.as_str()));
+        used.retain(|it| {
+            let is_lost = own.loses_wallet(it) || before.loses_wallet(it);
+            kind_of_set(it.as_str()) == kind_of_set(set.as_str())
+                || is_lost && is_wallet(&set) && defaults.of(it).is_some()
+        });
         let in_set = |set: &ShortText| {
             let is_used = used.contains(set);
             let mut channels = channels.clone().filter(|(it, _)| it == set);
@@ -56,6 +64,7 @@ impl Engine {
                 set: *set,
                 account: account.cloned(),
                 is_default,
+                is_lost: own.loses_wallet(set) && defaults.of(set).is_some(),
                 is_used,
                 needs_receivers,
                 profile: account.and_then(|it| Some(self.store_profile(owner, it)?.owned())),

@@ -22,6 +22,8 @@ pub struct MerchantUse {
     pub merchant: Merchant,
     /// The accounts that receive its payments.
     pub accounts: Vec<AccountUse>,
+    /// The wallets' sets whose default account it is denied, as it has its own at another wallet.
+    pub lost_wallets: Vec<ShortText>,
     /// Today's sums, by currency.
     pub today: Vec<DailyUse>,
     /// When the merchant's next day begins, Unix milliseconds.
@@ -191,8 +193,9 @@ impl Engine {
     pub fn merchant_use(&self, mch_id: &MchId, wall_us: u64) -> Option<MerchantUse> {
         let entry = self.state.merchants.at(self.state.merchants.find(mch_id)?);
         let limits = entry.merchant.limits_at(wall_us / 1000);
-        let shared =
-            self.state.default_accounts.iter().filter(|(set, _)| !entry.accounts.has_kind_of(set));
+        let defaults = || self.state.default_accounts.iter();
+        let shared = defaults().filter(|(set, _)| entry.accounts.allows_default(set));
+        let lost = defaults().map(|(set, _)| *set).filter(|set| entry.accounts.loses_wallet(set));
         let accounts =
             entry.accounts.iter().map(|it| (it, true)).chain(shared.map(|it| (it, false)));
         let daily = |(currency, used): (Option<Currency>, i64)| DailyUse {
@@ -205,6 +208,7 @@ impl Engine {
             accounts: accounts
                 .map(|((kind, it), own)| AccountUse { kind: *kind, account: Arc::clone(it), own })
                 .collect(),
+            lost_wallets: lost.collect(),
             today: entry.applied.daily.today(wall_us, limits).into_iter().map(daily).collect(),
             day_ends_ms: wall_us / 1000 + u64::from(until_tomorrow_ms(wall_us, limits)),
         })

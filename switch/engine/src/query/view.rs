@@ -602,7 +602,7 @@ impl Engine {
             charged: attempt.charged,
             channel_ref: match attempt.state.is_definitive() {
                 true => attempt.reference().0,
-                false => self.or_code(attempt.channel_ref, order.live.case),
+                false => self.or_code(attempt.reference().0, order.live.case),
             },
         }
     }

@@ -14,7 +14,8 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub(super) struct AccountArgs {
-    /// Merchant, or `*` for all merchants without an account of their own.
+    /// Merchant, or `*` for all merchants without an account of their own. A merchant with its own
+    /// account at one wallet uses no wallet's default.
     mch: String,
     /// Kind of the provider, as `kind` of its [[channels]] entry; KIND:SET for an `account_set`.
     service: String,

@@ -146,7 +146,8 @@ pub(super) fn run<W: Write>(
 }
 
 /// Formats a merchant as text.
-fn text(MerchantInUse { merchant, accounts, today, day_ends_ms }: &MerchantInUse) -> String {
+fn text(shown: &MerchantInUse) -> String {
+    let MerchantInUse { merchant, accounts, lost_wallets, today, day_ends_ms } = shown;
     let list = |values: &[String], none: &str| match values {
         [] => none.to_owned(),
         values => values.join(", "),
@@ -196,6 +197,8 @@ fn text(MerchantInUse { merchant, accounts, today, day_ends_ms }: &MerchantInUse
         };
         (format!("account {}", it.provider), format!("{}{whose}{profile}", it.account))
     }));
+    let lost = "none; the default is only for merchants without an account at any wallet";
+    rows.extend(lost_wallets.iter().map(|it| (format!("account {it}"), lost.to_owned())));
     // A site of an earlier version does not report today's usage.
     if *day_ends_ms > 0 {
         let sums: Vec<_> = today.iter().map(list::day_use).collect();
@@ -252,8 +255,8 @@ mod tests {
             limits: raised,
             later: vec![LaterLimits { from_ms: 9_000_000, limits: standing }],
         };
-        let (accounts, today) = (Vec::new(), Vec::new());
-        let text = text(&MerchantInUse { merchant, accounts, today, day_ends_ms: 0 });
+        let (accounts, lost_wallets, today) = (Vec::new(), Vec::new(), Vec::new());
+        let text = text(&MerchantInUse { merchant, accounts, lost_wallets, today, day_ends_ms: 0 });
         assert!(text.contains("suspended by anna (OPS-7) since "), "{text}");
         let (now, later) = text.split_once("\nfrom ").expect("two parts");
         let value = |part: &str, key: &str| {

@@ -19,7 +19,7 @@ import { SERVICES, set_name } from "./words.js";
  * @typedef {{ mch?: string, shard?: number, service: string, account: string }} Target An empty account is a removal.
  * @typedef {Target & { old: string }} AccountChange
  * @typedef {{ mcc: string, store_name: string, store_address: string }} Profile
- * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[], missing_appid?: string, lacks_v2_key?: boolean, needs_receivers?: boolean, still_queried?: string[],
+ * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, is_lost?: boolean, shared_with: string[], missing_appid?: string, lacks_v2_key?: boolean, needs_receivers?: boolean, still_queried?: string[],
  *   is_global?: boolean, profile?: Profile }} Effect
  * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
  * @typedef {{ items: Proposal[][], keys: Keys[], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
@@ -58,8 +58,11 @@ function profile_warning(account, profile) {
   return profile.store_name ? "" : t("Warning: {account} takes no H5 payments without a store name and address.", { account });
 }
 
+/** @param {string} set */
+const lost_warning = set => t("Warning: the merchant needs its own account at {service}, because it has one at another wallet.", { service: set_name(set) });
+
 /** @param {Effect} effect @param {Query} form The values of a form, which may bring keys. */
-export function describe_effect({ service: set, account, has_channel, is_default, shared_with, missing_appid: appid, lacks_v2_key, needs_receivers, still_queried = [], is_global, profile: stored }, form = {}) {
+export function describe_effect({ service: set, account, has_channel, is_default, is_lost, shared_with, missing_appid: appid, lacks_v2_key, needs_receivers, still_queried = [], is_global, profile: stored }, form = {}) {
   const values = { service: set_name(set), account, merchants: shared_with.map(merchant_label).join(", ") };
   const result = account ? t("New payments at {service} will go to {account}.", values) : t("No account will take new payments at {service}.", values);
   // A named set without an account of its own takes that of its kind.
@@ -68,6 +71,7 @@ export function describe_effect({ service: set, account, has_channel, is_default
   const warnings = [
     account && (is_global || entered("global")) && profile_warning(account, profile),
     !has_channel && t("Warning: no channel uses the accounts of {service}.", values),
+    is_lost && lost_warning(set),
     is_default && t("Warning: {account} is the platform's default account, shared by all merchants without their own.", values),
     values.merchants && t("Warning: {account} already receives the payments of {merchants}.", values),
     appid && !entered("app_secret") && !entered("appids.page").includes(appid) && t("Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}, or it has an AppSecret.", { account, appid }),
@@ -213,7 +217,7 @@ export function accounts_card(mch, signal, reload_merchant) {
     ${aside(it.lacks_v2_key && v2_warning(it.account))}</li>`;
   const list = (/** @type {Merchant} */ { accounts }) => (accounts.length ? [items(accounts.map(item)), keys.failure ? failed(keys.failure) : nothing] : html`<p class="soft">${t("None yet.")}</p>`);
   return (/** @type {Merchant} */ merchant) => card(t("Accounts at providers"),
-    html`${list(merchant)}${loaded(proposals, all => all.map(proposal => proposal_notice([{ ...proposal, mch }], after)))}`,
+    html`${list(merchant)}${merchant.lost_wallets?.map(set => aside(lost_warning(set)))}${loaded(proposals, all => all.map(proposal => proposal_notice([{ ...proposal, mch }], after)))}`,
     policy.value === undefined ? nothing : change_button(t("Change"), () => change_account(merchant, !!policy.value, after), t("Account")));
 }
 

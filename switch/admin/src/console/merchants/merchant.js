@@ -25,7 +25,7 @@ import { AMOUNTS, RATES } from "./words.js";
  * @typedef {{ id: string, name?: string, external_refund_events?: boolean, without_h5?: string[], status: string, suspended?: { operator: string, note: string, since_ms: number },
  *   keys: { key_id: number, kind: string }[], gateways: string[], addresses: string[], limits: Limits,
  *   later?: { from_ms: number, limits: Limits }[], accounts: { service: string, account: string, own: boolean, rejections?: string[], lacks_v2_key?: boolean,
- *     is_global?: boolean, profile?: import("./accounts.js").Profile }[],
+ *     is_global?: boolean, profile?: import("./accounts.js").Profile }[], lost_wallets?: string[],
  *   today: { currency: string, used: number, daily_cap: number }[], day_ends_ms: number }} Merchant
  * @typedef {{ key: string, currency: string }} Limit Without a currency: a rate, or an amount for all currencies that have none of their own.
  */

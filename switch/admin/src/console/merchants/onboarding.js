@@ -31,7 +31,7 @@ async function summary(values) {
   const effects = await Promise.all(with_sets(WALLETS).filter(set => values[set]).map(service => load_effects({ mch: id, service, account: values[service] })));
   const by_set = new Map(effects.flatMap(all => all.filter((it, at) => !at || !values[it.service])).map(it => [it.service, describe_effect(it, values)]));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
-    ${WALLETS.every(kind => by_set.has(kind)) ? nothing
+    ${by_set.size ? nothing
       : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}${[...by_set.values()]}`;
 }
 

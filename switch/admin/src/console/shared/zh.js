@@ -7,6 +7,7 @@ export const TEXTS = {
   "New payments at {service} will go to {account}.": "此后{service}的款项将进入 {account}。",
   "No account will take new payments at {service}.": "此后将无法通过{service}收款。",
   "Warning: no channel uses the accounts of {service}.": "注意：没有渠道使用{service}的账户。",
+  "Warning: the merchant needs its own account at {service}, because it has one at another wallet.": "注意：该商户在其他钱包已有自己的账户，因此在{service}也需要配置自己的账户。",
   "Warning: {account} is the platform's default account, shared by all merchants without their own.": "注意：{account} 是平台默认账户，由所有未单独配置账户的商户共用。",
   "Change an account of {mch}": "变更 {mch} 的收款账户",
   "Provider": "支付机构",
@@ -1466,6 +1467,7 @@ export const CODES = {
   "record.order.MANUAL": "转人工处理。",
 
   "error.account_changed": "收款账户已被他人修改，请重新核对。",
+  "error.default_account": "删除后，该商户的款项将进入默认账户。请直接指定该账户，或先暂停商户。",
   "error.unknown_set": "没有渠道使用该账户组，其中也没有可移除的账户。",
   "error.approval_required": "变更收款账户需两位管理员确认。",
   "error.bad_request": "填写的内容有误。",

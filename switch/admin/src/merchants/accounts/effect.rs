@@ -2,15 +2,24 @@
 
 use super::{Account, AccountChange, other_holders, owner_of, parse};
 use crate::api::AccountEffect;
+use crate::channel::PROVIDERS;
 use crate::channel::wechatpay::lacks_page_appid;
 use crate::cluster::restore::period_advice;
+use crate::engine::kind_of_set;
 use crate::engine::settings::Owner;
 use crate::merchants::keys::health::{is_global, lacks_v2_key};
 use crate::shared::request::{ApiError, ApiResult, Query, json, wait};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 
-const WITHOUT_OWN: &str = "all merchants without their own account";
+/// Who uses a set's default account.
+fn without_own(set: &str) -> &'static str {
+    let mut wallets = PROVIDERS.iter().filter(|it| it.brand.iter().any(|it| it.wallet.is_some()));
+    match wallets.any(|it| it.kind == kind_of_set(set)) {
+        true => "all merchants without their own account at any wallet",
+        false => "all merchants without their own account",
+    }
+}
 
 /// Returns a change's effect on each account set, starting with the changed one.
 pub(crate) async fn compute(
@@ -26,6 +35,7 @@ pub(crate) async fn compute(
             account: account.to_owned(),
             has_channel: it.is_used,
             is_default: it.is_default,
+            is_lost: it.is_lost,
             needs_receivers: it.needs_receivers,
             still_queried: Vec::from_iter(it.still_queried),
             missing_appid: missing_appid(site, account),
@@ -50,7 +60,7 @@ pub(crate) async fn preview(State(site): Site, query: Query) -> ApiResult {
     let owner = owner_of(query.optional("mch")?.as_deref(), shard)?;
     let new = parse(&query.required("service")?, &query.optional("account")?.unwrap_or_default())?;
     let change = AccountChange::read(&site, owner, new).await?;
-    change.check_set()?;
+    change.check_removal(&site).await?;
     Ok(json(&change.effects))
 }
 
@@ -61,9 +71,13 @@ impl AccountEffect {
     }
 
     pub(crate) fn describe(&self, mch: Option<&str>) -> String {
-        let (Self { provider, account, .. }, whose) = (self, mch.unwrap_or(WITHOUT_OWN));
+        let Self { provider, account, .. } = self;
+        let whose = mch.unwrap_or(without_own(provider));
         let mut text = match (self.has_channel, account.is_empty()) {
             (false, _) => format!("Warning: no channel uses the account set {provider}"),
+            (true, true) if self.is_lost => format!(
+                "Warning: {whose} takes no {provider} payments until it has its own account there"
+            ),
             (true, true) => format!("No {provider} account takes new payments of {whose}"),
             (true, false) => format!("New {provider} payments of {whose} go to {account}"),
         };
@@ -76,7 +90,8 @@ impl AccountEffect {
             _ => {}
         }
         if self.is_default {
-            warnings.push(format!("is the default account (*), shared by {WITHOUT_OWN}"));
+            warnings
+                .push(format!("is the default account (*), shared by {}", without_own(provider)));
         }
         if !self.shared_with.is_empty() {
             warnings.push(format!("also receives the payments of {}", self.shared_with.join(", ")));

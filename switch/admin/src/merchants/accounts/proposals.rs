@@ -224,7 +224,7 @@ pub(crate) async fn propose(
             false => Err(RejectKind::ProposalGone.into()),
         };
     }
-    change.check_set()?;
+    change.check_removal(&site).await?;
     change.set_profile(&site, profile.or_else(|| same?.profile.clone()))?;
     change.token = match (same, token.as_deref()) {
         (Some(earlier), None) => earlier.fresh_token(&site, change.owner)?,

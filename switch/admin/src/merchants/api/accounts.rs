@@ -36,6 +36,9 @@ pub struct AccountEffect {
     pub has_channel: bool,
     /// The merchant shares this account with all merchants that have none of their own.
     pub is_default: bool,
+    /// The merchant cannot use this wallet's default account, because it has its own at another.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
     /// Up to 10 other merchants that have the same account, card terminal or seller.
     pub shared_with: Vec<String>,
     /// This site's `checkout.wechat_appid`, if the account does not list it.

@@ -36,6 +36,9 @@ pub struct MerchantInUse {
     /// The accounts that receive its payments.
     #[serde(default)]
     pub accounts: Vec<AccountView>,
+    /// The wallets whose default account it cannot use, because it has its own at another wallet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_wallets: Vec<String>,
     /// Today's usage of its daily cap, by currency.
     #[serde(default)]
     pub today: Vec<DayUse>,

@@ -218,6 +218,21 @@ fn signing_needs_a_direct_merchant_and_the_appid_of_its_later_requests() {
 }
 
 #[test]
+fn a_waiting_charge_is_queried_under_the_appid_that_its_replies_report() {
+    let (before, absent) = (loaded(&AGREEMENT), body("result_code=FAIL err_code=ORDERNOTEXIST"));
+    let channel_ref = reply(&*before, &call_of(kind::CHARGE), &body("")).channel_ref;
+    let mut query = call_of(kind::QUERY);
+    assert_eq!(reply(&*before, &query, &absent).channel_ref, channel_ref);
+
+    let after = load(&AGREEMENT, &format!("{FILE}\nappids.code = 'wxm'")).unwrap().adapter;
+    query = ProviderCall { account: PARTNER, channel_ref, ..query };
+    let expected = fields(&format!("{ORDER_IDS} appid=wx1 sub_mch_id=1900000110"));
+    assert_eq!(sent(&*after, &query).1, expected);
+    query.id.phase = switch_contract::Phase::Quiet;
+    assert_eq!(reply(&*after, &query, &absent).channel_ref.as_str(), "ORDERNOTEXIST");
+}
+
+#[test]
 fn an_offer_is_signed_with_the_v2_key_and_withheld_without_its_contract() {
     let adapter = loaded(&SIGN_ORDER);
     for (scene, name, field) in

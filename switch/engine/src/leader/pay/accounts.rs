@@ -1,9 +1,9 @@
 //! Merchants' accounts at providers, and the payer details that providers need.
 //!
 //! Each channel uses one set of accounts, in which a merchant has at most one. A merchant uses the
-//! set's default account only if it has no account at that kind of provider in any set. An attempt
-//! (one charge on one channel) keeps the account that was current when it started, and every later
-//! request about it goes there.
+//! set's default account only if it has no account at that kind of provider in any set, nor, if the
+//! provider is a wallet, at another wallet. An attempt (one charge on one channel) keeps the account
+//! that was current when it started, and every later request about it goes there.
 //!
 //! The leader keeps the payer details in memory until the payment ends. Followers keep them too,
 //! for a later attempt or a charge that the leader fails to send, unless the payment begins at a
@@ -15,6 +15,7 @@ use crate::order::{FollowUp, PayFlags};
 use crate::output::{CardRequest, Payer, ProviderRequest};
 use crate::payer::is_in_person;
 use crate::record::{AccountPut, Begin, ProviderData};
+use crate::routing::SkipReason;
 use crate::settings::Kind;
 use crate::state::Accounts;
 use crate::{ACCOUNT_MAX, Engine, RejectKind, Rejection, is_account};
@@ -50,13 +51,22 @@ impl Engine {
         };
         let account = own.of(&provider.set).or_else(|| {
             let default = defaults.of(&provider.set)?;
-            (!contract.rules.needs_own_account && !own.has_kind_of(&provider.set))
+            (!contract.rules.needs_own_account && own.allows_default(&provider.set))
                 .then_some(default)
         });
         account.filter(|account| match &provider.cards {
             Some(cards) => self.state.level.has_cards() && cards.serves_account(account),
             None => self.state.level.has_accounts() && !self.is_other_kind(channel_id, account),
         })
+    }
+
+    /// Explains why the merchant has no [account](Self::account) at a channel.
+    pub(crate) fn why_no_account(&self, merchant: u32, channel_id: u16) -> SkipReason {
+        let own = &self.state.merchants.at(merchant).accounts;
+        let (none, defaults) = (Accounts::default(), &self.state.default_accounts);
+        let is_withheld = self.provider(channel_id).is_some_and(|it| own.loses_wallet(&it.set))
+            && self.account_among(&none, defaults, channel_id).is_some();
+        if is_withheld { SkipReason::NoDefault } else { SkipReason::NoAccount }
     }
 
     /// Returns the channel's provider settings, or `None` if it uses payswitch's own protocol.
@@ -144,7 +154,10 @@ impl Engine {
             receiver: None,
             method: order.method,
             scene: order.scene,
-            channel_ref: attempt.reference().0,
+            channel_ref: match operation == Operation::Query && attempt.has_appid() {
+                true => attempt.channel_ref,
+                false => attempt.reference().0,
+            },
             reason: None,
             mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,

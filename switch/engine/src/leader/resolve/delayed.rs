@@ -4,16 +4,20 @@
 //! Until its *deadline*, such a charge *waits*: the provider may deny that it exists, so "not
 //! found" proves nothing, and nothing is in doubt. The deadline and the times of the polls follow
 //! from the log, so every leader computes the same ones. `time_expire` limits only the sending.
+//!
+//! The account's appid may change meanwhile, and the provider may hide the charge from a query
+//! under another. So the record that begins the wait stores the appid, for all later queries.
 
 use super::polls::until_next_poll;
 use super::{Case, Resolver, Subject};
 use crate::config::EXECUTES_WITHIN_MAX_US;
 use crate::input::{Now, Phase};
-use crate::leader::Facts;
+use crate::leader::{Facts, Statement};
 use crate::order::{AttemptState, Order};
 use crate::routing::SkipReason;
 use crate::{Engine, Mutation};
 use protocol::code::Scene;
+use switch_contract::code;
 
 /// Each early poll comes at this multiple of the charge's age at the previous one.
 const POLL_GROWTH: u64 = 4;
@@ -66,6 +70,14 @@ impl Engine {
     #[inline]
     pub(crate) fn is_accepted_delayed(&self, order: &Order) -> bool {
         order.attempt.state == AttemptState::Awaiting && self.delays_charges(order.attempt.channel)
+    }
+
+    /// Whether a "not found" begins the wait of a charge whose acceptance was lost, so that its
+    /// appid is logged. A restore's query comes too late to know that appid.
+    pub(crate) fn waits_unconfirmed(&self, sequence: u64, statement: &Statement) -> bool {
+        code::appid(&statement.channel_ref).is_some()
+            && self.delays_charges(self.state.orders[sequence].attempt.channel)
+            && !self.may_have_been_paid(sequence)
     }
 
     /// Whether a delayed charge that was never sent is too old to send. The provider counts its

@@ -17,9 +17,16 @@ impl Attempt {
     #[inline]
     pub(crate) fn reference(&self) -> (ShortText, Option<RetryAdvice>) {
         match self.state {
+            _ if self.has_appid() => (ShortText::EMPTY, None),
             AttemptState::Declined | AttemptState::Void => code::split(self.channel_ref),
             _ => (self.channel_ref, None),
         }
+    }
+
+    /// Whether `channel_ref` holds the appid of a delayed charge, which only its queries need.
+    #[inline]
+    pub(crate) fn has_appid(&self) -> bool {
+        code::appid(&self.channel_ref).is_some()
     }
 }
 
@@ -77,9 +84,11 @@ impl Engine {
         statement: &Statement,
     ) -> ShortText {
         if !matches!(to, AttemptState::Declined | AttemptState::Void) {
-            // A void or refund must still name the approval code after MANUAL.
+            // After MANUAL, a void or refund must still name the approval code, and a query the
+            // appid.
             let order = &self.state.orders[sequence];
-            let keeps = order.is_authorisation() && statement.channel_ref.is_empty();
+            let keeps = (order.is_authorisation() || order.attempt.has_appid())
+                && statement.channel_ref.is_empty();
             return if keeps { order.attempt.channel_ref } else { statement.channel_ref };
         }
         let text = self.failure_code(sequence, statement).unwrap_or(statement.channel_ref);

@@ -387,6 +387,12 @@ impl Engine {
             {
                 Step::Wait
             }
+            Step::Wait
+                if (state, class) == (AttemptState::Unknown, Class::NotFound)
+                    && self.waits_unconfirmed(sequence, statement) =>
+            {
+                Step::To(AttemptState::Awaiting)
+            }
             step => step,
         };
         let transition = Transition { step: next, facts: &facts };
@@ -560,7 +566,10 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.score_result(sequence, to);
+        // "Not found" does not show that the provider has received the charge.
+        if statement.class != Class::NotFound {
+            self.score_result(sequence, to);
+        }
         let order = &self.state.orders[sequence];
         let (order_state, reason) = self.order_after(sequence, to, statement, now);
         let is_abandoned = (to, statement.class) == (AttemptState::Void, Class::Silent)

@@ -91,7 +91,8 @@ impl Engine {
         };
         let mut waiting = route.clone().flat_map(|it| self.waiting_accounts(probe, it));
         let is_same = waiting.all(|account| route.clone().all(|it| takes_to(it, account)));
-        if is_same { Ok(()) } else { Err(UNKNOWN) }
+        // A rejection would deny a lost charge that the merchant's earlier accounts had allowed.
+        if is_same && !choice.is_ambiguous() { Ok(()) } else { Err(UNKNOWN) }
     }
 
     /// As [`Self::lost_charges_end_ms`], but a recovery without a window counts too.

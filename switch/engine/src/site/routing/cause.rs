@@ -39,6 +39,9 @@ impl Engine {
         let cause = |it: &Candidate| {
             let (distance, why) = match it.skip_reason? {
                 SkipReason::NoAccount => (0, "the merchant has no account for this payment"),
+                SkipReason::NoDefault => {
+                    (0, "the merchant needs its own account here, as it has one at another wallet")
+                }
                 SkipReason::NoV2Key => {
                     (0, "the account has no API v2 key (`api_v2_key`), which this payment needs")
                 }

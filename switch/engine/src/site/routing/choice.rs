@@ -20,6 +20,9 @@ pub enum SkipReason {
     OtherWallet,
     /// The merchant has no account at the channel.
     NoAccount,
+    /// The wallet's default account does not serve the merchant, which has its own at another
+    /// wallet. Counted as [`Self::NoAccount`].
+    NoDefault,
     /// The channel needs the payer's details, which this leader lacks.
     PayerUnknown,
     /// The channel cannot accept a field of the payment. [`split_fault`] parses the text.
@@ -104,7 +107,7 @@ impl SkipReason {
             Self::Unwanted => 1,
             Self::OtherPayer => 2,
             Self::OtherWallet => 3,
-            Self::NoAccount => 4,
+            Self::NoAccount | Self::NoDefault => 4,
             Self::PayerUnknown => 5,
             Self::Unfit(_) => 6,
             Self::Drained | Self::Maintenance => 7,

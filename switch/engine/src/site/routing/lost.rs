@@ -4,8 +4,8 @@
 //! An *account* is a merchant's identity at a provider. Each channel takes its accounts from one
 //! named *account set*, in which a merchant has at most one. A second acquirer, for example, needs
 //! a second set of the same *kind* (type of provider). A set's *default* account serves the
-//! merchants that have no account of that kind. A *former* account was replaced or removed after
-//! the restore.
+//! merchants that have no account of that kind, nor at another wallet. A *former* account was
+//! replaced or removed after the restore.
 
 use super::wallets::Wallets;
 use super::{RoutingContext, RoutingInput, SkipReason};
@@ -33,8 +33,8 @@ impl Engine {
     ///
     /// Changes of accounts and sets are log records, so they may be lost too. A card channel can
     /// move into another set, so accounts of every set count if they are at its terminals. The
-    /// set's default account counts even if the merchant has its own in another set, because the
-    /// merchant may have got that one only after the payment.
+    /// set's default account counts even if the merchant has its own in another set or at another
+    /// wallet, because the merchant may have got that one only after the payment.
     fn known_accounts(&self, merchant: u32, channel: u16) -> impl Iterator<Item = &Arc<str>> {
         let mut accounts = Vec::from_iter(self.account(merchant, channel));
         let Some(provider) = self.provider(channel) else { return accounts.into_iter() };
@@ -128,7 +128,7 @@ impl Engine {
             // in the log, so the key may be lost too, or a former account may have had one.
             Ok(_) | Err(SkipReason::NoV2Key) => may_have_been_routed,
             // The merchant has no usable account now, but the lost log may have used another.
-            Err(SkipReason::NoAccount) => {
+            Err(SkipReason::NoAccount | SkipReason::NoDefault) => {
                 may_have_been_routed
                     && self
                         .site

@@ -239,6 +239,7 @@ impl Engine {
             weight: rule.weights.get(index).copied().unwrap_or(0),
             skip_reason: match tried.clone().any(|tried| tried == channel) {
                 true => Some(SkipReason::Tried),
+                false if context.wallets.is_ambiguous => Some(recurring::AMBIGUOUS),
                 false => signs(channel)
                     .and_then(|()| self.check_eligible(channel, &context))
                     .and_then(|it| self.check_contract(channel, &context).map(|()| it))
@@ -265,9 +266,7 @@ impl Engine {
         context.payer = Some(payer);
         context.wallets = Wallets::of(&payer, context.terms, routes, rule, used);
         if input.scene == Scene::Recurring {
-            let is_kept = |channel| used.is_none_or(|it| routes.wallet(channel) == Some(it));
-            context.wallets.charges_contract =
-                self.contract_channel(rule, context).is_some_and(is_kept);
+            self.read_contract(context, rule, used);
         }
     }
 
@@ -298,7 +297,7 @@ impl Engine {
                 return Err(SkipReason::OtherPayer);
             }
             if wallet.is_some_and(|wallet| context.wallets.is_bound_to_other(wallet))
-                && !(context.wallets.charges_contract
+                && !((context.wallets.charges_contract || context.wallets.is_ambiguous)
                     && filter.agreement_role == AgreementRole::Charges)
             {
                 return Err(SkipReason::OtherWallet);
@@ -307,7 +306,9 @@ impl Engine {
                 return Err(SkipReason::Unsupported("a `sign` channel only signs agreements"));
             }
         }
-        let account = self.account(context.merchant, channel).ok_or(SkipReason::NoAccount)?;
+        let account = self
+            .account(context.merchant, channel)
+            .ok_or_else(|| self.why_no_account(context.merchant, channel))?;
         if contract.needs_payer() && context.input.payer.is_none() {
             return Err(SkipReason::PayerUnknown);
         }

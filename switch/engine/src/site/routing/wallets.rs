@@ -19,6 +19,8 @@ pub(super) struct Wallets<'a> {
     bound: Option<&'a ShortText>,
     /// Whether the payment is a recurring charge that belongs to WeChat Pay.
     pub(super) charges_contract: bool,
+    /// Whether the payment is a recurring charge that may belong to WeChat Pay or to another.
+    pub(super) is_ambiguous: bool,
 }
 
 impl<'a> Wallets<'a> {
@@ -57,7 +59,7 @@ impl<'a> Wallets<'a> {
             wallets.find(|wallet| payer.method == Method::Micropay || tag_allows(tag, wallet))
         };
         let bound = if is_bound { used.or_else(first) } else { None };
-        Self { tag, bound, charges_contract: false }
+        Self { tag, bound, ..Self::default() }
     }
 
     /// Whether the caller's tag lists the wallet, as opposed to not excluding it.

@@ -18,6 +18,12 @@ pub fn kind_of_set(set: &str) -> &str {
     set.split_once(':').map_or(set, |(kind, _)| kind)
 }
 
+/// Whether a set's accounts are at a wallet. The other kinds are protocols, which many providers
+/// share.
+pub(crate) fn is_wallet(set: &ShortText) -> bool {
+    !matches!(kind_of_set(set.as_str()), "http" | "iso8583")
+}
+
 /// A provider's kind, and its ID of the terminal or seller that receives an account's money.
 pub(crate) type Payee<'a> = (&'a str, &'a str);
 
@@ -47,6 +53,19 @@ impl Accounts {
     /// Whether there is an account in any set of this set's kind.
     pub(crate) fn has_kind_of(&self, set: &ShortText) -> bool {
         self.0.iter().any(|(own, _)| kind_of_set(own.as_str()) == kind_of_set(set.as_str()))
+    }
+
+    /// Whether their owner may use a set's default account. A merchant that collects its own money
+    /// at one wallet does not expect somebody else to collect it at another.
+    #[inline]
+    pub(crate) fn allows_default(&self, set: &ShortText) -> bool {
+        !self.has_kind_of(set) && !self.loses_wallet(set)
+    }
+
+    /// Whether the set is at a wallet, and these accounts include only other wallets.
+    #[inline]
+    pub(crate) fn loses_wallet(&self, set: &ShortText) -> bool {
+        self.0.iter().any(|(own, _)| is_wallet(own)) && is_wallet(set) && !self.has_kind_of(set)
     }
 
     pub(crate) fn has_payee(&self, wanted: Payee<'_>) -> bool {

@@ -48,7 +48,9 @@ fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {
     let head = ["merchant", "status", "payments/min", "used today", "own accounts", "name"];
     let row = |it: &MerchantInUse| {
         let own = it.accounts.iter().filter(|account| account.own);
-        let own: Vec<_> = own.map(|it| format!("{} {}", it.provider, it.account)).collect();
+        let own = own.map(|it| format!("{} {}", it.provider, it.account));
+        let own =
+            Vec::from_iter(own.chain(it.lost_wallets.iter().map(|it| format!("{it} missing"))));
         vec![
             it.merchant.id.clone(),
             format!("{:?}", it.merchant.status).to_lowercase(),

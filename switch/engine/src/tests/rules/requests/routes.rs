@@ -1,5 +1,6 @@
 //! Tests of how a payment's channel is chosen (docs/providers/routing.md).
 
+mod default_accounts;
 mod wechat_agreements;
 
 use super::adapters::{assign, in_set, next, provider, world_with};

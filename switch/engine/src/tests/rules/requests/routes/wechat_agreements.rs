@@ -64,34 +64,90 @@ fn routing(route: &[u16]) -> World {
 }
 
 #[test]
-fn an_untagged_charge_stays_with_alipay_whatever_its_health_or_the_routes_order() {
+fn a_charge_that_either_wallet_could_take_is_rejected_whatever_their_health_or_order() {
     for route in [[CHARGE, ALIPAY_CHARGE], [ALIPAY_CHARGE, CHARGE]] {
         let mut world = routing(&route);
-        for wallets in ["", "alipay", "wechatpay,alipay", "-unionpay"] {
+        for wallets in ["", "wechatpay,alipay", "-unionpay"] {
+            assert_eq!(world.routed(Sale { wallets, ..RECURRING }), invalid("tags"), "{wallets}");
+        }
+        for wallets in ["alipay", "-wechatpay"] {
             assert_eq!(world.tries(Sale { wallets, ..RECURRING }), [ALIPAY_CHARGE], "{wallets}");
         }
         for wallets in ["wechatpay", "-alipay"] {
             assert_eq!(world.tries(Sale { wallets, ..RECURRING }), [CHARGE], "{wallets}");
         }
         set_down(&mut world, ALIPAY_CHARGE, true);
-        assert_eq!(world.routed(RECURRING), UNAVAILABLE);
-        set_down(&mut world, ALIPAY_CHARGE, false);
-        world.drain(ALIPAY_CHARGE, true).unwrap();
-        assert_eq!(world.routed(RECURRING), UNAVAILABLE);
+        assert_eq!(world.routed(RECURRING), invalid("tags"));
+        world.drain(CHARGE, true).unwrap();
+        assert_eq!(world.routed(RECURRING), invalid("tags"));
+    }
+    for route in [CHARGE, ALIPAY_CHARGE] {
+        assert_eq!(routing(&[route]).routed(RECURRING), invalid("tags"), "an omitted account");
+    }
+}
+
+#[test]
+fn an_untagged_charge_replays_after_the_merchant_gets_its_second_wallet() {
+    for (second, channel) in [("alipay", CHARGE), ("wechatpay", ALIPAY_CHARGE)] {
+        let mut world = routing(&[ALIPAY_CHARGE, CHARGE]);
+        assign(&mut world, true, second, "").unwrap();
+        let charge = world.start("a", RECURRING).unwrap();
+        assert_eq!(charge.channel, channel);
+        world.respond(&charge, ChannelStatus::Success);
+        assign(&mut world, true, second, "9").unwrap();
+        assert_eq!(world.start("a", RECURRING).err(), Some((Code::Ok, None)));
+        assert_eq!(world.routed(RECURRING), invalid("tags"));
+    }
+}
+
+#[test]
+fn a_recurring_card_payment_names_no_wallet() {
+    let card = Sale { method: Method::Card, ..RECURRING };
+    assert_eq!(routing(&[ALIPAY_CHARGE, CHARGE, NATIVE]).routed(card), Ok(NATIVE));
+}
+
+#[test]
+fn queries_get_the_appid_under_which_a_charge_began_to_wait() {
+    let appid = switch_contract::code::of_appid("wx1");
+    for is_accepted in [true, false] {
+        let mut world = routing(&[CHARGE]);
+        let mut request = world.start("a", Sale { wallets: "wechatpay", ..RECURRING }).unwrap();
+        if !is_accepted {
+            world.evidence(request.operation, Evidence::Lost);
+            request = next(&mut world, Operation::Query);
+        }
+        let evidence = Evidence::Response {
+            status: if is_accepted { ChannelStatus::Pending } else { ChannelStatus::NotFound },
+            detail: 0,
+            charge_no: request.request.charge_no,
+            amount: 0,
+            currency: cny(),
+            channel_ref: appid,
+            discount: None,
+        };
+        world.evidence(request.operation, evidence);
+        world.assert_follower_agrees();
+        world.crash_at(world.log.len());
+        let query = next(&mut world, Operation::Query);
+        assert_eq!(query.provider.as_ref().unwrap().channel_ref, appid);
+        let shown = [world.query("a").channel_ref, world.view("a").attempts[0].channel_ref];
+        assert_eq!(shown, [short(""); 2], "it is no transaction ID");
+        world.respond(&query, ChannelStatus::Success);
+        assert_eq!(world.query("a").channel_ref, short("ref-1"));
     }
 }
 
 #[test]
 fn an_untagged_charge_goes_to_wechat_pay_only_if_the_merchant_has_nothing_else() {
     let mut world = routing(&[CHARGE]);
-    assert_eq!(world.routed(RECURRING), NO_ROUTE, "the route omits the Alipay account");
     assign(&mut world, true, "alipay", "").unwrap();
     assign(&mut world, false, "alipay", "4").unwrap();
     reroute(&mut world, &[ALIPAY_ORDER, ALIPAY_CHARGE, CHARGE]);
     assert_eq!(world.routed(RECURRING), Ok(CHARGE));
     assert!(world.routed(Sale { wallets: "alipay", ..RECURRING }).is_err());
     reroute(&mut world, &[CHARGE, NATIVE]);
-    assert_eq!(world.tries(RECURRING), [NATIVE]);
+    assert_eq!(world.routed(RECURRING), invalid("tags"));
+    assert_eq!(world.tries(Sale { wallets: "-wechatpay", ..RECURRING }), [NATIVE]);
     assert_eq!(world.tries(Sale { wallets: "wechatpay", ..RECURRING }), [CHARGE]);
 }
 
@@ -110,8 +166,10 @@ fn a_charge_fails_over_to_wechat_pay_only_from_the_same_wallet() {
         let filters = Vec::from_iter(filters().into_iter().chain([wallet(first_wallet)]));
         let mut world = routing(&[NATIVE]);
         assign(&mut world, true, "alipay", "").unwrap();
+        assign(&mut world, true, "wechatpay", "").unwrap();
         world.route(vec![rule(&[NATIVE])], filters.clone());
         let first = world.start("a", RECURRING).unwrap();
+        assign(&mut world, true, "wechatpay", "1").unwrap();
         world.route(vec![rule(&[CHARGE])], filters);
         assert_eq!(world.next_charge(&first).map(|it| it.channel), next, "{first_wallet}");
     }
@@ -132,7 +190,7 @@ fn a_restore_looks_for_a_charge_at_its_wallet_even_if_the_route_has_changed() {
         let pay = PayInput { method, scene, content: &content, ..world.pay_input("lost", 100) };
         world.engine.possible_channels(0, Some(&pay), false)
     };
-    assert_eq!(possible(&mut world, ""), [ALIPAY_CHARGE, NATIVE]);
+    assert_eq!(possible(&mut world, ""), [ALIPAY_CHARGE, CHARGE, NATIVE]);
     reroute(&mut world, &[ALIPAY_CHARGE]);
     assert_eq!(possible(&mut world, "wechatpay"), [CHARGE, NATIVE]);
 }

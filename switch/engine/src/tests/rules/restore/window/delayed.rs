@@ -3,7 +3,7 @@
 
 use super::super::adapters::assign;
 use super::*;
-use crate::routing::{ChannelFilter, RouteRule, Routes};
+use crate::routing::{AgreementRole, ChannelFilter, RouteRule, Routes};
 use crate::{ListPeriod, exact_account};
 use protocol::code::Scene;
 use protocol::id::MchId;
@@ -121,6 +121,18 @@ fn a_retry_is_sent_under_the_lost_id_and_new_sales_continue() {
     assert_eq!(it.reply_to(|world| pay(world, "b", Method::Micropay, 600)), PAID);
     assert_eq!(it.moved, [charge_no("a", 1), charge_no("b", 1)]);
     assert_eq!(it.reply_to(|world| pay(world, "c", Method::Micropay, 0)).0, Code::Expired);
+}
+
+#[test]
+fn a_charge_that_names_no_wallet_is_rejected_only_once_no_lost_one_can_wait() {
+    let mut it = restore(world());
+    let mut routes = Routes::clone(&it.world.engine.site.routes);
+    routes.filters[usize::from(DELAYED) - 1].agreement_role = AgreementRole::Charges;
+    routes.default_route.channels = vec![DELAYED, NATIVE];
+    it.world.feed(Input::Routes(Arc::new(routes)));
+    assert_eq!(it.reply_to(renew), UNAVAILABLE);
+    skip_to(&mut it, 0);
+    assert_eq!((it.reply_to(renew).0, it.moved), (Code::InvalidField, vec![]));
 }
 
 #[test]

@@ -130,6 +130,15 @@ fn a_retry_finds_its_charge_at_every_account_since_the_backup() {
 }
 
 #[test]
+fn a_default_account_is_searched_before_a_merchant_of_another_wallet_is_rejected() {
+    let mut shop = Shop::restored(&wechatpay::ORDER.contract, "");
+    assign(&mut shop.it.world, true, "alipay", "B").unwrap();
+    shop.charges.push(("D", charge_no("a", 1), Success));
+    assert_eq!((shop.pay("a"), &*shop.account("a")), (PAID, "D"));
+    assert_eq!((shop.pay("b").0, &*shop.it.moved), (Code::NoRoute, &[][..]));
+}
+
+#[test]
 fn an_assignment_during_a_probe_does_not_mix_up_the_accounts() {
     let mut shop = Shop::restored(&wechatpay::ORDER.contract, "A");
     shop.charges.push(("A", charge_no("a", 1), Success));
