@@ -100,8 +100,7 @@ def merchants(api: Api) -> None:
     account = api.get("/v1/merchant", SHOP)["accounts"][0]
     account = NEW | {key: account[key] for key in ("service", "account")}
     api.post("/v1/account", account)
-    api.post("/v1/account/propose", account | {"account": ""}, status=202)
-    api.get("/v1/cluster/proposed-accounts")
+    api.post("/v1/account/propose", account | {"account": ""}, status=409)
     trials = api.post("/v1/account/try", {key: account[key] for key in ("service", "account")})
     assert "is created and unpaid" in str(trials), trials
     api.get("/v1/account/effects", account)
@@ -118,6 +117,8 @@ def merchants(api: Api) -> None:
     api.post("/v1/merchant/code/reset", code | {"grace_ms": 600_000})
     api.post("/v1/merchant/code/revoke", code)
     api.post("/v1/merchant/suspend", NEW | {"suspended": True, "note": "T-1"})
+    api.post("/v1/account/propose", account | {"account": ""}, status=202)
+    api.get("/v1/cluster/proposed-accounts")
     for path in ("merchant", "merchant/tokens", "merchant/webhook", "account/proposals", "account/grants"):
         api.get(f"/v1/{path}", NEW)
     api.post("/v1/account/reject", account | {"account": ""})
